@@ -79,14 +79,14 @@ pub(crate) async fn timeout<F: Future>(limit: Duration, future: F) -> Result<F::
     tokio::time::timeout(limit, future).await.map_err(|_| Elapsed)
 }
 
-/// Slot width of the second level of tokio's timer wheel. A timer that expires inside a slot causes
-/// an extra wake-up at the start of that slot.
+/// tokio's timer wheel groups distant timers into slots of this length. A timer due in the middle of a slot
+/// wakes the thread twice: at the start of the slot, and again when it is due.
 const TIMER_WHEEL_SLOT: Duration = Duration::from_millis(64);
-/// Offset by which timer deadlines precede a slot boundary of tokio's timer wheel, because tokio rounds
-/// deadlines up to the next millisecond.
+/// tokio rounds timer deadlines up to the next millisecond. To make a timer fire exactly at the start of a
+/// timer wheel slot, its deadline is set this much earlier.
 const SLOT_MARGIN: Duration = Duration::from_micros(500);
-/// Minimum time for which a timer that may fire late (a coarse timer) waits for another event to wake the
-/// thread: slightly more than two default heartbeat intervals.
+/// How long an overdue coarse timer waits, at least, before it wakes the thread itself. Until then, it fires
+/// only if something else wakes the thread. The value is just over two default Raft heartbeat intervals.
 const COARSE_TIMER_SLACK: Duration = Duration::from_millis(104);
 
 /// Sleeps for at least `time`, and then until another event wakes the thread, which saves a separate
@@ -96,14 +96,16 @@ pub(crate) async fn sleep_coarse(time: Duration) {
     coarse_timer::sleep_between(from, latest(from)).await;
 }
 
-/// Periodic timer. The first tick is immediate, and each later one is due one period after the previous
-/// `tick` call returned. With a long period, a tick may be slightly delayed until another event wakes the
-/// thread, which saves a wake-up.
+/// Periodic timer. The first tick is immediate. Each later tick is due one period after the previous `tick`
+/// call returned.
+///
+/// If the period is long, a tick may come slightly late, so that it can share a thread wake-up with another
+/// event.
 #[derive(Debug)]
 pub(crate) struct Interval {
     next: Instant,
-    /// Latest time of the next tick. The tick may occur from `next` onwards if another event wakes the
-    /// thread.
+    /// Deadline for the next tick. Between `next` and this time, the tick fires only if something else wakes
+    /// the thread.
     latest: Instant,
     period: Duration,
 }
@@ -123,8 +125,8 @@ impl Interval {
         }
     }
 
-    /// Schedules the next tick for `next`, but lets it wait a little for another event to wake the thread,
-    /// like [`sleep_coarse`]. Clears the period, so the caller must schedule the following tick.
+    /// Schedules the next tick for `next` or slightly later, like [`sleep_coarse`]. Clears the period, so the
+    /// caller must also schedule the tick after that.
     pub(crate) fn reset_coarse(&mut self, next: Instant) {
         (self.next, self.latest, self.period) = (next, latest(next), Duration::ZERO);
     }
@@ -154,16 +156,16 @@ impl Interval {
     }
 }
 
-/// Returns the latest time at which a coarse timer (one that may fire late) due at `from` fires, aligned to
-/// a timer wheel slot.
+/// Returns the deadline for a timer that is due at `from` but is allowed to fire late. The deadline is `from`
+/// plus `COARSE_TIMER_SLACK`, rounded up to the start of a slot in tokio's timer wheel.
 fn latest(from: Instant) -> Instant {
     let latest = from + COARSE_TIMER_SLACK;
     let past = (since_origin(latest) + SLOT_MARGIN).as_nanos() % TIMER_WHEEL_SLOT.as_nanos();
     latest + TIMER_WHEEL_SLOT - Duration::from_nanos(u64::try_from(past).unwrap_or_default())
 }
 
-/// Creation time of the first cluster runtime in this process, used as the origin when aligning deadlines
-/// to the slots of tokio's timer wheel.
+/// Time at which the first cluster runtime was built. tokio's timer wheel starts with its runtime, so the
+/// wheel's slot boundaries are calculated from this time.
 static ORIGIN: OnceLock<Instant> = OnceLock::new();
 
 /// Builds the single-threaded runtime of the cluster thread.

@@ -51,9 +51,9 @@ pub(crate) struct SecretReplicator(Arc<Inner>);
 struct Inner {
     notes: Mutex<Records>,
     me: Mutex<Option<NodeId>>,
-    /// Replicated certificates and ticket secrets that are not yet applied to the running proxy, by name.
-    /// The flag is true for a new change, and false for existing state, such as that fetched from peers at
-    /// startup.
+    /// Certificates and ticket secrets waiting to be applied to the running proxy, by name. The flag is true
+    /// for a change that was just made. It is false for an earlier change that is replayed after a start or
+    /// reload.
     due: Mutex<BTreeMap<String, (Body, bool)>>,
     /// Wakes the thread that applies pending records.
     bell: Mutex<Option<mpsc::SyncSender<CompletionSender>>>,
@@ -69,8 +69,8 @@ struct Inner {
 /// Optional channel that is signalled once the pending records have been processed.
 type CompletionSender = Option<mpsc::SyncSender<()>>;
 
-/// Capacity of the channel that wakes the thread applying replicated secrets. It can be small because the
-/// pending records themselves are stored in `due`.
+/// Capacity of the channel that wakes the thread that applies replicated secrets. It can be small because it
+/// carries only wake-ups, not the secrets.
 const WAKE_CHANNEL_CAPACITY: usize = 8;
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -282,9 +282,9 @@ pub(crate) async fn run(node: Arc<Node>, mirror: SecretReplicator, view: watch::
 async fn sync_peer(mut line: Line, mirror: SecretReplicator) {
     let mut written = mirror.0.written.subscribe();
     let mut last_response: Option<SyncMessage> = None;
-    // Digests of this node's and the peer's replicated TLS data in the previous round. If a round leaves
-    // both unchanged although they differ, one node has no room for more records, so repeating the exchange
-    // at once would not help.
+    // This node's and the peer's record digests after the previous exchange. While they differ, the exchange
+    // is repeated at once, unless it changed neither digest. That means that one node has no room for more
+    // records.
     let mut before = None;
     loop {
         written.borrow_and_update();

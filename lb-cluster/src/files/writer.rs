@@ -25,8 +25,8 @@ const MESSAGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Request from the node to the config writer.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Order {
-    /// Requests the configuration file's digest and the record of the last version that this node
-    /// installed.
+    /// Requests the configuration file's digest, and which pushed configuration version this node installed
+    /// last.
     Look,
     /// Returns the file's content.
     Read,
@@ -41,7 +41,7 @@ pub enum Order {
 /// Response from the config writer.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Report {
-    /// The configuration file's digest, and the record of the last version that this node installed.
+    /// The configuration file's digest, and which pushed configuration version this node installed last.
     Standing(Standing),
     /// The file's content.
     Text(Vec<u8>),

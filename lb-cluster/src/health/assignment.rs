@@ -1,7 +1,8 @@
-//! Assigns each server to a prober, the node that runs its health checks, by rendezvous hashing. All nodes
-//! compute the same ranking of nodes for a server. The prober is the highest-ranked node that considers its
-//! own check results reliable; a node stops doing so when most of its checks fail at once. When a node
-//! joins or leaves, only the servers assigned to that node change prober. No I/O.
+//! Chooses which node runs each server's health checks. That node is called the server's prober. No I/O.
+//!
+//! All nodes compute the same ranking of nodes for a server, by rendezvous hashing. The prober is the
+//! highest-ranked node that trusts its own checks. A node loses that trust when most of its checks fail at
+//! once. When a node joins or leaves, only the servers assigned to that node change prober.
 
 use crate::state::{NodeId, TargetId};
 use std::cmp::Reverse;
@@ -47,8 +48,8 @@ impl ProbeGroup {
         self.all.iter().copied().filter(|node| *node != self.me)
     }
 
-    /// Returns this node's rank for checking the server: 0 if it is the responsible node, and otherwise the
-    /// number of nodes with a higher priority, but at least 1.
+    /// Returns this node's position in the line of nodes that can check the server. Only the node currently
+    /// assigned to check it gets 0.
     pub fn rank(&self) -> u32 {
         if self.is_prober() {
             return 0;

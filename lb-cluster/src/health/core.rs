@@ -16,13 +16,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use xxhash_rust::xxh3::xxh3_64;
 
-/// Interval between re-evaluations of the servers that are failing or that the cluster has not agreed to be
-/// up.
+/// Interval at which this node re-evaluates the health of servers that are down, failing checks or otherwise
+/// not plainly up.
 const SWEEP_INTERVAL: Duration = Duration::from_millis(100);
 /// Maximum number of failing servers whose cluster-wide health state is re-evaluated in one periodic batch.
 const SWEEP_BATCH_SIZE: usize = 256;
-/// Interval between batches while more than [`SWEEP_BATCH_SIZE`] servers need periodic re-evaluation
-/// because they are failing or not agreed to be up.
+/// Replaces [`SWEEP_INTERVAL`] while more than [`SWEEP_BATCH_SIZE`] servers are down or failing, so that all
+/// of them are still re-evaluated promptly.
 const FAST_SWEEP_INTERVAL: Duration = Duration::from_millis(20);
 /// Maximum number of servers that one call of `tick` re-evaluates because of new health information.
 const MAX_UPDATES_PER_TICK: usize = 1024;
@@ -41,8 +41,8 @@ pub enum HealthEvent {
     Agreed(Ruling, Duration),
     /// The cluster-wide health state of a server changed: server name, old state, new state.
     RulingChanged(String, Ruling, Ruling),
-    /// This node started (true) or stopped (false) trusting its own health checks. It stops when most of
-    /// the servers that it checks fail at once, which suggests that it is partitioned.
+    /// This node started (true) or stopped (false) trusting its own health checks. A node distrusts them when
+    /// most of its servers fail at once, because its own network is then the likely cause.
     Trusts(bool),
 }
 
@@ -58,19 +58,18 @@ pub struct Core {
     digest: u64,
     peers: BTreeMap<NodeId, Peer>,
     verdicts: Verdicts,
-    /// Servers that are failing or not agreed to be up, and whose cluster-wide health state may therefore
-    /// need to change.
+    /// Servers whose health needs periodic re-evaluation: those that fail checks on this node, and those that
+    /// the cluster does not consider up.
     unsettled: RoundRobinSet,
-    /// Servers in `unsettled` with new health information that `tick` has not evaluated yet.
+    /// Servers that `tick` should evaluate next, for example because a new check result has arrived.
     updated: RoundRobinSet,
     last_sweep: Duration,
     /// Cached number of servers that this node probes, and the time of the count.
     probe_count: Option<(usize, Duration)>,
     orphans: BTreeMap<TargetId, Duration>,
-    /// Position of the incremental scan that removes the committed health states of servers that are no
-    /// longer registered on any node.
+    /// Server ID at which `expire_orphans` resumes its scan for the health states of deleted servers.
     orphan_cursor: TargetId,
-    /// Requests to wake the proxy's health check task of a server, which the caller has not delivered yet.
+    /// Servers whose health check tasks need to be woken. The caller drains this list and wakes them.
     pub wakes: Vec<(TargetId, Wake)>,
     /// Events not yet logged.
     pub events: Vec<HealthEvent>,
@@ -117,14 +116,14 @@ impl Core {
         self.quorum
     }
 
-    /// Returns whether this node trusts its own check results. It stops when most of the servers that it
-    /// checks fail at once, which suggests that it is partitioned.
+    /// Returns whether this node trusts its own health checks. A node distrusts them when most of its servers
+    /// fail at once, because its own network is then the likely cause.
     pub fn trusts_own_checks(&self) -> bool {
         self.trust.is_trusted()
     }
 
-    /// Returns whether the cluster agrees that all servers are up, and no server's state awaits
-    /// re-evaluation.
+    /// Returns whether the cluster considers all servers up and none of them needs to be re-evaluated, for
+    /// example after a failed check.
     pub fn is_settled(&self) -> bool {
         self.unsettled.len() == 0
     }
@@ -205,8 +204,8 @@ impl Core {
         self.targets.get(&id)?.peer_result()
     }
 
-    /// Copies a server's state from the proxy, where a runtime API command may have changed it. `counts_up`
-    /// is whether the server is up according to its `rise`/`fall` counter.
+    /// Copies a server's up/down `state` from the proxy, because a runtime API command may have changed it.
+    /// `counts_up` is true if the server's `rise`/`fall` counter is in the up range.
     pub fn sync_state(&mut self, id: TargetId, state: Standing, counts_up: bool) {
         if let Some(target) = self.targets.get_mut(&id) {
             target.sync_state(state, counts_up);

@@ -14,8 +14,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
-/// Tick interval of the shared health check loop while any server is failing checks or the nodes have not
-/// agreed that it is up.
+/// Tick interval of the shared health check loop while any server is down or failing checks.
 const ACTIVE_TICK: Duration = Duration::from_millis(20);
 /// Tick interval of the shared health check loop while all servers are up.
 const IDLE_TICK: Duration = Duration::from_millis(200);
@@ -23,8 +22,8 @@ const IDLE_TICK: Duration = Duration::from_millis(200);
 const RETRY_DELAY: Duration = Duration::from_millis(250);
 /// A peer counts as alive if this node has had Raft contact with it within this time.
 const RAFT_CONTACT_WINDOW: Duration = Duration::from_millis(300);
-/// The minimum time for which health updates are batched before being sent, and the interval between sends
-/// while updates keep arriving.
+/// Delays that let health updates to a peer accumulate into one message. The first value is the minimum wait
+/// before each send. The second is the minimum time between two sends.
 const BATCH_DELAY: (Duration, Duration) = (Duration::from_millis(2), Duration::from_millis(20));
 /// Timeout for a peer's response.
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
@@ -62,8 +61,8 @@ pub async fn run(node: Arc<Node>, health: Health, counts: Arc<Counts>, view: wat
                 counts.health.commits.observe(begun.map_or(Duration::ZERO, since));
                 match outcome {
                     Ok(Outcome::Done) => {}
-                    // A refusal means that the replicated table of server health verdicts is full. Log it
-                    // only at debug level, because the node that detects a full table logs its own warning.
+                    // The cluster's table of server health states is full. Debug level is enough here,
+                    // because a warning about the full table is logged elsewhere.
                     Ok(Outcome::Refused(why)) => tracing::debug!("cluster: {why}"),
                     Err(error) => {
                         counts.health.uncommitted.inc();
@@ -135,8 +134,8 @@ async fn sync_peer(mut line: Line, health: Health) {
                 sleep(RETRY_DELAY).await;
             }
         }
-        // A keepalive received from the peer makes it unnecessary to send one, so between any two nodes
-        // only one sends keepalives.
+        // Wait until there are updates to send or a keepalive is due. Any message from the peer restarts the
+        // keepalive timer, so only one of the two nodes ends up sending keepalives.
         while !health.has_updates(to) {
             let silence = health.idle_time(to).min(since(sent));
             let left = health.keepalive_interval(to).saturating_sub(silence);

@@ -4,7 +4,8 @@ use crate::state::Ruling;
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// Number of up/down transitions within the window that counts as flapping.
+/// A server counts as flapping if it goes up or down this many times within `FLAP_WINDOW_INTERVALS` check
+/// intervals.
 const FLAP_THRESHOLD: usize = 4;
 /// Length of the window in which up/down transitions are counted, in check intervals. A server that is kept
 /// down because of flapping must also pass its checks for this long to be marked up again.
@@ -19,8 +20,8 @@ pub struct FlapDetector {
 }
 
 impl FlapDetector {
-    /// Records the cluster's decision on a server's health, once Raft has committed it, to detect flapping.
-    /// `Ruling::Disputed` (the nodes disagree) does not count as a change of state.
+    /// Records the time if `ruling`, the cluster's new decision on the server's health, changes the server
+    /// from up to down or back. Ignores `Ruling::Disputed`, which means that the nodes disagree.
     pub fn record(&mut self, ruling: Ruling, now: Duration) {
         let Some(up) = ruling.is_up() else { return };
         if self.up.replace(up).unwrap_or(true) != up {

@@ -34,8 +34,8 @@ struct Inner {
     enabled: bool,
     origin: Instant,
     inside: Mutex<LockedState>,
-    /// Counter that is incremented whenever there may be health check messages to send to peers, or server
-    /// health states to propose to Raft.
+    /// Wakes the cluster thread's tasks when there may be health messages to send to peers or to propose to
+    /// Raft. Each increment is one signal.
     work_signal: watch::Sender<u64>,
     events: Events,
     counts: Arc<Counts>,
@@ -47,7 +47,8 @@ struct LockedState {
     /// Cluster-wide health check ID of each server, keyed by the server's process-local unique ID.
     ids: HashMap<usize, TargetId>,
     warned_target_limit: bool,
-    /// Time until which the warning that the table of server health verdicts is full is suppressed.
+    /// Rate limit for the warning that the cluster's table of server health states is full. The warning is
+    /// not logged again before this time.
     mute_full_until: Option<Duration>,
 }
 

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 /// Number of peers that are initially requested to recheck a server that has failed a local health check.
 const CONFIRMING_PEERS: usize = 2;
-/// Extra time added to timeouts measured in check intervals, to allow for the checks' duration.
+/// Added to timeouts such as "three check intervals", because the checks themselves also take time.
 const CHECK_GRACE: Duration = Duration::from_secs(2);
 
 /// Messages and wake-ups produced by one state machine step.
@@ -41,22 +41,21 @@ struct PeerResult {
     at: Duration,
 }
 
-/// Progress of asking peers to confirm a failure, for a server that fails local checks while the cluster
-/// still considers it up.
+/// Tracks this node's requests for peers to confirm that a server has failed. Exists while local checks fail
+/// but the cluster still considers the server up.
 #[derive(Clone, Debug)]
 struct Suspicion {
     /// Time of the first failed check.
     since: Duration,
-    /// Sequence number of the first request for peers to recheck the server. This node sends that request
-    /// after the first failed local check.
+    /// Sequence number of the recheck request that this node sent to its peers when the server first failed a
+    /// check.
     first_round: u32,
-    /// Number and send time of the second request for peers to recheck the server. This node sends that
-    /// request once the server has failed `fall` consecutive local checks.
+    /// Sequence number and send time of the recheck request that this node sent to its peers when the server
+    /// had failed `fall` checks in a row.
     down_round: Option<(u32, Duration)>,
     /// Peers included in the latest request to recheck the server.
     queried: BTreeSet<NodeId>,
-    /// Whether the request to recheck the server has been extended from the first few peers to all peers
-    /// that have the server.
+    /// Whether all peers were requested to recheck the server. At first, only `CONFIRMING_PEERS` of them are.
     all_queried: bool,
 }
 
@@ -71,16 +70,15 @@ pub struct Target {
     inter: Duration,
     /// State that this node uses for load balancing.
     pub state: Standing,
-    /// Highest confirmation round seen so far. A round is one numbered request for peers to recheck the
-    /// server.
+    /// Highest sequence number seen so far on a request to recheck this server. Nodes send such requests to
+    /// each other to confirm a failure.
     round: u32,
-    /// Value of `round` (the number of the latest request for peers to recheck the server) when the current
-    /// local check started.
+    /// Value of `round` when the current local check started. It is sent with the result, so that a peer can
+    /// tell whether the check started after its request to recheck the server.
     check_round: u32,
     local: Option<LocalResult>,
     peer_results: BTreeMap<NodeId, PeerResult>,
-    /// Deadline until which this node checks the server even though the cluster has assigned its regular
-    /// health checks to another node.
+    /// This node checks the server until this time, even if another node is assigned to check it.
     check_until: Duration,
     suspicion: Option<Suspicion>,
     ruling: Ruling,
@@ -99,7 +97,7 @@ pub struct Target {
     /// Whether local checks have passed continuously since before the cluster declared the server
     /// down.
     dissents: bool,
-    /// Peers requested to check the server since the cluster's last decision on its health.
+    /// Peers that this node has requested to recheck the server after the cluster declared it down.
     consulted: BTreeSet<NodeId>,
 }
 
@@ -199,8 +197,8 @@ impl Target {
             // The nodes disagree about the server, so each uses its own result and must keep checking.
             None => true,
             Some(_) if self.ruling == Ruling::Held => false,
-            // A node whose own checks contradict the cluster's decision on the server's health keeps
-            // checking.
+            // Keep checking if this node's own results contradict the cluster, for example if they pass while
+            // the cluster considers the server down.
             Some(up) => {
                 // A server that the cluster considers down may be passing local checks without having
                 // reached `rise` yet.
@@ -210,8 +208,8 @@ impl Target {
         }
     }
 
-    /// Records that a local check starts, so that its result counts only for the peers' recheck requests
-    /// (rounds) received so far.
+    /// Records the start of a local check. If a peer requests a recheck after this point, the result of this
+    /// check is too old to answer that request.
     pub fn start_check(&mut self) {
         self.check_round = self.round;
     }
@@ -287,9 +285,9 @@ impl Target {
         let Some(LocalResult { view, .. }) = &self.local else { return };
         let down = view.standing == Standing::Down;
         if view.good {
-            // A passing check cancels the pending request for peers to confirm a failure. The exception is
-            // a server that a runtime API command has marked down and that has not yet passed `rise`
-            // checks.
+            // The check passed, so there is no failure left for peers to confirm. Keep waiting for them only
+            // if the server still counts as down here. That happens when a runtime API command has marked it
+            // down and it has not passed `rise` checks since.
             self.suspicion.take_if(|_| !down);
             return;
         }
@@ -354,8 +352,8 @@ impl Target {
         out: &mut Outputs,
     ) -> Option<Duration> {
         self.flapping.record(ruling, now);
-        // A cluster decision that a server is up carries no check result, because the replicated state does
-        // not store such decisions. Use a matching result from this node or a peer instead.
+        // `found`, the check result behind the decision, is empty when a server comes back up: the cluster
+        // stores nothing about servers that are up. Use a check result from this node or a peer instead.
         let found = if found == Found::default() {
             self.matching_result(ruling.is_up() != Some(false)).unwrap_or_default()
         } else {
@@ -368,8 +366,8 @@ impl Target {
         self.dissents = ruling == Ruling::Down && self.passing_since.is_some();
         match ruling.is_up() {
             Some(up) => {
-                // Keep only the peers' check results that contradict the cluster's new decision on the
-                // server's health, since only those peers continue to send updates.
+                // Peers that agree with the cluster's new decision stop sending check results, so theirs
+                // would go stale. Keep only the results of the peers that disagree.
                 self.peer_results.retain(|_, heard| heard.view.is_sure() == Some(!up));
                 let agrees = |own: &LocalResult| own.view.standing.is_up() == up || !up && !own.view.good;
                 match &mut self.local {
@@ -387,9 +385,10 @@ impl Target {
         failing
     }
 
-    /// Combines local checks with the cluster's decision on the server's health, and returns the state to
-    /// use for load balancing, or `None` to keep the current one. `answered` is the time since the server
-    /// last responded successfully to live traffic.
+    /// Returns the state, such as up or down, that this node should give the server, or `None` for no change.
+    /// The state depends on both the local checks and the cluster's decision.
+    ///
+    /// `answered` is the time since the server last responded successfully to live traffic.
     pub fn resolve(&self, group: &ProbeGroup, answered: Option<Duration>, now: Duration) -> Option<Standing> {
         let good = self.local.as_ref().is_some_and(|own| own.view.good);
         let own = self.local.as_ref().map(|own| own.view.standing);
@@ -401,8 +400,8 @@ impl Target {
             (Ruling::Up | Ruling::Stopping, Some(Standing::Down)) => None,
             (Ruling::Up, Some(Standing::Stopping)) => None,
             (Ruling::Up, Some(Standing::Up)) => Some(Standing::Up),
-            // Apply the cluster's decision that the server is up only once: a runtime command may have
-            // changed the server's state since.
+            // Mark the server up only once per cluster decision. Doing it again would undo a later runtime
+            // API command such as `set server ... health down`.
             (Ruling::Up, None) => self.ruling_pending.then_some(Standing::Up),
             (Ruling::Stopping, _) => Some(Standing::Stopping),
             (Ruling::Down, Some(up)) if up.is_up() && good => {
@@ -416,8 +415,9 @@ impl Target {
         }
     }
 
-    /// Returns whether this node should check the server itself before applying the cluster's recent
-    /// decision that it is down, because the server served traffic within the last check interval.
+    /// Returns true if the cluster has just declared the server down, although the server answered this
+    /// node's traffic within the last check interval. This node then runs its own check before it marks the
+    /// server down.
     pub fn served_recently(&self, answered: Option<Duration>, now: Duration) -> bool {
         self.ruling == Ruling::Down
             && self.local.is_none()

@@ -9,15 +9,15 @@ use std::time::Duration;
 /// Minimum number of servers that must fail together before a node suspects its own connectivity and
 /// distrusts its health checks. A single failure proves nothing.
 const MIN_FAILURES: usize = 2;
-/// Minimum time for which a node distrusts its own checks, in check intervals of the server that triggered
-/// the distrust.
+/// Minimum time for which a node distrusts its own health checks after many servers have failed at once. The
+/// unit is the check interval (`inter`) of the server whose failure started the distrust.
 const MIN_DISTRUST_INTERVALS: u32 = 3;
 
 /// Tracks this node's recent health check failures to decide whether it can trust its own checks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Trust {
-    /// For each server that recently failed this node's check, the time until which that failure counts as
-    /// recent: one check interval after it occurred.
+    /// Servers that recently failed this node's check, each with the time at which the failure is forgotten.
+    /// A failure is remembered for one check interval.
     losses: BTreeMap<TargetId, Duration>,
     distrust: Option<Distrust>,
 }
@@ -26,7 +26,7 @@ pub struct Trust {
 struct Distrust {
     /// Earliest time at which this node may trust its own checks again.
     until: Duration,
-    /// Servers whose failures made this node distrust its own checks, or that have failed since.
+    /// Servers whose failed checks made this node distrust its own results, plus any that failed later.
     lost: BTreeSet<TargetId>,
 }
 
@@ -68,8 +68,11 @@ impl Trust {
         begins
     }
 
-    /// Returns true if this node now trusts its own health checks again. `lost` returns whether a server
-    /// still fails this node's checks although the cluster has not declared it down.
+    /// Makes this node trust its own health checks again if at least half of the failures that caused the
+    /// distrust are resolved. Returns true if it did so.
+    ///
+    /// `lost` returns true for an unresolved failure: the server still fails here, but the cluster has not
+    /// declared it down.
     pub fn reevaluate(&mut self, lost: impl Fn(TargetId) -> bool, now: Duration) -> bool {
         let Some(distrust) = self.distrust.as_mut().filter(|distrust| distrust.until <= now) else {
             return false;

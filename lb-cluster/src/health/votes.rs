@@ -2,13 +2,14 @@
 
 use crate::state::Ruling;
 
-/// Decides a server's cluster-wide health from the numbers of passing, failing and outstanding check
-/// results, or returns `None` if more results are needed. `whole` means that all peers have been queried.
+/// Decides a server's health by counting the nodes whose check passed (`good`), failed (`bad`) or has no
+/// result yet (`pending`). Returns `None` if more results are needed. `whole` is true if all peers were
+/// requested to check the server, and false if only a few were.
 pub fn tally(good: usize, bad: usize, pending: usize, whole: bool) -> Option<Ruling> {
     match (good, bad, pending) {
         (0, 0, _) => None,
-        // Only some peers have been queried so far, and they can declare the server down only unanimously.
-        // A mix of passing and failing results therefore means that the nodes disagree (`Disputed`).
+        // Only a few peers were queried, and their vote must be unanimous. Any mix of passed and failed
+        // checks counts as a dispute.
         (1.., 1.., _) if !whole => Some(Ruling::Disputed),
         // Even if all outstanding checks fail, failures cannot reach a majority, so the server's health is
         // disputed.

@@ -5,7 +5,7 @@ use openssl::sha::sha256;
 use serde::{Deserialize, Serialize};
 use std::fmt::{self, Write};
 
-/// Cluster-wide identifier of a push: the initiating node and a number unique on that node.
+/// Cluster-wide ID of a configuration push: the node that started it, and a number unique on that node.
 pub type PushId = (NodeId, u64);
 
 /// Maximum number of configuration bytes per response.
@@ -69,7 +69,7 @@ pub enum ConfigResponse {
     Noted,
     /// Chunk of the configuration, or `None` if the node does not have it or is busy.
     Piece(Option<Vec<u8>>),
-    /// The version number and health of the configuration that the node runs.
+    /// Which configuration version the node runs, and any problems with it, such as a load error.
     State(TrialStatus),
 }
 
@@ -87,15 +87,14 @@ pub struct CheckResult {
     pub edited: Option<String>,
 }
 
-/// A node's running configuration version and its health. The leader polls this while a pushed version is
-/// on trial.
+/// Which configuration version a node runs, and any problems with it. After a configuration push, the leader
+/// polls this for a trial period to decide whether to roll back.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TrialStatus {
     /// Number of the configuration version that the node runs.
     pub version: u64,
     /// Number of the configuration version that the node failed to load, with the error.
     pub failed: Option<(u64, String)>,
-    /// Description of a backend that has too few servers up under the configuration version that the node
-    /// runs.
+    /// Set if a backend has too few servers up with the new configuration. The text describes that backend.
     pub low: Option<String>,
 }

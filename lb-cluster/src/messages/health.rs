@@ -75,8 +75,8 @@ pub enum Note {
     View {
         /// Server that was checked.
         target: TargetId,
-        /// Sequence number of the latest recheck request (`Doubt`) that the sender had received for this
-        /// server when the check started. It shows the requesting node whether the result is recent enough.
+        /// Sequence number of the last recheck request (`Doubt`) that the sender knew of when this check
+        /// started. The requesting node uses it to ignore checks that started before its request.
         round: u32,
         /// Result of the check.
         view: View,

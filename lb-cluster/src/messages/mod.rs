@@ -1,7 +1,7 @@
-//! Messages that the services built on Raft exchange between nodes, outside the Raft log.
+//! Messages that nodes exchange outside the Raft log, such as health check results and stick table updates.
 //!
-//! They are defined below both `raft`, which carries them, and the services, which handle them. The order of
-//! fields and variants is part of the wire format.
+//! The types have their own module so that `raft`, which carries them, need not import them from the modules
+//! that handle them. The order of fields and variants is part of the wire format.
 
 pub(crate) mod config;
 pub(crate) mod health;

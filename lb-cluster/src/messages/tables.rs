@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 pub struct TableUpdates {
     /// ID of the sender.
     pub from: NodeId,
-    /// Incarnation of the sender. It changes on every restart, when the sender's tables start
-    /// empty.
+    /// Identifies the current run of the sending process. A new value means that the sender has restarted
+    /// with empty stick tables.
     pub life: u64,
     /// Set during a full sync: whether this is its first batch, and whether it is its last.
     pub lesson: Option<(bool, bool)>,
@@ -22,11 +22,12 @@ pub struct TableUpdates {
 pub struct TableUpdatesWithAck {
     /// The table updates.
     pub parcel: TableUpdates,
-    /// Sequence number of the latest batch of stick table updates that the sender has sent in full,
-    /// counting this message, or 0 if unknown.
+    /// Number of the last batch of stick table updates that is completely sent once this message arrives, or
+    /// 0 if unknown.
     pub told: u64,
-    /// Acknowledgement of the receiver's stick table updates: the receiver's incarnation ID (which changes
-    /// on restart) and the number of the last batch received from it. By acknowledging a batch, the sender
-    /// also confirms that it has sent all of its own updates from before that batch arrived.
+    /// Acknowledges the peer's stick table updates. The first value is the peer's run ID, which changes on
+    /// restart. The second is the number of the last batch received from the peer.
+    ///
+    /// Acknowledging batch N also promises that every local update made before N arrived has been sent.
     pub heard: (u64, u64),
 }

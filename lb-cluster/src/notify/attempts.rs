@@ -1,4 +1,4 @@
-//! Decides when the `notify` command is repeated or verified. No I/O.
+//! Decides when to retry the `notify` command and when to run `notify-verify`. No I/O.
 
 use super::Notice;
 use serde::{Deserialize, Serialize};
@@ -10,7 +10,7 @@ const RETRY_DELAY: (Duration, Duration) = (Duration::from_secs(1), Duration::fro
 /// the VIPs.
 const MAX_FAILURES: u32 = 3;
 
-/// Progress of the `notify` command that directs the VIPs' traffic to this node after it has acquired them.
+/// Status of the `notify` command that runs after this node has acquired the VIPs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Progress {
     Pending,
@@ -39,10 +39,11 @@ impl Job {
 /// A job and the delay before it runs.
 type NextJob = (Job, Duration);
 
-/// Retry state of the `notify` command for this node's current acquisition of the VIPs.
+/// Counts the failures of the `notify` and `notify-verify` commands since this node acquired the VIPs, and
+/// schedules their next run.
 #[derive(Debug, Default)]
 pub(super) struct Attempts {
-    /// Interval between verifications, if they are configured.
+    /// Interval between runs of the `notify-verify` command, if one is configured.
     verify: Option<Duration>,
     failures: u32,
 }
@@ -58,12 +59,12 @@ impl Attempts {
         self.failures = 0;
     }
 
-    /// Records the result of `job`, a run of the `notify` or `notify-verify` command. Returns two optional
-    /// values. The first is the progress to report, with the Raft term in which this node acquired the
-    /// VIPs. The second is the next command to run, with its delay.
+    /// Records the result of a `notify` or `notify-verify` run. Returns the status to report, if any, and the
+    /// next command to run, if any. The status is tagged with the Raft term in which this node acquired the
+    /// VIPs.
     pub(super) fn finish(&mut self, job: Job, succeeded: bool) -> (Option<(u64, Progress)>, Option<NextJob>) {
-        // Never repeat the `notify` command for a release of the VIPs: that could undo the command with
-        // which the next holder moved the address to itself.
+        // Never retry `notify` after releasing the VIPs. The next holder may already have routed them to
+        // itself, and a late retry could undo that.
         if matches!(job, Job::Notify(Notice { acquired: false, .. })) {
             return (None, None);
         }

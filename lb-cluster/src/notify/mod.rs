@@ -1,9 +1,11 @@
 //! The `notify` command, which runs when this node acquires or releases the VIPs.
 //!
-//! Invocations run one at a time, in event order, each with a timeout. The privileged monitor process runs
-//! the command and takes its path from the configuration; the worker only reports the events. A failed
-//! `acquired` call is repeated, because in a cloud the command may be the step that routes the VIP to this
-//! node.
+//! Invocations run one at a time, in event order, each with a timeout. lb's privileged parent process (the
+//! monitor) runs the command and takes its path from the configuration. The worker process only reports the
+//! events.
+//!
+//! If the command fails after the VIPs were acquired, it is retried. In a cloud, it may be the step that
+//! routes the VIPs to this node.
 
 mod attempts;
 mod queue;
@@ -32,7 +34,7 @@ pub struct Command {
     pub addresses: Vec<IpAddr>,
 }
 
-/// Configuration of the `notify-verify` command, which checks that the VIPs lead to this node.
+/// Configuration of the `notify-verify` command, which checks that traffic to the VIPs reaches this node.
 #[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Verification {

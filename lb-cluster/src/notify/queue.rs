@@ -31,8 +31,8 @@ pub(super) struct Queue {
 }
 
 impl Queue {
-    /// Queues `notice` unless it repeats the current state. On overflow, drops the two oldest notifications
-    /// (an acquisition and a release), which later ones supersede.
+    /// Queues `notice` unless it repeats the previous notification. If the queue overflows, drops the two
+    /// oldest entries: one "acquired" and one "released", which cancel out.
     pub(super) fn push(&mut self, notice: Notice) {
         if self.last == Some(notice) || self.last.is_none() && !notice.acquired {
             return;

@@ -28,9 +28,11 @@ const MAX_PACKET_SIZE: usize = 32;
 pub(crate) enum RunnerEvent {
     /// Progress of the `notify` command for the VIP acquisition in the given Raft term.
     Progress(u64, Progress),
-    /// The `notify` command is due to be retried or verified for the VIP acquisition in the given Raft
-    /// term. The node must first confirm that it still holds the VIPs, by sending its notification again.
-    /// Otherwise a node that was paused could run the command and take the VIPs back from the new holder.
+    /// It is time to retry `notify` or to run `notify-verify`. The value is the Raft term in which the node
+    /// acquired the VIPs.
+    ///
+    /// The command runs only once the node has resent its "acquired" notification, to confirm that it still
+    /// holds the VIPs. Otherwise a node that was paused could take them back from the new holder.
     Due(u64),
 }
 
@@ -44,8 +46,8 @@ pub fn pair() -> io::Result<(Sender, OwnedFd)> {
     Ok((Sender { socket: ours, runner: None }, theirs))
 }
 
-/// Sending end of the notification channel. If it owns the runner thread, dropping it waits for the
-/// pending notifications to be processed.
+/// Sends notifications to the thread that runs the `notify` command. If this sender owns that thread,
+/// dropping it blocks until the pending notifications have been processed.
 #[derive(Debug)]
 pub struct Sender {
     socket: OwnedFd,

@@ -1,10 +1,11 @@
-//! Maintains the roster of nodes allowed to connect: the cluster's members or, before bootstrap, the
+//! Maintains the list of nodes allowed to connect. These are the cluster's members or, before bootstrap, the
 //! configured nodes.
 //!
-//! A voter that missed the addition of a node would refuse that node's connections, and so never receive
-//! its vote requests or log entries. If that voter is needed for a quorum, no leader could ever be elected.
-//! A node without a leader therefore queries its known peers for their member lists and admits those
-//! members too, until it has contact with a leader that is in its own member list.
+//! A node's own member list can be out of date. Suppose that A was down while B joined. A would refuse B's
+//! connections, including its vote requests. If the quorum needs A, no leader could ever be elected.
+//!
+//! A node without a leader therefore fetches its peers' member lists and admits those nodes too. It does so
+//! until it has contact with a leader that is in its own member list.
 
 use super::listing;
 use super::network::{Request, Response, send_request};
@@ -80,9 +81,8 @@ pub(super) async fn discover_members(
         let status = Status::of(&metrics.borrow_watched());
         let last = *heard.lock().unwrap_or_else(PoisonError::into_inner);
         let has_leader = status.role == Role::Leader || last.is_some_and(|last| since(last) < election);
-        // Without a leader, query the peers for their member lists frequently. A node that is not a member
-        // yet does so too, because it must accept connections from the leader, which its configuration may
-        // not list.
+        // Without a leader, fetch the peers' member lists frequently. This also helps a node that is waiting
+        // to join: it must accept the leader's connection even if its configuration does not list the leader.
         tick.set_period(if has_leader { IDLE_INTERVAL } else { QUERY_INTERVAL });
         if has_leader {
             links.clear();
@@ -91,8 +91,8 @@ pub(super) async fn discover_members(
             }
             continue;
         }
-        // After `cluster recover`, do not query the configured nodes: they include the dropped members,
-        // which would report each other as members and so be admitted again.
+        // After `cluster recover`, query only the current members. The configuration still lists the removed
+        // nodes. They would report each other as members, and this node would then accept their connections.
         let is_recovered = super::recovery::is_recovered(&metrics.borrow_watched());
         let others: BTreeMap<_, _> = status
             .seats

@@ -24,8 +24,8 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 /// Result of checking the bootstrap preconditions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum BootstrapCheck {
-    /// No conflict was found. Contains the initial members, the first of which initialises the
-    /// cluster.
+    /// Nothing prevents creating the cluster. Contains the nodes that responded, which become its initial
+    /// members.
     Ready(BTreeMap<NodeId, Member>),
     /// The named node is already in a cluster, so this node must wait to be added.
     Exists(String),
@@ -66,8 +66,8 @@ pub(super) fn first(founders: &BTreeMap<NodeId, Member>, preferred: &[String]) -
     best.map(|(node, _)| *node)
 }
 
-/// Polls the configured nodes until this node initialises a cluster or is added to one. The most
-/// preferred node initialises it and thereby becomes the first leader.
+/// Polls the configured nodes until this node has created a cluster or been added to one. The node that ranks
+/// highest in `preferred` creates the cluster and becomes its first leader.
 pub(super) async fn bootstrap_cluster(
     raft: Raft,
     caller: Caller,
@@ -114,8 +114,8 @@ pub(super) async fn bootstrap_cluster(
             )),
         };
         last = if why == last.0 { (last.0, last.1 + 1) } else { (why, 1) };
-        // Warn only if several attempts fail for the same reason. A peer may report an existing cluster
-        // merely because that cluster was just created and is about to include this node.
+        // Warn only after several attempts have failed for the same reason. A single failure can be harmless:
+        // a peer may have just created the cluster, and this node is about to learn that it is a member.
         if let (Some(why), ATTEMPTS_BEFORE_WARNING) = &last {
             events.tell(Severity::Warning, format!("{why}."));
         }

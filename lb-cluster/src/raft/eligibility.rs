@@ -48,8 +48,8 @@ pub(crate) enum Rank {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SelfReport {
     pub(crate) rank: Rank,
-    /// Whether the node holds the VIPs without a quorum. This is possible only in a two-node cluster (pair
-    /// mode), where a tie-breaker host stands in for the quorum.
+    /// Whether the node holds the VIPs without a quorum. Only a two-node cluster (`pair` mode) allows this,
+    /// and only while the node can ping a third host, the tie-breaker.
     pub(crate) holds_alone: bool,
     /// Whether the node holds the VIPs and its `notify` command, if any, has succeeded.
     pub(crate) serving: bool,
@@ -94,8 +94,8 @@ impl Eligibility {
         self.0.urgent.send_if_modified(|before| std::mem::replace(before, urgent) != urgent);
     }
 
-    /// Answers a peer's query with this node's report on its ability to hold the VIPs, and triggers a
-    /// refresh of the report for the next query.
+    /// Returns this node's report on its ability to hold the VIPs, in response to a peer's query. Also
+    /// triggers a refresh of the report, so that the next query gets a newer one.
     pub(super) fn handle_query(&self) -> SelfReport {
         self.0.queried.notify_one();
         let mut reports = self.lock();
@@ -131,7 +131,8 @@ impl Eligibility {
     }
 }
 
-/// Polls the other non-witness voters whenever this node is the leader.
+/// While this node is the leader, polls the other voters on their ability to hold the VIPs. Skips witnesses,
+/// which only vote.
 pub(super) async fn poll_peers(
     metrics: WatchReceiverOf<Types, RaftMetrics<Types>>,
     mut roles: WatchReceiverOf<Types, RaftServerMetrics<Types>>,
@@ -157,9 +158,9 @@ pub(super) async fn poll_peers(
             eligibility.lock().peers.clear();
             continue;
         }
-        // Stop polling peers once this leader has lost its quorum. In two-node (`pair`) mode, receiving a
-        // query keeps the peer from taking over the VIPs, and a leader that gets no responses must not
-        // block that takeover.
+        // A leader that has lost its quorum must stop polling. In a two-node cluster (`pair` mode), the peer
+        // does not take over the VIPs while queries keep arriving. A leader that can send but not receive
+        // would thus block the failover.
         if status.settled && status.quorum_acked.is_none_or(|acked| since(acked) > election) {
             continue;
         }

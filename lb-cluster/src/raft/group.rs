@@ -1,11 +1,11 @@
-//! VIP groups that different nodes can hold (the `spread` setting). Each group is a separate Raft instance
-//! on the same nodes. The main cluster's leader cannot grant the groups' leases instead, because they must
-//! survive its failure.
+//! VIP groups, which let different nodes hold different VIPs (the `spread` setting). Each group runs its own
+//! Raft instance on the same nodes, so that a failure of the main cluster's leader does not affect the other
+//! groups' leases.
 //!
-//! A VIP has at most one holder even during a rolling restart that changes how VIPs are divided into
-//! groups. A holder needs a quorum of nodes that use the same division, and any two quorums share a node.
-//! That node must have restarted to change its division, and after a restart it stays out of elections for
-//! longer than any lease. The old holder's lease therefore expires before a new holder can be elected.
+//! A VIP has at most one holder even while a rolling restart changes the grouping. The old holder needs a
+//! quorum with the old grouping, and the new holder needs one with the new grouping. These quorums share a
+//! node, which must have restarted in between. A restarted node stays out of elections for longer than any
+//! lease lasts. The old lease therefore expires before the new holder can be elected.
 //!
 //! All groups share one thread and one port. A hash of the settings, sent in the connection handshake,
 //! selects the group. The groups' membership follows the main cluster's (`cluster::members`).
@@ -74,7 +74,7 @@ impl PreparedGroup {
             election: cluster.election,
             succession: cluster.succession,
             preferred: group.preferred.clone(),
-            // Suppress this group's events, because the main cluster's Raft node already reports missing
+            // Do not log events for this VIP group. The main Raft instance already logs the same missing
             // peers and disk problems.
             events: Events::quiet(),
             counts: Arc::clone(&cluster.counts),
@@ -93,7 +93,8 @@ impl PreparedGroup {
         &self.basis.settings
     }
 
-    /// Starts the group's Raft node, sharing the main node's listener.
+    /// Starts this VIP group's Raft instance. It accepts connections on the same port as the main Raft
+    /// instance.
     pub(crate) async fn start(self, doors: ServiceRegistry<Service>) -> Result<Node, Error> {
         let Self { basis, directory, store, replica, .. } = self;
         let writer = Writer::start(store, basis.settings.events.clone())?;

@@ -1,16 +1,16 @@
-//! Authorises votes in an election that a leadership transfer has triggered.
+//! Decides whether to vote for a candidate that claims to be the target of a leadership transfer.
 //!
-//! Such a vote may be granted before the leader's lease expires, so it bypasses the leases that keep two
-//! nodes from holding a VIP at once. openraft grants it to any candidate that sets the transfer flag in its
-//! vote request. lb also requires that the leader has named that candidate as its successor.
+//! Normally, a node refuses to vote until the leader's lease has expired, which keeps two nodes from holding
+//! a VIP at once. openraft skips that rule for any candidate that sets the transfer flag in its vote request.
+//! lb adds a condition: the leader must have named that candidate as its successor.
 
 use crate::runtime::{now, since, timeout};
 use crate::state::NodeId;
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
-/// Maximum time for which a vote request that claims a leadership transfer is held back, waiting for the
-/// leader's message that names the candidate as its successor.
+/// In a leadership transfer, the successor's vote request can arrive before the leader's announcement of the
+/// transfer. The request waits at most this long for the announcement.
 const ANNOUNCEMENT_WAIT: Duration = Duration::from_millis(50);
 
 /// Most recent leadership transfer announced by a leader.

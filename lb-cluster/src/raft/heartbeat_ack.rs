@@ -1,12 +1,13 @@
-//! Acknowledges heartbeats while the local disk is stalled.
+//! Lets a follower acknowledge heartbeats while its disk is stalled.
 //!
-//! openraft holds back every `AppendEntries` response until all accepted entries are on disk. A follower
-//! with a stalled disk would thus stop acknowledging heartbeats and could make the leader's VIP lease
-//! expire, although a heartbeat promises nothing about those entries.
+//! openraft sends no successful `AppendEntries` response until all accepted entries are on disk. That
+//! includes responses to heartbeats, which promise nothing about those entries. A stalled follower disk could
+//! thus make the leader's VIP lease expire.
 //!
-//! openraft does respond at once to a request that it *rejects*. This module therefore replaces the
-//! heartbeat with a request that cannot match the log. A conflict response shows that openraft has accepted
-//! the leader and renewed its promise not to elect another, so the module reports success to the leader.
+//! However, openraft *rejects* a request without waiting for the disk. This module therefore passes openraft
+//! a request with an impossible log index in place of the heartbeat. If openraft reports a log conflict, it
+//! has still accepted the leader and renewed its promise not to elect another. That is all that a heartbeat
+//! needs, so this module sends the leader a success response.
 
 use super::{Raft, Types};
 use crate::store::Writer;
@@ -23,8 +24,8 @@ const SLOW_WRITE: Duration = Duration::from_millis(10);
 /// Log index beyond the end of any log, used to make an `AppendEntries` request conflict.
 const UNREACHABLE_INDEX: u64 = u64::MAX / 2;
 
-/// The Raft vote (term and node ID) of a leader, and the last entry from that leader's log that is known to
-/// be on this node's disk.
+/// A leader, identified by its Raft vote (term and node ID), and the last of its log entries that this node
+/// has written to disk.
 type Durable = (VoteOf<Types>, Option<LogIdOf<Types>>);
 
 /// Handler of `AppendEntries` requests.
@@ -36,8 +37,8 @@ impl HeartbeatAck {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Passes `request` to Raft and returns the response. If the disk is stalled but all entries that the
-    /// request refers to are already on it, responds without waiting for the disk.
+    /// Passes `request` to Raft and returns the response. Does not wait for a stalled disk if the request
+    /// needs no write, as with a heartbeat whose preceding log entries are already on disk.
     pub(super) async fn append_entries(
         &self,
         raft: &Raft,

@@ -1,6 +1,6 @@
-//! Alternating heartbeat schedule. The leader and half of its followers form a quorum, so while all
-//! followers respond, each heartbeat goes to one half in turn. Every heartbeat still renews the leader's
-//! lease, with half as many messages.
+//! Halves the number of heartbeat messages. The leader and half of its followers already form a quorum, which
+//! is enough to renew the leader's lease. Heartbeats therefore alternate between the two halves, as long as
+//! all followers respond.
 
 use super::Types;
 use crate::state::NodeId;
@@ -9,8 +9,8 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// Number of heartbeat rounds that go to all followers, instead of alternating halves, after a follower
-/// fails to respond in time.
+/// Heartbeats normally go to only half of the followers. After a follower fails to respond in time, this many
+/// heartbeats go to all of them.
 const FULL_ROUNDS_AFTER_MISS: u32 = 20;
 
 /// Shared handle to a leader's heartbeat schedule.
@@ -19,8 +19,8 @@ pub(super) struct HeartbeatSchedule(Arc<Mutex<ScheduleState>>);
 
 #[derive(Debug, Default)]
 struct ScheduleState {
-    /// Whether every heartbeat must go to all followers, because the heartbeat interval is too close to the
-    /// election timeout for a follower to miss every second one.
+    /// Whether every heartbeat must go to all followers. Set if the election timeout is so short that a
+    /// follower that received only every second heartbeat might start an election.
     never_skip: bool,
     /// Remaining number of heartbeats that go to all followers.
     full_rounds_left: u32,
@@ -33,8 +33,8 @@ struct ScheduleState {
 }
 
 impl HeartbeatSchedule {
-    /// Creates a schedule. Followers are skipped only if each still receives three heartbeats per
-    /// maximum election timeout.
+    /// Creates a schedule. It sends each follower only every second heartbeat, provided that this leaves at
+    /// least three heartbeats per `election`, the maximum election timeout.
     pub(super) fn new(heartbeat: Duration, election: Duration) -> Self {
         Self(Arc::new(Mutex::new(ScheduleState {
             never_skip: heartbeat * 2 * 3 > election,
@@ -52,7 +52,8 @@ impl HeartbeatSchedule {
         self.lock().start_round(others);
     }
 
-    /// Returns whether to skip `node` in the current round. Returns true at most once per round.
+    /// Returns whether `node` is left out of the current heartbeat. Only the first call for that node and
+    /// heartbeat can return true.
     pub(super) fn should_skip(&self, node: NodeId) -> bool {
         self.lock().skipped.remove(&node)
     }
@@ -76,9 +77,9 @@ impl ScheduleState {
     }
 }
 
-/// Returns the other voters if a heartbeat may go to only half of them, that is, if half of them plus this
-/// node form a quorum. That requires an odd number of voters and no joint consensus. Otherwise returns an
-/// empty list.
+/// Returns the other voters, between whose two halves the heartbeats alternate. Returns an empty list if the
+/// number of voters is even or the cluster is in joint consensus. In those cases, half of the followers plus
+/// the leader may not be a quorum.
 pub(super) fn others(metrics: &RaftMetrics<Types>) -> Vec<NodeId> {
     let [voters] = metrics.membership_config.membership().get_joint_config().as_slice() else {
         return Vec::new();
@@ -91,7 +92,7 @@ pub(super) fn others(metrics: &RaftMetrics<Types>) -> Vec<NodeId> {
 mod tests {
     use super::*;
 
-    /// Starts a round and returns the IDs of the nodes that receive the heartbeat.
+    /// Simulates one heartbeat and returns the IDs of the nodes that receive it.
     fn beat(schedule: &HeartbeatSchedule, others: &[NodeId]) -> Vec<u64> {
         schedule.start_round(others);
         others.iter().filter(|node| !schedule.should_skip(**node)).map(|node| node.0).collect()

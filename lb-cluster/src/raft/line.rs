@@ -71,8 +71,8 @@ impl Line {
         full_sync_requested(answer)
     }
 
-    /// Sends the peer a message about a VIP handover. Returns true if the peer forwards the packets of this
-    /// node's draining connections to this node.
+    /// Sends the peer a message about this node's handover of the VIPs. Returns true if the peer agrees to
+    /// relay the packets of the connections that this node still serves.
     ///
     /// # Errors
     /// Fails if no response arrives within `limit` or the peer does not support such relaying.
@@ -103,7 +103,7 @@ impl Line {
         )
     }
 
-    /// Runs a module's runtime API command on the peer.
+    /// Runs a runtime API command, such as `purge cache`, on the peer.
     ///
     /// # Errors
     /// Returns the reason why the command failed there or was not confirmed within `limit`.

@@ -86,9 +86,9 @@ impl Machine {
         self.replica.applied()
     }
 
-    /// Persists a snapshot and waits until it is durable, because Raft may then purge the log entries that
-    /// it covers. Does nothing if a newer snapshot is stored: the entries between the two may already be
-    /// purged.
+    /// Writes a snapshot to disk and waits until it is durable. Raft may then purge the log entries that it
+    /// covers. Never overwrites a newer snapshot, because the entries needed to catch up with it may already
+    /// be purged.
     async fn save_snapshot(&self, snapshot: Applied) -> io::Result<()> {
         let _turn = self.snapshot_lock.lock().await;
         let kept =

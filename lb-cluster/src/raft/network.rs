@@ -30,9 +30,9 @@ use std::time::{Duration, Instant};
 
 /// Size of a snapshot chunk, in bytes.
 pub(super) const SNAPSHOT_CHUNK_SIZE: usize = 512 << 10;
-/// Timeout per snapshot chunk, as a multiple of the maximum election timeout. It is short because the
-/// receiver may be needed for a quorum, and the cluster should recover from any message loss within five
-/// election timeouts.
+/// Timeout for sending one snapshot chunk, in maximum election timeouts. A lost chunk must be noticed
+/// quickly, because the quorum may depend on the receiver. The cluster should recover from any lost message
+/// within five election timeouts.
 const CHUNK_TIMEOUT_FACTOR: u32 = 3;
 
 /// Time for which a connection stays available for reuse after openraft has dropped the client that owned
@@ -63,8 +63,8 @@ pub(super) enum Request {
     Propose(Decision),
     /// Queries whether the node is healthy. Versions before 0.3 use this instead of `Eligibility`.
     Condition,
-    /// Proposed log entry that a node forwards to the leader. Unlike with `Propose`, the sender may retry,
-    /// so the response distinguishes failures that had no effect.
+    /// Proposed log entry that a node forwards to the leader and may retry. The leader responds with `Vain`
+    /// if the entry was certainly not committed.
     Agree(Decision),
     /// Requests the leader's read index.
     ReadPlace,
@@ -113,14 +113,14 @@ pub(super) enum Response {
     /// Log index and outcome of a committed proposal.
     Agreed(u64, Outcome),
     ReadPlace(u64),
-    /// The request had no effect, for the given reason.
+    /// The leader refused or failed to carry out the request, for the given reason.
     Vain(String),
     Health(Frame),
     Members(Vec<Member>),
     /// True if the responder requests a full sync of the stick tables.
     Shared(bool),
-    /// Response to a VIP handover message: true if the responding node will forward the packets of the
-    /// requesting node's draining connections to the requesting node.
+    /// Response to a node that is handing over the VIPs. True if the responder will relay the packets of that
+    /// node's remaining connections.
     Departed(bool),
     Compared(SyncMessage),
     File(ConfigResponse),
@@ -128,7 +128,7 @@ pub(super) enum Response {
     MembershipChanged(NodeId),
     Eligibility(SelfReport),
     Fenced,
-    /// Result of a `Command`.
+    /// Result of the runtime API command sent in `Request::Command`.
     Executed(Result<(), String>),
 }
 
@@ -168,9 +168,9 @@ pub(super) struct Network {
     pub(super) idle: IdleConnections,
 }
 
-/// Idle connections to peers, each with the time at which openraft dropped the network client that owned
-/// it. They are kept for reuse because openraft creates a new client for each vote request, and the vote
-/// timeout is too short to open a new connection to a distant node.
+/// Idle connections to peers, each with the time at which it became idle. openraft creates a new client for
+/// every vote request. Connecting to a distant node can take longer than the vote timeout, so new clients
+/// reuse these connections.
 type IdleConnections = Arc<Mutex<BTreeMap<NodeId, (Instant, Connection)>>>;
 
 fn lock(idle: &IdleConnections) -> MutexGuard<'_, BTreeMap<NodeId, (Instant, Connection)>> {

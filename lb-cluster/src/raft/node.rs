@@ -103,8 +103,8 @@ impl Node {
         Status::of(&self.metrics.borrow_watched())
     }
 
-    /// Refreshes the cached Raft `status` if Raft has signalled a change (`has_changed`) or has stopped. A
-    /// leader always refreshes it, because its acknowledgement times advance without such a signal.
+    /// Updates the caller's cached `status` if `has_changed` is set or Raft has stopped. On a leader, always
+    /// updates it, because the times of the followers' acknowledgements change without setting `has_changed`.
     pub(crate) fn refresh_status(&self, status: &mut Status, has_changed: bool) {
         let metrics = self.metrics.borrow_watched();
         if has_changed || status.role == Role::Leader || metrics.running_state.is_err() {
@@ -134,8 +134,8 @@ impl Node {
         *self.last_leader_contact.lock().unwrap_or_else(PoisonError::into_inner) = None;
     }
 
-    /// Sends a heartbeat to the followers. While all of them respond, each heartbeat goes to only half of
-    /// them in turn, because that half and the leader already form a quorum.
+    /// Sends a heartbeat. While all followers respond, heartbeats alternate between two halves of them,
+    /// because one half plus the leader is a quorum.
     pub(crate) fn send_heartbeat(&self) {
         self.heartbeat_schedule.start_round(&heartbeat_schedule::others(&self.metrics.borrow_watched()));
         // Do not wait if Raft's command queue is full, because Raft is then about to contact the followers
@@ -263,9 +263,10 @@ impl Node {
         }
     }
 
-    /// Waits until `successor` and a quorum have written a log entry that they lacked at the time of
-    /// the call. This proves that their disks work, without which `successor` could not be elected.
-    /// Returns false if this node is not the leader; the caller provides the timeout.
+    /// Checks that `successor` could win an election, which needs working disks on it and on a quorum. Tests
+    /// the disks by waiting until these nodes have written a new log entry.
+    ///
+    /// Returns false if this node is not the leader. The caller must apply a timeout.
     pub(crate) async fn confirm_electable(&self, successor: NodeId) -> bool {
         let has_entry = |metrics: &RaftMetrics<Types>, index: u64| {
             let matched = metrics.replication.as_ref().and_then(|all| *all.get(&successor)?);
@@ -274,8 +275,8 @@ impl Node {
         };
         let mut metrics = self.raft.metrics();
         let last = metrics.borrow_watched().last_log_index.unwrap_or(0);
-        // If the last log entry has reached neither the successor nor a quorum, wait for it instead of
-        // appending a no-op entry, so that repeated attempts at a leadership transfer do not fill the write
+        // Testing the disks needs a log entry that neither the successor nor a quorum has written yet. Use
+        // the last entry if it qualifies. Appending a no-op entry on every attempt could fill the write
         // queue.
         let is_outstanding = has_entry(&metrics.borrow_watched(), last) == (false, false);
         let write = async {
@@ -290,9 +291,8 @@ impl Node {
             }
             true
         };
-        // Return as soon as the successor and a quorum have the entry, or the write fails. Do not wait for
-        // `write` to succeed: it may also wait for this node's own disk, which the successor's election
-        // does not need.
+        // Use `write` only to detect failure. Its success may depend on this node's own disk, which does not
+        // matter for electing the successor.
         tokio::select! {
             biased;
             false = write => false,
@@ -375,8 +375,8 @@ impl Changes {
     }
 }
 
-/// Returns whether `decision` is small enough that a full batch of Raft log entries of its size fits in one
-/// transport frame.
+/// Returns whether `decision` is small enough for a Raft log entry. The limit ensures that a full
+/// `AppendEntries` request fits in one transport frame.
 pub(super) fn fits_in_entry(decision: &Decision) -> bool {
     encode(decision).is_ok_and(|bytes| bytes.len() <= MAX_DECISION_SIZE)
 }

@@ -1,5 +1,5 @@
-//! Start-up preparation: every step that can fail because of operator error or that needs
-//! privileges the process later drops. Spawns no threads.
+//! Start-up steps that run before the process drops its privileges, such as binding the cluster port. Steps
+//! that can fail because of an operator's mistake also run here. Spawns no threads.
 
 use super::encoding::decode;
 use super::{Error, Group, PreparedGroup, Replica, Service};
@@ -27,8 +27,8 @@ const SNAPSHOT_INTERVAL_ENTRIES: u64 = 1000;
 /// Number of Raft log entries kept after a snapshot, so that a lagging follower can catch up without
 /// receiving the snapshot.
 const ENTRIES_KEPT_AFTER_SNAPSHOT: u64 = 500;
-/// Smallest allowed value for the upper end of the election timeout range. With less, a loaded machine
-/// would miss lease renewals and drop the VIPs.
+/// The maximum election timeout must be at least this long. With a shorter one, a busy machine would fail to
+/// renew its lease in time and drop the VIPs.
 pub const MIN_ELECTION: Duration = Duration::from_millis(300);
 
 /// Configuration of a cluster node.
@@ -49,8 +49,8 @@ pub struct Settings {
     pub heartbeat: Duration,
     /// Minimum and maximum of the randomised election timeout.
     pub election: (Duration, Duration),
-    /// Delay before a new leader acquires the VIPs, in case the previous holder keeps responding on them
-    /// after its lease has expired. Must be equal on all nodes.
+    /// Delay before a new leader acquires the VIPs. It is a safety margin in case the previous holder is slow
+    /// to release them when its lease expires. Must be equal on all nodes.
     pub succession: Duration,
     /// Names of the preferred VIP holders, most preferred first. Such a node takes the VIPs back once it is
     /// healthy.
@@ -108,8 +108,8 @@ impl Prepared {
         Ok(Self { setup, listener, directory, store, groups, doors, replica })
     }
 
-    /// Lets a different node hold each VIP group. The cluster's Raft leader holds the first group. Each
-    /// further group gets its own Raft instance and log, whose leader holds that group.
+    /// Splits the VIPs into `groups`, which different nodes can hold. The cluster's Raft leader holds the
+    /// first group. Every other group runs its own Raft instance and is held by that instance's leader.
     ///
     /// # Errors
     /// Fails if a group's log is corrupt or not writable.
@@ -123,8 +123,8 @@ impl Prepared {
         Ok(self)
     }
 
-    /// Takes the additional VIP groups. Also returns the registry of services on the cluster port, which
-    /// the Raft instances of all groups share.
+    /// Takes the VIP groups that run their own Raft instance. Also returns the registry through which these
+    /// instances share the cluster port.
     pub(crate) fn take_groups(&mut self) -> (Vec<PreparedGroup>, ServiceRegistry<Service>) {
         (std::mem::take(&mut self.groups), self.doors.clone())
     }
@@ -152,9 +152,11 @@ impl NodeSetup {
         Ok(Self { raft_identity: settings.cluster.clone(), settings, config, node, contents })
     }
 
-    /// Returns the longest leader lease that this node may have granted before it restarted: the larger of
-    /// the maximum election timeouts of this run and the previous one. A restarted voter has forgotten
-    /// those leases, so it must stay out of elections until they have expired, even on a slow clock.
+    /// Returns how long a leader lease from before this node's restart can last. This is the maximum election
+    /// timeout of this run or the previous one, whichever is larger.
+    ///
+    /// A restarted voter has forgotten such leases. It must stay out of elections until they have expired,
+    /// even on a slow clock.
     pub(super) fn longest_lease(&self) -> io::Result<Duration> {
         let before = self.contents.fact(Fact::Election).map(decode::<Duration>).transpose()?;
         Ok(before.unwrap_or_default().max(self.settings.election.1))
@@ -207,8 +209,8 @@ fn config(settings: &Settings) -> Result<Config, Error> {
         enable_pre_vote: Some(true),
         enable_leader_restore: Some(false),
         backoff: "20ms 50ms 100ms ...200ms".to_owned(),
-        // Make a leader that has lost its quorum pause its heartbeats periodically. Otherwise a leader that
-        // can send but not receive would keep the other nodes from electing a new one.
+        // Make a leader without a quorum pause its heartbeats periodically. If it can send but not receive,
+        // its heartbeats would otherwise keep the followers from ever electing a new leader.
         quorum_loss_probe_interval: Some(2 * millis(max)),
         max_payload_entries: ENTRIES_PER_REQUEST,
         snapshot_policy: SnapshotPolicy::LogsSinceLast(SNAPSHOT_INTERVAL_ENTRIES),

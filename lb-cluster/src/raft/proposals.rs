@@ -1,4 +1,4 @@
-//! Proposals with retries, and read index queries. Both are forwarded to the leader.
+//! Submits log entries to the Raft leader, retrying on failure, and fetches the leader's read index.
 
 use super::network::{Request, Response, send_request};
 use super::node::{Node, fits_in_entry};
@@ -13,8 +13,8 @@ use openraft::errors::{ClientWriteError, LinearizableReadError, RaftError};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-/// Reason for refusing proposals while the leader's write queue is filling up. A full queue would
-/// block Raft, and with it the heartbeats that renew the VIP lease.
+/// Error message with which the leader refuses proposals while its queue of disk writes is filling up. A full
+/// queue would block Raft, including the heartbeats that renew the VIP lease.
 pub(super) const DISK_STALLED: &str = "the disk of the leader's data-dir is stalled";
 /// Delay before retrying a failed proposal or read index query.
 const RETRY_DELAY: Duration = Duration::from_millis(20);
@@ -72,8 +72,8 @@ impl LinkPool {
         idle.push((node, link));
     }
 
-    /// Sends a request over a pooled connection. An error includes whether the request may have
-    /// been delivered.
+    /// Sends a request over a pooled connection. On error, the `bool` is true if the peer may have received
+    /// the request.
     async fn request(
         &self,
         caller: &Caller,
@@ -203,8 +203,8 @@ impl Node {
     /// for a leader.
     pub(super) fn is_isolated(&self) -> bool {
         let status = self.status();
-        // A newly elected leader has not been acknowledged by a quorum yet, so its last contact with the
-        // previous leader also counts as contact with the cluster.
+        // Use the later of two times: the last quorum acknowledgement and the last message from a leader. A
+        // newly elected leader has only the latter, from its predecessor.
         let heard = status.quorum_acked.max(self.leader_heard());
         let others = status.seats.iter().filter(|seat| seat.voter).count() > 1;
         let limit = self.election * ISOLATION_TIMEOUTS;

@@ -2,12 +2,14 @@
 //! own. It then *fences* each former member that returns, by sending it a [`Fence`] notice with the new
 //! membership.
 //!
-//! The recovering node and each fenced node append a membership entry to their local log in the name of a
-//! leader that does not exist, so the stored format needs no change. Each recovery starts a new *epoch* by
-//! raising the Raft term to the next multiple of `TERMS_PER_EPOCH`. A node is stale if its membership dates
-//! from an earlier epoch than that of the notice's sender. A fenced node is no longer a voter. Its log is
-//! also ahead of those of the remaining stale nodes, so it refuses to vote for them and cannot help them to
-//! revive the old cluster.
+//! The recovering node and each fenced node append the new membership to their own Raft log. The entry looks
+//! as if a leader had sent it, so the stored format needs no change.
+//!
+//! Each recovery starts a new *epoch* by raising the Raft term to the next multiple of `TERMS_PER_EPOCH`. A
+//! node obeys a notice only if its own membership dates from an earlier epoch.
+//!
+//! A fenced node cannot help to revive the old cluster. It is no longer a voter, and it refuses to vote for
+//! unfenced former members because its log is ahead of theirs.
 
 use super::network::{Request, send_request};
 use super::{Error, Node, Raft, Replica, Status, Types};
@@ -29,12 +31,11 @@ use std::time::Duration;
 const TERMS_PER_EPOCH: u64 = 1_000_000_000;
 /// ID of the non-existent leader in whose name recovery appends log entries. Real IDs are never zero.
 const FICTITIOUS_LEADER: NodeId = NodeId(0);
-/// Interval between attempts to notify former members that the cluster was recovered without them. It is
-/// shorter than the time that restarted nodes need to elect a leader, so that they are notified first.
+/// Interval at which former members are notified that the cluster was recovered without them. It is short, so
+/// that restarted former members get the notice before they can elect a leader of their own.
 const FENCE_INTERVAL: Duration = Duration::from_millis(100);
 const FENCE_TIMEOUT: Duration = Duration::from_millis(250);
-/// Interval at which a node that has no former members to notify of a recovery checks again whether there
-/// are any.
+/// Interval at which a node checks whether `cluster recover` has removed members that it must notify.
 const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 /// Number of election timeouts that `recover` waits to be certain that the quorum is lost.
 const CONFIRMATION_TIMEOUTS: u32 = 5;
@@ -103,9 +104,8 @@ pub(super) async fn handle_fence(raft: &Raft, fence: Fence) -> Result<(), String
     force_membership(raft, term, fence.members, None).await
 }
 
-/// Durably appends a membership entry with Raft term `term` to the local log, making `members` the voters.
-/// If `decision` is given, it is appended first as a normal entry, and both entries are marked as
-/// committed.
+/// Makes `members` the voters without a Raft quorum, by writing a membership entry with term `term` directly
+/// to the local log. If `decision` is given, writes it just before that entry and marks both as committed.
 async fn force_membership(
     raft: &Raft,
     term: u64,
@@ -130,8 +130,8 @@ async fn force_membership(
     }
 }
 
-/// Repeatedly notifies every member that `cluster recover` removed, and that has not been added again, that
-/// it no longer belongs to the cluster.
+/// Keeps notifying the nodes removed by `cluster recover` that they no longer belong to the cluster. Stops
+/// notifying a node once it has been added again.
 pub(super) async fn fence_former_members(
     raft: Raft,
     caller: Caller,
@@ -144,8 +144,8 @@ pub(super) async fn fence_former_members(
         let status = Status::of(&metrics);
         let is_same = |one: &Member, other: &Member| one.name == other.name && one.address == other.address;
         let mut former = replica.look(|state, _| state.former_members());
-        // After a recovery, also notify the configured nodes that are not recorded as former members. They
-        // may have joined the old cluster after the last entry in the recovered node's log.
+        // After a recovery, also notify configured nodes that the Raft log does not list as former members.
+        // This node's log may have been out of date, so they may have joined the old cluster unnoticed.
         let unrecorded = listed.iter().filter(|member| !former.iter().any(|known| is_same(known, member)));
         let unrecorded: Vec<Member> = unrecorded.filter(|_| is_recovered(&metrics)).cloned().collect();
         former.extend(unrecorded);
@@ -157,8 +157,8 @@ pub(super) async fn fence_former_members(
                 .collect();
         }
         if status.removed || links.is_empty() {
-            // After a restart, the list of former members to notify may be empty only because its log entry
-            // has not been applied yet. In that case, check again soon.
+            // Just after a restart, the log entry that lists the former members may not be applied yet. If
+            // so, check again soon.
             let is_behind =
                 is_recovered(&metrics) && metrics.last_applied.map(|id| id.index) < metrics.last_log_index;
             sleep_coarse(if is_behind && !status.removed { FENCE_INTERVAL } else { IDLE_INTERVAL }).await;

@@ -9,32 +9,33 @@ use tokio::sync::Notify;
 /// Maximum number of queued handover messages.
 const MAX_QUEUED_MESSAGES: usize = 1024;
 
-/// Message from a node that hands over the VIPs but still serves its established connections, whose packets
-/// the new holder relays to it. Variant order is part of the wire format: only append.
+/// Message from a node that gives up the VIPs but keeps serving its open connections. The new VIP holder
+/// relays the packets of those connections to that node.
+///
+/// Variant order is part of the wire format: only append.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum HandoverMessage {
-    /// The sender is about to release these VIPs, and requests that the next holder relay the packets of
-    /// its established connections to it.
+    /// The sender is about to release these VIPs but will keep serving its open connections. It requests that
+    /// the next VIP holder relay their packets.
     Leaves(Vec<VipLocation>),
     /// Batch of connections that the sender continues to serve, in the format of version 0.2.
     Runs(Vec<Connection>),
-    /// Keepalive from a previous VIP holder that still has open connections. It also indicates that the
-    /// sender has reported all the connections whose packets must be relayed to it.
+    /// Keepalive from a previous VIP holder that still has open connections. It also marks the end of the
+    /// sender's list of those connections.
     Stays,
     /// All connections have closed, so relaying can stop.
     Over,
-    /// Change to the set of connections that the sender, a previous VIP holder, still serves. Every node
-    /// receives these updates, so that any later holder can relay those connections' packets to the sender.
+    /// Changes the list of connections that a previous VIP holder still serves. It is sent to every node,
+    /// because whichever node holds the VIPs next must relay the packets of those connections.
     Update(ConnectionUpdate),
 }
 
-/// Connections that a draining node has started or ceased to serve.
+/// Additions to and removals from the list of connections that a previous VIP holder still serves.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ConnectionUpdate {
     pub(crate) places: Vec<VipLocation>,
-    /// Whether this update replaces the receiver's list of the sender's draining connections, rather than
-    /// amending it. A receiver that has lost its list rejects updates without this flag, which makes the
-    /// sender resend the whole list.
+    /// True if this update starts a new list of connections, false if it amends the previous list. A receiver
+    /// that has lost the list rejects amendments, and the sender then resends the whole list.
     pub(crate) first: bool,
     pub(crate) added: Vec<Connection>,
     pub(crate) ended: Vec<Connection>,
@@ -54,10 +55,10 @@ struct Shared {
 struct Inner {
     /// Whether this node can accept a new request to relay packets to a previous VIP holder.
     ready: bool,
-    /// Name of the node that is currently handing the VIPs over to this node. Only that node's relay
-    /// requests are accepted until its handover ends.
+    /// Name of the node that is handing the VIPs over to this node. Until that handover ends, no other node
+    /// may request packet relaying.
     predecessor: Option<String>,
-    /// Names of the previous VIP holders whose requests to have packets relayed to them were accepted.
+    /// Names of the previous VIP holders to which this node has agreed to relay packets.
     from: BTreeSet<String>,
     messages: VecDeque<(String, HandoverMessage)>,
 }

@@ -50,9 +50,9 @@ pub(crate) struct Service {
     pub(super) partial_snapshots: Mutex<HashMap<String, Vec<u8>>>,
 }
 
-/// Applies a timeout to a peer's request that waits for a disk write. By the time the timeout expires, the
-/// peer has already retried on a new connection. Without the timeout, a stalled disk would leave abandoned
-/// connections open until they used up the peer's connection limit.
+/// Fails `request` if it waits too long for this node's disk. By then, the peer has given up and retried on a
+/// new connection. If the abandoned connections stayed open, they would pile up until the peer reached its
+/// connection limit.
 async fn unless_stalled<T>(request: impl Future<Output = T>) -> Result<T, String> {
     const DISK_TIMEOUT: Duration = Duration::from_secs(1);
     crate::runtime::timeout(DISK_TIMEOUT, request)

@@ -48,8 +48,7 @@ pub struct Status {
     /// Members of the cluster. Empty before bootstrap.
     pub seats: Vec<Seat>,
     /// Send time of the latest request that a quorum has acknowledged. The VIP lease is measured from this
-    /// time. `None` unless this node is the leader. With a single voter there are no acknowledgements, so
-    /// this is simply the current time.
+    /// time. Only set on the leader. A leader that is the only voter uses the current time.
     pub quorum_acked: Option<Instant>,
     /// Per follower: send time of the last request it acknowledged. Empty unless this node leads.
     pub acked: BTreeMap<NodeId, Instant>,
@@ -130,9 +129,9 @@ fn acked(metrics: &RaftMetrics<Types>) -> BTreeMap<NodeId, Instant> {
     all.filter_map(|(node, acked)| Some((*node, instant(**acked.as_ref()?)?))).collect()
 }
 
-/// Converts an instant from openraft's clock to the clock of `runtime::now`. That clock is read first, so a
-/// delay between the two reads can only make the result earlier. A lease measured from the result is
-/// therefore never too long.
+/// Converts an instant from openraft's clock to the clock of `runtime::now`. The order of the two clock reads
+/// matters: it makes the result slightly too early rather than too late. A lease that starts at the result
+/// therefore never lasts too long.
 fn instant(raft: InstantOf<Types>) -> Option<Instant> {
     let now = runtime::now();
     now.checked_sub(raft.elapsed())

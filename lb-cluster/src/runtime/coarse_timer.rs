@@ -1,6 +1,6 @@
-//! Coarse timers, which may fire late. Instead of waking the thread when it is due, such a timer waits, up
-//! to a deadline, until another event wakes the thread. An idle node thus wakes for little more than its
-//! leader's heartbeats.
+//! Coarse timers, which may fire late to save thread wake-ups. A coarse timer that is due fires the next time
+//! that something else wakes the thread. It wakes the thread itself only if that has not happened by a later
+//! deadline. An idle node thus wakes for little more than its leader's heartbeats.
 //!
 //! Most of the cost of a wake-up is cache misses, so avoiding wake-ups saves more CPU time than shortening
 //! the work that each one does.
@@ -46,8 +46,8 @@ pub(super) fn fire_due() {
     }
 }
 
-/// Sleeps until another event wakes this thread after the time `from`, or until the deadline `until` if
-/// none does.
+/// Sleeps until some time between `from` and `until`. Returns as soon as anything else wakes this thread
+/// after `from`, and at `until` at the latest.
 pub(super) async fn sleep_between(from: Instant, until: Instant) {
     let mut wait = CoarseTimer { from, number: None };
     tokio::select! {

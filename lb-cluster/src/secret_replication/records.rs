@@ -4,8 +4,8 @@ use crate::messages::secrets::{Body, Record, SyncMessage, Version};
 use crate::state::NodeId;
 use std::collections::BTreeMap;
 
-/// Maximum number of records. This and the size limits ensure that a sync message, which may list the name
-/// and version of every record and carry one batch of records, fits in one transport frame.
+/// Maximum number of records. A sync message may list every record's name and version, and must still fit in
+/// one transport frame together with a batch of records.
 const MAX_RECORDS: usize = 2000;
 /// Maximum size of all records together, in bytes.
 const MAX_TOTAL_SIZE: usize = 32 << 20;
@@ -89,8 +89,9 @@ impl Records {
         self.all.iter().map(|(name, (note, _))| (name.clone(), note.version)).collect()
     }
 
-    /// Builds a sync message in reply to `received`. It carries the digest of this node's records and, if
-    /// the peer's digest differs, also their index and the records that the peer lacks.
+    /// Builds the reply to the peer's sync message `received`. The reply always carries the digest of this
+    /// node's records. If the two nodes' digests differ, it also lists this node's record names and versions,
+    /// and includes records that the peer lacks.
     pub fn sync_message(&self, received: Option<&SyncMessage>) -> SyncMessage {
         let digest = self.digest;
         let Some(received) = received.filter(|received| received.digest != digest) else {

@@ -1,5 +1,5 @@
-//! Simulation phase that checks availability during faults. Its faults accumulate and do not end on their
-//! own, so the cluster has to serve the VIP while they last.
+//! Simulation phase that checks that the cluster keeps serving the VIP while faults persist. The faults in
+//! this phase accumulate, and each lasts until the simulation repairs it.
 
 use super::disk::FlushLatency;
 use super::executor::Time;
@@ -13,13 +13,13 @@ const EVENTS: usize = 5;
 /// Longest time for which the VIP may go unserved while some node is able to serve it. It covers a
 /// restarted node's wait for old leases to expire, and several elections.
 const MAX_OUTAGE: Time = 2500 * MS;
-/// Longest allowed outage once a node has been put into maintenance. It replaces `MAX_OUTAGE`, because such
-/// a node waits for a more suitable node to acquire the VIP before doing so itself.
+/// Replaces `MAX_OUTAGE` once a node has been put into maintenance. It is longer because such a node delays
+/// acquiring the VIP, to give other nodes the chance to acquire it first.
 const MAX_MAINTENANCE_OUTAGE: Time = 6000 * MS;
 /// Time for which the VIP must be served before the next fault or repair is simulated. It is long enough
 /// for a stalled disk or a failing script to trigger a VIP handover first.
 const STABLE_TIME: Time = 1700 * MS;
-/// Time after a fault by which a holder without a quorum has lost its lease.
+/// If a fault costs the VIP holder its quorum, its lease expires within this time.
 const LEASE_END: Time = 400 * MS;
 const SAMPLE_INTERVAL: Time = 10 * MS;
 
@@ -30,8 +30,8 @@ pub(super) fn check_during_faults() {
         let was_served = with(|sim| sim.is_served());
         let breaks_quorum = lasting::inject();
         let begun = with(|sim| sim.executor.now());
-        // The VIP holder must keep serving unless the injected fault has cost it its quorum or its ability
-        // to serve. A stalled disk does neither, because renewing a lease writes nothing to disk.
+        // Expect the VIP holder to keep serving, unless the fault breaks its quorum or disables the holder
+        // itself. A stalled disk does neither, because renewing a lease writes nothing to disk.
         let mut has_lease = was_served && !breaks_quorum;
         let (mut served, mut unserved) = (begun, begun);
         loop {
@@ -85,9 +85,9 @@ impl Sim {
         }
     }
 
-    /// Returns whether a majority of the voters can communicate and persist their votes, and one of them
-    /// can serve the VIP. In a two-node cluster whose nodes cannot communicate, one node that can serve is
-    /// enough.
+    /// Returns whether the cluster should be able to elect a VIP holder. That needs a majority of voters that
+    /// are connected and have working disks, one of which can serve the VIP. In a disconnected two-node
+    /// cluster, one node that can serve the VIP is enough.
     fn can_elect(&self) -> bool {
         let members = self.world.machines.iter().filter(|machine| self.world.voters.contains(&machine.id()));
         let running = members.filter(|machine| machine.process.is_some());

@@ -9,8 +9,9 @@ use std::time::Duration;
 const ORPHAN_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl Core {
-    /// On the leader, scans one batch of the cluster's health verdicts for servers that no node has any
-    /// more. Returns at most `room` Raft proposals that delete such verdicts.
+    /// Looks for health states that the cluster still stores for servers removed from every node's
+    /// configuration. Returns at most `room` Raft proposals to delete them. Each call scans one batch, and
+    /// only on the leader.
     pub(super) fn expire_orphans(&mut self, room: usize, wall: u64, now: Duration) -> Vec<Finding> {
         if !self.is_leader || !self.quorum {
             self.orphans.clear();

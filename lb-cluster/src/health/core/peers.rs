@@ -10,8 +10,8 @@ use std::time::Duration;
 
 /// Time without contact after which a peer is no longer assigned servers to check.
 const PEER_TIMEOUT: Duration = Duration::from_millis(1000);
-/// Maximum time for which a peer that sends no health check messages still counts as alive because of its
-/// Raft traffic.
+/// Raft traffic shows that a peer is alive, but only for this long after the peer's last health check
+/// message.
 const MAX_RAFT_ONLY_CONTACT: Duration = Duration::from_millis(3000);
 /// Maximum number of messages queued per peer. The oldest are dropped first.
 const MAX_NOTES: usize = 65_536;
@@ -24,8 +24,8 @@ pub(super) struct Peer {
     last_received: Option<Duration>,
     /// Time of the last Raft contact with the peer.
     alive: Duration,
-    /// Values last sent to the peer: whether this node considers its own health check results reliable, and
-    /// the digest of the list of servers that this node checks.
+    /// Status that this node last sent to the peer: whether this node trusts its own health checks, and the
+    /// digest of its server list.
     told: Option<(bool, u64)>,
     pub(super) fit: bool,
     /// Digest of the peer's current server list, as it last reported.
@@ -47,8 +47,8 @@ impl Peer {
 }
 
 impl Core {
-    /// Updates this node's ID, its non-witness peers, and the quorum and leader flags from the Raft
-    /// status.
+    /// Updates this node's view of the cluster. `others` lists the peers that run health checks, and `leads`
+    /// is true if this node is the Raft leader.
     pub fn update_membership(
         &mut self,
         me: NodeId,
@@ -133,8 +133,8 @@ impl Core {
         self.peers.get(&to).is_some_and(|peer| !peer.outbox.is_empty() || peer.told != own)
     }
 
-    /// Builds the next health check request for the peer `to`. It carries either the list of servers that
-    /// this node checks or queued messages, because the two together could exceed the maximum frame size.
+    /// Builds the next request to the peer `to`. It carries either this node's server list or queued health
+    /// check messages. Both together could exceed the maximum frame size.
     pub fn frame(&mut self, to: NodeId) -> Frame {
         let mut frame = self.status_frame(to);
         if let Some(peer) = self.peers.get_mut(&to).filter(|_| frame.targets.is_none()) {
@@ -154,9 +154,9 @@ impl Core {
         }
     }
 
-    /// Builds a frame for the peer `to` with this node's status but none of the queued health check
-    /// messages. Responses use this form, because the sender cannot detect a lost response and so could not
-    /// resend the messages in it.
+    /// Builds a frame for the peer `to` with this node's status, leaving out the queued health check
+    /// messages. Use this for responses: a lost response is never resent, so messages in it would be lost for
+    /// good.
     pub fn status_frame(&mut self, to: NodeId) -> Frame {
         let mut frame =
             Frame { from: self.me, fit: self.trust.is_trusted(), digest: self.digest, ..Frame::default() };

@@ -29,8 +29,7 @@ pub struct Seen {
     pub state: Standing,
 }
 
-/// This node's view of `shared-health`, the server health states agreed by the cluster, for status
-/// commands.
+/// Status of the `shared-health` feature on this node, as shown by status commands.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Shown {
     /// Whether `shared-health` is enabled.
@@ -38,8 +37,8 @@ pub struct Shown {
     /// Whether this node currently uses the server health states agreed by the cluster, which requires a
     /// quorum.
     pub shared: bool,
-    /// Whether this node trusts its own health checks. It stops when most of the servers that it checks
-    /// fail at once, which suggests that it is partitioned.
+    /// Whether this node trusts its own health checks. A node distrusts them when most of its servers fail at
+    /// once, because its own network is then the likely cause.
     pub fit: bool,
     /// Status of each server registered on this node.
     pub servers: Vec<Seen>,
@@ -52,8 +51,8 @@ pub struct Shown {
 pub struct Tally {
     /// Whether this node currently uses the server health states agreed by the cluster.
     pub shares: bool,
-    /// Whether this node trusts its own health checks. It stops when most of the servers that it checks
-    /// fail at once, which suggests that it is partitioned.
+    /// Whether this node trusts its own health checks. A node distrusts them when most of its servers fail at
+    /// once, because its own network is then the likely cause.
     pub fit: bool,
     /// Number of this node's servers in each cluster-wide health state.
     pub rulings: BTreeMap<Ruling, u64>,

@@ -9,17 +9,19 @@ use crate::messages::health::Standing;
 use crate::state::{NodeId, Ruling};
 use std::time::Duration;
 
-/// Delay before a node other than a server's assigned checker proposes a health state for it, multiplied by
-/// that node's position in the server's ranking of nodes. Staggering avoids duplicate proposals.
+/// Keeps several nodes from proposing the same server failure to Raft at once. The node assigned to check the
+/// server proposes immediately. The next node in line waits this long, the one after it twice as long, and so
+/// on.
 const PROPOSAL_STAGGER: Duration = Duration::from_millis(50);
 /// Delay before proposing a server's health state to Raft again, if the first proposal has not taken
 /// effect.
 const PROPOSAL_RETRY_DELAY: Duration = Duration::from_millis(500);
 
 impl Target {
-    /// Returns the cluster-wide health state to propose for the server. Returns `None` if the current state
-    /// is still correct or check results are outstanding. `votes` lists the check result of each node that
-    /// contributed to the current state.
+    /// Returns the health state, such as up or down, that this node should propose to Raft for the server.
+    /// Returns `None` if nothing needs to change or more check results are needed.
+    ///
+    /// `votes` lists the nodes whose checks led to the current state, each with whether its check passed.
     pub fn decide(
         &mut self,
         group: &ProbeGroup,
@@ -51,8 +53,9 @@ impl Target {
         Some(ruling)
     }
 
-    /// Counts the other nodes that confirm a health check failure seen by this node. Only a few nodes are
-    /// queried at first, and all of them if those disagree.
+    /// Requests that peers confirm a server failure seen by this node, and returns the outcome once enough of
+    /// them have responded. Starts with `CONFIRMING_PEERS` peers. If one of them finds the server up, extends
+    /// the request to all peers.
     pub(super) fn confirm(&mut self, group: &ProbeGroup, now: Duration, out: &mut Outputs) -> Option<Ruling> {
         let suspicion = self.suspicion.as_mut()?;
         let (round, raised) = suspicion.down_round?;
@@ -64,8 +67,8 @@ impl Target {
         let late = now >= raised + self.inter * 2 + CHECK_GRACE;
         let (mut good, mut bad, mut pending) = (0, 1, 0);
         for node in group.others().take(if suspicion.all_queried { all } else { CONFIRMING_PEERS }) {
-            // Ask the peer to check the server, unless it has been asked already. A peer can be new here
-            // because the query was widened to all peers, or because it replaces an unreachable peer.
+            // Send the recheck request to each peer that has not had it yet, such as one that replaces an
+            // unreachable peer.
             if suspicion.queried.insert(node) {
                 request_confirmation(self.id, round, std::iter::once(node), out);
             }
@@ -73,9 +76,8 @@ impl Target {
                 Some(heard) if heard.round >= round => {
                     *if heard.view.good { &mut good } else { &mut bad } += 1
                 }
-                // Also count a failed check that the peer reported in response to an earlier request to
-                // check this server. The peer must have run that check after the server first failed on
-                // this node.
+                // The peer has only answered an earlier recheck request, but its check failed. Count that
+                // too, because the check ran after the server first failed on this node.
                 Some(heard) if heard.round >= suspicion.first_round && !heard.view.good => bad += 1,
                 _ if late => {}
                 _ => pending += 1,
@@ -89,14 +91,14 @@ impl Target {
         ruling
     }
 
-    /// Returns a peer's check result if it is recent. Peers report every check while the nodes disagree, or
-    /// while their own result contradicts the cluster's agreed state for the server.
+    /// Returns the last check result from peer `node`, unless it is more than about three check intervals
+    /// old. A peer that disagrees about the server's health reports every check, so its result stays fresh.
     pub(super) fn recent_result(&self, node: NodeId, now: Duration) -> Option<&PeerResult> {
         self.peer_results.get(&node).filter(|heard| now <= heard.at + self.inter * 3 + CHECK_GRACE)
     }
 
-    /// Returns the health state that ends a disagreement between the nodes about a server, once all of them
-    /// agree.
+    /// Handles a server on whose health the nodes have disagreed. Returns its new state once they all agree
+    /// again, and `None` until then.
     pub(super) fn settle_dispute(&self, own: Standing, group: &ProbeGroup, now: Duration) -> Option<Ruling> {
         let late = now >= self.since + self.inter * 3 + CHECK_GRACE;
         let (mut good, mut bad, mut pending) = if own.is_up() { (1, 0, 0) } else { (0, 1, 0) };
@@ -110,9 +112,8 @@ impl Target {
         }
         match (good, bad, pending) {
             (_, _, 1..) => None,
-            // No node reports the server down. Still wait until three check intervals have passed since the
-            // nodes began to disagree, so that a server that passes only some checks is not marked up too
-            // early.
+            // All nodes now report the server up. Wait until the disagreement is three check intervals old
+            // anyway, because a server that fails intermittently may fail again.
             (_, 0, _) if now < self.since + self.inter * 3 => None,
             (_, 0, _) => Some(own.ruling()),
             (0, _, _) => Some(Ruling::Down),
@@ -120,9 +121,9 @@ impl Target {
         }
     }
 
-    /// Requests checks from the peers that did not vote when the server was declared down, if their results
-    /// could overturn that decision. A node that voted alone may be the only one unable to reach the
-    /// server.
+    /// Requests a second opinion on a server that too few nodes have declared down. For example, a single
+    /// node may have done so only because it cannot reach the server. The request goes to the peers that did
+    /// not vote.
     fn consult(&mut self, group: &ProbeGroup, votes: &[(NodeId, bool)], out: &mut Outputs) {
         let has_voted =
             |node: &NodeId| self.consulted.contains(node) || votes.iter().any(|(known, _)| known == node);
@@ -146,8 +147,8 @@ impl Target {
             return Some(Ruling::Disputed);
         }
         match self.passing_since.filter(|_| own.standing.is_up()) {
-            // The nodes disagree: a peer has reported the server down since this node's checks began to
-            // pass.
+            // This node's checks pass, but a peer reported the server down after they began to pass. The
+            // nodes therefore disagree.
             Some(since) if heard().any(|heard| !heard.view.standing.is_up() && heard.at > since) => {
                 Some(Ruling::Disputed)
             }

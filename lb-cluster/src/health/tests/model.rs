@@ -1,6 +1,5 @@
-//! Deterministic model of nodes, servers and the network on a virtual clock. Nodes run health checks as the
-//! real proxy does, Raft commits and messages between nodes are delayed, and all randomness comes from one
-//! seed.
+//! Deterministic simulation of nodes, servers and the network on a virtual clock. The nodes run health checks
+//! as the real proxy does. Messages and Raft commits take simulated time. All randomness comes from one seed.
 
 use crate::health::core::{Core, HealthEvent};
 use crate::health::{Frame, Standing, View};
@@ -44,8 +43,8 @@ pub(super) struct Server {
 struct Task {
     health: Health,
     due: Duration,
-    /// Until this time, a health check with the same result as the previous one does not count towards
-    /// `rise` or `fall`.
+    /// Time at which the next regular check is due. An extra check before then counts towards `rise` or
+    /// `fall` only if its result differs from the previous one.
     counts: Duration,
     /// Whether the last check passed.
     good: Option<bool>,

@@ -78,8 +78,8 @@ fn a_dead_server_is_found_in_time_and_comes_back() {
         let hangs = world.servers[victim].hangs;
         world.servers[victim].alive = false;
         let died = world.now;
-        // No node may mark the server down before `fall` checks at their normal interval could have failed,
-        // even if traffic or peers trigger extra checks.
+        // Traffic and peers can trigger extra checks, but these must not make the server reach `fall` sooner.
+        // It must stay up for as long as `fall` regular checks take.
         world.run(FAST * (FALL - 1), |world| {
             let up = world.nodes.iter().all(|node| node.state[victim] == Standing::Up);
             assert!(up, "seed {seed}: marked down {:?} after it failed", world.now - died);
@@ -155,8 +155,8 @@ fn a_prober_that_is_killed_in_mid_failure_is_replaced() {
         let while_it_fails = INTER.mul_f64(world.rng.f64() * 1.5);
         world.run(while_it_fails, |_| ());
         world.set_alive(prober, false);
-        // Allow an extra 1.3 s for the cluster to notice that the node that was checking the failed server
-        // has died too.
+        // The node that was checking the server is now dead too. Allow an extra 1.3 s for the other nodes to
+        // notice that.
         world.run(Duration::from_millis(1300) + allowed(hangs), |world| assert_none_lost(world, seed));
         for (index, node) in world.nodes.iter().enumerate().filter(|(_, node)| node.alive) {
             assert_eq!(node.state[victim], Standing::Down, "seed {seed}, node {index}");

@@ -90,8 +90,8 @@ fn failure_confirmed_by_two_peers_is_ruled_down() {
     for core in &mut nodes {
         assert_eq!(core.resolve_state(ID, Standing::Up, None, at(17)), None);
         core.apply_verdicts(state.health(), at(17));
-        // Simulate a failed traffic connection to the server just before this node acts on the cluster's
-        // down verdict.
+        // The cluster has just declared the server down. A connection failure at this moment must not keep
+        // the node from marking the server down.
         core.on_connect_failure(ID, at(17));
         let (to, _) = core.resolve_state(ID, Standing::Up, None, at(17)).unwrap();
         assert_eq!(to, Standing::Down);
@@ -178,8 +178,8 @@ fn orphaned_verdict_is_deleted() {
     for other in (0..3).filter(|other| *other != first) {
         nodes[other].on_check_result(ID, view(false), Standing::Up, at(14));
     }
-    // A peer's failed check confirms a failure only if the check started after the peer was requested to
-    // recheck the server. The peers' checks above did not, so node `first` proposes no verdict yet.
+    // Only a check started after the recheck request can confirm a failure. The peers never started one
+    // with `should_check`, so their results above are ignored and node `first` proposes nothing yet.
     exchange(&mut nodes, at(16));
     assert!(nodes[first].tick(9, 0, at(16)).is_empty());
     let findings = nodes[first].tick(9, 0, at(16) + INTER * 4);

@@ -22,8 +22,8 @@ use std::time::Duration;
 use tokio::net::TcpListener;
 
 impl Node {
-    /// Starts Raft. First waits for the expiry of any VIP lease that a leader may hold because this node
-    /// acknowledged it before restarting.
+    /// Starts Raft after a delay. The delay lets any VIP lease expire that this node helped a leader to renew
+    /// before the restart.
     ///
     /// # Errors
     /// Fails if the stored data is corrupt or the disk fails.
@@ -106,8 +106,8 @@ impl Node {
         Ok(this)
     }
 
-    /// Starts the tasks that poll the peers' eligibility, fence former members and complete interrupted
-    /// membership changes.
+    /// Starts three background tasks. One polls which peers can hold the VIPs. One notifies the nodes that
+    /// `cluster recover` removed. One completes interrupted membership changes.
     fn spawn_membership_tasks(&mut self, replica: Arc<Replica>, settings: &Settings) {
         self.tasks.spawn(eligibility::poll_peers(
             self.raft.metrics(),
@@ -178,16 +178,16 @@ impl Node {
     }
 }
 
-/// Waits until every lease that this node may have granted before its restart has expired.
+/// Delays start-up until any earlier leader lease has expired. Before its restart, this node may have
+/// promised a leader not to vote for another node, and it has forgotten that promise.
 async fn quarantine(longest: Duration, writer: &Writer, election: Duration) -> io::Result<()> {
     let wait = sleep(longest.mul_f64(1.2));
     #[cfg(test)]
     if crate::sim::is_rule_disabled(5) {
         return Ok(());
     }
-    // The start-up wait for old VIP leases to expire is derived from the election timeout stored on disk.
-    // Before waiting, store the longer of the previous and current timeouts, so that a crash during the
-    // wait cannot shorten the wait after the next start.
+    // Save `longest`, which sets the length of this wait, before waiting. If the node crashes during the
+    // wait, the next start then waits just as long, even if the election timeout has been lowered.
     writer.flush(vec![Write::Set(Fact::Election, encode(&longest)?)]).await?;
     wait.await;
     writer.flush(vec![Write::Set(Fact::Election, encode(&election)?)]).await

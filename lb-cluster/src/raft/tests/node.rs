@@ -261,9 +261,8 @@ async fn voter_that_missed_a_join_admits_the_new_node() {
             Err(error) => eprintln!("{error}"),
         }
     }
-    // Make the newly added node the only one that can be elected once the leader stops. One of the three
-    // initial members is already stopped and has an outdated log. Stop a second one while an entry is
-    // appended, so that its log is also behind that of the new node.
+    // Only the newly added node must be electable once the leader stops, so the other two followers need
+    // outdated logs. One of them (`away`) is already stopped. Stop the other while an entry is appended.
     let behind = loop {
         let leader = cluster.leader().await;
         let behind = (0..3).find(|index| ![leader, away].contains(index)).unwrap();
