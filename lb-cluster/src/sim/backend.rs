@@ -36,8 +36,8 @@ impl InstrumentedBackend {
                 return None;
             }
             let pause_odds = if sim.world.options.disabled_rule.is_some() { 60 } else { 40 };
-            // This step may run nested inside a brief delay of a VIP agent. A pause would then also hold up
-            // that agent, which must react at once if its nftables rules are missing.
+            // Do not pause if a VIP agent is busy and its packet filter is missing. That agent must react at
+            // once, but it may be further up this call stack, where the pause would block it too.
             let blocks_agent = sim
                 .world
                 .machines
@@ -52,8 +52,8 @@ impl InstrumentedBackend {
                 });
                 return Some(now + time);
             }
-            // The guard (the nftables rules that block VIP traffic without a lease) is rarely rebuilt, so
-            // crash with a higher probability right after a rebuild to cover that case.
+            // Crash more often right after the VIP packet filter is rebuilt. Rebuilds are rare, so this case
+            // would otherwise seldom be tested.
             if sim.world.one_in(if (last, next) == ("rebuild", "guard") { 4 } else { 30 }) {
                 let between = match (last, next) {
                     ("rebuild", "guard") => "crash between rebuild and guard",
@@ -162,8 +162,8 @@ impl VipBackend for InstrumentedBackend {
         if sense.fenced > std::mem::replace(&mut self.fenced, sense.fenced) {
             with(|sim| sim.world.coverage.count("guard set too late"));
         }
-        // Safety rule 6: before transferring leadership, wait for confirmation that VIP traffic is blocked.
-        // If the simulation deliberately disables that rule, always report that it is blocked.
+        // A node transfers leadership only after the backend confirms that VIP traffic is blocked (safety
+        // rule 6). To disable that rule, always confirm immediately.
         let settled = sense.settled || super::is_rule_disabled(6);
         let fit = sense.fit && !with(|sim| sim.world.machines[self.machine].script_fails);
         VipStatus { settled, fit, ..sense }
@@ -248,9 +248,8 @@ impl super::Sim {
             }
             return;
         }
-        // A test may disable a safety rule to show that the rule is needed. In that case, do not report
-        // that the node allows VIP traffic beyond its lease, so that the run continues and detects the
-        // resulting harm.
+        // Report a node that admits VIP traffic beyond its lease. Skip this check if the test has disabled a
+        // safety rule, so that the run continues until real harm occurs, such as two VIP holders.
         if self.world.options.disabled_rule.is_none() && ends.is_none_or(|ends| until > ends) {
             self.record_violation(format!(
                 "I2: {index} requests the guard until {until:?}, but its lease expires at {ends:?}"

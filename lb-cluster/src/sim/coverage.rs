@@ -7,7 +7,7 @@ use std::fmt;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Coverage(BTreeMap<&'static str, u64>);
 
-/// Situations that the simulation test must reach at least once across its seeds.
+/// Names of the situations that at least one seed must reach for the simulation test to pass.
 pub(super) const REQUIRED: &[&str] = &[
     "acquisitions",
     "all but the holder restarted",

@@ -72,8 +72,8 @@ pub(super) async fn write(machine: usize, mut work: WriteQueue) {
     while let Some(batch) = work.next().await {
         let writes = batch.writes.clone();
         let volatile = writes.iter().all(|write| matches!(write, Write::Note(..)));
-        // Record the batch as being written, unless a write error has occurred. After an error nothing more
-        // may reach the disk, and a simulated crash could still apply a batch recorded here.
+        // Mark the batch as in flight, so that it may still reach the disk if the machine crashes. Skip this
+        // after a write error, because nothing more may reach the disk then.
         with(|sim| sim.world.machines[machine].disk.in_flight = (!failed).then_some(writes));
         if !volatile {
             flush(machine).await;

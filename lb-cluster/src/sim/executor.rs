@@ -233,7 +233,8 @@ impl Executor {
     }
 }
 
-/// Runs all processes until the given time, except those suspended in the middle of a poll.
+/// Runs the simulated processes until the given time. Calls can nest: a process that is being polled further
+/// up the call stack does not run.
 pub(super) fn run(until: Time, with: &impl Fn(&mut dyn FnMut(&mut Executor))) {
     let mut outer = None;
     with(&mut |executor| outer = executor.current.take());

@@ -1,6 +1,6 @@
-//! Linearizability workload: clients write and read a few registers through random nodes, and the
-//! recorded history must be linearizable ([`linear`]). They use the same path as runtime API
-//! commands: [`agree`](crate::raft::Node::agree), which retries, and
+//! Linearizability test. Simulated clients write and read a few registers through random nodes, and
+//! [`linear`] checks the recorded history. Like runtime API commands, writes use
+//! [`agree`](crate::raft::Node::agree), which retries, and reads use
 //! [`read_place`](crate::raft::Node::read_place).
 
 use super::executor::Time;
@@ -18,7 +18,7 @@ const REGISTERS: usize = 3;
 /// Time that a client waits for a response.
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(1500);
 
-/// Recorded operations on each register.
+/// Reads and writes that the simulated clients performed on each register, for the linearizability check.
 #[derive(Default)]
 pub(super) struct History {
     registers: [Vec<Operation<Time>>; REGISTERS],
@@ -88,8 +88,8 @@ async fn write(node: Arc<Node>, thing: usize, number: u32, op: usize) {
     };
     match node.agree(Decision::Change(Box::new(proposal)), now() + REQUEST_TIMEOUT).await {
         Ok((_, Outcome::Done)) => record_response(thing, op, Act::Write(number.into())),
-        // The write definitely failed. Set its start time to the maximum, so that the linearizability check
-        // reports any read of its value as a violation.
+        // The write definitely failed, so no read may return its value. Recording it as starting infinitely
+        // late makes the linearizability check enforce that.
         Ok((_, Outcome::Refused(_))) | Err(Undecided::Not(_)) => {
             with(|sim| sim.world.history.registers[thing][op].called = Time::MAX);
         }

@@ -1,5 +1,6 @@
-//! Simulates the kernel's VIP address and packet filter (the guard), and schedules the production VIP agent
-//! code, which runs when a command, a kernel event or a timer wakes it.
+//! Simulated kernel, which tracks a machine's VIP address and the packet filter for VIP traffic.
+//!
+//! This module also runs the real VIP agent code whenever a command, a kernel event or a timer wakes it.
 
 use super::executor::Time;
 use super::world::{MAX_GUARD_OVERRUN, MS};
@@ -42,7 +43,7 @@ pub(super) struct Monitor {
 /// Scheduling state of a machine's VIP agent process.
 #[derive(Default)]
 pub(super) struct AgentProcess {
-    /// The simulated VIP agent. `None` if no agent exists, or while it is taken out of this field to run.
+    /// The VIP agent, or `None` if there is none. Also `None` while `run_agent` has taken it out to run it.
     pub(super) monitor: Option<Monitor>,
     /// Number that distinguishes this VIP agent process from earlier ones on the same machine.
     pub(super) generation: u64,
@@ -56,8 +57,8 @@ pub(super) struct AgentProcess {
 #[derive(Debug)]
 pub(super) struct SimKernel {
     machine: usize,
-    /// Identifies which run of the machine's VIP agent owns this handle. Once that agent has been killed,
-    /// the number is out of date and calls through the handle have no effect.
+    /// Generation number of the VIP agent process that owns this handle. Killing the agent advances the
+    /// machine's generation, so that later calls through this handle have no effect.
     generation: u64,
 }
 
@@ -173,8 +174,7 @@ fn run_agent(machine: usize, number: u64) {
         agent.end();
     }
     let due = agent.due();
-    // If the simulation killed the VIP agent during this iteration, discard the agent. Its operations after
-    // the kill had no effect.
+    // Put the VIP agent back for its next iteration, unless it has exited or was killed during this one.
     let old = with(|sim| {
         let now = sim.executor.now();
         let when =
@@ -202,12 +202,11 @@ fn run_agent(machine: usize, number: u64) {
 }
 
 impl SimKernel {
-    /// Simulates a random scheduling delay of the VIP agent around a kernel operation. The delay is at most
-    /// 2 ms, or 500 ms if `long` is true.
+    /// Occasionally pauses the VIP agent, as the OS scheduler might. The pause lasts at most 2 ms, or 500 ms
+    /// if `long` is true.
     ///
-    /// Returns the time at which the delay ends. The simulated clock may be later than that on return,
-    /// because other simulated processes run during this call. That extra time does not count as a delay of
-    /// the agent.
+    /// Returns the time at which the agent resumes. Use it instead of the simulation clock, which other
+    /// processes may have advanced further during the pause.
     fn inject_delay(&self, long: bool) -> Time {
         let until = with(|sim| {
             let now = sim.executor.now();
@@ -253,8 +252,8 @@ impl Kernel for SimKernel {
     }
 
     fn open(&mut self, time: Duration) -> io::Result<()> {
-        // Simulate only a short delay here. A long pause between reading the clock and opening the VIP
-        // packet filter would keep the filter open beyond the lease, and no process can prevent that (see
+        // Inject only a short delay. The agent has already computed `time`, so a long delay would keep the
+        // VIP packet filter open after the lease ends. That is a known limitation (see
         // `docs/cluster-design.md`).
         let now = self.inject_delay(false);
         let opened = self.if_alive(|sim| {

@@ -1,9 +1,9 @@
 //! Rate limit workload: clients send requests to random nodes, which count them in a cluster-wide stick
 //! table.
 //!
-//! The workload checks invariant I7: the running lb processes together admit no more requests than the
-//! limit plus an allowance. The allowance is one node's share of the limit for each removed node, and for
-//! each process started after the initial ones, because such a process starts with an empty table.
+//! The workload checks invariant I7: the running lb processes together admit at most the limit plus a
+//! tolerance. Each later process start raises the tolerance by one node's share of the limit, because the new
+//! process has an empty table. Each node removal raises it by the same amount.
 
 use super::with;
 use haproxy_cfg_parser::{Source, SystemWorld, parse};
@@ -19,7 +19,7 @@ const LIMIT: u64 = 300;
 pub(super) struct Admitted {
     /// Admitted requests per process.
     by_process: BTreeMap<usize, u64>,
-    /// Highest total admitted by processes that were alive at the same time.
+    /// Peak number of admitted requests, summed over the lb processes that were running at the time.
     pub(super) peak: u64,
 }
 

@@ -79,8 +79,7 @@ pub(super) struct Machine {
     pub(super) election: (Duration, Duration),
     pub(super) listed: Vec<Member>,
     pub(super) preferred: Vec<String>,
-    /// Latest deadline until which the VIP state machine has requested that the packet filter admit VIP
-    /// traffic, on this machine's clock.
+    /// Time, on this machine's clock, until which the node last asked the packet filter to admit VIP traffic.
     pub(super) granted: Option<Moment>,
     /// Whether a graceful stop has been requested.
     pub(super) stopping: bool,
@@ -203,8 +202,7 @@ pub(super) fn start(machine: usize) {
     let (shown, view) = watch::channel(None);
     let (writer, work) = Writer::new();
     let mut driver_config = DriverConfig::new(&settings, Box::new(backend), None, shown);
-    // Tests can disable the safety rule that a witness never holds VIPs (rule 8), to verify that the
-    // simulation detects the violation. The witness then acts as a normal node.
+    // If the test has disabled safety rule 8 (a witness never holds VIPs), run the witness as a normal node.
     driver_config.witness &= !super::is_rule_disabled(8);
     let mut setup = NodeSetup::new(settings, contents).unwrap_or_else(|error| unreachable!("{error}"));
     let config = Arc::make_mut(&mut setup.config);

@@ -1,12 +1,10 @@
 //! Deterministic simulation of a whole cluster. It runs this crate's code, from Raft down to the
 //! VIP agent, on simulated clocks, disks, network and kernels, with faults drawn from a seed.
 //!
-//! The real code under test is openraft, this crate's [`raft`](crate::raft), the event loop of
-//! [`cluster`](crate::cluster) and, from [`vip`](crate::vip), the VIP state machine, lease, node
-//! preference, VIP backend, VIP agent and the agent's channel. Simulated are threads and timers
-//! ([`executor`], [`runtime`]), TCP and TLS ([`network`]), the log file ([`disk`]) and the kernel
-//! ([`kernel`]). Shared health checks are disabled, because their results come from the engine;
-//! [`health`](crate::health) has its own simulation.
+//! The code under test is openraft and this crate's [`raft`](crate::raft), [`cluster`](crate::cluster) and
+//! [`vip`](crate::vip) modules. The simulator replaces threads and timers ([`executor`], [`runtime`]), TCP
+//! and TLS ([`network`]), the log file ([`disk`]) and the kernel ([`kernel`]). Shared health checks are
+//! disabled because they need a running proxy; [`health`](crate::health) has its own simulation.
 //!
 //! Only one process runs at a time, chosen at random, and it may be paused or killed between any
 //! two steps. If it is paused in the middle of a step, the rest of the simulation runs nested
@@ -35,9 +33,12 @@
 //!
 //! # Safety rules
 //!
-//! `is_rule_disabled` and `RunOptions::disabled_rule` refer to these numbers. For each rule, a test
-//! checks that disabling it causes a violation within 1,000 seeds. E is the maximum election
-//! timeout.
+//! A safety rule is a mechanism of the protocol that tests can disable by number
+//! (`RunOptions::disabled_rule`). For each rule, a test checks that disabling it causes a violation within
+//! 1,000 seeds.
+//!
+//! Below, E is the maximum election timeout. The guard is the nftables filter that blocks VIP traffic when
+//! the lease expires.
 //!
 //! 1. A leader holds the VIPs only during its lease, which starts at the send time of the last
 //!    message that a quorum acknowledged.
@@ -70,7 +71,8 @@
 //!   majority can communicate and one of its nodes can serve ([`availability`]). An election also
 //!   needs the disks of that majority; keeping a lease does not.
 //!
-//! One run in six is a pair ([`prober`]), to which I2's lease check and I3 do not apply.
+//! One run in six simulates a two-node cluster with `pair on` ([`prober`]). Such a cluster may hold the VIP
+//! without a quorum, so I2's lease check and I3 do not apply.
 
 mod availability;
 mod backend;
@@ -146,8 +148,7 @@ fn install(next: Option<Sim>) -> Option<Sim> {
     SIM.with(|sim| sim.replace(next))
 }
 
-/// Calls the closure with the current time read from `clock`, as if that clock's machine were
-/// running.
+/// Calls `f` with the simulated machine clock `clock` as the source of the current time.
 fn with_clock<T>(clock: &machine::Clock, f: impl FnOnce() -> T) -> T {
     let before = CLOCK_SNAPSHOT.get();
     CLOCK_SNAPSHOT.set(before.map(|clocks| ClockSnapshot { local: clock.at(clocks.now), ..clocks }));
@@ -179,17 +180,17 @@ fn base() -> Instant {
     *BASE.get_or_init(Instant::now)
 }
 
-/// Returns the running machine's current time, or `None` if this thread is not simulating.
+/// Returns the time on the current simulated machine, or `None` outside a simulation.
 pub(crate) fn now() -> Option<Instant> {
     monotonic().map(|now| base() + now)
 }
 
-/// Returns the running machine's monotonic clock, or `None` if this thread is not simulating.
+/// Reads the monotonic clock of the current simulated machine. Returns `None` outside a simulation.
 pub(crate) fn monotonic() -> Option<Duration> {
     CLOCK_SNAPSHOT.get().map(|clocks| clocks.local)
 }
 
-/// Returns the running machine's wall-clock time, or `None` if this thread is not simulating.
+/// Reads the wall clock of the current simulated machine. Returns `None` outside a simulation.
 pub(crate) fn time_of_day() -> Option<SystemTime> {
     try_with(|sim| {
         let set = sim.executor.machine().map_or(0, |machine| sim.world.machines[machine].wall);
@@ -197,7 +198,7 @@ pub(crate) fn time_of_day() -> Option<SystemTime> {
     })
 }
 
-/// Returns a timer on the running machine's clock, or `None` if this thread is not simulating.
+/// Returns a timer that uses the current simulated machine's clock, or `None` outside a simulation.
 pub(crate) fn sleep(time: Duration) -> Option<Sleep> {
     now().map(|now| Sleep::until(now + time))
 }

@@ -165,8 +165,8 @@ fn arrive(from: usize, to: usize, number: u64, caller: &Member, terms: &[u8], re
             let closed = io::Error::from(io::ErrorKind::ConnectionReset);
             return sim.send_response(to, from, number, Err(closed.into()));
         };
-        // Reject the request if the two nodes' cluster settings have different fingerprints. This is the
-        // simulation's safety rule 7, which a test can disable.
+        // Reject the request if the two nodes have different cluster settings, unless the test has disabled
+        // this check (safety rule 7).
         if open.terms != terms {
             sim.world.coverage.count("settings mismatch rejected");
             if sim.world.options.disabled_rule != Some(7) {

@@ -35,7 +35,8 @@ pub(super) fn random_node() -> Option<(usize, Arc<Node>)> {
     })
 }
 
-/// Builds a weight change for a unique server, so that no later change supersedes it.
+/// Builds a weight change for the server named `number`. Each change has its own server, so none overwrites
+/// another.
 fn proposal(number: u32) -> Proposal {
     Proposal {
         id: RequestId { node: NodeId(0), life: 0, number: number.into() },

@@ -1,11 +1,11 @@
-//! Simulates the connectivity probes of two-node (`pair`) mode. The VIP's network segment and the
-//! `tie-breaker` address are reachable whenever a machine has carrier. Simulated network partitions affect
-//! only the traffic between the cluster nodes.
+//! Simulates the network probes with which each node of a two-node cluster (`pair on`) tests its own
+//! connectivity. A probe succeeds whenever the machine's link is up. Simulated network partitions do not
+//! affect probes.
 
 use super::with;
 use crate::vip::pair::{Probe, ProbeEvent, Prober};
 
-/// Simulated sender of one machine's tie-breaker and VIP probes, which two-node mode uses.
+/// Simulates one machine's probes of the `tie-breaker` address and the VIPs in a two-node cluster.
 #[derive(Debug)]
 pub(super) struct SimProber(pub(super) usize);
 

@@ -195,10 +195,10 @@ fn check_liveness() {
     }
 }
 
-/// Checks that the most preferred node holds the VIPs again after the injected faults. VIPs move to a more
-/// preferred node only after a delay, and the faults end before that delay does. An earlier move therefore
-/// cannot have doubled the delay or given the VIPs to the second most preferred node, so the VIPs must have
-/// returned by now.
+/// Checks that the VIPs have returned to the most preferred node after the injected faults.
+///
+/// A preferred node must be healthy for 10 s before it gets the VIPs, and each such move lengthens that wait.
+/// The faults last less than 10 s, so no move has happened during them and one wait is enough.
 fn check_preferred_node() {
     with(|sim| {
         let now = sim.executor.now();

@@ -46,8 +46,8 @@ fn traced(seed: u64, disabled_rule: Option<u8>) -> RunResult {
     simulate(RunOptions { traced: true, ..options(seed, disabled_rule) })
 }
 
-/// Returns the options for a seed. The availability check triples the time of a run, so without
-/// `LB_SIM_COUNT` only every third seed includes it.
+/// Returns the options for a seed. The availability check triples a run's duration, so by default only every
+/// third seed runs it. If `LB_SIM_COUNT` is set, all seeds do.
 fn options(seed: u64, disabled_rule: Option<u8>) -> RunOptions {
     let is_included = seed.is_multiple_of(3) || env_number("LB_SIM_COUNT").is_some();
     RunOptions {

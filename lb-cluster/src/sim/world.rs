@@ -24,7 +24,8 @@ pub(super) const MAX_GUARD_OVERRUN: Duration = Duration::from_millis(15);
 pub(super) struct RunOptions {
     /// Seed from which all random choices are derived.
     pub(super) seed: u64,
-    /// Safety rule to disable, to verify that the simulation detects its absence.
+    /// Number of the safety rule to disable (see the list in `sim`). Tests use it to verify that the
+    /// simulation then finds a violation.
     pub(super) disabled_rule: Option<u8>,
     /// Whether to record a trace of all events.
     pub(super) traced: bool,
@@ -34,7 +35,7 @@ pub(super) struct RunOptions {
     pub(super) check_linearizability: bool,
     /// Whether to run the rate limit workload.
     pub(super) check_rate_limit: bool,
-    /// Whether to end the run with lasting faults, during which the VIP must be served.
+    /// Whether to add a final phase that checks that the VIP is still served while faults remain unrepaired.
     pub(super) check_availability: bool,
 }
 
@@ -53,8 +54,8 @@ pub(super) struct World {
     pub(super) acquired: Option<(u64, usize)>,
     /// The machine to which the other hosts on the LAN currently send the VIP's traffic.
     pub(super) neighbour: Option<usize>,
-    /// Configuration changes by the simulated operator that the cluster has acknowledged as committed. Maps
-    /// each change's sequence number to the time of the acknowledgement.
+    /// Commit acknowledgement time of each runtime API change that the simulated operator made, by sequence
+    /// number.
     pub(super) acknowledged: BTreeMap<u32, Time>,
     pub(super) proposed: u32,
     pub(super) history: History,
@@ -67,7 +68,8 @@ pub(super) struct World {
     pub(super) removed: Vec<usize>,
     /// Number of nodes that the cluster started with.
     pub(super) founders: usize,
-    /// Whether the cluster has two nodes in pair mode.
+    /// Whether this run simulates a two-node cluster with `pair on`, where a node can hold the VIP without a
+    /// quorum.
     pub(super) is_pair: bool,
     /// The Raft voters as last reported by a leader. The availability check uses them to decide whether a
     /// quorum is possible.
@@ -117,8 +119,8 @@ impl Sim {
         }
     }
 
-    /// Checks I1: at most one machine serves the VIP. Called whenever a machine may have started to
-    /// serve it.
+    /// Checks the invariant that at most one machine serves the VIP (I1). Called whenever a machine may have
+    /// started to serve it.
     pub(super) fn check_single_holder(&mut self) {
         let now = self.executor.now();
         let answering = self.world.serving_machines(now);

@@ -4,10 +4,11 @@ use super::NodeId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// Maximum size of one node's section list in bytes, so that it fits in one log entry.
+/// Maximum size in bytes of one node's list of configuration section hashes, which must fit in one Raft log
+/// entry.
 const MAX_SIZE: usize = 48 << 10;
-/// Name of the single entry that stands for all the sections that do not fit in a fingerprint list of
-/// `MAX_SIZE` bytes.
+/// Placeholder section name. Configuration sections that do not fit in `MAX_SIZE` share one hash, stored
+/// under this name.
 const OVERFLOW_SECTION: &str = "(all others)";
 
 /// Fingerprints of one node's configuration sections.
@@ -22,8 +23,8 @@ pub struct Sections {
 }
 
 impl Sections {
-    /// Builds a node's fingerprint list. Sections beyond the size limit are combined into one
-    /// entry.
+    /// Builds a node's list of configuration section hashes. If the list would exceed `MAX_SIZE`, the
+    /// remaining sections share one combined hash.
     pub fn new(node: NodeId, name: String, sections: Vec<(String, u64)>) -> Self {
         let (mut size, mut rest) = (0, 0u64);
         let mut kept = BTreeMap::new();
@@ -74,7 +75,7 @@ pub struct Difference {
 }
 
 impl Files {
-    /// Stores a node's fingerprints, replacing any entry with the same node name.
+    /// Stores the hashes of a node's configuration sections, replacing those stored under the same node name.
     pub(super) fn insert(&mut self, published: &Sections) {
         self.nodes.retain(|_, known| known.name != published.name);
         self.nodes.insert(published.node, published.clone());

@@ -1,9 +1,8 @@
 //! The members that `cluster recover` removed from the cluster. If one of them returns, it is notified that
 //! it is no longer a member.
 //!
-//! The list has no entry type of its own, so that the stored format of the Raft log stays unchanged. Like
-//! the maintenance flags, it is stored as a [`Decision::Sections`] entry under a node ID that no real node
-//! has.
+//! The list is stored in the Raft log as a [`Decision::Sections`] entry under a made-up node ID. Such entries
+//! normally hold hashes of a node's configuration. Reusing that entry type keeps the log format unchanged.
 
 use super::{Decision, Member, NodeId, Sections, State};
 use xxhash_rust::xxh3::xxh3_64;
@@ -16,8 +15,8 @@ fn key() -> NodeId {
 }
 
 impl Decision {
-    /// Returns the log entry that replaces the list of former members with up to `MAX_FORMER_MEMBERS` of
-    /// `members`.
+    /// Returns a log entry that sets the list of former members to `members`, truncated to
+    /// `MAX_FORMER_MEMBERS`.
     pub(crate) fn former_members(members: impl Iterator<Item = Member>) -> Self {
         let entry = |member: Member| (format!("{} {}", member.address, member.name), 0);
         let sections = members.take(MAX_FORMER_MEMBERS).map(entry).collect();

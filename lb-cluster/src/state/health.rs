@@ -86,7 +86,7 @@ pub struct Verdict {
     pub at: u64,
     /// Nodes that checked the server, each with whether it found the server up.
     pub views: Vec<(NodeId, bool)>,
-    /// Details of a check result that supports the agreed server state.
+    /// Details of one health check result that led to this verdict, for log messages.
     pub found: Found,
 }
 
@@ -198,8 +198,8 @@ mod tests {
         let mut verdicts = Verdicts::default();
         let all: Vec<_> = (0..MAX_VERDICTS as u128).map(|target| finding(target, Ruling::Down)).collect();
         assert_eq!(verdicts.apply(&all), Outcome::Done);
-        // The table of server health states is full, so the entry for a new server is rejected. Updates in
-        // the same batch that need no new entry must still be applied.
+        // The table is full, so the first update, which adds a server, is rejected. The other two update
+        // existing servers and must still be applied.
         let more = [finding(u128::MAX, Ruling::Down), finding(0, Ruling::Up), finding(1, Ruling::Disputed)];
         assert!(matches!(verdicts.apply(&more), Outcome::Refused(_)));
         assert_eq!((verdicts.get(TargetId(u128::MAX)), verdicts.get(TargetId(0))), (None, None));

@@ -1,9 +1,10 @@
 //! Maintenance flags of the nodes.
 //!
-//! A flag has no entry type of its own, so that the format of the Raft log and snapshots stays unchanged.
-//! Instead it is stored as a [`Decision::Sections`] entry, which normally holds hashes of a node's
-//! configuration, under a node ID that no real node has. That ID is derived from the node's name, so the
-//! flag still applies to a replacement node with the same name.
+//! A flag is stored in the Raft log as a [`Decision::Sections`] entry under a made-up node ID. Such entries
+//! normally hold hashes of a node's configuration. Reusing that entry type keeps the format of the log and
+//! snapshots unchanged.
+//!
+//! The made-up ID is a hash of the node's name, so the flag also applies to a replacement with the same name.
 
 use super::{Decision, NodeId, Sections, State};
 use xxhash_rust::xxh3::xxh3_64;

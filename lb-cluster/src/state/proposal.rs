@@ -22,12 +22,13 @@ pub struct RequestId {
 pub struct Proposal {
     /// ID for deduplication.
     pub id: RequestId,
-    /// Request number below which all requests from the same run (incarnation) of the proposing node have
-    /// completed, successfully or not.
+    /// The proposing process has finished all its requests with a lower sequence number, successfully or not.
+    /// It will not retry them.
     pub floor: u64,
     /// Change to apply.
     pub change: Change,
-    /// Fingerprint of the affected setting in the proposer's configuration ([`Change::base`]).
+    /// Hash of the configured value that the change overrides, such as a server's `weight`, computed on the
+    /// proposing node ([`Change::base`]).
     pub base: u64,
     /// Runtime API session that issued the command.
     pub by: Requester,

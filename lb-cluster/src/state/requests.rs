@@ -19,7 +19,7 @@ pub struct Requests {
 struct Incarnation {
     /// Log index of the most recent request from this incarnation (one run of a node's process).
     heard: u64,
-    /// Requests below this number have completed.
+    /// All requests with a lower sequence number have completed and will not be retried.
     floor: u64,
     done: BTreeMap<u64, (u64, Outcome)>,
 }

@@ -86,7 +86,7 @@ fn pattern_list_edits_are_compacted() {
         let entries = pairs.iter().map(|(key, value)| ((*key).to_owned(), Some((*value).to_owned())));
         patterns(PatternEdit::Add { version: None, entries: entries.collect() })
     };
-    // Adding an identical map entry again is not recorded, unless another edit has touched its key in
+    // The journal skips a repeated `add map` of the same key and value, unless that key was set or deleted in
     // between.
     let (one, other) = (pairs(&[("a", "1"), ("a", "2")]), pairs(&[("b", "1")]));
     let both = pairs(&[("b", "1"), ("a", "2"), ("b", "1")]);
@@ -140,8 +140,7 @@ fn stale_duplicate_request_is_rejected() {
     };
     assert_eq!(state.apply(1, &ask(1, 5)), Outcome::Done);
     assert_eq!(state.apply(2, &ask(2, 6)), Outcome::Done);
-    // A delayed duplicate of request 1 must be rejected, because request 2 has shown that the proposer
-    // already received the response to request 1.
+    // Request 2 marked all earlier requests as completed, so a late duplicate of request 1 must be rejected.
     assert!(matches!(state.apply(3, &ask(1, 5)), Outcome::Refused(why) if why.contains("completed")));
     let kept: Vec<_> = state.changes().after(0).into_iter().map(|(_, entry)| entry.change).collect();
     assert_eq!((kept, state.told().count()), (vec![weight("a", 6)], 2));

@@ -22,12 +22,12 @@ pub(super) struct ConfigComparison {
     pushed: Option<PushStatus>,
 }
 
-/// Status of configuration pushes, identified by version number.
+/// Status of `cluster config push`. Each pushed configuration has a version number.
 #[derive(Clone, Debug, Default, Serialize)]
 struct PushStatus {
     /// The configuration version that the cluster has accepted, which all nodes should run.
     version: Option<u64>,
-    /// Time when the accepted configuration version was pushed, in seconds since the Unix epoch.
+    /// Time at which the configuration in `version` was pushed, in seconds since the Unix epoch.
     at: u64,
     /// Name of the node that received the push command.
     asked: String,
@@ -36,7 +36,7 @@ struct PushStatus {
     tried: Option<u64>,
     /// The last configuration version that was rolled back, with the reason.
     undone: Option<(u64, String)>,
-    /// Version of the cluster-wide configuration that this node runs; 0 means its local configuration file.
+    /// Version number of the pushed configuration that this node runs, or 0 if it runs its local file.
     runs: u64,
 }
 
@@ -117,8 +117,7 @@ pub(super) fn text(observer: &Observer) -> Result<String, String> {
         let _ = writeln!(out, "unknown: {}", unknown.join(" "));
     }
     let alike = match (known.contains(&node), differences.is_empty()) {
-        // The digests of this node's own configuration are not yet committed to the Raft log, so there is
-        // nothing to compare the other nodes with.
+        // This node has not published its configuration hashes yet, so no comparison is possible.
         (false, _) => "unknown",
         (true, true) => "yes",
         (true, false) => "no",

@@ -22,7 +22,7 @@ pub(super) fn read(report: &Report, observer: &Observer) -> Vec<Metric> {
     metrics
 }
 
-/// Returns this node's identity, Raft role and VIPs.
+/// Returns the metrics for this node's name, its Raft role and the VIPs that it holds.
 fn node_metrics(report: &Report) -> Vec<Metric> {
     let info = vec![("cluster", report.cluster.clone()), ("node", report.node.clone())];
     let roles = ROLES.map(|role| (role, bool_value(report.role == role)));
@@ -56,7 +56,7 @@ fn node_metrics(report: &Report) -> Vec<Metric> {
     ]
 }
 
-/// Returns the state of the cluster's members, including pair mode.
+/// Returns the metrics about cluster members and two-node failover (`pair on`).
 fn member_metrics(report: &Report) -> Vec<Metric> {
     let members = |witness: bool| -> u64 {
         let of_kind = report.nodes.iter().filter(|node| (node.role == "witness") == witness);

@@ -42,8 +42,7 @@ pub struct Observer {
     pub(crate) replica: Arc<Replica>,
     pub(crate) health: Health,
     pub(crate) files: Files,
-    /// Status flags published by the event loop of the main cluster, as opposed to that of an additional
-    /// VIP group.
+    /// Flags that the main cluster's event loop sets, such as whether this node is still catching up.
     pub(crate) flags: Arc<DriverFlags>,
 }
 
@@ -76,7 +75,8 @@ impl Observer {
         report
     }
 
-    /// Returns the command channels of the main cluster driver and of each additional VIP group.
+    /// Returns the channels for sending commands to this node's event loops: one for the main cluster and one
+    /// for each additional VIP group.
     pub(crate) fn command_senders(&self) -> impl Iterator<Item = &mpsc::Sender<DriverCommand>> {
         std::iter::once(&self.orders).chain(self.groups.iter().map(|group| &group.orders))
     }

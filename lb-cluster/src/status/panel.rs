@@ -4,7 +4,7 @@ use super::config::ConfigComparison;
 use super::{Observer, Report};
 use lb_core::extension::{Panel, RowStatus};
 
-/// Builds the cluster section: a summary line and one row per node.
+/// Builds the cluster section of the statistics page: a summary line and one row per node.
 pub(super) fn panel(report: &Report, observer: &Observer) -> Panel {
     let holder = match (&report.holder, report.quorum) {
         (Some(holder), false) => format!("no quorum, {holder} serves the VIPs alone"),

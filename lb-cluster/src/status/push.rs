@@ -11,8 +11,8 @@ const WATCH_RANGE: RangeInclusive<u64> = 1..=3600;
 
 /// Handles `cluster config push [min-up PERCENT] [watch SECONDS] [force] <<`.
 pub(super) fn push(observer: &Observer, args: &[String]) -> Result<ResponseFuture, String> {
-    // The last argument must be the payload with the configuration file. It is recognised by being empty or
-    // containing a newline, which an ordinary argument cannot.
+    // The last argument must be the `<<` payload, which holds the configuration file. Only a payload can be
+    // empty or contain a newline.
     let Some((text, mut words)) =
         args.split_last().filter(|(text, _)| text.is_empty() || text.contains('\n'))
     else {

@@ -19,8 +19,8 @@ pub struct About {
     pub me: Member,
     /// All nodes listed in the configuration.
     pub listed: Vec<Member>,
-    /// The VIPs, each with the name of the mechanism that stops this node from serving it once its lease
-    /// has expired.
+    /// Each VIP and how an expired lease is enforced for it: `kernel` (nftables blocks its traffic) or `weak`
+    /// (the address expires from the interface).
     pub addresses: Vec<(IpAddr, &'static str)>,
     /// Minimum and maximum Raft election timeout.
     pub election: (Duration, Duration),
@@ -97,7 +97,8 @@ pub struct PairStatus {
 pub struct Address {
     /// The virtual IP address.
     pub ip: IpAddr,
-    /// Mechanism that stops a node from serving the VIP after its lease has expired.
+    /// How an expired lease is enforced: `kernel` (nftables blocks the VIP's traffic) or `weak` (the address
+    /// expires from the interface).
     pub guard: &'static str,
     /// Name of the VIP holder, if known.
     pub holder: Option<String>,
@@ -121,8 +122,8 @@ pub struct Node {
     /// Time since the last contact with the node. The leader tracks all nodes; the others track
     /// only the leader.
     pub heard: Option<u64>,
-    /// Whether the node was in contact within the election timeout or is the local node; `None` if
-    /// unknown.
+    /// Whether the node was in contact within the election timeout, or `None` if unknown. Always true for the
+    /// local node.
     pub reachable: Option<bool>,
     /// Whether the node is in maintenance.
     pub maintenance: bool,
@@ -158,8 +159,8 @@ fn millis(time: Duration) -> u64 {
 }
 
 impl Report {
-    /// Builds the report. `view` is `None` while a starting node waits for its earlier leases to expire;
-    /// `groups` are the VIP groups that a node other than the leader may hold.
+    /// Builds the report from the node's latest status, `view`, which is `None` until Raft has started. With
+    /// `spread on`, `groups` has the addresses and status of each additional VIP group.
     pub(super) fn new(about: &About, view: Option<&View>, groups: &[(&[IpAddr], Option<View>)]) -> Self {
         let name = |id: NodeId| {
             let seat = view?.status.seats.iter().find(|seat| seat.node == id)?;

@@ -8,7 +8,7 @@ use crate::raft::Role;
 use std::net::IpAddr;
 use tokio::sync::{mpsc, watch};
 
-/// A VIP group that this node can be requested to hand over.
+/// Handle for making this node hand one group of VIPs over to another node.
 struct GroupHandle<'a> {
     orders: &'a mpsc::Sender<DriverCommand>,
     view: &'a watch::Receiver<Option<View>>,

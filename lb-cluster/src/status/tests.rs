@@ -17,8 +17,8 @@ fn member(number: u64) -> Member {
     Member { name: format!("lb{number}"), address, witness: number == 3 }
 }
 
-/// Returns the view of node 1 of 3, the leader and VIP holder. Node 2 has acknowledged it; node 3
-/// has not.
+/// Returns the status of node 1, the leader and VIP holder of a three-node cluster. Node 2 has responded to
+/// its heartbeats, but node 3 has not.
 fn leading() -> View {
     let now = Instant::now();
     let seat = |number| Seat { node: NodeId(number), member: member(number), voter: true };

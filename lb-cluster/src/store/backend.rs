@@ -22,7 +22,8 @@ const HEADER_SIZE: usize = 320;
 /// redb never reads, in the same disk sector as the header.
 const CHECKSUMMED_HEADER_SIZE: usize = HEADER_SIZE + size_of::<u64>();
 
-/// Disk space preallocated for the file's current size and, if available, its next growth.
+/// Disk space preallocated for the database file. If the disk has room, it includes space for the file to
+/// grow once more.
 #[derive(Debug)]
 pub(super) struct Reservation {
     file: File,
@@ -34,8 +35,7 @@ pub(super) struct Reservation {
 }
 
 impl Reservation {
-    /// Returns whether preallocating space for the database file's next growth failed because the disk is
-    /// full.
+    /// Returns whether the disk was too full to preallocate space for the database file to grow.
     pub(super) fn is_low_on_space(&self) -> bool {
         self.is_low_on_space.load(Ordering::Relaxed)
     }
@@ -43,22 +43,22 @@ impl Reservation {
     /// Preallocates space for a value of up to `longest` bytes.
     pub(super) fn reserve_for_value(&self, longest: u64) {
         self.max_value_size.store(longest, Ordering::Relaxed);
-        // Preallocation errors are ignored, because the file does not need the extra space yet.
+        // Ignore errors, because this space is only reserved for future writes.
         let _ = self.file.metadata().map(|file| self.reserve_next_growth(file.len()));
     }
 
-    /// Preallocates space for a file of `length` bytes and its next growth.
+    /// Preallocates `length` bytes for the database file, plus room for it to grow if the disk allows.
     fn reserve(&self, length: u64) -> io::Result<()> {
-        // Overwrite the recorded reservation even if it shrinks, because truncating the file also frees the
-        // space preallocated beyond its end.
+        // `reserved` may decrease here. That is correct, because truncating a file also frees the space
+        // preallocated beyond its end.
         self.reserved.store(length.max(MIN_RESERVED_BYTES), Ordering::Relaxed);
         reserve(&self.file, length)?;
         self.reserve_next_growth(length);
         Ok(())
     }
 
-    /// Preallocates space for the file's next growth. redb either doubles the file or adds two pages, where
-    /// the page size is a power of two large enough to hold a whole value.
+    /// Preallocates the space that redb will need when it next enlarges the file. redb either doubles the
+    /// file or adds two pages. A page must hold a whole value, and its size is a power of two.
     fn reserve_next_growth(&self, length: u64) {
         let page = self.max_value_size.load(Ordering::Relaxed).next_power_of_two().saturating_mul(2);
         let next = length.saturating_add(length.max(page.saturating_mul(2)));

@@ -158,7 +158,7 @@ pub struct Store {
     database: Database,
 }
 
-/// State of a [`Store`] that is kept while its database file is closed.
+/// Fields of a [`Store`] that are needed to reopen its database file.
 #[derive(Clone)]
 struct ClosedStore {
     path: PathBuf,
@@ -205,8 +205,8 @@ impl Store {
         ClosedStore { path: self.path, snapshot_size_bound: self.snapshot_size_bound.into_inner() }
     }
 
-    /// Creates the database under a temporary name and renames it, so that an incomplete file
-    /// always means corruption.
+    /// Creates the database under a temporary name and then renames it. A crash during creation thus cannot
+    /// leave a partial database file, which would look corrupt.
     fn create(directory: &Directory, path: &Path) -> Result<(), Error> {
         let unfinished = path.with_extension("new");
         match fs::remove_file(&unfinished) {

@@ -96,8 +96,8 @@ fn corrupted_vote_is_detected() {
         fs::write(&file, &bytes).unwrap();
         matches!(open(dir.path()), Err(Error::Damaged { .. }))
     });
-    // The database file holds several copies of the Raft vote, but only one is live. The others are in
-    // obsolete pages, where corruption is harmless, so exactly one corrupted copy must be detected.
+    // The file contains the current Raft vote and stale copies of it in unused pages. Corrupting a stale copy
+    // is harmless, so exactly one of the corruptions must be detected.
     assert_eq!(damaged.count(), 1);
 }
 

@@ -15,8 +15,8 @@ use tokio::sync::mpsc;
 /// Number of write jobs that can be queued before callers have to wait.
 const QUEUE_CAPACITY: usize = 256;
 
-/// Time for which one write must have been in progress before a long write queue is attributed to a stalled
-/// disk rather than a burst of writes.
+/// Time after which an unfinished write means that the disk has stalled. It distinguishes a stalled disk from
+/// a burst of writes, since both fill the queue.
 const BACKLOG_DELAY: Duration = Duration::from_millis(100);
 /// Interval between write attempts while the disk is full.
 const DISK_FULL_RETRY_INTERVAL: Duration = Duration::from_millis(200);
@@ -142,9 +142,10 @@ fn disk_space_message(is_low: bool) -> String {
     text.to_owned()
 }
 
-/// Writes a batch, retrying while the disk is full, which is safe because batches are idempotent. Meanwhile
-/// the node counts as stalled ([`Writer::stalled`]) and gives up the VIPs. Returns the result along with
-/// the store, or with `None` if the database file could not be reopened after an error.
+/// Writes a batch, retrying for as long as the disk is full. Writing a batch twice is harmless. During the
+/// retries the node counts as stalled ([`Writer::stalled`]) and gives up the VIPs.
+///
+/// The returned store is `None` if the database file could not be reopened after an error.
 fn persist(mut store: Store, batch: &Batch, events: &Events) -> (Option<Store>, Result<(), Error>) {
     if batch.writes.is_empty() {
         return (Some(store), Ok(()));

@@ -2,10 +2,10 @@
 //! milliseconds. Updates bypass the Raft log and never delay a request.
 //!
 //! Nodes also acknowledge each other's batches, so that rate and connection limits can apply cluster-wide
-//! (`lb_core::table::AckTracker`). When a node checks a limit, its peers may have counted requests that it
-//! has not received yet. To allow for these, it assumes that each peer has counted as many as it has itself
-//! in its unacknowledged batches. A node stops waiting for an unresponsive peer's acknowledgements after a
-//! timeout, but only if it has a quorum.
+//! (`lb_core::table::AckTracker`). A node that checks a limit has not yet received its peers' latest counts,
+//! so it estimates them. For example, if 5 of its own counted requests are still unacknowledged, it adds 5
+//! for each peer. A node with a quorum stops waiting for an unresponsive peer's acknowledgements after a
+//! timeout.
 
 mod outbox;
 mod sender;
@@ -60,19 +60,19 @@ struct PeerState {
     incarnation: u64,
     /// Time of the peer's last message.
     last_received: Instant,
-    /// Generation of this node's replicated stick tables when the peer's current full sync started. The
-    /// generation changes whenever a table is recreated, which makes a new full sync necessary.
+    /// Generation of the local stick tables when the current full sync from this peer started. The generation
+    /// is a number that changes whenever a table is recreated.
     sync_generation: u64,
-    /// Generation of this node's replicated stick tables that the peer's last completed full sync filled,
-    /// or 0 if none has completed. If a table has since been recreated, the generation differs and another
-    /// full sync is requested.
+    /// Generation of the local stick tables at the last completed full sync from this peer, or 0 if there was
+    /// none. Recreating a table changes the generation, which triggers another full sync.
     synced_generation: u64,
     /// Number of the last batch of table updates that was received completely from the peer.
     received_batch: u64,
     /// Number of the last batch of this node's updates that the peer has acknowledged, or `None` if the
     /// peer runs an lb version that sends no acknowledgements.
     acked_batch: Option<u64>,
-    /// Queued messages that give a restarted peer back the counts that it had before its restart.
+    /// Messages waiting to be sent to the peer after it has restarted. They carry the stick table counters
+    /// that it lost in the restart.
     restore: Vec<Vec<u8>>,
 }
 
@@ -81,10 +81,8 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl TableReplicator {
-    /// Creates the replication state for this run of the node. `others` is the number of other
-    /// non-witness nodes in the configuration.
-    ///
-    /// In contrast, the `Default` value replicates nothing.
+    /// Creates a replicator with table replication enabled, unlike `Default`. `others` is the number of other
+    /// nodes in the configuration, not counting witnesses.
     pub fn new(others: usize, events: Events) -> Self {
         let (stage, nodes, peer_progress) = (Mutex::default(), Mutex::default(), Notify::new());
         Self(Some(Arc::new(Inner {
@@ -117,7 +115,7 @@ impl TableReplicator {
         self.0.as_ref().map(|inner| &inner.secrets)
     }
 
-    /// Returns the state of the mechanism that distributes configuration files to the cluster's nodes.
+    /// Returns the component that distributes configuration files to the cluster's nodes.
     pub fn files(&self) -> Option<&Files> {
         self.0.as_ref().map(|inner| &inner.files)
     }
@@ -141,8 +139,8 @@ impl TableReplicator {
             && peers.all(|peer| inner.secrets.is_synced_with(peer) && (tables.is_none() || has_tables(peer)))
     }
 
-    /// Gives table, secret and configuration replication access to the proxy's running configuration, once
-    /// the proxy has started.
+    /// Connects the replication of stick tables, secrets and configuration files to the local proxy. Called
+    /// once the proxy has started.
     pub(crate) fn attach_engine(&self, stage: &Arc<ActivePlan>) {
         if let Some(inner) = &self.0 {
             // Until the Raft membership is known, divide cluster-wide limits among the nodes listed in the
@@ -162,9 +160,8 @@ impl TableReplicator {
     /// Applies a peer's updates and acknowledgements. Returns true to request a full sync from it.
     pub(crate) fn receive_with_ack(&self, tally: &TableUpdatesWithAck) -> bool {
         let wanted = self.receive(&tally.parcel);
-        // While this node still needs a full sync from the peer, ignore the message's batch number and
-        // acknowledgement. They may refer to updates that this node received before it restarted and no
-        // longer has.
+        // If this node still needs a full sync from the peer, ignore the batch numbers in the message. They
+        // could mark updates as received that this node lost when it restarted.
         let Some(inner) = self.0.as_ref().filter(|_| !wanted) else { return wanted };
         let mut nodes = lock(&inner.nodes);
         if let Some(known) = nodes.iter_mut().flatten().find(|known| known.node == tally.parcel.from) {
@@ -180,8 +177,7 @@ impl TableReplicator {
         wanted
     }
 
-    /// Applies a peer's updates without acknowledgements. Returns true to request a full sync from
-    /// it.
+    /// Applies stick table updates from a peer. Returns true if this node needs a full sync from that peer.
     pub(crate) fn receive(&self, parcel: &TableUpdates) -> bool {
         let Some(inner) = &self.0 else { return false };
         let Some(tables) = inner.tables() else { return false };
@@ -226,7 +222,7 @@ impl TableReplicator {
     }
 }
 
-/// Returns a free slot for a new peer, or `None` if the tables' node limit is reached.
+/// Returns an unused index in `nodes` for a new peer, or `None` if there are already `MOST_NODES` peers.
 fn free_slot(nodes: &mut Vec<Option<PeerState>>) -> Option<usize> {
     if let Some(free) = nodes.iter().position(Option::is_none) {
         return Some(free);
@@ -250,14 +246,15 @@ impl Inner {
         (tables.newest_shared() != 0).then_some(tables)
     }
 
-    /// Returns, for each peer, the ID of its current run and the number of the last batch of updates
-    /// received from it.
+    /// Returns, for each peer, its incarnation and the number of the last update batch received from it. The
+    /// incarnation is an ID that changes whenever the peer restarts.
     fn received_batches(&self) -> BTreeMap<NodeId, (u64, u64)> {
         let nodes = lock(&self.nodes);
         nodes.iter().flatten().map(|known| (known.node, (known.incarnation, known.received_batch))).collect()
     }
 
-    /// Calls `access` with the queued messages that restore the counts that `peer` had before its restart.
+    /// Calls `access` with the queue of messages that return lost stick table counters to the restarted
+    /// `peer`.
     fn with_restore<T>(&self, peer: NodeId, access: impl FnOnce(&mut Vec<Vec<u8>>) -> T) -> Option<T> {
         lock(&self.nodes)
             .iter_mut()
@@ -266,9 +263,10 @@ impl Inner {
             .map(|known| access(&mut known.restore))
     }
 
-    /// Drops the state of peers that were removed from the cluster, and the connection counts of
-    /// unresponsive peers. The remaining node with the lowest ID adds a removed peer's cumulative counters
-    /// to its own, so that the cluster-wide sums are preserved.
+    /// Discards the stick table counts of peers that were removed from the cluster. To preserve the
+    /// cluster-wide totals, the member with the lowest ID first adds their cumulative counters to its own.
+    ///
+    /// For a peer that is only unresponsive, discards just its `conn_cur` counts.
     fn expire_peers(&self, tables: &Tables, me: NodeId, others: &BTreeMap<NodeId, Member>) {
         for (number, slot) in (1..).zip(lock(&self.nodes).iter_mut()) {
             let Some(known) = slot else { continue };

@@ -11,7 +11,7 @@ const BATCH_SIZE: usize = 48 << 10;
 /// sync.
 const MAX_QUEUED_MESSAGES: usize = 512;
 
-/// Replication progress between this node and a peer, in batch numbers.
+/// Numbers of the last batches of stick table updates that this node has sent to and received from a peer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Progress {
     /// Number of the last batch of stick table updates that this node has sent.
@@ -32,7 +32,8 @@ struct Inner {
     messages: VecDeque<Arc<Vec<u8>>>,
     /// Whether messages were dropped, so that a full sync is needed.
     overflowed: bool,
-    /// Replication progress (batch numbers) to report to the peer once all queued messages have been sent.
+    /// Numbers of the last update batches sent and received. They are reported to the peer once the queue is
+    /// empty.
     place: Progress,
 }
 
@@ -41,8 +42,8 @@ impl Outbox {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Queues stick table updates for the peer. `progress` is the replication progress to report to the
-    /// peer once they have all been sent.
+    /// Queues stick table updates for the peer. The batch numbers in `progress` are reported to the peer only
+    /// after all these updates have been sent.
     pub(super) fn put(&self, updates: &[Arc<Vec<u8>>], progress: Progress) {
         let mut inner = self.lock();
         if updates.is_empty() && inner.place == progress {
@@ -57,8 +58,8 @@ impl Outbox {
         self.filled.notify_one();
     }
 
-    /// Dequeues the update messages for one request to the peer. Also returns the replication progress to
-    /// report, provided that the queue is now empty and has not overflowed.
+    /// Dequeues as many stick table updates as fit in one request. Also returns the batch numbers to report
+    /// to the peer, or `None` if some updates are still queued or were dropped.
     pub(super) fn take(&self) -> (Vec<Vec<u8>>, Option<Progress>) {
         let mut inner = self.lock();
         let (mut taken, mut length) = (Vec::new(), 0);
@@ -86,8 +87,8 @@ impl Outbox {
         self.lock().messages.is_empty()
     }
 
-    /// Waits until there is something to send to the peer: stick table updates, or a change in the
-    /// replication progress.
+    /// Waits until there is something to send to the peer: stick table updates, or new batch numbers to
+    /// report.
     pub(super) async fn filled(&self) {
         self.filled.notified().await;
     }

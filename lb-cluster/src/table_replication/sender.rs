@@ -16,7 +16,8 @@ use tokio::sync::watch;
 
 /// Delay for batching table updates.
 const BATCH_DELAY: Duration = Duration::from_millis(2);
-/// Interval of membership polls and keepalives, and delay before retrying an unreachable peer.
+/// Interval between keepalives to a peer. Also used for polling the membership and for retrying an
+/// unreachable peer.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval between membership polls until this node has joined a cluster.
 const JOIN_POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -64,8 +65,8 @@ pub(crate) async fn run(node: Arc<Node>, shares: TableReplicator, view: watch::R
                 if is_in {
                     inner.expire_peers(&tables, me, &others);
                 }
-                // Cluster-wide limits are divided among the nodes. Until this node is a member, it divides
-                // them by the node count in the configuration instead of the actual membership.
+                // Each node gets a share of a cluster-wide limit, so the tables need the number of nodes.
+                // Until this node is a member, they keep using the number from the configuration.
                 if is_in {
                     is_member = true;
                     tables.heard.expect(others.len());
@@ -78,9 +79,9 @@ pub(crate) async fn run(node: Arc<Node>, shares: TableReplicator, view: watch::R
                 });
             }
         }
-        // Read the batch numbers to acknowledge first, and only then collect the local updates. This order
-        // guarantees that a peer which receives an acknowledgement has also been sent every update that
-        // this node made before the acknowledged batch arrived.
+        // Order matters: read which batches to acknowledge before collecting the local updates. Acknowledging
+        // a peer's batch promises that the peer has been sent all local updates made before that batch
+        // arrived.
         let received = inner.received_batches();
         let updates: Vec<_> = tables.news().into_iter().map(Arc::new).collect();
         let sent = tables.heard.made();
@@ -110,8 +111,8 @@ pub(crate) async fn run(node: Arc<Node>, shares: TableReplicator, view: watch::R
 async fn sync_peer(mut line: Line, me: NodeId, inner: Arc<Inner>, outbox: Arc<Outbox>) {
     let mut full_sync = Some((true, FullSync::default()));
     loop {
-        // A restarted peer is sent the counts that it had before its restart. Send each of these messages
-        // in a batch of its own, because older lb versions ignore the rest of a batch after such a message.
+        // If the peer has restarted, send back the stick table counters that it lost. Send one message per
+        // request, because older lb versions ignore anything that follows this kind of message.
         if let Some(message) = inner.with_restore(line.to(), |queued| queued.last().cloned()).flatten() {
             let parcel =
                 TableUpdates { from: me, life: inner.life, lesson: None, messages: vec![message.clone()] };
@@ -136,8 +137,8 @@ async fn sync_peer(mut line: Line, me: NodeId, inner: Arc<Inner>, outbox: Arc<Ou
             parcel.lesson = Some((std::mem::take(first), parcel.messages.is_empty()));
         }
         let ends = parcel.lesson.is_some_and(|(_, last)| last);
-        // Leave the batch number and acknowledgement at zero until the full sync is complete. They would
-        // imply that the peer has all of this node's earlier updates, which is not yet true.
+        // During a full sync, send zero as the batch number and the acknowledgement. Real values would tell
+        // the peer that it already has all of this node's earlier updates.
         let place = place.filter(|_| full_sync.is_none() || ends).unwrap_or_default();
         let tally = TableUpdatesWithAck { parcel, told: place.sent, heard: place.received };
         match line.send_table_updates(tally, REQUEST_TIMEOUT).await {
@@ -183,8 +184,8 @@ impl Inner {
         peers.iter().filter_map(heard).min().unwrap_or(made)
     }
 
-    /// Logs that stick table limits admit only this node's share because the quorum is lost (`isolated`),
-    /// or that they apply cluster-wide again.
+    /// Logs that this node has lost (`isolated`) or regained the quorum. Without a quorum, it admits only its
+    /// own share of each cluster-wide stick table limit.
     fn log_isolation(&self, isolated: bool) {
         let (severity, text) = match isolated {
             true => {

@@ -1,7 +1,7 @@
 //! `track-script`: operator-defined commands that determine whether this node may hold the VIPs.
 //!
-//! The privileged monitor process runs the scripts and takes them from the configuration. The node
-//! receives only the number of failing scripts.
+//! The scripts run in lb's privileged process, the monitor, which reads their command lines from the
+//! configuration. The cluster thread receives only the number of failing scripts.
 
 mod rise_fall;
 mod runner;

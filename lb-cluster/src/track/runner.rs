@@ -136,8 +136,8 @@ fn run(script: &Script, watch: &OwnedFd, failing: &Mutex<u8>) {
     }
 }
 
-/// Runs the script once and returns its result with any failure reason. Returns `None` if the cluster node
-/// has closed its end of the `watch` socket.
+/// Runs the script once. Returns `Some(Err(reason))` if it fails, or `None` if the node has closed the
+/// `watch` socket to stop the scripts.
 fn run_once(script: &Script, watch: &OwnedFd) -> Option<Result<(), String>> {
     let (program, arguments) = script.words.split_first()?;
     let started = process::program(program)

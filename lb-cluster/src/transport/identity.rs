@@ -130,8 +130,8 @@ fn has_dns_name(certificate: &X509Ref, name: &str) -> bool {
     names.is_some_and(|names| names.iter().any(|known| known.dnsname() == Some(name)))
 }
 
-/// Returns the chain from the certificate to a CA in `ca`, ignoring validity periods. It is empty if
-/// there is none.
+/// Returns the certificate chain from `crt` to a CA in `ca`, or an empty list if there is no such chain.
+/// Validity periods are ignored.
 fn verified_chain(crt: &[u8], ca: &[u8]) -> Result<Vec<X509>, ErrorStack> {
     let mut authorities = X509StoreBuilder::new()?;
     for authority in X509::stack_from_pem(ca)? {

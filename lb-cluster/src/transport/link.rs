@@ -23,7 +23,7 @@ pub(super) fn buffered(stream: SslStream<TcpStream>) -> Stream {
     BufReader::with_capacity(READ_BUFFER_SIZE, stream)
 }
 
-/// Local identity and settings presented in a handshake.
+/// Credentials, name and settings hash that this node presents to a peer when it connects.
 #[derive(Clone)]
 pub struct Caller {
     /// Credentials of this node.
@@ -34,8 +34,8 @@ pub struct Caller {
     pub terms: Vec<u8>,
 }
 
-/// Handshake running in its own task, because on a slow link or machine it can outlast a single
-/// call's timeout.
+/// A handshake in progress. It runs in its own task so that it continues when the request that started it
+/// times out, as can happen on a slow network or machine.
 struct Handshake {
     task: JoinHandle<Result<Stream, Error>>,
     since: Instant,
@@ -137,8 +137,8 @@ impl Link {
                 return Ok(stream);
             }
         }
-        // Restart the TCP connect on every call, so that a recovered node is reached without
-        // waiting for a SYN retransmission.
+        // Start a new TCP connection attempt instead of resuming an earlier one. Waiting for the earlier
+        // attempt's SYN retransmission would delay reaching a peer that has just recovered.
         let tcp = dial(self.caller.me.address.ip(), self.peer.address).await?;
         let handshake = timeout(HANDSHAKE_TIMEOUT, handshake(self.caller.clone(), self.peer.clone(), tcp));
         let handshake = async { handshake.await.unwrap_or(Err(Error::Late(HANDSHAKE_TIMEOUT))) };

@@ -11,8 +11,8 @@ pub struct Roster(Arc<RwLock<Entries>>);
 #[derive(Debug, Default)]
 struct Entries {
     members: Vec<Member>,
-    /// Nodes that are not in the local member list, but may connect because members have reported them as
-    /// part of the cluster.
+    /// Nodes that other members report as part of the cluster. They may connect even if they are missing from
+    /// `members`, which can be out of date.
     vouched: Vec<Member>,
 }
 
@@ -27,8 +27,8 @@ impl Roster {
         self.0.write().unwrap_or_else(PoisonError::into_inner).members = members;
     }
 
-    /// Replaces the list of nodes that may connect although they are not in the local member list, because
-    /// members have reported them as part of the cluster.
+    /// Sets the nodes that other members report as part of the cluster. They may connect even if this node's
+    /// own member list lacks them.
     pub fn vouch(&self, vouched: Vec<Member>) {
         self.0.write().unwrap_or_else(PoisonError::into_inner).vouched = vouched;
     }
@@ -66,8 +66,7 @@ mod tests {
         roster.vouch(vec![member("d", 4)]);
         assert!(roster.allows_address(address(4)) && roster.member("d", address(4)).is_some());
         assert_eq!(roster.member("d", address(1)), None);
-        // Node `d` was allowed through `vouch`, so it stays allowed when the member list is replaced by an
-        // older one that lacks it.
+        // Replacing the member list must not affect node `d`, which was allowed separately through `vouch`.
         roster.replace(vec![member("a", 1), member("b", 2)]);
         assert!(roster.allows_address(address(4)));
         roster.vouch(Vec::new());

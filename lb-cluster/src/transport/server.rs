@@ -74,8 +74,8 @@ impl<H: Handler> ServiceRegistry<H> {
         Registration { registry: self.clone(), service }
     }
 
-    /// Registers `handler` on the [`serve_all`] listener until the future is dropped. It serves the peers
-    /// whose settings fingerprint equals that of `me`.
+    /// Registers `handler` on the [`serve_all`] listener until the future is dropped. A peer's requests go to
+    /// `handler` if the peer has the same cluster settings as `me`.
     pub async fn answer(self, me: Caller, roster: Roster, counters: Arc<Counters>, handler: H) {
         let _open = self.register(me, roster, counters, handler);
         std::future::pending::<()>().await;
@@ -93,9 +93,8 @@ impl<H: Handler> ServiceRegistry<H> {
 
 /// State of one listener.
 struct Server<H> {
-    /// Default service, built from the handler passed to [`serve_all`]. It handles peers whose fingerprint
-    /// of the cluster settings matches no registered service. Rejected connections are recorded in its
-    /// counters.
+    /// Default service, which uses the handler passed to [`serve_all`]. It is selected when no service in
+    /// `registry` has the peer's cluster settings. It also counts rejected connections.
     front: Arc<ServiceEntry<H>>,
     registry: ServiceRegistry<H>,
     sources: Mutex<HashMap<IpAddr, usize>>,

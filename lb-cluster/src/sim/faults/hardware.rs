@@ -17,8 +17,8 @@ pub(super) fn flush_guard(index: usize) {
             return false;
         }
         let holds = sim.holds(index);
-        // Skip this fault, which deletes the VIP packet filter, while a VIP left behind by a previous lb
-        // process is still on the interface.
+        // Do not delete the packet filter while it is blocking a leftover VIP, one that a previous lb process
+        // left on the interface.
         if this.kernel.address > now && !holds {
             return false;
         }

@@ -90,9 +90,8 @@ impl Sim {
         }
     }
 
-    /// Requests that the leader remove a member other than itself, even if few voters would remain. Does
-    /// nothing unless all members are healthy. The removal is then certain to complete, so the simulation
-    /// can use the new membership when it checks that the VIP is available.
+    /// Asks the leader to remove another member, even if few voters would remain. Does nothing unless all
+    /// members are healthy, because the availability check assumes that the removal completes.
     fn remove_any(&mut self, index: usize) {
         let is_sound = |machine: &Machine| {
             let is_connected =

@@ -109,9 +109,9 @@ fn start_later(index: usize, least: f64, most: f64) {
     });
 }
 
-/// Returns whether the simulation must not inject process faults on this machine. That applies to a machine
-/// outside the cluster, and to one that has the VIP but no packet filter to block it when the lease
-/// expires. A fault on the latter would leave the VIP active, which the protocol cannot prevent.
+/// Returns whether the machine is exempt from kills and pauses. Machines outside the cluster are exempt. So
+/// is a machine that has the VIP but has lost its packet filter: only its lb process can stop it serving the
+/// VIP.
 fn is_exempt(index: usize) -> bool {
     with(|sim| sim.world.machines[index].kernel.is_unguarded() || sim.world.machines[index].outside)
 }

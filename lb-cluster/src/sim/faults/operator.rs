@@ -114,8 +114,8 @@ pub(super) fn mismatch_timeouts(index: usize) {
         let now = sim.executor.now();
         let at = now + sim.world.ms(1500.0, 3500.0);
         sim.executor.at(at, move || restore_timeouts(index));
-        // Make the leader step down several times, to give the node with mismatched election timeouts
-        // chances to be elected. It can acquire the VIPs only if its peers wrongly accept it.
+        // Force several elections, so that the misconfigured node has a chance to become leader. It can win
+        // only if its peers fail to reject its different election timeouts.
         for _ in 0..4 {
             let at = now + sim.world.ms(1150.0, 2200.0);
             sim.executor.at(at, || {
@@ -127,8 +127,8 @@ pub(super) fn mismatch_timeouts(index: usize) {
     cut_off_once_it_holds(index);
 }
 
-/// Isolates the node with mismatched election timeouts as soon as it holds the VIP. This is the dangerous
-/// case, because its lease would outlast its peers' election timeout.
+/// Waits until the node with overlong election timeouts holds the VIP, then isolates it. Its lease is also
+/// overlong, so its peers could elect a second holder before that lease expires.
 fn cut_off_once_it_holds(index: usize) {
     with(|sim| {
         if sim.world.faults_ended || sim.world.machines[index].election == ELECTION {

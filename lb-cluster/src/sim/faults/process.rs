@@ -21,8 +21,8 @@ pub(super) fn kill_all(index: usize) {
     }
 }
 
-/// Isolates the VIP holder and quickly restarts all other nodes, so that the voters that granted
-/// its lease have forgotten it.
+/// Isolates the VIP holder and quickly restarts all other nodes. The restart makes them forget that the
+/// holder's lease is still valid.
 pub(super) fn restart_others(_: usize) {
     let others = with(|sim| {
         let holder = sim.world.serving_machines(sim.executor.now()).first().copied()?;

@@ -12,9 +12,9 @@ pub(super) enum Subject {
     Server(String, String),
     /// One key of a map or ACL pattern list, as (list name, list version, key).
     Key(String, u32, String),
-    /// All entries of one version of a pattern list.
+    /// A whole version of a map or ACL, which `clear` affects, as (list name, list version).
     Whole(String, u32),
-    /// The `prepare` and `commit` operations of a pattern list.
+    /// The version numbers of the named map or ACL, which `prepare` and `commit` affect.
     Versioning(String),
     Frontend(String),
     Backend(String),
@@ -55,7 +55,7 @@ fn subjects(change: &Change, version: u32) -> Vec<Subject> {
 }
 
 impl Index {
-    /// Indexes the entry at log index `at`.
+    /// Adds `entry`, whose Raft log index is `at`, under each object that it affects.
     pub(super) fn insert(&mut self, at: u64, entry: &Entry) {
         for subject in subjects(&entry.change, entry.version) {
             let indexes = self.0.entry(subject).or_default();
@@ -65,7 +65,7 @@ impl Index {
         }
     }
 
-    /// Removes the entry at log index `at` from the index.
+    /// Removes all references to `entry`, whose Raft log index is `at`.
     pub(super) fn remove(&mut self, at: u64, entry: &Entry) {
         for subject in subjects(&entry.change, entry.version) {
             let Some(indexes) = self.0.get_mut(&subject) else { continue };

@@ -77,8 +77,8 @@ impl Journal {
         })
     }
 
-    /// Returns whether the journal records an addition of this key and value to the map or ACL, followed by
-    /// no edits of that key other than further additions.
+    /// Returns whether this key and value were already added to the map or ACL. An addition no longer counts
+    /// once the key has been set, deleted or cleared.
     fn was_added(&self, list: &str, version: u32, (key, value): &(String, Option<String>)) -> bool {
         let added = self.edits_of(list, version, key).map_while(|(_, edit)| match edit {
             PatternEdit::Add { entries, .. } => Some(entries),
@@ -100,8 +100,8 @@ impl Journal {
             PatternEdit::Add { version: Some(version), .. } if *version > next => {
                 Admission::Refuse("Version number in the future, please use 'prepare' before.".to_owned())
             }
-            // Adding to or clearing a map or ACL version older than the current one has no effect, and
-            // neither does clearing a version that has not been prepared yet.
+            // Skip edits that have no effect: `add` or `clear` on an outdated version of the map or ACL, and
+            // `clear` on a version that has not been prepared yet.
             PatternEdit::Add { version: Some(version), .. } if *version < current => Admission::Skip,
             PatternEdit::Clear { version: Some(version) } if *version < current || *version > next => {
                 Admission::Skip
@@ -115,8 +115,7 @@ impl Journal {
         }
     }
 
-    /// Returns whether the map or ACL edit `new` lets compaction drop or shrink the older edit `old` in the
-    /// journal.
+    /// Decides whether the new map or ACL edit `new` removes, shrinks or keeps the older journal entry `old`.
     pub(super) fn edit_compaction(
         &self,
         at: u64,
@@ -126,9 +125,8 @@ impl Journal {
     ) -> Compaction {
         use PatternEdit as E;
         let superseded = match (new.edit, old.edit) {
-            // A newer `prepare` or `commit` supersedes an older command of the same kind. Dropping a
-            // `prepare` is safe because replaying an edit or commit of a version also prepares that
-            // version.
+            // Only the latest `prepare` and the latest `commit` of a map or ACL are kept. An older `prepare`
+            // is not needed, because replaying an edit or a `commit` creates its version implicitly.
             (E::Prepare { .. }, E::Prepare { .. }) | (E::Commit { .. }, E::Commit { .. }) => true,
             (E::Prepare { .. }, _) | (_, E::Prepare { .. } | E::Commit { .. }) => false,
             (E::Commit { .. }, _) => old.version < new.version,
@@ -144,8 +142,8 @@ impl Journal {
             }
             (E::Delete { .. }, E::Clear { .. }) => false,
             (E::Delete { key }, old) => touches(old, key),
-            // A `set` supersedes an older `set` of the same key only if no other edit of that key lies
-            // between them: an `add` may have created another entry.
+            // Of two `set`s of the same key, drop the older only if that key had no other edit in between.
+            // For example, an `add` in between may have created a second entry with that key.
             (E::Set { key, .. }, E::Set { key: before, .. }) if key == before => {
                 self.edits_of(list, new.version, key).next().is_some_and(|(last, _)| last == at)
             }

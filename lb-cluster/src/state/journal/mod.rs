@@ -1,10 +1,9 @@
 //! Compacted journal of runtime API changes. It holds the changes in Raft log order and drops those that
 //! later ones supersede.
 //!
-//! Replaying the retained changes leaves the proxy in the same state as applying every change. This holds
-//! for any configuration, and however many of the changes a node has already applied (a property test
-//! checks this). A lagging node can therefore resume at any log index, and a starting node replays the
-//! whole journal.
+//! Replaying the journal has the same result as applying every change ever made. This holds for any
+//! configuration, and even if the node has already applied some of the changes. A property test checks this.
+//! A lagging node can therefore resume at any log index, and a starting node replays the whole journal.
 //!
 //! The journal stores changes rather than resulting values, because configurations may differ between nodes
 //! and only the running proxy can determine a change's effect. Each change carries a fingerprint of the
@@ -25,10 +24,10 @@ use std::collections::{BTreeMap, VecDeque};
 /// Maximum total size of the journal in bytes. It is included in snapshots and replayed at
 /// start-up.
 const MAX_SIZE: usize = 8 << 20;
-/// Maximum number of tombstones for deleted dynamic servers, kept for lagging nodes and repeated
-/// commands.
+/// Maximum number of remembered deletions (tombstones) of dynamic servers. Lagging nodes replay them, and
+/// they identify a repeated `del server`.
 const MAX_TOMBSTONES: usize = 1024;
-/// Bytes that each entry counts towards the journal's size limit, in addition to the size of its change.
+/// Bytes added to each entry's size when checking the journal's size limit.
 const ENTRY_OVERHEAD: usize = 48;
 
 /// Returns the error message for a full journal.
@@ -45,17 +44,17 @@ fn journal_full_message() -> String {
 pub struct Entry {
     /// ID of the request that proposed the change.
     pub id: RequestId,
-    /// Fingerprint of the configured value that the change overrides, as it was on the proposing node. It
-    /// reveals whether the configuration has changed that value since.
+    /// Hash of the configured value that this change overrides, such as a server's `weight`, computed on the
+    /// proposing node. It is used to detect later edits of that value in the configuration file.
     pub base: u64,
     /// Change to apply.
     pub change: Change,
     /// For an edit of a map or ACL: the version of the map or ACL (as in `prepare map`) that the edit
     /// applies to.
     version: u32,
-    /// Whether this change put a server into maintenance and thereby cleared a health state forced through
-    /// the runtime API. Such an entry is kept even after the maintenance ends, so that a lagging node that
-    /// applied the forced state also clears it.
+    /// Whether this change cleared a `set server ... health` override by putting the server into maintenance.
+    /// Such an entry is kept after the maintenance ends, because a lagging node may still need to clear the
+    /// override.
     ends: bool,
 }
 
@@ -70,7 +69,7 @@ pub struct Journal {
     lists: BTreeMap<String, ListVersions>,
     /// Tombstones of deleted dynamic servers: log index of the deletion, backend and server.
     gone: VecDeque<(u64, String, String)>,
-    /// Log index of the newest server deletion whose tombstone has been discarded.
+    /// Log index of the newest `del server` that was dropped from `gone` to limit its length.
     horizon: u64,
     #[serde(skip)]
     index: Index,
@@ -215,9 +214,8 @@ impl Journal {
         if superseded { Compaction::Remove } else { Compaction::Keep }
     }
 
-    /// Returns the changes after log index `place` with their indexes, oldest first. Server deletions may
-    /// be missing if their tombstones have been discarded, in which case [`Journal::reaches`] returns
-    /// false.
+    /// Returns the changes after log index `place` with their indexes, oldest first. The journal eventually
+    /// forgets deletions of dynamic servers; use [`Journal::reaches`] to check that none is missing.
     pub fn after(&self, place: u64) -> Vec<(u64, Entry)> {
         let from = place.saturating_add(1);
         let kept = self.entries.range(from..).map(|(at, entry)| (*at, entry.clone()));
@@ -231,8 +229,7 @@ impl Journal {
         all
     }
 
-    /// Returns whether the journal still has the record (tombstone) of every dynamic server deleted after
-    /// log index `place`.
+    /// Returns whether the journal still remembers all deletions of dynamic servers after log index `place`.
     pub fn reaches(&self, place: u64) -> bool {
         place >= self.horizon
     }
@@ -248,8 +245,8 @@ impl Journal {
         self.lists.get(list).map_or((0, 0), |numbers| (numbers.current, numbers.next))
     }
 
-    /// Returns whether `change` is already in effect from an earlier command. Tools often send the
-    /// same command to every node.
+    /// Returns whether `change` repeats an earlier command that is still in effect. Repeats are common,
+    /// because tools often send the same command to every node.
     pub fn holds(&self, change: &Change) -> bool {
         match change {
             Change::AddServer { backend, server, words } => {
@@ -282,12 +279,14 @@ impl Journal {
     }
 }
 
-/// Returns whether `entry` is the tombstone of a deleted dynamic server, which has no request ID.
+/// Returns whether `entry` is a tombstone, which records the deletion of a dynamic server. Only tombstones
+/// have no request ID.
 pub fn is_gone(entry: &Entry) -> bool {
     entry.id == RequestId::default()
 }
 
-/// Returns the bytes accounted for `change`, or `MAX_SIZE` if it cannot be serialised.
+/// Returns how many bytes of the journal's size limit `change` uses, or `MAX_SIZE` if it cannot be
+/// serialised.
 fn size(change: &Change) -> usize {
     postcard::experimental::serialized_size(change).map_or(MAX_SIZE, |size| size + ENTRY_OVERHEAD)
 }

@@ -34,8 +34,8 @@ pub(super) fn supersedes(new: &Change, old: &Change) -> bool {
     }
 }
 
-/// Returns the admin flags that `state` sets or clears: forced maintenance, configured maintenance
-/// and drain. A state change is superseded by one that covers all its flags.
+/// Returns a bit mask of the server's admin flags that `state` overwrites. From high to low, the bits are
+/// forced maintenance, configured maintenance and drain.
 fn affected_flags(state: ServerState) -> u8 {
     match state {
         ServerState::Ready | ServerState::Drain => 0b111,
@@ -68,8 +68,8 @@ impl Journal {
         }
     }
 
-    /// Returns whether the last administrative state change put the server into maintenance, where forcing
-    /// its health status has no effect.
+    /// Returns whether a server is in maintenance according to the journal. `known` lists the log indexes of
+    /// that server's entries.
     pub(super) fn is_in_maintenance(&self, known: &[u64]) -> bool {
         let mut changes = known.iter().rev().filter_map(|at| self.entries.get(at));
         changes
@@ -77,9 +77,9 @@ impl Journal {
             .is_some_and(|last| enters_maintenance(&last.change))
     }
 
-    /// Returns whether a forced health status (`set server ... health`) follows the administrative state
-    /// change at log index `at`. Compaction must then keep that state change: without it, a replay could
-    /// find the server in maintenance, where forcing its health has no effect.
+    /// Returns whether the `set server ... state` at log index `at` is followed by a `set server ... health`,
+    /// with no other state change in between. Compaction must keep such a state change. It may have ended a
+    /// maintenance, and `set server ... health` has no effect during maintenance.
     pub(super) fn precedes_health_override(&self, at: u64, known: &[u64]) -> bool {
         let later = known.iter().filter(|later| **later > at);
         let mut kinds = later.filter_map(|later| match self.entries.get(later)?.change {
@@ -90,10 +90,8 @@ impl Journal {
         kinds.next() == Some(true)
     }
 
-    /// Returns whether compaction is about to remove a journal entry that affects a forced health status
-    /// (`set server ... health`). Such an entry either forces the status, or clears it by putting the
-    /// server into maintenance. `at` is the entry's log index, and `fate` is the compaction decision for
-    /// it.
+    /// Returns whether `fate` is `Remove` and the entry at log index `at` set or cleared a health override.
+    /// `set server ... health` sets an override, and entering maintenance clears it.
     pub(super) fn removes_health_override(&self, at: u64, fate: &Compaction) -> bool {
         let ended = |entry: &Entry| entry.ends || matches!(entry.change, Change::Health { .. });
         *fate == Compaction::Remove && self.entries.get(&at).is_some_and(ended)
@@ -107,9 +105,8 @@ impl Journal {
             && self.deleted(known).is_none()
     }
 
-    /// Handles a server that is deleted, added again and then deleted a second time by `change`. Returns
-    /// the fingerprint of the server's definition in the configuration file, as recorded by the first
-    /// deletion (`Entry::base`). Returns `None` in all other cases.
+    /// If `change` deletes a server that was already deleted once and then added again, returns the first
+    /// deletion's `Entry::base`. That is the hash of the server's definition in the configuration file.
     pub(super) fn original_base(&self, change: &Change, known: &[u64]) -> Option<u64> {
         matches!(change, Change::DeleteServer { .. }).then(|| self.deleted(known)).flatten()
     }

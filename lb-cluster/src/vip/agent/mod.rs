@@ -1,12 +1,12 @@
-//! The VIP agent, which applies the VIP state machine's actions to the kernel.
+//! The VIP agent, a privileged helper that adds, removes and announces the VIPs for the cluster thread.
 //!
-//! It needs privileges, so with separate processes it runs in the monitor. It takes the VIPs from the
-//! configuration; commands cannot choose them.
+//! If lb runs as several processes, the agent runs in the privileged one, the monitor. It reads the VIPs from
+//! the configuration, so a command cannot make it manage other addresses.
 //!
-//! The agent does not trust its client, the cluster thread. A command to open the guard (the nftables
-//! filter that blocks VIP traffic) carries a deadline on the system's monotonic clock, at most one lease
-//! ahead. The agent releases the VIPs by itself when the deadline passes, the guard is lost or the client
-//! disconnects.
+//! The agent also controls the guard, an nftables filter that blocks VIP traffic unless it is opened. The
+//! agent does not trust its client, the cluster thread. Each command to open the guard therefore carries a
+//! deadline on the system's monotonic clock, at most one lease ahead. The agent releases the VIPs by itself
+//! when the deadline passes, the guard is deleted or the client disconnects.
 //!
 //! The client never blocks on a response, so a slow kernel operation cannot stall Raft. A leadership
 //! transfer is deferred until the agent reports that the guard is closed.
@@ -30,17 +30,16 @@ use rate_limit::RateLimiter;
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// Maximum time that the call which lets traffic through the VIP packet filter may take. The call passes a
-/// relative timeout, so a slow call makes the filter block traffic correspondingly later. Any delay of the
-/// kernel in enforcing the timeout adds to this.
+/// Time limit for `Kernel::open`, which admits VIP traffic for a given duration. A call that is 3 ms late
+/// admits traffic until 3 ms after the lease ends. The kernel's own timer delay comes on top of that.
 const MAX_OPEN_DURATION: Duration = Duration::from_millis(3);
-/// Maximum number of attempts to make the packet filter admit VIP traffic. An attempt that takes longer
-/// than `MAX_OPEN_DURATION` is repeated, because the filter's relative timeout would then expire too late.
+/// Maximum number of attempts to open the VIP packet filter. An attempt that takes longer than
+/// `MAX_OPEN_DURATION` is repeated, because it could leave the filter open after the lease ends.
 const MAX_OPEN_ATTEMPTS: u32 = 3;
 /// Delay before retrying a failed installation of the guard, the nftables filter on VIP traffic.
 const REBUILD_RETRY_DELAY: Duration = Duration::from_secs(1);
-/// Maximum time by which one command can extend a drain, during which established connections to released
-/// VIPs continue.
+/// Maximum time for which one `Drain` command keeps established connections working after the VIPs are
+/// released.
 const MAX_DRAIN_EXTENSION: Duration = Duration::from_secs(2);
 /// Shortest time for which the VIP packet filter can be set to admit traffic, since the kernel counts
 /// timeouts in milliseconds.
@@ -56,7 +55,7 @@ pub struct VipAgent<K> {
     lease: Duration,
     /// Time until which the packet filter admits VIP traffic, or `None` if the VIPs are not held.
     until: Option<Moment>,
-    /// Deadline for established connections that drain after the VIPs were released.
+    /// Time until which established connections may continue after the VIPs were released.
     drains: Option<Moment>,
     /// Whether the guard (the VIP packet filter) is installed.
     built: bool,
@@ -114,8 +113,8 @@ impl<K: Kernel> VipAgent<K> {
                 self.pending = (0..self.kernel.frames()).collect();
                 self.send();
             }
-            // Do not add or announce the VIPs while the VIP packet filter blocks their traffic. The agent
-            // reports the filter's failure, which makes the node release the VIPs.
+            // The packet filter is blocking VIP traffic, so ignore the command. The agent's status report
+            // shows that the filter has failed, and the node then releases the VIPs.
             Order::Address | Order::Announce => {}
             Order::Remove => {
                 self.pending.clear();
@@ -133,8 +132,8 @@ impl<K: Kernel> VipAgent<K> {
         }
     }
 
-    /// Starts (if `relays`) or stops forwarding the packets of `connections` to the draining node
-    /// identified by `places`.
+    /// Starts or stops forwarding the packets of `connections` to a previous VIP holder that still serves
+    /// them. `places` holds that node's MAC addresses, and `relays` is true to start.
     fn route(&mut self, places: &[VipLocation], connections: &[Connection], relays: bool) {
         self.report.done += 1;
         log_relay_error("update the connection relay", self.kernel.route(places, connections, relays));
@@ -246,8 +245,8 @@ impl<K: Kernel> VipAgent<K> {
         self.kernel.close();
     }
 
-    /// Releases the VIPs but lets established connections continue. Does nothing if the VIP packet filter
-    /// was removed externally, because the agent has then already cut those connections off.
+    /// Releases the VIPs but lets established connections continue. Does nothing if the VIP packet filter is
+    /// missing or has failed, because those connections have then already been cut off.
     fn drain(&mut self, until: Moment) {
         if !self.built || self.failed {
             return;
@@ -261,8 +260,8 @@ impl<K: Kernel> VipAgent<K> {
         }
     }
 
-    /// Releases the VIPs on the agent's own initiative, without a command from the cluster thread, and
-    /// reports the guard (the VIP packet filter) as failed.
+    /// Blocks VIP traffic and removes the VIPs after an error or an expired lease. The next status report
+    /// tells the cluster thread that the VIP packet filter has failed.
     fn force_release(&mut self) {
         self.close();
         self.pending.clear();

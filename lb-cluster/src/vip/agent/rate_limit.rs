@@ -17,7 +17,7 @@ pub(super) struct RateLimiter {
 }
 
 impl RateLimiter {
-    /// Consumes a token if one is available and returns whether a frame may be sent.
+    /// Returns whether a VIP announcement frame may be sent now. If so, counts it against the rate limit.
     pub(super) fn take(&mut self, now: Moment) -> bool {
         let may = now >= self.next();
         if may {

@@ -15,17 +15,16 @@ use std::collections::VecDeque;
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::time::{Duration, Instant};
 
-/// Time for which the guard (the VIP packet filter) is assumed to be installed while the agent's
-/// confirmation is outstanding.
+/// Time that the agent has to confirm a command to install the VIP packet filter. During this time, the
+/// client assumes that the command succeeded.
 const BUILD_GRACE: Duration = Duration::from_millis(100);
 /// Time within which a healthy agent acknowledges a command.
 const ACK_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// Number of unacknowledged commands at which updates to the list of relayed connections are held back.
-/// Such updates are large, and must leave room in the socket buffer for lease renewals.
+/// Connection lists are sent to the agent only while fewer than this many commands are unacknowledged. The
+/// lists are large and could otherwise fill the socket buffer, leaving no room for lease renewals.
 const RELAY_WINDOW: u64 = 4;
-/// Maximum number of queued updates to the connection relay (which forwards packets to a draining node)
-/// that wait to be sent to the agent.
+/// Maximum number of queued commands that tell the agent which connections to forward to another node.
 const MAX_RELAY_BACKLOG: usize = 4 * MAX_RELAYED_CONNECTIONS / CONNECTIONS_PER_COMMAND;
 
 /// Client of a VIP agent. Dropping the client stops the agent, and joins the agent's thread if the client
@@ -37,7 +36,7 @@ pub struct Remote {
     last_report: Report,
     /// Sequence number and send time of the last command to install the guard (the VIP packet filter).
     building: (u64, Option<Instant>),
-    /// Number of events that required announcing the VIPs again ([`Report::stirred`]), as of the last poll.
+    /// Value of [`Report::stirred`] at the last poll. A change means that the VIPs must be announced again.
     stirred: u64,
     /// Latest time until which the nftables guard may admit VIP traffic, even if the agent has died.
     open_until: Option<Instant>,
@@ -49,8 +48,8 @@ pub struct Remote {
     /// sent to the agent yet, in order.
     relay_backlog: VecDeque<Command>,
     service: Option<Service>,
-    /// The VIPs and their interfaces. Only set if established connections to them can continue on this node
-    /// after a handover.
+    /// The VIPs whose established connections can drain after a handover, with their interfaces. Empty if
+    /// draining is disabled.
     placed: Vec<InterfaceAddress>,
 }
 
@@ -72,14 +71,14 @@ impl Remote {
         }
     }
 
-    /// Takes ownership of an agent thread in this process, to join it on drop.
+    /// Takes ownership of the agent's thread, so that dropping this client joins it.
     pub fn with(mut self, service: Service) -> Self {
         self.service = Some(service);
         self
     }
 
-    /// Enables established connections to the VIPs in `placed` to continue on this node after it hands the
-    /// VIPs over.
+    /// Enables connection draining for the VIPs in `placed`: after a handover, this node keeps serving their
+    /// established connections.
     pub fn at(mut self, placed: Vec<InterfaceAddress>) -> Self {
         self.placed = placed;
         self
@@ -293,8 +292,8 @@ mod tests {
         let send_report = |report: Report| {
             send(agent.as_raw_fd(), &encode(&report), MsgFlags::empty()).unwrap();
         };
-        // This report predates the agent's execution of the `rebuild` command, so it still shows the VIP
-        // packet filter (the guard) as missing. The client must keep treating the filter as installed.
+        // The agent sends this report before it executes `rebuild`, so it shows no VIP packet filter. The
+        // client must still assume that `rebuild` will install the filter.
         send_report(Report { done: 1, carrier: true, able: true, ..Report::default() });
         assert!(remote.sense().guarded && remote.sense().fit);
         send_report(Report { done: 2, ..Report::default() });
@@ -307,8 +306,8 @@ mod tests {
         assert!(!remote.sense().guarded);
     }
 
-    /// After the agent dies, the kernel keeps admitting VIP traffic until the lease expires, so the release
-    /// only counts as complete then.
+    /// A dead agent cannot confirm that the VIPs are released. The client must wait for the lease to expire,
+    /// when the kernel blocks VIP traffic by itself.
     #[test]
     fn dead_agent_is_settled_once_its_lease_expires() {
         let (mut remote, agent) = pair().unwrap();

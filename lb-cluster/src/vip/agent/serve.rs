@@ -29,8 +29,8 @@ pub fn pair() -> io::Result<(Remote, OwnedFd)> {
 pub struct Service(JoinHandle<()>);
 
 impl Service {
-    /// Spawns the VIP agent's thread. The agent never opens the guard (the VIP packet filter) for longer
-    /// than `lease` at a time.
+    /// Spawns the VIP agent's thread. `lease` is the longest time for which one command may let VIP traffic
+    /// through the packet filter.
     ///
     /// # Errors
     /// Fails if the thread cannot be spawned.
@@ -87,9 +87,8 @@ pub(crate) fn report<K: Kernel>(orders: &OwnedFd, agent: &VipAgent<K>, last: &mu
     if report != *last {
         match send(orders.as_raw_fd(), &encode(&report), MsgFlags::MSG_NOSIGNAL) {
             Ok(_) => *last = report,
-            // The socket to the cluster thread is full, so retry sending the status on the next iteration.
-            // This is safe even if that thread is stuck, because it then stops renewing the VIP lease and
-            // the lease expires.
+            // The socket is full, so try again on the next iteration. If the cluster thread is stuck, the
+            // missing report does no harm: that thread no longer renews the VIP lease, so it expires.
             Err(Errno::EAGAIN) => {}
             Err(error) => return Err(error.into()),
         }

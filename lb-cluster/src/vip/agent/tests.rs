@@ -172,8 +172,7 @@ fn agent_releases_vips_when_the_lease_expires() {
     agent.tick();
     assert_eq!(done(&mut agent), ["close", "remove"]);
     assert!(!agent.report().guarded);
-    // After the lease has expired, the agent refuses to open the guard (the VIP packet filter) until it is
-    // rebuilt.
+    // Once the lease has expired, the agent ignores commands to admit VIP traffic until it gets a `Rebuild`.
     agent.obey(Order::Guard(ms(1300)));
     assert_eq!(done(&mut agent), [""; 0]);
     agent.obey(Order::Rebuild);

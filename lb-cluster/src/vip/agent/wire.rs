@@ -31,18 +31,18 @@ pub enum Order {
     /// Announces the VIPs by gratuitous ARP or neighbour advertisement. Has no effect while the VIP packet
     /// filter (the guard) blocks traffic.
     Announce,
-    /// Blocks VIP traffic except that of TCP connections, which may drain until the given time.
+    /// Blocks VIP traffic, but lets established TCP connections continue until the given time.
     Drain(Moment),
-    /// Starts relaying packets of connections that are not open on this node to the previous VIP holder,
-    /// whose MAC addresses are listed.
+    /// Starts forwarding VIP packets that match no local connection to the previous VIP holder. The argument
+    /// lists that node's MAC addresses.
     Relay(Vec<VipLocation>),
-    /// Registers connections that the previous VIP holder still serves, so that their packets are relayed
-    /// to it.
+    /// Lists connections that the previous VIP holder still serves. Their packets are forwarded to that node.
     Name(Vec<Connection>),
-    /// Marks the list of connections relayed to the previous VIP holder as complete.
+    /// Signals that all connections of the previous VIP holder have been listed with `Name`. From now on,
+    /// only their packets are forwarded to that node.
     Settle,
-    /// Stops relaying packets to the previous VIP holder whose MAC addresses are listed, or to all previous
-    /// holders if the list is empty.
+    /// Stops forwarding packets to a previous VIP holder, identified by its MAC addresses. An empty list
+    /// stops all forwarding.
     RelayNoMore(Vec<VipLocation>),
 }
 
@@ -50,8 +50,8 @@ pub enum Order {
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Command {
     Order(Order),
-    /// Starts (`true`) or stops relaying the packets of these connections to the node whose MAC addresses
-    /// are listed.
+    /// Starts (`true`) or stops (`false`) forwarding the packets of the given connections to another node,
+    /// identified by its MAC addresses.
     Route(Vec<VipLocation>, Vec<Connection>, bool),
 }
 
@@ -67,8 +67,8 @@ pub struct Report {
     pub able: bool,
     /// Whether all interfaces have carrier.
     pub carrier: bool,
-    /// Number of events after which the held VIPs must be announced again: a VIP was removed, a link came
-    /// up or another host claimed a VIP.
+    /// Counter that increases whenever this node must announce its VIPs again. That happens when a VIP is
+    /// removed from its interface, a link comes up or another host claims a VIP.
     pub stirred: u64,
     /// Number of frames in which another host claimed a VIP held by this node.
     pub claims: u64,
