@@ -127,9 +127,9 @@ fn config() -> ProptestConfig {
     }
 }
 
-/// Asserts that three proxies reach the same state after the runtime API `changes`. The first applies every
-/// change. The second replays only the final, compacted journal of changes. The third replays the journal
-/// after the first `seen_by_all` changes, and catches up at the end.
+/// Applies the runtime API `changes` to three proxies and asserts that they end in the same state. The first
+/// proxy applies every change. The second replays only the final, compacted journal. The third acts like a
+/// lagging node: it receives the first `seen_by_all` changes, then catches up from the final journal.
 fn assert_converges(changes: Vec<Change>, seen_by_all: usize) -> Result<(), TestCaseError> {
     let home = tempfile::tempdir().unwrap();
     let map = home.path().join("a.map");

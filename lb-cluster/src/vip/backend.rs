@@ -2,10 +2,10 @@
 //! until a deadline. If the VIPs must also be added to interfaces, it delegates that to a privileged
 //! helper, the VIP agent.
 //!
-//! The listen lease expires on its own, but only this process enforces it. With `bind-only` VIPs, which
-//! have no agent, a paused process can therefore violate invariant I1 in `sim` (at most one node serves a
-//! VIP). The process keeps its listening sockets, so the kernel accepts connections that go unanswered
-//! until they are reset. All other invariants still hold.
+//! Only this process enforces the listen lease, so the deadline has no effect while the process is paused.
+//! That matters for `bind-only` VIPs, which have no VIP agent. A paused node keeps its listening sockets, and
+//! its kernel accepts connections that go unanswered until they are reset. This breaks the simulator's
+//! invariant I1 (at most one node serves a VIP), but no other invariant.
 
 use super::agent::Remote;
 use super::drain::{GracefulDrain, Step};
@@ -26,18 +26,18 @@ pub struct DefaultVipBackend {
     agent: Option<Remote>,
     /// Status of the `track-script` commands, which must pass for this node to hold the VIPs.
     scripts: Option<Arc<Mutex<Watch>>>,
-    /// Whether this node's permission to listen on the VIPs was revoked because its deadline had passed by
-    /// the time it took effect, for example after a process pause.
+    /// Whether the lease on the VIPs had already expired when it was applied, for example after a process
+    /// pause.
     late: bool,
-    /// Number of times that this node's permission to listen on the VIPs was revoked because its deadline
-    /// had passed by the time it took effect.
+    /// Number of times that a lease on the VIPs had already expired when it was applied.
     fenced: u64,
     graceful_drain: GracefulDrain,
     prober: Option<Box<dyn Prober>>,
 }
 
 impl DefaultVipBackend {
-    /// Creates a backend that holds no VIPs. Without `agent`, it never changes an interface.
+    /// Creates a backend that holds no VIPs. `agent` is the privileged helper that adds the VIPs to network
+    /// interfaces. Without it, no interface is changed.
     pub fn new(listen_lease: ListenLease, agent: Option<Remote>) -> Self {
         Self {
             listen_lease,

@@ -1,5 +1,5 @@
-//! The cluster driver's interface to its VIP backend. It adapts the public [`VipBackend`] trait, which has
-//! one method per operation, to a command enum.
+//! The interface through which the cluster's event loop controls the VIPs. It translates each [`VipCommand`]
+//! into a call to the matching [`VipBackend`] method.
 
 use super::kernel::{Connection, VipLocation};
 use super::pair::Prober;
@@ -12,9 +12,9 @@ use std::time::{Duration, Instant};
 pub(crate) enum VipCommand<'a> {
     /// Installs the guard (the VIP packet filter) in its blocking state.
     RebuildGuard,
-    /// Lets VIP traffic through the guard until the deadline.
+    /// Lets VIP traffic through the packet filter until the deadline.
     OpenGuard { until: Instant },
-    /// Makes the guard block VIP traffic.
+    /// Makes the packet filter block VIP traffic.
     CloseGuard,
     /// Adds the VIPs to their interfaces or refreshes their lifetime.
     AddAddresses,
@@ -35,8 +35,8 @@ pub(crate) enum VipCommand<'a> {
     /// Accepts new connections on the VIPs again.
     ResumeAccepting,
 
-    /// Starts forwarding packets that belong to no local connection to the previous holder at these
-    /// locations.
+    /// Starts forwarding VIP packets to the previous VIP holder, whose MAC addresses are given. Packets of
+    /// this node's own connections are not forwarded.
     StartRelay(&'a [VipLocation]),
     /// Registers connections that the previous holder still serves, so that their packets are relayed to it.
     AddRelayed(&'a [Connection]),
@@ -45,16 +45,16 @@ pub(crate) enum VipCommand<'a> {
     UpdateRelayed { places: &'a [VipLocation], added: &'a [Connection], ended: &'a [Connection] },
     /// Marks the list of relayed connections as complete. All other packets are then delivered locally.
     CompleteRelayList,
-    /// Stops relaying to the previous holder at these locations, or to all previous holders if the list is
-    /// empty.
+    /// Stops relaying packets to the previous VIP holder whose MAC addresses are given. An empty list stops
+    /// relaying to all previous holders.
     StopRelay(&'a [VipLocation]),
 }
 
-/// Owner of a VIP backend. The driver sends commands with [`Self::execute`] and polls [`Self::status`] once
-/// per step.
+/// Owns a VIP backend. The cluster's event loop sends it commands with [`Self::execute`], and calls
+/// [`Self::status`] once per iteration.
 ///
-/// The remaining queries are separate from the status because they are needed between polls, or only during
-/// a handover or in pair mode. An extra poll would read the VIP agent's socket and consume one-time events.
+/// `status` is not called more often, because it reads from a socket and reports each event only once. Values
+/// that are needed between those calls, or only rarely, have their own methods.
 pub(crate) struct BackendHandle(Box<dyn VipBackend>);
 
 impl BackendHandle {
@@ -86,7 +86,8 @@ impl BackendHandle {
         }
     }
 
-    /// Polls the backend's status. Each network event is reported only once ([`VipStatus::stirred`]).
+    /// Polls the backend's status. An event that requires a new VIP announcement is reported by only one
+    /// poll.
     pub(crate) fn status(&mut self) -> VipStatus {
         self.0.sense()
     }
@@ -124,13 +125,14 @@ impl BackendHandle {
         self.0.lister()
     }
 
-    /// Advances the graceful drain of a node that began to retire `elapsed` ago. Returns true once the VIPs
-    /// may be released.
+    /// Advances the draining of connections on a node that began to shut down `elapsed` ago. Returns true
+    /// once the VIPs may be released.
     pub(crate) fn advance_retirement(&mut self, elapsed: Duration) -> bool {
         self.0.may_leave(elapsed)
     }
 
-    /// Returns the prober of the tie-breaker address and the VIPs, which exists only in pair mode.
+    /// Returns the object that pings the tie-breaker host and sends ARP or NDP queries for the VIPs. Only a
+    /// two-node cluster has one.
     pub(crate) fn prober(&mut self) -> Option<&mut dyn Prober> {
         self.0.prober()
     }

@@ -1,11 +1,10 @@
-//! State machine of a planned handover, on the side of the outgoing holder. It performs no I/O.
+//! State machine of a planned VIP handover, on the node that gives the VIPs away. It performs no I/O.
 //!
-//! 1. **Prepare.** The holder confirms that its successor can be elected and, if connections can
-//!    survive, that it will relay their packets. If the successor cannot take over, the holder keeps
-//!    the VIPs.
+//! 1. **Prepare.** The node confirms that its successor can be elected leader. If not, it keeps the VIPs.
+//!    If open connections can survive the move, it also checks that the successor will relay their packets.
 //! 2. **Release.** [`Holder`](super::Holder) releases the VIPs and transfers the leadership.
-//! 3. **Drain.** The node accepts connections until the new holder serves, then refuses new ones and
-//!    serves the rest until they end.
+//! 3. **Drain.** The node accepts new connections until the successor serves the VIPs. It then refuses new
+//!    connections and serves the open ones until they end.
 
 use super::Moment;
 use crate::state::NodeId;
@@ -38,8 +37,8 @@ const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum time for which the previous VIP holder keeps accepting connections while it waits for the new
 /// holder's `notify` command to succeed.
 const NOTIFY_TIMEOUT: Duration = Duration::from_secs(120);
-/// Maximum time for which established connections may drain during a handover if the new VIP holder does
-/// not relay their packets to this node. Counted from when this node stops accepting connections.
+/// Maximum time for draining connections after a handover in which the new VIP holder does not relay their
+/// packets. It starts when this node stops accepting connections.
 const UNRELAYED_DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Reason for a planned handover.
@@ -114,8 +113,8 @@ pub(crate) enum Action {
     Refuse,
     /// Lists the draining connections and sends the changes to the other nodes.
     List,
-    /// Stops draining established connections and blocks all VIP traffic. The string is the reason to
-    /// report if connections remain.
+    /// Stops draining connections and blocks all VIP traffic. If connections are still open, the string is
+    /// reported as the reason for ending them.
     EndDrain(&'static str),
 }
 
@@ -123,8 +122,7 @@ pub(crate) enum Action {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Ready {
     pub(crate) request: Request,
-    /// Whether the next VIP holder forwards the packets of this node's established connections to this node
-    /// while they drain.
+    /// Whether the next VIP holder will relay the packets of draining connections back to this node.
     pub(crate) relays: bool,
 }
 
@@ -154,7 +152,7 @@ struct Drain {
 pub(crate) struct Handover {
     phase: Phase,
     drain: Option<Drain>,
-    /// Whether the VIPs were released and no other node has been seen to hold them since.
+    /// Whether this node has released the VIPs and has not yet seen another node take them.
     awaits_takeover: bool,
     /// Earliest time of the next automatic handover.
     not_before: Moment,
@@ -286,8 +284,8 @@ impl Drain {
         Some(self)
     }
 
-    /// Returns whether the list of draining connections is final. It is final if it was made after this
-    /// node began to refuse new connections and pending TCP handshakes had had time to finish.
+    /// Returns whether the list of draining connections is complete. That is the case if the list was made at
+    /// least `HANDSHAKE_GRACE` after this node stopped accepting connections.
     fn has_final_list(&self) -> bool {
         self.refused.zip(self.listed).is_some_and(|(refused, listed)| listed >= refused + HANDSHAKE_GRACE)
     }

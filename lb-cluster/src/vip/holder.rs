@@ -9,17 +9,17 @@ use std::time::Duration;
 
 /// Minimum time that must remain of the lease for this node to acquire the VIPs.
 const MIN_LEASE_REMAINING: Duration = Duration::from_millis(8);
-/// Minimum time by which a renewal must extend the lease to be passed on to the guard (the VIP packet
-/// filter).
+/// The VIP packet filter's deadline is updated only if a lease renewal extends it by at least this much.
 const MIN_RENEWAL_GAIN: Duration = Duration::from_millis(5);
 /// Time for which a node may be unhealthy before it hands over the VIPs.
 const UNHEALTHY_GRACE: Duration = Duration::from_millis(300);
-/// Interval between refreshes of the VIPs, whose lifetime in the kernel is one second.
+/// Interval at which the VIPs are added to their interfaces again. The kernel removes a VIP that has not been
+/// refreshed for one second.
 const ADDRESS_REFRESH_INTERVAL: Duration = Duration::from_millis(300);
-/// Initial and maximum backoff before reacquiring the VIPs after losing the guard (the VIP packet filter).
-/// The first loss has no backoff; during a backoff, the VIPs go to a healthy node if there is one.
+/// Initial and maximum delay before this node reacquires the VIPs after its VIP packet filter failed. The
+/// first failure causes no delay. During a delay, the VIPs move to another healthy node if there is one.
 const GUARD_LOSS_BACKOFF: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
-/// Time for which the guard (the VIP packet filter) must have stayed intact for `GUARD_LOSS_BACKOFF` to
+/// Time for which the VIP packet filter must work without failing before the backoff from earlier failures is
 /// reset.
 const BACKOFF_RESET_TIME: Duration = Duration::from_secs(10);
 
@@ -46,16 +46,17 @@ pub struct Inputs {
     pub stirred: bool,
 }
 
-/// Action of the VIP state machine. The caller must execute all actions in order and recheck the clock
-/// after `Guard`, which opens the VIP packet filter. If the filter was opened too late, the caller must
-/// close it and report the VIPs as not guarded.
+/// Action of the VIP state machine. The caller must execute all actions in order.
+///
+/// `Guard` opens the VIP packet filter until a deadline. After executing it, the caller must check the clock.
+/// If the deadline has already passed, the caller must close the filter and set `Inputs::guarded` to false.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
     /// Installs the guard (the VIP packet filter) in the closed state, blocking VIP traffic.
     Rebuild,
     /// Opens the guard (the VIP packet filter), admitting VIP traffic until the given time and no longer.
     Guard(Moment),
-    /// Closes the guard, blocking VIP traffic.
+    /// Makes the packet filter block VIP traffic.
     Close,
     /// Adds the VIPs to their interfaces or refreshes their lifetime.
     Address,
@@ -105,7 +106,7 @@ pub struct Holder {
     /// Term in which this node is the leader, and the time it became leader.
     leads: Option<(u64, Moment)>,
     tenure: Option<ActiveLease>,
-    /// Last term in which this node held the VIPs. It never acquires them in an earlier term.
+    /// Last Raft term in which this node held the VIPs. The node never acquires the VIPs in an earlier term.
     term: u64,
     /// Term in which this node handed over voluntarily. It does not reacquire the VIPs in that
     /// term.
@@ -137,9 +138,9 @@ impl Holder {
         self.tenure.map(|active| active.until)
     }
 
-    /// Moves the current lease, if any, to Raft term `term` without releasing the VIPs, and allows
-    /// acquiring them in that term. A two-node cluster (pair mode) uses this when it switches between
-    /// holding the VIPs with and without a quorum.
+    /// Switches to the Raft term `term` without releasing the VIPs. If this node does not hold the VIPs, it
+    /// may now acquire them in that term. A two-node cluster uses this to keep serving when it loses or
+    /// regains its quorum.
     pub(crate) fn continue_in(&mut self, term: u64) {
         self.tenure = self.tenure.map(|active| ActiveLease { term, ..active });
         (self.term, self.handed_over_term) = (term, None);

@@ -1,11 +1,10 @@
 //! VIP ownership. At any instant, only the leader holds the VIPs, and only while its lease is valid. The
 //! one exception is a two-node cluster in pair mode (`pair`), where a node may hold them without a quorum.
 //!
-//! A voter that receives a message from the leader promises not to elect another for time E, the maximum
-//! election timeout. A message sent at time A and acknowledged by a quorum therefore excludes any other
-//! leader until A + E on the voters' clocks. The lease ends earlier, to allow for clock drift and for the
-//! VIP packet filter (the guard) starting to block slightly late. It has therefore expired before another
-//! leader can take the VIPs.
+//! A voter that receives a message from the leader promises not to elect another leader for E, the maximum
+//! election timeout. So if a quorum acknowledges a message sent at time A, no other leader can exist before
+//! A + E. The lease ends earlier than that, and therefore before another leader can take the VIPs. The margin
+//! covers clock drift, and the short delay before the packet filter blocks VIP traffic.
 
 pub mod agent;
 mod announce;
@@ -37,11 +36,10 @@ use std::time::{Duration, Instant};
 /// Reading of a node's monotonic clock, as an offset from an arbitrary origin.
 pub type Moment = Duration;
 
-/// Backend that executes the VIP state machine's actions in order. Methods do not block; `sense`
-/// reports the results.
+/// Performs the network operations on the VIPs, such as adding, announcing and removing them. Calls take
+/// effect in order and do not block. Their results are reported later, by the `sense` method.
 pub trait VipBackend: Send {
-    /// Installs the VIP packet filter (the guard) in its blocking state. The filter passes VIP traffic only
-    /// after a call to `guard`, and only until the deadline given in that call.
+    /// Installs the VIP packet filter. It blocks all VIP traffic until the `guard` method opens it.
     fn rebuild(&mut self);
     /// Lets VIP traffic through the packet filter (the guard) until `until`.
     fn guard(&mut self, until: Instant);
@@ -95,21 +93,21 @@ pub trait VipBackend: Send {
     /// Marks the list of connections relayed to the previous VIP holder as complete. Packets of all other
     /// connections are then delivered locally.
     fn settle(&mut self) {}
-    /// Stops relaying packets to the previous VIP holder at `_places`, or to all previous holders if the
-    /// list is empty.
+    /// Stops relaying packets to the previous VIP holder whose MAC addresses are in `_places`. An empty list
+    /// stops relaying to all previous holders.
     fn relay_no_more(&mut self, _places: &[VipLocation]) {}
     /// Starts forwarding the packets of the connections in `_added` to the node that serves them,
     /// identified by its MAC addresses in `_places`. Stops forwarding those of the connections in `_ended`.
     #[doc(hidden)]
     fn route(&mut self, _places: &[VipLocation], _added: &[Connection], _ended: &[Connection]) {}
-    /// Returns whether this node could still hold the VIPs if no healthy node is available, even if the
-    /// last [`Self::sense`] reported it as unhealthy.
+    /// Returns whether this node can hold the VIPs as a last resort, when no node is healthy. This can be
+    /// true even if [`Self::sense`] reports the node as unhealthy.
     #[doc(hidden)]
     fn is_degraded(&self) -> bool {
         false
     }
-    /// Returns whether changes to the set of connections relayed to a previous VIP holder are still queued.
-    /// Calling `sense` sends more of them to be applied.
+    /// Returns whether updates to the list of relayed connections are still queued. Each call to the `sense`
+    /// method applies more of them.
     #[doc(hidden)]
     fn has_relay_backlog(&self) -> bool {
         false
@@ -137,8 +135,8 @@ pub struct VipStatus {
     pub stirred: bool,
     /// Number of times another host claimed a VIP that this node held.
     pub claims: u64,
-    /// Number of lease renewals that were applied too late, for example because the process was paused, so
-    /// that the backend stopped serving the VIPs instead.
+    /// Number of times that the backend stopped serving the VIPs because a lease renewal was applied too
+    /// late, for example after a process pause.
     pub fenced: u64,
 }
 

@@ -1,33 +1,34 @@
 //! Pair mode: decides when one of two nodes holds the VIPs without a quorum. It performs no I/O.
 //!
-//! While the peer is silent, a node probes every 50 ms: it sends ARP or NDP queries for the VIPs,
-//! then an ICMP echo request to the tie-breaker. A holder keeps the VIPs while the tie-breaker
-//! responds. A standby acquires them once the tie-breaker has responded, and no host has answered
-//! for a VIP, throughout `QUIET_WINDOW`. That window is longer than `ECHO_VALIDITY`, so a holder that
-//! is cut off from the tie-breaker has stopped before the standby starts.
+//! The tie-breaker is a third host, by default the gateway. While the peer is silent, a node probes every
+//! 50 ms: it sends ARP or NDP queries for the VIPs, then pings the tie-breaker.
 //!
-//! If neither node holds the VIPs, the senior one announces its intent with each probe, and the
-//! junior one defers.
+//! The VIP holder keeps the VIPs for `ECHO_VALIDITY` after each answered ping. The standby takes them once,
+//! for a whole `QUIET_WINDOW`, its pings were answered and its VIP queries were not. `QUIET_WINDOW` is the
+//! longer of the two, so an isolated holder stops before the standby starts.
+//!
+//! If neither node holds the VIPs, a fixed one of the two has priority. It announces with each probe that it
+//! intends to take them, and the other node waits.
 
 use super::Moment;
 use crate::raft::Rank;
 use std::time::{Duration, Instant};
 
 const PROBE_INTERVAL: Duration = Duration::from_millis(50);
-/// Interval between echo requests to the tie-breaker while the peer responds. These requests only monitor
-/// the tie-breaker's reachability.
+/// Interval between pings to the tie-breaker host while the peer is reachable. These pings do not affect
+/// which node holds the VIPs. They only detect an unreachable tie-breaker.
 const MONITOR_INTERVAL: Duration = Duration::from_secs(1);
 /// Time without an echo reply after which the tie-breaker is reported as unreachable.
 const MONITOR_TIMEOUT: Duration = Duration::from_secs(5);
-/// Time for which a node may hold the VIPs after an echo request that the tie-breaker host answered.
+/// Time for which one answered ping to the tie-breaker host lets a node keep the VIPs without a quorum. It is
+/// counted from when the ping was sent.
 const ECHO_VALIDITY: Duration = Duration::from_millis(400);
-/// Time for which no other host may answer for the VIPs before a standby acquires them. It exceeds
-/// `ECHO_VALIDITY` by more than clock drift plus the delay in blocking VIP traffic, so that the previous
-/// holder has stopped by then.
+/// Time for which ARP or NDP queries for the VIPs must go unanswered before the standby node takes the VIPs.
+/// An isolated holder has released them by then, because it keeps them only for `ECHO_VALIDITY`. The
+/// difference covers clock drift and the delay in blocking VIP traffic.
 const QUIET_WINDOW: Duration = Duration::from_millis(500);
-/// Longest gap between two echo replies from the tie-breaker host for it to count as continuously
-/// reachable. The same limit decides whether two claims to the VIPs by another host belong to one ongoing
-/// conflict.
+/// Maximum gap between two events that count as one continuous series. It applies to ping replies from the
+/// tie-breaker host, and to another host's claims to the VIPs.
 const MAX_GAP: Duration = Duration::from_millis(160);
 /// Additional time for which the peer must be silent before an unhealthy node starts probing, so that a
 /// healthy peer acquires the VIPs first.
@@ -37,13 +38,13 @@ const MAINTENANCE_DELAY: Duration = Duration::from_secs(3);
 /// Packets that one probe sends in addition to the ICMP echo request to the tie-breaker host.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Probe {
-    /// Whether to query ARP or NDP for the VIPs.
+    /// Whether to send ARP or NDP queries that check if another host has the VIPs.
     pub vips: bool,
     /// Whether to announce to the peer that this node is about to acquire the VIPs, so that both do not
     /// acquire them at once.
     pub intent: bool,
-    /// Whether to announce that this node holds the VIPs, so that the peer learns this even if its ARP or
-    /// NDP queries do not reach this node.
+    /// Whether to announce that this node holds the VIPs. The peer then learns this even if its own ARP or
+    /// NDP queries get lost.
     pub holds: bool,
 }
 
@@ -72,15 +73,16 @@ pub trait Prober: Send + std::fmt::Debug {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Inputs {
     pub(crate) now: Moment,
-    /// Time of the last contact with the peer. On the leader, that is the last quorum acknowledgement. On
-    /// the follower, it is the last Raft message or query from the leader. A leader's lease cannot have
-    /// been renewed since.
+    /// Time of the last contact with the peer. The leader's lease cannot have been renewed after this time.
+    /// The leader uses the last quorum acknowledgement. The follower uses the last Raft message or query from
+    /// the leader.
     pub(crate) contact: Moment,
     pub(crate) rank: Rank,
     /// Whether this node currently serves the VIPs.
     pub(crate) holds: bool,
-    /// Whether Raft, rather than the two-node tie-breaker protocol, determines the VIP holder: this node is
-    /// the leader, and either has a lease or must transfer the leadership to a peer that holds the VIPs.
+    /// Whether Raft decides who holds the VIPs, so that the tie-breaker host is not needed. This is true on a
+    /// leader that has a lease. It is also true on a leader that must transfer the leadership because its
+    /// peer holds the VIPs.
     pub(crate) raft_decides: bool,
 }
 
@@ -136,8 +138,8 @@ impl Pair {
         self.answered.filter(|_| self.alone).map(|answered| answered + ECHO_VALIDITY)
     }
 
-    /// Returns whether this node is sending probes to decide on the VIPs without its peer, in which case
-    /// `step` must be called frequently.
+    /// Returns whether this node is probing the tie-breaker host and the VIPs because it lost contact with
+    /// its peer. If so, `step` must be called frequently.
     pub(crate) fn is_probing(&self) -> bool {
         self.probing_since.is_some()
     }
@@ -193,9 +195,8 @@ impl Pair {
                 is_quiet && answered_within(MAX_GAP) && silence >= self.election
             };
         if inputs.holds {
-            // Discard the time for which no other host has claimed the VIPs. If this node loses them, it
-            // must then wait for a full `QUIET_WINDOW` again, announcing its intent, before it reacquires
-            // them.
+            // Keep the quiet timer reset while this node holds the VIPs. If it loses them, it must again
+            // probe for a full `QUIET_WINDOW`, and announce its intent, before it takes them back.
             self.quiet_since = None;
         }
 

@@ -12,8 +12,8 @@ use std::time::Duration;
 
 /// Initial and maximum time for which a preferred node must be healthy before it gets the VIPs.
 const HOLD_OFF_RANGE: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(600));
-/// Time without a VIP move to a preferred node after which the wait before such a move returns to its
-/// initial length.
+/// Each VIP move to a preferred node lengthens the wait before the next one. After this much time without
+/// such a move, the wait returns to its initial length.
 const BACKOFF_RESET_TIME: Duration = Duration::from_secs(1200);
 
 /// Candidate for the VIPs, as seen by the current holder.
@@ -85,8 +85,8 @@ impl Preference {
                 best = Some((rank, peer.node, since));
             }
         }
-        // Only the most preferred healthy node is considered, even if another has been healthy for longer.
-        // This delays a move by at most one waiting period.
+        // Wait until the most preferred healthy node has been healthy for `wait`, even if a less preferred
+        // node already has. This delays the VIP move by at most `wait`.
         best.filter(|(.., since)| now >= *since + wait).map(|(_, node, _)| node)
     }
 

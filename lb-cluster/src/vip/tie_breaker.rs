@@ -30,8 +30,8 @@ const MAX_PACKETS_PER_POLL: usize = 64;
 const ECHO_V4: (u8, u8) = (8, 0);
 const ECHO_V6: (u8, u8) = (128, 129);
 
-/// Event types: the first byte of a packet from the probing thread to the node. The remaining two bytes are
-/// a sequence number.
+/// Types of the events that the probing thread reports to the cluster thread. Each report has three bytes:
+/// the type and a 16-bit sequence number.
 const ANSWERED: u8 = 0;
 const CONFLICT: u8 = 1;
 const INTENT: u8 = 2;
@@ -73,21 +73,23 @@ impl Prober for RemoteProber {
     }
 }
 
-/// Privileged side of the prober for two-node mode. It owns the raw sockets and sends probes at the node's
-/// request.
+/// The privileged helper that pings the tie-breaker host and queries the VIPs for a two-node cluster. It owns
+/// the raw sockets, and sends a probe whenever the cluster thread requests one.
 #[derive(Debug)]
 pub struct ProbeService {
     channel: OwnedFd,
     vips: Vec<InterfaceAddress>,
     configured: Option<IpAddr>,
-    /// Tags that identify this VIP group in ARP frames: one announces the intent to acquire the VIPs, the
-    /// other that they are held.
+    /// Two markers that the nodes send to each other in ARP frames, specific to this VIP group. The first
+    /// means "about to acquire the VIPs", and the second "holding the VIPs".
     tags: [[u8; 6]; 2],
-    /// MAC addresses of all interfaces. Any of them may answer this host's own ARP query.
+    /// MAC addresses of all local interfaces. Replies from them are ignored, because this host may answer its
+    /// own ARP query on any interface.
     local_macs: Vec<[u8; 6]>,
     /// Identifies this thread's echo requests.
     identifier: [u8; 2],
-    /// Raw ICMP socket, bound to the interface of the first VIP.
+    /// The tie-breaker's address and the raw ICMP socket that pings it. The socket is bound to the interface
+    /// of the first VIP.
     icmp: Option<(IpAddr, Socket)>,
     /// Packet sockets for ARP and neighbour advertisements on all interfaces.
     listeners: Vec<Socket>,
@@ -157,8 +159,8 @@ impl ProbeService {
         let sources = sockets.map(AsFd::as_fd).chain([self.channel.as_fd()]);
         let mut sources: Vec<_> = sources.map(|fd| PollFd::new(fd, PollFlags::POLLIN)).collect();
         let _ = poll(&mut sources, PollTimeout::NONE);
-        // Report address conflicts before ICMP echo replies. The cluster thread treats a reply as evidence
-        // that no other host had claimed a VIP by then, so every earlier conflict must reach it first.
+        // Report address conflicts before ping replies. The cluster thread may take the VIPs when it receives
+        // a ping reply, so it must already have received every earlier conflict.
         if self.report_frames() {
             self.report_replies();
         }
@@ -182,8 +184,8 @@ impl ProbeService {
         send(self.channel.as_raw_fd(), &packet, MsgFlags::MSG_NOSIGNAL).is_ok()
     }
 
-    /// Reads ARP and NDP frames and reports other hosts that use a VIP or announce their intent to acquire
-    /// one. Returns false if some frames may remain unread or unreported.
+    /// Reads ARP and NDP frames, and reports any other host that has a VIP or is about to acquire one.
+    /// Returns true only if all pending frames were read and reported.
     fn report_frames(&self) -> bool {
         let mut frame = [0; 128];
         self.listeners.iter().all(|socket| {

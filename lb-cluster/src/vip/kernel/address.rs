@@ -46,7 +46,7 @@ pub(super) struct Link {
 /// Parsed rtnetlink event.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Event {
-    /// The named interface was created or changed to this state.
+    /// The named interface was created or changed. `Link` is its new state.
     Link(String, Link),
     /// The named interface was deleted.
     Gone(String),
@@ -67,8 +67,9 @@ pub(super) fn add(socket: &mut Socket, placed: &InterfaceAddress, index: u32) ->
     socket.execute(&request(RouteNetlinkMessage::NewAddress(message), flags))
 }
 
-/// Enables `promote_secondaries`, without which removing the VIP would also remove later addresses
-/// of its subnet. Falls back to a /32 prefix if the sysctl cannot be set.
+/// Enables the `promote_secondaries` sysctl. Without it, removing the VIP would also remove any addresses of
+/// the same subnet that were added after the VIP. If the sysctl cannot be set, the VIP gets a /32 prefix
+/// instead.
 pub(super) fn enable_promote_secondaries(placed: &mut InterfaceAddress) {
     if !placed.ip.is_ipv4() || placed.prefix == HOST_PREFIX {
         return;
@@ -91,9 +92,9 @@ pub(super) fn enable_promote_secondaries(placed: &mut InterfaceAddress) {
 pub(super) fn set_arp_announce(placed: &InterfaceAddress) {
     let file = format!("/proc/sys/net/ipv4/conf/{}/arp_announce", placed.interface);
     if placed.ip.is_ipv4() && !std::fs::read(&file).is_ok_and(|value| value.trim_ascii() == b"2") {
-        // Errors are ignored. Without this sysctl, the kernel may send ARP requests with a released VIP as
-        // their source, which the VIP packet filter drops. A neighbour whose ARP entry has expired may then
-        // be unreachable.
+        // Ignore errors, because the effect is limited to draining connections. Without this sysctl, their
+        // ARP requests may use the released VIP as the source. The VIP packet filter drops such requests, so
+        // a neighbour whose ARP entry has expired may become unreachable.
         let _ = std::fs::write(&file, "2");
     }
 }

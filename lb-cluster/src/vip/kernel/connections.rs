@@ -36,7 +36,8 @@ pub(crate) fn has_unacknowledged_data(to: &[IpAddr]) -> io::Result<bool> {
     Ok(found)
 }
 
-/// Calls `visitor` with each active connection to `to` and its `inet_diag_msg`.
+/// Calls `visitor` for each active TCP connection to one of the local addresses `to`. The second argument is
+/// the connection's raw `inet_diag_msg`.
 fn visit(to: &[IpAddr], mut visitor: impl FnMut(Connection, &[u8])) -> io::Result<()> {
     let mut socket = Socket::open(SockProtocol::NetlinkSockDiag, 0)?;
     for family in FAMILIES {

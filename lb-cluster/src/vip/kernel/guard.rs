@@ -1,9 +1,8 @@
-//! The guard: an nftables table that drops packets to and from the VIPs unless a lease element
-//! permits them.
+//! The guard: an nftables table that drops packets to and from the VIPs unless this node holds the lease.
 //!
-//! It uses the `ingress` and `egress` hooks of the `netdev` family, because packet socket frames
-//! bypass all other hooks. Lease elements have a timeout, which the kernel enforces even if lb
-//! stalls or dies.
+//! The lease is represented by set elements with a timeout, so the kernel ends it even if lb stalls or dies.
+//! The table uses the `ingress` and `egress` hooks of the `netdev` family, because frames of packet sockets
+//! bypass all other hooks.
 
 use super::netlink::{Message, MessageBuffer};
 use super::nftables::{
@@ -17,8 +16,8 @@ use std::time::Duration;
 /// Netfilter hook priority of the VIP packet filter, which runs ahead of other chains on the interface.
 pub(super) const GUARD_PRIORITY: u32 = -500_i32 as u32;
 
-/// Packets that one rule of the VIP packet filter applies to: the protocol, and the position of the address
-/// that is compared with the VIPs.
+/// The condition of one rule in the VIP packet filter: a protocol, and the position in the packet of the
+/// address to compare with the VIPs.
 struct PacketMatch {
     /// EtherType to match.
     protocol: u16,
@@ -32,8 +31,8 @@ struct PacketMatch {
 }
 
 const ARP: u16 = 0x0806;
-/// Name of the map from each draining IPv6 VIP to the address that replaces it as the source of neighbour
-/// solicitations.
+/// Name of the nftables map from each IPv6 VIP to the interface's own address. While a released VIP drains,
+/// neighbour solicitations are sent from that address instead of the VIP.
 const SOLICITATION_SOURCES: &str = "solicitation_sources";
 const SOLICITATION: u8 = 135;
 const ADVERTISEMENT: u8 = 136;
@@ -56,8 +55,8 @@ const fn icmp(message: u8, base: u32, offset: u32) -> PacketMatch {
 /// Ingress matches: packets to a VIP, and ARP requests or neighbour solicitations for one.
 const INGRESS_MATCHES: [PacketMatch; 4] =
     [packets(IPV4, 16), arp(24), packets(IPV6, 24), icmp(SOLICITATION, TRANSPORT_HEADER, 8)];
-/// Outgoing packets that the VIP packet filter checks: those sent from a VIP and those that advertise one.
-/// A neighbour solicitation sent from a VIP also advertises it.
+/// Outgoing packets that the VIP packet filter checks: IP packets from a VIP, and ARP or NDP messages that
+/// would tell a neighbour that this node has the VIP.
 const EGRESS_MATCHES: [PacketMatch; 5] = [
     packets(IPV4, 12),
     arp(14),
@@ -122,9 +121,9 @@ impl Guard {
         self.admit(Duration::ZERO, time)
     }
 
-    /// Returns an nftables batch that sets, for each IPv6 VIP, the address that replaces it as the source
-    /// of neighbour solicitations while the released VIP's connections drain. A solicitation sent from the
-    /// VIP would make the neighbour send the VIP's traffic to this node again.
+    /// Returns an nftables batch that sets the source addresses for IPv6 neighbour solicitations during a
+    /// drain. Each pair in `sources` is a VIP and the address to use instead. A solicitation from the
+    /// released VIP would make the neighbour send the VIP's traffic to this node again.
     pub(super) fn solicit_from(&self, sources: &[(Ipv6Addr, Ipv6Addr)]) -> Vec<u8> {
         let table = self.table();
         let entries = sources.iter().map(|(vip, own)| (vip.octets().to_vec(), Some(own.octets().to_vec())));
@@ -153,8 +152,8 @@ impl Guard {
         let elements = |batch: &mut MessageBuffer, change, millis| {
             table.elements(batch, change, set, self.keys(kind), millis);
         };
-        // Re-adding an element does not reset its timeout, so delete it first. The initial add
-        // ensures that the delete succeeds.
+        // Adding an existing set element does not reset its timeout, so it must be deleted and added again.
+        // Deleting a missing element fails, so the sequence is add, delete, add.
         elements(batch, ElementChange::Add, Some(millis.max(1)));
         elements(batch, ElementChange::Delete, None);
         if millis > 0 {
@@ -241,8 +240,8 @@ fn admit_packet_too_big(list: &mut MessageBuffer, family: IpFamily) {
     verdict(list, ACCEPT);
 }
 
-/// Appends a rule that rewrites the source of an IPv6 neighbour solicitation to the interface's own address
-/// if that source is a released VIP whose connections are draining.
+/// Appends a rule for IPv6 neighbour solicitations sent from a VIP that is draining after a handover. The
+/// rule replaces their source with the interface's own address.
 fn rewrite_solicitation(list: &mut MessageBuffer) {
     icmp(SOLICITATION, NETWORK_HEADER, 8).load_address(list);
     lookup(list, REGISTER, &drained(IpFamily::V6), true);

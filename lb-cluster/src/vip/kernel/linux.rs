@@ -236,8 +236,8 @@ impl Linux {
         self.addresses.iter().any(|placed| placed.interface == interface.name)
     }
 
-    /// Makes IPv6 neighbour solicitations for draining connections use the interface's own address as their
-    /// source, instead of the released VIP.
+    /// Makes this node send IPv6 neighbour solicitations from the interface's own address instead of a
+    /// released VIP. This applies while the VIP's connections drain.
     fn redirect_solicitations(&mut self) {
         let vips: Vec<_> = self.addresses.iter().map(|placed| placed.ip).collect();
         let source = |placed: &InterfaceAddress| match placed.ip {

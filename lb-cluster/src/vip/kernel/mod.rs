@@ -35,8 +35,8 @@ pub fn clock() -> Moment {
     clock_gettime(ClockId::CLOCK_MONOTONIC).map_or(Moment::ZERO, Duration::from)
 }
 
-/// Converts `instant` to `CLOCK_MONOTONIC`. A delay during the conversion can only make the result
-/// earlier.
+/// Converts the deadline `instant` to `CLOCK_MONOTONIC`. If the thread is paused during the conversion, the
+/// deadline can only move earlier, never later.
 pub fn on_clock(instant: Instant) -> Moment {
     let now = clock();
     now + instant.saturating_duration_since(runtime::now())
@@ -55,8 +55,8 @@ pub fn places(placed: &[InterfaceAddress]) -> Vec<VipLocation> {
 pub enum GuardKind {
     /// nftables rules block the VIP's traffic when the lease expires, accurate to the millisecond.
     Kernel,
-    /// No packet filter: the VIP only disappears when its address lifetime in the kernel expires, which can
-    /// be up to 1.6 s after the lease.
+    /// No packet filter is used. The node responds on the VIP until the kernel expires the address, up to
+    /// 1.6 s after the lease has ended.
     Weak,
 }
 
@@ -73,8 +73,8 @@ impl GuardKind {
     /// holder must wait this long.
     pub fn lateness(self) -> Duration {
         match self {
-            // No extra wait is needed: the lease is already shortened by the maximum delay with which
-            // nftables starts to block traffic.
+            // nftables may start blocking slightly late, but the lease is already shortened to allow for
+            // that.
             Self::Kernel => Duration::ZERO,
             Self::Weak => Duration::from_millis(1750),
         }
@@ -98,8 +98,8 @@ pub trait Kernel {
     fn open(&mut self, time: Duration) -> io::Result<()>;
     /// Makes the VIP packet filter block all VIP traffic.
     fn close(&mut self);
-    /// Makes the VIP packet filter block everything except TCP packets, which pass for `time` from now so
-    /// that existing connections can drain.
+    /// Makes the VIP packet filter pass only TCP packets, so that open connections can finish. After `time`,
+    /// it blocks those too.
     ///
     /// # Errors
     /// On failure, the filter is unchanged.
@@ -162,8 +162,8 @@ pub trait Kernel {
 /// Kernel events observed since the last poll.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct KernelEvents {
-    /// Another process modified the nftables table that filters VIP traffic, or may have because nftables
-    /// events were lost.
+    /// The nftables table that filters VIP traffic may have been changed: either another process modified it,
+    /// or nftables events were lost.
     pub guard_lost: bool,
     /// Another process removed a VIP, or address events were lost.
     pub address_lost: bool,

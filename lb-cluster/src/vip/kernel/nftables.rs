@@ -38,8 +38,8 @@ pub(super) const DYNAMIC: u32 = 0x20;
 pub(super) const REGISTER: u32 = 1;
 /// `NFT_REG32_00`, the first of the consecutive 4-byte registers.
 pub(super) const FIRST_WORD_REGISTER: u32 = 8;
-/// `NFT_REG_4`, the 16-byte register for map lookup results. Lookup keys are loaded into the preceding
-/// registers and are too short to reach this one.
+/// `NFT_REG_4`, the 16-byte register that receives the result of a map lookup. It never overlaps the lookup
+/// key, because every key fits into the three registers before it.
 pub(super) const VALUE_REGISTER: u32 = 4;
 const VERDICT: u32 = 0;
 
@@ -239,8 +239,8 @@ impl Table<'_> {
 pub(super) fn changes_table(event: &Message<'_>, table: &str, port: u32) -> bool {
     let (subsystem, kind) = (event.kind >> 8, event.kind & 0xff);
     let family = event.body.first() == Some(&NETDEV);
-    // Set element events from netlink port 0 come from the kernel's own handling of element timeouts, so
-    // they are not external changes.
+    // Ignore the events that lb caused itself. Also ignore set element events from port 0 (the kernel), which
+    // are caused by element timeouts.
     let own = event.port == port
         || event.port == 0 && matches!(kind, msg_type::NEW_ELEMENT | msg_type::DELETE_ELEMENT);
     if subsystem != SUBSYSTEM || !family || own || kind == msg_type::NEW_GENERATION {

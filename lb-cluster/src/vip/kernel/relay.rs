@@ -1,12 +1,12 @@
-//! The relay: an nftables table that forwards packets to the previous VIP holder that still serves
-//! their connection. Only the Ethernet addresses are rewritten.
+//! The relay: an nftables table that keeps connections alive after a VIP handover. It forwards their packets
+//! to the previous VIP holder, which still serves them. Only the Ethernet addresses are rewritten.
 //!
-//! Right after a handover, the previous holder still accepts connections from clients that have not
-//! learned of the move, so all packets are forwarded except those of local connections. Once it has
-//! listed its connections, only their packets are forwarded.
+//! Right after the handover, the previous holder's connections are not yet known, because it still accepts
+//! new ones. All packets are therefore forwarded, except those of this node's own connections. Once the
+//! previous holder has sent its list of connections, only their packets are forwarded.
 //!
-//! A draining node registers its connections with every other node, so any later holder forwards
-//! straight to it. Nodes of version 0.2 register only with their successor, which passes the list on.
+//! A draining node sends that list to every other node, so any later holder can forward directly to it. A
+//! node that runs lb 0.2 sends the list only to its successor, which passes it on.
 
 mod rules;
 
@@ -43,7 +43,7 @@ pub struct Connection {
     pub address: SocketAddr,
 }
 
-/// Link-layer location of a VIP on its previous holder.
+/// A VIP and the MAC address at which its previous holder can be reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VipLocation {
     /// The virtual IP address.
@@ -60,16 +60,15 @@ pub(super) struct RelayInterface {
     pub(super) mac: Mac,
 }
 
-/// State of the nftables table that relays packets to previous VIP holders. Its methods return the nftables
-/// batches that apply each change.
+/// State of the nftables table that relays packets to previous VIP holders. The methods do not change the
+/// kernel's table. They return netlink batches for the caller to send.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Relay {
     table: String,
     installed: bool,
-    /// Link-layer location of each VIP on the node that held the VIPs immediately before this one.
+    /// The previous VIP holder's MAC address for each VIP.
     places: Vec<VipLocation>,
-    /// Whether the node that last held the VIPs has yet to finish sending the list of connections that it
-    /// still serves.
+    /// Whether this node is still waiting for the previous VIP holder's complete list of open connections.
     awaiting_list: bool,
     /// Local connections to the VIPs that already existed at the handover.
     local: HashSet<Connection>,
@@ -118,8 +117,8 @@ impl Relay {
         batches
     }
 
-    /// Registers connections served by the previous holder. Connections already known to be local, or
-    /// already relayed to some node, are left unchanged.
+    /// Starts relaying `connections` to the previous VIP holder. Skips any connection that this node serves
+    /// itself or already relays.
     pub(super) fn add_connections(&mut self, connections: &[Connection]) -> Vec<Vec<u8>> {
         let mut named = Vec::new();
         for connection in connections {
@@ -165,7 +164,8 @@ impl Relay {
         install.into_iter().chain(changes.into_iter().flatten()).collect()
     }
 
-    /// Stops relaying those `connections` that are relayed to the node whose MAC addresses are in `places`.
+    /// Stops relaying `connections` to the node whose MAC addresses are in `places`. A connection that is
+    /// relayed to a different node is left unchanged.
     pub(super) fn unassign(&mut self, places: &[VipLocation], connections: &[Connection]) -> Vec<Vec<u8>> {
         let mut ended = Vec::new();
         for connection in connections {
@@ -236,8 +236,8 @@ impl Relay {
         some.collect()
     }
 
-    /// Appends an nftables message that adds the VIPs to, or deletes them from, the map of VIPs whose
-    /// previous holder has not yet listed all its connections.
+    /// Appends a message that adds or deletes the map entries for relaying by default. While a VIP has such
+    /// an entry, packets of unknown connections go to its previous holder.
     fn settling(&self, batch: &mut MessageBuffer, change: ElementChange, millis: Option<u64>) {
         let table = Table { name: &self.table };
         for kind in FAMILIES {
@@ -278,8 +278,7 @@ impl Relay {
             }
             for (number, way) in interfaces.iter().enumerate() {
                 let chain = format!("in{number}");
-                // This priority makes the relay chain run directly after the chain that blocks VIP traffic
-                // while this node has no lease.
+                // Run the relay chain directly after the VIP packet filter, which has `GUARD_PRIORITY`.
                 table.chain(batch, &chain, 0, GUARD_PRIORITY + 1, &way.interface);
                 FAMILIES.iter().for_each(|kind| rules::append(&table, batch, &chain, *kind, way));
             }
@@ -326,14 +325,13 @@ fn connection_type(kind: IpFamily) -> u32 {
     [PORT, kind.data_type(), PORT].iter().fold(kind.data_type(), |all, part| all << 6 | part)
 }
 
-/// Returns the name of the nftables map from each VIP to the MAC address of its previous holder, used until
-/// that node has listed all its connections.
+/// Returns the name of the nftables map from each VIP to its previous holder's MAC address. Packets of
+/// unknown connections go to that address until the previous holder has listed its connections.
 fn settling(kind: IpFamily) -> String {
     format!("settling{}", kind.version())
 }
 
-/// Returns the name of the nftables set of connections that this node serves itself and that would
-/// otherwise be mistaken for connections to relay.
+/// Returns the name of the nftables set of this node's own connections, whose packets must not be relayed.
 fn own_set(kind: IpFamily) -> String {
     format!("own{}", kind.version())
 }

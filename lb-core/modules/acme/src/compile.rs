@@ -118,9 +118,11 @@ fn section(
     })
 }
 
-/// Locates the account key and reads it if it exists. A relative path is tried below `crt-base` and
-/// as written. Without `account-key` and `crt-base`, a new key goes next to the first certificate,
-/// because a service's working directory is usually read-only.
+/// Returns the path of the ACME account key, and the file's content if it exists. A relative path is first
+/// tried under `crt-base`, then unchanged.
+///
+/// If neither `account-key` nor `crt-base` is set, a new key is stored next to the first certificate. The
+/// working directory is not used, because a service usually cannot write to it.
 fn account(
     acme: &Acme,
     certificates: &[Certificate],

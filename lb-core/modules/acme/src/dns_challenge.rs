@@ -18,7 +18,8 @@ impl PendingRecords {
         self.names.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Registers a pending record. A domain and its wildcard each need their own.
+    /// Registers a TXT record that has yet to be deployed. `example.com` and `*.example.com` each need their
+    /// own record.
     pub(super) fn add(&self, certificate: &str, name: &str) {
         self.names().entry(certificate.to_owned()).or_default().push((name.to_owned(), false));
     }
@@ -38,8 +39,8 @@ impl PendingRecords {
         }
     }
 
-    /// Marks the records for `name` as deployed and returns HAProxy's CLI response, or `None` if
-    /// the domain has no challenge.
+    /// Marks the TXT records for the domain `name` as deployed, and returns the CLI response in HAProxy's
+    /// wording. Returns `None` if the domain has no challenge.
     pub(super) fn mark_ready(&self, certificate: &str, name: &str) -> Option<Result<String, String>> {
         let mut all = self.names();
         let names = all.get_mut(certificate)?;

@@ -119,8 +119,8 @@ pub(crate) struct Certificate {
     /// The certificate file's path as written in the configuration, before `default-path` is applied.
     pub(crate) written_path: String,
     pub(crate) path: String,
-    /// Path of the separate private key file, if the certificate's `load` line has one that no other `load`
-    /// line uses.
+    /// Path of the certificate's separate private key file. `None` if there is no such file, or if another
+    /// `load` line shares it.
     pub(crate) key_path: Option<String>,
     /// The certificate that was last read from the file or written to it.
     pub(crate) on_disk: Mutex<Option<X509>>,

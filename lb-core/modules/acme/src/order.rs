@@ -33,8 +33,8 @@ pub(super) struct OrderParams<'a> {
     pub(super) challenge: &'a str,
     /// Identifier of the certificate that this order renews (RFC 9773, 5).
     pub(super) replaces: Option<&'a str>,
-    /// Output parameter: if an error response with `Retry-After` ends the order, receives its HTTP status
-    /// and the requested delay.
+    /// Output parameter for the HTTP status and the `Retry-After` delay. It is set if the order fails with an
+    /// error response that has this header.
     pub(super) retry_after: &'a Cell<Option<(u16, Duration)>>,
 }
 
@@ -91,9 +91,9 @@ pub(super) async fn order(wanted: &OrderParams<'_>, prover: &impl ChallengeSolve
     let url = client.directory_url("newOrder")?;
     let mut renewal = None;
     if let Some(id) = wanted.replaces.filter(|_| client.directory.get("renewalInfo").is_some()) {
-        // The order's `replaces` field (RFC 9773) names the certificate being renewed. The CA rejects the
-        // order if that certificate belongs to another account or was already replaced. A failed order is
-        // therefore repeated without the field, unless the CA sent `Retry-After`.
+        // Name the certificate being renewed in the order's `replaces` field (RFC 9773). The CA may reject
+        // this, for example if the certificate belongs to another account or was already replaced. On
+        // failure, order again without the field, unless the CA sent `Retry-After`.
         let result = client.post(&url, &json!({ "identifiers": names, "replaces": id }).to_string()).await;
         renewal = Some(result).filter(|result| result.is_ok() || wanted.retry_after.get().is_some());
     }

@@ -9,7 +9,7 @@ use lb_wire::clock::unix_seconds;
 use openssl::x509::X509Ref;
 use serde_json::Value;
 
-/// Default poll interval in seconds, and the bounds applied to the CA's `Retry-After`.
+/// Interval between polls for renewal information, in seconds, if the CA sends no `Retry-After`.
 const DEFAULT_INTERVAL: u64 = 6 * 3600;
 const INTERVAL_BOUNDS: (u64, u64) = (60, 86_400);
 

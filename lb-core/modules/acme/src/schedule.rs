@@ -6,9 +6,8 @@ use lb_tls::Provenance;
 const RETRY_DELAY: (i64, i64) = (10, 3600);
 /// Limit on the delay that `Retry-After` may impose. Rate limits of public CAs span up to a week.
 const MAX_RETRY_AFTER: i64 = 7 * 86_400;
-/// Initial and maximum value, in seconds, of the delay enforced between successful orders. The delay grows
-/// while each new certificate is due for renewal as soon as it is issued, as happens when the local clock
-/// is far ahead.
+/// Initial and maximum delay between successful orders, in seconds. The delay grows if new certificates are
+/// due for renewal as soon as they are issued. That happens when the local clock is far ahead.
 const MIN_INTERVAL: (i64, i64) = (60, 86_400);
 
 /// Properties of the current certificate that determine when it is renewed.
@@ -33,9 +32,9 @@ pub(super) struct Suggestion {
 /// The order history of one certificate, which survives reloads.
 #[derive(Debug, Default)]
 pub(super) struct Schedule {
-    /// For a certificate whose issuing ACME directory was not recorded: the directory URL that was
-    /// configured when lb first checked the certificate. Configuring another URL later triggers a new
-    /// order.
+    /// The ACME directory URL that was configured when lb first checked the certificate. It is used only if
+    /// there is no record of which CA issued the certificate. If the configured URL later differs, a new
+    /// certificate is ordered.
     first_directory: Option<String>,
     /// Set by `acme renew` until an order succeeds.
     is_forced: bool,
@@ -53,8 +52,8 @@ pub(super) struct Schedule {
 }
 
 impl Schedule {
-    /// Returns the time at which to order a certificate for the `wanted` directory URL and domains, to
-    /// replace `current`.
+    /// Returns the time at which to order a replacement for the `current` certificate. `wanted` holds the
+    /// configured ACME directory URL and domains.
     pub(super) fn due(&mut self, current: &Current<'_>, wanted: &Provenance) -> i64 {
         let is_unchanged = match current.provenance {
             Some(provenance) => provenance == wanted,
@@ -85,9 +84,10 @@ impl Schedule {
         self.is_forced
     }
 
-    /// Records a successful certificate order and sets a minimum delay before the next. Returns true if the
-    /// order was identical to the previous one and came soon after the previous delay ended. That indicates
-    /// a renewal loop, so the delay is lengthened.
+    /// Records a successful certificate order and sets a minimum delay before the next one.
+    ///
+    /// Returns true if lb seems to be in a renewal loop: the same order was repeated almost as soon as it was
+    /// allowed. The delay is then lengthened.
     pub(super) fn succeeded(&mut self, order: Provenance, now: i64) -> bool {
         let is_repeat =
             !self.is_forced && self.back_off.as_ref().is_some_and(|(previous, _)| *previous == order);

@@ -9,7 +9,8 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::Mutex;
 
-/// The account keys that this process has generated, by path. They stay in use if they cannot be written.
+/// The ACME account keys that this process has generated, by file path. A key is thus reused even if writing
+/// its file failed.
 static GENERATED: Mutex<BTreeMap<String, Vec<u8>>> = Mutex::new(BTreeMap::new());
 
 /// Returns the ACME account for the key in the section's account key file. If there is no such file,

@@ -31,7 +31,7 @@ struct Rule {
 }
 
 enum Scope {
-    /// The stream has its own limit, over a period in milliseconds.
+    /// Each stream has its own bandwidth limit. The value is the limit's period, in milliseconds.
     Stream(Setting),
     Shared {
         key: Expr,

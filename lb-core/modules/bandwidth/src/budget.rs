@@ -3,11 +3,12 @@
 use lb_proxy::table::{Data, Hold};
 use std::time::{Duration, Instant};
 
-/// Time for which a limited stream saves up before it forwards data. Shorter steps would cost more wake-ups
-/// and packets.
+/// A throttled stream forwards data in batches, at most about once per this interval. A shorter interval
+/// would cause more wake-ups and more packets.
 const STEP: Duration = Duration::from_millis(10);
 
-/// The source of a stream's allowance.
+/// The number of bytes that a stream may forward, under either its own limit or a limit shared with other
+/// streams.
 pub(crate) enum Budget {
     Stream(Bucket),
     Shared(Shared),
@@ -29,7 +30,8 @@ impl Budget {
 struct Rate {
     limit: u64,
     period: Duration,
-    /// Smallest number of bytes to forward at a time, unless fewer are available.
+    /// Minimum number of bytes to forward at a time. Fewer are forwarded only if the stream has no more data
+    /// waiting.
     quantum: u64,
 }
 
@@ -49,13 +51,14 @@ impl Rate {
     }
 }
 
-/// The budget of one stream: a token bucket that holds up to one period's bytes.
+/// The bandwidth budget of one stream: a token bucket that holds the bytes allowed in one period.
 ///
-/// It starts empty, so that the limit also holds for transfers shorter than a period. Only the first data
-/// is forwarded on credit, which spares small messages any delay.
+/// The bucket starts empty, so that transfers shorter than a period are limited too. To avoid delaying small
+/// messages, the first chunk is forwarded at once and paid for with later tokens.
 pub(crate) struct Bucket {
     rate: Rate,
-    /// Time at which the bucket was, or will be, empty.
+    /// Time at which the token bucket holds zero tokens. It is in the future if the stream has sent data
+    /// ahead of its limit.
     empty_at: Instant,
     has_started: bool,
 }
@@ -83,15 +86,17 @@ impl Bucket {
     }
 }
 
-/// The budget of all streams with the same key: the limit minus the rate that their stick table entry has
-/// measured. If the table is shared by a cluster, so is the budget.
+/// A bandwidth budget shared by all streams with the same stick table key. The available bandwidth is the
+/// limit minus the byte rate recorded in their table entry. If the table is shared by a cluster, so is the
+/// budget.
 pub(crate) struct Shared {
     hold: Hold,
     data: Data,
     rate: Rate,
-    /// Bytes per unit of the table's value (`brates-factor`).
+    /// The stick table's `brates-factor`: the table counts traffic in units of this many bytes.
     factor: u64,
-    /// Forwarded bytes that do not yet add up to a unit.
+    /// Forwarded bytes not yet recorded in the stick table, which only counts whole multiples of `factor`
+    /// bytes.
     remainder: u64,
 }
 

@@ -1,7 +1,7 @@
 //! Bandwidth limitation: `filter bwlim-in`, `filter bwlim-out` and `set-bandwidth-limit` (HAProxy manual 9.7).
 //!
-//! A filter only reserves a position in the chain. It has no state, and so costs almost nothing, until a
-//! `set-bandwidth-limit` rule enables it.
+//! A `filter` line alone limits nothing and costs almost nothing. It only reserves a position in the filter
+//! chain. Limiting starts when a `set-bandwidth-limit` rule enables the filter for a stream.
 //!
 //! This crate is internal to lb, and its items may change in any release.
 

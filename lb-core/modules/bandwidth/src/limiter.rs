@@ -10,7 +10,7 @@ use std::time::Instant;
 pub(crate) struct Limiter {
     side: Side,
     budget: Budget,
-    /// Time before which the budget is not queried again.
+    /// Time at which a stream that has used up its bandwidth tries to forward data again.
     resume: Deadline,
 }
 

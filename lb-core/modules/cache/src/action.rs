@@ -53,7 +53,8 @@ impl Rule {
     }
 }
 
-/// Looks up the request. A hit is only served after the proxy's remaining rules, which may still intercept it.
+/// Looks up the request in the cache. A hit is not served until the remaining `http-request` rules have run,
+/// because one of them may still deny or redirect the request.
 fn look_up(rule: &Rule, exchange: &mut Exchange) -> Verdict {
     let repeat = |earlier: &mut Lookup, exchange: &mut Exchange| earlier.repeat(&rule.cache, exchange);
     if exchange.with_filter_state(rule.filter, repeat) != Some(true)

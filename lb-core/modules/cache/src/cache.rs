@@ -28,7 +28,7 @@ pub(crate) const BLOCK_SIZE: usize = 1024;
 /// The caches of a configuration.
 pub(crate) struct Caches {
     pub(crate) all: Vec<Arc<Cache>>,
-    /// The ID under which exchanges keep their cache state.
+    /// The filter ID under which each request stores the result of its cache lookup.
     pub(crate) filter: FilterId,
 }
 
@@ -84,7 +84,7 @@ impl Settings {
         }
     }
 
-    /// Returns whether expired objects can still be useful.
+    /// Returns whether the cache has a use for expired responses: revalidating them or serving them stale.
     pub(crate) fn uses_expired(&self) -> bool {
         let options = &self.options;
         options.revalidate || !options.stale_while_revalidate.is_zero() || !options.stale_if_error.is_zero()
@@ -99,7 +99,8 @@ pub(crate) struct Cache {
     pub(crate) collapser: Collapser,
     pub(crate) purges: PurgeLog,
     pub(crate) counters: PerThread<Counters>,
-    /// Whether a key was ever stored that cannot be derived from its URL; see [`Key::is_canonical`].
+    /// Whether the cache has ever stored a key with an uppercase letter in its host, or with a scheme other
+    /// than `http` and `https`. A purge by URL must then scan the whole cache.
     pub(crate) has_irregular_keys: AtomicBool,
     /// Bytes of the bodies that are being received.
     incoming: AtomicUsize,
@@ -130,8 +131,9 @@ impl Cache {
         })
     }
 
-    /// Stores an object that was requested at `version`, replacing any of the same variant. Does nothing if
-    /// its key was purged since, or already has `max-secondary-entries` other variants.
+    /// Stores a response, replacing any stored copy of the same `Vary` variant. `version` is the purge
+    /// counter from when the response was requested. Nothing is stored if the URL has been purged since then,
+    /// or if it already has `max-secondary-entries` other variants.
     pub(crate) fn store(&self, object: Object, version: Version) {
         self.record_key(&object.key);
         let (now, max) = (Instant::now(), self.settings.max_variants);
@@ -185,7 +187,8 @@ impl Cache {
     }
 }
 
-/// A body that is being received. Such bodies displace stored objects, up to half of their cache's size.
+/// A response body that is still being received. Stored responses are evicted to make room for it. All
+/// incomplete bodies together may use at most half of the cache.
 pub(crate) struct IncomingBody {
     cache: Arc<Cache>,
     bytes: Vec<u8>,
@@ -197,7 +200,8 @@ impl IncomingBody {
         Self { cache, bytes: Vec::new(), reserved: 0 }
     }
 
-    /// Appends `data`. Returns `false` if the body is too large to cache, now or ever.
+    /// Appends `data`. Returns `false` if the body exceeds `max-object-size`, or if the cache has no room for
+    /// it at the moment.
     pub(crate) fn append(&mut self, data: &[u8]) -> bool {
         let Cache { settings, incoming, objects, .. } = &*self.cache;
         self.reserved += data.len();
@@ -211,7 +215,8 @@ impl IncomingBody {
         fits
     }
 
-    /// Returns the body without spare capacity, which the cache's size would not account for.
+    /// Returns the body in a buffer of exactly its length. Spare capacity would use memory that is not
+    /// counted against the cache's size limit.
     pub(crate) fn finish(self) -> bytes::Bytes {
         bytes::Bytes::copy_from_slice(&self.bytes)
     }

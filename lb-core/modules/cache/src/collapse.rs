@@ -11,7 +11,7 @@ use pingora_cache::{CacheKey, NoCacheReason};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Number of uncacheable keys that each shard of the predictor remembers.
+/// Capacity of each shard of the table that remembers which URLs had uncacheable responses.
 const UNCACHEABLE_PER_SHARD: usize = 1024;
 
 /// The locks of one cache, or `None` if `collapse-requests` is off.
@@ -19,7 +19,8 @@ pub(crate) struct Collapser(Option<Box<Locks>>);
 
 struct Locks {
     filling: CacheLock,
-    /// Keys whose last response was uncacheable. Waiting for those would only add latency.
+    /// Keys whose last response was uncacheable. Requests for them go straight to the server, because waiting
+    /// for another request's response would only add latency.
     uncacheable: Predictor<16>,
 }
 
@@ -27,7 +28,7 @@ struct Locks {
 pub(crate) enum Role {
     /// The request goes to the server, and others wait for it.
     Filler(FillLock),
-    /// The request waits for the filler.
+    /// The request waits while another request fetches the same URL from the server.
     Waiter(ReadLock),
     /// The request goes to the server on its own.
     Independent,
@@ -103,7 +104,8 @@ impl Drop for FillLock {
         };
         let has_expired = permit.lock_status() == LockStatus::AgeTimeout;
         locks.filling.release(&self.key, permit, status);
-        // pingora-cache leaves an expired lock in its table until the key is locked again, which may be never.
+        // If the lock has timed out, pingora-cache keeps it in its table until the key is locked again. That
+        // may never happen, so lock and release the key once more to free the entry.
         if has_expired && let Locked::Write(permit) = locks.filling.lock(&self.key, false) {
             locks.filling.release(&self.key, permit, LockStatus::TransientError);
         }

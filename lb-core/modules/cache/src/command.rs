@@ -68,7 +68,8 @@ fn lines(cache: Arc<Cache>) -> impl Iterator<Item = String> + Send {
         let (at, description) = (Arc::as_ptr(&object).addr(), object.describe());
         let (size, blocks, left) =
             (description.length(), description.size() / BLOCK_SIZE, description.left());
-        // Neither the store's references nor this listing's count as readers.
+        // Count only the requests that use the object: subtract the cache's own `Arc` references and the one
+        // held here.
         let readers = Arc::strong_count(&object).saturating_sub(Store::<Object>::REFERENCES + 1);
         format!("{at:#x} size:{size} ({blocks} blocks), refcount:{readers}, expire:{left}\n")
     }))

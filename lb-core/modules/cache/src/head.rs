@@ -18,7 +18,8 @@ impl StoredHeaders {
         Self(bytes.as_slice().into())
     }
 
-    /// Copies the headers that describe a response itself, rather than its transfer or its age.
+    /// Copies the response headers to store in the cache. Omits `Age`, `Content-Length`, `Transfer-Encoding`,
+    /// `Connection` and the header named `also_omit`.
     pub(crate) fn of_response(headers: &Headers, also_omit: &[u8]) -> Self {
         let is_omitted = |name: &[u8]| {
             matches!(name, b"age" | b"content-length" | b"transfer-encoding" | b"connection")

@@ -1,4 +1,5 @@
-//! Early hints (RFC 8297): the `Link` headers of cacheable responses, replayed while a miss is forwarded.
+//! Early hints (RFC 8297). The cache remembers the `Link` headers of cacheable responses. On a later miss, it
+//! sends them to the client in a 103 response while the request goes to the server.
 //!
 //! Hints have no expiry, because they are most useful when the response itself has expired, and an outdated
 //! hint only wastes a download.

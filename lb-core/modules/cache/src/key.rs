@@ -7,7 +7,7 @@ use lb_proxy::http::message::path_start;
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Key(Box<[u8]>);
 
-/// The schemes of canonical keys.
+/// The schemes under which a purge looks up a URL.
 pub(crate) const SCHEMES: [&[u8]; 2] = [b"http", b"https"];
 
 impl Key {
@@ -39,8 +39,8 @@ impl Key {
         [(); 3].map(|()| parts.next().unwrap_or_default())
     }
 
-    /// Returns whether the key has one of [`SCHEMES`] and a lowercase host. `purge` can look up such keys
-    /// directly, and must scan for all others.
+    /// Returns whether the scheme is `http` or `https` and the host is lowercase. A purge can look up such a
+    /// key directly. To find any other key, it must scan the cache.
     pub(crate) fn is_canonical(&self) -> bool {
         let [scheme, host, _] = self.parts();
         SCHEMES.contains(&scheme) && !host.iter().any(u8::is_ascii_uppercase)

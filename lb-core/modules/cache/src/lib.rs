@@ -1,9 +1,11 @@
 //! In-memory caches for responses, shared by all threads (HAProxy manual 6.2).
 //!
-//! pingora-cache supplies the `Cache-Control` parser, the rules for serving stale responses, the locks that
-//! collapse concurrent misses, the predictor of uncacheable URLs and the eviction list. The storage is lb's,
-//! because pingora-cache only has one for tests. So is `Vary` matching: HAProxy serves a variant to every
-//! client that accepts its coding, while pingora-cache requires equal `Accept-Encoding` headers.
+//! The pingora-cache crate supplies the `Cache-Control` parser, the rules for serving stale responses, the
+//! locks that collapse concurrent misses, the table of uncacheable URLs and the eviction list.
+//!
+//! lb implements the storage itself, because pingora-cache's storage is only meant for tests. lb also
+//! implements `Vary` matching. As in HAProxy, any client that accepts gzip gets the gzip variant, whereas
+//! pingora-cache requires identical `Accept-Encoding` headers.
 //!
 //! This crate is internal to lb, and its items may change in any release.
 
@@ -49,8 +51,9 @@ pub static MODULE: Module = Module {
         ],
     )],
     compile: Some(Caches::compile),
-    // `cache-use` places the cache first in the chain, so that it stores bodies as the server sent them and
-    // hits pass the other filters exactly once. The position of the `filter` line therefore does not matter.
+    // The position of a `filter cache` line does not matter: `cache-use` always makes the cache the first
+    // filter. The cache thus stores bodies as the server sent them, and other filters, such as compression,
+    // process a cached response exactly once.
     filters: &[FilterSpec { name: "cache", label: "CACHE", build: |_, _| None, is_implied: None }],
     actions: action::ACTIONS,
     fetches: action::FETCHES,

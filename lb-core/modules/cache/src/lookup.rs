@@ -1,4 +1,4 @@
-//! The cache's part in one exchange, from `cache-use` to storing the response.
+//! Takes one HTTP request through the cache, from the `cache-use` lookup to storing the response.
 
 use crate::cache::{Cache, IncomingBody};
 use crate::collapse::{self, Fill, FillLock, Role};
@@ -25,23 +25,25 @@ use std::time::{Duration, Instant};
 
 /// Name that logs show instead of a server for a response from a cache.
 pub(crate) const SERVICE_NAME: &str = "<CACHE>";
-/// Maximum number of times that a request waits for another one, which may fail or fetch a different variant.
+/// Maximum number of times that a cache miss waits for another request to fetch the same URL. One wait may
+/// not be enough, because that request can fail or fetch a different variant.
 const MAX_WAITS: u8 = 3;
 /// Maximum number of concurrent background refreshes in the process. Each uses three file descriptors.
 const MAX_REFRESHES: usize = 64;
 /// Maximum duration of a background refresh.
 const REFRESH_TIMEOUT: Duration = Duration::from_secs(60);
-/// Bytes that the response to a background refresh may have beyond twice `max-object-size`, for its head.
+/// Allowance for the response headers, in bytes, in the size limit of a background refresh. The limit is
+/// twice `max-object-size` plus this value.
 const REFRESH_HEAD_SIZE: u64 = 64 << 10;
 
-/// The cache state of one exchange.
+/// The cache lookup of one request, and its result.
 pub(crate) struct Lookup {
     pub(crate) cache: Arc<Cache>,
     key: Key,
     permissions: Permissions,
     /// The object to respond with, unless a later rule intercepts the request.
     hit: Option<Arc<Object>>,
-    /// State for any other outcome. Boxed separately to keep hits cheap.
+    /// Set if the lookup found no fresh response. Boxed so that cache hits do not allocate space for it.
     miss: Option<Box<Miss>>,
 }
 
@@ -50,19 +52,20 @@ struct Miss {
     filter: FilterId,
     /// The request headers that select a variant, as they were at the lookup. Later rules may change them.
     selectors: Headers,
-    /// The purges that preceded the request to the server.
+    /// The purge counter before the request went to the server. If the URL is purged after that, the response
+    /// is not stored.
     version: Version,
-    /// The expired object for this request.
+    /// The expired cached response that matches this request, if any.
     stale: Option<Arc<Object>>,
     sends_hints: bool,
-    /// Number of times that the request may still wait for another one.
+    /// Number of times that this request may still wait for another request to fetch the same URL.
     waits_left: u8,
-    /// Time after which the request no longer waits.
+    /// Deadline for waiting on other requests that fetch the same URL.
     wait_until: Option<Instant>,
     lock: Option<FillLock>,
     refresh: Option<Refresh>,
     stage: Stage,
-    /// The server's head before any rule changed it, for later revalidation.
+    /// The response headers as the server sent them, before any rule changed them. Kept for revalidation.
     original: Option<StoredHeaders>,
     /// The response to store, and the cache that `cache-store` named.
     draft: Option<(Draft, Arc<Cache>)>,
@@ -75,15 +78,17 @@ enum Stage {
     Routing,
     /// The request carries the validators of the expired object.
     Revalidating,
-    /// The server confirmed the expired object, which is being served.
+    /// The server answered 304, so the expired cached response is still valid and is being served.
     Revalidated,
     /// The server sent a response that supersedes the expired object, whether it is cacheable or not.
     Superseded,
-    /// The server's response says nothing about the resource, or the outcome has been recorded.
+    /// Either the cache has finished with the response, or the status (such as 429 or 500) gives no reason to
+    /// replace the cached copy.
     Done,
 }
 
-/// Marks an expired object as being refreshed in the background, until it is dropped.
+/// Marks an expired cached response as being refreshed in the background. Dropping this value clears the
+/// mark.
 struct Refresh(Arc<Object>);
 
 static REFRESHES: AtomicUsize = AtomicUsize::new(0);
@@ -126,7 +131,8 @@ impl Miss {
     }
 }
 
-/// Returns whether the server's response to the request can be a complete one, which the cache can store.
+/// Returns whether the request is a GET without `Range`. Only such a request fetches the whole body, which
+/// the cache needs.
 fn fetches_whole(exchange: &Exchange) -> bool {
     exchange.request.method == Method::Get && !exchange.request.headers.contains(&RANGE)
 }
@@ -160,9 +166,11 @@ impl Lookup {
         Some(Box::new(Self { cache: Arc::clone(cache), key, permissions, hit, miss }))
     }
 
-    /// Handles a further `cache-use` rule. Returns `false` if the rule starts a new lookup instead.
+    /// Handles a `cache-use` rule for a request that an earlier `cache-use` rule has already looked up.
+    /// Returns `true` to keep the earlier lookup, or `false` if the caller must start a new one.
     pub(crate) fn repeat(&mut self, cache: &Arc<Cache>, exchange: &Exchange) -> bool {
-        // The first hit wins, and a request that has bypassed one cache bypasses all of them.
+        // Keep the earlier lookup if it was a hit. Also keep it if the request bypassed that cache, because
+        // the request then bypasses all caches.
         let Some(miss) = self.miss.as_ref().filter(|_| self.permissions.lookup || self.permissions.store)
         else {
             return true;
@@ -172,11 +180,13 @@ impl Lookup {
                 && policy::permissions(&exchange.request) == self.permissions
         };
         if miss.refresh.is_some() {
-            // If rules have changed the URL or added credentials, the response is not the one for this key.
+            // This request is a background refresh. If a rule has changed its URL or added credentials, its
+            // response must not be stored under the original key.
             self.permissions.store &= is_unchanged();
             return true;
         }
-        // A request that others wait for keeps its lock, instead of competing with them for a new one.
+        // If other requests are waiting for this one to fetch the URL, keep the lock that they wait on. A new
+        // lookup would release the lock and compete with them for it.
         let keeps_lock = miss.lock.is_some() && Arc::ptr_eq(cache, &self.cache) && is_unchanged();
         if keeps_lock {
             count_lookup(exchange, false);
@@ -187,7 +197,8 @@ impl Lookup {
     /// Runs a `cache-store` rule for `cache`.
     pub(crate) fn store_in(&mut self, cache: &Arc<Cache>, exchange: &Exchange) {
         let Some(miss) = &mut self.miss else { return };
-        // Responses of services are not stored, and neither are those that already come from a cache.
+        // Do not store a response that lb produced itself, such as the stats page or a cache hit. The
+        // exception is a cached response that the server has just revalidated.
         if exchange.service.is_some() && miss.stage != Stage::Revalidated {
             return;
         }
@@ -202,7 +213,8 @@ impl Lookup {
         if !self.permissions.store || miss.draft.is_some() {
             return;
         }
-        // Without `process-vary` in the cache of the lookup, the request's selectors were not recorded.
+        // A response with `Vary` needs `process-vary` in both the `cache-use` and the `cache-store` cache.
+        // Without it, `cache-use` does not save the request headers that `Vary` refers to.
         let may_vary = cache.settings.process_vary && self.cache.settings.process_vary;
         let storable = policy::lifetime_of(response, &cache.settings).and_then(|lifetime| {
             let vary = Vary::of(&miss.selectors, &response.headers)?;
@@ -214,7 +226,8 @@ impl Lookup {
             cache.remove_hints(&self.key);
         }
         let Some((lifetime, vary)) = storable else { return };
-        // A cookie that arrives with a renewal is meant for the one client that happened to cause it.
+        // When a cached response is revalidated or refreshed, do not store `Set-Cookie`. That cookie is meant
+        // only for the client whose request triggered the refresh.
         let is_renewal = miss.stage == Stage::Revalidated || miss.refresh.is_some();
         let headers =
             StoredHeaders::of_response(&response.headers, if is_renewal { b"set-cookie" } else { b"" });
@@ -251,7 +264,8 @@ impl Lookup {
             return Routing::Continue;
         }
 
-        // A client could hold up the others by withholding a request body.
+        // Concurrent misses for one URL wait for the first of them. Exclude a request that has a body,
+        // because its client could stall all the others by withholding that body.
         let has_body = !matches!(exchange.request.framing, Framing::None | Framing::Length(0));
         let role = match miss.waits_left > 0 && fetches_whole(exchange) && !has_body {
             true => collapse::join(&self.cache, &self.key),
@@ -293,7 +307,7 @@ impl Lookup {
         Routing::Continue
     }
 
-    /// Serves an object to a request whose lookup was counted as a miss.
+    /// Serves `object` to a request whose first lookup missed, and counts a cache hit.
     fn serve_late_hit(&mut self, object: &Object, exchange: &mut Exchange) -> Routing {
         exchange.count(|counters| counters.cache_hits.inc());
         self.miss = None;
@@ -322,7 +336,8 @@ impl Lookup {
         exchange.fork(Fork { request, state: (miss.filter, state), max_bytes, timeout: REFRESH_TIMEOUT });
     }
 
-    /// Adapts the preconditions of a request that goes to a server on behalf of the cache.
+    /// Removes the client's `If-None-Match` and `If-Modified-Since` if the response is needed to fill the
+    /// cache. To revalidate an expired cached response, adds that response's validators instead.
     fn prepare_request(&mut self, exchange: &mut Exchange) {
         let Some(miss) = self.miss.as_mut().filter(|_| exchange.service.is_none() && fetches_whole(exchange))
         else {
@@ -349,7 +364,8 @@ impl Lookup {
             (Some(_), _) if miss.stage == Stage::Revalidated => {
                 miss.stale.as_ref().map(|stale| stale.body.clone())
             }
-            // A rule changed the method, so the missing body need not be empty.
+            // The response has no body. Cache it as empty only if the request is still a GET: a rule may have
+            // changed the method to HEAD.
             (Some(_), Framing::None) => (exchange.request.method == Method::Get).then(Bytes::new),
             (Some((_, cache)), Framing::Length(length)) if length > cache.settings.max_object_size as u64 => {
                 None
@@ -409,12 +425,14 @@ impl FilterState for Lookup {
         match exchange.response.status {
             status if outcome == ServerOutcome::Failure || matches!(status, 500 | 502..=504) => {
                 let stale = miss.stale.clone().filter(|stale| stale.serves_on_error(Instant::now()))?;
-                // A purge also ends the use of an object that this request found before it.
+                // Do not serve the stale response to a background refresh, or if the URL has been purged
+                // since the lookup.
                 if miss.refresh.is_some() || self.cache.purges.covers(&self.key, miss.version) {
                     return None;
                 }
                 if was_revalidating {
-                    // Remove the cache's own validators, which would select a 304 for the client.
+                    // Remove the conditional headers that the cache added for revalidation. Otherwise the
+                    // client would get a 304 that it did not request.
                     exchange.request.headers.remove(&NONE_MATCH);
                     exchange.request.headers.remove(&MODIFIED_SINCE);
                 }
@@ -434,7 +452,7 @@ impl FilterState for Lookup {
                 renewed = Some(LocalResponse { name: SERVICE_NAME, body: stale.body.clone() });
                 self.cache.counters.mine().revalidated.inc();
             }
-            // These statuses depend on the request, or on the state of the server.
+            // These statuses do not show that the resource has changed, so keep any cached copy.
             ..200 | 206 | 304 | 400 | 408 | 412..=417 | 421 | 425 | 429 | 431 | 500.. => return None,
             _ => miss.stage = Stage::Superseded,
         }
@@ -473,7 +491,8 @@ impl FilterState for Lookup {
     }
 
     fn on_end(&mut self, _: &mut Exchange) {
-        // Wake any waiting requests now: draining the client's connection may still take a while.
+        // Release the lock on this URL now, to wake the requests that wait for it. Draining the client's
+        // connection may still take a while.
         self.miss = None;
     }
 }

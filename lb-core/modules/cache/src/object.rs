@@ -35,8 +35,8 @@ pub(crate) struct Object {
     pub(crate) vary: Vary,
     /// The headers as they were when the `cache-store` rule ran.
     headers: StoredHeaders,
-    /// The headers as the server sent them, without cookies. Only kept for revalidation, whose result passes
-    /// the response rules again.
+    /// The headers as the server sent them, without `Set-Cookie`. After a 304, the response is rebuilt from
+    /// this copy, so that `http-response` rules are not applied twice.
     original: Option<StoredHeaders>,
     pub(crate) body: Bytes,
     pub(crate) stored_at: Instant,
@@ -184,10 +184,11 @@ impl Object {
         tags.all(|(_, tag)| own.is_some_and(|own| opaque(tag) == opaque(own)))
     }
 
-    /// Turns the server's 304 `response` into the 200 response that it stands for: the original head, with the
-    /// headers of the 304 replacing those of the same name (RFC 9111 3.2).
+    /// Turns the server's 304 `response` into a 200 response with this object's stored headers. A header in
+    /// the 304 replaces the stored header of the same name (RFC 9111 3.2).
     pub(crate) fn renew(&self, response: &mut Response) {
-        // These headers describe the stored body, which has not changed.
+        // A 304 must not override these headers, because they describe the stored body, which has not
+        // changed.
         let is_fixed = |name: &[u8]| {
             matches!(name, b"content-encoding" | b"content-length" | b"content-range" | b"etag")
         };

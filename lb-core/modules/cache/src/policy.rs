@@ -16,7 +16,7 @@ static EXPIRES: LazyLock<HeaderKey> = LazyLock::new(|| HeaderKey::new(b"expires"
 static MODIFIED: LazyLock<HeaderKey> = LazyLock::new(|| HeaderKey::new(b"last-modified"));
 static PRAGMA: LazyLock<HeaderKey> = LazyLock::new(|| HeaderKey::new(b"pragma"));
 
-/// Maximum number of `Cache-Control` directives in a message that the cache takes part in.
+/// Maximum number of `Cache-Control` directives. A request or response with more is not cached.
 const MAX_DIRECTIVES: usize = 32;
 
 /// Cache operations that a request permits.
@@ -28,8 +28,8 @@ pub(crate) struct Permissions {
     pub(crate) store: bool,
 }
 
-/// Initial age of a response, its remaining freshness lifetime, and the periods for which it stays usable
-/// afterwards.
+/// The age of a response when it is stored, how much longer it stays fresh, and how long it may be served
+/// stale after that.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Lifetime {
     pub(crate) age: Duration,
@@ -38,14 +38,15 @@ pub(crate) struct Lifetime {
     pub(crate) stale_if_error: Duration,
 }
 
-/// Splits at every comma, semicolon and space, even inside quotes, so that neither a stray quote nor a wrong
-/// separator can hide a directive.
+/// Splits a `Cache-Control` or `Pragma` value at every comma, semicolon and space, even inside quotes. A
+/// malformed header thus cannot hide a directive such as `no-store`.
 fn elements(value: &[u8]) -> impl Iterator<Item = &[u8]> {
     value.split(|byte| matches!(byte, b',' | b';' | b' ' | b'\t')).filter(|element| !element.is_empty())
 }
 
-/// The `Cache-Control` directives of a message. Each is parsed separately, because pingora-cache would keep
-/// only the last of repeated directives, while the most restrictive one must apply (RFC 9111 4.2.1).
+/// The `Cache-Control` directives of a message. If a directive is repeated, the most restrictive value must
+/// apply (RFC 9111 4.2.1). pingora-cache's parser keeps only the last value, so each directive is parsed
+/// separately.
 struct Directives(Vec<CacheControl>);
 
 impl Directives {
@@ -74,8 +75,8 @@ impl Directives {
         values.map(|value| value.as_ref().and_then(|value| delta_seconds(value.as_ref())).unwrap_or(0)).min()
     }
 
-    /// Returns for how long the response may be served after its expiry: `configured`, unless its directives
-    /// allow less.
+    /// Returns how long the response may be served after it expires. The response's `Cache-Control`
+    /// directives can shorten the `configured` period, but not extend it.
     fn stale_period(&self, configured: Duration, allowed: fn(&CacheControl) -> Option<Duration>) -> Duration {
         self.0.iter().filter_map(allowed).fold(configured, Duration::min)
     }

@@ -14,7 +14,7 @@ const MAX_LOGGED: usize = 256;
 /// Number of purges in this process, of any cache.
 static PURGES: AtomicU64 = AtomicU64::new(0);
 
-/// A point in the sequence of purges.
+/// A value of the process-wide purge counter. It shows whether a request started before or after a purge.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Version(u64);
 
@@ -24,7 +24,8 @@ impl Version {
     }
 }
 
-/// The keys that a purge selects. Their scheme is irrelevant, because HTTP/1 requests do not state theirs.
+/// The URLs that a purge removes from the cache. The scheme is ignored, because an HTTP/1 request normally
+/// does not include one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Pattern {
     /// The lowercase host with any port, or `None` for all hosts.
@@ -54,15 +55,15 @@ impl Pattern {
     }
 }
 
-/// The most recent purges of a cache. A response that was requested before a purge may be outdated, so it must
-/// not be stored afterwards.
+/// Log of a cache's most recent purges. It keeps a response out of the cache if its URL was purged while the
+/// request was in flight.
 #[derive(Default)]
 pub(crate) struct PurgeLog(Mutex<Log>);
 
 #[derive(Default)]
 struct Log {
     purges: VecDeque<(Version, Pattern)>,
-    /// The newest purge that is no longer listed.
+    /// Sequence number of the newest purge that was dropped from the log because the log was full.
     forgotten: Version,
 }
 
@@ -90,7 +91,8 @@ impl PurgeLog {
 
 /// Removes the objects and hints that match `pattern`, and returns the number of objects.
 pub(crate) async fn purge(cache: &Cache, pattern: Pattern) -> usize {
-    // Record the purge first, so that each concurrent store is either refused or found below.
+    // Log the purge before removing anything. A response that is being stored concurrently is then either
+    // rejected because of the log entry or removed below.
     cache.purges.record(pattern.clone());
     let mut count = 0;
     if let (Some(host), false, false) =
@@ -105,7 +107,7 @@ pub(crate) async fn purge(cache: &Cache, pattern: Pattern) -> usize {
     for shard in Store::<Object>::shards() {
         cache.hints.remove_matching(shard, |key| pattern.matches(key));
         count += cache.objects.remove_matching(shard, |key| pattern.matches(key));
-        // The command runs on a traffic thread.
+        // Yield between shards, because this thread also serves client traffic.
         tokio::task::yield_now().await;
     }
     count

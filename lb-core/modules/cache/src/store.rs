@@ -1,7 +1,7 @@
 //! A size-bounded table of entries. Lookup, insertion and eviction take constant time.
 //!
-//! As in HAProxy, the oldest entry is evicted first. A hit therefore only locks one shard of the index, and
-//! never the eviction list.
+//! As in HAProxy, the entry that was stored first is evicted first. A cache hit therefore does not update the
+//! eviction order, and locks only one shard of the table.
 
 use crate::key::Key;
 use foldhash::fast::RandomState;
@@ -27,8 +27,9 @@ pub(crate) trait Entry {
 
 pub(crate) struct Store<T> {
     shards: Box<[Mutex<HashTable<Arc<T>>>]>,
-    /// All entries by address, weighted by size. An entry is added and removed under its shard's lock,
-    /// except that eviction removes it from this list first.
+    /// The eviction list: all entries, oldest first, keyed by their `Arc` pointer. Insertions and removals
+    /// hold the lock of the entry's shard. Eviction is the exception: it takes the entry off this list before
+    /// it locks the shard.
     order: Lru<Option<Arc<T>>, 1>,
     hasher: RandomState,
     capacity: usize,
@@ -76,7 +77,8 @@ impl<T: Entry> Store<T> {
     #[inline]
     fn shard_of(&self, key: &Key) -> (MutexGuard<'_, HashTable<Arc<T>>>, u64) {
         let hash = self.hasher.hash_one(key);
-        // The table itself uses the lowest and highest bits.
+        // Select the shard by the middle bits of the hash. The hash table inside each shard uses the lowest
+        // and highest bits.
         (self.lock((hash >> 32) as usize), hash)
     }
 
@@ -92,8 +94,9 @@ impl<T: Entry> Store<T> {
     }
 
     /// Inserts `entry` if `admit` returns true, then evicts entries until the store is within its capacity.
-    /// `admit` runs under the key's lock. It receives the entries with the same key, and those that it removes
-    /// from that list are deleted.
+    ///
+    /// `admit` runs while the shard is locked, and receives a list of the existing entries with the same key.
+    /// It can delete an entry from the store by removing it from that list.
     pub(crate) fn insert(&self, entry: T, admit: impl FnOnce(&T, &mut Vec<Arc<T>>) -> bool) {
         let size = entry.size();
         if size > self.capacity {
@@ -154,8 +157,8 @@ impl<T: Entry> Store<T> {
     }
 }
 
-/// Returns the memory that the allocator reserves for `length` bytes. Small blocks come in four sizes per
-/// power of two; the unused pages of large ones are never touched.
+/// Estimates the memory that an allocation of `length` bytes really uses. Up to 64 KiB, the allocator rounds
+/// up to a size class, such as 80, 96, 112 or 128. Larger allocations are rounded up to whole pages.
 pub(crate) fn allocated(length: usize) -> usize {
     let step = (length.next_power_of_two() / 8).max(16);
     length.next_multiple_of(if length > 64 << 10 { 4096 } else { step })

@@ -74,7 +74,8 @@ async fn purge_selects_by_host_and_path() {
         ("/", true, &URLS),
         ("/r?to=http://a/x", false, &[]),
     ] {
-        // Without the uppercase host, a purge by URL looks up its keys instead of scanning.
+        // Test both ways of purging. Storing `A/x`, with its uppercase host, forces a scan of the cache.
+        // Without it, a purge of a single URL uses a direct lookup.
         for stored in [&URLS[..], &URLS[..4]] {
             let cache = cache(1);
             stored.iter().for_each(|url| cache.store(object(url), Version::current()));

@@ -41,7 +41,8 @@ pub(super) fn selectors(request: &Headers) -> Headers {
 pub(super) struct Vary {
     /// Content codings that the client must accept, in lowercase.
     codings: Option<Vec<Vec<u8>>>,
-    /// Required values of `Referer` and `Origin`.
+    /// The `Referer` values that a request must have, or `None` if the response does not vary by `Referer`.
+    /// `origin` does the same for `Origin`.
     referer: Option<Vec<Vec<u8>>>,
     origin: Option<Vec<Vec<u8>>>,
 }
@@ -63,7 +64,7 @@ impl Vary {
         Some(vary)
     }
 
-    /// Returns whether the response's content, and not only its coding, depends on the request.
+    /// Returns whether the response varies by `Referer` or `Origin`.
     pub(super) fn depends_on_client(&self) -> bool {
         self.referer.is_some() || self.origin.is_some()
     }

@@ -1,8 +1,8 @@
 //! Streaming encoders for each content coding.
 //!
-//! Brotli and Zstandard come from the crates that Pingora's encoders wrap. The wrappers themselves are not
-//! used: they cannot flush before the end of a body, which stalls server-sent events, and the one for Brotli
-//! never writes the final block of its stream.
+//! The Brotli and Zstandard crates are used directly, not through Pingora's encoders. Pingora's encoders
+//! cannot flush before the end of a body, which stalls server-sent events. Its Brotli encoder also never
+//! writes the final block of the stream.
 
 use brotli::CompressorWriter;
 use flate2::{Compress, Compression, Crc, FlushCompress, Status};
@@ -16,7 +16,8 @@ use zstd::stream::raw::CParameter;
 const CHUNK_SIZE: usize = 16_384;
 /// Base-2 logarithm of the window of Brotli and Zstandard. It bounds the memory of each stream.
 const WINDOW_LOG: u32 = 18;
-/// Lower qualities compress each write separately, which gains nothing for a body that arrives in small parts.
+/// Lowest Brotli quality that lb uses. At qualities 0 and 1, Brotli compresses each write separately, so a
+/// body that arrives in small pieces would not shrink.
 const MIN_BROTLI_QUALITY: u32 = 2;
 /// Maximum number of idle DEFLATE compressors per thread.
 const MAX_POOLED: usize = 4;

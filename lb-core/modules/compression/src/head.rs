@@ -19,7 +19,8 @@ pub(crate) struct Selection<'a> {
 }
 
 impl<'a> Selection<'a> {
-    /// Takes each setting from the first of `sections` that has it.
+    /// Merges the `compression` settings of several proxy sections. For each setting, the first section that
+    /// sets it wins.
     pub(crate) fn of(sections: impl Iterator<Item = &'a MessageSettings>) -> Self {
         sections.fold(Self::default(), |first, section| Self {
             types: if first.types.is_empty() { &section.types } else { first.types },
@@ -64,7 +65,8 @@ impl<'a> Selection<'a> {
         method != Method::Head
             && response.version >= Version::Http11
             && (200..=203).contains(&response.status)
-            // Compression would hide that a body delimited by closing the connection was truncated.
+            // Skip an HTTP/1 body that ends when the server closes the connection. If it were cut short, the
+            // compressed version would still look complete to the client.
             && (response.framing != Framing::UntilClose || response.version == Version::Http2)
             && !headers.values_of(HeaderId::CacheControl).any(is_no_transform)
             && tags.next().is_none_or(is_valid)

@@ -74,12 +74,12 @@ const fn spec(
 enum Scope {
     Requests,
     Responses,
-    /// Those that `compression direction` selects.
+    /// Requests, responses or both, as set by `compression direction`.
     Configured,
 }
 
-/// A compression filter. It holds no settings, because those of the frontend and backend are combined for
-/// each exchange.
+/// A compression filter. It does not store the `compression` settings, because they depend on the backend
+/// that is chosen for each request.
 struct CompressionFilter {
     scope: Scope,
     limits: Arc<Limits>,
@@ -102,7 +102,8 @@ fn build(line: &FilterLine<'_>, context: &mut Context<'_>, scope: Scope) -> Opti
     let proxy = context.proxy?;
     let lines = proxy.filter_lines();
     let position = lines.iter().position(|(.., place)| *place == line.place);
-    // The position of compression decides which bytes other filters see, so it must be explicit.
+    // If another filter processes the body, the order decides whether it sees compressed or plain bytes. The
+    // configuration must then declare the compression filter explicitly.
     let sees_payload = |name: &str| !matches!(name, "cache" | "fcgi-app" | "opentelemetry" | "trace");
     if position.is_none() && lines.iter().any(|(name, ..)| sees_payload(name)) {
         let name = &proxy.name;

@@ -1,4 +1,4 @@
-//! The compression filter's part in one exchange.
+//! Per-request state of the compression filter, which compresses the request body, the response body or both.
 
 use crate::Scope;
 use crate::encoder::Encoder;
@@ -28,8 +28,8 @@ fn sections(exchange: &Exchange) -> impl Iterator<Item = &Compression> {
     backend.into_iter().chain(&exchange.frontend.compression)
 }
 
-/// Returns the coding of the response if lb compresses it. For response rules, which run before the filter,
-/// this is a prediction from the current head.
+/// Returns the coding, such as gzip, with which lb compresses the response, if any. `http-response` rules run
+/// before compression starts, so they get a prediction based on the current response headers.
 pub(crate) fn response_coding(exchange: &Exchange) -> Option<Coding> {
     exchange.filter_states::<Compressing>().find_map(|state| match state.has_response {
         true => state.coding.filter(|_| state.response.is_some()),
@@ -50,7 +50,8 @@ impl Compressing {
         }
     }
 
-    /// Returns whether the filter applies to `side`. Of several filters, only the first to act does.
+    /// Returns whether this filter should compress the request or response (`side`). Returns false if another
+    /// compression filter already handles that message.
     fn applies_to(&self, side: Side, exchange: &Exchange) -> bool {
         let mut others = exchange.filter_states::<Self>();
         let mut directions = sections(exchange).map(Compression::direction);

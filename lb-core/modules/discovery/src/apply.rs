@@ -1,4 +1,4 @@
-//! Applies the changes that service discovery reports to the running plan.
+//! Adds, updates and removes the servers of running backends as service discovery reports changes.
 
 use haproxy_cfg_parser::Severity;
 use lb_proxy::change::Change;
@@ -82,9 +82,9 @@ fn apply(plan: &Plan, backend: &Backend, line: &Discovery, steps: Vec<ServerChan
     delete_servers(plan, backend, &deletions);
 }
 
-/// Deletes idle servers directly when many leave the discovery source at once. The first
-/// [`MAX_LOGGED_DEPARTURES`] are still put into maintenance and logged one by one. Doing that for all would
-/// be slow, because each log line counts all of the backend's servers.
+/// Speeds up a discovery update that removes many servers. The first [`MAX_LOGGED_DEPARTURES`] servers are
+/// left to be put into maintenance and logged one by one. Of the rest, this function deletes the idle ones in
+/// one batch. Logging each would be slow, because every log line counts all of the backend's servers.
 fn delete_idle_in_bulk(plan: &Plan, backend: &Backend, steps: &[ServerChange]) {
     let leaving =
         steps.iter().filter_map(|step| if let ServerChange::Drain(name) = step { Some(name) } else { None });

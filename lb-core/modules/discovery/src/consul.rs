@@ -1,5 +1,5 @@
-//! Consul discovery: follows the passing instances of a service with blocking queries (Consul HTTP
-//! API, "List Service Instances for Service" and "Blocking Queries").
+//! Consul discovery: uses blocking queries to watch the healthy instances of a service (Consul HTTP API,
+//! "List Service Instances for Service" and "Blocking Queries").
 
 use super::{DiscoveredServer, Discovery, MAX_RESPONSE, sanitise_name};
 use lb_proxy::http_client::{self, Request};
@@ -13,7 +13,7 @@ use tokio::task::JoinSet;
 const BLOCKING_WAIT_SECS: u32 = 20;
 /// Time allowed for resolving all host names of one response.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(2);
-/// Limit on concurrent lookups, below the size of the resolver's queue.
+/// Maximum number of concurrent DNS lookups. It is low enough not to overflow the resolver's queue.
 const MAX_LOOKUPS: usize = 256;
 const MAX_WEIGHT: u64 = 256;
 
@@ -25,9 +25,9 @@ pub(super) struct Service {
     index: u64,
     /// The last known address of each host name in the current response.
     hosts: HashMap<String, IpAddr>,
-    /// Servers to keep in the backend while Consul's ACLs hide them from lb's token. Set to all servers of
-    /// each unfiltered response. A server is removed from this list once it appears in an ACL-filtered
-    /// response, because it is then known not to be hidden.
+    /// Servers that Consul's ACLs may be hiding from lb, and that must therefore stay in the backend. An
+    /// unfiltered response replaces this list. An ACL-filtered response removes the servers that it contains,
+    /// since those are evidently not hidden.
     complete: Vec<DiscoveredServer>,
 }
 

@@ -9,8 +9,8 @@ use crate::vip::kernel::nftables::{
     match_packet_too_big, meta, payload, verdict, write_link,
 };
 
-/// Time in milliseconds for which a new connection to this node is exempt from relaying if it reuses the
-/// addresses and ports of a connection that is relayed to a previous VIP holder.
+/// A client may open a new connection with the same addresses and ports as one that is still being relayed.
+/// The new connection is exempt from relaying for this many milliseconds.
 const REUSED_PORT_TTL_MS: u64 = 24 * 3600 * 1000;
 
 /// Offset of the flags byte in the TCP header.
