@@ -36,8 +36,8 @@ fn main() {
     println!("cargo:rerun-if-changed=build.rs");
 }
 
-/// Returns libcrypto's symbol prefix, which is also its Cargo `links` name, and the path of its
-/// bindings.
+/// Returns libcrypto's symbol prefix and the path of its Rust bindings. The prefix is the Cargo `links` name
+/// of the upstream `aws-lc-sys` crate.
 fn find_libcrypto() -> (String, PathBuf) {
     let found = env::vars_os().find_map(|(name, value)| {
         let prefix = name.to_str()?.strip_prefix("DEP_AWS_LC_")?.strip_suffix("_BINDINGS")?;

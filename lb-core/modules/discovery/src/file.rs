@@ -40,7 +40,8 @@ impl FileSource {
     }
 }
 
-/// Removes a byte order mark and normalises line ends. Comments may be in any 8-bit encoding.
+/// Decodes the file as UTF-8, removes any byte order mark and normalises line ends. Invalid bytes are
+/// tolerated, so that the file's comments may use an encoding such as Latin-1.
 fn decode(content: &[u8]) -> Result<String, String> {
     if content.starts_with(b"\xff\xfe") || content.starts_with(b"\xfe\xff") {
         return Err("the file is encoded in UTF-16; save it as UTF-8".into());

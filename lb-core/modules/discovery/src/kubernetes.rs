@@ -11,15 +11,15 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until, timeout};
 
-/// Duration of one watch in seconds. The next one resumes at the last resource version.
+/// Duration of one Kubernetes watch request, in seconds. The next request resumes where it left off.
 const WATCH_SECONDS: u64 = 30;
-/// Time without data after which the Kubernetes API server is considered dead. It exceeds `WATCH_SECONDS`,
-/// after which a working server ends each watch request.
+/// Time without data after which the Kubernetes API server is considered dead. A working server ends each
+/// watch request after `WATCH_SECONDS`, so this must be longer.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(WATCH_SECONDS + 10);
-/// Initial and maximum interval between the starts of watches that end early.
+/// Initial and maximum backoff between watch requests, for when the API server keeps closing them early.
 const BACK_OFF: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(10));
-/// Limits for batching watch events: the pause between events that ends a batch, and the maximum age of a
-/// batch.
+/// Watch events are applied in batches. A batch ends when no event arrives for the first duration, or when it
+/// is older than the second.
 const BATCH: (Duration, Duration) = (Duration::from_millis(10), Duration::from_millis(500));
 /// EndpointSlices per page of a list.
 const PAGE_SIZE: usize = 100;
@@ -33,7 +33,7 @@ pub(super) struct Slices {
     version: Option<String>,
     slices: BTreeMap<String, Slice>,
     watch: Option<Lines>,
-    /// Start of the last watch, and the minimum interval until the next one.
+    /// When the last watch request started, and how long after that the next one may start.
     last_watch: Option<(Instant, Duration)>,
 }
 

@@ -1,6 +1,6 @@
-//! Service discovery (`discover`): follows a file, Consul, Docker or Kubernetes, and adds and removes a
-//! backend's servers accordingly. The discovered servers belong to the backend, so `lb_proxy::discover` keeps
-//! their state.
+//! Service discovery (`discover`): watches a file, Consul, Docker or Kubernetes, and adds and removes a
+//! backend's servers to match. The state of the discovered servers is stored with the backend, in
+//! `lb_proxy::discover`.
 //!
 //! This crate is internal to lb, and its items may change in any release.
 

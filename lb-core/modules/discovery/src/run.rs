@@ -1,5 +1,5 @@
-//! Runs one task per `discover` directive, which follows the source and updates the backend.
-//! Servers are kept while the source is unreachable.
+//! Runs one task per `discover` directive. The task watches a file, Consul, Docker or Kubernetes, and updates
+//! the backend's servers. If that source is unreachable, the backend keeps its current servers.
 
 use super::consul::Service;
 use super::docker::Containers;
@@ -22,14 +22,14 @@ use tokio::time::sleep;
 /// has removed the `discover` directive.
 pub(crate) type ApplyChanges = Rc<dyn Fn(&Arc<Discovery>, Vec<ServerChange>)>;
 
-/// Initial and maximum delay before retrying a failed source.
+/// Initial and maximum delay before retrying after a discovery error, such as Consul being unreachable.
 const RETRY_DELAY: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(15));
 /// Minimum interval between updates, so that rapid changes are batched.
 const MIN_UPDATE_INTERVAL: Duration = Duration::from_millis(200);
 /// Interval between attempts to delete draining servers.
 const DELETE_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The discovery tasks of the running plan.
+/// The running tasks, one for each `discover` directive in the current configuration.
 pub(crate) struct Tasks {
     apply: ApplyChanges,
     running: Vec<(Arc<Discovery>, JoinHandle<()>)>,
@@ -70,7 +70,7 @@ impl Drop for Tasks {
     }
 }
 
-/// A discovery source, implemented in the module of the same name.
+/// The system from which a `discover` directive gets its server list.
 enum Source {
     File(FileSource),
     Consul(Service),
@@ -138,7 +138,8 @@ async fn follow(line: Arc<Discovery>, apply: ApplyChanges) {
     }
 }
 
-/// Waits for the source's next update, meanwhile deleting drained servers.
+/// Waits for the next server list from `source`. Meanwhile, periodically retries deleting the servers that
+/// have left the list and are draining.
 async fn next_update(
     source: &mut Source,
     line: &Arc<Discovery>,

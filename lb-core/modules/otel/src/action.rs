@@ -1,4 +1,4 @@
-//! The `otel-group` action, which runs a group of scopes of a `filter opentelemetry`.
+//! The `otel-group` action, which lets a rule run a named group of `otel-scope` sections.
 
 use crate::stream::{Tracer, Tracing};
 use lb_proxy::module::{ActionSpec, act, action};

@@ -16,7 +16,8 @@ pub(crate) const STATUS: CommandSpec = CommandSpec {
 
 fn status(plan: &Plan, _: &[String]) -> CommandOutput {
     let backends = plan.backends.load();
-    // The filters of a `listen` section are printed with its frontend.
+    // A `listen` section is both a frontend and a backend. Skip it here, so that its filters are printed only
+    // once.
     let backends =
         backends.iter().filter(|backend| plan.frontends.iter().all(|frontend| frontend.id != backend.id));
     let frontends = plan.frontends.iter().map(|frontend| (&frontend.name, &frontend.filters));

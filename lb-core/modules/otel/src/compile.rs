@@ -54,7 +54,8 @@ fn filter<'a>(proxy: &'a Proxy, line: &'a Otel, context: &mut Context<'a>) -> Op
     Some(Filter::compile(line, setup, connector, logger, context))
 }
 
-/// Reports the filter's directives that are unrelated to tracing, which lb ignores or rejects.
+/// Reports the filter directives that lb does not implement, such as those for metrics and logs. Harmless
+/// ones get a notice, and the others an error.
 fn report_unsupported(line: &Otel, context: &mut Context<'_>) {
     for (other, place) in &line.others {
         let text = match other {

@@ -35,9 +35,10 @@ pub struct Filter {
     pub(super) queue: Queue,
     /// Logger for tracing errors.
     pub(super) logger: Option<Logger>,
-    /// Variable that receives the stream's UUID. Set only if the configuration reads variables.
+    /// The variable `sess.otel.uuid`, which is set to a new UUID for each traced stream. `None` if the
+    /// configuration never uses the `var` fetch.
     pub(super) uuid: Option<VarKey>,
-    /// Settings for exporting spans, which the control thread does.
+    /// Settings for the background task that exports the spans.
     outlet: Arc<ExportConfig>,
 }
 

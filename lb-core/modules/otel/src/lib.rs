@@ -1,9 +1,8 @@
 //! `filter opentelemetry`: tracing of requests and sessions.
 //!
-//! A filter is compiled from the files that the directive names. It holds the exporter, the sampler and the
-//! scopes: lists of instructions that start, annotate and end spans when an event or rule triggers them. Ended
-//! spans go to their filter's queue, from which `deliver` exports them on the control thread, which carries no
-//! client traffic.
+//! The directive names configuration files that define an exporter, a sampler and `otel-scope` sections. Each
+//! `otel-scope` starts, annotates or ends spans when an event or a rule triggers it. Ended spans are queued,
+//! and the `deliver` module exports them on a background thread.
 //!
 //! This crate is internal to lb, and its items may change in any release.
 

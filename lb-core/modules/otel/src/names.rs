@@ -7,8 +7,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Name(u32);
 
-/// Interned names of one OpenTelemetry filter, accessed when its configuration files are compiled and when
-/// spans are encoded.
+/// Interned span, attribute and event names of one OpenTelemetry filter. Names are added when the
+/// configuration is compiled, and looked up when spans are exported.
 #[derive(Debug, Default)]
 pub(super) struct Names(Mutex<Vec<Arc<str>>>);
 

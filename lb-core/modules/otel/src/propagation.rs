@@ -30,7 +30,7 @@ pub(super) struct Carrier {
     parent: HeaderKey,
     state: HeaderKey,
     baggage: HeaderKey,
-    /// Whether these are the standard W3C header names, which other components may also set.
+    /// Whether the names have no prefix. Such standard W3C headers may also be set by software other than lb.
     is_standard: bool,
 }
 
@@ -111,7 +111,7 @@ fn format_traceparent(context: &Context) -> [u8; TRACEPARENT_LEN] {
     text
 }
 
-/// Parses a `traceparent`. Later versions are accepted and may have additional fields.
+/// Parses a `traceparent` header. Format versions after 00 are accepted and may have additional fields.
 fn parse(text: &[u8]) -> Option<Context> {
     let number = |from: usize, count: usize| {
         let digits = text.get(from..from + count)?;

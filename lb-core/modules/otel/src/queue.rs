@@ -23,7 +23,7 @@ pub(super) struct Queue {
     wake_threshold: usize,
     wakeup: Arc<Notify>,
     pub(super) counts: Arc<Counts>,
-    /// The receiver, until the control thread takes it.
+    /// Receiving half of the queue. `None` once the export task has taken it.
     end: Mutex<Option<Receiver<Span>>>,
 }
 

@@ -39,7 +39,7 @@ pub(super) struct SpanSpec {
     pub(super) inject: Box<[Carrier]>,
 }
 
-/// Selects the spans and contexts that `finish` ends.
+/// Argument of the `finish` directive, which selects the spans and span contexts to end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Finish {
     /// `finish *`: all open spans and contexts.
@@ -116,8 +116,8 @@ pub(super) fn place(event: Event) -> Place {
 }
 
 impl Scope {
-    /// Compiles an `otel-scope` section, which may use the filter's `acls`, for evaluation at the
-    /// processing stage `place`. On errors, records them and returns `None`.
+    /// Compiles an `otel-scope` section. `acls` are the filter's ACLs, which the section may use. `place`
+    /// determines which sample fetches are available. On failure, records the errors and returns `None`.
     pub(super) fn compile<'a>(
         scope: &'a OtelScope,
         acls: &'a [Acl],
@@ -125,7 +125,7 @@ impl Scope {
         context: &mut Context<'a>,
         place: Place,
     ) -> Option<Self> {
-        // The scope's ACLs shadow the filter's, which shadow the proxy's.
+        // An ACL name is looked up in the `otel-scope` first, then in the filter, then in the proxy.
         let outer = context.acls.clone();
         let compiled = std::mem::take(&mut context.compiled_acls);
         let reads_http = context.reads_http;
@@ -139,8 +139,8 @@ impl Scope {
         let made = Self::build(scope, names, context, place);
         context.acls = outer;
         context.compiled_acls = compiled;
-        // Restore `reads_http`, so that an HTTP fetch in an `otel-scope` section does not make a `mode tcp`
-        // proxy wait for an HTTP request.
+        // Compiling an HTTP sample fetch sets `reads_http`, which makes a `mode tcp` proxy wait for an HTTP
+        // request. Tracing must not have that effect, so restore the flag.
         context.reads_http = reads_http;
         made
     }

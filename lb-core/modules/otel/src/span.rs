@@ -8,8 +8,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 /// Size limit in bytes for a span's attributes, events and links together. Any excess is dropped
 /// and counted.
 const MAX_SPAN_BYTES: usize = 64 << 10;
-/// Bytes that each attribute, event or link counts towards the span's size limit, in addition to its
-/// content.
+/// Bytes added to the size of each attribute, event or link when checking the span's size limit.
 const ITEM_OVERHEAD: usize = 32;
 
 /// Returns the current time in nanoseconds since 1970.
@@ -85,9 +84,8 @@ impl Span {
         }
     }
 
-    /// Counts `size` bytes against the span's size limit. If they do not fit, counts the item as dropped
-    /// and returns `false`. `kind` is the index of the item type's counter in `dropped`, such as 0 for
-    /// attributes.
+    /// Reserves `size` bytes of the span's size limit for an attribute, event or link. If the item does not
+    /// fit, increments `dropped[kind]` and returns `false`.
     fn reserve(&mut self, size: usize, kind: usize) -> bool {
         let left = self.remaining_bytes.checked_sub(size);
         match left {

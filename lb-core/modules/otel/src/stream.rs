@@ -1,5 +1,5 @@
-//! The tracing filter's part in one request or TCP session: runs its `otel-scope` sections as the exchange
-//! reaches each processing event.
+//! Traces one HTTP request or TCP session. At each processing event, runs the `otel-scope` sections that are
+//! configured for that event.
 
 use super::span::now;
 use super::trace::{EventPoint, Trace};
@@ -24,7 +24,7 @@ pub(crate) fn tracers(filters: &[Arc<FilterEntry>]) -> impl Iterator<Item = &Arc
 }
 
 impl filter::Filter for Tracer {
-    /// Starts tracing the exchange if `rate-limit` admits it.
+    /// Starts tracing the request or TCP session, unless `rate-limit` excludes it.
     fn attach(&self, exchange: &mut Exchange) -> Option<Box<dyn FilterState>> {
         let filter = Some(&self.0).filter(|filter| filter.should_trace())?;
         if let Some(uuid) = filter.uuid {
@@ -37,7 +37,8 @@ impl filter::Filter for Tracer {
             last_idle: Instant::now(),
             idle: Deadline::default(),
         };
-        // A backend's filter is attached after the client session has started.
+        // A filter declared in a backend is attached too late to receive the client session start event, so
+        // fire that event now.
         if exchange.backend.is_some() {
             state.on_event(Event::ClientSessionStart, exchange);
         }
@@ -45,9 +46,9 @@ impl filter::Filter for Tracer {
     }
 }
 
-/// One filter's tracing of an exchange.
+/// State of one tracing filter for one HTTP request or TCP session.
 pub(crate) struct Tracing {
-    /// `None` once the exchange has ended.
+    /// The trace in progress. `None` once the request or TCP session has ended.
     trace: Option<Trace>,
     /// Bit set of the events fired so far.
     fired: u32,
@@ -61,7 +62,8 @@ impl Tracing {
         self.fired >> event as u32 & 1 == 1
     }
 
-    /// Runs the `otel-scope` sections of an `otel-group` rule in the ruleset `kind`.
+    /// Runs the `otel-scope` sections that an `otel-group` rule names. `kind` is the type of that rule, such
+    /// as `http-request`.
     pub(crate) fn run_scopes(&mut self, scopes: &[Scope], kind: Kind, exchange: &mut Exchange) {
         let side = if kind.is_response() { OtelSide::Response } else { OtelSide::Request };
         if let Some(trace) = &mut self.trace {
@@ -100,7 +102,8 @@ impl FilterState for Tracing {
         }
     }
 
-    /// Discards the spans of the TCP session. Each HTTP request then gets its own trace.
+    /// Called when a TCP session switches to HTTP. Discards the session's spans, because each HTTP request
+    /// gets its own trace.
     fn survives_upgrade(&mut self) -> bool {
         self.trace.iter_mut().for_each(Trace::discard);
         false

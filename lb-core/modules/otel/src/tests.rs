@@ -16,8 +16,8 @@ lb_proxy::register!(crate::MODULE);
 
 const REQUEST: &[u8] = b"GET /a?b HTTP/1.1\r\nhost: h\r\ntraceparent: 00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01\r\ntracestate: a=1\r\n\r\n";
 
-/// Compiles a frontend with an OpenTelemetry filter whose scope sections are `scopes`. `more` holds extra
-/// lines for the frontend and for the filter's instrumentation section.
+/// Compiles a frontend with an OpenTelemetry filter. `scopes` is the text of its `otel-scope` sections.
+/// `more` holds extra configuration lines: first for the frontend, then for `otel-instrumentation`.
 fn compile(scopes: &str, more: (&str, &str), sampler: &str) -> Result<Arc<Frontend>, Vec<Diagnostic>> {
     let folder = std::env::temp_dir().join(format!("lb-otel-{}", fastrand::u64(..)));
     fs::create_dir(&folder).unwrap();

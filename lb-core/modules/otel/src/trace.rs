@@ -11,7 +11,7 @@ use lb_proxy::log::LEVEL_WARNING;
 use lb_proxy::rule::Kind;
 use std::sync::Arc;
 
-/// One filter's trace of an exchange.
+/// The trace that one filter records for an HTTP request or TCP session.
 #[derive(Debug)]
 pub(super) struct Trace {
     pub(super) filter: Arc<Filter>,
@@ -32,7 +32,8 @@ struct State {
 #[derive(Clone, Copy)]
 pub(super) struct EventPoint {
     pub(super) side: OtelSide,
-    /// Whether the HTTP headers of `side` are available to read and modify.
+    /// Whether HTTP headers can be read and modified at this event. `side` selects the request or the
+    /// response headers.
     pub(super) has_headers: bool,
     /// Time in nanoseconds since 1970.
     pub(super) at: u64,
@@ -73,7 +74,7 @@ impl State {
                 rootless |= scope.has_root;
             }
         }
-        // If the root span's condition fails, the whole trace is skipped.
+        // If the root span was not started because its ACL condition is false, disable the whole trace.
         self.is_off |= rootless && self.spans.is_empty();
     }
 
@@ -136,8 +137,8 @@ impl State {
         Some(self.spans.len() - 1)
     }
 
-    /// Executes one `span` line of an `otel-scope`: starts the span if necessary, adds its baggage, links,
-    /// attributes, events and status, and injects its context where configured.
+    /// Executes one `span` line of an `otel-scope`. Starts the span if necessary, and adds its baggage,
+    /// links, attributes, events and status. With `inject`, also writes the span context to the HTTP headers.
     fn apply_span_spec(
         &mut self,
         filter: &Filter,
@@ -220,7 +221,7 @@ impl State {
 }
 
 impl Drop for Trace {
-    /// Ends any open spans, regardless of how the exchange ended.
+    /// Ends any spans that are still open, even if the request was aborted.
     fn drop(&mut self) {
         if !self.state.spans.is_empty() {
             let at = now();

@@ -16,8 +16,8 @@ use std::{env, fs};
 /// Header files of libssl.
 const HEADERS: [&str; 4] = ["ssl", "ssl3", "tls1", "dtls1"];
 
-/// Additional types to generate: argument types, macro-generated types, and types that are opaque
-/// in libcrypto's bindings.
+/// Types that need bindings although the scan of the calling code does not select them. They appear only in
+/// function arguments, are defined by C macros, or are opaque in libcrypto's bindings.
 const EXTRA_TYPES: [&str; 7] = [
     "SRTP_PROTECTION_PROFILE",
     "SSL_client_hello_cb_fn",

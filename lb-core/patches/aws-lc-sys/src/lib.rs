@@ -1,8 +1,8 @@
-//! AWS-LC including libssl, under the crate name that `openssl-sys` depends on.
+//! Replacement for the `aws-lc-sys` crate that provides AWS-LC's libssl to `openssl-sys`.
 //!
-//! The upstream crate of that name compiles libcrypto itself, but needs CMake for libssl and clang
-//! to regenerate the bindings on every build. Here `build.rs` compiles libssl from the same
-//! sources, and the bindings are checked in.
+//! To include libssl, the upstream crate needs CMake, and also clang to generate bindings on every build.
+//! This crate needs neither: `build.rs` compiles libssl from the upstream sources, and the bindings are
+//! checked in. libcrypto still comes from the upstream crate.
 
 mod sys;
 

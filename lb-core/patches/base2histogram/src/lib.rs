@@ -1,8 +1,8 @@
 //! Minimal replacement for the histogram crate that `openraft` uses to record batch sizes.
 //!
-//! On first use, the original crate computes bucket bounds for sixteen widths and never frees those
-//! 27 MB. This crate implements only the width in use: four buckets per power of two, with bounds
-//! computed from the bucket index.
+//! The original crate precomputes bucket bounds for sixteen levels of precision, which takes 27 MB that it
+//! never frees. This crate supports only the precision that `openraft` uses, four buckets per power of two,
+//! and computes the bounds on demand.
 
 use std::{fmt, marker::PhantomData};
 
@@ -136,7 +136,7 @@ impl AsciiChart {
         self
     }
 
-    /// Returns the chart itself, which implements `Display`.
+    /// Returns `self` unchanged. Exists for API compatibility with the original crate.
     pub fn detailed(&self) -> &Self {
         self
     }

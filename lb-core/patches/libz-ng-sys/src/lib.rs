@@ -1,9 +1,8 @@
-//! Pure Rust zlib under the crate name of the C library that `flate2` depends on, so that no build
-//! needs CMake.
+//! Pure Rust replacement for the `libz-ng-sys` crate, so that lb builds without CMake.
 //!
-//! `pingora-core` enables `flate2/zlib-ng`, whose C sources are configured with CMake. The
-//! workspace manifest substitutes this crate, which exposes the functions of `libz-rs-sys` with the
-//! names and types that `flate2` expects.
+//! `pingora-core` makes `flate2` use `libz-ng-sys`, a C library that is built with CMake. The workspace
+//! manifest substitutes this crate. It wraps the Rust zlib `libz-rs-sys` in the names and types that `flate2`
+//! expects.
 
 mod sys;
 

@@ -18,7 +18,8 @@ pub use rust::{
 pub type alloc_func = extern "C" fn(voidpf, uInt, uInt) -> voidpf;
 pub type free_func = extern "C" fn(voidpf, voidpf);
 
-/// `libz_rs_sys::z_stream` as the C bindings declare it, with non-optional allocator functions.
+/// Same layout as `libz_rs_sys::z_stream`, but the allocator function pointers are not wrapped in `Option`.
+/// This matches the real `libz-ng-sys` crate.
 #[repr(C)]
 pub struct z_stream {
     pub next_in: *mut u8,
@@ -65,10 +66,11 @@ forward! {
     inflateSetDictionary(dictionary: *const u8, length: uInt);
 }
 
-/// flate2 calls this function with a null output pointer, and panics on the error that zlib then returns. An
-/// empty buffer is accepted if no output is pending.
+/// Calls zlib's `deflateParams`, but first replaces a null output pointer with an empty buffer. flate2 passes
+/// a null pointer and would panic when zlib rejects it. zlib accepts an empty buffer if no output is pending.
 pub unsafe extern "C" fn deflateParams(stream: *mut z_stream, level: c_int, strategy: c_int) -> c_int {
-    // SAFETY: as in `forward`. A dangling pointer is valid for a buffer of length 0.
+    // SAFETY: both stream types have the same layout, and the caller upholds zlib's contract. A dangling
+    // pointer is valid for a buffer of length 0.
     unsafe {
         if let Some(stream) = stream.as_mut().filter(|stream| stream.next_out.is_null()) {
             (stream.next_out, stream.avail_out) = (std::ptr::dangling_mut(), 0);

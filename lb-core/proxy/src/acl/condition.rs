@@ -25,8 +25,8 @@ struct Term {
 }
 
 impl Condition {
-    /// Compiles a condition for evaluation at `place`. On failure, records the errors in `context`
-    /// and returns `None`.
+    /// Compiles a condition. `place` is where it is evaluated, such as in `http-response` rules. On failure,
+    /// records the errors in `context` and returns `None`.
     pub fn compile(condition: &model::Condition, context: &mut Context<'_>, place: Place) -> Option<Self> {
         let mut any_of = Vec::with_capacity(condition.any_of.len());
         for terms in &condition.any_of {
@@ -45,12 +45,12 @@ impl Condition {
 }
 
 impl Condition {
-    /// Returns a set of ACLs of which at least one must match for this condition to be true, or `None` if
-    /// there is no such set. Each can be evaluated through a lookup index, so the caller can cheaply skip
-    /// the condition when none matches.
+    /// Returns ACLs that can rule out this condition cheaply: if none of them matches, the condition is
+    /// false. For `if a b || c`, these could be `a` and `c`. Every returned ACL can be indexed. Returns
+    /// `None` if there are no such ACLs.
     ///
-    /// An ACL that is evaluated after one with side effects is never chosen, because skipping the condition
-    /// would lose those effects.
+    /// An ACL is not eligible if an earlier ACL in the same AND group has side effects. Skipping the
+    /// condition would lose those effects.
     pub(super) fn required_acls(&self) -> Option<Vec<&Arc<Acl>>> {
         let mut tests = Vec::new();
         for terms in self.any_of.iter().filter(|_| self.result_on_match) {
@@ -147,9 +147,9 @@ impl Term {
     }
 }
 
-/// Compiles the ACL called `name` from the current section's `acl` lines. If there are none, uses the
-/// predefined ACL of that name. Results are cached by name and by the kind of rule that uses the ACL
-/// (`place`).
+/// Compiles the current section's `acl` lines for `name`, or else the predefined ACL called `name`. `place`
+/// is where the ACL is evaluated, such as in `http-response` rules. The result is cached per `name` and
+/// `place`.
 fn compile_named_acl(
     name: &str,
     condition: &model::Condition,

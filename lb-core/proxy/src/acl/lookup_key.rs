@@ -1,9 +1,10 @@
-//! Computes the keys by which ACL tests are grouped. Tests that differ only in their patterns get the same
-//! key, so that the whole group can be evaluated with a single lookup.
+//! Identifies ACLs that differ only in their patterns, such as `path_beg /a` and `path_beg /b`. They get the
+//! same key, so that one lookup can evaluate them all.
 
 use haproxy_cfg_parser::model::{AclTest, Expr};
 
-/// Sample fetches whose value can only be changed by a rule's action.
+/// Sample fetches that keep their value from one rule to the next, unless an action such as `set-header`
+/// changes it.
 const STABLE_FETCHES: &[&str] = &[
     "base",
     "cook",
@@ -27,7 +28,8 @@ const STABLE_FETCHES: &[&str] = &[
 /// Converters whose output depends only on their input.
 const PURE_CONVERTERS: &[&str] =
     &["field", "host_only", "lower", "ltrim", "port_only", "rtrim", "upper", "url_dec", "word"];
-/// Substrings that identify fetches and converters with side effects, direct or indirect.
+/// A fetch or converter may have side effects if its name contains one of these strings. `acl` is listed
+/// because it evaluates other ACLs.
 const SIDE_EFFECT_NAMES: &[&str] = &["inc_gpc", "clr_gpc", "updt", "set-var", "acl"];
 /// Match methods for which one lookup can test many patterns.
 const INDEXABLE_MATCHERS: &[&str] = &["str", "beg", "end", "sub", "dir", "dom", "ip"];
@@ -41,8 +43,8 @@ pub(super) struct LookupKey {
 }
 
 impl LookupKey {
-    /// Returns the key that groups this ACL with others for a single lookup, or `None` if its sample may
-    /// change between evaluations or its match method cannot be indexed.
+    /// Returns the ACL's lookup key. ACLs with equal keys can be evaluated together in one lookup. Returns
+    /// `None` if the match method cannot be indexed, or if the sample's value is unstable, like `rand`.
     pub(super) fn of(test: &AclTest, matcher: &'static str) -> Option<Self> {
         let Expr { fetch, converters, text, .. } = &test.expr;
         let indexable = STABLE_FETCHES.contains(&fetch.name)
@@ -51,8 +53,8 @@ impl LookupKey {
         indexable.then(|| Self { sample: text.as_str().into(), matcher, ignore_case: test.ignore_case })
     }
 
-    /// Returns whether the ACL's match method is `dir` or `dom`. These strip delimiters from the ends of
-    /// each pattern, which can leave a pattern empty.
+    /// Returns whether the match method strips delimiters such as `/` from both ends of each pattern. `dir`
+    /// and `dom` do, which can leave a pattern empty.
     pub(super) fn trims_delimiters(&self) -> bool {
         matches!(self.matcher, "dir" | "dom")
     }

@@ -61,9 +61,10 @@ impl Pattern {
         }
     }
 
-    /// Replaces the first match, or all matches, with `with`, in which `\0` to `\9` refer to
-    /// capture groups and other escapes yield the escaped character. Returns `None` if nothing
-    /// matches.
+    /// Replaces the first match, or all matches, with the template `with`. Returns `None` if nothing matches.
+    ///
+    /// In the template, `\0` to `\9` insert capture groups and `\xNN` inserts a byte. A backslash before any
+    /// other character inserts that character.
     pub fn replace(&self, text: &[u8], with: &[u8], all: bool) -> Option<Vec<u8>> {
         let mut out = Vec::with_capacity(text.len() + with.len());
         let mut from = 0;
@@ -153,8 +154,11 @@ fn escape_raw_bytes(text: &str) -> Cow<'_, str> {
     Cow::Owned(text.chars().map(escape).collect())
 }
 
-/// Translates the syntax in which PCRE differs from the `regex` crate: `[` inside a class, class
-/// set operators, a `{` that starts no repetition, and `\<`.
+/// Translates a PCRE pattern for the `regex` crate. These constructs are literal text in PCRE, but special in
+/// the crate:
+/// - `[`, `&&`, `~~` and `--` inside a character class;
+/// - a `{` that does not start a repetition;
+/// - `\<` and `\>`.
 fn translate(text: &str) -> Cow<'_, str> {
     if !text.contains(['[', '{', '<', '>']) {
         return Cow::Borrowed(text);

@@ -1,12 +1,13 @@
-//! Pattern lists that the runtime API can modify (management guide 9.3), loaded from files or
-//! written on `acl` lines.
+//! Pattern lists of ACLs and maps, which the runtime API can modify (management guide 9.3). A list is loaded
+//! from a file or written on an `acl` line.
 //!
-//! All expressions that name a file share its list. Each keeps a [`View`]: the patterns compiled
-//! for its match method. A change swaps in a new compiled set, so requests read without locking.
-//! Entries are versioned, and only the current version is matched.
+//! Expressions that name the same file share one list. Each expression uses a [`View`], a lookup structure
+//! compiled from the list. A change replaces that structure atomically, so requests read it without locking.
+//! A map lookup returns a copy of the value, because the next change may free the original.
 //!
-//! Rebuilding takes time linear in the size of the list, so bulk changes belong in one command with
-//! a payload. A lookup copies a map's text value, because the next change may free it.
+//! A list can have several versions (`prepare map`), but lookups use only the current one. Rebuilding a
+//! lookup structure takes time proportional to the size of the list. It is therefore best to send many
+//! changes in one command.
 
 use super::versions::{PendingChanges, Versions};
 use super::view::{MapView, View};
@@ -186,7 +187,8 @@ impl Reference {
         lock(&self.views).iter().filter_map(Weak::upgrade).collect()
     }
 
-    /// Returns the existing map view with this match method and output type, if any.
+    /// Returns the lookup structure already compiled from this map for `matcher` and `output`, if there is
+    /// one.
     pub(super) fn find_map_view(&self, matcher: &str, output: Type) -> Option<Arc<MapView>> {
         self.all_views().into_iter().find_map(|view| view.as_map(matcher, output))
     }
@@ -204,7 +206,7 @@ impl Reference {
 #[derive(Debug, Default)]
 pub struct References {
     all: Mutex<Vec<Arc<Reference>>>,
-    /// Indices into `all` of the inline lists of each configuration line.
+    /// For each configuration line, the pattern lists written inline on it, as indices into `all`.
     lines: Mutex<HashMap<model::Place, Vec<usize>>>,
 }
 
@@ -235,8 +237,9 @@ impl References {
         lock(&self.all).iter().find(|known| known.file.as_deref() == Some(name)).cloned()
     }
 
-    /// Returns the list of an `acl` line's inline patterns. The line is compiled once for each processing
-    /// stage in which rules use it, and all those copies share the list.
+    /// Returns the list that holds an `acl` line's inline patterns, creating it on first use. One line may be
+    /// compiled several times, for example for request rules and for response rules. All those copies share
+    /// the list.
     pub fn line(&self, title: &str, place: &model::Place, patterns: &[String]) -> Arc<Reference> {
         let mut all = lock(&self.all);
         let mut lines = lock(&self.lines);
@@ -275,7 +278,7 @@ mod tests {
     use crate::acl::versions::Edit;
     use std::sync::atomic::AtomicUsize;
 
-    /// Test view that counts the edits and rebuilds it receives.
+    /// Mock subscriber to a pattern list. Counts the edits and rebuilds it receives.
     #[derive(Default)]
     struct CountingView {
         edits: AtomicUsize,

@@ -24,8 +24,8 @@ const MIN_GROUP_SIZE: usize = 8;
 /// Index over a list of conditions, grouped by sample expression and match method.
 pub struct Selector {
     groups: Box<[Arc<Group>]>,
-    /// Ascending positions in the rule list of the conditions that cannot be prefiltered by a shared
-    /// pattern lookup, and so must always be evaluated.
+    /// Positions of the rules that the prefilter cannot rule out, in ascending order. Their conditions are
+    /// always evaluated.
     ungrouped: Box<[u32]>,
 }
 
@@ -34,17 +34,18 @@ struct Group {
     key: LookupKey,
     /// The ACLs that share this index, each with the position of its condition in the rule list.
     tests: Vec<(u32, Arc<Acl>)>,
-    /// Index from all patterns to condition positions; `None` if any pattern cannot be indexed.
+    /// Combined index of the patterns of all these ACLs. A match identifies the rule that the pattern belongs
+    /// to. `None` if any pattern cannot be indexed.
     index: ArcSwapOption<Index<()>>,
     /// Held while the index is rebuilt.
     write_lock: Mutex<()>,
 }
 
-/// State of an iteration over a list of conditions.
+/// Caches the prefilter's result during one pass over a rule list.
 #[derive(Debug, Default)]
 pub struct Walk {
-    /// Cached positions of the conditions that may be true, ascending. `None` before the first lookup and
-    /// after sample values may have changed.
+    /// Positions of the rules whose conditions may be true, in ascending order. `None` means that they must
+    /// be looked up on the next use.
     found: Option<SmallVec<[u32; 16]>>,
 }
 
@@ -65,8 +66,8 @@ impl fmt::Debug for Selector {
 }
 
 impl Selector {
-    /// Builds a prefilter over the `conditions` of a rule list, which it identifies by their position in
-    /// the list. Returns `None` if the prefilter would save no work.
+    /// Builds a prefilter for a rule list. `conditions` yields each rule's condition, in rule order. Returns
+    /// `None` if the prefilter would save no work.
     pub fn new<'a>(conditions: impl Iterator<Item = Option<&'a Condition>>) -> Option<Box<Self>> {
         let tests: Vec<Option<Vec<&Arc<Acl>>>> =
             conditions.map(|condition| condition.and_then(Condition::required_acls)).collect();
@@ -124,8 +125,8 @@ impl Selector {
     }
 }
 
-/// Returns the position of the first rule, at or after `from`, whose condition may be true. `length` is the
-/// number of rules. Without a `selector` to prefilter the rules, every condition may be true.
+/// Returns the position of the next rule to evaluate in a list of `length` rules, starting at `from`. If
+/// there is a `selector`, it skips rules whose conditions cannot be true.
 #[inline]
 pub fn next(
     selector: Option<&Selector>,
@@ -146,9 +147,8 @@ impl Group {
         group.index.store(group.build_index());
         let group = Arc::new(group);
         for list in group.tests.iter().flat_map(|(_, test)| test.lists()) {
-            // Subscribe to changes of every ACL pattern list, including those written inline in the
-            // configuration. The runtime API can modify any of them, and the combined pattern index must
-            // then be updated.
+            // The runtime API can modify any ACL's patterns, even those written inline. Subscribe to each
+            // pattern list, so that the group's combined index stays up to date.
             list.attach(&group, false);
         }
         group
@@ -164,9 +164,8 @@ impl Group {
                     {
                         return None;
                     }
-                    // Give each pattern in the index a unique ID from which its condition can be recovered:
-                    // the condition's position in the rule list in the high 32 bits, and a counter in the
-                    // low 32 bits.
+                    // Encode the rule's position in the high 32 bits of the pattern's ID, so that a match
+                    // identifies its rule. The counter in the low 32 bits makes the ID unique.
                     index.put(&entry.key, u64::from(*position) << 32 | u64::from(count), ()).ok()?;
                     count += 1;
                 }

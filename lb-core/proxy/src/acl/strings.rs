@@ -71,8 +71,8 @@ impl Exact {
     }
 }
 
-/// Sorted set of prefix patterns, none of which is a prefix of another. Only one pattern can therefore
-/// match a given text: the last one that sorts at or before it, which a binary search finds.
+/// Sorted set of patterns for prefix matching. No pattern is a prefix of another, so at most one can match a
+/// text. A binary search finds the only candidate: the greatest pattern that is `<=` the text.
 #[derive(Debug)]
 pub struct Prefixes {
     sorted: Box<[Box<[u8]>]>,
@@ -81,7 +81,7 @@ pub struct Prefixes {
 }
 
 impl Prefixes {
-    /// Builds the set, dropping prefixes that a shorter one covers.
+    /// Builds the set without redundant patterns. For example, `/api/v1` is dropped if `/api` is present.
     pub fn new(mut patterns: Vec<Vec<u8>>, ignore_case: bool) -> Self {
         if ignore_case {
             patterns.iter_mut().for_each(|pattern| pattern.make_ascii_lowercase());

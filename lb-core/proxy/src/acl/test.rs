@@ -15,9 +15,8 @@ use std::sync::Arc;
 pub struct Acl {
     expr: Expr,
     patterns: Patterns,
-    /// Identifies this ACL's sample expression and match method. In a long rule list, ACLs with equal keys
-    /// are evaluated together in one lookup. `None` if the ACL cannot be indexed or has many patterns of
-    /// its own.
+    /// In a long rule list, ACLs with the same key are evaluated together in one lookup. The key consists of
+    /// the sample expression and the match method. `None` if this ACL cannot be indexed or has many patterns.
     lookup_key: Option<LookupKey>,
     /// Whether evaluating the expression has side effects.
     has_side_effects: bool,
@@ -25,15 +24,15 @@ pub struct Acl {
 
 #[derive(Debug)]
 enum Patterns {
-    /// Patterns, if any, that the runtime API cannot modify.
+    /// The ACL has no patterns, as with `-m found`, so the runtime API has no list to modify.
     Fixed(Matcher),
     /// Patterns from lists that the runtime API can modify.
     Listed(Arc<AclView>),
 }
 
 impl Acl {
-    /// Compiles an ACL for evaluation at `place`. On failure, records the errors in `context` and
-    /// returns `None`.
+    /// Compiles an ACL. `place` is where it is evaluated, such as in `http-response` rules. On failure,
+    /// records the errors in `context` and returns `None`.
     pub fn compile(test: &AclTest, context: &mut Context<'_>, place: Place) -> Option<Self> {
         let expr = Expr::compile_lenient(&test.expr, context, place)?;
         let name = match test.matcher {
@@ -107,7 +106,8 @@ impl Acl {
         }
     }
 
-    /// Calls the callback with every occurrence of the sample.
+    /// Calls `visit` with each value of the ACL's sample expression. A repeated header, for example, has
+    /// several values.
     pub(super) fn for_each_sample(&self, exchange: &Exchange, visit: &mut dyn FnMut(Sample<'_>)) {
         self.expr.any(exchange, &mut |sample| {
             visit(sample);

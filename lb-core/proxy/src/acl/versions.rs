@@ -1,5 +1,6 @@
-//! Versioned entries of a pattern list (an ACL or map), the runtime API operations on them, and the changes
-//! not yet applied to the lookup structures compiled from the list.
+//! Stores the entries of an ACL or map, in several versions (`prepare map`), and implements the runtime API
+//! commands that edit them. Each edit is also recorded, so that the compiled lookup structures can be updated
+//! afterwards.
 //!
 //! The cost of a change depends only on the entries it touches, not on the size of the list.
 
@@ -133,7 +134,7 @@ impl Versions {
         self.entries.get(&version).into_iter().flat_map(|entries| entries.by_id.values())
     }
 
-    /// Iterates over the entries of a version whose id is at least `first`.
+    /// Iterates over the entries of `version`, starting at the entry ID `first`.
     #[doc(hidden)]
     pub fn starting_at(&self, version: u32, first: u64) -> impl Iterator<Item = &Entry> {
         self.entries
@@ -198,7 +199,8 @@ impl Versions {
         Ok(())
     }
 
-    /// Sets the value of all entries with this key, or of one entry given by ID.
+    /// Sets the value of all entries with this key. If `key` is an entry ID such as `#0x1f`, sets only that
+    /// entry.
     ///
     /// # Errors
     /// Fails if no entry matches.
@@ -220,7 +222,7 @@ impl Versions {
         Ok(())
     }
 
-    /// Removes all entries with this key, or one entry given by ID.
+    /// Removes all entries with this key. If `key` is an entry ID such as `#0x1f`, removes only that entry.
     ///
     /// # Errors
     /// Fails if no entry matches.
@@ -246,8 +248,8 @@ impl Versions {
         }
     }
 
-    /// Makes all version numbers up to `version` available for new entries, like `prepare map`. Versions
-    /// that are already prepared are unaffected.
+    /// Allocates the list's versions up to and including `version`, like `prepare map`, so that entries can
+    /// be added to them. Existing versions keep their entries.
     pub fn prepare(&mut self, version: u32) {
         self.next = self.next.max(version);
     }
@@ -272,8 +274,8 @@ impl Versions {
         entries.iter().filter(lacks).collect()
     }
 
-    /// Converts an entry ID (`#0x1f`) of the current version to its key and its index among entries
-    /// with that key. IDs are node-local, so other cluster nodes identify the entry this way.
+    /// Converts an entry ID such as `#0x1f` to `(key, n)`: the entry is the `n`th with that key in the
+    /// current version, counting from 0. Unlike an ID, this pair is valid on every cluster node.
     pub fn ordinal(&self, id: &str) -> Option<(String, u32)> {
         let (id, entries) = (by_id(id)?, self.current_entries()?);
         let key = &entries.by_id.get(&id)?.key;

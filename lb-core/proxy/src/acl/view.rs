@@ -14,26 +14,26 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 use std::time::Duration;
 
-/// A pattern list as compiled for one expression.
+/// A lookup structure compiled from the entries of an ACL or map.
 pub(super) trait View: Send + Sync {
     /// Checks that the key is a valid pattern for this match method, and that the value is valid for the
     /// output type.
     fn check(&self, key: &str, value: Option<&str>) -> Result<(), String>;
-    /// Applies incremental edits of the pattern list `list` to this compiled form of it.
+    /// Updates this lookup structure with the `edits` that were made to `list`.
     fn update(&self, list: &Reference, edits: &[Edit]);
-    /// Recompiles the view from all entries.
+    /// Rebuilds this lookup structure from all entries of its pattern lists.
     fn rebuild(&self);
-    /// Looks up `text` among the patterns and formats the result for the `get map` and `get acl` commands.
-    /// Returns `None` if those commands do not report on this compiled form of the list.
+    /// Looks up `text` and formats the result for the `get map` and `get acl` commands. Returns `None` if
+    /// this lookup structure does not appear in their output.
     fn find(&self, text: &str) -> Option<String>;
-    /// Downcasts to a map view if the match method and output type are the given ones.
+    /// Returns `self` as a [`MapView`] if it is one and has the given match method and output type.
     fn as_map(self: Arc<Self>, _matcher: &str, _output: Type) -> Option<Arc<MapView>> {
         None
     }
 }
 
-/// Briefly waits for readers to release a replaced pattern set, then drops it. The set may be
-/// large, so a request thread should not be the one to free it.
+/// Frees a pattern set that has been replaced. First waits briefly for requests to stop using it. Otherwise a
+/// request thread would drop the last reference, and be delayed by freeing a large set.
 fn retire<T>(mut old: Arc<T>) {
     for _ in 0..20 {
         match Arc::try_unwrap(old) {
@@ -193,8 +193,9 @@ fn build(references: &[Arc<Reference>], matcher: &str, options: matcher::Options
     Matcher::compile(matcher, &patterns, options)
 }
 
-/// Builds an incrementally updatable index. Returns `None` for small sets, and for patterns that
-/// cannot be parsed in isolation (integers with operators, host names).
+/// Builds an index that can be updated one pattern at a time. Returns `None` if there are few patterns, or if
+/// they are integers or host names, which the index cannot parse. An integer may depend on an operator before
+/// it, as in `gt 5`.
 fn index<'a>(
     lists: impl Iterator<Item = &'a Versions> + Clone,
     matcher: &str,
@@ -337,7 +338,8 @@ mod tests {
         Arc::new(Reference::new(Some("a.map"), "", Place { file: "a.cfg".into(), line: 1 }))
     }
 
-    /// Generates edits whose keys are valid for every match method.
+    /// Generates random edits of a pattern list. The keys are digit strings, which every match method
+    /// accepts.
     fn edits() -> impl Strategy<Value = Vec<(u8, String, String)>> {
         proptest::collection::vec((0..4_u8, "[12]{1,3}", "[a-d]"), 0..30)
     }

@@ -22,7 +22,8 @@ pub(crate) async fn admit_boxed(arrival: Box<Arrival>) -> Option<Box<Arrival>> {
         arrival.count_session();
         return Some(arrival);
     }
-    // Box the future, so that its size does not enlarge the task of connections that have no rules to run.
+    // Box this large future. Otherwise it would enlarge the task of every connection, even those that return
+    // early above.
     Box::pin(run_admission(arrival)).await
 }
 
@@ -55,7 +56,7 @@ pub async fn admit(arrival: &mut Arrival) -> bool {
 /// connection is rejected.
 async fn admit_connection(arrival: &mut Arrival, frontend: &Arc<Frontend>) -> bool {
     if !run_rules(arrival, frontend, &frontend.rules.tcp_request_connection, |c| &c.dcon) {
-        // Nothing has been read yet, so a reset loses no data.
+        // Close the rejected connection with a TCP reset. No data has been exchanged yet, so this is safe.
         arrival.io.reset_on_close();
         return false;
     }
@@ -79,8 +80,8 @@ fn admit_session(arrival: &mut Arrival, frontend: &Arc<Frontend>) -> bool {
     if !run_rules(arrival, frontend, &frontend.rules.tcp_request_session, |c| &c.dses) {
         let is_encrypted = arrival.session.as_ref().is_some_and(|session| session.tls.is_some());
         if is_encrypted || expected_headers(arrival).iter().any(Option::is_some) {
-            // HAProxy 2.6 logs "Success" for a connection that had no error but was rejected by a
-            // rule.
+            // "Success" is the text that HAProxy 2.6 logs when a rule rejects a connection, because no
+            // connection error occurred.
             log(arrival, frontend, "Success");
         }
         return false;

@@ -26,8 +26,8 @@ pub struct Arrival {
     pub io: Io,
     /// Timer for the I/O timeouts of the connection's task.
     pub deadline: Deadline,
-    /// Per-connection state. It is moved into each request's `Exchange` while that runs, and moved back
-    /// afterwards.
+    /// Per-connection state. Each request takes it and returns it afterwards, so this is `None` while a
+    /// request is in progress.
     pub session: Option<Box<Session>>,
     /// Compiled configuration that was current when the connection was accepted.
     pub plan: Arc<Plan>,
@@ -35,8 +35,8 @@ pub struct Arrival {
     pub frontend: Arc<Frontend>,
     /// Guard that keeps the connection in the connection counters.
     pub counted: Counted,
-    /// The uninterrupted period for which this node held the VIP's lease when the connection was accepted.
-    /// The connection may only be served until that period ends. `None` if the destination is not a VIP.
+    /// Ties the connection to this node's current lease on the destination VIP. The connection may only be
+    /// served until this node loses that lease. `None` if the destination is not a VIP.
     pub tenure: Option<LeaseTerm>,
 }
 

@@ -1,13 +1,13 @@
-//! `balance leastconn`: selects the lowest load relative to weight. Ties go to the least recently
-//! used server.
+//! `balance leastconn`: selects the server with the lowest load relative to its weight. Ties go to the least
+//! recently used server.
 
 use super::table::Table;
 use crate::server::Server;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-/// Returns the least loaded server with capacity, using `avoid` only as a last resort. Capacity
-/// includes the server's queue if `maxqueue` is set.
+/// Returns the least loaded server that is not full, using `avoid` only as a last resort. A server with
+/// `maxqueue` is full only once its queue is full too.
 pub(super) fn pick<'a>(
     table: &Table,
     servers: &'a [Arc<Server>],

@@ -13,13 +13,14 @@ use std::sync::atomic::{AtomicU32, Ordering};
 struct ScheduleEntry {
     /// Earliest position in the round-robin schedule at which the server should be selected next.
     turn: u32,
-    /// Tie-breaker between servers that are due at the same `turn`. It is the fractional part of the
-    /// server's exact position minus one, in units of `1/weight`, so it is always negative.
+    /// Tie-breaker between servers that are due at the same `turn`: the lowest value goes first. It equals
+    /// `remainder - weight`, so it is always negative.
     lag: i64,
     /// Position in the schedule at which the server was last selected, so that the least recently selected
     /// server wins ties.
     served: u32,
-    /// Accumulated remainder from dividing the total weight by this server's weight.
+    /// Rounding error carried between turns. Each turn adds `total_weight % weight`. When the sum reaches
+    /// `weight`, the server's next turn is delayed by one position.
     remainder: u32,
     /// Turns remaining for this server in the current period.
     left: u32,
@@ -27,14 +28,15 @@ struct ScheduleEntry {
     weight: u32,
 }
 
-/// Builds one period of the schedule from `(index, weight)` pairs. Each server appears `weight`
-/// times, in the same order as in HAProxy.
+/// Builds one cycle of the round-robin schedule from `(server index, weight)` pairs. Each server appears
+/// `weight` times, in the same order as in HAProxy.
 ///
-/// After its first turn, a server with weight `w` out of a total of `W` is due every `W/w` turns.
-/// Whenever no server is due, the heaviest one that has not had a turn starts.
+/// After its first turn, a server is due again every `total_weight / weight` turns. A turn at which no server
+/// is due goes to the heaviest server that has not had a turn yet.
 pub(super) fn schedule(weights: &[(u32, u32)]) -> Vec<u32> {
     let total: u32 = weights.iter().map(|(_, weight)| weight).sum();
-    // Stable sort, reversed for `pop`: heaviest first, equal weights in configuration order.
+    // Order the servers so that `pop` yields the heaviest first. Servers of equal weight keep their
+    // configuration order.
     let mut fresh = weights.to_vec();
     fresh.sort_by_key(|(_, weight)| Reverse(*weight));
     fresh.reverse();
@@ -91,8 +93,8 @@ pub(super) fn pick<'a>(
             continue;
         }
         if step > 0 {
-            // Advance the cursor past the skipped slots, unless another thread has already moved
-            // it.
+            // Move the shared cursor past the servers that were just skipped, unless another thread has
+            // already moved it.
             let from = start.wrapping_add(1);
             let to = from.wrapping_add(step);
             let _ = cursor.compare_exchange(from, to, Ordering::Relaxed, Ordering::Relaxed);

@@ -1,4 +1,5 @@
-//! `balance static-rr`, and the server map that hash-based and random balancing also use.
+//! `balance static-rr`: cycles through a list in which each server appears in proportion to its weight.
+//! Hash-based and random balancing select from the same kind of list.
 
 use super::Balance;
 use super::table::{Table, gcd};
@@ -7,9 +8,9 @@ use std::cmp::Reverse;
 use std::collections::{BTreeSet, BinaryHeap};
 use std::sync::Arc;
 
-/// Fills the load balancing table's slots with servers in proportion to their weights. Static algorithms
-/// use the configured weights, divided by their GCD over all servers of the backend; dynamic algorithms use
-/// the current weights.
+/// Fills `table.slots` with a list in which each server appears in proportion to its weight. Algorithms that
+/// support weight changes at run time use the current weights. The others use the configured weights, divided
+/// by the greatest common divisor of all the backend's weights.
 pub(super) fn arrange(table: &mut Table, servers: &[Arc<Server>], balance: &Balance) {
     let weights = if balance.is_dynamic() {
         table.weights()
@@ -19,19 +20,19 @@ pub(super) fn arrange(table: &mut Table, servers: &[Arc<Server>], balance: &Bala
         table
             .members
             .iter()
-            // A server whose configured weight is 0, but whose weight was raised at run time, gets the
-            // smallest share of requests.
+            // Use at least 1, because a server configured with weight 0 may have been given a higher weight
+            // at run time.
             .map(|member| (member.index, (configured(member.index) / divisor).max(1)))
             .collect()
     };
     table.slots = map(&weights);
 }
 
-/// Builds a list of server indices with one slot per unit of weight, interleaving the servers evenly.
+/// Builds a list of server indices in which each server appears `weight` times, evenly interleaved.
 ///
-/// Each server starts with one credit and gains another whenever its proportional share of the slots filled
-/// so far grows by one. Each slot goes to the server with the most credits, or the first of them on a tie,
-/// and costs that server one credit.
+/// The list is filled one position at a time. Each server starts with one credit, and earns another every
+/// `total_weight / weight` positions. The server with the most credits takes the next position and pays one
+/// credit. On a tie, the first server wins.
 fn map(weights: &[(u32, u32)]) -> Vec<u32> {
     let total: u64 = weights.iter().map(|(_, weight)| u64::from(*weight)).sum();
     let share = |at: usize, nth: u64| {
@@ -66,7 +67,7 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    /// Naive reference implementation that recomputes every server's share for every slot.
+    /// Simple but slow version of `map`, against which the tests compare its results.
     fn reference_map(weights: &[(u32, u32)]) -> Vec<u32> {
         let total: u32 = weights.iter().map(|(_, weight)| weight).sum();
         let mut taken = vec![0; weights.len()];

@@ -9,13 +9,16 @@ use std::sync::atomic::Ordering;
 /// The eligible servers and the data that an algorithm precomputed from them.
 #[derive(Debug, Default)]
 pub(super) struct Table {
-    /// The server pool's change counter when this table was built.
+    /// Number of server state and weight changes at the time this table was built. If the backend's count
+    /// differs, the table is stale.
     pub(super) changes: u64,
     /// Servers in use, in configuration order: the active ones, or the backups if there are none.
     pub(super) members: Vec<Member>,
-    /// Weighted schedule of the members, as indices into the backend's servers.
+    /// Indices into the backend's servers, in selection order. Each eligible server appears in proportion to
+    /// its weight.
     pub(super) slots: Vec<u32>,
-    /// Factor applied to all weights, so that servers in slow start can have a fraction of theirs.
+    /// All weights in this table are multiplied by this factor. It lets an integer represent the fractional
+    /// weight of a server in slow start.
     pub(super) scale: u32,
     /// During a slow start: time of the next weight change, in milliseconds since process start.
     pub(super) expires_at: Option<u64>,
@@ -28,16 +31,17 @@ pub(super) struct Table {
 pub(super) struct Member {
     /// The index among the backend's servers.
     pub(super) index: u32,
-    /// The server's current weight (at least 1) multiplied by `Table::scale`, which allows fractional
-    /// weights during slow start.
+    /// The server's current weight, at least 1. It is in units of `1 / Table::scale`, because slow start
+    /// needs fractional weights.
     pub(super) weight: u32,
 }
 
 impl Table {
-    /// Builds a table of the currently eligible servers, without algorithm-specific data. Slow
-    /// start reduces weights only if `dynamic` is set.
+    /// Builds a table of the currently eligible servers. The balancing algorithm fills in `slots` or `ring`
+    /// later. `dynamic` means that the algorithm supports weight changes, which slow start requires.
     pub(super) fn of(servers: &[Arc<Server>], all_backups: bool, dynamic: bool) -> Self {
-        // Read before the server states, so that a concurrent change triggers another rebuild.
+        // Read the change counter before the servers. If a server changes meanwhile, the stored count is out
+        // of date, so the table is rebuilt again.
         let changes = servers.first().map_or(0, |server| server.farm.changes());
         let usable = |backup: bool| {
             servers.iter().zip(0u32..).filter_map(move |(server, index)| {

@@ -16,7 +16,7 @@ pub const COMMIT_TIMEOUT: Duration = Duration::from_millis(1900);
 /// The result of applying a change, with an error message on failure.
 pub type Applied = Result<(), String>;
 
-/// Identifies the session that requested a change.
+/// Identifies the runtime API connection that requested a change.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Requester {
     /// The socket on which the command arrived, as written in the configuration.
@@ -52,10 +52,11 @@ pub trait Authority: Send + Sync {
     /// changed them on this node.
     fn spread(&self, _copies: Vec<FileCopy>) {}
 
-    /// Runs a module's command, which has succeeded on this node, on all other nodes.
+    /// Repeats a runtime API command on all other cluster nodes, after it has succeeded on this node. Used
+    /// for commands that extension modules define.
     ///
     /// # Errors
-    /// Names the nodes that did not confirm it by `deadline`.
+    /// The error lists the nodes that did not confirm the command by `deadline`.
     #[doc(hidden)]
     async fn broadcast(&self, _words: &[String], _deadline: Instant) -> Applied {
         Ok(())
@@ -67,16 +68,15 @@ pub trait Authority: Send + Sync {
         true
     }
 
-    /// Called once just before the proxy engine starts. Changes may be applied to the active plan (the
-    /// compiled configuration) from then on.
+    /// Called once, just before the proxy engine starts. From then on, the implementation may apply changes
+    /// to the running configuration.
     fn begin(&self, _stage: &Arc<ActivePlan>) {}
 
-    /// Called after a reload has activated a new plan.
+    /// Called after a reload has activated a new configuration.
     fn reloaded(&self) {}
 }
 
-/// `Authority` implementation for a node without a cluster, which applies every runtime API change
-/// immediately.
+/// Applies every runtime API change immediately. Used when the node is not part of a cluster.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Local;
 
@@ -93,14 +93,14 @@ impl Authority for Local {
     }
 }
 
-/// Holds the active plan (the compiled configuration) and keeps runtime API changes from overlapping with a
-/// reload.
+/// Holds the running compiled configuration, and prevents runtime API changes during a reload.
 ///
-/// A change either completes before a reload copies the runtime state, or is applied to the new plan.
+/// No change is lost: it either completes before the reload copies the runtime state, or it is applied to the
+/// new configuration.
 #[derive(Debug)]
 pub struct ActivePlan {
     plan: Arc<ArcSwap<Plan>>,
-    /// Held while the plan is being modified or replaced.
+    /// Held while the running configuration is being modified or replaced.
     write_lock: Mutex<()>,
 }
 
@@ -110,7 +110,7 @@ impl ActivePlan {
         Self { plan, write_lock: Mutex::new(()) }
     }
 
-    /// Returns the active plan for reading.
+    /// Returns the running configuration, for reading.
     pub fn plan(&self) -> Arc<Plan> {
         self.plan.load_full()
     }
@@ -121,8 +121,8 @@ impl ActivePlan {
         change(&self.plan.load())
     }
 
-    /// Activates the compiled configuration `plan` after the callback `succeed` has transferred the runtime
-    /// state to it. Returns the previous configuration.
+    /// Replaces the running configuration with `plan` and returns the old one. First calls
+    /// `succeed(old, new)`, which must copy the runtime state to the new configuration.
     #[doc(hidden)]
     pub fn replace(&self, plan: &Arc<Plan>, succeed: impl FnOnce(&Plan, &Plan)) -> Arc<Plan> {
         let _guard = self.write_lock.lock().unwrap_or_else(PoisonError::into_inner);

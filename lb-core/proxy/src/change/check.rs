@@ -34,8 +34,8 @@ impl Change {
 }
 
 impl PatternEdit {
-    /// Checks that the map or ACL version and the keys that this edit refers to exist. Map values are only
-    /// validated when they are inserted.
+    /// Checks that this edit refers to an existing version and existing keys of the map or ACL. Map values
+    /// are not checked here, but later when they are inserted.
     fn check(&self, versions: &Versions, kind: &str) -> Applied {
         let there = |key: &str| versions.has(key);
         match self {

@@ -7,8 +7,9 @@ use crate::server::Server;
 use std::sync::Arc;
 
 impl Change {
-    /// Returns a fingerprint of the value in the configuration file that this runtime API change overrides,
-    /// or 0 if there is none. Comparing fingerprints shows whether a reload has changed that value.
+    /// Returns a hash of the configured value that this change overrides, such as the `weight` on a `server`
+    /// line. Returns 0 if it overrides none. A different hash after a reload means that the value was edited
+    /// in the file.
     pub fn base(&self, plan: &Plan) -> u64 {
         let of = |read: fn(&Server) -> u64| {
             let found = self.server().and_then(|(backend, server)| find(plan, backend, server).ok());
@@ -23,8 +24,8 @@ impl Change {
             Self::Address { .. } | Self::Fqdn { .. } => of(|server| fingerprint(&server.config.address)),
             Self::Checks { agent: false, .. } => of(|server| fingerprint(&server.config.check.enabled)),
             Self::Aim { .. } => of(|server| fingerprint(&server.config.check)),
-            // Deleting a server overrides its configured `server` line. A server added at runtime has no
-            // such line, so its fingerprint is 0.
+            // `del server` overrides the whole `server` line, so hash all of it. A server added at runtime
+            // has no such line, so use 0.
             Self::DeleteServer { .. } => {
                 of(|server| if server.dynamic { 0 } else { fingerprint(&server.config) })
             }
@@ -38,8 +39,8 @@ impl Change {
         }
     }
 
-    /// Returns true if the change is transient: it forces the up or down state of a server whose health or
-    /// agent checks will overwrite that state.
+    /// Returns true if the change forces a server up or down, and that server has health or agent checks.
+    /// Such a change is temporary, because later check results override it.
     pub fn is_passing(&self, plan: &Plan) -> bool {
         matches!(self, Self::Health { .. } | Self::Agent { .. })
             && self.server().is_some_and(|(backend, server)| {

@@ -1,5 +1,5 @@
-//! Runtime state changes as serialisable values. They refer to objects by name, so that a cluster
-//! can commit them before applying them.
+//! Changes made through the runtime API, such as `set weight`, as serialisable values. They refer to backends
+//! and servers by name, so that they can be replicated to other cluster nodes before they are applied.
 
 pub use apply::VERSION_CONFLICT;
 

@@ -11,14 +11,14 @@ use crate::server::admin;
 use std::sync::Arc;
 
 impl Change {
-    /// Returns true if the change is replicated to the other nodes through the log. These changes
-    /// stay local:
-    /// - clearing counters, which are per node;
-    /// - certificate edits, because private keys must never enter the log
-    ///   ([`Authority::spread`](crate::change::Authority::spread));
-    /// - toggling TLS to a server, which nodes running older versions cannot disable;
-    /// - shutting down a frontend, which lasts for the lifetime of the process;
-    /// - adding or deleting backends at runtime.
+    /// Returns true if the change is replicated to the other nodes through the Raft log. These changes are
+    /// not:
+    /// - Clearing counters, because each node has its own.
+    /// - Editing certificates, because private keys must never enter the log. See
+    ///   [`Authority::spread`](crate::change::Authority::spread).
+    /// - `set server ... ssl on|off`, because nodes that run an older version cannot turn TLS off.
+    /// - Shutting down a frontend, because that lasts for the lifetime of this node's process.
+    /// - Adding or deleting a backend.
     pub fn is_shared(&self) -> bool {
         !matches!(
             self,
@@ -54,8 +54,8 @@ impl Change {
         Ok(Self::Patterns { list, edit })
     }
 
-    /// Applies a replicated change idempotently: a change that is already in effect is not an
-    /// error, and list entries that exist with the same value are not added again.
+    /// Applies a replicated change idempotently. Repeating a change is not an error, and does not duplicate
+    /// map or ACL entries.
     ///
     /// # Errors
     /// Fails if the target does not exist or the change is not allowed.
@@ -63,9 +63,8 @@ impl Change {
         match self {
             Self::DeleteServer { backend, server } => {
                 let Ok(found) = find(plan, backend, server) else { return Ok(()) };
-                // A server can only be deleted while in maintenance mode. The node that received `del
-                // server` has checked that, but the server's state may differ on this node, so force
-                // maintenance mode.
+                // Only a server in maintenance can be deleted. It was in maintenance on the node that
+                // received `del server`, but may not be on this node, so force it.
                 found.set_admin(admin::FORCED_MAINT, 0);
                 compile::delete_server(plan, &*super::backend(plan, backend)?, server)
             }
@@ -74,8 +73,8 @@ impl Change {
         }
     }
 
-    /// Returns true if the change deletes a server that still has connections and must therefore
-    /// wait. Also puts that server into maintenance.
+    /// Returns true if this is a `del server` that must wait because the server still has connections. As a
+    /// side effect, puts the server to be deleted into maintenance.
     pub fn is_delayed(&self, plan: &Plan) -> bool {
         let Self::DeleteServer { backend, server } = self else { return false };
         let Ok(found) = find(plan, backend, server) else { return false };

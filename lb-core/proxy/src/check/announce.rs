@@ -1,4 +1,4 @@
-//! Reports server state changes in logs, process messages and email alerts, with HAProxy's wording.
+//! Reports server state changes in logs, operator messages and email alerts, with HAProxy's wording.
 
 use super::health::Health;
 use super::status::Report;

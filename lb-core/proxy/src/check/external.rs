@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
-/// Placeholder for a missing address or port.
+/// Passed to the check program in place of an address or port that does not exist.
 const UNUSED: &str = "NOT_USED";
 
 /// Grace period between SIGTERM and SIGKILL.

@@ -1,12 +1,11 @@
 //! Health checks and agent checks, and their effect on server state.
 //!
-//! The rise/fall counter ([`Health`]), the check intervals ([`Pace`]), the reactions to traffic errors
-//! ([`observe`]) and response parsing perform no I/O. lb-core runs the checks on the control
-//! thread, a background thread that carries no client traffic.
+//! The rise/fall counter ([`Health`]), the check intervals ([`Pace`]), passive checks ([`observe`]) and
+//! response parsing perform no I/O. The `lb-core` crate runs the checks on a background thread.
 //!
-//! Each result passes through the `ProbePolicy` trait, which lets a cluster decide which node runs a check
-//! and whether its result counts. `Server::turn` then changes the server's state, reports the change and
-//! redistributes queued requests.
+//! In a cluster, the `ProbePolicy` trait decides which node runs a check and whether its result counts. When
+//! a result changes a server's state, `Server::turn` applies the change, logs it and redistributes queued
+//! requests.
 
 mod announce;
 mod external;
@@ -65,7 +64,7 @@ pub struct CheckSpec {
     pub port: Option<u16>,
     /// PROXY protocol header sent at the start of a check, unless the script overrides it.
     pub introduces: Option<Style>,
-    /// Fingerprint of the check settings shared by all servers of the backend.
+    /// Hash of the backend-level check settings, such as `option httpchk`.
     pub(crate) backend_fingerprint: u64,
     /// Cached result of [`Self::definition`].
     pub(crate) cached_definition: OnceLock<u64>,
@@ -77,8 +76,8 @@ impl CheckSpec {
         if self.agent { self.server.agent.as_deref() } else { self.server.check.as_deref() }
     }
 
-    /// Returns a fingerprint of this check's configuration, excluding its target. It is identical
-    /// on all nodes.
+    /// Returns a hash of this check's settings, excluding the server's address. Every cluster node computes
+    /// the same hash.
     pub fn definition(&self) -> u64 {
         let line = &self.server.config;
         *self
@@ -113,13 +112,13 @@ pub struct Settings {
     pub spread: u32,
     /// `max-spread-checks`.
     pub max_spread: Option<Duration>,
-    /// Placeholder frontend and listener for expressions evaluated during a check, which has no
-    /// client.
+    /// Dummy frontend and listener. Evaluating a sample expression requires them, but a health check has no
+    /// client connection.
     pub side: (Arc<Frontend>, Arc<Listener>),
 }
 
 impl Settings {
-    /// Creates a dummy exchange for evaluating expressions without a client.
+    /// Creates a dummy request context, in which a check can evaluate sample expressions without a client.
     #[doc(hidden)]
     pub fn exchange(&self) -> Box<Exchange> {
         let (frontend, listener) = &self.side;

@@ -59,9 +59,9 @@ pub enum Reaction {
 }
 
 impl Reaction {
-    /// Adjusts the rise/fall counter so that one more failed check has the effect of this `on-error`
-    /// action. The caller then simulates that failed check. Returns `false` if the action needs no
-    /// simulated failure.
+    /// Prepares this `on-error` action, which the caller completes by simulating one failed check. For
+    /// example, `mark-down` lowers the rise/fall counter so that this failure marks the server down. Returns
+    /// `false` if the caller should not simulate a failure.
     pub fn prepare(self, health: &mut Health) -> bool {
         match self {
             Self::CheckSoon => return false,

@@ -8,7 +8,8 @@ use std::time::Duration;
 const DEFAULT_INTERVAL: Duration = Duration::from_secs(2);
 /// Number of time slots into which a check interval is divided. Checks due in the same slot run together.
 const SLOTS_PER_INTERVAL: u128 = 64;
-/// Intervals shorter than this are ignored when spreading the initial checks.
+/// Minimum period over which the first checks after startup are spread. It does not apply if every check
+/// interval is shorter.
 const MIN_SPREAD_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A server's check intervals: `inter`, `fastinter` and `downinter` (manual 5.2 "inter").
@@ -62,10 +63,13 @@ pub fn align_to_slot(due: Duration, interval: Duration) -> Duration {
     if late * 2 < slot { due.saturating_sub(nanos(late)) } else { due.saturating_add(nanos(slot - late)) }
 }
 
-/// Returns each check's initial delay, which staggers the first checks. The check at index `i` of `n` waits
-/// `i / n` of its own interval. An interval under one second is replaced by the shortest configured
-/// interval of at least one second, if there is one. `max_spread` caps the interval (manual 3.1
-/// "max-spread-checks").
+/// Returns a delay for each check's first run, so that the checks do not all start at once. The check at
+/// index `i` of `n` waits `i / n` of its interval.
+///
+/// Two adjustments apply to the interval in this formula:
+/// - An interval under one second is raised to the shortest of the `intervals` that is at least one second,
+///   if there is one.
+/// - `max_spread` caps it (manual 3.1 "max-spread-checks").
 pub fn initial_delays(intervals: &[Duration], max_spread: Option<Duration>) -> Vec<Duration> {
     let shortest = intervals
         .iter()

@@ -19,9 +19,10 @@ pub struct CheckContext<'a> {
 /// Decides whether this node runs a server's health checks, and handles the results. Called on the control
 /// thread, which runs background tasks and carries no client traffic.
 pub trait ProbePolicy: Send + Sync {
-    /// Returns whether check results are shared with other cluster nodes. If so, health results derived
-    /// from traffic (the `observe` option) are also passed to [`Self::found`], and lb keeps
-    /// [`Server::answered`] and [`Server::unreached`] up to date.
+    /// Returns whether check results are shared with other cluster nodes. Sharing has two further effects:
+    /// - Results of passive checks (`observe`) are also passed to [`Self::found`].
+    /// - Each server records the time of its last good response ([`Server::answered`]) and of its last failed
+    ///   connection ([`Server::unreached`]).
     fn is_shared(&self) -> bool {
         false
     }

@@ -115,7 +115,8 @@ impl Probe {
         self.enabled.load(Relaxed) && !self.paused.load(Relaxed)
     }
 
-    /// Returns whether the check is disabled or considers the server up.
+    /// Returns whether this check lets the server be up: either the check is disabled, or its rise/fall
+    /// counter has reached `rise`.
     pub fn allows_up(&self) -> bool {
         !self.enabled.load(Relaxed) || self.lock().health.is_up()
     }
@@ -137,7 +138,7 @@ impl Probe {
         self.wakeup.notify_one();
     }
 
-    /// Clears a pending `wake` request and returns whether it was set.
+    /// Returns whether the request `wake`, such as "check now", is pending for the check task, and clears it.
     #[doc(hidden)]
     pub fn take_wake_request(&self, wake: Wake) -> bool {
         self.wake_requests.fetch_and(!(wake as u8), Relaxed) & wake as u8 != 0
@@ -178,8 +179,8 @@ impl Probe {
         *self.due.lock().unwrap_or_else(PoisonError::into_inner) = Some(due);
     }
 
-    /// Copies the check state from the same server in the configuration before a reload. Results and
-    /// schedule are copied only if `healthy` is set, which means that the check's settings are unchanged.
+    /// Carries state over a reload from `previous`, the same check in the old configuration. `healthy` means
+    /// that the check's settings are unchanged. Only then are the last result and the next due time kept.
     pub(crate) fn inherit(&self, previous: &Self, healthy: bool) {
         self.enabled.store(previous.enabled.load(Relaxed), Relaxed);
         self.failures.store(previous.failures.load(Relaxed), Relaxed);
@@ -265,8 +266,8 @@ impl Server {
         }
     }
 
-    /// Applies the server state that the cluster agreed on, along with the check result of one of its
-    /// nodes. Returns whether the state changed.
+    /// Sets the server to `to`, the state that the cluster agreed on. `report` is the check result that one
+    /// of the nodes obtained. Returns whether the state changed.
     pub fn adopt(self: &Arc<Self>, probe: &Probe, to: Operational, report: &Report) -> bool {
         let up = to != Operational::Stopped;
         if probe.lock().health.is_up() != up {
@@ -289,8 +290,8 @@ impl Server {
         if already_logged { Cause::Unsaid } else { Cause::Check(report) }
     }
 
-    /// Records a success or error from live traffic, for passive health checking (`observe`). Outside a
-    /// cluster, the call costs only two memory loads if the server has no `observe` option.
+    /// Records a success or error from live traffic, for passive health checking (`observe`). It is cheap
+    /// when unused: without `observe` or a cluster, it only reads two fields.
     #[inline]
     pub fn observe(self: &Arc<Self>, event: Event) {
         if let Some(probe) = self.check.as_deref().filter(|probe| probe.shared.load(Relaxed)) {
@@ -307,9 +308,12 @@ impl Server {
         }
     }
 
-    /// Records that the client left during a connection attempt that began at `begun`. In a cluster, a slow
-    /// attempt makes this node check the server itself: if all clients give up before `timeout connect`, no
-    /// failed connection would reveal that only this node has lost the server.
+    /// Records that the client disconnected while lb was still connecting to the server. `begun` is when the
+    /// attempt started.
+    ///
+    /// In a cluster, a slow attempt counts as a failed connection, which makes this node check the server
+    /// itself. Clients may all give up before `timeout connect` expires, and this node would otherwise never
+    /// notice that it cannot reach the server.
     #[cold]
     pub(crate) fn observe_abandoned_connect(&self, begun: std::time::Instant) {
         const SLOW_CONNECT: Duration = Duration::from_millis(100);

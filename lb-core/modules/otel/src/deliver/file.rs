@@ -13,8 +13,8 @@ use std::io::{self, Write};
 #[derive(Debug, Default)]
 pub(super) struct RotatingFile {
     number: u64,
-    /// The open file: its name with the date placeholders expanded but `%N` left in place, the number of
-    /// bytes written, and its handle.
+    /// The open file as `(name, bytes written, handle)`. In the name, date placeholders are expanded, but the
+    /// file number `%N` is not.
     open: Option<(String, u64, std::fs::File)>,
 }
 

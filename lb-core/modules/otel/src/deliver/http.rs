@@ -51,8 +51,9 @@ fn rejected_spans(response: &Response) -> Option<u64> {
         let count = body.get("partialSuccess")?.get("rejectedSpans")?;
         return count.as_u64().or_else(|| count.as_str()?.parse().ok());
     }
-    // Decode the protobuf response by hand. `partial_success` and its member `rejected_spans` both have
-    // field number 1, so encoders write each at the start of its message.
+    // Decode the protobuf response by hand. `partial_success` is field 1 of the response, and
+    // `rejected_spans` is field 1 of `partial_success`. Encoders write field 1 first, so only the leading
+    // bytes matter.
     let (_, partial_success) = varint(response.body.strip_prefix(&[0x0a])?)?;
     varint(partial_success.strip_prefix(&[0x08])?).map(|(count, _)| count)
 }

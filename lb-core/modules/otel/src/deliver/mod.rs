@@ -152,8 +152,8 @@ impl Task {
         }
     }
 
-    /// Fills the batch from the queue. Returns `true` if the filter was dropped and the queue is
-    /// empty.
+    /// Moves queued spans into the batch. Returns `true` if no more spans will arrive, because the queue is
+    /// empty and its filter has been dropped.
     fn fill_batch(&mut self) -> bool {
         while self.batch.len() < self.outlet.pace.batch {
             match self.receiver.spans.try_recv() {

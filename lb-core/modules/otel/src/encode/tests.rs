@@ -84,8 +84,8 @@ fn json_encoding_matches_otlp() {
     assert_eq!(json, expected);
 }
 
-/// Compares the protobuf encoding with fixed bytes. Those bytes were verified by decoding them with
-/// Python's `opentelemetry-proto`, which gave the same content as the JSON encoding test expects.
+/// Compares the protobuf encoding with known-good bytes. Decoded with Python's `opentelemetry-proto`, those
+/// bytes have the same content as the expected output of the JSON test.
 #[test]
 fn protobuf_encoding_matches_verified_bytes() {
     let (outlet, span) = batch();

@@ -106,8 +106,8 @@ fn setup(root: &Node, findings: &mut SetupDiagnostics) -> Option<Setup> {
         for (entry, line, _) in
             entries.iter().filter(|(entry, ..)| name.is_none_or(|(name, _)| name != entry))
         {
-            // Do not report unused samplers: a sampler that no OpenTelemetry signal references directly may
-            // still be the delegate of a `parent_based` sampler.
+            // Do not report a sampler as unused. Even if `signals` does not name it, a `parent_based` sampler
+            // may delegate to it.
             if section != "samplers" {
                 findings.notice(
                     *line,
@@ -143,7 +143,8 @@ fn setup(root: &Node, findings: &mut SetupDiagnostics) -> Option<Setup> {
 }
 
 impl Node {
-    /// Returns the entries of a map. For any other node, records an error and returns none.
+    /// Returns the entries of this YAML map. If the node is not a map, records an error and returns an empty
+    /// slice.
     fn map(&self, findings: &mut SetupDiagnostics) -> &[(String, u32, Node)] {
         match &self.value {
             Value::Map(map) => map,
@@ -248,7 +249,8 @@ impl<'a, 'f> Fields<'a, 'f> {
         }
     }
 
-    /// Rejects unsupported settings that would change the exported data or its transport.
+    /// Reports an error for each of the unsupported keys `names` that is present. These keys cannot be
+    /// ignored, because they affect what is exported or how it is sent.
     fn reject_unsupported(&mut self, names: &[&'static str]) {
         for name in names {
             if let Some((_, line)) = self.text(name) {
@@ -257,7 +259,7 @@ impl<'a, 'f> Fields<'a, 'f> {
         }
     }
 
-    /// Reports every key that was not read as unknown.
+    /// Reports an "unknown key" error for each YAML key that the parser has not read.
     fn finish(self) {
         for (key, line, _) in self.entries.iter().filter(|(key, ..)| !self.used_keys.contains(&key.as_str()))
         {

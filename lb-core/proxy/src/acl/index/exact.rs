@@ -10,8 +10,7 @@ use std::sync::Arc;
 /// Persistent hash map, whose clones share structure.
 type Changes<T> = imbl::GenericHashMap<Arc<[u8]>, Bucket<T>, RandomState, imbl::shared_ptr::DefaultSharedPtr>;
 
-/// Minimum number of changed keys that accumulate in the index's overlay map (`changes`) before the overlay
-/// is merged into the main map.
+/// Minimum number of keys in the `changes` map before it is merged into the main map.
 const MIN_MERGE_THRESHOLD: usize = 1024;
 
 #[derive(Clone, Debug)]

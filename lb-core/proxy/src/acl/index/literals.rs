@@ -1,4 +1,5 @@
-//! Extraction of required literals, which can rule out a regex match without running the regex.
+//! Finds the substrings that every match of a regex must contain. If a text lacks one of them, the regex need
+//! not be run.
 
 use regex_syntax::hir::{Class, Hir, HirKind};
 

@@ -125,8 +125,8 @@ impl<T: Clone> Index<T> {
         }
     }
 
-    /// Calls `compose` on each regex that may match the sample, in list order, and returns the first `Some`
-    /// result. Returns `None` if this is not a regex index.
+    /// Calls `compose` with each regex that may match the sample, in list order, until it returns `Some`.
+    /// Returns that result. Always returns `None` if the patterns are not regexes.
     pub(super) fn compose(
         &self,
         sample: &Sample<'_>,
@@ -151,8 +151,8 @@ fn text<'a>(sample: &'a Sample<'_>) -> Option<Cow<'a, [u8]>> {
     sample.borrow().cast(Type::Str).map(Sample::into_bytes)
 }
 
-/// Returns an ACL pattern as bytes. Non-UTF-8 bytes are stored in an escaped form in `text`, so a pattern
-/// that has any is decoded into a new allocation. Otherwise the result shares the allocation of `text`.
+/// Converts an ACL pattern to raw bytes, decoding the escapes that stand for non-UTF-8 bytes. If there are no
+/// such escapes, the result shares the allocation of `text`.
 pub(super) fn bytes(text: &Arc<str>) -> Arc<[u8]> {
     match raw::bytes(text) {
         Cow::Borrowed(_) => Arc::clone(text).into(),

@@ -72,8 +72,8 @@ impl<T: Clone> Networks<T> {
         }
     }
 
-    /// Returns the most specific network that contains the address. Falls back to the other address
-    /// family, using the IPv4-mapped form or the embedded IPv4 address.
+    /// Returns the most specific network that contains the address. If there is none, tries the equivalent
+    /// address of the other family, such as `::ffff:192.0.2.1` for `192.0.2.1` or vice versa.
     pub(super) fn find(&self, address: IpAddr) -> Option<(u64, &T)> {
         let v4 = match address {
             IpAddr::V4(address) => Some(address),
@@ -134,9 +134,11 @@ impl<T: Clone> Family<T> {
         }
     }
 
-    /// Finds the most specific network that contains the address. Each step takes the last network that
-    /// sorts at or before the search key. If that network does not contain the address, the search repeats
-    /// with the prefix that the two have in common.
+    /// Finds the most specific network that contains the address.
+    ///
+    /// The first candidate is the last network that sorts at or before the address. If the candidate does not
+    /// contain the address, the address is cut to the leading bits that it shares with the candidate. The
+    /// search then repeats with that shorter prefix.
     fn find(&self, address: u128, bits: u32) -> Option<(u64, &T)> {
         let mut key = (address, bits);
         loop {

@@ -1,8 +1,8 @@
-//! Index that finds the first regular expression in a list that matches a text.
+//! Index that finds the first matching regex in a list.
 //!
-//! Each regex is indexed by a literal substring that all its matches contain, if it has one, and then runs
-//! only on texts that contain this substring. The first `MAX_PRECOMPILED` regexes are compiled in advance;
-//! the rest are compiled on demand, and the most recently used are cached.
+//! Many regexes contain a fixed substring, such as `.php` in `\.php$`. Such a regex is run only on texts that
+//! contain its substring. The first `MAX_PRECOMPILED` regexes are compiled in advance. The rest are compiled
+//! on demand and cached.
 
 use super::literals::{estimate_states, required_literals};
 use super::simple_regex;
@@ -18,9 +18,8 @@ use std::sync::{Arc, OnceLock};
 const MAX_PRECOMPILED: usize = 256;
 /// Number of cache slots for regexes compiled on demand.
 const CACHE_SLOTS: u64 = 2048;
-/// Maximum estimated number of automaton states of a regex that is compiled on demand. A larger regex is
-/// compiled on insertion, because only compilation reveals whether it exceeds the regex engine's size
-/// limit.
+/// A regex with more estimated automaton states than this is compiled when it is inserted, not on first use.
+/// It might exceed the regex engine's size limit, which only compiling can detect.
 const MAX_LAZY_STATES: usize = 5_000;
 
 #[derive(Clone, Debug)]
@@ -118,8 +117,7 @@ impl<T: Clone> RegexIndex<T> {
         })
     }
 
-    /// Removes the regex `id` from the index, whether it is stored under one of the literal substrings in
-    /// `pieces` or in the unindexed list.
+    /// Removes the regex `id` from the index. `pieces` are the substrings under which it may be indexed.
     fn remove_entry(&mut self, pieces: &[Vec<u8>], id: u64) {
         match pieces.iter().find(|literal| self.by_literal.has(literal, id)) {
             Some(literal) => self.by_literal.remove(literal, id),

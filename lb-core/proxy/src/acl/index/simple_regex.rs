@@ -1,9 +1,9 @@
 //! Fast parser for the simple regexes that make up most pattern lists. Skipping the full regex parser loads
 //! them about ten times faster.
 
-/// Returns the required literals of a regex made only of text, dots, simple classes and the
-/// quantifiers `*`, `+` and `?`. Such a regex is always valid. Returns `None` for any other regex,
-/// valid or not.
+/// Returns the substrings that every match of a simple regex must contain. A simple regex has only literal
+/// text, `.`, basic character classes, `*`, `+` and `?`, and is always valid. Returns `None` if the regex is
+/// not simple.
 pub(super) fn required_literals(expression: &str) -> Option<Vec<Vec<u8>>> {
     let (mut pieces, mut piece) = (Vec::new(), Vec::new());
     let mut end = |piece: &mut Vec<u8>| {
@@ -97,9 +97,8 @@ mod tests {
             if let Some(found) = required_literals(&text) {
                 let expression = pattern::parse(&text, false);
                 prop_assert!(expression.is_some(), "{} is wrong", text);
-                // Check that each literal found by the fast path is a substring of a literal found by the
-                // full regex parser. They need not be equal, because only the full parser merges a
-                // single-letter class such as `[a]` with the literals around it.
+                // The full regex parser may find longer literals than the fast parser. For `x[a]y`, it finds
+                // `xay` instead of `x` and `y`. So check for substrings rather than for equality.
                 let expected = expression.map(|expression| parsed(&expression)).unwrap_or_default();
                 let known = |piece: &Vec<u8>| expected.iter().any(|all| memmem::find(all, piece).is_some());
                 prop_assert!(found.iter().all(known), "{} {:?} {:?}", text, found, expected);

@@ -13,8 +13,8 @@ pub(super) enum Anchor {
     End,
     /// A key matches at any position in the text. The first match in list order wins.
     Anywhere,
-    /// A key matches a part of the text that is bounded by these delimiters or by the ends of the text. The
-    /// first match in list order wins.
+    /// A key must have one of these delimiters, or an end of the text, on each side. The first match in list
+    /// order wins.
     Between(&'static [u8]),
 }
 
@@ -69,7 +69,7 @@ impl<T: Clone> SubstringIndex<T> {
         self.for_each_match(text, &mut |_| true)
     }
 
-    /// Returns the matching entry with the highest precedence.
+    /// Returns the best matching entry: the longest for prefix matching, otherwise the first in list order.
     pub(super) fn find(&self, text: &[u8]) -> Option<(u64, &T)> {
         let longest = matches!(self.anchor, Anchor::Beginning);
         let mut best: Option<(u64, &T)> = None;
@@ -83,8 +83,8 @@ impl<T: Clone> SubstringIndex<T> {
         best
     }
 
-    /// Calls `found` with the entries of each matching key. Stops and returns true as soon as
-    /// `found` does.
+    /// Calls `found` with the entries of each key that matches the text. If `found` returns true, stops and
+    /// returns true.
     #[inline]
     pub(super) fn for_each_match<'a>(
         &'a self,

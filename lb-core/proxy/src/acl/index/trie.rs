@@ -38,8 +38,7 @@ impl<T> Node<T> {
     }
 }
 
-/// Drops descendants iteratively to avoid a stack overflow: the trie can be as deep as its keys are
-/// long.
+/// Drops descendants in a loop. Long keys make the trie deep, so recursion could overflow the stack.
 impl<T> Drop for Node<T> {
     fn drop(&mut self) {
         let mut rest = std::mem::take(&mut self.children);
@@ -52,8 +51,8 @@ impl<T> Drop for Node<T> {
 }
 
 impl<T> Trie<T> {
-    /// Calls `found` with the length and entries of each key that is a prefix of the text, shortest
-    /// first. Stops and returns true as soon as `found` does.
+    /// Finds each key that is a prefix of the text, shortest first, and calls `found` with the key's length
+    /// and entries. If `found` returns true, stops and returns true.
     #[inline]
     pub(super) fn for_each_prefix<'a>(
         &'a self,
@@ -110,7 +109,7 @@ impl<T: Clone> Trie<T> {
     pub(super) fn remove(&mut self, key: &[u8], id: u64) {
         let Some(bucket) = self.get(key).filter(|bucket| bucket.has(id)) else { return };
         let leaf = bucket.len() == 1 && self.is_leaf(key);
-        // Key offset of the deepest node on the path that is still needed after the removal.
+        // Depth, in bytes of `key`, of the deepest node on its path that remains after the removal.
         let keep = if leaf { self.last_fork(key) } else { key.len() };
         let (mut node, mut length) = (Arc::make_mut(&mut self.0), 0);
         while length < keep {
@@ -138,7 +137,8 @@ impl<T: Clone> Trie<T> {
         self.path(key).filter(needed).last().map_or(0, |(length, _)| length)
     }
 
-    /// Iterates over the nodes on the path to an existing key, each with its key offset.
+    /// Iterates over the nodes from the root to `key`, which must exist. Each node is paired with the number
+    /// of key bytes matched so far.
     fn path<'a>(&'a self, key: &'a [u8]) -> impl Iterator<Item = (usize, &'a Node<T>)> {
         std::iter::successors(Some((0, &*self.0)), |(length, node)| {
             let child = node.child(*key.get(*length)?)?;

@@ -26,7 +26,7 @@ impl Function {
         Ok(Self { digest, avalanche })
     }
 
-    /// Hashes a key and applies the modifier.
+    /// Hashes a key, then applies the `avalanche` modifier if it is configured.
     pub(crate) fn of(&self, key: &[u8]) -> u32 {
         self.finish((self.digest)(key))
     }

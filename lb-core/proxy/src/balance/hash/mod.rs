@@ -21,8 +21,8 @@ pub(super) struct Placement {
 impl Placement {
     /// Creates the hashing method and function selected by a `hash-type` directive.
     pub(super) fn new(line: model::HashType) -> Result<Self, String> {
-        // `hash-type consistent` without a function implies sdbm with avalanche; an explicit `sdbm`
-        // has no avalanche.
+        // Plain `hash-type consistent` means `consistent sdbm avalanche`. If a hash function is named,
+        // `avalanche` applies only if it is written too.
         let avalanche = line.avalanche || (line.consistent && line.function.is_none());
         let function = Function::new(line.function.unwrap_or("sdbm"), avalanche)?;
         Ok(Self { consistent: line.consistent, function })
@@ -35,8 +35,8 @@ impl Placement {
         }
     }
 
-    /// Returns the server for `hash`. Only consistent hashing can skip `avoid` or a server loaded
-    /// beyond `balance_factor` percent of the average.
+    /// Returns the server for `hash`. Consistent hashing skips the server `avoid`, and any server whose load
+    /// exceeds `balance_factor` percent of the average. Map-based hashing ignores both arguments.
     pub(super) fn pick<'a>(
         &self,
         table: &Table,

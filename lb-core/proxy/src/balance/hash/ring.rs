@@ -1,4 +1,5 @@
-//! Consistent hashing: each server has points on a ring of 2^32, and a key goes to the server of the nearest point.
+//! Consistent hashing. Each server owns several points on a ring of 32-bit values. A request goes to the
+//! server whose point is nearest to the request's hash.
 
 use super::super::table::Table;
 use super::function::avalanche;
@@ -11,13 +12,15 @@ use xxhash_rust::xxh32::xxh32;
 
 /// Ring points per unit of weight.
 const POINTS_PER_WEIGHT: u32 = 16;
-/// Number of ring points of a server at the maximum weight. Points are hashes of consecutive integers,
-/// starting from a per-server seed. The seeds of consecutive server IDs are this far apart, so that no two
-/// servers hash the same integer.
+/// Number of hash ring points of a server with the maximum weight, 256.
+///
+/// A server's points are the hashes of `seed`, `seed + 1` and so on. By default, `seed` is the server ID
+/// times this constant, so no two servers hash the same integer.
 const MAX_POINTS_PER_SERVER: u32 = 256 * POINTS_PER_WEIGHT;
 
-/// Returns the sorted ring points of all members. A server's points depend only on its key and
-/// weight, so adding or removing a server moves no keys between the others.
+/// Returns the sorted hash ring points of all eligible servers. A server's points depend only on its own ID
+/// or address and its weight. Adding or removing a server therefore moves no traffic between the other
+/// servers.
 pub(super) fn points(table: &Table, servers: &[Arc<Server>]) -> Vec<(u32, u32)> {
     let mut ring = Vec::new();
     for member in &table.members {
@@ -32,10 +35,10 @@ pub(super) fn points(table: &Table, servers: &[Arc<Server>]) -> Vec<(u32, u32)> 
     ring
 }
 
-/// Returns the seed from which a server's points on the hash ring are computed. With `hash-key addr` or
-/// `addr-port`, the seed derives from the server's address, so that load balancers that list the servers in
-/// different orders build the same ring. Otherwise, or if the server has no IP address, it derives from the
-/// server ID.
+/// Returns the seed for a server's points on the hash ring. It is derived from the server ID by default.
+///
+/// With `hash-key addr` or `addr-port`, it is derived from the server's IP address, if there is one. Load
+/// balancers then build the same ring even if they list the servers in different orders.
 fn base(server: &Server) -> u32 {
     let by_id = server.id.wrapping_mul(MAX_POINTS_PER_SERVER);
     match (server.config.hash_key, server.address()) {
@@ -102,9 +105,8 @@ impl<'a> LoadBound<'a> {
         Self { table, total_weight, slots: ((served + 1) * u64::from(factor)).div_ceil(100) }
     }
 
-    /// Returns whether `server` has fewer active requests than its limit under `hash-balance-factor`. That
-    /// limit is the server's share, in proportion to its weight, of the backend's total limit. Shares are
-    /// rounded so that they add up to the total.
+    /// Returns whether `server` is below its request limit under `hash-balance-factor`. The backend's total
+    /// limit is divided among the servers by weight, and rounded so that the parts add up to the total.
     fn allows(&self, index: u32, server: &Server) -> bool {
         let members = || self.table.members.iter();
         let before: u64 =

@@ -16,8 +16,8 @@ use haproxy_cfg_parser::model;
 use std::fmt;
 use std::net::IpAddr;
 
-/// Key extractor for `balance hash EXPR`. Passes the expression's bytes to the callback, unless
-/// there is no value.
+/// Function that evaluates the expression of `balance hash EXPR` and passes the resulting bytes to a
+/// callback. The callback is not called if the expression has no value.
 #[allow(clippy::type_complexity)]
 pub struct KeyFn(pub Box<dyn Fn(&Exchange, &mut dyn FnMut(&[u8])) + Send + Sync>);
 
@@ -45,7 +45,7 @@ pub(super) enum Key {
 }
 
 impl Key {
-    /// Parses the key of a hash-based `balance` directive.
+    /// Parses a hash-based `balance` directive to determine what it hashes, such as the URI or a header.
     pub(super) fn parse(line: &model::Balance, expr: Option<KeyFn>) -> Result<Self, String> {
         let args: Vec<&str> = line.args.iter().map(String::as_str).collect();
         match line.algorithm {
@@ -81,7 +81,8 @@ impl Key {
         }
     }
 
-    /// Hashes the exchange's key, or returns `None` if the key is absent.
+    /// Hashes the part of the request that `balance` selects, such as a header. Returns `None` if the request
+    /// lacks that part.
     pub(super) fn hash(&self, exchange: &Exchange, function: &Function) -> Option<u32> {
         if let Self::Expression(KeyFn(expression)) = self {
             let mut hash = None;
