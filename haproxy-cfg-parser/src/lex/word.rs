@@ -199,7 +199,8 @@ fn escape(input: &str) -> Parsed<'_, Piece<'_>> {
         Some('r') => b'\r',
         Some('t') => b'\t',
         Some('x') => {
-            let digits = rest.get(1..3).and_then(|digits| u8::from_str_radix(digits, 16).ok());
+            let digits = rest.get(1..3).filter(|digits| !digits.starts_with('+'));
+            let digits = digits.and_then(|digits| u8::from_str_radix(digits, 16).ok());
             return match (digits, rest.get(3..)) {
                 (Some(byte), Some(after)) => Ok((after, Piece::Byte(byte))),
                 _ => fail(input, LexError::Hexadecimal),
@@ -387,6 +388,7 @@ mod tests {
         assert_eq!(texts("a \"${A\""), Err(LexError::Brace(4)));
         assert_eq!(texts("a \"$1\""), Err(LexError::VariableName(4)));
         assert_eq!(texts(r"\xZZ"), Err(LexError::Hexadecimal(0)));
+        assert_eq!(texts(r"\x+5"), Err(LexError::Hexadecimal(0)));
         assert_eq!(texts("\"${A[1]}\""), Err(LexError::Expansion(4)));
     }
 }

@@ -105,12 +105,25 @@ fn shift(text: &str) -> Option<String> {
 
 /// Counts the capture groups in a regex.
 fn groups(regex: &str) -> usize {
-    regex.matches('(').count() - regex.matches("\\(").count() - regex.matches("(?").count()
+    let (mut chars, mut count) = (regex.chars().peekable(), 0);
+    while let Some(char) = chars.next() {
+        match char {
+            '\\' => _ = chars.next(),
+            '(' if chars.peek() != Some(&'?') => count += 1,
+            _ => {}
+        }
+    }
+    count
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn escaped_parentheses_are_not_groups() {
+        assert_eq!([r"/a\(?b", r"(a)\(?(?:b)", r"\\(a)"].map(groups), [0, 1, 1]);
+    }
 
     #[test]
     fn only_exact_equivalents_are_translated() {
