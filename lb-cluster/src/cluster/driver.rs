@@ -57,6 +57,8 @@ pub(super) struct Driver {
     pair: Option<PairMode>,
     /// Leadership transfer that is due because this node has given up the VIPs.
     transfer: Option<Transfer>,
+    /// VIP lease that this node has lost without recording the loss in the Raft log yet.
+    unrecorded_release: Option<LeaseTerm>,
     /// Raft term and time at which an operator requested a step-down that is still pending.
     step_down: Option<(u64, Instant)>,
     /// Whether this node must never hold the VIPs, because it is a witness or has given them up
@@ -122,6 +124,7 @@ impl Driver {
             relays: BTreeMap::new(),
             pair: config.backend.prober().is_some().then(|| PairMode::new(origin, &config)),
             transfer: None,
+            unrecorded_release: None,
             step_down: None,
             ineligible: config.witness,
             retiring_since: None,

@@ -74,13 +74,7 @@ impl Driver {
                     let cause = ready.map(|ready| ready.request.cause).filter(|_| leaves);
                     let lease = LeaseTerm { node: status.node, term };
                     self.on_released(lease, reason, cause);
-                    // Do not commit a temporary release to the Raft log. The log accepts only one VIP
-                    // acquisition per term, so it could not record that this node has reacquired the VIPs.
-                    let is_temporary = matches!(reason, Reason::Lapsed | Reason::Unguarded)
-                        && (status.role, status.term) == (Role::Leader, term);
-                    if !is_temporary {
-                        self.propose_in_background(Decision::Released(lease));
-                    }
+                    self.unrecorded_release = Some(lease);
                     if leaves {
                         self.start_drain(term, drains);
                     }
@@ -88,8 +82,20 @@ impl Driver {
                 Action::Transfer => {
                     let successor = ready.and_then(|ready| ready.request.successor);
                     (self.transfer, self.step_down) = (Some(Transfer::new(status.term, successor)), None);
+                    self.record_release();
                 }
             }
+        }
+        if self.unrecorded_release.is_some_and(|lease| (status.role, status.term) != (Role::Leader, lease.term)) {
+            self.record_release();
+        }
+    }
+
+    /// Records in the Raft log that this node has released the VIPs. Call this only once the node cannot
+    /// reacquire them in the same term, because the log accepts one acquisition per term.
+    fn record_release(&mut self) {
+        if let Some(lease) = self.unrecorded_release.take() {
+            self.propose_in_background(Decision::Released(lease));
         }
     }
 
@@ -101,6 +107,7 @@ impl Driver {
     }
 
     fn on_acquired(&mut self, lease: LeaseTerm) {
+        self.unrecorded_release = None;
         self.config.counts.acquired.inc();
         let text = format!("this node holds {}, term {}.", self.config.addresses, lease.term);
         self.config.events.tell(Severity::Notice, text);

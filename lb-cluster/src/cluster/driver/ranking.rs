@@ -192,7 +192,7 @@ impl Driver {
     }
 
     fn is_new_cluster(&self) -> bool {
-        !self.standing.replica.look(|state, _| state.has_had_holder())
+        !self.node.replica().look(|state, _| state.has_had_holder())
     }
 
     /// Returns the non-witness voters that recently responded to this leader. Each comes with its last
