@@ -59,12 +59,15 @@ pub(super) struct TrafficThread {
     index: usize,
     name: String,
     shared: Arc<Shared>,
+    /// Whether the event loop has returned normally.
+    has_finished: bool,
     _running: Running,
 }
 
 impl TrafficThread {
     pub(super) fn new(index: usize, shared: &Arc<Shared>, running: Running) -> Self {
-        Self { index, name: format!("lb/{}", index + 1), shared: Arc::clone(shared), _running: running }
+        let name = format!("lb/{}", index + 1);
+        Self { index, name, shared: Arc::clone(shared), has_finished: false, _running: running }
     }
 }
 
@@ -73,10 +76,14 @@ impl pingora_core::services::Service for TrafficThread {
     async fn start_service(&mut self, _fds: Option<ListenFds>, _shutdown: ShutdownWatch, _listeners: usize) {
         thread::set_index(self.index);
         (self.shared.thread_start)(self.index);
-        event_loop(self.index, &self.shared).await;
+        let mut acceptors = Acceptors::default();
+        event_loop(self.index, &self.shared, &mut acceptors).await;
+        // The runtime runs until all threads have finished, so this thread's stats sockets need closing.
+        acceptors.leave_admin();
         // Clear the server connection pools while the runtime, with which their sockets are registered, exists.
         shared::clear();
         pool::clear();
+        self.has_finished = true;
     }
 
     fn name(&self) -> &str {
@@ -87,6 +94,11 @@ impl pingora_core::services::Service for TrafficThread {
 impl Drop for TrafficThread {
     /// Marks the thread as finished. Pingora drops a service when it returns or panics.
     fn drop(&mut self) {
+        if !self.has_finished {
+            // Stop lb, because the thread's connections would no longer react to reloads or signals.
+            tracing::error!("traffic thread {} failed; stopping", self.name);
+            self.shared.phase.send_replace(Phase::Stopped);
+        }
         let _ =
             self.shared.alive.fetch_update(Ordering::AcqRel, Ordering::Acquire, |count| count.checked_sub(1));
     }
@@ -94,16 +106,15 @@ impl Drop for TrafficThread {
 
 /// Main loop of a traffic thread. Runs until lb stops or, during a soft stop, until the thread has no
 /// connections left.
-async fn event_loop(index: usize, shared: &Arc<Shared>) {
+async fn event_loop(index: usize, shared: &Arc<Shared>, acceptors: &mut Acceptors) {
     let mut phases = shared.phase.subscribe();
     set_phase(*phases.borrow_and_update());
     ADMIN.set(Some(Arc::clone(&shared.admin)));
     service::attach(Box::new(Statistics(Arc::clone(&shared.admin))));
     let mut reloads = shared.reloads.subscribe();
     reloads.mark_unchanged();
-    let mut acceptors = Acceptors::default();
     current::attach(Arc::clone(&shared.plan));
-    take_sockets(index, shared, &mut acceptors);
+    take_sockets(index, shared, acceptors);
     let mut tick = tokio::time::interval(Duration::from_secs(1));
     // For each configuration replaced by a reload: its `hard-stop-after` deadline, and the generation
     // number of the configuration that replaced it.
@@ -128,7 +139,7 @@ async fn event_loop(index: usize, shared: &Arc<Shared>) {
             },
             changed = reloads.changed() => match changed {
                 Ok(()) => {
-                    take_sockets(index, shared, &mut acceptors);
+                    take_sockets(index, shared, acceptors);
                     end_before(shared.min_generation.load(Ordering::Acquire));
                     if let Some(plan) = current::plan()
                         && let Some(after) = plan.hard_stop_after
@@ -182,7 +193,11 @@ fn end_before(generation: u64) {
 /// Terminates all sessions and waits briefly for them to be logged. Any that remain are dropped.
 async fn hard_stop() {
     sessions::kill(|_| true);
-    let _ = tokio::time::timeout(HARD_STOP_TIMEOUT, drained()).await;
+    if tokio::time::timeout(HARD_STOP_TIMEOUT, drained()).await.is_err() {
+        // Cancel the rest now, so that their spans are queued before the control thread's last export.
+        end_before(u64::MAX);
+        let _ = tokio::time::timeout(HARD_STOP_TIMEOUT, drained()).await;
+    }
 }
 
 /// Starts accepting on the listening sockets that the latest configuration added for this thread.
