@@ -1,8 +1,8 @@
-//! Hidden, deprecated aliases that keep the previously released names of renamed items working.
+//! Hidden, deprecated aliases for renamed items, so that code using the old names still compiles.
 //!
-//! Each submodule is glob-imported by the module that it is named after, which keeps the old paths valid.
-//! Enums, traits and functions are re-exported, because a type alias cannot replace them in every position.
-//! Using their old names causes no warning, because the compiler ignores deprecation on a re-export.
+//! Each submodule holds the aliases for the module of the same name, which glob-imports them. Enums, traits
+//! and functions use `pub use`, because a type alias cannot fully replace them. The compiler ignores
+//! `#[deprecated]` on `pub use`, so those old names cause no warning.
 
 pub(crate) mod check {
     #[doc(hidden)]

@@ -1,5 +1,6 @@
-//! Service discovery (`discover`): tracks the discovered servers of a backend and computes the
-//! changes needed to match the source. The discovery module queries the source and applies them.
+//! Service discovery (`discover`). Records which servers have been discovered for a backend, and computes
+//! which ones to add, update or remove. A separate module queries the discovery source, such as Kubernetes,
+//! and applies these changes.
 
 use crate::process;
 use crate::tls::Connector;
@@ -21,13 +22,13 @@ pub struct DiscoveredServer {
     pub weight: Option<u32>,
 }
 
-/// State of a discovered server.
+/// Status of a discovered server in its backend.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ServerStatus {
     /// The server is in the backend.
     Serving,
-    /// Removed from the source. Receives no new traffic and is deleted once its last connection
-    /// closes.
+    /// Service discovery no longer reports the server. It receives no new traffic and is deleted once its
+    /// last connection closes.
     Draining,
     /// The backend refused to add the server. The attempt is repeated when the server's entry in the
     /// discovery source changes.
@@ -62,7 +63,7 @@ pub struct Discovery {
     /// TLS configuration for an `https` URL.
     #[doc(hidden)]
     pub connector: ArcSwapOption<Connector>,
-    /// The TLS configuration of a reload that has not taken effect yet.
+    /// TLS configuration compiled during a reload. It replaces `connector` only if the reload succeeds.
     staged_connector: ArcSwapOption<Connector>,
     /// The last warning logged about the discovery source's data, kept to avoid logging it again.
     last_warning: Mutex<String>,
@@ -70,8 +71,8 @@ pub struct Discovery {
 }
 
 impl Discovery {
-    /// Creates the state for a `discover` directive. On a reload, `before` is the directive's previous
-    /// state, whose discovered servers are kept.
+    /// Creates the server list for a `discover` directive. On a reload, it starts with the servers that
+    /// `before`, the old version of the directive, had discovered.
     pub(crate) fn new(
         backend: &str,
         line: &model::Discover,
@@ -101,7 +102,8 @@ impl Discovery {
         }
     }
 
-    /// Logs `warning` unless it is the same as the previous one. `None` clears the previous one.
+    /// Logs `warning` unless it repeats the previous warning. Passing `None` resets this, so the next warning
+    /// is always logged.
     #[doc(hidden)]
     pub fn warn_once(&self, warning: Option<String>) {
         let mut last = self.last_warning.lock().unwrap_or_else(PoisonError::into_inner);
@@ -151,7 +153,7 @@ impl Discovery {
         leaving.map(|(name, _)| ServerChange::Delete(name.clone())).collect()
     }
 
-    /// Records whether a change was applied.
+    /// Records the result of applying the change `step` to the backend. `done` is `true` if it succeeded.
     #[doc(hidden)]
     pub fn record(&self, step: ServerChange, done: bool) {
         let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
@@ -170,8 +172,8 @@ impl Discovery {
             (ServerChange::Delete(name), true) => drop(known.remove(&name)),
             // The deletion failed because the server still has connections, so it stays pending.
             (ServerChange::Delete(_), false) => {}
-            // The change failed because something other than discovery deleted the server. Forget the
-            // server, so that it is added as new if the source reports it again.
+            // The server was deleted externally, for example with `del server`. Forget it, so that it is
+            // added again if service discovery still reports it.
             (
                 ServerChange::Restore(DiscoveredServer { name, .. })
                 | ServerChange::Update(DiscoveredServer { name, .. })

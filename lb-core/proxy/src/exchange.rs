@@ -49,8 +49,8 @@ pub struct Session {
     pub ends: (Option<SocketAddr>, Option<SocketAddr>),
     /// Listener that accepted the connection.
     pub listener: Arc<Listener>,
-    /// Client socket, for sample fetches that query the kernel. Empty if the frontend uses no such fetch,
-    /// and for a Unix socket.
+    /// Client socket, for sample fetches that query the kernel, such as `fc_rtt`. Only set for a TCP socket,
+    /// and only if the frontend uses such a fetch.
     pub socket: Weak<TcpStream>,
     /// HTTP version forced by a `switch-mode` rule: `true` for HTTP/2, `false` for HTTP/1.
     pub protocol: Option<bool>,
@@ -60,7 +60,8 @@ pub struct Session {
     pub accepted: Instant,
     /// Variables of scope `sess`.
     pub vars: Vars,
-    /// Headers that connection rules expect at the start of the connection.
+    /// Whether a PROXY protocol or NetScaler header must come first, as set by `tcp-request connection`
+    /// rules.
     pub expects: Expects,
     /// Received PROXY protocol header.
     pub proxied: Option<Box<Header>>,
@@ -74,13 +75,14 @@ pub struct Session {
     pub requests: u64,
     /// Stick counters tracked by connection and session rules.
     pub tracked: Option<Arc<Tracked>>,
-    /// HTTP/2 connection state, for stream and glitch counts. `None` for other protocols.
+    /// The client's HTTP/2 connection, from which sample fetches read stream and glitch counts. `None` for
+    /// other protocols.
     pub shared: Option<h2::Shared>,
     /// Reverse HTTP server that this connection will be attached to (`attach-srv`).
     pub attached: Option<Box<Attachment>>,
 }
 
-/// Headers that connection rules expect before the payload.
+/// The headers that a client must send before its payload, as set by `tcp-request connection` rules.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Expects {
     /// Whether a PROXY protocol header is expected (`tcp-request connection expect-proxy`).
@@ -211,7 +213,8 @@ pub struct ServerConnection {
     /// TLS session information. Only collected if the configuration uses it (`ssl_bc`,
     /// `ssl_s_der`).
     pub tls: Option<Arc<SessionInfo>>,
-    /// HTTP/2 connection state, for stream and glitch counts. `None` for other protocols.
+    /// The server's HTTP/2 connection, from which sample fetches read stream and glitch counts. `None` for
+    /// other protocols.
     pub shared: Option<h2::Shared>,
     /// Reason why the last connection attempt failed.
     pub unopened: Option<Arc<ConnectFailure>>,
@@ -300,12 +303,12 @@ pub struct Exchange {
     /// Buffered payload that content rules may inspect before it is forwarded. `None` in
     /// `mode http`.
     pub peeked: Option<Box<Peeked>>,
-    /// Records whether a server state change killed the server connection.
+    /// Records whether `on-marked-down` or `on-marked-up` shut down this exchange's server connection.
     pub severed: Option<Arc<KillStatus>>,
-    /// Packet mark and TOS (`set-fc-mark`, `set-fc-tos`) that rules requested for the client connection and
-    /// that are not applied yet.
+    /// Packet mark and TOS from `set-fc-mark` and `set-fc-tos` rules, waiting to be applied to the client
+    /// socket.
     pub marking: Marking,
-    /// Packet marking that rules requested for the server connection.
+    /// Packet mark and TOS for the server connection, from `set-bc-mark` and `set-bc-tos` rules.
     pub server_marking: Marking,
     /// Size limit for rewrites of the request head.
     pub request_room: Room,
@@ -316,15 +319,15 @@ pub struct Exchange {
     pub lenient: bool,
     /// The last rule that ended a ruleset (`last_rule_file`).
     pub last_rule: Option<RulePlace>,
-    /// Request counter value of this exchange (`%rt`).
+    /// Sequence number of this request, logged as `%rt`.
     pub number: u32,
-    /// Set if an `errorfile` response carries a different HTTP status from the error that triggered it: the
-    /// error's status in the upper 16 bits, the file's in the lower 16. Otherwise 0.
+    /// Nonzero if an `errorfile` changed the status of an error, for example by sending a 200 page for a 503.
+    /// The upper 16 bits hold the original status (503) and the lower 16 bits the status sent (200).
     pub stand_in: AtomicU32,
 }
 
-/// Reusable allocations of an [`Exchange`]. The large ones are boxed because they are moved for every
-/// exchange.
+/// Buffers of a finished [`Exchange`], kept for reuse by the next one. The large fields are boxed so that
+/// they are cheap to move.
 #[doc(hidden)]
 #[derive(Debug, Default)]
 pub struct Parts {
@@ -401,7 +404,8 @@ impl Exchange {
         }
     }
 
-    /// Applies `count` to this thread's counters of the frontend and of the backend, if one is chosen.
+    /// Calls `count` on this thread's frontend counters, and on its backend counters if a backend has been
+    /// chosen.
     pub fn count(&self, count: impl Fn(&ProxyCounters)) {
         count(self.frontend.stats.counters.mine());
         if let Some(backend) = &self.backend {
@@ -424,8 +428,8 @@ impl Exchange {
         }
     }
 
-    /// Assigns the backend. If it is a different proxy from the frontend, this discards the timeouts and
-    /// retries that rules have set, except the client and tarpit timeouts.
+    /// Assigns the backend. This discards the timeouts and retries that frontend rules have set, except the
+    /// client and tarpit timeouts. Nothing is discarded if both sides are the same `listen` section.
     pub fn enter(&mut self, backend: Arc<Backend>) {
         if backend.name != self.frontend.name {
             self.limits =
@@ -445,14 +449,15 @@ impl Exchange {
         self.response.status
     }
 
-    /// Returns whether this is a TCP session, or the received data was not an HTTP request.
+    /// Returns whether the exchange has no HTTP request: either it is a TCP session, or the client sent
+    /// something other than HTTP.
     #[doc(hidden)]
     pub fn has_no_request(&self) -> bool {
         self.peeked.is_some()
     }
 
-    /// Records that lb answered an error with HTTP status `error` by sending an error page (`errorfile`)
-    /// whose status line has the code `page`.
+    /// Records the two statuses of an `errorfile` response. `error` is the status of the error, such as 503.
+    /// `page` is the status written in the file, which may differ.
     pub(crate) fn record_error_page(&self, page: u16, error: u16) {
         let both = if page == error { 0 } else { u32::from(error) << 16 | u32::from(page) };
         self.stand_in.store(both, Relaxed);
@@ -484,8 +489,8 @@ impl Exchange {
         self.limits.queue.or(backend.timeouts.queue).or_else(|| self.connect_timeout(backend))
     }
 
-    /// Returns `timeout tarpit` of the backend if one is chosen, else of the frontend, or its
-    /// override by a rule. Falls back to `timeout connect`.
+    /// Returns the tarpit timeout: a rule's override, else `timeout tarpit`, else `timeout connect`. The last
+    /// two come from the backend if one has been chosen, otherwise from the frontend.
     pub fn tarpit_timeout(&self) -> Option<Duration> {
         let backend = self.backend.as_ref().map(|backend| &backend.timeouts);
         let timeouts = backend.unwrap_or(&self.frontend.timeouts);

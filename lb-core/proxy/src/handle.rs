@@ -1,12 +1,12 @@
-//! Thin handles for the public fields that are named after a module's feature, such as `Plan::caches`. The
-//! modules hold the actual state.
+//! Lightweight types that represent a module's objects in this crate's public API, such as the caches in
+//! `Plan::caches`. The data itself, such as the cached responses, is stored in the module.
 
 use haproxy_cfg_parser::model;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Returns the objects of a cache and its number of free blocks.
+/// Callback that returns a cache's stored responses and its number of free memory blocks.
 type ListObjects = Box<dyn Fn() -> (Vec<Arc<Object>>, usize) + Send + Sync>;
 
 /// A response cache, declared by a `cache` section.
@@ -63,7 +63,7 @@ impl Object {
         self.generated_at.elapsed()
     }
 
-    /// Returns the seconds until expiry; negative once the object has expired.
+    /// Returns the number of seconds until the cached response expires. Negative if it has already expired.
     pub fn left(&self) -> i64 {
         let now = std::time::Instant::now();
         let ahead = self.expires.saturating_duration_since(now).as_secs().cast_signed();

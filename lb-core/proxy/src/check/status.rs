@@ -3,7 +3,7 @@
 
 use haproxy_cfg_parser::model;
 
-/// Effect of a check result on the server. The discriminants are those of `show servers state`.
+/// Effect of a check result on the server. The numeric values are those that `show servers state` prints.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
 pub enum Outcome {
@@ -20,7 +20,7 @@ pub enum Outcome {
     Conditional = 4,
 }
 
-/// Detailed result of a check. The discriminants are those of `show servers state`.
+/// Detailed result of a check. The numeric values are those that `show servers state` prints.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
 #[allow(missing_docs)] // `text` describes each variant
@@ -88,7 +88,7 @@ impl Status {
         self.properties().2
     }
 
-    /// Returns whether this status comes with a protocol code.
+    /// Returns whether a result with this status includes a numeric code, such as an HTTP status.
     pub fn has_code(self) -> bool {
         self > Self::L7Response
     }
@@ -155,9 +155,8 @@ pub struct Report {
     pub info: Vec<u8>,
     /// Duration of the check in milliseconds; `None` for results from `observe`.
     pub duration: Option<u64>,
-    /// Set for an extra check, run on demand, that finished before the next scheduled check was due and had
-    /// the same outcome as the previous check. It confirms the current state but counts towards neither
-    /// `rise` nor `fall`.
+    /// Whether this is an extra, on-demand check that counts towards neither `rise` nor `fall`. An on-demand
+    /// check is extra if it confirms the previous outcome before the next scheduled check is due.
     pub early: bool,
 }
 

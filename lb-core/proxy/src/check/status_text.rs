@@ -38,9 +38,9 @@ pub fn status_text(server: &Server) -> String {
             (Some(agent), _) if agent.health.value() == 0 => "DOWN (agent)".into(),
             (_, Some(check)) if check.health.value() == 0 => "DOWN".into(),
             (None, None) => "DOWN".into(),
-            // The server is down, but no check has its health counter at 0. Print `DOWN <counter>/<rise>`
-            // with the values of the health check, even if that check is disabled. Without a health check,
-            // use 0 and the default `rise`.
+            // The server is down, although no enabled check has a health counter of 0. Print
+            // `DOWN <counter>/<rise>` for the health check, even if it is disabled. If there is no health
+            // check, print 0 and the default `rise`.
             _ => {
                 let check = followed.check.as_deref().map(|probe| probe.last().health);
                 let (value, rise) = check.map_or((0, DEFAULT_RISE), |health| (health.value(), health.rise()));

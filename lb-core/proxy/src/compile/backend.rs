@@ -182,8 +182,7 @@ fn servers(
             let (known, kept) = (known.get(&*name), keeps(&name));
             if let Some(known) = known
                 && same_checks
-                // A reload never carries over the existing server object of a server that uses TLS, because
-                // its certificate files may have changed.
+                // A TLS server is always rebuilt on a reload, because its certificate files may have changed.
                 && tls.is_none()
                 && registry::is_unchanged(known, &config, id)
                 && (kept.is_some() || at_start.as_ref() == Some(&known.start))
@@ -232,8 +231,8 @@ fn servers(
     servers
 }
 
-/// Adds the proxy's `source` and dynamic cookie key to a `server` line that does not override them. An
-/// unchanged line is shared with the configuration.
+/// Returns `line` with the proxy's `source` and `dynamic-cookie-key` added, unless the `server` line has its
+/// own `source` or `cookie`. The line is only copied if something is added.
 fn with_proxy_settings(line: &Arc<model::ServerLine>, proxy: &model::Proxy) -> Arc<model::ServerLine> {
     let mut line = Arc::clone(line);
     if line.source.is_none() && proxy.source.is_some() {

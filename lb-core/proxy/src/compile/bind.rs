@@ -131,8 +131,8 @@ pub(super) fn check_misplaced_keywords(config: &model::Config) -> Vec<Diagnostic
         ),
         help: None,
     };
-    // Reject `ssl` on a `stats socket`: serving the socket in clear text instead would skip the client
-    // certificate check that the line requires.
+    // lb does not support `ssl` on a `stats socket`. Ignoring the option would be unsafe, because it would
+    // also skip any client certificate check.
     let encrypted =
         config.global.stats_sockets.iter().map(|socket| &socket.bind).filter(|line| line.options.ssl);
     let refusal = |line: &model::Bind| Diagnostic {
@@ -226,7 +226,7 @@ struct BindContext<'a> {
     previous: Option<&'a Plan>,
     /// The VIPs, and the leases that determine whether this node may listen on them.
     vips: Option<(&'a [Vip], &'a ListenLeases)>,
-    /// The number of threads, if listeners have their own counters (`option socket-stats`).
+    /// Number of threads for which each listener needs counters. `None` unless `option socket-stats` is set.
     stats_threads: Option<usize>,
     /// The TLS endpoint, if the line has `ssl`.
     tls: Option<Arc<Endpoint>>,
@@ -256,8 +256,8 @@ fn line_specs(line: &model::Bind, side: BindContext<'_>, ids: &mut IdAllocator, 
                 }
                 _ => (None, None),
             };
-            // Choose the address for the listener's self-test. The test connects from this host, which does
-            // not work for a socket bound to an `interface`, so such a listener is not tested.
+            // lb tests a VIP listener by connecting to it from this host. Choose the address to connect to. A
+            // listener with `interface` is not tested, because local connections cannot reach it.
             let probed = bound.filter(|_| held.is_some()).or_else(|| {
                 let held = side.vips.filter(|_| other.is_some()).map(|(held, _)| held)?;
                 wildcard_probe_address(&address, &line.options, held)
@@ -352,8 +352,8 @@ fn bound(address: &Address) -> Option<SocketAddr> {
     }
 }
 
-/// Returns the loopback address at which to probe a wildcard listener, if the listener covers any
-/// VIP.
+/// Returns the loopback address to connect to when testing that a wildcard listener works. Returns `None` if
+/// the wildcard includes no VIP.
 fn wildcard_probe_address(
     address: &Address,
     options: &model::BindOptions,

@@ -14,7 +14,8 @@ use std::sync::{Arc, OnceLock};
 /// Default `PATH` for external checks when `external-check path` is not set.
 const PATH: &str = "";
 
-/// Compiles the health and agent checks of a proxy's servers, in start order.
+/// Compiles the health checks and agent checks of a proxy's servers. Returns them in the order in which they
+/// are started.
 pub(super) fn watches(
     proxy: &model::Proxy,
     servers: &[Arc<Server>],
@@ -61,9 +62,9 @@ pub(super) fn watches(
     watches
 }
 
-/// Returns the PROXY protocol settings for a server's health checks. A check of the server's own address
-/// (`own`) uses the same settings as normal traffic. A check of another address, or of a dynamic server,
-/// sends a PROXY header only with `check-send-proxy`.
+/// Returns the PROXY protocol settings for a server's health checks. `own` means that the check has no `addr`
+/// or `port` option. Such a check uses the same settings as normal traffic, except on a dynamic server. All
+/// other checks send a PROXY header only with `check-send-proxy`.
 fn check_proxy_header(server: &Server, own: bool) -> Option<Style> {
     let words = server.config.others.iter().rev().map(|(name, _)| *name);
     let explicit = words.into_iter().find(|name| matches!(*name, "check-send-proxy" | "no-check-send-proxy"));
@@ -155,8 +156,8 @@ pub(super) fn announcer(
 
 /// Compiles the settings shared by all checks.
 pub fn settings(config: &Config, options: &Options<'_>) -> Settings {
-    // Sample expressions in health checks can only be evaluated with a frontend and a listener, so create
-    // internal placeholders.
+    // Evaluating a sample expression requires a frontend and a listener. Health checks have neither, so
+    // create placeholders.
     let side =
         model::Proxy { kind: ProxyKind::Frontend, name: "CHECKS-FE".into(), ..model::Proxy::default() };
     let mut context = Context::new(config, Some(&side));
@@ -168,15 +169,14 @@ pub fn settings(config: &Config, options: &Options<'_>) -> Settings {
     }
 }
 
-/// Enables connection tracking on servers whose sessions `on-marked-down` or `on-marked-up` may
-/// shut down.
+/// Makes servers keep a list of their open connections if `on-marked-down` or `on-marked-up` may need to shut
+/// those connections down.
 pub(super) fn enable_session_shutdown(backend: &Backend) {
     let servers = backend.servers.load();
     let backups = servers.iter().any(|server| server.config.check.shutdown_backup_sessions);
     for server in servers.iter() {
         if server.config.check.shutdown_sessions || (backups && server.config.backup) {
-            // Ignore the error: the connection registry is already set if the server was carried over from
-            // before a reload.
+            // Ignore the error: a server reused from before a reload already has its `KillRegistry`.
             let _ = server.ties.set(KillRegistry::default());
         }
     }

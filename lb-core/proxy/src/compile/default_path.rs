@@ -6,8 +6,9 @@ use std::io;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
-/// A wrapper around the file system (`world`) that resolves relative paths against `base`. Files keep the
-/// names written in the configuration, because the runtime API refers to them by those names.
+/// File system wrapper that resolves relative paths against `base`, the `default-path` directory. Paths are
+/// resolved on access rather than rewritten, because the runtime API identifies files by their configured
+/// names.
 pub(super) struct Rebased<'a> {
     world: &'a dyn World,
     base: PathBuf,
@@ -20,9 +21,9 @@ impl<'a> Rebased<'a> {
     }
 }
 
-/// Returns the configuration line whose `default-path` setting applies to all files named outside proxy
-/// sections. This is the first `load` line of a `crt-store` or, failing that, the first `default-path`
-/// line.
+/// Returns the position in the configuration at which to look up `default-path` for files named outside proxy
+/// sections. This is the first `load` line of a `crt-store` if there is one, otherwise the first
+/// `default-path` line.
 pub(super) fn shared_place(config: &Config) -> Place {
     let load = config.crt_stores.iter().flat_map(|store| &store.loads).next();
     load.map(|load| &load.place)
@@ -31,7 +32,8 @@ pub(super) fn shared_place(config: &Config) -> Place {
         .unwrap_or_default()
 }
 
-/// Applies `default-path` to the path of a file that a non-proxy section writes.
+/// Resolves `path` against the `default-path` directory. Used for output files that are configured outside
+/// proxy sections.
 #[doc(hidden)]
 pub fn rebase(config: &Config, path: &str) -> String {
     config.global.default_directory(&shared_place(config)).join(path).to_string_lossy().into_owned()

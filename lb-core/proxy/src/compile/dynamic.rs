@@ -203,8 +203,8 @@ pub(super) fn check_discoveries(plan: &Plan) -> Vec<Diagnostic> {
     wrong
 }
 
-/// Carries servers found by service discovery over to a reloaded configuration. A server whose settings are
-/// unchanged is reused; otherwise it is rebuilt and inherits state like a configured server.
+/// On a reload, adds the servers found by service discovery to the new configuration. A server is reused if
+/// its settings are unchanged. Otherwise it is rebuilt, and later inherits the old server's runtime state.
 pub(super) fn carry_over_discovered(previous: &Plan, plan: &Plan) {
     for new in plan.backends.load().iter().filter(|new| !new.discoveries.is_empty()) {
         let Some(before) = previous.backends.find(&new.name) else { continue };
@@ -231,9 +231,8 @@ pub(super) fn carry_over_discovered(previous: &Plan, plan: &Plan) {
                     None => {}
                 }
             }
-            // The insertion cannot fail, because no server in `kept` has a name that the backend already
-            // uses. Servers with a conflicting name are in `rebuilt` instead, and the loop below logs a
-            // warning for them.
+            // Ignore the result: insertion only fails on a duplicate name, and the loop above put servers
+            // with duplicate names into `rebuilt`, not `kept`.
             let _ = insert_servers(plan, new, kept);
             for (found, result) in rebuilt.iter().zip(add_discovered(plan, new, line, &rebuilt)) {
                 if let Err(why) = result {
@@ -337,7 +336,8 @@ pub(crate) fn delete_server(plan: &Plan, backend: &Backend, name: &str) -> Resul
     Ok(())
 }
 
-/// Deletes discovered servers with one edit of the backend's list.
+/// Deletes servers that service discovery had added. Removes them all in a single update of the backend's
+/// server list.
 #[doc(hidden)]
 pub fn delete_servers(plan: &Plan, backend: &Backend, servers: &[Arc<Server>]) {
     if servers.is_empty() {
@@ -352,7 +352,8 @@ pub fn delete_servers(plan: &Plan, backend: &Backend, servers: &[Arc<Server>]) {
     retire(plan, backend, servers);
 }
 
-/// Releases the checks and other references of servers that have left the backend's list.
+/// Cleans up after deleted servers: removes their health checks, `track` links and TLS connector
+/// registrations.
 fn retire(plan: &Plan, backend: &Backend, servers: &[Arc<Server>]) {
     for gone in servers {
         gone.retired.store(true, Relaxed);

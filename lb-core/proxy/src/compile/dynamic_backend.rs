@@ -9,7 +9,8 @@ use haproxy_cfg_parser::{Severity, SystemWorld};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-/// Adds an unpublished backend without servers that inherits from the section `defaults`.
+/// Adds an empty backend that inherits its settings from the section named by `defaults`. The backend
+/// receives no traffic until it is published.
 ///
 /// # Errors
 /// Fails if the name or GUID is in use, or the `defaults` section is missing or unsuitable.

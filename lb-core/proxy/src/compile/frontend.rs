@@ -40,8 +40,8 @@ pub(super) fn frontend(
             );
             return None;
         }
-        // Compile `unique-id-format` for a processing stage at which both frontend and backend fetches are
-        // allowed. The parser has already rejected any fetch that is invalid in this type of section.
+        // Compile `unique-id-format` like a backend's `http-request` rule, which allows both frontend and
+        // backend fetches. The parser has already rejected fetches that this section may not use.
         let place = Place::HttpRequestBackend;
         let header = proxy.unique_id_header.as_ref().map(|name| HeaderKey::new(&raw::bytes(name)));
         Some((Format::styled(format, context, place, Style::Id)?, header))
@@ -121,13 +121,13 @@ pub(super) fn forward_for(option: &model::ForwardFor) -> ForwardFor {
     }
 }
 
-/// Compiles a proxy's rulesets. In a `listen` section, the frontend side runs all of them.
+/// Compiles a proxy's rulesets. A `listen` section runs them once, in its role as a frontend.
 pub(super) fn rules(proxy: &model::Proxy, context: &mut Context<'_>) -> Rules {
     // HTTP rules are dropped from proxies that never see HTTP; the parser has already warned about
     // them.
     let config = context.config;
-    // Check for an empty ruleset first, to avoid the search through backends in `may_serve_http`. Most TCP
-    // proxies have no HTTP rules.
+    // Test `is_empty` first because `may_serve_http` is slow: it searches the backends. Most TCP proxies have
+    // no HTTP rules.
     let http = |rules| if <[_]>::is_empty(rules) || may_serve_http(proxy, config) { rules } else { &[] };
     Rules {
         tcp_request_connection: Ruleset::compile(&proxy.tcp_request_connection, Kind::TcpConnection, context),

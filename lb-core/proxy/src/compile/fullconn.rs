@@ -1,5 +1,5 @@
-//! Computes how many connections frontends can send to each backend, from which the default
-//! `fullconn` is derived (manual 4.2 "fullconn").
+//! Computes the maximum number of connections that frontends can send to each backend. The default `fullconn`
+//! is derived from that number (manual 4.2 "fullconn").
 
 use super::Options;
 use haproxy_cfg_parser::model::{Config, FormatPart, Proxy};

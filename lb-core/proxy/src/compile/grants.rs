@@ -4,8 +4,8 @@ use super::Plan;
 use crate::module;
 use crate::privileged::Grants;
 
-/// Lists the file operations that the privileged monitor process must perform on behalf of the unprivileged
-/// worker that runs the configuration `plan`.
+/// Lists the file operations that the configuration `plan` needs after the worker process drops its
+/// privileges. A privileged parent process (the monitor) performs them for the worker.
 #[doc(hidden)]
 pub fn grants(plan: &Plan) -> Grants {
     let mut grants = Grants::default();

@@ -11,8 +11,8 @@ pub(super) struct IdAllocator {
 }
 
 impl IdAllocator {
-    /// Creates an allocator that starts at `first` and skips `named`, the explicit IDs from
-    /// anywhere in the configuration.
+    /// Creates an allocator that counts up from `first`. It skips the IDs in `named`, which the configuration
+    /// assigns explicitly with `id`.
     pub(super) fn new(named: impl Iterator<Item = u32>, first: u32) -> Self {
         Self { named: named.collect(), next: first }
     }
@@ -26,8 +26,8 @@ impl IdAllocator {
         self.next - 1
     }
 
-    /// Returns the explicit ID if there is one, or allocates one. As in HAProxy, an explicit ID
-    /// also advances the counter.
+    /// Returns the configured ID `own`, or allocates an ID if it is `None`. As in HAProxy, the next automatic
+    /// ID increases by one in both cases.
     pub(super) fn assign(&mut self, own: Option<u32>) -> u32 {
         match own {
             Some(id) => {

@@ -9,8 +9,8 @@ use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Weak};
 
 impl Compiler {
-    /// Returns the UIDs of servers that the configuration references, which therefore cannot be
-    /// deleted.
+    /// Returns the UIDs of the servers named by `track`, `use-server` or a sample expression. These servers
+    /// cannot be deleted at runtime.
     pub(super) fn pinned(&self, follows: &TrackingPairs) -> HashSet<usize> {
         let mut pinned: HashSet<usize> = follows.iter().map(|(_, leader)| leader.uid).collect();
         for backend in &self.backends {
@@ -73,7 +73,8 @@ impl Compiler {
     }
 }
 
-/// Fills the plan's directory, and points frontends to the backends and listeners to their frontends.
+/// Completes the links between compiled objects. Registers all proxies for lookup by name, gives each
+/// frontend the list of backends, and points each listener to its frontend.
 pub(super) fn attach_frontends(plan: &Plan) {
     plan.directory.fill(&plan.frontends, &plan.backends);
     for frontend in &plan.frontends {

@@ -84,10 +84,11 @@ pub struct Options<'a> {
     pub maxconn: u64,
     /// The file system from which files referenced by rules are read.
     pub world: &'a dyn World,
-    /// During a reload, the compiled configuration that is currently running. Its servers and counters are
-    /// carried over if their names are unchanged; it is not modified itself.
+    /// The running configuration, if this is a reload. Its servers and counters are carried over by name.
+    /// Compiling does not modify it.
     pub previous: Option<&'a Plan>,
-    /// The VIPs, on which this node listens only while it has a lease in [`Plan::permits`].
+    /// The cluster's VIPs. This node listens on a VIP only while it holds the VIP's lease
+    /// ([`Plan::permits`]).
     pub held: &'a [Vip],
 }
 
@@ -275,8 +276,8 @@ struct Compiler {
 }
 
 impl Compiler {
-    /// Checks the configuration as a whole and builds the state that proxies share. `files` is the file
-    /// system without `default-path` applied.
+    /// Runs the configuration-wide checks and builds the objects that proxies share, such as stick tables and
+    /// resolvers. `files` gives file access that ignores `default-path`.
     fn new(config: &Config, options: &Options<'_>, files: &dyn World) -> Self {
         let mut compiler = Self {
             findings: supported::check(config),
@@ -311,7 +312,7 @@ impl Compiler {
         Context { read: Some(world), store: Arc::clone(&self.store), ..Context::new(config, proxy) }
     }
 
-    /// Builds the state of each module.
+    /// Compiles the configuration of each extension module, such as the cache.
     fn modules(&mut self, config: &Config, options: &Options<'_>) {
         let mut context = self.context(config, None, options.world);
         context.tables = Arc::clone(&self.tables);

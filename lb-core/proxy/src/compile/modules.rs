@@ -1,4 +1,4 @@
-//! Compiles the state of the registered modules and the filters of each proxy.
+//! Compiles the configuration of extension modules, such as the cache, and the filters of each proxy.
 
 use super::{Context, Options};
 use crate::filter::FilterEntry;
@@ -6,13 +6,14 @@ use crate::module::{self, FilterLine, FilterSpec, Setup, States};
 use haproxy_cfg_parser::model::{Place, Proxy};
 use std::sync::Arc;
 
-/// Builds the state of every module that has one.
+/// Calls each registered module's `compile` hook, and collects the runtime data that the hooks return.
 pub(super) fn states(options: &Options<'_>, context: &mut Context<'_>) -> States {
     let setup = Setup { previous: options.previous, world: options.world, threads: options.threads.max(1) };
     States(module::all().iter().filter_map(|module| Some(module.compile?(context, &setup))).collect())
 }
 
-/// Compiles the `filter` lines of `proxy` in order, followed by the filters that its other lines imply.
+/// Compiles the `filter` lines of `proxy` in order. Then appends implicit filters, such as the one that
+/// `compression algo` enables without a `filter` line.
 pub(super) fn filters(proxy: &Proxy, context: &mut Context<'_>) -> Box<[Arc<FilterEntry>]> {
     let specs = || module::rows(|module| module.filters);
     let mut filters = Vec::new();
@@ -23,7 +24,7 @@ pub(super) fn filters(proxy: &Proxy, context: &mut Context<'_>) -> Box<[Arc<Filt
     };
     let lines = proxy.filter_lines();
     for (name, args, place) in &lines {
-        // `supported::check` reports the filters that no module implements.
+        // Skip a filter that no module implements. `supported::check` reports it as an error.
         if let Some(spec) = specs().find(|spec| spec.name == *name) {
             build(spec, args, place);
         }

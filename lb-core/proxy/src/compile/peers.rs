@@ -67,8 +67,8 @@ fn peer(
     context: &mut Context<'_>,
 ) -> Option<Peer> {
     let is_own = line.name == local;
-    // For the local peer, use the `bind` address, because the process that replaces this one on a reload
-    // listens there.
+    // On a reload, the old process connects to the new one as the "local peer". Use the `bind` address for
+    // that peer, because the new process listens there.
     let address = match is_own {
         true => bind.and_then(|bind| bind.addresses.first()).map(|(address, _)| address),
         false => line.address.as_ref(),

@@ -5,9 +5,9 @@ use crate::plan::canonical_text;
 use haproxy_cfg_parser::model::ProxyKind;
 use xxhash_rust::xxh3::xxh3_64;
 
-/// Returns the name and hash of each proxy section and pattern file, so that cluster nodes can compare
-/// their configurations. The hashes exclude parts that differ between nodes: listening addresses, and node
-/// names introduced by variables such as `$NODE`.
+/// Returns the name and hash of each proxy section and pattern file, so that cluster nodes can compare their
+/// configurations. The hashes ignore listening addresses and node names (for example from `$NODE`), because
+/// these differ between nodes.
 pub fn sections(plan: &Plan) -> Vec<(String, u64)> {
     let nodes: Vec<&str> =
         plan.config.cluster.iter().flat_map(|cluster| &cluster.nodes).map(|node| &*node.name).collect();

@@ -19,15 +19,15 @@ pub(super) fn store(config: &Config, options: &Options<'_>, findings: &mut Vec<D
         context.problem(place.as_ref(), reason);
     }
     findings.append(&mut context.diagnostics);
-    // Keep the cluster's ticket key seeds so that session tickets remain valid across a reload.
+    // TLS session ticket keys are derived from seeds that the cluster shares. Keep the seeds, so that
+    // existing tickets remain valid after a reload.
     if let Some(seeds) = options.previous.and_then(|plan| plan.store.derived_ticket_keys.seeds()) {
         store.seed(&seeds);
     }
     Arc::new(store)
 }
 
-/// Converts the store's warnings, such as skipped companion files of certificates, into
-/// diagnostics.
+/// Returns the warnings from loading certificates, such as a skipped `.ocsp` file, as diagnostics.
 pub(super) fn store_diagnostics(store: &Store) -> Vec<Diagnostic> {
     let finding = |(severity, text)| Diagnostic {
         severity,
@@ -85,8 +85,8 @@ pub(super) fn endpoint(
     None
 }
 
-/// Compiles the TLS connector of a server. Returns `None` if neither traffic nor checks use TLS and
-/// the runtime API cannot enable it.
+/// Compiles a server's TLS client configuration. Returns `None` if the server can never use TLS: not for
+/// traffic, not for checks, and not after a runtime API command.
 ///
 /// # Errors
 /// Returns the reason why the `server` line is invalid.
@@ -146,7 +146,7 @@ fn checked_host(kind: &CheckKind) -> Option<String> {
     Some(host[..port.unwrap_or(host.len())].to_ascii_lowercase())
 }
 
-/// Builds a TLS connector for a `server` line, which takes its SNI from `names`.
+/// Builds the TLS connector for a `server` line. `names` determines the SNI that the connector sends.
 ///
 /// # Errors
 /// Returns the reason why the `server` line is invalid.
@@ -177,7 +177,8 @@ fn split_cause(reason: &str, context: &mut Context<'_>) -> String {
     first.to_owned()
 }
 
-/// Returns true if any expression needs TLS session data that is only captured on demand.
+/// Returns whether the configuration uses a fetch, such as `ssl_fc_session_key`, whose data must be saved
+/// during the TLS handshake.
 fn needs_captured_data(context: &Context<'_>) -> bool {
     context.config.uses.first(|word| needs_capture(word.name)).is_some()
 }

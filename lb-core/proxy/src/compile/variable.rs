@@ -31,8 +31,8 @@ pub fn evaluate(plan: &Plan, name: &str, words: &[String]) -> Result<Option<Samp
     let unmet = supported::check(&config);
     let mut all = found.iter().chain(&unmet).chain(&compiled);
     if let Some(finding) = all.find(|finding| finding.severity == Severity::Alert) {
-        // The `set var` command is checked by parsing it as a `global` section directive. Reword the
-        // parser's error message so that it refers to the command instead.
+        // The `set var` command was parsed as a line of a `global` section. Reword the parser's error so that
+        // it refers to the command instead.
         let text = reason(finding).replace("in the global section.", "here.");
         let keyword = format!("'{keyword}': cannot set");
         return Err(text.replace(&keyword, "'set var': cannot set"));

@@ -1,6 +1,8 @@
-//! Checks listeners against the VIPs. A node must not accept connections to a VIP while it lacks that VIP's
-//! lease. Unless nftables rules block that traffic, the VIP needs a socket of its own, which can stop
-//! listening without affecting other addresses.
+//! Rejects listeners that could accept connections to a VIP while this node does not hold the VIP's lease.
+//!
+//! A socket bound to the VIP itself can stop listening when the lease is lost. A wildcard socket cannot,
+//! because it also serves other addresses. Wildcards are therefore only allowed if nftables blocks the VIP's
+//! traffic instead.
 
 use super::Options;
 use haproxy_cfg_parser::model::{Address, Bind, Config, Host};
@@ -12,13 +14,13 @@ use std::net::IpAddr;
 pub struct Vip {
     /// The IP address of the VIP.
     pub ip: IpAddr,
-    /// Whether nftables rules drop packets to the VIP while this node does not hold its lease. If so, a
-    /// listener on a wildcard address cannot accept the VIP's connections on the wrong node.
+    /// Whether nftables drops packets to the VIP while this node does not hold the VIP's lease. This makes it
+    /// safe to listen on a wildcard address.
     pub guarded: bool,
 }
 
-/// Reports `bind` and `stats socket` addresses that would accept connections to a VIP even without
-/// its lease.
+/// Reports `bind` and `stats socket` addresses that would accept connections to a VIP even while another node
+/// holds that VIP.
 pub(super) fn check(config: &Config, options: &Options<'_>) -> Vec<Diagnostic> {
     if options.held.is_empty() {
         return Vec::new();
@@ -44,8 +46,8 @@ pub(super) fn check(config: &Config, options: &Options<'_>) -> Vec<Diagnostic> {
     findings
 }
 
-/// Reports the wildcard addresses and hostnames on one configuration line that could accept connections to
-/// a VIP while this node lacks its lease. VIPs whose traffic nftables blocks in that case are exempt.
+/// Reports each wildcard address or hostname in `bind` that covers a VIP. Such a listener would accept
+/// connections while another node holds the VIP. VIPs that nftables protects (`guarded`) are exempt.
 fn check_line(
     bind: &Bind,
     keyword: &str,

@@ -40,7 +40,7 @@ use std::sync::Arc;
 /// `maxconn` slot.
 #[derive(Debug)]
 pub struct Upstream<L = Link> {
-    /// Registration that lets the connection be shut down when its server goes down, if that is configured.
+    /// Handle through which `on-marked-down` or `on-marked-up` can shut down this connection, if configured.
     /// Must be dropped before the connection.
     pub tie: Option<KillHandle>,
     /// Connection or stream to the server.
@@ -60,7 +60,7 @@ pub struct Private {
     pub server: Arc<Server>,
     /// Idle socket.
     pub io: Io,
-    /// Number of times that the server's address had changed when the connection was opened. A different
-    /// count means that the connection leads to an old address.
+    /// Value of the server's address-change counter when the connection was opened. If the counter has
+    /// increased since, the connection leads to an old address.
     pub moves: u32,
 }

@@ -20,8 +20,8 @@ pub enum Header {
     None,
     /// PROXY header that describes a client's connection, already serialised by [`proxy_header`].
     Written(Vec<u8>),
-    /// PROXY header for a connection that lb opens for itself rather than for a client. With PROXY protocol
-    /// version 1, it carries the connection's own addresses, as in HAProxy's health checks.
+    /// PROXY header for a connection that has no client, such as a health check. As in HAProxy, a version 1
+    /// header then carries the connection's own source and destination addresses.
     Own(Style),
 }
 
@@ -43,8 +43,8 @@ pub struct ConnectParams<'a> {
     pub route: Route<'a>,
     pub header: Header,
     pub tls: Option<TlsParams<'a>>,
-    /// `Some` for health checks, which connect with [`dial_briefly`] because they may finish without ever
-    /// blocking. The value selects whether to delay the final ACK of the TCP handshake.
+    /// `Some(delay_ack)` for a health check, which connects with [`dial_briefly`]; otherwise `None`.
+    /// `delay_ack` delays the final ACK of the TCP handshake.
     pub brief: Option<bool>,
 }
 
@@ -98,9 +98,9 @@ impl<'a> ConnectParams<'a> {
     /// Fails if the connection or the TLS handshake fails or exceeds the deadline.
     pub async fn connect(self, first: &[u8], deadline: &mut Deadline) -> Result<(Io, usize), OpenError> {
         let Self { route, header, tls, brief } = self;
-        // The first payload bytes (`first`) are sent as part of the TCP connect only if they need no
-        // encryption and do not have to follow a PROXY header that is built after connecting. With TLS,
-        // they may be sent as early data instead.
+        // Decide whether the initial payload (`first`) can be sent while connecting. With TLS, it can only be
+        // sent as early data. With `Header::Own`, it must wait: the PROXY header comes first and is only
+        // built after connecting.
         let early = if tls.as_ref().is_some_and(|hello| hello.allow_early_data) { first } else { b"" };
         let first = if tls.is_some() || matches!(header, Header::Own(_)) { b"" } else { first };
         let (written, joined);
@@ -176,8 +176,8 @@ pub(super) fn server_name(connector: &Connector, exchange: &Exchange) -> Option<
     let expression: &dyn Any = connector.name.as_deref()?;
     let mut name = Vec::new();
     expression.downcast_ref::<Expr>()?.eval(exchange)?.write_text(&mut name);
-    // Convert invalid UTF-8 lossily instead of returning `None`, because a missing SNI would skip the host
-    // name check.
+    // Replace invalid UTF-8 instead of omitting the SNI. Without an SNI, the hostname in the server's
+    // certificate would not be verified.
     Some(String::from_utf8_lossy(&name).into_owned()).filter(|name| !name.is_empty())
 }
 

@@ -18,7 +18,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
-/// Filter on the idle connections that a request may reuse.
+/// Selects which idle connections a request may reuse.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Wanted {
     /// Only connections that have already been reused successfully, which proves that the server supports
@@ -33,8 +33,8 @@ pub enum Wanted {
 struct Idle {
     io: Io,
     since: Instant,
-    /// Number of times that the server's address had changed when this connection was requested. Used to
-    /// detect connections to an outdated address.
+    /// Value of the server's address-change counter when this connection was requested. If the counter has
+    /// increased since, the connection leads to an old address.
     address_changes: u32,
     /// Whether the connection has carried a second request.
     proven: bool,
@@ -79,8 +79,7 @@ impl ThreadPool {
         }
     }
 
-    /// Closes an arbitrary idle connection from among those that only requests with a matching reuse key
-    /// may use.
+    /// Closes one arbitrary idle connection that has a reuse key, such as a `pool-conn-name`.
     fn drop_named(&mut self, server: &Server) {
         if self.named.as_mut().is_some_and(|named| named.drop_any()) {
             uncount(server, 1);
@@ -128,11 +127,10 @@ impl IdlePools {
 /// thread keeps.
 struct Demand {
     server: Arc<Server>,
-    /// Number of times that the server's address had changed when this thread last checked. Used to detect
-    /// a new change.
+    /// Last value of the server's address-change counter that this thread read. Used to detect the next
+    /// address change.
     address_changes: u32,
-    /// Smoothed peak of concurrently used connections on this thread, which is the target pool
-    /// size.
+    /// Target size of the idle pool: a moving average of this thread's peak number of connections in use.
     target: usize,
     /// Peak of concurrently used connections since the last purge.
     peak: usize,
@@ -140,17 +138,16 @@ struct Demand {
 }
 
 thread_local! {
-    /// Per server, indexed by its `uid`: this thread's connection usage, from which the target size of the
-    /// idle pool is derived.
+    /// This thread's connection usage for each server, indexed by the server's `uid`. It determines how many
+    /// idle connections to keep.
     static DEMANDS: RefCell<Vec<Option<Demand>>> = const { RefCell::new(Vec::new()) };
 }
 
 /// Maximum number of idle connections per server and thread.
 const MAX_IDLE: usize = 4096;
 
-/// Minimum pool capacity for idle connections that only requests with a matching key (such as
-/// `pool-conn-name`) may reuse. A minimum is needed because the number of connections in use does not
-/// predict which keys will be requested.
+/// Number of idle connections that a pool may keep even at low load, if they have a reuse key such as a
+/// `pool-conn-name`. Each key needs its own connection, even if only one is in use at a time.
 const MIN_NAMED_IDLE: usize = 5;
 
 /// Default for `pool-purge-delay`, the time an idle connection is kept.
@@ -207,8 +204,7 @@ pub struct InUse {
 }
 
 impl InUse {
-    /// Returns the number of times that the server's address had changed when this connection was
-    /// requested.
+    /// Returns the value that the server's address-change counter had when this connection was requested.
     pub fn moves(&self) -> u32 {
         self.moves
     }
@@ -256,21 +252,23 @@ fn find(server: &Arc<Server>, mut take: impl FnMut(&mut ThreadPool) -> Option<Id
     if let Some(idle) = own {
         return Some(idle.io);
     }
-    // Skip other threads' pools that are currently locked. At worst this misses an idle connection, which
-    // is no worse than if it had been returned a moment later.
+    // Try the other threads' pools, but skip any that is locked. Missing an idle connection is harmless,
+    // because the request can open a new one.
     let taken = pools.others().filter_map(|pool| take(&mut *pool.try_lock().ok()?)).next();
     taken.and_then(|idle| idle.io.moved_here())
 }
 
-/// Returns a reusable connection to the idle pool. Closes it instead if the pool already has enough
-/// connections for the recent load, a limit is reached, or the server's address has changed. `proven` means
-/// that the connection has already been reused successfully.
+/// Puts a reusable connection into the idle pool. `proven` means that it has already been reused
+/// successfully.
+///
+/// The connection is closed instead if the server's address has changed, if a pool limit is reached, or if
+/// the pool is already large enough for the recent load.
 #[inline]
 pub fn give(server: &Arc<Server>, in_use: InUse, io: Io, proven: bool, now: Instant) {
     release_named(server, in_use, io, proven, now, None);
 }
 
-/// Returns a connection to the pool like `give`, under the reuse key `name` if there is one.
+/// Like [`give`], but if `name` is set, only requests with that reuse key may take the connection.
 #[inline]
 pub(crate) fn release_named(
     server: &Arc<Server>,
@@ -298,9 +296,8 @@ pub(crate) fn release_named(
             pool.drop_closed(server);
         }
         if name.is_some() && same && keeps && !has_room(&pool) {
-            // The pool is full, so make room by evicting another keyed connection (see `pool-conn-name`).
-            // The key of the connection being returned was just used, so it is the most likely to be
-            // requested again.
+            // The pool is full. Evict an older connection that has a reuse key, and keep this one: its key
+            // was used last, so it is the most likely to be needed again.
             pool.drop_named(server);
         }
         if same && has_room(&pool) {

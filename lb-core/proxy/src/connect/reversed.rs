@@ -13,8 +13,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
-/// Target of an `attach-srv` rule: the server that takes over a client connection, and the
-/// connection's pool name.
+/// Result of an `attach-srv` rule, which turns an accepted connection into a connection to `server` (reverse
+/// HTTP).
 #[derive(Clone, Debug)]
 pub struct Attachment {
     /// Server that the connection is attached to.
@@ -23,7 +23,7 @@ pub struct Attachment {
     pub name: Option<Box<[u8]>>,
 }
 
-/// A reverse connection and its pool name.
+/// An HTTP/2 connection that a server opened to lb, and its name from `attach-srv`.
 #[derive(Debug)]
 struct ReverseConnection {
     connection: Shared,
@@ -40,7 +40,8 @@ impl ReverseConnections {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Opens a stream on the connection named `name` that has the most free stream capacity.
+    /// Opens a stream on a connection named `name`. If there are several, uses the one with the most streams
+    /// available.
     pub(crate) fn take(&self, name: Option<&[u8]>) -> Option<Stream> {
         let all = self.all();
         let fitting = all.iter().filter(|one| one.name.as_deref() == name);
@@ -64,9 +65,10 @@ struct Driver {
     is_listed: bool,
 }
 
-/// Turns an accepted connection into a reverse HTTP connection to a server, and performs its I/O.
-/// `received` holds the bytes already read, and `timeout` limits the wait for the peer's HTTP/2 preface.
-/// For a connection to a VIP, `tenure` is this node's lease on that VIP.
+/// Runs reverse HTTP on an accepted connection: lb acts as the HTTP/2 client and sends requests over it.
+///
+/// `received` holds the bytes already read. `timeout` limits the wait for the peer's HTTP/2 preface. If the
+/// connection was accepted on a VIP, `tenure` is this node's lease on that VIP.
 pub(crate) async fn serve(
     io: Io,
     received: &[u8],

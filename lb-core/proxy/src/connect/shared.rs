@@ -1,8 +1,8 @@
 //! Multiplexed HTTP/2 connections to servers. Each request and its response use one stream.
 //!
-//! A connection is driven by a task on one thread. A request looks for a connection on its own thread,
-//! matching the destination and the client identity that the connection presents to the server, such as its
-//! PROXY header. A thread without a usable connection may take over an idle one from another thread.
+//! Each connection belongs to one thread, where a task performs its I/O. A request first searches its own
+//! thread for a connection with the right destination, source address, PROXY header and pool name. If there
+//! is none, the thread may take over an idle connection from another thread.
 
 use super::H2Io;
 use super::pool::PURGE_DELAY;
@@ -25,8 +25,8 @@ use std::time::Instant;
 enum Sharing {
     /// Only exchanges from the client connection with this number may use the server connection.
     Private(u64),
-    /// Only exchanges from the client connection with this number may use the server connection, until one
-    /// response has completed on it.
+    /// Reserved for the client connection with this number until the first response completes. After that,
+    /// other clients may share the server connection.
     Unproven(u64),
     /// Any exchange may use the connection if its destination and reuse key (PROXY header, addresses and
     /// pool name) match.
@@ -44,8 +44,8 @@ struct Pooled {
     reuse_key: Box<[u8]>,
     marking: Marking,
     may_use: Sharing,
-    /// Number of times the connection had moved between threads when this thread acquired it. A different
-    /// count means that another thread has since taken it over.
+    /// Value of the connection's takeover counter when this thread acquired it. If the counter has increased
+    /// since, another thread has taken the connection over.
     takeovers: u32,
 }
 
@@ -167,7 +167,7 @@ pub(crate) fn begin(server: &Arc<Server>, io: Io, exchange: &Exchange, reuse: Ht
         },
         takeovers: 0,
     };
-    // If the connection allows no stream at all, return a dummy stream that never receives data.
+    // If no stream can be opened on the new connection, return a dummy stream that never receives data.
     let stream = connection.open().unwrap_or_else(|| connection.stream(usize::MAX));
     if pooled.may_use == Sharing::All {
         pooled.offer();
@@ -177,9 +177,8 @@ pub(crate) fn begin(server: &Arc<Server>, io: Io, exchange: &Exchange, reuse: Ht
     stream
 }
 
-/// Records that a response completed on `stream`, after which `http-reuse` may let other clients use the
-/// connection. `bound` means that the server authenticated the connection itself, so other clients must not
-/// use it.
+/// Records that a response completed on `stream`, so that `http-reuse` may share the connection with other
+/// clients. `bound` prevents this sharing. It is set for connection-based authentication, such as NTLM.
 pub(crate) fn mark_proven(server: &Server, stream: &Stream, bound: bool) {
     if server.connects_itself() {
         if bound {
@@ -220,8 +219,8 @@ struct Driver {
     deadline: Deadline,
     /// Time since which the connection has been idle.
     idle: Option<Instant>,
-    /// Number of times the connection had moved between threads when this task started. A different count
-    /// means that another thread has since taken it over.
+    /// Value of the connection's takeover counter when this task started. If the counter has increased since,
+    /// another thread has taken the connection over.
     takeovers: u32,
 }
 
@@ -302,8 +301,8 @@ impl Driver {
         let received = self.wire.poll_receive(cx);
         if received.is_pending() && self.idle.is_some() && self.deadline.poll(cx) {
             let mut connection = self.wire.connection.lock();
-            // The idle timeout has expired, so send GOAWAY. If one was already queued and is still unsent,
-            // close the connection without waiting for it.
+            // The idle timeout has expired, so queue a GOAWAY frame. If an earlier GOAWAY is still waiting to
+            // be sent, give up and close the connection.
             let was_closing = connection.is_left();
             connection.leave();
             return Poll::Ready(!was_closing);
@@ -342,8 +341,8 @@ impl Drop for Driver {
     }
 }
 
-/// Returns the transport over which `exchange` uses a new server connection: a stream if the connection is
-/// HTTP/2, otherwise the connection itself.
+/// Prepares the new server connection `io` for `exchange`. For HTTP/2, starts the protocol and returns a
+/// stream. Otherwise returns the connection itself.
 #[inline]
 pub(crate) fn into_link(server: &Arc<Server>, io: Io, exchange: &Exchange, reuse: HttpReuse) -> Link {
     if server.way.speech.is_h2(&io, exchange) {

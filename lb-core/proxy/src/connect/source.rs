@@ -68,7 +68,8 @@ impl Source {
         matches!(self.foreign, Some(UseSrc::Header(_)))
     }
 
-    /// Returns the source to bind for `exchange`, or for a health check if it is `None`.
+    /// Returns the source address, port range and interface for a new server connection. `exchange` is `None`
+    /// for a health check.
     pub(crate) fn of(&self, exchange: Option<&Exchange>) -> Origin<'_> {
         let foreign = self.foreign.as_ref().zip(exchange);
         Origin {

@@ -62,7 +62,8 @@ impl TransportOptions {
         Route { via: self.socks.as_ref(), from: self.source.of(Some(exchange)), ..self.plain(to) }
     }
 
-    /// Builds the route to `to` for a health check, via the SOCKS4 proxy if `through` is set.
+    /// Returns the connection parameters for a health check of the address `to`. If `through` is set, the
+    /// check goes via the SOCKS4 proxy.
     #[doc(hidden)]
     pub fn check_route(&self, to: ServerAddress, through: bool) -> Route<'_> {
         let via = self.socks.as_ref().filter(|_| through);

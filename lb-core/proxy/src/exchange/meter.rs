@@ -4,8 +4,8 @@ use super::Exchange;
 use crate::proxy::ProxyCounters;
 use crate::table::Event;
 
-/// Byte counts of a transfer in progress that have already been added to the statistics and stick tables,
-/// so that the next update adds only the difference.
+/// Updates the statistics and stick tables during a transfer. Stores the byte counts reported so far, so that
+/// each update adds only the new bytes.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Meter {
     bytes_in: u64,
@@ -19,8 +19,8 @@ impl Meter {
     /// contstats` is set.
     const MAX_LAG: u64 = 16 * 1024;
 
-    /// Updates the statistics and stick tables if they lag too far behind `bytes_in` and `bytes_out`, the
-    /// exchange's totals so far.
+    /// Adds newly transferred bytes to the statistics and stick tables, once enough have accumulated.
+    /// `bytes_in` and `bytes_out` are the exchange's totals so far.
     #[inline]
     pub(crate) fn update(&mut self, exchange: &Exchange, bytes_in: u64, bytes_out: u64) {
         if bytes_in + bytes_out > self.threshold {

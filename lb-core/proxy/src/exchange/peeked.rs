@@ -6,10 +6,10 @@ use crate::http::h2::PREFACE;
 use crate::net::Buffer;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// Initial bytes of both directions of a TCP session that were received but not forwarded yet.
+/// Bytes of a TCP session that were received but not yet forwarded, so that content rules can inspect them.
 ///
-/// A sample fetch that needs more data calls [`Self::unsettle`]. Its rule then waits, provided that
-/// more data can arrive.
+/// A sample fetch that needs more bytes calls [`Self::unsettle`]. The rule that uses the fetch then waits,
+/// unless no more bytes can arrive.
 #[derive(Debug)]
 pub struct Peeked {
     /// Bytes received from the client.
@@ -35,7 +35,7 @@ enum Http {
 }
 
 impl Peeked {
-    /// Creates the inspection state, with `request` as the buffer for the client's bytes.
+    /// Creates the buffers that content rules inspect. `request` holds the client's bytes.
     pub fn new(request: Buffer) -> Self {
         Self {
             request,
@@ -53,10 +53,10 @@ impl Peeked {
         }
     }
 
-    /// Returns whether a sample fetch has requested more data, by calling `unsettle`, since the last call.
-    /// Clears that request.
+    /// Returns and clears the flag that a sample fetch sets with [`Self::unsettle`] when it needs more data.
     pub fn take_unsettled(&self) -> bool {
-        // Avoid an atomic swap: only this session's task writes the flag, and it is usually clear.
+        // A load and a rare store are cheaper than an atomic swap. There is no race, because only this
+        // session's task writes the flag.
         let unsettled = self.unsettled.load(Ordering::Relaxed);
         if unsettled {
             self.unsettled.store(false, Ordering::Relaxed);
@@ -92,8 +92,8 @@ impl Peeked {
         }
     }
 
-    /// Returns whether the client's bytes parsed as an HTTP request head. Requests more data if
-    /// that is still undecided.
+    /// Returns whether the client's bytes are an HTTP request head. If there are too few bytes to decide,
+    /// returns `false` and makes the current rule wait for more.
     pub fn is_http(&self) -> bool {
         if self.http == Http::Undecided {
             self.unsettle();

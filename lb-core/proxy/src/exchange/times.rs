@@ -10,8 +10,8 @@ const TIME_SAMPLES: u64 = 512;
 /// "Timing events").
 #[derive(Clone, Copy, Debug)]
 pub struct Times {
-    /// Wall-clock start of the exchange: the accept for the first one on a connection, otherwise
-    /// the end of the previous one.
+    /// Wall-clock start time of the exchange. The first exchange on a connection starts when the connection
+    /// is accepted. Each later one starts when the previous one ends.
     pub began_at: SystemTime,
     /// Monotonic start time of the exchange.
     pub began: Instant,
@@ -47,7 +47,7 @@ impl Times {
     /// Computes the duration of each stage for an exchange that ends at `now`.
     pub(crate) fn stage_times(&self, now: Instant) -> StageTimes {
         let stage = |from: Option<Instant>, to: Option<Instant>| match (from, to) {
-            // Fast path: most stages take no measurable time.
+            // Fast path: the two timestamps are usually equal, for example if the request was not queued.
             (Some(from), Some(to)) if from == to => StageTime::default(),
             (Some(from), Some(to)) => StageTime::new(to.saturating_duration_since(from)),
             _ => StageTime { is_reached: false, ..StageTime::default() },
@@ -65,10 +65,10 @@ impl Times {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct StageTimes([StageTime; 4]);
 
-/// Duration of one stage, precomputed in the forms that the counters need.
+/// One timer of a request, such as its queue time, converted to the units that the statistics use.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct StageTime {
-    /// Whether the request reached this timed stage (queue, connect, response or total).
+    /// Whether the timer was measured. For example, there is no connect time if connecting failed.
     pub(crate) is_reached: bool,
     /// Index of the latency histogram bucket for this duration.
     pub(crate) bucket: usize,
@@ -77,7 +77,7 @@ pub(crate) struct StageTime {
 }
 
 impl Default for StageTime {
-    /// Returns a stage that was reached and took no time.
+    /// Returns a measured duration of zero.
     fn default() -> Self {
         Self { is_reached: true, bucket: 0, micros: 0, millis: 0 }
     }
@@ -91,7 +91,7 @@ impl StageTime {
 }
 
 impl StageTimes {
-    /// Returns the queue, connect, response and total stages, in that order.
+    /// Returns the queue, connect, response and total times, in that order.
     pub(crate) fn stages(&self) -> &[StageTime; 4] {
         &self.0
     }

@@ -1,5 +1,5 @@
-//! Stick counters (`track-sc`) of an exchange (one HTTP request or TCP session). If the exchange's own
-//! rules do not track a given counter, the counter tracked by its connection is used.
+//! Stick counters (`track-sc`) of an exchange, which is one HTTP request or TCP session. Both the exchange
+//! and its client connection can track a counter. If both do, the exchange's entry is used.
 
 use super::{Exchange, Session};
 use crate::table::{Event, Tracked, Tracker};
@@ -15,7 +15,8 @@ impl Session {
         }
     }
 
-    /// Counts `events` in every entry that the connection tracks.
+    /// Adds `events`, such as a request or transferred bytes, to every stick-table entry that the connection
+    /// tracks.
     pub(crate) fn count_tracked(&self, events: &[(Event, u64)]) {
         let Some(tracked) = &self.tracked else { return };
         (0..tracked.len()).filter_map(|number| tracked.get(number)).for_each(|tracker| tracker.count(events));
@@ -23,14 +24,16 @@ impl Session {
 }
 
 impl Exchange {
-    /// Returns the tracker of stick counter `number`, from the exchange or else the session.
+    /// Returns the stick-table entry tracked by counter `number` (`track-sc<number>`). The exchange's own
+    /// entry takes precedence over the connection's.
     #[inline]
     pub fn tracker(&self, number: usize) -> Option<&Tracker> {
         let of_session = || self.session.tracked.as_ref()?.get(number);
         self.tracked.get(number).or_else(of_session)
     }
 
-    /// Counts `events` in every tracked entry.
+    /// Adds `events`, such as a request or transferred bytes, to every stick-table entry that the exchange
+    /// tracks.
     #[inline]
     pub(crate) fn count_tracked(&self, events: &[(Event, u64)]) {
         if !self.tracked.is_empty() || self.session.tracked.is_some() {

@@ -1,6 +1,6 @@
-//! The filter states of one exchange, and the methods through which the proxy loops call them.
+//! The chain of filters attached to one exchange, and the methods that invoke their callbacks.
 //!
-//! An exchange without filters has no chain, so each call site costs it one test of a null pointer.
+//! An exchange without filters allocates no chain, so each of these methods costs only a null check.
 
 use super::suspend::Pending;
 use super::{
@@ -19,9 +19,9 @@ use std::time::Instant;
 #[derive(Default)]
 pub struct Chain {
     slots: SmallVec<[Slot; 3]>,
-    /// Whether any state has requested events.
+    /// Whether any filter in the chain needs `on_event` and `poll_idle` calls.
     has_observers: bool,
-    /// Whether the server connection events have fired. A retry does not repeat them.
+    /// Whether the filters have been notified of the server connection. A retry does not notify them again.
     is_connected: bool,
     has_ended: bool,
     pub(super) pending: Option<Pending>,
@@ -32,7 +32,8 @@ struct Slot {
     id: FilterId,
     /// Whether the state was set by an action, without a `filter` line.
     is_implicit: bool,
-    /// `None` if the filter takes no part, and while one of the state's callbacks is running.
+    /// The filter's state for this exchange. `None` if the filter does not apply to the exchange. Also `None`
+    /// during a callback, which temporarily moves the state out.
     state: Option<Box<dyn FilterState>>,
 }
 
@@ -55,7 +56,8 @@ impl Chain {
         }
     }
 
-    /// Keeps only the states that carry over when a TCP session switches to HTTP.
+    /// Called when a TCP session switches to HTTP. Drops each filter state whose `survives_upgrade` returns
+    /// `false`.
     pub(crate) fn upgrade(&mut self) {
         for slot in &mut self.slots {
             slot.state = slot.state.take().and_then(|mut state| state.survives_upgrade().then_some(state));
@@ -64,7 +66,8 @@ impl Chain {
 }
 
 impl Exchange {
-    /// Returns the filter states of type `T`, except one whose callback is running.
+    /// Returns this exchange's filter states of type `T`. A state is skipped while one of its own callbacks
+    /// is running.
     pub fn filter_states<T: FilterState>(&self) -> impl Iterator<Item = &T> + Clone {
         let slots = self.filters.iter().flat_map(|chain| &chain.slots);
         slots.filter_map(|slot| (slot.state.as_deref()? as &dyn Any).downcast_ref())
@@ -79,16 +82,21 @@ impl Exchange {
         self.call_filter(id, |state, exchange| Some(call((state as &mut dyn Any).downcast_mut()?, exchange)))?
     }
 
-    /// Sets or replaces the state of the filter `id`. If the ID belongs to no `filter` line of the exchange's
-    /// proxies, the state is placed first, where it sees bodies before any other filter changes them. Its
-    /// [`FilterState::on_request`] runs last, so that it cannot respond before another filter has denied access.
+    /// Sets or replaces the state of the filter `id`.
+    ///
+    /// An action may use an `id` that has no `filter` line. Such a filter goes first in the chain, so it
+    /// receives bodies before other filters change them. However, its [`FilterState::on_request`] runs last,
+    /// so that other filters can deny the request before it responds.
     pub fn set_filter_state(&mut self, id: FilterId, state: Box<dyn FilterState>) {
         self.filters.get_or_insert_default().set(id, state);
     }
 
-    /// Starts a copy of this request that continues after the `http-request` rules that have just run. Its
-    /// response passes the response rules and filters, is logged, and is then discarded. Only effective in
-    /// [`FilterState::on_request`]. If the copy cannot start, its state is dropped.
+    /// Starts a background copy of this request, for example to refresh a cache entry. Only has an effect
+    /// when called from [`FilterState::on_request`].
+    ///
+    /// The copy skips the `http-request` rules that have already run. Its response goes through the response
+    /// rules and filters, is logged, and is then discarded. If the copy cannot start, `fork.state` is
+    /// dropped.
     pub fn fork(&mut self, fork: Fork) {
         self.filters.get_or_insert_default().fork = Some(Box::new(fork));
     }
@@ -116,7 +124,8 @@ impl Exchange {
         slots.filter(|slot| slot.state.is_some()).map(|slot| slot.id).collect()
     }
 
-    /// Returns the IDs of the filters that have a state, in the order in which they decide about a request.
+    /// Returns the IDs of the active filters in the order of their `on_request` calls. Filters with a
+    /// `filter` line come first, then those added by an action.
     pub(crate) fn deciding_filters(&self) -> SmallVec<[FilterId; 4]> {
         let slots = self.filters.iter().flat_map(|chain| &chain.slots).filter(|slot| slot.state.is_some());
         let declared = slots.clone().filter(|slot| !slot.is_implicit);
@@ -130,7 +139,8 @@ impl Exchange {
         }
     }
 
-    /// Appends the filters of a proxy to the chain. States inherited from a TCP session are kept.
+    /// Appends a proxy's filters to this exchange's chain. A filter that already has a state, from before a
+    /// switch from TCP to HTTP, keeps that state.
     #[doc(hidden)]
     #[inline(never)]
     pub fn attach_filters(&mut self, filters: &[Arc<FilterEntry>]) {
@@ -147,7 +157,7 @@ impl Exchange {
         }
     }
 
-    /// Attaches the frontend's filters and fires the first events.
+    /// Attaches the frontend's filters and notifies them that the exchange has started.
     #[inline]
     pub(crate) fn start_filters(&mut self, filters: &[Arc<FilterEntry>]) {
         if !filters.is_empty() {
@@ -174,7 +184,7 @@ impl Exchange {
         self.filters.as_ref().is_some_and(|chain| chain.has_observers)
     }
 
-    /// Reports processing stages to the filters that observe them.
+    /// Calls [`FilterState::on_event`] for each of `events`, on every filter that observes events.
     #[doc(hidden)]
     #[inline]
     pub fn fire(&mut self, events: &[Event]) {
@@ -206,7 +216,8 @@ impl Exchange {
         }
     }
 
-    /// Fires the server connection events, once per exchange even if it reconnects.
+    /// Notifies the filters that the server connection is established. Does so only once per exchange, even
+    /// after a retry.
     #[doc(hidden)]
     #[inline]
     pub fn fire_server_connected(&mut self) {

@@ -7,10 +7,10 @@ use super::{Access, Boundary, Chunk, FilterId, FilterState, Flow, Side};
 use crate::exchange::Exchange;
 use std::task::{Context, Poll};
 
-/// Length, in bytes, from which a queue accepts no further data.
+/// A queue is full once it holds at least this many bytes.
 const QUEUE_LIMIT: usize = 16_384;
 
-/// The filters of one direction, with the data between them.
+/// The filters that process a request or response's data, and the queues that connect them.
 #[derive(Debug)]
 pub(crate) struct Pipeline {
     side: Side,
@@ -21,7 +21,7 @@ pub(crate) struct Pipeline {
     is_throttled: bool,
 }
 
-/// Error for data that a filter aborted.
+/// Error returned when a filter aborts the transfer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Aborted;
 
@@ -35,7 +35,7 @@ struct Stage {
     is_done: bool,
 }
 
-/// Bytes in transit, of which the first `start` are consumed.
+/// A byte queue. The bytes before index `start` have already been consumed.
 #[derive(Debug, Default)]
 struct Queue {
     bytes: Vec<u8>,
@@ -51,7 +51,7 @@ impl Queue {
         self.filled().len() < QUEUE_LIMIT
     }
 
-    /// Returns the storage to append to, after dropping the consumed bytes.
+    /// Discards the consumed bytes and returns the buffer, so that the caller can append to it.
     fn tail(&mut self) -> &mut Vec<u8> {
         self.bytes.drain(..std::mem::take(&mut self.start));
         &mut self.bytes
@@ -62,7 +62,7 @@ impl Queue {
     }
 }
 
-/// Result of one step of a stage.
+/// Result of one attempt to pass queued data through a filter.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Step {
     Progressed,
@@ -118,7 +118,7 @@ impl Pipeline {
         self.output.consume(length);
     }
 
-    /// Puts data back in front of the output, for a retry.
+    /// Puts already consumed `data` back at the front of the output, so that a retry can send it again.
     pub(crate) fn unread(&mut self, data: &[u8]) {
         self.output.tail().splice(..0, data.iter().copied());
     }
@@ -128,13 +128,14 @@ impl Pipeline {
         self.stages.last().is_none_or(|stage| stage.is_done)
     }
 
-    /// Returns whether a filter delayed data during the last [`Self::advance`]. That filter wakes the task.
+    /// Returns whether a filter held data back during the last [`Self::advance`]. If so, that filter will
+    /// wake the task when it accepts more.
     pub(crate) fn is_throttled(&self) -> bool {
         self.is_throttled
     }
 
-    /// Moves data through the filters as far as possible. With `flush`, also makes them emit buffered
-    /// output, which callers request before they wait.
+    /// Moves data through the filters as far as possible. `flush` also makes the filters emit the output that
+    /// they have buffered. Callers set it when they are about to wait for I/O.
     pub(crate) fn advance(
         &mut self,
         cx: &mut Context<'_>,
@@ -165,10 +166,10 @@ impl Pipeline {
     }
 }
 
-/// Circumstances of one step of a stage.
+/// Arguments of [`Stage::step`], which passes one chunk through a filter.
 struct Run<'a> {
     side: Side,
-    /// Whether the stage's input queue holds all remaining data.
+    /// Whether all remaining data is already in the filter's input queue, so no more will arrive.
     has_ended: bool,
     flush: bool,
     next: &'a mut Queue,

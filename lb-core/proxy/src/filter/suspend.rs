@@ -16,16 +16,16 @@ type Completion = Box<dyn FnOnce(&mut Exchange) -> Verdict + Send>;
 pub(super) struct Pending(Mutex<Pin<Box<dyn Future<Output = Completion> + Send>>>);
 
 impl Exchange {
-    /// Suspends the rules until `operation` finishes or `timeout` expires. An action or filter must return
-    /// the resulting verdict.
+    /// Suspends rule evaluation until `operation` finishes or `timeout` expires. The calling action or filter
+    /// must return the verdict that this method returns.
     ///
-    /// `complete` then receives the operation's output, or `None` after a timeout, and its verdict becomes
-    /// that of the rule. If the client disconnects or the session is killed, the operation is dropped and
-    /// `complete` is not called.
+    /// When the wait ends, `complete` is called with the operation's output, or with `None` after a timeout.
+    /// It returns the rule's final verdict. If the client disconnects or the session is killed, the operation
+    /// is dropped and `complete` is not called.
     ///
-    /// Only `tcp-request content`, `tcp-response content`, `http-request` and `http-response` rules can
-    /// wait. In a `tcp-request connection` or `session` rule the verdict rejects the connection, and in an
-    /// `http-after-response` rule it ends the ruleset.
+    /// Only `tcp-request content`, `tcp-response content`, `http-request` and `http-response` rules can wait.
+    /// Suspending a `tcp-request connection` or `tcp-request session` rule rejects the connection. Suspending
+    /// an `http-after-response` rule ends the ruleset.
     #[must_use]
     pub fn suspend<T: Send + 'static>(
         &mut self,
@@ -41,7 +41,8 @@ impl Exchange {
         Verdict::Wait(Wait::Lookup)
     }
 
-    /// Polls the operation behind [`Wait::Lookup`], and returns the verdict of the rule that started it.
+    /// Polls the operation that a suspended rule waits for: a `do-resolve` lookup or a future passed to
+    /// [`Self::suspend`]. Returns the rule's verdict once the operation finishes.
     pub(crate) fn poll_suspended(&mut self, cx: &mut Context<'_>) -> Poll<Verdict> {
         if let Some(lookup) = &mut self.lookup {
             let (address, variable) = (ready!(Pin::new(&mut lookup.address).poll(cx)), lookup.variable);

@@ -25,7 +25,7 @@ impl FilterState for Doubler {
     }
 }
 
-/// Test filter that lets `budget` bytes pass and answers every chunk with `flow`.
+/// Test filter that accepts at most `budget` bytes. Its `on_data` always returns `flow`.
 struct Gate {
     budget: usize,
     flow: Flow,

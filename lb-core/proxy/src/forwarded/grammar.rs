@@ -3,7 +3,7 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-/// A node name in a `Forwarded` header.
+/// The value of a `for` or `by` parameter without its port, which RFC 7239 calls a node name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Name<'a> {
     /// An IPv4 or IPv6 address.
@@ -14,7 +14,7 @@ pub enum Name<'a> {
     Hidden(&'a [u8]),
 }
 
-/// The port of a node.
+/// The port in a `for` or `by` parameter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Port<'a> {
     /// A port number, never 0.
@@ -141,8 +141,8 @@ fn in_brackets(text: &[u8]) -> Option<(Ipv6Addr, &[u8])> {
     Some((address, rest.strip_prefix(b"]")?))
 }
 
-/// Parses a quoted or unquoted parameter value, and returns it with the remaining input. The parsers
-/// `plain` (unquoted) and `quoted` each return the input that follows the value.
+/// Parses a parameter value, and returns it with the remaining input. Uses the parser `quoted` if the value
+/// is in quotes, otherwise `plain`. Both parsers skip the value and return the input after it.
 fn value_of(
     text: &[u8],
     plain: fn(&[u8]) -> Option<&[u8]>,
@@ -168,7 +168,8 @@ fn quoted_node(text: &[u8]) -> Option<&[u8]> {
     node(text).map(|(_, _, rest)| rest)
 }
 
-/// Parses an unquoted node, which cannot be an IPv6 address or have a port.
+/// Parses an unquoted `for` or `by` value. IPv6 addresses and ports are rejected, because they require
+/// quotes.
 fn plain_node(text: &[u8]) -> Option<&[u8]> {
     match node(text)? {
         (Name::Ip(IpAddr::V6(_)), ..) | (_, Some(_), _) => None,

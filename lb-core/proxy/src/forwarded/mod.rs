@@ -22,10 +22,10 @@ pub struct Forwarded {
     client: Option<Node>,
 }
 
-/// Source of a parameter's value.
+/// Specifies how to compute a parameter of the `Forwarded` header, such as `host` or `for`.
 #[derive(Debug)]
 enum Value {
-    /// The default value, taken from the request or connection.
+    /// The standard value, such as the `Host` header for `host` or the client's address for `for`.
     Default,
     /// A sample expression.
     Expr(Expr),
@@ -103,8 +103,8 @@ fn text(expr: &Expr, exchange: &Exchange) -> Vec<u8> {
 }
 
 impl Node {
-    /// Writes the value of a `for` or `by` parameter (an RFC 7239 node), quoted if it is an IPv6 address or
-    /// may have a port.
+    /// Writes the value of a `for` or `by` parameter (RFC 7239). The value is quoted if it is an IPv6 address
+    /// or if a port is configured.
     fn write(&self, exchange: &Exchange, end: Option<SocketAddr>, out: &mut Vec<u8>) {
         let start = out.len();
         out.push(b'"');
@@ -128,8 +128,8 @@ impl Node {
     }
 }
 
-/// Writes the node name of a `for` or `by` parameter (RFC 7239). An address or valid name is written
-/// unchanged, other text as an obfuscated identifier if possible, and anything else as `unknown`.
+/// Writes `sample` as the name in a `for` or `by` parameter (RFC 7239). An IP address or other valid name is
+/// written unchanged. Other text gets a `_` prefix if that makes it valid, or else becomes `unknown`.
 fn write_name(sample: Option<Sample<'_>>, out: &mut Vec<u8>) {
     let text = match sample {
         Some(Sample::Ip(address)) => return write_address(address, out),

@@ -81,8 +81,8 @@ pub(super) fn agent(agent_send: Option<&str>) -> Vec<Step> {
     let agent_send = agent_send.map(|text| send(&raw::bytes(text)));
     let mut steps = numbered(agent_send.into_iter().chain([custom(protocol::agent, None)]).collect());
     if let Some(answer) = steps.last_mut() {
-        // Check status messages must always report reading the agent's reply as step 2. Sending counts as
-        // step 1 even if there is no `agent-send`.
+        // Status messages always call reading the agent's reply "step 2", even if no `agent-send` step
+        // precedes it.
         answer.number = 2;
     }
     steps

@@ -17,8 +17,8 @@ use haproxy_cfg_parser::model::{
 };
 use haproxy_cfg_parser::raw;
 
-/// Expressions in health checks can use the same fetches as `http-response` rules: those for the response,
-/// the server and the backend.
+/// Processing stage for which health check expressions are compiled. They can use the same fetches as
+/// `http-response` rules.
 const PLACE: Place = Place::HttpResponse;
 
 /// Compiles the health check script for a proxy's servers.
@@ -43,8 +43,8 @@ pub(crate) fn checks(proxy: &model::Proxy, context: &mut Context<'_>) -> Script 
                 let number = steps.len() + 1;
                 steps.push(Step { action: Action::Expect(Box::new(expect)), comment: None, number });
             } else if request.is_some() {
-                // Renumber the steps, because reported step numbers must not count the request step that
-                // `option httpchk` inserted.
+                // Step numbers in status messages must not count the request that `option httpchk` inserted,
+                // so subtract one.
                 steps.iter_mut().for_each(|step| step.number = step.number.saturating_sub(1).max(1));
             }
             steps
@@ -70,9 +70,11 @@ fn script(mut steps: Vec<Step>, http: bool, is_tcp_check: bool, disable_on_404: 
     Script { steps, http, is_tcp_check, is_dynamic, disable_on_404 }
 }
 
-/// Sets, for each `expect` step, the step at which evaluation restarts when more data arrives. Normally
-/// that is the step itself. If inverted (`!`) steps precede it in the same run of consecutive `expect`
-/// steps, evaluation restarts at the first of those, because the new data may make them fail.
+/// Sets `restart_at` on each `expect` step: the step from which to re-evaluate when more data arrives.
+///
+/// A negated step (`expect ! ...`) that has passed can still fail on new data. A series of consecutive
+/// `expect` steps therefore restarts at its first negated step, once that has passed. In all other cases, a
+/// step restarts at itself.
 fn set_restart_points(steps: &mut [Step]) {
     let (mut head, mut chain) = (None, false);
     for (index, step) in steps.iter_mut().enumerate() {

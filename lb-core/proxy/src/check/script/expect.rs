@@ -30,14 +30,15 @@ pub struct ExpectInput<'a> {
     pub is_complete: bool,
     /// Status code, for an HTTP response.
     pub code: i32,
-    /// Context for formats and expressions; `None` if the script has none.
+    /// The exchange against which log formats and sample expressions are evaluated. `None` if the check
+    /// script uses neither.
     pub exchange: Option<&'a Exchange>,
 }
 
 /// Details of a failed expectation.
 struct Mismatch {
     status: Status,
-    /// Description that replaces the generic one.
+    /// Text to report for this failure. `None` selects the default text.
     info: Option<Vec<u8>>,
     matched: bool,
 }
@@ -116,13 +117,13 @@ impl Script {
             | ExpectPattern::Header { .. }
             | ExpectPattern::Protocol(_) => false,
         };
-        // Without a match, defer the decision (`None`) while more data may arrive, because that data may
-        // still match. If `min-recv` is set, decide immediately instead.
+        // If nothing matched yet and more data may arrive, return `None` to wait for it. With `min-recv`, do
+        // not wait: the required number of bytes has already arrived.
         Ok(if !found && !last && expect.min_recv.is_none() { None } else { Some(found) })
     }
 
-    /// Evaluates an `expect` step against an HTTP response. `disable-on-404` applies only if the
-    /// server `was_up`.
+    /// Evaluates an `expect` step against an HTTP response. `was_up` is whether the server was up before this
+    /// check; `disable-on-404` applies only in that case.
     #[doc(hidden)]
     pub fn evaluate_http(
         &self,

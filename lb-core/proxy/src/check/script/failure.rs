@@ -8,8 +8,8 @@ use nix::errno::Errno;
 use std::io;
 
 impl Script {
-    /// Returns the failure report for an empty response from the server, or `None` if the `expect` rule
-    /// should be matched against the empty data like any other response.
+    /// Returns the failure report for a server that sent an empty response. Returns `None` if that is not an
+    /// error in itself; the caller then evaluates the `expect` step as usual.
     #[doc(hidden)]
     pub fn empty_response(&self, step: &Step, expect: &Expect) -> Option<Report> {
         match &expect.pattern {
@@ -101,8 +101,8 @@ fn describe(error: &io::Error) -> String {
     }
 }
 
-/// Describes a connect error. Immediate errors are worded differently from those reported
-/// asynchronously.
+/// Describes a connect error. Errors from the network, such as `ECONNREFUSED`, use the system's message.
+/// Other errors are wrapped in "General socket error (...)".
 fn refused(error: &io::Error) -> Vec<u8> {
     let later = [libc::ECONNREFUSED, libc::ECONNRESET, libc::EHOSTUNREACH, libc::ETIMEDOUT];
     let text = describe(error);

@@ -44,7 +44,7 @@ impl Script {
         self.is_dynamic
     }
 
-    /// Returns whether the step after `index` is a send, or the script ends there.
+    /// Returns whether the step after `index` sends data, or there is no further step.
     #[doc(hidden)]
     pub fn sends_or_ends_after(&self, index: usize) -> bool {
         let next = self.steps.iter().skip(index + 1).find(|step| !matches!(step.action, Action::Variable(_)));
@@ -121,28 +121,27 @@ pub struct Expect {
     on_success: Option<Text>,
     on_error: Option<Text>,
     code: Option<Code>,
-    /// Index of the step at which matching restarts when more data arrives: the first inverted (`!`)
-    /// `expect` among the consecutive ones before this step, or else this step.
+    /// Index of the step from which to re-evaluate the response when more data arrives. Usually this step
+    /// itself. In a series of `expect` steps, it is the first earlier negated (`!`) step, if there is one.
     pub restart_at: usize,
 }
 
-/// Source of a check result's description.
+/// Specifies the text that describes a check result in logs and statistics.
 #[derive(Debug)]
 enum Text {
     Fixed(&'static str),
     Format(Format),
-    /// Describes the check result with the first line of the server's response, after skipping the given
-    /// number of bytes and any whitespace that follows them.
+    /// The first line of the server's response. Skips this many leading bytes, and any whitespace after them.
     Line(usize),
-    /// The whole response, after skipping the given number of bytes.
+    /// The server's whole response, except for this many leading bytes.
     Rest(usize),
 }
 
-/// Source of a check result's protocol code.
+/// Specifies how to obtain the numeric code in a check result, such as an SMTP reply code.
 #[derive(Debug)]
 enum Code {
     Expr(Expr),
-    /// The response's leading digits, up to the given count.
+    /// The number at the start of the server's response, with at most this many digits.
     Digits(usize),
 }
 

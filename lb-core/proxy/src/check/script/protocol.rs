@@ -4,7 +4,8 @@
 use super::expect::{ExpectInput, Verdict};
 use crate::check::{Report, Status};
 
-/// Evaluates a response. The flag is set for the script's last step.
+/// A function that evaluates a server's response to a health check. The `bool` argument is `true` if this is
+/// the check's last step.
 pub(super) type ResponseParser = fn(&ExpectInput<'_>, bool) -> Verdict;
 
 fn done(status: Status, code: i32, info: &[u8]) -> Verdict {
@@ -220,8 +221,8 @@ fn hello(bytes: &[u8]) -> Result<(), &'static str> {
     }
 }
 
-/// Waits for a complete reply line from the agent. The code that runs the check parses the line later,
-/// because that needs access to the server.
+/// Waits for a complete line from the agent and returns it unparsed. The check task parses it later, because
+/// applying the reply requires access to the server.
 pub(super) fn agent(view: &ExpectInput<'_>, _: bool) -> Verdict {
     match view.input.iter().position(|byte| matches!(byte, b'\r' | b'\n' | 0)) {
         Some(end) if view.input.get(end) != Some(&0) => {

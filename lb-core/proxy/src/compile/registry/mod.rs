@@ -1,12 +1,12 @@
-//! State that survives reloads. A newly compiled configuration (a plan) takes over the active plan's
-//! counters, limits, queues, servers, pattern lists and resolvers, matched by name.
+//! Preserves runtime state across reloads. The new compiled configuration (`Plan`) takes over counters,
+//! limits, queues, servers, pattern lists and resolvers from the running one, matched by name.
 //!
-//! Compilation never modifies this state, so a plan that is never activated has no side effects.
-//! [`succeed`] applies the differences once the reload can no longer fail.
+//! Compiling never modifies the running configuration, so a failed reload has no side effects. [`succeed`]
+//! applies the changes once the reload can no longer fail.
 //!
-//! A server whose line is unchanged is reused. A changed line creates a new server, which inherits runtime
-//! state for the settings that are the same (`server::inherit`). A pattern list keeps its runtime changes
-//! as long as its file is unchanged.
+//! A server whose line is unchanged is reused. If the line changed, a new server is created, and it inherits
+//! the runtime values of the unchanged settings (`server::inherit`). A pattern list keeps its runtime API
+//! edits as long as its file is unchanged.
 
 #[cfg(test)]
 mod tests;
@@ -32,8 +32,8 @@ pub(super) fn connections(previous: Option<&Plan>, maxconn: u32) -> Arc<Limit> {
     previous.map_or_else(|| Arc::new(Limit::new(maxconn)), |plan| Arc::clone(&plan.connections))
 }
 
-/// Builds a process-wide rate limit that takes over the state of the same limit in the previous
-/// configuration, so that a reload does not reset it.
+/// Builds a process-wide rate limiter, such as the one for `maxconnrate`. On a reload, it continues from the
+/// old limiter's count instead of starting at zero.
 pub(super) fn rate_limit(
     options: &Options<'_>,
     wanted: Option<u64>,
@@ -47,7 +47,8 @@ fn frontend<'a>(previous: Option<&'a Plan>, name: &str) -> Option<&'a Frontend> 
     previous?.frontends.iter().find(|known| known.name == name).map(|known| &**known)
 }
 
-/// Returns a frontend's connection limit, reusing that of the previous frontend with this name.
+/// Returns a frontend's `maxconn` limiter. A reload reuses the limiter of the old frontend with the same
+/// name.
 pub(super) fn frontend_connections(previous: Option<&Plan>, name: &str, maxconn: u32) -> Arc<Limit> {
     match frontend(previous, name) {
         Some(known) => Arc::clone(&known.connections),
@@ -55,8 +56,8 @@ pub(super) fn frontend_connections(previous: Option<&Plan>, name: &str, maxconn:
     }
 }
 
-/// Returns a listener's connection limit, reusing that of the previous listener with this name and
-/// address.
+/// Returns a listener's `maxconn` limiter. A reload reuses the limiter of the old listener with the same name
+/// and address.
 pub(super) fn listener_connections(
     previous: Option<&Plan>,
     name: &str,
@@ -85,16 +86,16 @@ pub(super) fn listener_stats(
     stats.unwrap_or_else(|| Arc::new(ProxyStats::new(threads)))
 }
 
-/// Returns the self-test with which this node checks its listener at `at`. A reload reuses the existing
-/// one, so that test connections in flight are still recognised.
+/// Returns the probe that tests the listener at `at` by connecting to it from this node. A reload reuses the
+/// old probe, so that a test connection in progress is still recognised when it is accepted.
 pub(super) fn probe(previous: Option<&Plan>, at: SocketAddr) -> Arc<Probe> {
     let mut known =
         previous.into_iter().flat_map(|plan| &plan.binds).filter_map(|spec| spec.listener.probe.as_ref());
     known.find(|known| known.at() == at).map_or_else(|| Arc::new(Probe::new(at)), Arc::clone)
 }
 
-/// Returns the leases that allow listening on the VIPs. The grouping of VIPs is fixed for the lifetime of
-/// the process.
+/// Returns the leases that allow this node to listen on the VIPs, one per VIP group. A reload reuses them, so
+/// the groups cannot change without a restart.
 pub(super) fn permits(previous: Option<&Plan>, config: &Config) -> ListenLeases {
     let groups = || {
         let groups = config.cluster.iter().flat_map(Cluster::groups);
@@ -103,8 +104,8 @@ pub(super) fn permits(previous: Option<&Plan>, config: &Config) -> ListenLeases 
     previous.map_or_else(|| ListenLeases::new(groups()), |plan| plan.permits.clone())
 }
 
-/// Returns a frontend's enabled or disabled state, reusing that of the previous frontend with this
-/// name.
+/// Returns the flag that `enable frontend` and `disable frontend` switch. A reload reuses the flag of the old
+/// frontend with the same name.
 pub(super) fn gate(previous: Option<&Plan>, name: &str) -> Arc<Gate> {
     frontend(previous, name).map_or_else(Arc::default, |known| Arc::clone(&known.gate))
 }
@@ -122,9 +123,8 @@ pub(super) fn backend(previous: Option<&Plan>, name: &str) -> Option<Arc<Backend
     previous?.backends.find(name)
 }
 
-/// Compiles a backend's `discover` (service discovery) lines. On a reload, an unchanged line keeps its
-/// running state; a changed one starts with the servers that the old line at the same position had
-/// discovered.
+/// Compiles a backend's `discover` (service discovery) lines. On a reload, an unchanged line keeps running as
+/// it is. A changed line inherits the discovered servers of the old line at the same position.
 pub(super) fn discoveries(
     config: &Config,
     proxy: &model::Proxy,
@@ -182,9 +182,8 @@ pub(super) fn is_unchanged(known: &Server, line: &ServerLine, id: u32) -> bool {
     known.id == id && canonical_text(&known.config) == canonical_text(line)
 }
 
-/// Returns true if the running server `known` can keep its current address when a reload replaces its
-/// configuration with `line`. That is never so for a hostname without `resolvers`, which every reload
-/// resolves again.
+/// Returns whether the running server `known` can keep its address when a reload changes its configuration to
+/// `line`. Always `false` for a hostname without `resolvers`, because every reload resolves it again.
 pub(super) fn keeps_address(known: &Server, line: &ServerLine) -> bool {
     let follows_name = |line: &ServerLine| line.resolve.resolvers.clone();
     let is_name = matches!(line.address, Address::Inet { host: Host::Name(_), .. });
@@ -208,9 +207,9 @@ fn restore(plan: &Plan) {
     saved.iter().for_each(|(saved, server)| saved.restore(server));
 }
 
-/// On a reload, transfers runtime state from the old compiled configuration (`previous`) to the new one
-/// (`plan`). Applies changed settings to the objects that both share, and lets each rebuilt server inherit
-/// from the old server of the same name. This cannot fail.
+/// Completes a reload by transferring runtime state from the old configuration (`previous`) to the new one
+/// (`plan`). Reused objects, such as `maxconn` limiters, get their new settings. Each rebuilt server inherits
+/// the state of the old server with the same name. This cannot fail.
 pub fn succeed(previous: &Plan, plan: &Plan) {
     if plan.maxconn != previous.maxconn {
         plan.connections.set_max(plan.maxconn);
@@ -257,8 +256,8 @@ pub fn succeed(previous: &Plan, plan: &Plan) {
     for server in all_servers(previous) {
         server.retired.store(!kept.contains(&server.uid), Relaxed);
     }
-    // A runtime API command may have deleted a server after the new configuration was compiled. Clear the
-    // deleted flag, because the new configuration declares that server.
+    // A `del server` command may have run while the reload was in progress. Clear the deleted flag
+    // (`retired`) on every server that the new configuration declares.
     all_servers(plan).iter().for_each(|server| server.retired.store(false, Relaxed));
     inherit_lists(previous, plan);
     link_tracking(plan);
@@ -286,8 +285,8 @@ fn link_tracking(plan: &Plan) {
         server.set_trackers(trackers.remove(&server.uid).unwrap_or_default());
         server.set_tracked(tracked.get(&server.uid).map(|leader| Arc::clone(leader)));
     }
-    // Copy each tracked server's state to its trackers until nothing changes. Each round advances at least
-    // one link along a `track` chain, which bounds the number of rounds.
+    // Copy each tracked server's state to the servers that track it, and repeat until nothing changes.
+    // Repeating handles chains (A tracks B, B tracks C), which need at most one round per `track` option.
     for _ in 0..plan.tracking.len() {
         let changes =
             plan.tracking.iter().filter(|(follower, leader)| follower.copy_tracked_state(leader)).count();
@@ -315,7 +314,7 @@ fn configure(plan: &Plan) {
     plan.backends.load().iter().for_each(|backend| configure_backend(backend));
 }
 
-/// Applies a backend's settings to the server pool that its servers share.
+/// Passes a backend's `fullconn`, redispatch and alert settings to its server pool (`farm`).
 pub(super) fn configure_backend(backend: &Backend) {
     let redispatch = backend.options.redispatch.is_some_and(|interval| interval != 0);
     backend.farm.configure(backend.fullconn, redispatch, &backend.announcer);

@@ -231,8 +231,8 @@ fn a_refused_plan_leaves_no_trace() {
         let exchange = old.checks.exchange();
         exchange.var(key).map(crate::sample::Sample::into_owned)
     };
-    // `wrong` compiles a new configuration as a reload would, and returns whether that fails. The result is
-    // never activated, so even a valid configuration must leave the running state untouched.
+    // `wrong` compiles a new configuration as a reload would, but never activates it. It returns `true` on a
+    // compile error. Neither outcome may change the running configuration.
     let wrong = |new: String| testing::plan(&new, Some(&old)).is_err();
     let set = text.replace("int(1)", "int(2)");
     assert!(!wrong(set.clone()));

@@ -6,7 +6,7 @@ use haproxy_cfg_parser::model::{Config, Level, Mode, Place, Proxy};
 pub(super) struct Difference {
     /// The heading in the `lb -c` report.
     pub(super) subject: &'static str,
-    /// A description of the difference and how to restore the earlier behaviour.
+    /// Describes the difference, and how to configure lb to behave like HAProxy 3.2.
     pub(super) text: &'static str,
     /// Finds the affected configuration lines.
     pub(super) places: fn(&Config) -> Vec<Place>,

@@ -59,8 +59,8 @@ pub fn gaps(config: &Arc<Config>, world: &dyn World) -> Vec<Gap> {
             Gap { kind, subject, reason: reason.into(), word: word.name, place: used.place }
         })
         .collect();
-    // Compiling the configuration below reports unsupported keywords again. Index the ones already found,
-    // so that those duplicates can be skipped.
+    // `values` below compiles the configuration, which reports the same unsupported keywords again. Record
+    // the keywords already found on each line, so that the duplicates can be skipped.
     let mut known: HashMap<Place, Vec<String>> = HashMap::new();
     for gap in &gaps {
         known.entry(gap.place.clone()).or_default().push(format!("{}'", gap.word));

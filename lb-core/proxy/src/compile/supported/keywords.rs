@@ -3,7 +3,8 @@
 /// A section name, as in [`haproxy_cfg_parser::tables::Row::section`], with a list of its keywords.
 pub(super) type KeywordList = (&'static str, &'static [&'static str]);
 
-/// Directives that the engine implements. Each module lists its own.
+/// Directives that lb's core implements. Extension modules, such as the cache, list their directives
+/// separately.
 pub(super) const FULL: &[KeywordList] = &[
     ("global", GLOBAL),
     ("proxy", PROXY),

@@ -23,8 +23,8 @@ use std::collections::HashSet;
 /// The level of support for a configuration keyword.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Support {
-    /// The keyword is implemented, or it is harmless because it only takes effect together with another
-    /// keyword that lb rejects.
+    /// The keyword is implemented. Also used for a keyword that has no effect without an unsupported feature,
+    /// such as `lua-prepend-path` without Lua.
     Full,
     /// The keyword tunes HAProxy internals or requests behaviour that lb always has. It is ignored
     /// with a notice.
@@ -95,7 +95,7 @@ fn subject(class: Class, section: &str, name: &str) -> &'static str {
     if is_ring_server { reason::RING_SERVER.subject } else { reason::of(class, section, name).subject }
 }
 
-/// Returns true for sections whose servers carry lb's internal traffic rather than client traffic.
+/// Returns whether `section` is `ring` or `peers`, whose `server` lines do not receive client traffic.
 fn has_internal_servers(section: &str) -> bool {
     matches!(section, "ring" | "peers")
 }

@@ -10,8 +10,8 @@ pub(super) const BIND: &[&str] = &[
     "expose-fd",
     "gid",
     "group",
-    // `guid-prefix` gives listeners the GUIDs under which their counters are saved in the stats file.
-    // Listeners only have counters to save if `option socket-stats` is set.
+    // `guid-prefix` names a listener's counters in the stats file. It only has an effect with
+    // `option socket-stats`.
     "guid-prefix",
     "id",
     "interface",
@@ -198,7 +198,8 @@ pub(super) const SERVER_TLS: &[&str] = &[
 /// Implemented options of `server` lines in rings and peers, in addition to the TLS options.
 pub(super) const RING_SERVER: &[&str] = &["log-proto", "socks4", "source", "tcp-ut"];
 
-/// Health check and balancing options, which HAProxy accepts on a peer without effect.
+/// Health check and load-balancing options. HAProxy accepts them on a `server` line in a `peers` section, but
+/// ignores them.
 pub(super) const IGNORED_PEER: &[&str] = &[
     "addr",
     "agent-addr",

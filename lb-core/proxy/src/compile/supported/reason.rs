@@ -2,7 +2,8 @@
 
 use haproxy_cfg_parser::model::Class;
 
-/// The set of keywords to which a pattern applies.
+/// Restricts an entry of `REASONS` to certain keywords, such as `bind` options or the keywords of one
+/// section.
 #[derive(Clone, Copy)]
 enum Scope {
     Any,
@@ -32,8 +33,8 @@ pub(super) const RING_SERVER: Reason = Reason {
     text: "ring servers and peers support only the options for TCP, TLS and UNIX socket connections",
 };
 
-/// The reason why a group of keywords is unsupported, as (scope, keyword patterns, heading in the `lb -c`
-/// report, explanation).
+/// An entry of `REASONS`, which explains why some keywords are unsupported. The fields are the scope, the
+/// keyword patterns, the heading in the `lb -c` report, and the explanation.
 type ReasonEntry = (Scope, &'static [&'static str], &'static str, &'static str);
 
 /// Rejection reasons; the first matching entry wins. A pattern matches a whole keyword, a prefix

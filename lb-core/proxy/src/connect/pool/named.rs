@@ -1,11 +1,12 @@
-//! Idle connections that only requests with the same reuse key may use. The key covers the client
-//! identity and the destination.
+//! Idle server connections, grouped by reuse key. The key encodes a connection's PROXY header, addresses and
+//! pool name. A request may only reuse a connection whose key equals its own.
 
 use super::{Idle, Wanted, uncount};
 use crate::server::Server;
 use std::collections::HashMap;
 
-/// Keyed idle connections of one server on one thread. Each list ends with the most recently used.
+/// One thread's idle connections to one server, grouped by reuse key. Within a group, the most recently used
+/// connection is last.
 #[derive(Debug, Default)]
 pub(super) struct NamedPool {
     by_name: HashMap<Box<[u8]>, Vec<Idle>>,
