@@ -51,7 +51,8 @@ pub struct Peer {
     /// TLS server name (SNI) to send.
     #[doc(hidden)]
     pub sni: Option<String>,
-    /// Table shard that the peer holds and receives; 0 means all entries.
+    /// The peer's `shard` setting. The peer receives only the stick table entries of that shard, or all
+    /// entries if it is 0.
     #[doc(hidden)]
     pub shard: i32,
     state: Mutex<State>,

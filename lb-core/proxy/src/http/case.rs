@@ -7,7 +7,7 @@ use std::collections::HashMap;
 pub struct Cases(HashMap<Box<[u8]>, Box<[u8]>>);
 
 impl Cases {
-    /// Builds the map from names in their desired spelling.
+    /// Builds the map from header names written in the desired case, such as `Content-Length`.
     pub fn new<'n>(names: impl Iterator<Item = &'n [u8]>) -> Self {
         Self(names.map(|name| (name.to_ascii_lowercase().into(), name.into())).collect())
     }

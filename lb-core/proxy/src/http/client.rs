@@ -64,15 +64,17 @@ pub(super) struct Received {
 }
 
 impl Received {
-    /// Returns the TCP session state that the first exchange inherits.
+    /// Returns the variables, captures and other results of `tcp-request content` rules, which the first HTTP
+    /// request inherits.
     #[cold]
     pub(super) fn into_prelude(self) -> Option<InheritedState> {
         self.prelude
     }
 }
 
-/// State that an HTTP exchange takes over, either from the content rules of a TCP session or from the
-/// request that it is a background copy of.
+/// Variables, captures and other rule results that an HTTP request starts with. After an upgrade from TCP to
+/// HTTP, they come from `tcp-request content` rules. For a background copy of a request, they come from the
+/// original request.
 pub(crate) struct InheritedState {
     vars: Box<Vars>,
     tracked: Tracked,
@@ -104,7 +106,8 @@ impl InheritedState {
         (exchange.session, prelude)
     }
 
-    /// Copies the state of `exchange` for a background request whose first filter state is `state`.
+    /// Copies the variables, captures and other rule results of `exchange` for a background copy of its
+    /// request. The copy starts with one filter, `id`, whose data is `state`.
     pub(super) fn of_fork(
         exchange: &Exchange,
         id: FilterId,
@@ -126,7 +129,8 @@ impl InheritedState {
         }
     }
 
-    /// Moves the state into `exchange`, and returns the rules that must not run again.
+    /// Moves the inherited variables, captures and other rule results into `exchange`. Returns which rules
+    /// have already run and must be skipped.
     #[cold]
     pub(super) fn apply_to(self, exchange: &mut Exchange) -> Skipped {
         exchange.filters = self.filters;
@@ -143,7 +147,7 @@ impl InheritedState {
 
 /// Starts the task of an accepted connection.
 pub fn spawn(arrival: Arrival) {
-    // Boxed because a task reserves space for its arguments for its whole lifetime.
+    // Box `arrival` to keep the task small. A future reserves space for its arguments until it ends.
     tokio::spawn(run(Box::new(arrival)));
 }
 
@@ -194,7 +198,7 @@ impl Client {
         self.keeps_idle = Some(frontend.keeps_idle);
     }
 
-    /// Attaches the state that the first exchange inherits.
+    /// Sets the variables, captures and other rule results that the connection's first request starts with.
     pub(crate) fn with_inherited_state(mut self, prelude: InheritedState) -> Self {
         let received =
             self.received.get_or_insert_with(|| Box::new(Received { bytes: Buffer::none(), prelude: None }));
@@ -202,8 +206,8 @@ impl Client {
         self
     }
 
-    /// Serves requests until the connection closes or, for a connection to a VIP, this node's lease on that
-    /// VIP (`tenure`) ends.
+    /// Serves requests until the connection closes. On a connection to a VIP, also stops when this node's
+    /// lease on the VIP (`tenure`) ends.
     // Not an `async fn`, because its future would hold two copies of `self` and so enlarge every
     // connection's task.
     pub(crate) fn serve(self, tenure: Option<LeaseTerm>) -> impl Future<Output = ()> + Send {
@@ -238,7 +242,8 @@ impl Client {
         }
     }
 
-    /// Turns this connection into a reverse HTTP server connection. Closes it if it is not HTTP/2.
+    /// Hands this connection over to reverse HTTP, where lb sends requests to the peer that connected. Closes
+    /// the connection if it is not HTTP/2.
     #[cold]
     fn attach(self, attachment: Attachment, tenure: Option<LeaseTerm>) {
         let is_multiplexed = self.is_multiplexed();
@@ -272,7 +277,8 @@ impl Client {
         })
     }
 
-    /// Returns whether `received` may be the start of an allowed HTTP/2 preface.
+    /// Returns whether the client may be starting cleartext HTTP/2: it is allowed on this connection, and
+    /// `received` matches the HTTP/2 preface so far.
     fn may_begin_h2(&self, received: &Buffer) -> bool {
         let bytes = received.filled();
         (bytes.starts_with(PREFACE) || is_part_of_preface(bytes)) && self.allows_h2c()
@@ -290,8 +296,8 @@ impl Client {
         received.filled().starts_with(PREFACE)
     }
 
-    /// Serves requests after the idle connection was woken. Returns `None` if the exchange was cancelled
-    /// because `hard-stop-after` expired or the VIP lease ended.
+    /// Handles the event `wake` on an idle connection, usually by serving the requests that have arrived.
+    /// Returns `None` if a request was cancelled because `hard-stop-after` expired or the VIP lease ended.
     async fn step(&mut self, wake: Wake, tenure: Option<&LeaseTerm>) -> Option<After> {
         if let Some(session) = &self.session {
             current::refresh_unless(&mut self.plan, || session.listener.is_closing());
@@ -321,9 +327,9 @@ fn is_part_of_preface(bytes: &[u8]) -> bool {
     bytes.len() < PREFACE.len() && PREFACE.starts_with(bytes)
 }
 
-/// Tries to read from the client without waiting. Returns `false` if nothing has arrived, so that the
-/// caller can release the buffers of a silent connection. This is needed because the runtime reports a new
-/// socket as readable until its first read. An EOF or error is left for the next read to report.
+/// Reads from the client without waiting. Returns `false` if nothing has arrived, so that the caller can
+/// release its buffers. This can happen because the runtime reports every new socket as readable. An EOF or
+/// error is left for the next read to report.
 async fn try_read(client: &mut Client, work: &mut Work) -> bool {
     if let Some(received) = &mut client.received
         && !received.bytes.is_empty()
@@ -342,7 +348,8 @@ async fn try_read(client: &mut Client, work: &mut Work) -> bool {
     .await
 }
 
-/// Boxes the exchange future outside the task's state, which keeps an idle connection small.
+/// Returns the future of `serve` on the heap. Stored inline, it would enlarge the task of every idle
+/// connection.
 fn boxed<'a>(
     client: &'a mut Client,
     work: &'a mut Work,
@@ -367,7 +374,8 @@ async fn wait_for_request(client: &mut Client, tenure: Option<&LeaseTerm>) -> Wa
     if client.received.as_ref().is_some_and(|received| !received.bytes.is_empty()) {
         return Wake::Readable;
     }
-    // A reload wakes the task so that a long-idle connection does not keep the old plan alive.
+    // Switch to the new configuration after a reload, so that an idle connection does not keep the old one in
+    // memory. Every reload wakes this task for that purpose.
     let plan_changed = current::refresh_unless(&mut client.plan, || session.listener.is_closing());
     let keeps_idle = match client.keeps_idle.take() {
         Some(keeps_idle) if !plan_changed => keeps_idle,
@@ -381,7 +389,7 @@ async fn wait_for_request(client: &mut Client, tenure: Option<&LeaseTerm>) -> Wa
                     client.deadline.after(client.idle_since, wait);
                     keeps_idle
                 }
-                // A reload changed the frontend's mode.
+                // A reload changed the frontend's `mode`, so close the connection.
                 Some(None) => return Wake::Stopping,
                 None => false,
             }
@@ -394,8 +402,8 @@ async fn wait_for_request(client: &mut Client, tenure: Option<&LeaseTerm>) -> Wa
         if tenure.is_some_and(LeaseTerm::is_over) {
             return Poll::Ready(Wake::Stopping);
         }
-        // Most wake-ups are caused by incoming data, so report the socket as readable after any wake-up. If
-        // the read finds no data, the next call checks for a timeout or shutdown.
+        // After any wake-up, assume that data has arrived, which is the usual cause. If the read then finds
+        // none, `wait_for_request` is called again and checks for a timeout or shutdown.
         if has_waited || client.link.poll_read_ready(cx).is_ready() {
             return Poll::Ready(Wake::Readable);
         }
@@ -404,9 +412,8 @@ async fn wait_for_request(client: &mut Client, tenure: Option<&LeaseTerm>) -> Wa
         }
         let is_closing = listener.is_closing();
         let stops = ((is_closing || phase() >= Phase::Draining) && !keeps_idle) || phase() == Phase::Stopped;
-        // During a soft stop, close idle keep-alive connections, but keep waiting for a new connection's
-        // first request until `hard-stop-after`. Clients retry a request after a close only on a reused
-        // connection.
+        // A soft stop closes idle keep-alive connections. A new connection may still send its first request
+        // until `hard-stop-after`, because clients do not retry when a new connection is closed.
         if (!first && stops) || (is_closing && current::has_ended(generation)) {
             return Poll::Ready(Wake::Stopping);
         }
@@ -424,8 +431,8 @@ mod tests {
         size_of::<F>()
     }
 
-    /// Limits the size of a connection's task. Together with the session and the runtime's overhead, that
-    /// size is the memory cost of an idle connection.
+    /// Checks that a connection's future stays small. Every idle connection costs this much memory, plus its
+    /// session and the runtime's overhead.
     #[test]
     fn the_task_of_a_connection_is_small() {
         assert!(size(run) <= 384, "{} bytes", size(run));

@@ -74,8 +74,8 @@ pub(super) fn serve(client: Client, tenure: Option<LeaseTerm>) -> Pin<Box<dyn Fu
     }
 }
 
-/// Converts a client connection to HTTP/2. Returns `None` if `client` has no socket of its own (it is
-/// itself an HTTP/2 stream) or its session is in use by an exchange.
+/// Converts a client connection to HTTP/2. Returns `None` if `client` is already an HTTP/2 stream, or if a
+/// running request holds its session.
 fn begin(client: Client, tenure: Option<LeaseTerm>) -> Option<H2Client> {
     let Client { link: Link::Own(io), deadline, session: Some(mut session), plan, received, woken, .. } =
         client
@@ -87,8 +87,8 @@ fn begin(client: Client, tenure: Option<LeaseTerm>) -> Option<H2Client> {
         input = take_large();
         input.fill(received.bytes.filled());
     }
-    // Start the request count at 1 or more, so that no HTTP/2 stream is treated as the connection's first
-    // request (as by `http-reuse safe` and `http_first_req`).
+    // No HTTP/2 stream may count as the connection's first request, so start the count at 1 or more. This
+    // affects `http-reuse safe` and `http_first_req`.
     session.requests = session.requests.max(1);
     let shared = match session.listener.reverse_http {
         // Reverse HTTP: lb opened this connection, but acts as the HTTP/2 server.
@@ -230,8 +230,8 @@ impl H2Client {
         Poll::Ready(true)
     }
 
-    /// Arms the timeout that applies to this HTTP/2 connection. Returns `Ready` when it expires, because
-    /// the client has been idle, or has not read pending output, for too long.
+    /// Arms this HTTP/2 connection's timeout and returns `Ready` when it expires. The timeout runs while the
+    /// connection is idle or the client is not reading pending output.
     fn poll_timeout(&mut self, cx: &mut Context<'_>, is_written: bool) -> Poll<()> {
         let timeouts = Listener::look(&mut self.session.listener, |frontend| frontend.timeouts);
         let Timeouts { client, http_keep_alive, http_request, .. } = timeouts.unwrap_or_default();
@@ -297,8 +297,8 @@ impl H2Client {
             let mut exchange = Exchange::new(self.session.clone(), frontend, times);
             (exchange.termination.cause, exchange.termination.phase) = (Cause::Proxy, Phase::Request);
             exchange.count_tracked(&[(Event::Request, 1), (Event::Error, 1)]);
-            // The `peeked` field holds raw bytes for TCP content rules. Setting it, even to an empty
-            // buffer, marks the exchange as having no valid HTTP request.
+            // Setting `peeked` marks the exchange as having no valid HTTP request, as in a TCP session.
+            // HTTP sample fetches in the log format then return no value.
             exchange.peeked = Some(Box::new(Peeked::new(Buffer::none())));
             log::emit(&exchange, Instant::now(), &mut Vec::new());
         }

@@ -19,7 +19,8 @@ pub(super) struct PrivatePool(Arc<Mutex<Vec<PrivateEntry>>>);
 
 struct PrivateEntry {
     connection: Private,
-    /// Reuse key (see [`crate::connect::reuse_key`]). Empty if any request may use the connection.
+    /// Key that a request must match to reuse the connection, built by [`crate::connect::reuse_key`]. Empty
+    /// if any request may use the connection.
     name: Box<[u8]>,
     /// Whether the server requested connection-level authentication (NTLM, Negotiate).
     has_connection_auth: bool,
@@ -53,8 +54,8 @@ impl PrivatePool {
         entry.map(|entry| Arc::clone(&entry.connection.server))
     }
 
-    /// Takes an idle connection to `server` whose reuse key is `name`. The returned flag is true if the
-    /// connection itself is authenticated (NTLM or Negotiate).
+    /// Takes an idle connection to `server` that was stored under the key `name`. Also returns whether the
+    /// connection uses NTLM or Negotiate authentication.
     pub(super) fn take(&self, server: &Arc<Server>, name: &[u8]) -> Option<(Io, bool)> {
         let suits =
             |entry: &PrivateEntry| Arc::ptr_eq(&entry.connection.server, server) && *entry.name == *name;

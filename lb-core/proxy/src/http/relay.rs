@@ -21,15 +21,15 @@ use std::io::{self, IoSlice};
 use std::task::{Context, Poll};
 use std::time::Instant;
 
-/// Maximum number of body bytes that are copied after the head so that both fit one plain write.
+/// Largest payload that is copied into the message head's buffer, so that one write sends both.
 const MAX_COALESCED_LEN: usize = 4096;
 
 /// Event that a blocked body transfer (`Pump`) is waiting for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Waiting {
-    /// Data from the sender.
+    /// Waiting for the sender to send more data.
     Read,
-    /// Write capacity at the receiver.
+    /// Waiting for the receiver's connection to become writable.
     Write,
 }
 
@@ -86,11 +86,11 @@ pub struct Pump {
     pub taken: u64,
     /// Bytes written to the receiver.
     pub written: u64,
-    /// Value of `taken` (the bytes consumed from the sender) when a read last blocked. An immediate TCP ACK
-    /// is sent only if more data has arrived since then.
+    /// Number of bytes consumed from the sender when a read last blocked. It prevents sending another
+    /// immediate TCP ACK when no new data has arrived.
     acknowledged: u64,
-    /// Body size as HAProxy counts it: the data, the trailers' names and values, and one for the
-    /// end of a chunked body.
+    /// Body size for logs and statistics, counted as in HAProxy. It includes the payload and the names and
+    /// values of trailers. The end of a chunked body counts as one byte.
     pub counted_size: u64,
 }
 
@@ -124,7 +124,8 @@ impl Pump {
         }
     }
 
-    /// Preserves the bytes after the body, which may be a client's pipelined request.
+    /// Makes the transfer keep any bytes that it reads past the end of the body. They may be the client's
+    /// next pipelined request.
     #[inline(always)]
     pub fn keeping_surplus(mut self) -> Self {
         self.keeps_surplus = true;
@@ -242,9 +243,9 @@ impl Pump {
         }
     }
 
-    /// Sends an immediate TCP ACK so that the sender does not stall mid-message on a delayed ACK. If the
-    /// body is delimited by closing the connection, this is done only once, after the head: later on, there
-    /// may be no more data to wait for.
+    /// Sends an immediate TCP ACK, so that a delayed ACK does not stall the sender in the middle of a
+    /// message. A close-delimited body gets only one such ACK, after the head, because lb cannot tell whether
+    /// more data will follow.
     #[inline]
     fn quick_ack(&mut self, from: &impl End) {
         let before = std::mem::replace(&mut self.acknowledged, self.taken);
@@ -262,9 +263,8 @@ impl Pump {
             && long < LARGE_BUFFER as u64
             && match self.body.remaining() {
                 Some(left) => left > long,
-                // Body of unknown length. Do not use the large buffer for a chunked request: a large read
-                // could include more bytes of the next pipelined request than the regular buffer can hold
-                // afterwards.
+                // The body's length is unknown. A chunked request never gets the large buffer: one read could
+                // take in so many pipelined bytes that they would not fit back into the regular buffer.
                 None => self.taken > 2 * long && (!self.keeps_surplus || self.body.ends_at_close()),
             }
     }
@@ -284,16 +284,17 @@ impl Pump {
     /// Returns the large buffer to the pool and puts the sender's regular buffer back in its place.
     fn restore_buffer(&mut self, buffer: &mut Buffer) {
         if let Some(mut own) = self.saved_buffer.take() {
-            // Copy any bytes received after the end of the body from the large buffer to the regular one.
-            // Those from a client (a pipelined request) always fit. Those from a server are invalid, so
-            // losing some is harmless.
+            // Move any bytes that follow the body into the regular buffer. A client's extra bytes are a
+            // pipelined request and always fit. A server's extra bytes are invalid, so losing some is
+            // harmless.
             own.clear();
             own.fill(buffer.filled());
             give_large(std::mem::replace(buffer, own));
         }
     }
 
-    /// Decodes the buffered input and prepares the next data and its output framing.
+    /// Decodes the body bytes in `buffer` and queues the payload for writing. Adds chunk framing if the
+    /// output is chunked.
     pub fn prepare(&mut self, buffer: &mut Buffer) -> Result<(), PumpError> {
         // `before` holds output that precedes the payload, such as the message head. Clear it once all of
         // it has been sent.
@@ -351,7 +352,8 @@ impl Pump {
         Ok(())
     }
 
-    /// Queues the last chunk. Trailers are rare, so they get a separate write.
+    /// Queues the zero-length chunk that ends the body. `data` is true if a data chunk precedes it. Any
+    /// trailers follow in a separate write, since they are rare.
     fn finish_chunks(&mut self, data: bool) {
         self.after = match (data, self.trailers.is_empty()) {
             (true, true) => b"\r\n0\r\n\r\n",
@@ -376,7 +378,7 @@ impl Pump {
         self.trailers.clear();
     }
 
-    /// Appends a small payload to the head, because the kernel handles one buffer faster than a
+    /// Copies a small payload to the end of the message head's buffer. Writing one buffer is faster than a
     /// vectored write.
     #[inline]
     fn coalesce(&mut self, buffer: &mut Buffer) {

@@ -14,19 +14,19 @@ pub struct Work {
     pub server: Buffer,
     /// Bytes about to be sent.
     pub out: Vec<u8>,
-    /// Reusable allocations of the exchange. `None` while a running exchange owns them.
+    /// Allocations that each request reuses, such as its header lists. `None` while a request is using them.
     pub parts: Option<Parts>,
 }
 
 /// Maximum number of `Work` values, including their buffers, pooled per thread.
 const MAX_POOLED_SETS: usize = 128;
 
-/// Maximum size of the per-thread pools of bufferless `Work` values and of buffer pairs. The limit is high
-/// because one HTTP/2 client may have a hundred concurrent requests; unused entries are freed within a
-/// second.
+/// Maximum number of entries in each of the `BARE` and `SPARE` pools. The limit is high because one HTTP/2
+/// client may have a hundred concurrent requests. Unused entries are freed within a second.
 const MAX_POOLED_PARTS: usize = 1024;
 
-/// Free list that tracks its minimum length since the last [`trim`].
+/// Pool of reusable values. It tracks its minimum length since the last [`trim`], which shows how many values
+/// stayed unused.
 struct FreeList<T> {
     ready: Vec<T>,
     low_water_mark: usize,
@@ -66,7 +66,8 @@ thread_local! {
     static FREE: RefCell<FreeList<Box<Work>>> = const { RefCell::new(FreeList::new()) };
     /// Pool of `Work` values without buffers.
     static BARE: RefCell<FreeList<Box<Work>>> = const { RefCell::new(FreeList::new()) };
-    /// Pool of (client, server) buffer pairs, which HTTP exchanges give back while they wait for data.
+    /// Pool of unused read buffers, in (client, server) pairs. Requests put their buffers here while they
+    /// wait for data.
     static SPARE: RefCell<FreeList<(Buffer, Buffer)>> = const { RefCell::new(FreeList::new()) };
     static LARGE: RefCell<Vec<Buffer>> = const { RefCell::new(Vec::new()) };
     static IN_USE: Cell<usize> = const { Cell::new(0) };
@@ -88,9 +89,8 @@ pub fn take(bufsize: usize) -> Box<Work> {
     }
 }
 
-/// Takes a `Work` (the working memory of one HTTP exchange) without buffers from the thread's pool;
-/// [`Work::resume`] adds them. This keeps a burst of HTTP/2 requests from holding buffers before their
-/// tasks run.
+/// Takes a `Work` without buffers from the thread's pool. [`Work::resume`] adds the buffers later, so that
+/// HTTP/2 requests hold none until their tasks start.
 #[inline]
 pub fn take_bare() -> Box<Work> {
     IN_USE.set(IN_USE.get() + 1);
@@ -107,7 +107,7 @@ pub fn give_bare(mut work: Box<Work>) {
     IN_USE.set(IN_USE.get().saturating_sub(1));
     let client = std::mem::replace(&mut work.client, Buffer::none());
     let server = std::mem::replace(&mut work.server, Buffer::none());
-    // A `Work` that is paused, or was never given buffers, has no buffers to return.
+    // The buffers may have been released already, or never allocated.
     if server.capacity() > 0 {
         release_buffers(client, server);
     }
@@ -138,9 +138,11 @@ impl Work {
         release_buffers(client, std::mem::replace(&mut self.server, Buffer::none()));
     }
 
-    /// Returns empty buffers to the thread's pool while the HTTP exchange waits, until
-    /// [`Self::ensure_buffers`] is called. Does nothing on a thread with few exchanges, where this would
-    /// save no memory because the pool would keep the buffers allocated.
+    /// Moves the empty read buffers to the thread's pool while the request waits. [`Self::ensure_buffers`]
+    /// gets them back.
+    ///
+    /// Does nothing on a thread with few requests. No memory would be saved there, because the buffers would
+    /// only sit in the pool.
     #[inline]
     pub fn release_idle_buffers(&mut self, bufsize: usize) {
         let is_free = |buffer: &Buffer| buffer.is_empty() && buffer.capacity() == bufsize;
@@ -158,7 +160,8 @@ impl Work {
         }
     }
 
-    /// Restores both buffers to `bufsize` bytes, keeping the client's data.
+    /// Undoes [`Self::pause`]: takes two buffers of `bufsize` bytes from the pool. Bytes already received
+    /// from the client are kept.
     pub fn resume(&mut self, bufsize: usize) {
         let (client, server) = buffers(bufsize);
         let small = std::mem::replace(&mut self.client, client);
@@ -191,7 +194,7 @@ pub fn pooled() -> (usize, usize) {
     (FREE.with_borrow(|free| free.ready.len()), LARGE.with_borrow(Vec::len))
 }
 
-/// Returns the number of `Work` values that this thread's exchanges are using.
+/// Returns the number of `Work` values in use on this thread. Each running request holds one.
 pub fn in_use() -> usize {
     IN_USE.get()
 }

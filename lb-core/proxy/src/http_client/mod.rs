@@ -39,7 +39,7 @@ const MAX_REDIRECTS: usize = 5;
 #[doc(hidden)]
 pub struct Settings {
     pub(crate) names: NameSources,
-    /// `httpclient.timeout.connect`: limit per address, including the TLS handshake.
+    /// `httpclient.timeout.connect`: time allowed to connect to one IP address, including the TLS handshake.
     pub(crate) connect_timeout: Duration,
     /// `httpclient.retries`: how many more times to try all of a host's addresses after each of them has
     /// failed once.
@@ -73,8 +73,8 @@ fn settings() -> Arc<Settings> {
     SETTINGS.with_borrow(Arc::clone)
 }
 
-/// Resolves a host name with the same sources as outbound HTTP requests. Returns no addresses if the name
-/// is unknown.
+/// Resolves a host name in the same way as for lb's own HTTP requests. Returns no addresses if the name is
+/// unknown.
 #[doc(hidden)]
 pub async fn resolve(host: &str) -> Vec<IpAddr> {
     let settings = settings();

@@ -9,7 +9,8 @@ use std::sync::Arc;
 /// Limit on the search domains of `resolv.conf`.
 const MAX_SEARCH_DOMAINS: usize = 6;
 
-/// The sources of addresses, in the order in which they are consulted.
+/// Settings for resolving host names. A lookup tries the hosts file, then the `resolvers` section, then the C
+/// library.
 #[derive(Debug)]
 pub(crate) struct NameSources {
     hosts: HashMap<String, Vec<IpAddr>>,
@@ -32,7 +33,7 @@ impl Default for NameSources {
 }
 
 impl NameSources {
-    /// Builds the sources from the contents of `/etc/hosts` and `/etc/resolv.conf`.
+    /// Builds the name resolution settings from the contents of `/etc/hosts` and `/etc/resolv.conf`.
     pub(crate) fn new(hosts_file: &str, resolv_conf: &str) -> Self {
         let mut hosts: HashMap<String, Vec<IpAddr>> = HashMap::new();
         for line in hosts_file.lines() {

@@ -103,7 +103,8 @@ impl Lines {
     }
 }
 
-/// Describes a Pingora error for the log. Pingora's own text may quote the peer's bytes.
+/// Describes a Pingora error for the log. Pingora's own message is not used, because it may contain raw bytes
+/// from the server.
 pub(super) fn describe(error: &Error) -> String {
     match error.etype() {
         ErrorType::ConnectionClosed => {

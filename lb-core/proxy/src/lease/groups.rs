@@ -45,9 +45,8 @@ impl ListenLeases {
         self.all().map(|permit| permit.running().1).sum()
     }
 
-    /// Waits until any VIP group gains or loses its listen lease, then returns each group's lease term
-    /// number (`None` while the lease is not granted). `seen` holds the numbers that the caller last
-    /// observed.
+    /// Waits until this node gains or loses the lease of any VIP group. Returns each group's lease term
+    /// number, or `None` for a lease that is not granted. `seen` is the result of the previous call.
     #[doc(hidden)]
     pub async fn terms_changed(&self, seen: &[Option<u64>]) -> Vec<Option<u64>> {
         let seen = seen.iter().copied().chain(std::iter::repeat(None));

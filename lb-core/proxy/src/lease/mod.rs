@@ -42,8 +42,8 @@ struct Inner {
     origin: Instant,
     /// Expiry time in nanoseconds since `origin`, or 0 if the lease is revoked.
     until: AtomicU64,
-    /// Number of the current lease term (an uninterrupted period in which the lease is granted). It
-    /// increases with each new term, so that a reader detects an interruption that it did not observe.
+    /// Counter that increases each time the lease is granted after a gap. Comparing two readings shows
+    /// whether the lease was lost in between.
     number: AtomicU64,
     /// Signals grants and revocations. Expiry is not signalled; waiters use a timer for it.
     changes: watch::Sender<()>,
@@ -53,8 +53,8 @@ struct Inner {
     sockets: Mutex<Vec<Weak<Socket>>>,
     /// Sockets that start listening when the lease is granted, each with its backlog.
     waiting: Mutex<Vec<(Weak<Socket>, i32)>>,
-    /// Sockets bound to a wildcard address, each with those VIPs of this lease on which it accepts
-    /// connections.
+    /// Sockets bound to a wildcard address such as `0.0.0.0`. Each is paired with the VIPs of this lease that
+    /// it serves.
     shared: Mutex<Vec<(Weak<SharedSocket>, Vec<IpAddr>)>>,
     /// Numbers of open client connections on the lease's VIPs, counted by their `LeaseTerm` guards: those
     /// accepted before a handover drain began, and those accepted during it.
@@ -102,8 +102,8 @@ impl ListenLease {
         }
     }
 
-    /// Calls `listen` on every bound socket that is waiting for this lease. This is not left to the traffic
-    /// threads, because clients may connect before those threads learn that the lease is granted.
+    /// Calls `listen` on every socket that is waiting for this lease. Doing so here, during the grant, lets
+    /// clients connect even before the traffic threads notice the lease.
     fn start_listening(&self) {
         let mut sockets = self.0.sockets.lock().unwrap_or_else(PoisonError::into_inner);
         let waiting = self.0.waiting.lock().unwrap_or_else(PoisonError::into_inner);
@@ -148,8 +148,8 @@ impl ListenLease {
         self.0.changes.send_replace(());
     }
 
-    /// Starts listening on `socket` under this lease; the socket stays registered while the result
-    /// is alive. Returns `None` if the lease is not granted or is refusing connections.
+    /// Starts listening on `socket`. Returns `None` if the lease is not granted or is refusing connections.
+    /// While the returned handle exists, revoking the lease stops the socket from listening.
     ///
     /// # Errors
     /// Fails if the address is in use or the descriptor cannot be duplicated.
@@ -168,8 +168,8 @@ impl ListenLease {
         Ok(Some(kept))
     }
 
-    /// Starts draining the VIPs for a handover: their connections should close early, and connections
-    /// accepted from now on are counted separately.
+    /// Starts draining the VIPs before they move to another node. Open connections are asked to close early.
+    /// Connections accepted from now on are counted separately from older ones.
     pub fn part(&self) {
         self.0.parts.store(true, Ordering::Release);
     }
@@ -207,8 +207,8 @@ impl ListenLease {
         }
     }
 
-    /// Registers a socket that is bound to a wildcard address and so also receives connections to this
-    /// lease's VIPs `ips`. The registration lasts as long as the socket.
+    /// Records that the wildcard socket `socket` serves this lease's VIPs `ips`, so that a handover can block
+    /// them on it. The record lasts as long as the socket.
     fn share(&self, socket: &Arc<SharedSocket>, ips: Vec<IpAddr>) {
         let mut shared = self.0.shared.lock().unwrap_or_else(PoisonError::into_inner);
         shared.retain(|(socket, _)| socket.strong_count() > 0);
@@ -234,9 +234,8 @@ impl ListenLease {
         self.0.parts.load(Ordering::Acquire)
     }
 
-    /// Returns the number of open client connections on the lease's VIPs that were accepted before the
-    /// handover drain began ([`Self::part`]), and the total number. Each connection is counted by its
-    /// `LeaseTerm` guard.
+    /// Returns two counts of open client connections to the lease's VIPs. The first excludes those accepted
+    /// during a handover drain ([`Self::part`]). The second is the total.
     pub fn running(&self) -> (usize, usize) {
         let [before, since] = [0, 1].map(|age| self.count(age).load(Ordering::Acquire));
         (before, before + since)
@@ -259,8 +258,8 @@ impl ListenLease {
         self.0.probe_failures.load(Ordering::Relaxed) == 0
     }
 
-    /// Requests an immediate self-test (a local test connection) of this lease's listeners. Without a
-    /// request, they are tested only rarely while the lease is not granted.
+    /// Asks this lease's listeners to test themselves now with a local connection. Otherwise they do so only
+    /// rarely while this node does not hold the lease.
     pub fn ask(&self) {
         self.0.probe_requested.notify_waiters();
     }
@@ -282,7 +281,8 @@ impl ListenLease {
         FailureGuard(self.clone())
     }
 
-    /// Stops listening on `socket`, synchronised with grants and revocations.
+    /// Stops listening on `socket`. Holds the lease's lock, so that a concurrent grant or revocation cannot
+    /// interfere.
     pub fn rest(&self, socket: &Socket) {
         let _in_turn = self.0.sockets.lock().unwrap_or_else(PoisonError::into_inner);
         stop_listening(socket);
@@ -308,8 +308,8 @@ impl ListenLease {
         self.tenure() != Some(tenure)
     }
 
-    /// Waits until the number of the current lease term (an uninterrupted period in which the lease is
-    /// granted) differs from `seen`, and returns it. `None` means that the lease is not granted.
+    /// Waits until the lease is gained or lost. `seen` is the term number that the caller last got from
+    /// [`Self::tenure`]. Returns the new term number, or `None` if the lease is not granted.
     pub async fn turned(&self, seen: Option<u64>) -> Option<u64> {
         let mut turns = self.0.changes.subscribe();
         loop {
@@ -401,8 +401,7 @@ mod tests {
         assert!(connects());
         permit.withdraw();
         assert!(!connects());
-        // Cancel `listen_on_grant`, so that the socket does not start listening when the lease is granted
-        // again.
+        // Dropping this handle unregisters the socket, so the next grant must not make it listen.
         drop(waiting);
         permit.grant(Instant::now() + LONG);
         assert!(!connects());
@@ -423,8 +422,8 @@ mod tests {
         assert!(listening.is_some() && connects());
         permit.withdraw();
         assert!(!connects());
-        // Revoking the lease has already made the socket stop listening, and `rest` stops it a second time.
-        // Check that the socket still accepts working connections once the lease is granted again.
+        // Stop the socket a second time; the revocation above has already stopped it once. After the next
+        // grant, it must still accept working connections.
         permit.rest(&socket);
         permit.grant(Instant::now() + LONG);
         assert!(permit.listen(&socket, 8).unwrap().is_some());

@@ -7,8 +7,8 @@ use std::time::Duration;
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::timeout;
 
-/// Time allowed for a listener to accept the test connection that this node makes to it. On a timeout, the
-/// node checks whether the threads that handle traffic still respond.
+/// How long a listener may take to accept this node's own test connection. After that, the node checks
+/// whether its traffic threads are stuck.
 #[doc(hidden)]
 pub const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -31,9 +31,9 @@ impl Probe {
         self.at
     }
 
-    /// Returns true if the accepted connection from `source` to `reached` is the test connection that this
-    /// node is making to its own listener. The test socket is bound to a known port on the listener's own
-    /// IP address, so no other connection can have that source.
+    /// Returns true if the connection from `source` to `reached` is this node's own test connection. It is
+    /// recognised by its source: the listener's own IP address and a port that only the test socket is bound
+    /// to.
     #[inline]
     pub fn is_from(&self, source: SocketAddr, reached: Option<SocketAddr>) -> bool {
         source.port() == self.port.load(Ordering::Acquire)

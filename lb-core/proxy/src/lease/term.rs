@@ -1,4 +1,5 @@
-//! Lease terms, which tie connections to the period in which this node holds a VIP.
+//! Lease terms. A term is one uninterrupted period in which this node holds a VIP. A client connection to the
+//! VIP must close when its term ends.
 
 use super::{ListenLease, ListenLeases, SharedSocket};
 use std::io;
@@ -7,19 +8,19 @@ use std::os::fd::BorrowedFd;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-/// Guard that ties a client connection to one lease term, an uninterrupted period in which this node holds
-/// a VIP. The lease counts its live guards, so that a drain can wait for them.
+/// Guard held by each client connection to a VIP. It detects whether this node has lost the VIP since the
+/// connection was accepted. It also counts the connection as open, so that a handover can wait for it.
 #[derive(Debug)]
 pub struct LeaseTerm {
     permit: ListenLease,
     number: u64,
-    /// Index of the lease's connection counter that this guard incremented and must decrement when dropped.
-    /// Connections accepted before and during a VIP handover are counted separately.
+    /// Which of the lease's two connection counters to decrement on drop: 1 if the connection was accepted
+    /// during a VIP handover, otherwise 0.
     counter_index: usize,
 }
 
 impl LeaseTerm {
-    /// Returns a reference to the current lease term, or `None` if the lease is not granted.
+    /// Creates the guard for a new connection to a VIP. Returns `None` if the VIP's lease is not granted.
     pub fn of(permit: &ListenLease) -> Option<Self> {
         let number = permit.tenure()?;
         let counter_index = permit.counter_index();
@@ -47,7 +48,7 @@ impl Drop for LeaseTerm {
     }
 }
 
-/// The VIPs on which a listener bound to a wildcard address receives connections, with their listen leases.
+/// The VIPs served by a listener on a wildcard address such as `0.0.0.0`, each with its listen lease.
 #[derive(Clone, Debug)]
 pub struct Covered {
     /// Each VIP with its listen lease.
@@ -91,8 +92,8 @@ impl Covered {
         permits
     }
 
-    /// Registers a socket bound to a wildcard address with the lease of each VIP that it covers, until the
-    /// returned value is dropped.
+    /// Registers a wildcard socket with the leases of these VIPs, so that a handover can block a VIP on it.
+    /// Dropping the returned value undoes the registration.
     ///
     /// # Errors
     /// Fails if the descriptor cannot be duplicated.
@@ -132,8 +133,8 @@ mod tests {
         permit.grant(Instant::now() + 2 * LONG);
         assert!(!tenure.is_over());
         permit.withdraw();
-        // Grant the lease again at once. The old lease term must count as ended, although nothing checked
-        // it while the lease was revoked.
+        // Grant the lease again at once. `tenure` must still detect the revocation, although it was not
+        // checked during the gap.
         permit.grant(Instant::now() + LONG);
         assert!(tenure.is_over() && !LeaseTerm::of(&permit).unwrap().is_over());
     }

@@ -32,9 +32,9 @@ impl Socket {
     fn change(&self, change: impl FnOnce(&mut Vec<IpAddr>)) {
         let mut ignored = self.ignored.lock().unwrap_or_else(PoisonError::into_inner);
         change(&mut ignored);
-        // Update the socket filter that drops SYNs to VIPs that this node is giving up. Errors are ignored:
-        // detaching fails harmlessly if no filter is attached, and if attaching fails, new connections are
-        // merely accepted until the VIP is removed from this node.
+        // Update the socket filter that drops SYNs to the blocked VIPs. Errors are harmless. Detaching fails
+        // if no filter is attached. If attaching fails, the socket keeps accepting connections until the VIP
+        // leaves this node.
         let _ = match &ignored[..] {
             [] => self.socket.detach_filter(),
             ips => filter::drop_syns(&self.socket, ips),

@@ -101,9 +101,9 @@ fn json(value: &Value<'_>, utf8: bool, out: &mut Vec<u8>) {
     }
 }
 
-/// Writes `text` as a JSON string. Non-printable and non-ASCII bytes are escaped as the code point of the
-/// same value, so any input yields valid JSON. If `utf8` is set, valid UTF-8 characters from U+00A0 upwards
-/// are written unescaped.
+/// Writes `text` as a JSON string. Non-printable and non-ASCII bytes are escaped, for example 0xe9 as
+/// `\u00e9`, so any input yields valid JSON. With `utf8`, valid UTF-8 characters from U+00A0 upwards stay
+/// unescaped.
 fn string(text: &[u8], utf8: bool, out: &mut Vec<u8>) {
     out.push(b'"');
     if utf8 {

@@ -216,7 +216,8 @@ impl Format {
         encoding.close(out);
     }
 
-    /// Renders the format into a new buffer at the current time, for names and header values.
+    /// Renders the format into a new buffer, for example to build a header value. Timers are measured up to
+    /// now.
     pub fn text(&self, exchange: &Exchange) -> Vec<u8> {
         let mut out = Vec::new();
         self.render(exchange, Instant::now(), &mut out);

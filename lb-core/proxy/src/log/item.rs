@@ -68,7 +68,8 @@ impl Item {
             _ => OutputType::Native,
         };
         let name = (!name.is_empty()).then(|| (&*raw::bytes(name)).into());
-        // Drop the flags for quoting, escaping and missing values; the encoding handles those.
+        // Drop the flags for quoting, escaping and missing values, because JSON and CBOR have their own rules
+        // for those.
         let flags = FormatFlags { hex: flags.hex, bin: flags.bin, ..FormatFlags::default() };
         Self { source, flags, name, output_type, encoding }
     }

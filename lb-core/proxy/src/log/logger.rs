@@ -78,7 +78,7 @@ struct Output {
     sample: Option<Sampling>,
     /// Whether sending to the target is currently failing.
     failing: AtomicBool,
-    /// Address of the target. Proxies that log to the same address have separate outputs.
+    /// Address of the log target. Several proxies may log to the same address, but each has its own `Output`.
     address: Address,
 }
 
@@ -117,10 +117,11 @@ impl Output {
     }
 }
 
-/// Log sampling: selects certain positions out of every `size` messages.
+/// The `sample` option of a `log` line. For example, `sample 1-3:10` logs the first three of every ten
+/// messages.
 #[derive(Debug)]
 struct Sampling {
-    /// Log sampling: which messages of each group of `size` are logged, as 1-based inclusive ranges.
+    /// Positions of the messages to log within each group of `size` messages, as 1-based inclusive ranges.
     ranges: Box<[(u32, u32)]>,
     size: u32,
     next: AtomicU32,

@@ -10,8 +10,8 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
-/// A `server` of a `ring` section. It receives each line once, starting with the backlog that built
-/// up while it was unreachable.
+/// A `server` of a `ring` section. Each log line is sent to it once. Lines logged while it was unreachable
+/// are sent first when it reconnects.
 #[derive(Debug)]
 pub struct Outlet {
     /// Qualified name, as `<ring>/<server>`.

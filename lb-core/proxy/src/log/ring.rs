@@ -37,7 +37,7 @@ pub struct Ring {
     arrived: watch::Sender<()>,
 }
 
-/// Concatenated messages, each followed by the terminator.
+/// The ring's messages, stored back to back. Each ends with a NUL byte.
 #[derive(Debug, Default)]
 struct RingBuffer {
     bytes: VecDeque<u8>,
@@ -126,15 +126,16 @@ impl Ring {
         self.buffer().end()
     }
 
-    /// Returns the buffered messages from an offset (0 for all), each newline-terminated, and the
-    /// offset after them. Copies in chunks, so writers are not blocked for the whole read.
+    /// Returns the messages from `offset` onwards as lines, and the offset for the next read. Offset 0
+    /// returns all messages. The lock is released between chunks, so that a long read does not block writers.
     pub fn from(&self, offset: u64) -> (Vec<u8>, u64) {
         let (mut lines, end) = self.messages(offset);
         lines.iter_mut().filter(|byte| **byte == TERMINATOR).for_each(|byte| *byte = b'\n');
         (lines, end)
     }
 
-    /// Returns the NUL-terminated messages from an offset, and the offset after them.
+    /// Returns the messages from `offset` onwards, each ending with a NUL byte, and the offset for the next
+    /// read.
     pub fn messages(&self, mut offset: u64) -> (Vec<u8>, u64) {
         let (mut messages, end) = (Vec::new(), self.end());
         while offset < end {
@@ -167,8 +168,7 @@ impl Ring {
 pub fn publish_event(rings: &[Arc<Ring>], text: &str) {
     let now = jiff::Timestamp::now().strftime("%Y-%m-%dT%H:%M:%S%.6f+00:00");
     if let Some(ring) = rings.iter().find(|ring| ring.name == EVENTS_RING) {
-        // `push` strips one trailing newline, so append one in case `text` ends with a newline that must be
-        // kept.
+        // `push` strips one trailing newline. Append one, so that `text` itself is stored unchanged.
         ring.push(format!("<0>{now} {text}\n").as_bytes());
     }
 }

@@ -15,9 +15,11 @@ pub struct CommandSpec {
     pub doc: &'static str,
     /// The minimum privilege level required to run the command.
     pub level: Level,
-    /// Whether the command, once it has succeeded locally, also runs on the other nodes of a cluster. It
-    /// then needs a socket with `cluster-write`, or the `@local` prefix. A node that is unreachable is named
-    /// in the response and does not run the command later, so the command must be safe to repeat.
+    /// Whether the command also runs on the other cluster nodes after it succeeds on this one. Such a command
+    /// requires a `cluster-write` socket, unless the `@local` prefix limits it to this node.
+    ///
+    /// Unreachable nodes miss the command and are listed in the response. The user then has to run the
+    /// command again, so it must be safe to repeat.
     pub is_broadcast: bool,
     /// Executes the command with the arguments that follow its name.
     pub run: fn(&Plan, &[String]) -> CommandOutput,
@@ -39,7 +41,8 @@ pub enum CommandOutput {
 }
 
 impl CommandSpec {
-    /// Returns the module command whose name is the longest prefix of `words`, and its arguments.
+    /// Finds the module command that `words` starts with, preferring the longest name. Returns the command
+    /// and the remaining words, which are its arguments.
     #[doc(hidden)]
     pub fn find(words: &[String]) -> Option<(&'static Self, &[String])> {
         let matches = |spec: &&Self| words.get(..spec.words.len()).is_some_and(|name| name == spec.words);
@@ -51,7 +54,7 @@ impl CommandSpec {
     /// Runs a command that another node of the cluster has broadcast.
     ///
     /// # Errors
-    /// Fails if the command fails or is not a broadcast command of this node.
+    /// Fails if the command is unknown on this node, is not marked `is_broadcast`, or returns an error.
     #[doc(hidden)]
     pub async fn run_broadcast(plan: &Plan, words: &[String]) -> Result<(), String> {
         let found = Self::find(words).filter(|(spec, _)| spec.is_broadcast);

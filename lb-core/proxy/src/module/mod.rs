@@ -28,42 +28,46 @@ use haproxy_cfg_parser::model::{Place, Proxy};
 use std::any::Any;
 use std::sync::{Arc, LazyLock};
 
-/// The tables of one module. Complete the value with `..Module::EMPTY`, because later versions add fields.
+/// The features that one module adds to lb. End the struct literal with `..Module::EMPTY`, because later
+/// versions add fields.
 pub struct Module {
     /// Name of the module, as `lb -vv` lists it.
     pub name: &'static str,
     /// Filters, for `filter NAME` lines.
     pub filters: &'static [FilterSpec],
-    /// Rule actions. One that is not part of HAProxy's language receives its arguments as text.
+    /// Rule actions. An action that HAProxy does not have receives its arguments as plain text.
     pub actions: &'static [ActionSpec],
-    /// Sample fetches. One that is not part of HAProxy's language takes up to five text arguments.
+    /// Sample fetches. A fetch that HAProxy does not have takes up to five text arguments.
     pub fetches: &'static [FetchSpec],
-    /// Converters, with the same arguments as fetches.
+    /// Converters. A converter that HAProxy does not have takes up to five text arguments.
     pub converters: &'static [ConverterSpec],
     /// Services, for `http-request use-service NAME`.
     pub services: &'static [ServiceSpec],
     /// Runtime API commands.
     pub commands: &'static [CommandSpec],
-    /// Builds the module's state for a configuration, before any proxy is compiled. A reload may still fail
-    /// afterwards, so this must not modify the previous state. Errors are recorded in the context.
+    /// Builds the module's data for a configuration, such as its caches, and records errors in the context.
+    /// Runs before any proxy is compiled. It must not modify the running configuration's data, because the
+    /// reload may still fail.
     pub compile: Option<fn(&mut Context<'_>, &Setup<'_>) -> State>,
     /// Returns the module's Prometheus metrics.
     pub metrics: Option<fn(&Plan) -> Vec<Metric>>,
     /// Work that runs on the control thread.
     pub task: Option<TaskSpec>,
-    /// Sections of the parser's language that the module implements.
+    /// Configuration sections that the module implements, such as `cache`. The parser already defines their
+    /// syntax.
     #[doc(hidden)]
     pub sections: &'static [&'static str],
-    /// Keywords of the parser's language that the module implements, by section.
+    /// Configuration keywords that the module implements, grouped by section. The parser already defines
+    /// their syntax.
     #[doc(hidden)]
     pub keywords: &'static [(&'static str, &'static [&'static str])],
-    /// Adds the files that the module accesses after privileges are dropped.
+    /// Lists in `Grants` the files that the module still needs after the process drops its privileges.
     #[doc(hidden)]
     pub grants: Option<fn(&Plan, &mut Grants)>,
 }
 
 impl Module {
-    /// A module with empty tables.
+    /// A module that provides nothing. Use it for the defaults in a struct literal.
     pub const EMPTY: Self = Self {
         name: "",
         filters: &[],
@@ -89,7 +93,8 @@ pub struct FilterSpec {
     pub label: &'static str,
     /// Compiles a line. Returns `None` if the line needs no filter or an error was recorded in the context.
     pub build: fn(&FilterLine<'_>, &mut Context<'_>) -> Option<Box<dyn Filter>>,
-    /// Returns whether a proxy needs the filter without a `filter` line. It then runs last.
+    /// Returns whether a proxy's settings enable the filter even without a `filter` line, as `compression`
+    /// does. Such a filter runs after the declared ones.
     pub is_implied: Option<fn(&Proxy) -> bool>,
 }
 
@@ -99,7 +104,7 @@ pub struct FilterSpec {
 pub struct FilterLine<'a> {
     /// The words after the filter's name.
     pub args: &'a [String],
-    /// Location of the line, or of the section if the filter is implied.
+    /// Location of the `filter` line. If the filter is enabled without one, the location of the section.
     pub place: &'a Place,
 }
 
@@ -111,11 +116,11 @@ pub struct ServiceSpec {
     pub build: fn(&mut Context<'_>) -> Result<Arc<dyn Service>, String>,
 }
 
-/// Inputs for compiling a module's state.
+/// Arguments of a module's [`compile`](Module::compile) function.
 #[derive(Clone, Copy)]
 #[non_exhaustive]
 pub struct Setup<'a> {
-    /// During a reload, the running configuration, from whose [`Plan::modules`] state can be carried over.
+    /// The running configuration, during a reload. A module can carry its data over from [`Plan::modules`].
     pub previous: Option<&'a Plan>,
     /// Access to the files that the configuration names, which also works after `chroot`.
     pub world: &'a dyn World,
@@ -123,15 +128,15 @@ pub struct Setup<'a> {
     pub threads: usize,
 }
 
-/// A module's state for one configuration.
+/// The data that a module builds for one configuration in [`Module::compile`].
 pub type State = Arc<dyn Any + Send + Sync>;
 
-/// The states of all modules for one configuration. Each module finds its own by type.
+/// The data that all modules built for one configuration. Each module looks up its own by Rust type.
 #[derive(Clone, Debug, Default)]
 pub struct States(pub(crate) Vec<State>);
 
 impl States {
-    /// Returns the state of type `T`.
+    /// Returns the module data of type `T`, if a module built any.
     pub fn get<T: Any + Send + Sync>(&self) -> Option<Arc<T>> {
         self.0.iter().find_map(|state| Arc::clone(state).downcast().ok())
     }
@@ -161,7 +166,8 @@ pub fn all() -> &'static [&'static Module] {
     &ALL
 }
 
-/// Returns the entries of one table of all modules.
+/// Iterates over one list field of every module. For example, `rows(|module| module.filters)` yields all
+/// filters.
 pub fn rows<T: 'static>(table: fn(&Module) -> &'static [T]) -> impl Iterator<Item = &'static T> {
     all().iter().flat_map(move |module| table(module))
 }

@@ -1,4 +1,5 @@
-//! Declares the modules' keywords to the parser, which adds those that HAProxy's language lacks.
+//! Registers the keywords of modules with the configuration parser, so that it also accepts keywords that
+//! HAProxy does not have.
 
 use super::rows;
 use crate::sample::Type;

@@ -5,33 +5,35 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
 
-/// A future that stays on the control thread.
+/// A boxed future that is not `Send`. It runs on the thread for background tasks.
 pub type LocalFuture<T = ()> = Pin<Box<dyn Future<Output = T>>>;
 
 /// Definition of a module's background work.
 #[derive(Clone, Copy)]
 pub struct TaskSpec {
-    /// Returns whether a configuration has work for the task. The control thread starts with the first
-    /// configuration that has any.
+    /// Returns whether a configuration needs this task. The thread for background tasks is not started until
+    /// a configuration needs it.
     pub is_needed: fn(&Plan) -> bool,
     /// Creates the task when the control thread starts.
     pub start: fn(Rc<dyn Host>) -> Box<dyn Task>,
 }
 
-/// A module's background work, which spawns its futures with [`tokio::task::spawn_local`].
+/// A module's background task. It spawns its futures with [`tokio::task::spawn_local`].
 ///
-/// The value is dropped when a soft stop begins, unless it [has pending output](Self::has_output).
+/// The task is dropped when a soft stop begins, unless [`Self::has_output`] returns true.
 pub trait Task {
-    /// Adapts the work to `plan`. Called at start-up, after each reload and after servers or backends have
-    /// changed at run time.
+    /// Applies the configuration `plan` to the task. Called at start-up, after each reload, and whenever
+    /// servers or backends change at run time.
     fn update(&mut self, plan: &Plan);
 
-    /// Returns whether the task exports data from requests, and so must run until the last one has ended.
+    /// Returns whether the task exports data about requests, such as traces. If so, it keeps running during a
+    /// soft stop until the last request has ended.
     fn has_output(&self) -> bool {
         false
     }
 
-    /// Exports the remaining data before the process exits. It has about one second.
+    /// Sends any data that is still buffered, such as traces, before the process exits. The returned future
+    /// gets about one second to finish.
     fn flush(&mut self) -> LocalFuture {
         Box::pin(async {})
     }
@@ -49,8 +51,8 @@ pub trait Host {
     /// without a cluster.
     fn is_leader(&self) -> bool;
 
-    /// Adds an entry to a map on all nodes or, without a `value`, deletes it. `requester` names the origin
-    /// of the change in the cluster's log.
+    /// Adds an entry to a map on all nodes, or deletes the entry if `value` is `None`. `requester`, such as
+    /// `acme`, is logged as the origin of the change.
     fn edit_map(
         &self,
         requester: &str,

@@ -50,11 +50,11 @@ pub struct Context<'a> {
     pub caches: Vec<Arc<Cache>>,
     /// The section's filters, which are compiled before its rules.
     pub filters: Box<[Arc<FilterEntry>]>,
-    /// The state of each module.
+    /// The data that each module built for this configuration, such as its caches.
     pub modules: module::States,
-    /// The plan's stick tables.
+    /// The stick tables of the configuration being compiled.
     pub tables: Arc<Tables>,
-    /// The plan's maps and ACL pattern lists.
+    /// The maps and ACL pattern lists of the configuration being compiled.
     pub references: Arc<References>,
     /// The loaded certificates and other TLS files.
     pub store: Arc<Store>,
@@ -75,7 +75,8 @@ pub struct Context<'a> {
     pub referred: Vec<(String, String)>,
     /// Whether any expression uses a `last_rule_*` fetch. Computed on first use.
     pub tells_rules: Option<bool>,
-    /// The environment for reading files and resolving hostnames. `None` means the real system.
+    /// Interface for reading files and resolving hostnames. With `None`, the real file system and resolver
+    /// are used.
     pub read: Option<&'a dyn World>,
     /// The diagnostics recorded so far.
     pub diagnostics: Vec<Diagnostic>,
@@ -129,7 +130,8 @@ impl<'a> Context<'a> {
         self.config.uses.first(|word| word.name.starts_with(beginning)).is_some()
     }
 
-    /// Returns true if any expression queries the kernel about the client connection.
+    /// Returns true if the configuration uses a fetch that reads the client socket's `TCP_INFO`, such as
+    /// `fc_rtt`.
     pub fn asks_kernel(&self) -> bool {
         self.config.uses.first(|word| crate::sample::fetch::needs_tcp_info(word.name)).is_some()
     }
@@ -161,8 +163,8 @@ impl<'a> Context<'a> {
         self.report(Severity::Warning, place, message);
     }
 
-    /// Records a diagnostic from after the parsing phase, which HAProxy prints without the
-    /// `config : parsing` prefix.
+    /// Records a diagnostic without the `config : parsing` prefix. HAProxy omits that prefix for problems
+    /// that it finds after parsing.
     pub fn found(&mut self, severity: Severity, place: &model::Place, message: impl std::fmt::Display) {
         self.diagnostics.push(Diagnostic {
             severity,

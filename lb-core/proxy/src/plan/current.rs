@@ -14,8 +14,8 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::Poll;
 
-/// A cached handle to the active plan. Reading it compares a pointer instead of updating the
-/// reference count.
+/// A thread's cached reference to the active configuration. Reading it costs one pointer comparison and no
+/// reference count update.
 type CachedPlan = Cache<Arc<ArcSwap<Plan>>, Arc<Plan>>;
 
 thread_local! {
@@ -47,22 +47,21 @@ pub(crate) fn has_ended(generation: u64) -> bool {
     generation < MIN_GENERATION.get()
 }
 
-/// Returns the active compiled configuration, and drops this thread's cached reference to the previous one
-/// if a reload has replaced it. Returns `None` outside traffic threads.
+/// Returns the active configuration, or `None` outside traffic threads. After a reload, the call also
+/// releases this thread's cached reference to the old configuration.
 #[doc(hidden)]
 pub fn plan() -> Option<Arc<Plan>> {
     PLAN.with_borrow_mut(|plan| plan.as_mut().map(|plan| Arc::clone(plan.load())))
 }
 
-/// Updates `plan` to the active plan. Returns true if it changed.
+/// Replaces `plan` with the active configuration. Returns true if that is a different one.
 #[inline]
 pub fn refresh(plan: &mut Arc<Plan>) -> bool {
     refresh_unless(plan, || false)
 }
 
-/// Like [`refresh`], replaces `plan` with the active compiled configuration, unless `is_pinned` returns
-/// true. Returns whether `plan` changed. A session that keeps its old configuration is cancelled when
-/// `hard-stop-after` expires for that configuration.
+/// Replaces `plan` with the active configuration, unless `is_pinned` returns true. Returns whether `plan`
+/// changed. A session that stays on an old configuration is cancelled when `hard-stop-after` expires.
 #[inline]
 pub(crate) fn refresh_unless(plan: &mut Arc<Plan>, is_pinned: impl FnOnce() -> bool) -> bool {
     PLAN.with_borrow_mut(|running| {
@@ -85,8 +84,8 @@ pub fn on_plan<T>(
     tenure: Option<&LeaseTerm>,
     mut work: impl Future<Output = T> + Unpin,
 ) -> impl Future<Output = Option<T>> {
-    // The VIP lease is checked before polling `work` as well as after, because it may have expired while
-    // the process was suspended.
+    // Check the VIP lease both before and after polling `work`. The first check catches a lease that expired
+    // while the process was suspended.
     let is_over = move || tenure.is_some_and(LeaseTerm::is_over);
     poll_fn(move |cx| match () {
         () if is_over() => Poll::Ready(None),

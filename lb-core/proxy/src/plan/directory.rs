@@ -15,7 +15,7 @@ pub struct Directory {
 }
 
 impl Directory {
-    /// Registers the plan's proxies. Only the first call has an effect.
+    /// Stores the compiled frontends and backends for lookup by name. Only the first call has an effect.
     pub fn fill(&self, frontends: &[Arc<Frontend>], backends: &Arc<Backends>) {
         let frontends = frontends.iter().map(|one| (one.name.clone(), Arc::downgrade(one)));
         let _ = self.frontends.set(frontends.collect());

@@ -1,5 +1,5 @@
-//! Stable identifiers of proxies, listeners and servers that survive renaming: `guid` and
-//! `guid-prefix` (manual 4.2, 5.1 and 5.2, since HAProxy 3.0).
+//! The `guid` and `guid-prefix` keywords. They give proxies, listeners and servers identifiers that survive
+//! renaming (manual 4.2, 5.1 and 5.2, since HAProxy 3.0).
 
 use super::Plan;
 use haproxy_cfg_parser::model::{Address, Bind, Config, Place, Proxy, ServerLine};

@@ -88,7 +88,7 @@ pub struct Plan {
     pub references: Vec<Arc<Reference>>,
     /// The loaded certificates and other TLS files.
     pub store: Arc<Store>,
-    /// The state of each module.
+    /// The data that each module built for this configuration, such as its caches.
     pub modules: module::States,
     /// The `acme` sections.
     pub acmes: Vec<Arc<Acme>>,
@@ -116,7 +116,7 @@ pub struct Plan {
     pub variables: Variables,
     /// The configuration from which this plan was compiled.
     pub config: Arc<Config>,
-    /// States from server state files that have not yet been applied to their servers.
+    /// Entries of server state files that have not been applied yet, each with its server.
     #[doc(hidden)]
     pub saved: Mutex<Vec<(Saved, Arc<Server>)>>,
     /// UIDs of servers that the configuration references, which therefore cannot be deleted.
@@ -125,7 +125,7 @@ pub struct Plan {
     /// Names of backends that the configuration references, which therefore cannot be deleted.
     #[doc(hidden)]
     pub referenced_backends: HashSet<String>,
-    /// Proxies by name, for expressions.
+    /// Lookup of proxies by name, for sample expressions that refer to another proxy.
     #[doc(hidden)]
     pub directory: Arc<Directory>,
     /// Signalled when servers, backends or check targets change at runtime.

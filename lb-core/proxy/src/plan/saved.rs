@@ -14,7 +14,7 @@ pub struct Saved {
     pub port: u16,
     pub(crate) operational: u8,
     pub(crate) admin: u8,
-    /// The runtime weight and the configured weight at the time of saving.
+    /// The server's weights when the file was written, as (runtime weight, configured weight).
     pub(crate) weights: (u32, u32),
     pub(crate) hostname: Option<String>,
 }
@@ -30,7 +30,8 @@ impl Saved {
         if initial == server.config.weight {
             server.set_weight(weight);
         }
-        // The saved maintenance state applies only if the `disabled` setting has not changed since.
+        // Restore maintenance mode from the file, unless the server's `disabled` setting has changed since
+        // the file was written.
         let disabled = server.config.disabled;
         let same = disabled == (self.admin & admin::CONFIG_MAINT != 0);
         let maintenance = if same { self.admin & admin::FORCED_MAINT != 0 } else { disabled };

@@ -27,8 +27,8 @@ impl Variables {
         (Self { config_hash: fingerprint(lines), values }, context.diagnostics)
     }
 
-    /// Sets the process-wide variables of the `global` section. Expressions allowed there need no request,
-    /// so they are evaluated against an empty placeholder request from `settings`.
+    /// Sets the process-wide variables of the `global` section. No request exists yet, so the expressions are
+    /// evaluated against an empty placeholder request that `settings` creates.
     pub(crate) fn set(&self, settings: &Settings) {
         if self.values.is_empty() {
             return;
@@ -42,7 +42,8 @@ impl Variables {
         }
     }
 
-    /// Evaluates the first assignment against `exchange`. Returns `None` if it yields no value.
+    /// Returns the value of the first `set-var` line, if it yields one. The runtime API's `set var` uses this
+    /// to evaluate its single expression.
     pub(crate) fn first(&self, exchange: &Exchange) -> Option<Sample<'static>> {
         self.values.first().and_then(|(_, value)| value.of(exchange))
     }

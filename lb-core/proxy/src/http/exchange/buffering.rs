@@ -14,7 +14,7 @@ use std::time::Duration;
 pub(super) enum Buffered {
     /// The body is complete.
     Whole,
-    /// The buffer is full, or holds the requested minimum.
+    /// The body is incomplete, but the buffer is full or the `at-least` size has been reached.
     Part,
     /// The sender closed before the end of the body.
     Ended,
@@ -143,11 +143,11 @@ fn payload_len(framing: Framing, buffer: &Buffer) -> usize {
     }
 }
 
-/// Minimum number of bytes that merging chunks must free.
+/// Buffered body chunks are merged into one only if that frees at least this many bytes.
 const MIN_JOIN_GAIN: usize = 64;
 
-/// Merges the buffered chunks of an incomplete body into one, because the framing of small chunks
-/// takes space from the payload that rules need. Returns `false` if this would free too little.
+/// Merges the buffered chunks of an incomplete body into one chunk. This removes their framing and makes room
+/// for more payload for rules to inspect. Returns `false` if too little space would be freed.
 fn join_chunks(buffer: &mut Buffer) -> bool {
     let (mut body, mut at, mut data) = (Body::new(Framing::Chunked), 0, Vec::new());
     loop {
@@ -161,8 +161,8 @@ fn join_chunks(buffer: &mut Buffer) -> bool {
             Ok(Progress::End(..)) | Err(_) => return false,
         }
     }
-    // If the last buffered chunk is incomplete, the merged chunk's size must include its missing bytes. No
-    // CRLF is appended then, because the client will send one after those bytes.
+    // The last chunk may be only partly received. In that case, add its missing bytes to the merged chunk's
+    // size. Also omit the closing CRLF, which the sender will send after those bytes.
     let left = body.left_of_chunk();
     let size = usize::try_from(left.unwrap_or(0)).ok().and_then(|left| left.checked_add(data.len()));
     let Some(size) = size.filter(|_| !data.is_empty()) else { return false };

@@ -8,17 +8,18 @@ use crate::http::relay::FilteredBody;
 use crate::http::{HeaderId, Headers};
 use crate::rule::Verdict;
 
-/// State of a request whose body passes through filters.
+/// A request body that passes through filters.
 pub(super) struct Upload {
-    /// Framing of the body as the client sends it. Filters may have changed that of the request head.
+    /// Framing of the body as the client sends it. The server may get a different framing if a filter
+    /// rewrites the body.
     pub(super) framing: Framing,
-    /// The filters, except while a pump owns them.
+    /// The body's filters. `None` while the transfer to the server (`Pump`) owns them.
     pub(super) body: Option<Box<FilteredBody>>,
 }
 
 impl Run<'_> {
-    /// Lets each filter decide about a request that a proxy's rules have let through. Returns `Some` if the
-    /// request has been dealt with and must not be forwarded.
+    /// Passes the request to each filter after the proxy's rules have accepted it. A filter may respond to
+    /// the request or reject it. Returns `Some` in that case, and the request must not be forwarded.
     pub(super) async fn offer_to_filters(&mut self) -> Option<After> {
         for id in self.exchange.deciding_filters() {
             loop {
@@ -30,7 +31,8 @@ impl Run<'_> {
                     Routing::Continue => break,
                     Routing::Respond(response) => return Some(self.serve_local(response).await),
                     Routing::Inform => {
-                        // HTTP/1.0 has no interim responses. A write error recurs with the final response.
+                        // HTTP/1.0 has no 1xx responses. A write error can be ignored here, because sending
+                        // the final response will fail too.
                         if self.exchange.request.version > Version::Http10 {
                             let _ = self.send_interim().await;
                         }
@@ -53,8 +55,9 @@ impl Run<'_> {
         None
     }
 
-    /// Passes the request head to the filters and prepares the body for those that requested it. Returns
-    /// `false` if they rewrite the body of an HTTP/1.0 request, which then could not be delimited.
+    /// Passes the request head to the filters, and sets up filtering of the body if any filter needs it.
+    /// Returns `false` if a filter would rewrite an HTTP/1.0 body. That requires chunked encoding, which
+    /// HTTP/1.0 lacks.
     #[inline(never)]
     pub(super) fn filter_request_head(&mut self) -> bool {
         let framing = self.exchange.request.framing;
@@ -76,7 +79,7 @@ impl Run<'_> {
         true
     }
 
-    /// Passes the response head to the filters. Returns the pipeline of those that requested the body.
+    /// Passes the response head to the filters. Returns the filters that also process the body, if any.
     #[inline(never)]
     pub(super) fn filter_response_head(&mut self) -> Option<Pipeline> {
         let framing = self.exchange.response.framing;
@@ -99,8 +102,8 @@ impl Run<'_> {
         self.upload.as_ref().map_or(self.exchange.request.framing, |upload| upload.framing)
     }
 
-    /// Ends an exchange that got no response from a server, with a filter's response or else the error page
-    /// for `status`.
+    /// Responds to the client after no server gave a response. A filter, such as the cache, may supply the
+    /// response. Otherwise the error page for `status` is sent.
     pub(super) async fn respond_to_failure(&mut self, status: u16) -> After {
         if self.exchange.filters.is_some()
             && let Some(response) = self.exchange.filter_outcome(ServerOutcome::Failure)
@@ -110,7 +113,7 @@ impl Run<'_> {
         self.respond_with_status(status).await
     }
 
-    /// Rejects a request whose body filters cannot process.
+    /// Responds with 500 because the request body cannot be filtered.
     pub(super) async fn reject_unfilterable(&mut self) -> After {
         self.terminate(Cause::Proxy, Phase::Request);
         self.respond_with_status(500).await

@@ -26,7 +26,8 @@ impl Run<'_> {
         count_status(counters, self.exchange.response.status);
     }
 
-    /// Counts a request or response denied by rules. `Phase::Headers` selects the response.
+    /// Counts a denial by a rule: as a denied response if `phase` is `Phase::Headers`, otherwise as a denied
+    /// request.
     pub(super) fn count_denied(&mut self, phase: Phase) {
         let count = |counters: &ProxyCounters| match phase {
             Phase::Headers => counters.dresp.inc(),

@@ -1,7 +1,7 @@
-//! Background copies of a request (`Exchange::fork`).
+//! Background copies of a request (`Exchange::fork`), which the cache uses to refresh an entry.
 //!
-//! A copy is an ordinary exchange whose client is one end of a socket pair. It therefore gets queueing,
-//! retries, timeouts, response rules, logging and graceful shutdown without special cases.
+//! A copy runs like an ordinary request, with a local socket pair in place of the client connection. It
+//! therefore needs no special code for queueing, retries, timeouts, response rules, logging or soft stops.
 
 use super::{Run, Skipped, serve_stream};
 use crate::clock;
@@ -23,16 +23,18 @@ use std::time::SystemTime;
 use tokio::io::AsyncReadExt;
 use tokio::net::UnixStream;
 
-/// The point at which a copy resumes the routing of its original.
+/// Records how far a request had been routed when a background copy of it was made. The copy continues from
+/// there.
 pub(crate) struct Resumption {
-    /// The backend whose rules the original has passed, or `None` if it has only passed the frontend's. The
-    /// copy must not select a backend again, because it would skip the rules of a different one.
+    /// The backend of the original request, or `None` if none had been selected yet. A background copy skips
+    /// the backend's rules, so it must use the same backend as the original.
     pub(super) backend: Option<Arc<Backend>>,
     pub(super) limits: Limits,
 }
 
 impl Run<'_> {
-    /// Starts a background copy of the request. Does nothing if no file descriptors are available.
+    /// Sends a copy of the request in the background, for example to refresh a cache entry. Does nothing if
+    /// no file descriptors are available.
     #[cold]
     pub(super) fn start_fork(&self, Fork { mut request, state: (id, state), max_bytes, timeout }: Fork) {
         let Ok((near, far)) = UnixStream::pair() else { return };
@@ -41,7 +43,8 @@ impl Run<'_> {
         {
             request.headers.remove_of(name);
         }
-        // The copy must not count against the client's rate limits, nor keep its HTTP/2 connection alive.
+        // Detach the background request from the client's stick counters and HTTP/2 connection. It must not
+        // count against the client's rate limits or keep that connection open.
         let mut session = self.exchange.session.clone();
         (session.tracked, session.shared) = (None, None);
         (session.accepted, session.accepted_at) = (clock::now(), SystemTime::now());
@@ -61,7 +64,8 @@ impl Run<'_> {
             work::give(work);
         });
         crate::task::spawn(exchange);
-        // Closing this end makes the exchange fail as if its client had disconnected.
+        // Act as the background request's client: read and discard the response. After `max_bytes` or
+        // `timeout`, the socket is closed, which aborts the request like a client disconnect.
         crate::task::spawn(async move {
             let (mut response, mut sink) = (far.take(max_bytes), tokio::io::sink());
             let _ = tokio::time::timeout(timeout, tokio::io::copy(&mut response, &mut sink)).await;

@@ -25,8 +25,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 pub(super) struct Retry {
     /// Whether any retries remain.
     pub(super) left: bool,
-    /// Whether the request can be resent after it has reached a server: `retry-on` has a condition that
-    /// requires this, and the request is completely buffered.
+    /// Whether the request can be resent after a server has received it. This requires a fully buffered
+    /// request and a `retry-on` condition such as `empty-response` or `503`.
     pub(super) repeatable: bool,
 }
 
@@ -62,7 +62,7 @@ impl Run<'_> {
         }
         self.write_head(&backend);
         if self.work.out.len() > self.client.plan.bufsize {
-            // Rules grew the head beyond the buffer size.
+            // Rules made the request head larger than `tune.bufsize`.
             self.terminate(Cause::Proxy, Phase::Request);
             return self.respond_with_status(500).await;
         }

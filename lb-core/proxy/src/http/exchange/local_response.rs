@@ -66,7 +66,7 @@ impl Run<'_> {
         self.send_message(&message).await
     }
 
-    /// Sends the reply of a rule.
+    /// Sends the response that a rule produced, such as `http-request deny` or `return`.
     pub(super) async fn respond_with_reply(&mut self, reply: &Reply) -> After {
         if reply.denied {
             self.capture_cookie();
@@ -111,7 +111,7 @@ impl Run<'_> {
         self.send_whole(&message.body).await
     }
 
-    /// Sends the response head in the exchange together with its complete `body`, in one write.
+    /// Sends the head stored in `exchange.response` and the complete `body` in one write.
     pub(super) async fn send_whole(&mut self, body: &[u8]) -> After {
         self.exchange.bytes_out += self.exchange.response.counted_size();
         let framing = self.write_response_head();
@@ -131,7 +131,8 @@ impl Run<'_> {
         self.end_message().await
     }
 
-    /// Ends an exchange whose response, sent with `framing`, is incomplete, in a way that the client notices.
+    /// Closes the client connection after an incomplete response. If the body is close-delimited, the
+    /// connection is reset so that the body does not appear complete.
     pub(super) fn abort_response(&mut self, framing: Framing) -> After {
         if framing == Framing::UntilClose {
             self.client.link.reset_on_close();
@@ -299,8 +300,8 @@ fn write_refusal(message: &Message, out: &mut Vec<u8>) {
     out.extend_from_slice(&message.body);
 }
 
-/// Returns the size to add to `bytes_out` for the `Connection: close` header of a 400 or 408 error page, or
-/// 0 for any other status. As in HAProxy, only the header's name and value are counted.
+/// Returns how many bytes the `Connection: close` header of an error page adds to `bytes_out`. Only the 400
+/// and 408 pages have this header. As in HAProxy, only its name and value are counted.
 fn close_header_size(message: &Message) -> u64 {
     if matches!(message.status, 400 | 408) { "connectionclose".len() as u64 } else { 0 }
 }

@@ -45,7 +45,7 @@ pub(super) enum Wake {
     Readable,
     /// The idle timeout expired.
     TimedOut,
-    /// The engine is stopping.
+    /// The connection must close, for example because the process is stopping.
     Stopping,
 }
 
@@ -74,7 +74,7 @@ struct Run<'a> {
     logged: bool,
     /// Whether to close the client connection after this exchange.
     close: bool,
-    /// Rules that ran before the exchange was created.
+    /// Rules to skip because they have already run, for example before an upgrade from TCP to HTTP.
     skipped: Skipped,
     /// Whether to close the server connection after this exchange.
     server_closes: bool,
@@ -88,7 +88,7 @@ struct Run<'a> {
     client_ended: bool,
     /// Progress of reading the request body.
     body: RequestBody,
-    /// Filters of the request body, if any requested it.
+    /// The filters that process the request body. `None` if no filter does.
     upload: Option<Box<filters::Upload>>,
     /// Result of the persistence cookie lookup.
     persistence: Option<Persistence>,
@@ -100,12 +100,12 @@ struct Run<'a> {
     meter: Meter,
 }
 
-/// Rules that an exchange does not run, because it inherits their result.
+/// Rules that a request skips because they have already run, and it inherits their results.
 pub(super) enum Skipped {
     Nothing,
     /// The frontend's content rules, which ran in the TCP session before the upgrade to HTTP.
     ContentRules,
-    /// The request rules that ran for the request that this one is a copy of.
+    /// This request is a background copy, so it skips the rules that already ran for the original.
     Fork(Box<fork::Resumption>),
 }
 
@@ -116,9 +116,10 @@ enum RequestBody {
     Unread,
     /// The client disconnected while the body was being buffered.
     Aborted,
-    /// Forwarding stopped within the body. Its end can no longer be found, so the connection must close.
+    /// Only part of the body was forwarded. The start of the next request cannot be found, so the connection
+    /// must close.
     Partial,
-    /// The rest must be read and discarded after a local response.
+    /// lb responds to the request itself, so the rest of the body must be read and discarded.
     MustDrain,
     /// The whole body has been taken from the client's buffer.
     Read,
@@ -167,10 +168,10 @@ async fn exchange(client: &mut Client, work: &mut Work, wake: Wake) -> After {
         run.skipped = prelude.apply_to(&mut run.exchange);
     }
     let after = run.run(wake).await;
-    // Some exit paths skip `finish`, which normally ends the filters.
+    // Notify the filters that the exchange has ended. `finish` normally does so, but some exit paths skip it.
     run.exchange.end_filters();
-    // Take `run` apart to clear its buffers for reuse by the next request. Destructure it in place, because
-    // moving the large struct would cost more than the clearing itself.
+    // Extract the request, response and variables, so that the next request can reuse their allocations. This
+    // is done inline, because moving the large `Run` into a function would cost more than clearing them.
     let Run { client, work, exchange, close, .. } = run;
     let Exchange {
         session,
@@ -258,12 +259,13 @@ impl Run<'_> {
         }
     }
 
-    /// Returns whether the exchange was killed externally.
+    /// Returns whether the exchange was killed from outside its task, for example by `shutdown session`.
     fn was_killed(&self) -> bool {
         self.client.deadline.was_cut()
     }
 
-    /// Finishes a killed exchange without a response and closes the connection.
+    /// Ends an exchange that was killed, for example by `shutdown session`. Closes the connection without a
+    /// response.
     fn finish_killed(&mut self) -> After {
         self.terminate(Cause::Killed, Phase::Done);
         self.exchange.response.clear();

@@ -22,8 +22,8 @@ enum Failure {
     Refused(u16),
 }
 
-/// Number of times that an incomplete request head is reparsed as more data arrives. After that, it is
-/// parsed again only once the blank line that ends it has arrived.
+/// Number of reads after which an incomplete request head is no longer reparsed on every read. Parsing then
+/// waits for the blank line that ends the head.
 const EAGER_PARSES: u32 = 32;
 
 impl Run<'_> {
@@ -160,7 +160,8 @@ impl Run<'_> {
                 self.work.client.consume(n);
                 self.original_method = request.method;
                 self.exchange.bytes_in = request.counted_size();
-                // Reject invalid chunks that arrived with the head before anything is forwarded.
+                // If body bytes arrived with the head, validate their chunked encoding now, before anything
+                // is forwarded.
                 let framing = request.framing;
                 if framing == Framing::Chunked
                     && scan_body(&mut Body::new(framing), &self.work.client).is_err()
@@ -198,7 +199,9 @@ impl Run<'_> {
         self.close = true;
         let options = &self.exchange.frontend.options;
         let (ignore_probes, ignore_null) = (options.http_ignore_probes, options.dontlognull);
-        // Browsers open connections speculatively, so closing an idle one is not an error.
+        // It is not an error if a keep-alive connection ends without another request. With
+        // `option http-ignore-probes`, the same applies to a new connection, which a browser may open
+        // speculatively.
         let probe = silent && (!first || ignore_probes);
         match failure {
             _ if probe => {}
@@ -218,8 +221,8 @@ impl Run<'_> {
     }
 }
 
-/// Returns the status for a head that fills the buffer: 414 if the request line alone does,
-/// otherwise 431.
+/// Returns the status for a request head that does not fit in the buffer: 414 if the request line itself is
+/// too long, otherwise 431.
 fn too_large(head: &[u8]) -> u16 {
     if memchr::memchr(b'\n', head).is_some() { 431 } else { 414 }
 }

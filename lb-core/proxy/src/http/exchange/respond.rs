@@ -108,7 +108,7 @@ impl Run<'_> {
         self.exchange.fire(&[Event::HttpHeadersResponse]);
         let (response, max_size) = (&self.exchange.response, self.client.plan.bufsize);
         if response.headers.stored() > max_size && response.counted_size() > max_size as u64 {
-            // Rules grew the head beyond the buffer size.
+            // Rules made the response head larger than `tune.bufsize`.
             self.discard_response(backend, *upstream, upload, connection);
             self.terminate(Cause::Proxy, Phase::Headers);
             return self.respond_with_status(500).await;
@@ -223,7 +223,8 @@ impl Run<'_> {
         let ended = self.pump_both(backend, &mut upstream, upload, &mut download).await;
         self.exchange.bytes_out += self.exchange.response.weight + download.counted_size;
         let whole = ended.is_ok() && download.is_done();
-        // A normal close would hide an abort by a filter, or a truncation once the length has been removed.
+        // The client must be able to tell that the body is incomplete. A normal close could hide this if a
+        // filter aborted the body, or rewrote it and so removed `Content-Length`.
         let was_aborted =
             matches!(ended, Err(Abort::Stopped(PumpError::Aborted) | Abort::Client(PumpError::Aborted)));
         let needs_reset = (was_aborted || is_rewritten) && !download.is_done();
@@ -346,10 +347,11 @@ impl Run<'_> {
         if server.is_single_use() || self.exchange.server_marking.is_set() {
             return;
         }
-        // A server connection that carries the client's identity (PROXY header or source address) is
-        // reserved for that client, unless `http-reuse always` is set. HTTP/2 clients use the shared pool
-        // with a reuse key instead, because their concurrent streams would exceed the limit on private
-        // connections.
+        // A server connection that carries the client's identity, in a PROXY header or its source address, is
+        // reserved for that client unless `http-reuse always` is set.
+        //
+        // HTTP/2 clients are an exception, because they would exceed the limit on reserved connections. Their
+        // server connections go to the shared pool, under a key that includes the client's identity.
         let is_private = server.presents_client()
             && backend.http_reuse != HttpReuse::Always
             && !self.client.link.is_multiplexed();
@@ -433,6 +435,6 @@ enum Abort {
     /// The client disconnected while the server was sending nothing.
     ClientClosed,
     TimedOut(Waiting),
-    /// The exchange was killed externally.
+    /// The exchange was killed from outside its task, for example by `shutdown session`.
     Killed,
 }

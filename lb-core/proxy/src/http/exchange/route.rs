@@ -58,8 +58,8 @@ impl Run<'_> {
         };
         self.exchange.enter(Arc::clone(&backend));
         if backend.mode != Mode::Http {
-            // A later request on a connection upgraded from TCP to HTTP selected a non-HTTP
-            // backend.
+            // The request selected a backend that is not in HTTP mode. This can happen for a later request on
+            // a connection that was upgraded from TCP to HTTP.
             return Route::Done(self.misrouted());
         }
         self.in_backend = Some(InBackend::new(Arc::clone(&backend)));
@@ -93,16 +93,17 @@ impl Run<'_> {
         Route::Backend(backend)
     }
 
-    /// Runs the request rules of a frontend or backend. Its statistics `page`, if any, gets the request
-    /// after the `http-request` rules. Returns `Some` if the request has been dealt with and must not be
-    /// forwarded.
+    /// Runs the request rules of a frontend or backend. `page` is that proxy's statistics page, which is
+    /// checked after the `http-request` rules. Returns `Some` if the request was answered or rejected and
+    /// must not be forwarded.
     async fn request_rules(&mut self, rules: &Rules, page: Option<&Arc<Page>>) -> Option<After> {
         let is_frontend = self.exchange.backend.is_none();
         if let Skipped::Fork(fork) = &self.skipped
             && (is_frontend || fork.backend.is_some())
         {
             self.exchange.limits = fork.limits;
-            // The copy was made before the remaining rules of its last proxy ran.
+            // This request is a background copy. The original had not yet reached the statistics page and
+            // `redirect` lines of the proxy in which it was copied, so run only those.
             let was_made_here = is_frontend == fork.backend.is_none();
             return if was_made_here { Box::pin(self.final_rules(rules, page)).await } else { None };
         }
@@ -127,7 +128,8 @@ impl Run<'_> {
         {
             return Some(after);
         }
-        // Filters come after all access rules, so that a response of theirs cannot bypass any.
+        // Run filters after all access rules. Otherwise a filter's response, such as a cache hit, could
+        // bypass a `deny`.
         if self.exchange.filters.is_some()
             && let Some(after) = self.offer_to_filters().await
         {
@@ -139,7 +141,8 @@ impl Run<'_> {
         self.final_rules(rules, page).await
     }
 
-    /// Runs the rules of a proxy that follow its filters: the statistics page and `redirect` lines.
+    /// Runs a proxy's last request steps, which come after its filters: the statistics page, then `redirect`
+    /// lines.
     async fn final_rules(&mut self, rules: &Rules, page: Option<&Arc<Page>>) -> Option<After> {
         if let Some(page) = page.filter(|page| page.is_asked(&self.exchange.request)) {
             return Some(self.show_page(page).await);
@@ -178,9 +181,9 @@ impl Run<'_> {
         self.serve(&Choice::Page(Arc::clone(page))).await
     }
 
-    /// Buffers the request body for `option http-buffer-request` or `wait-for-body`, up to the
-    /// buffer size or `at_least` bytes (0 for no such limit). Returns `Some` on timeout or if the
-    /// exchange is killed.
+    /// Buffers the request body for `option http-buffer-request` or `wait-for-body`. Stops early when the
+    /// buffer is full or, if `at_least` is not 0, holds that many bytes. Returns `Some` if the exchange timed
+    /// out or was killed.
     pub(super) async fn wait_for_body(&mut self, time: Option<Duration>, at_least: usize) -> Option<After> {
         match self.buffer_body(time, at_least).await {
             Buffered::TimedOut if self.was_killed() => {
@@ -213,8 +216,8 @@ impl Run<'_> {
         self.exchange.request_room = Room::new(plan.bufsize, plan.maxrewrite, head, self.work.client.len());
     }
 
-    /// Runs `tcp-request content` rules. They logically precede HTTP parsing, so a request that they reject
-    /// is logged as if it had never been read.
+    /// Runs `tcp-request content` rules. A request that they reject is logged as if it had never been read,
+    /// because these rules conceptually run before HTTP parsing.
     async fn run_content_rules(&mut self, rules: &Ruleset) -> Option<After> {
         match self.run_rules(rules).await {
             Ok(verdict) => {
@@ -273,7 +276,7 @@ impl Run<'_> {
                 if self.was_killed() {
                     return Some(self.finish_killed());
                 }
-                // Log like HAProxy: no request time, and the tarpit delay as queue time.
+                // As in HAProxy, log the request time as -1 and the tarpit delay as queue time.
                 self.exchange.times.request = None;
                 self.exchange.times.dequeued = Some(clock::now());
                 self.decide_keep_alive();

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::Poll;
 
-/// Maximum number of bytes of a stored body that are copied for one client at a time.
+/// Maximum number of bytes copied at a time from an in-memory response body, such as a cached one.
 const MAX_SLICE: usize = 128 * 1024;
 
 /// Body of a local response.
@@ -27,8 +27,8 @@ enum Source {
 }
 
 impl Source {
-    /// Returns the next part of the response body, and whether it is the last. `limit` applies to a stored
-    /// body.
+    /// Returns the next part of the response body, and whether it is the last. A body that is already in
+    /// memory is split into parts of at most `limit` bytes.
     fn next(&mut self, limit: usize) -> (Bytes, bool) {
         match self {
             Self::Whole(rest) => (rest.split_to(rest.len().min(limit)), rest.is_empty()),
@@ -82,13 +82,13 @@ impl Run<'_> {
         self.send_source(source, service.is_ruled()).await
     }
 
-    /// Sends a filter's response to a request that goes to no server.
+    /// Answers the request with a filter's response, such as a cache hit, instead of forwarding it.
     pub(super) async fn serve_local(&mut self, response: LocalResponse) -> After {
         self.intercept(response.name);
         self.send_local(response).await
     }
 
-    /// Sends a filter's response, whose head is in the exchange.
+    /// Sends a response that a filter produced. Its head is already in `exchange.response`.
     pub(super) async fn send_local(&mut self, LocalResponse { name, body }: LocalResponse) -> After {
         self.exchange.service = Some(name);
         let response = &mut self.exchange.response;
@@ -118,7 +118,8 @@ impl Run<'_> {
         }
     }
 
-    /// Runs the response rules and filters on the head in the exchange, and sends it with its body.
+    /// Sends the head in `exchange.response` with the body `source`, passing both through the filters. If
+    /// `is_ruled`, the `http-response` rules run first.
     async fn send_source(&mut self, source: Source, is_ruled: bool) -> After {
         self.exchange.fire_server_connected();
         self.exchange.fire(&[Event::HttpWaitResponse, Event::ProcessStoreRulesResponse, Event::HttpResponse]);
@@ -176,7 +177,8 @@ impl Run<'_> {
         self.close |= !has_chunks;
     }
 
-    /// Sends a local response piece by piece, through the filters that requested its body.
+    /// Sends a locally generated response piece by piece. The body passes through the filters in `pipeline`,
+    /// if any.
     async fn stream_response(&mut self, mut source: Source, mut pipeline: Option<Pipeline>) -> After {
         let framing = self.write_response_head();
         let chunked = self.client.link.needs_chunks(framing);
@@ -214,8 +216,8 @@ impl Run<'_> {
         self.end_message().await
     }
 
-    /// Passes the next part of `source` through the filters. Returns their output, which may be empty, and
-    /// whether it is the last.
+    /// Passes the next part of the body `source` through the filters. Returns the filtered bytes, which may
+    /// be empty, and whether the body has ended.
     async fn next_filtered(
         &mut self,
         source: &mut Source,

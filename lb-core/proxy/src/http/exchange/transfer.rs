@@ -72,11 +72,12 @@ impl Run<'_> {
         }
         let chunked = matches!(framing, Framing::Chunked | Framing::UntilClose) && !is_multiplexed;
         let mut upload = Pump::new(framing, chunked, head, clock::now()).keeping_surplus().already_sent(sent);
-        // A request refused by an HTTP/2 server is retried regardless of `retry-on`.
+        // Keep a copy of the body if a retry may need it. When an HTTP/2 server refuses the stream, the
+        // request is retried regardless of `retry-on`.
         let needs_copy = may_retry || (retry.left && is_multiplexed);
         if let Some(mut filters) = self.upload.as_mut().and_then(|upload| upload.body.take()) {
             if needs_copy {
-                // Twice the buffer size, because filters may expand a body.
+                // Allow the copy to be twice the buffer size, because filters may expand the body.
                 filters.keep_copy(2 * self.client.plan.bufsize);
             }
             upload.set_filters(filters);
@@ -128,7 +129,7 @@ impl Run<'_> {
         }
     }
 
-    /// Records how much of the request body `upload` has taken from the client's buffer.
+    /// Records whether `upload` has consumed none, part or all of the request body.
     #[inline]
     pub(super) fn record_upload(&mut self, upload: &Pump) {
         let (has_started, is_complete) = match &upload.filters {
@@ -168,9 +169,8 @@ impl Run<'_> {
             (self.exchange.client_timeout(), self.exchange.server_timeout(backend));
         let abort = aborts_on_close(backend);
         let mut sent_at = upload.is_done().then(clock::now);
-        // Set when a response head has just arrived from an HTTP/2 server, so that the next loop iteration
-        // skips HTTP/1 parsing. Holds the flags derived from that head, such as whether it is a protocol
-        // upgrade.
+        // Set when an HTTP/2 server's response head has arrived. That head is already decoded, so the next
+        // iteration skips HTTP/1 parsing. The value holds the head's connection flags, such as `upgrade`.
         let mut stream_head = None;
         let mut is_head_sent = !upstream.io.is_multiplexed();
         loop {
@@ -337,7 +337,7 @@ impl Run<'_> {
         backend.stats.unread.put(capture);
     }
 
-    /// Sends the 1xx response in the exchange to the client.
+    /// Sends the 1xx response stored in `exchange.response` to the client.
     pub(super) async fn send_interim(&mut self) -> Result<(), Fail> {
         self.put_head(FramingHeader::Silent, ConnectionHeader::None, false);
         self.exchange.bytes_out += self.exchange.response.weight;

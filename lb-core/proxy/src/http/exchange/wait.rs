@@ -10,8 +10,8 @@ use std::task::Poll;
 use std::time::Duration;
 
 impl Run<'_> {
-    /// Waits as a rule requested, and returns the rule's verdict, which is never another wait. Returns an
-    /// error if the exchange ended meanwhile.
+    /// Performs the wait that a rule requested, such as a delay or DNS lookup, and any further waits of that
+    /// rule. Returns the rule's final verdict, or an error if the exchange ended meanwhile.
     pub(super) async fn wait(&mut self, mut wait: Wait) -> Result<Verdict, After> {
         loop {
             let verdict = match wait {
@@ -29,11 +29,12 @@ impl Run<'_> {
         }
     }
 
-    /// Waits for `delay`, or else for the exchange's suspended operation, unless the client disconnects.
+    /// Waits for `delay`. Without a delay, waits for the pending asynchronous action, such as a DNS lookup.
+    /// Stops early if the client disconnects.
     async fn wait_watching(&mut self, delay: Option<Duration>) -> Result<Verdict, After> {
         let (client, work, exchange) = (&mut *self.client, &mut *self.work, &mut self.exchange);
-        // A client that only closes its sending side may still read the response. HAProxy's own waiting
-        // actions treat that as a disconnect only with an explicit `option abortonclose`.
+        // A client that closes only its sending side may still read the response. As in HAProxy, that does
+        // not abort a delay or DNS lookup unless `option abortonclose` is set explicitly.
         let is_builtin = delay.is_some() || exchange.lookup.is_some();
         let options =
             exchange.backend.as_ref().map_or(&exchange.frontend.options, |backend| &backend.options);
@@ -52,7 +53,8 @@ impl Run<'_> {
             {
                 return Poll::Ready(Some(verdict));
             }
-            // Read from the client only if that cannot disturb a request body that is being forwarded.
+            // Checking for a disconnect reads from the client. Skip the check once a server is selected,
+            // because the read could interfere with forwarding the request body.
             if exchange.server.is_none() {
                 match client.link.watch_peer(cx, &mut work.client, ended) {
                     PeerState::Failed => return Poll::Ready(None),

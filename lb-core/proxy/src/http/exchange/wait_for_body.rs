@@ -14,12 +14,12 @@ use std::future::poll_fn;
 use std::task::Poll;
 use std::time::Duration;
 
-/// Reason why the evaluation of `http-response` rules was interrupted before they allowed or denied the
-/// response.
+/// Reason why `http-response` rules stopped before reaching a verdict.
 pub(super) enum Interrupted {
     /// The exchange is already finished.
     Done(After),
-    /// The response is unusable. Holds the termination cause and the status to send to the client.
+    /// The server's response cannot be forwarded. Holds the termination cause and the error status for the
+    /// client.
     Unusable(Cause, u16),
 }
 
@@ -130,7 +130,7 @@ impl Run<'_> {
         }
     }
 
-    /// Sends an error page in place of an unusable response.
+    /// Sends the error page for `status` because the server's response cannot be forwarded.
     pub(super) async fn respond_to_unusable(&mut self, cause: Cause, status: u16) -> After {
         self.terminate(cause, Phase::Headers);
         self.respond_with_status(status).await

@@ -1,5 +1,5 @@
-//! Bodies that pass through filters. The pump reads the filters' output as if from a socket, and gets EOF
-//! at the end of the body.
+//! Relaying of message bodies through filters, such as compression. `Pump`, which copies a body to its
+//! receiver, reads the filters' output like a socket. EOF marks the end of the body.
 
 use super::{Pump, PumpError};
 use crate::clock;
@@ -16,7 +16,7 @@ use std::task::{Context, Poll};
 #[derive(Debug)]
 pub struct FilteredBody {
     decoder: Decoder,
-    /// The filters' output that the pump has read and not yet written.
+    /// Output of the filters that has not been written to the receiver yet.
     buffer: Buffer,
 }
 
@@ -26,13 +26,15 @@ struct Decoder {
     body: Body,
     pipeline: Pipeline,
     trailers: Vec<u8>,
-    /// Bytes taken from the sender's buffer since the last rewind.
+    /// Bytes consumed from the sender's buffer. Reset to 0 when the request is retried.
     taken: u64,
     /// Whether any bytes were ever taken from the sender's buffer.
     has_started: bool,
-    /// Copy of the output for a retry, and its maximum size. Filters cannot process the data twice.
+    /// Copy of the filters' output, and the size limit of that copy. A retry resends the copy, because the
+    /// filters cannot process the body twice.
     copy: Option<(Vec<u8>, usize)>,
-    /// A failure of the sender, which is reported once the data before it has passed the filters.
+    /// A read error or early EOF from the sender. It is reported only after the data already received has
+    /// passed through the filters.
     deferred: Option<PumpError>,
     /// Cause of the last failed read.
     error: Option<PumpError>,
@@ -63,7 +65,8 @@ impl FilteredBody {
         self.decoder.copy = Some((Vec::new(), max_len));
     }
 
-    /// Arranges for the output to be read again from the start. Returns `false` if no copy was kept.
+    /// Prepares a retry: the saved copy of the filters' output will be read again from the start. Returns
+    /// `false` if no copy was kept.
     pub(super) fn rewind(&mut self) -> bool {
         let Some((copy, _)) = self.decoder.copy.take() else { return false };
         self.decoder.pipeline.unread(&copy);
@@ -72,7 +75,7 @@ impl FilteredBody {
         true
     }
 
-    /// Returns whether any part, and whether all, of the body was taken from the sender.
+    /// Returns two flags: whether reading the body from the sender has started, and whether it has finished.
     pub(crate) fn progress(&self) -> (bool, bool) {
         (self.decoder.has_started, self.decoder.pipeline.has_ended())
     }
@@ -126,7 +129,8 @@ impl Decoder {
     }
 }
 
-/// The sender of a filtered body, as the pump sees it.
+/// Adapter that reads a body from the sender, passes it through the filters and yields their output like a
+/// socket.
 struct Source<'a> {
     decoder: &'a mut Decoder,
     link: &'a mut Link,
@@ -140,7 +144,8 @@ impl Source<'_> {
         let Self { decoder, link, buffer, exchange } = self;
         loop {
             decoder.pipeline.advance(cx, exchange, false).map_err(|_| PumpError::Aborted)?;
-            // Hold back small amounts of output and combine them with later output, unless that has to wait.
+            // Return output only once enough has accumulated or the body has ended. A smaller amount is
+            // returned after the loop, when no more input can be processed without waiting.
             if decoder.pipeline.is_finished() || decoder.pipeline.has_full_output() {
                 return Poll::Ready(Ok(decoder.read_output(space)));
             }
@@ -202,13 +207,14 @@ impl End for Source<'_> {
 }
 
 impl Pump {
-    /// Sends the output of `filters` instead of the sender's bytes.
+    /// Makes the body pass through `filters` on its way to the receiver.
     pub(crate) fn set_filters(&mut self, filters: Box<FilteredBody>) {
         (self.body, self.finished) = (Body::new(Framing::UntilClose), false);
         self.filters = Some(filters);
     }
 
-    /// Returns whether a filter is delaying the body, in which case neither peer is at fault for the pause.
+    /// Returns whether a filter, such as a bandwidth limit, is delaying the body. Neither the client nor the
+    /// server is at fault for such a pause.
     #[inline]
     pub(crate) fn is_throttled(&self) -> bool {
         self.filters

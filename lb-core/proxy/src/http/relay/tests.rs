@@ -97,7 +97,7 @@ async fn rewind_restores_consumed_bytes() {
     assert_eq!(buffer.filled(), b" next");
     assert!(pump.rewind(&mut buffer));
     assert_eq!(buffer.filled(), b"one two four next");
-    // A `Pump` that keeps no copy of the body it has forwarded cannot rewind to send the body again.
+    // Without `with_copy`, the forwarded body is not saved, so `rewind` must fail.
     let mut pump = Pump::new(Framing::Length(17), false, Vec::new(), Instant::now());
     poll_fn(|cx| pump.poll(cx, &mut from, &mut buffer, &mut to)).await.unwrap();
     assert!(!pump.rewind(&mut buffer));
