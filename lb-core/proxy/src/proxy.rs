@@ -94,7 +94,8 @@ pub struct Frontend {
     pub reads_http: bool,
     /// `use_backend` rules in order.
     pub switching: Vec<Switch>,
-    /// Index that skips `use_backend` rules that cannot match. Only built for long rule lists.
+    /// Lookup index over the `use_backend` conditions, used to skip rules that cannot match. Only built for
+    /// long rule lists.
     pub switch_selector: Option<Box<Selector>>,
     /// All backends by name, for dynamic `use_backend` rules. Set once the whole configuration is compiled.
     pub backends: OnceLock<Arc<Backends>>,
@@ -167,8 +168,8 @@ pub struct Backend {
     pub originalto: Option<ForwardFor>,
     /// The backend's TCP and HTTP rulesets.
     pub rules: Rules,
-    /// Statistics page, configured by the `stats` directives. In a `listen` section, the frontend
-    /// holds it instead.
+    /// Statistics page, configured by the `stats` directives. `None` in a `listen` section, where the page
+    /// belongs to the frontend.
     pub page: Option<Arc<Page>>,
     /// Maximum time to wait for request data (`tcp-request inspect-delay`).
     pub inspect_delay: Option<Duration>,
@@ -181,7 +182,8 @@ pub struct Backend {
     pub rdp_cookie: Option<Vec<u8>>,
     /// `use-server` rules in order.
     pub use_server: Vec<UseServer>,
-    /// Index that skips `use-server` rules that cannot match. Only built for long rule lists.
+    /// Lookup index over the `use-server` conditions, used to skip rules that cannot match. Only built for
+    /// long rule lists.
     pub server_selector: Option<Box<Selector>>,
     /// Header name case adjustments for servers that require a specific case.
     pub cases: Option<Arc<Cases>>,
@@ -193,7 +195,7 @@ pub struct Backend {
     pub stick: Vec<Stick>,
     /// Servers in configuration order, followed by those added through the runtime API.
     pub servers: Arc<ServerList>,
-    /// Service discovery sources that supply additional servers.
+    /// The `discover` directives, which add servers through service discovery.
     pub discoveries: Vec<Arc<Discovery>>,
     /// Health checks of the backend's servers.
     pub watches: ArcSwap<Vec<Arc<CheckSpec>>>,
@@ -201,7 +203,7 @@ pub struct Backend {
     pub checks: u64,
     /// Reports state changes of the backend's servers.
     pub announcer: Arc<Announcer>,
-    /// Server pool state shared by all servers: load and queues.
+    /// Load counters and request queues shared by the backend's servers.
     pub farm: Arc<ServerPool>,
     /// Load balancing algorithm, with its state and the backend's queue.
     pub balance: Balance,
@@ -293,7 +295,7 @@ pub struct Switch {
 /// Target of a `use_backend` rule.
 #[derive(Debug)]
 pub enum SwitchTarget {
-    /// A backend with a static name, resolved once the whole plan is compiled.
+    /// A constant backend name. The backend is looked up once the whole configuration is compiled.
     Fixed(OnceLock<Arc<Backend>>, String),
     /// A name evaluated for each request. An unknown name falls back to the default backend.
     Computed(Format),
@@ -359,13 +361,14 @@ pub struct Logging {
     /// Whether any expression needs the TLS session (`ssl_bc`) or certificate of the server
     /// connection.
     pub asks_server_tls: bool,
-    /// Whether to log as soon as the server is connected, as HAProxy does in `mode tcp` when the
-    /// format has no field that depends on the end of the session.
+    /// Whether to log a session as soon as the server is connected. HAProxy does this in `mode tcp` if no log
+    /// field has to wait for the session to end.
     pub early: bool,
     /// Whether to log only requests that could be parsed, as HAProxy does with the default log format of
     /// `mode http`.
     pub readable_only: bool,
-    /// Prefix of the log line for a connection that failed before becoming a session.
+    /// Format for the start of the log line about an early connection failure, such as a failed TLS
+    /// handshake.
     pub refusal: Option<Format>,
     /// Compiled `error-log-format`.
     pub error_format: Option<Format>,
@@ -374,8 +377,8 @@ pub struct Logging {
 }
 
 impl Logging {
-    /// Returns the local and remote address of a server connection, each only if the configuration
-    /// uses it.
+    /// Returns the local and remote addresses of a server connection. An address that no log format or
+    /// expression uses is returned as `None`, which saves a system call.
     #[inline]
     pub(crate) fn server_addresses(&self, io: &Io) -> (Option<SocketAddr>, Option<SocketAddr>) {
         let near = if self.asks_near { io.near() } else { None };

@@ -51,9 +51,10 @@ fn is_link(status: &FileStat) -> bool {
     SFlag::from_bits_truncate(status.st_mode) & SFlag::S_IFMT == SFlag::S_IFLNK
 }
 
-/// Resolves `path` to an open parent directory and a file name. Follows a symbolic link only if root or
-/// this process's user owns it, because another user's link could redirect the operation to a file that
-/// only root may access.
+/// Resolves `path` to an open parent directory and a file name.
+///
+/// A symbolic link is followed only if it belongs to root or to this process's user. Otherwise another user
+/// could create a link that redirects the operation to a file that only root may access.
 fn resolve(path: &Path) -> io::Result<(OwnedFd, OsString)> {
     let components =
         |path: &Path| path.components().rev().map(|one| one.as_os_str().to_owned()).collect::<Vec<_>>();
@@ -85,7 +86,8 @@ fn resolve(path: &Path) -> io::Result<(OwnedFd, OsString)> {
 }
 
 fn write(operation: Operation, directory: &OwnedFd, name: &OsString, content: &[u8]) -> io::Result<()> {
-    // `crt <directory>` skips names with a leading dot, so it never loads the temporary file.
+    // Start the name with a dot. A `crt <directory>` setting skips such files, so it cannot load this
+    // temporary file as a certificate.
     let temporary = format!(".lb-{:016x}.tmp", fastrand::u64(..));
     let (temporary, name) = (temporary.as_str(), name.as_os_str());
     let mut file = File::from(open(directory, temporary, OFlag::O_WRONLY | OFlag::O_CREAT | OFlag::O_EXCL)?);

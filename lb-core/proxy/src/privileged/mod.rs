@@ -1,8 +1,8 @@
-//! File access on behalf of a worker that runs under `chroot` or `user`.
+//! File access for a worker process that has lost its privileges through `chroot` or `user`.
 //!
-//! The monitor process keeps its privileges and serves the worker's requests on a socket pair. It
-//! only touches paths that its own copy of the configuration grants, so a compromised worker gains
-//! no access to other files. A process without a monitor accesses the files directly.
+//! The worker sends file requests over a socket pair to the monitor, lb's privileged master process. The
+//! monitor only accesses paths named in its own copy of the configuration, so a compromised worker cannot
+//! reach other files. When lb runs as a single process, it accesses the files directly.
 
 mod files;
 
@@ -18,7 +18,7 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 /// Limit on the size of a file and of a message, in bytes.
 pub(crate) const MAX_SIZE: u64 = 4 << 20;
 
-/// The worker's socket for sending file requests to the privileged monitor process.
+/// The worker's socket for sending file requests to the monitor, lb's privileged master process.
 static MONITOR: OnceLock<Mutex<UnixStream>> = OnceLock::new();
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -31,17 +31,18 @@ pub enum Operation {
     Replace,
 }
 
-/// The file operations, each with its path, that the monitor process may perform for the worker under one
-/// configuration.
+/// The (operation, path) pairs that a configuration allows. The privileged master process performs only these
+/// file operations for the worker.
 #[derive(Clone, Debug, Default)]
 pub struct Grants(pub HashSet<(Operation, String)>);
 
-/// Routes this process's file operations through the [`Broker`] at the other end of `socket`.
+/// Makes this worker process send its file operations over `socket` to the [`Broker`] in the privileged
+/// master process.
 pub fn connect(socket: UnixStream) {
     MONITOR.get_or_init(|| Mutex::new(socket));
 }
 
-/// Reads a file directly, falling back to the monitor process if that fails.
+/// Reads a file. If this process cannot read it, requests it from the privileged master process.
 #[doc(hidden)]
 pub async fn read(path: &str) -> io::Result<Vec<u8>> {
     let path = path.to_owned();
@@ -81,8 +82,8 @@ fn call(
     }
 }
 
-/// Server in the privileged monitor (master) process that performs file operations for the unprivileged
-/// worker. Its thread starts only once a configuration needs such an operation.
+/// Performs file operations for the unprivileged worker. It runs in the monitor, lb's privileged master
+/// process. Its thread is only started once a configuration needs such an operation.
 #[derive(Debug)]
 pub struct Broker {
     socket: Option<UnixStream>,
@@ -90,14 +91,15 @@ pub struct Broker {
 }
 
 impl Broker {
-    /// Returns a broker and the socket to pass to [`connect`] in the worker.
+    /// Creates a broker, which will serve the worker's file requests. Also returns the socket that the worker
+    /// must pass to [`connect`].
     pub fn pair() -> io::Result<(Self, UnixStream)> {
         let (ours, theirs) = UnixStream::pair()?;
         Ok((Self { socket: Some(ours), grants: Arc::default() }, theirs))
     }
 
-    /// Allows the file operations in `grants` in addition to the current ones. Called before the worker
-    /// switches to the configuration that needs them.
+    /// Adds `grants` to the file operations that the worker may request. Called before the worker switches to
+    /// a new configuration that needs them.
     pub fn extend(&mut self, grants: &Grants) -> io::Result<()> {
         self.grants.lock().unwrap_or_else(PoisonError::into_inner).0.extend(grants.0.iter().cloned());
         if let Some(mut socket) = self.socket.take_if(|_| !grants.0.is_empty()) {
@@ -108,8 +110,8 @@ impl Broker {
         Ok(())
     }
 
-    /// Revokes all file access except `grants`. Called once the worker has switched to the new
-    /// configuration.
+    /// Limits the worker to the file operations in `grants`, revoking all others. Called once the worker has
+    /// switched to a new configuration.
     pub fn restrict(&self, grants: Grants) {
         *self.grants.lock().unwrap_or_else(PoisonError::into_inner) = grants;
     }

@@ -1,4 +1,4 @@
-//! The backends of a plan, both configured and added at runtime.
+//! The list of all backends: those in the configuration file and those added at runtime.
 
 use super::Backend;
 use arc_swap::{ArcSwap, Guard};
@@ -6,7 +6,7 @@ use std::collections::HashMap;
 use std::ops::Deref;
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// The backends of a plan. Readers load them without a lock.
+/// The list of all backends of a running configuration. Reading it takes no lock.
 #[derive(Debug, Default)]
 pub struct Backends {
     current: ArcSwap<Roster>,
@@ -47,7 +47,7 @@ impl Backends {
         Self { current: ArcSwap::from_pointee(Roster::new(all)), write_lock: Mutex::default() }
     }
 
-    /// Returns a cheap guard on the current backends, for short-lived access.
+    /// Borrows the current list of backends. This is cheap, but the result should only be held briefly.
     #[inline]
     pub fn load(&self) -> Guard<Arc<Roster>> {
         self.current.load()

@@ -14,8 +14,8 @@ pub struct Capture {
     pub event: u64,
     /// Time at which the message was received.
     pub at: SystemTime,
-    /// For a captured response, the name and ID of the frontend that received the request. `None` for a
-    /// captured request, which has no second proxy because no backend has been selected yet.
+    /// For a malformed response, the name and ID of the frontend that received the request. `None` for a
+    /// malformed request.
     pub other: Option<(String, u32)>,
     /// Name and ID of the server that sent the response.
     pub server: Option<(String, u32)>,
@@ -48,7 +48,7 @@ impl Capture {
     }
 }
 
-/// Slot that holds the most recent captured message.
+/// Holds a proxy's most recent malformed HTTP message, for `show errors`.
 #[derive(Debug, Default)]
 pub struct Captured(Mutex<Option<Arc<Capture>>>);
 

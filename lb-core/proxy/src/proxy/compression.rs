@@ -1,5 +1,5 @@
-//! A proxy's `compression` settings, and the negotiation of a content coding from them (HAProxy manual 4.2,
-//! `compression algo`). The compression module does the rest.
+//! A proxy's `compression` settings, and the choice of an algorithm from `Accept-Encoding` (HAProxy manual
+//! 4.2, `compression algo`). The compression of bodies is implemented elsewhere.
 
 use crate::http::header::list_elements;
 use crate::http::{HeaderId, HeaderKey, Headers};
@@ -77,7 +77,7 @@ pub struct Compression {
     pub requests: MessageSettings,
     #[doc(hidden)]
     pub responses: MessageSettings,
-    /// Whether requests and whether responses are compressed (`compression direction`).
+    /// The `compression direction` setting, as `(compress requests, compress responses)`.
     direction: Option<(bool, bool)>,
     /// Whether to remove `Accept-Encoding` so that servers do not compress (`compression offload`).
     pub offload: bool,
@@ -87,7 +87,7 @@ pub struct Compression {
 #[doc(hidden)]
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MessageSettings {
-    /// The codings, in order of declaration.
+    /// The configured compression algorithms, in configuration order.
     pub codings: Vec<Coding>,
     /// Lowercased prefixes of the content types to compress; empty means all.
     pub types: Vec<Vec<u8>>,
@@ -129,14 +129,14 @@ impl Compression {
         (settings != Self::default()).then_some(settings)
     }
 
-    /// Returns whether requests and whether responses are compressed.
+    /// Returns the `compression direction` setting as `(compress requests, compress responses)`.
     #[doc(hidden)]
     pub fn direction(&self) -> (bool, bool) {
         self.direction.unwrap_or((false, true))
     }
 
-    /// Returns the configured algorithm, among HAProxy's, that the client prefers according to
-    /// `Accept-Encoding`.
+    /// Returns the configured algorithm that the client prefers according to `Accept-Encoding`. Ignores `br`
+    /// and `zstd`, which HAProxy does not have.
     pub fn choose(&self, request: &Headers) -> Option<Algorithm> {
         match self.negotiate(request, |coding| matches!(coding, Coding::Classic(_)))? {
             Coding::Classic(algorithm) => Some(algorithm),
@@ -144,11 +144,12 @@ impl Compression {
         }
     }
 
-    /// Returns the configured coding with the highest q-value in `Accept-Encoding`, among those that
-    /// `is_allowed` accepts.
+    /// Returns the configured coding with the highest q-value in `Accept-Encoding`. Only codings that pass
+    /// `is_allowed` are considered.
     ///
-    /// HAProxy resolves a tie by the client's order. Browsers list `gzip` first, so `br` and `zstd` would never
-    /// be used; they win ties instead, in their order of declaration.
+    /// On a tie, `br` and `zstd` win, in configuration order. Other ties go to the coding that the client
+    /// lists first, as in HAProxy. That rule alone would never select `br` or `zstd`, because browsers list
+    /// `gzip` first.
     #[doc(hidden)]
     pub fn negotiate(&self, request: &Headers, is_allowed: fn(Coding) -> bool) -> Option<Coding> {
         if request.first_of(HeaderId::UserAgent).is_some_and(has_broken_compression) {
@@ -161,7 +162,8 @@ impl Compression {
             let token = parts.next().unwrap_or_default().trim_ascii();
             let quality =
                 parts.find_map(|part| part.trim_ascii().strip_prefix(b"q=")).map_or(1000, thousandths);
-            // `*` only selects HAProxy's algorithms: a client that can decode the others names them.
+            // `Accept-Encoding: *` does not select `br` or `zstd`. A client that can decode those lists them
+            // explicitly.
             let matches = |(_, coding): &(usize, &Coding)| match coding {
                 Coding::Classic(_) if token == b"*" => true,
                 coding => coding.token().is_some_and(|name| token.eq_ignore_ascii_case(name.as_bytes())),

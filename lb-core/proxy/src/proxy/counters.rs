@@ -43,8 +43,8 @@ pub struct ProxyCounters {
     pub reuse: Counter,
     /// Responses by class: 1xx to 5xx, then others.
     pub hrsp: [Counter; 6],
-    /// Sliding sums of the queue, connect, response and total times over the last 1024 requests, in
-    /// milliseconds.
+    /// Queue, connect, response and total times in milliseconds, each summed over roughly the last 1024
+    /// requests. The statistics derive the average times from these sums.
     pub times: [Counter; 4],
     /// Maximum queue, connect, response and total times, in milliseconds.
     pub times_max: [Counter; 4],
@@ -75,7 +75,8 @@ pub struct ProxyStats {
     pub changed: AtomicU64,
     /// Number of times the backend lost its last available server (`chkdown`).
     pub downs: AtomicU64,
-    /// Total time without an available server up to the last state change, in milliseconds.
+    /// Total time during which no server was available, in milliseconds. It excludes an outage that is still
+    /// in progress.
     pub downtime: AtomicU64,
     /// Most recent malformed message: a request for a frontend, a response for a backend.
     pub unread: Captured,

@@ -1,4 +1,4 @@
-//! Latency histograms of exchanges, recorded per thread and summed on demand.
+//! Histograms of request latency. Each thread records its own, and they are summed on demand.
 
 use crate::exchange::{StageTimes, Times};
 use crate::thread::Counter;
@@ -37,12 +37,13 @@ struct Histogram {
 }
 
 impl Latency {
-    /// Records an exchange that ends at `now`, skipping the stages that it did not reach.
+    /// Records the queue, connect, response and total times of a request that ends at `now`. Stages that the
+    /// request never reached are skipped.
     pub fn record(&self, times: &Times, now: Instant) {
         self.add(&times.stage_times(now));
     }
 
-    /// Records stage durations that have already been computed.
+    /// Adds a request's queue, connect, response and total times to the histograms.
     pub(crate) fn add(&self, spent: &StageTimes) {
         for (histogram, stage) in self.histograms.iter().zip(spent.stages()) {
             if !stage.is_reached {

@@ -22,8 +22,8 @@ pub struct Calls {
     pub connections: u32,
     /// Number of connections currently open.
     pub standing: AtomicU32,
-    /// The `ReverseStatus` last logged for this reverse HTTP listener, stored so that repeats are not
-    /// logged; see [`crate::listen`].
+    /// Last status that was logged: initiating, running or error. It is stored so that an unchanged status is
+    /// not logged again.
     pub told: AtomicU8,
 }
 
@@ -60,9 +60,10 @@ pub struct Listener {
     /// Reverse HTTP state. If set, lb opens the connections instead of listening.
     #[doc(hidden)]
     pub reverse_http: Option<Calls>,
-    /// Whether clients may retrieve all listening sockets (`expose-fd listeners`).
+    /// Whether clients of this `stats socket` may retrieve all listening sockets (`expose-fd listeners`).
     pub exposes: bool,
-    /// Whether clients may make changes that replicate to other cluster nodes (`cluster-write`).
+    /// Whether clients of this `stats socket` may make changes that are replicated to the other cluster nodes
+    /// (`cluster-write`).
     pub shares: bool,
     /// Current connection count and the listener's own `maxconn` (0 if unset).
     pub connections: Arc<Limit>,
@@ -70,29 +71,28 @@ pub struct Listener {
     pub stats: Option<Arc<ProxyStats>>,
     /// GUID made of `guid-prefix` and the listener's index on its `bind` line.
     pub guid: Option<String>,
-    /// The listener's frontend, set once the plan is compiled. Cleared when a reload passes the address to
-    /// a new listener (`successor`).
+    /// The frontend that serves this listener's connections. It is set once the configuration is compiled,
+    /// and cleared when a reload replaces this listener.
     pub frontend: arc_swap::ArcSwapOption<Frontend>,
     /// Listener that took over this address in a reload.
     pub successor: arc_swap::ArcSwapOption<Listener>,
-    /// Whether a reload has removed the address, so that accepting stops and idle connections
-    /// close.
+    /// Whether a reload has removed this `bind` address. If so, the listener stops accepting and closes its
+    /// idle connections.
     pub retired: AtomicBool,
-    /// Whether connections must close after their current request, because a reload removed the
-    /// address or changed which clients are admitted.
+    /// Whether connections must close after their current request. A reload sets this if it removes the
+    /// `bind` address or changes the checks on new connections, such as `tcp-request connection` rules.
     #[doc(hidden)]
     pub closing: AtomicBool,
-    /// The frontend that accepted this listener's connections. Once `closing` is set, it is kept to serve
-    /// the last request on each of them.
+    /// The frontend from before a reload. It is kept when connections must close because of the reload, so
+    /// that it can serve their last request.
     #[doc(hidden)]
     pub last_frontend: OnceLock<Arc<Frontend>>,
-    /// Lease that this node must hold to listen on the address, if it is a VIP. `None` for an ordinary
-    /// address.
+    /// If the `bind` address is a VIP, the lease that allows this node to listen on it. `None` for an
+    /// ordinary address.
     pub permit: Option<ListenLease>,
-    /// For a wildcard listener, the VIPs on which it accepts connections in addition to this node's own
-    /// addresses.
+    /// If the listener is bound to a wildcard address such as `0.0.0.0`, the VIPs that also reach it.
     pub covered: Option<Covered>,
-    /// Self-check that determines whether this node could serve clients of the listener's VIPs.
+    /// Opens test connections to this listener, to check that this node could serve clients on a VIP.
     pub probe: Option<Arc<Probe>>,
 }
 
@@ -151,8 +151,9 @@ impl Listener {
         self.announces() || self.tls.is_some()
     }
 
-    /// Returns the VIP lease that this node must hold to serve a connection: the listener's own or, for a
-    /// wildcard listener, that of the VIP in `reached`, the connection's destination.
+    /// Returns the VIP lease that this node must hold to serve a connection. A listener bound to a VIP has
+    /// its own lease. A wildcard listener looks up the lease by the connection's destination address,
+    /// `reached`.
     #[inline]
     pub fn permit_for(&self, reached: Option<SocketAddr>) -> Option<&ListenLease> {
         match (&self.permit, &self.covered) {
@@ -180,9 +181,11 @@ impl Listener {
         self.closing.load(Ordering::Relaxed)
     }
 
-    /// Returns the frontend for the next request of an open connection. Unlike [`Self::current`], this
-    /// still returns the old frontend after a reload that changed which clients the listener admits, so
-    /// that the connection can finish its last request.
+    /// Returns the frontend for the next request of an open connection.
+    ///
+    /// A reload may require the connection to close, for example because the TLS checks changed. This method
+    /// then returns the old frontend to serve the last request, whereas [`Self::current`] returns the new
+    /// one.
     pub(crate) fn serving(listener: &mut Arc<Self>) -> Option<Arc<Frontend>> {
         loop {
             if let Some(frontend) =
@@ -194,8 +197,8 @@ impl Listener {
         }
     }
 
-    /// Calls `look` with the frontend that serves an open connection of `listener`. Borrows the frontend
-    /// instead of cloning its `Arc`, whose reference count is shared by all threads.
+    /// Calls `look` with the frontend that serves the open connections of `listener`. The frontend is only
+    /// borrowed, because cloning its `Arc` would make all threads contend on the reference count.
     pub fn look<T>(listener: &mut Arc<Self>, look: impl FnOnce(&Frontend) -> T) -> Option<T> {
         loop {
             if let Some(frontend) = &*listener.frontend.load() {
@@ -209,11 +212,11 @@ impl Listener {
         }
     }
 
-    /// Returns the frontend for a connection's next request, advancing `listener` to the one that
-    /// now owns the address.
+    /// Returns the frontend for a connection's next request. If a reload has replaced the listener, this also
+    /// updates `listener` to point to the replacement.
     ///
-    /// A reload can clear the frontend at any time, so it is loaded in one step instead of being
-    /// checked and then fetched.
+    /// The `frontend` field is read only once per listener, because a reload could clear it between two
+    /// reads.
     pub fn current(listener: &mut Arc<Self>) -> Option<Arc<Frontend>> {
         loop {
             if let Some(frontend) = listener.frontend.load_full() {

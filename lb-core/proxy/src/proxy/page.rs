@@ -32,9 +32,9 @@ pub struct Page {
     pub scope: Vec<String>,
     /// Whether to omit the version (`stats hide-version`).
     pub hide_version: bool,
-    /// Node name to show (`stats show-node`); `Some(None)` uses the global one.
+    /// Node name to show (`stats show-node`). `Some(None)` means the name from the `global` section.
     pub node: Option<Option<String>>,
-    /// Description to show (`stats show-desc`); `Some(None)` uses the global one.
+    /// Description to show (`stats show-desc`). `Some(None)` means the description from the `global` section.
     pub description: Option<Option<String>>,
     /// Whether to show extra details such as IDs and addresses (`stats show-legends`).
     pub legends: bool,
@@ -53,8 +53,8 @@ impl Page {
             && self.target(request).starts_with(self.uri.as_bytes())
     }
 
-    /// Returns the text to compare with `stats uri`: the path and query, or the full target if
-    /// `stats uri` is not a path.
+    /// Returns the part of the request target that is compared with `stats uri`. That is the path and query
+    /// if `stats uri` starts with `/`, and the whole target otherwise.
     #[doc(hidden)]
     pub fn target<'a>(&self, request: &'a Request) -> &'a [u8] {
         if self.uri.starts_with('/') { request.path_and_query() } else { request.target() }

@@ -12,7 +12,7 @@ use haproxy_cfg_parser::model::{self, Mode, StickKind, StickRule};
 use std::collections::HashSet;
 use std::sync::Arc;
 
-/// Maximum number of tables in which one exchange can store its server, as in HAProxy.
+/// Maximum number of stick tables that can record the server of one request, as in HAProxy.
 const MAX_STORES: usize = 8;
 
 /// A compiled `stick` line.
@@ -89,9 +89,9 @@ fn is_queued(table: &Arc<Table>, exchange: &Exchange) -> bool {
 }
 
 impl Backend {
-    /// Returns the server that persistence selects for the request: `direct`, a server that was already
-    /// chosen, or else one found in a stick table. Also remembers the request's keys, under which its
-    /// server is stored later.
+    /// Applies the `stick` rules to a request. Returns `direct` if a server has already been chosen, and
+    /// otherwise the server found in a stick table. Also saves the request's keys, so that its server can be
+    /// stored under them later.
     #[inline]
     pub(crate) fn sticky_server(
         &self,

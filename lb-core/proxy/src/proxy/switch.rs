@@ -7,8 +7,7 @@ use crate::server::Server;
 use std::sync::Arc;
 
 impl Frontend {
-    /// Returns the backends that the frontend names statically, in `use_backend` and
-    /// `default_backend`.
+    /// Returns the backends named by `default_backend` and by the `use_backend` rules with a constant name.
     #[doc(hidden)]
     pub fn fixed_backends(&self) -> impl Iterator<Item = &Arc<Backend>> {
         let named = self.switching.iter().filter_map(|switch| match &switch.target {

@@ -65,7 +65,7 @@ pub(crate) fn initial_address(
     InitialAddress::Failed
 }
 
-/// Returns whether `name` is resolved through SRV records.
+/// Returns whether a server's host name is an SRV name, such as `_http._tcp.example.com`.
 pub(crate) fn is_service(name: &str, line: &ServerLine) -> bool {
     name.starts_with('_') && line.resolve.resolvers.is_some()
 }

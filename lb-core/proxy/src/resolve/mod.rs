@@ -1,6 +1,7 @@
-//! Runtime DNS resolution of server names (manual 5.3).
+//! Runtime DNS resolution of server names (HAProxy manual 5.3).
 //!
-//! This module holds the sections and their counters. lb-core runs the task that sends the queries.
+//! This module holds the `resolvers` sections and their counters. The task that sends the DNS queries is in
+//! the `lb-core` crate.
 
 mod families;
 mod init_addr;
@@ -68,7 +69,7 @@ pub struct Resolvers {
     requests: mpsc::Sender<Request>,
     #[doc(hidden)]
     pub incoming: Mutex<Option<mpsc::Receiver<Request>>>,
-    /// Backends whose servers may use this section.
+    /// Backends whose servers may use this `resolvers` section.
     #[doc(hidden)]
     pub backends: watch::Sender<Vec<Arc<Backend>>>,
 }
@@ -98,8 +99,8 @@ impl Resolvers {
         }
     }
 
-    /// Sets the current backends. This `resolvers` section resolves the addresses of those servers in
-    /// `backends` that are configured to use it.
+    /// Replaces the list of backends. This `resolvers` section resolves the host name of each server in them
+    /// that is configured to use it.
     #[doc(hidden)]
     pub fn serve(&self, backends: Vec<Arc<Backend>>) {
         self.backends.send_replace(backends);
@@ -114,7 +115,7 @@ impl Resolvers {
         told
     }
 
-    /// Restricts the section to addresses of `families`.
+    /// Restricts DNS results to the given address families: IPv4, IPv6 or both (`dns-accept-family`).
     pub(crate) fn accepting(self, families: Families) -> Self {
         Self { families, ..self }
     }
@@ -134,8 +135,8 @@ impl Resolvers {
         self.requests.try_send(Request::Follow { backend, server, name, is_renamed: false }).is_ok()
     }
 
-    /// Changes the host name that is resolved for a server, like [`Self::follow`], but stores the new host
-    /// name before returning, so that the next runtime API command sees it.
+    /// Changes a server's host name. Unlike [`Self::follow`], this stores the new name immediately, so that
+    /// the next runtime API command sees it.
     pub(crate) fn rename(&self, backend: String, server: &Arc<Server>, name: &str) -> bool {
         let Ok(permit) = self.requests.try_reserve() else { return false };
         let name = canonical(name);

@@ -75,8 +75,8 @@ impl Message {
         for header in head.headers.iter() {
             let key = HeaderKey::new(header.name.as_bytes());
             match key.name() {
-                // Drop the `errorfile`'s connection headers, because lb manages them itself. Chunked
-                // encoding is rejected because lb always sends the body in full.
+                // Drop the `errorfile`'s connection headers, because lb sets its own. Reject chunked
+                // encoding, because lb always sends the body in one piece.
                 b"connection" | b"proxy-connection" | b"keep-alive" => continue,
                 b"transfer-encoding" => return Err("the body must not be chunked".into()),
                 b"content-length" => {

@@ -8,8 +8,8 @@ use crate::exchange::Exchange;
 #[derive(Clone, Copy, Debug)]
 pub struct Room {
     max_size: usize,
-    /// Lower bound on the number of bytes that rewrite rules may still add to the HTTP message head. It is
-    /// recomputed from the head's actual size when a rewrite needs more than this.
+    /// Number of bytes that rules may still add to the message head. This may be an underestimate, so it is
+    /// recomputed from the head's actual size before a rewrite is refused.
     spare: usize,
 }
 
@@ -20,9 +20,10 @@ impl Default for Room {
 }
 
 impl Room {
-    /// Computes how much rewrite rules may grow a message head of `head` bytes. The head shares a buffer of
-    /// `size` bytes with `waiting` bytes of body. Buffered body data reduces the free space, but never to
-    /// less than `reserve` bytes (`tune.maxrewrite`).
+    /// Computes how many bytes rules may add to an HTTP message head.
+    ///
+    /// A buffer of `size` bytes holds the head (`head` bytes) and the buffered body (`waiting` bytes). Rules
+    /// may use the remaining space. The body never reduces that space below `reserve` (`tune.maxrewrite`).
     pub(crate) fn new(size: usize, reserve: usize, head: usize, waiting: usize) -> Self {
         let max_size = size - waiting.min(size.saturating_sub(reserve.saturating_add(head)));
         Self { max_size, spare: max_size.saturating_sub(head) }
@@ -30,8 +31,8 @@ impl Room {
 }
 
 impl Exchange {
-    /// Reserves `more` bytes for a header rewrite in the request or response head, depending on `kind`.
-    /// Returns false if the head would exceed its maximum size.
+    /// Reserves `more` bytes for a header rewrite. `kind` selects the request or the response head. Returns
+    /// false if the head would exceed its maximum size.
     #[doc(hidden)]
     pub fn reserve_rewrite_space(&mut self, kind: Kind, more: usize) -> bool {
         let of_response = kind.is_response();
@@ -45,8 +46,8 @@ impl Exchange {
         fits
     }
 
-    /// Counts a rewrite that did not fit and responds with 500, unless `strict-mode off` is in
-    /// effect.
+    /// Handles a header rewrite that did not fit in the buffer. Increments the `wrew` counters and responds
+    /// with 500. With `strict-mode off`, processing continues instead.
     #[cold]
     pub(crate) fn rewrite_failed(&mut self, kind: Kind) -> Verdict {
         self.frontend.stats.counters.mine().wrew.inc();

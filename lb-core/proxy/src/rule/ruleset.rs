@@ -62,7 +62,8 @@ impl Kind {
         Self::ALL.into_iter().find(|kind| kind.keyword() == keyword)
     }
 
-    /// Returns the evaluation place of this ruleset's expressions in the given type of section.
+    /// Returns the processing stage at which this ruleset's expressions are evaluated. For `http-request`
+    /// rules, the stage depends on whether `section` is a frontend.
     pub fn place(self, section: Option<ProxyKind>) -> Place {
         match self {
             Self::TcpConnection => Place::TcpConnection,
@@ -98,8 +99,8 @@ pub enum Verdict {
     Reject,
     /// `close`: close the server connection, but still forward the data already received.
     Close,
-    /// `silent-drop`: drop the connection without notifying the client. If that is impossible, send
-    /// a TCP reset with a low TTL.
+    /// `silent-drop`: drop the connection without notifying the client. If that is impossible, send a TCP
+    /// reset with a TTL so low that the packet expires before it reaches the client.
     SilentDrop {
         /// TTL of the reset packet (`rst-ttl`).
         ttl: u8,
@@ -113,8 +114,8 @@ pub enum Verdict {
 /// Event that a suspended ruleset waits for.
 #[derive(Clone, Copy, Debug)]
 pub enum Wait {
-    /// An action waits for an asynchronous result: `do-resolve` for [`Exchange::lookup`], or any action for
-    /// the operation that it passed to [`Exchange::suspend`].
+    /// An action waits for an asynchronous operation. This is either the DNS query of `do-resolve`
+    /// ([`Exchange::lookup`]) or an operation passed to [`Exchange::suspend`].
     Lookup,
     /// `pause` waits for this delay to elapse.
     Pause(Duration),
@@ -127,12 +128,12 @@ pub enum Wait {
     },
 }
 
-/// A response produced by a rule, with its accounting details.
+/// A response produced by a rule, and how to report it in logs and statistics.
 #[derive(Clone, Debug)]
 pub struct Reply {
     /// Response to send.
     pub message: Arc<Message>,
-    /// Whether it counts as a denial (`dreq`, `dresp`).
+    /// Whether the statistics count this response as a denial (`dreq`, `dresp`).
     pub denied: bool,
     /// First character of the termination state.
     pub cause: Cause,
@@ -168,12 +169,12 @@ struct Rule {
     condition: Option<Condition>,
     action: Box<dyn Action>,
     name: &'static str,
-    /// Whether the rule's action cannot change the samples on which rule conditions are indexed. `Selector`
-    /// uses that index to skip rules that cannot match, so its lookup must be repeated after any action
-    /// that may change them.
+    /// Whether the action leaves samples such as the path and headers unchanged. The ruleset uses those
+    /// samples to skip rules that cannot match, so it must fetch them again after any other action.
     preserves_samples: bool,
-    /// File and line of the rule, kept only if the configuration uses `last_rule_file` or `last_rule_line`,
-    /// because copying it for each request updates a reference count shared by all threads.
+    /// File and line of the rule, for the `last_rule_file` and `last_rule_line` fetches. `None` if the
+    /// configuration uses neither. That spares each request an update of a reference count that all threads
+    /// share.
     place: Option<model::Place>,
 }
 
@@ -245,8 +246,9 @@ impl Ruleset {
         self.inspect_from(&mut 0, exchange)
     }
 
-    /// Like [`Self::inspect`], starting at index `first`. After [`Verdict::Wait`], `first` is the index of the
-    /// following rule, so that more data does not make the action run again.
+    /// Like [`Self::inspect`], but starts at the rule with index `first`. If an action returns
+    /// [`Verdict::Wait`], `first` is advanced past its rule, so that the next call does not repeat the
+    /// action.
     pub(crate) fn inspect_from(&self, first: &mut usize, exchange: &mut Exchange) -> Option<Verdict> {
         for (index, rule) in self.rules.iter().enumerate().skip(*first) {
             match rule.condition.as_ref().map_or(Outcome::Holds, |condition| condition.test(exchange)) {

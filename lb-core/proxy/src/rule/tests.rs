@@ -201,9 +201,8 @@ fn basic_auth_checks_passwords_and_groups() {
     }
 }
 
-/// Checks that a ruleset with an index (`Selector`) gives the same result as running its rules one by one.
-/// There are enough similar conditions for the index to be built; some match the request, and some rules
-/// modify the samples that later conditions test.
+/// A long ruleset uses an index (`Selector`) to skip rules that cannot match. Checks that this gives the same
+/// result as testing every rule, even when a rule changes a header or path that later conditions test.
 #[test]
 fn selector_gives_the_same_result_as_sequential_rules() {
     const REQUEST: &[u8] = b"GET /api/v1/x?y HTTP/1.1\r\nhost: Shop.example.com\r\nx-a: one, two\r\n\r\n";

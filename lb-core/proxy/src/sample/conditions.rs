@@ -1,4 +1,4 @@
-//! Conditions such as `ifnotset` of the `set-var` action and converter (HAProxy manual 4.3).
+//! Conditions, such as `ifnotset`, that decide whether `set-var` stores a value (HAProxy manual 4.3).
 
 use super::{Sample, VarKey};
 

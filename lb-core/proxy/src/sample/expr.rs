@@ -28,10 +28,11 @@ impl fmt::Debug for Expr {
 }
 
 impl Expr {
-    /// Compiles an expression for evaluation at the processing stage `place`. On failure, records the
+    /// Compiles an expression that will be evaluated at the processing stage `place`. On failure, records the
     /// errors in `context` and returns `None`.
     ///
-    /// A fetch whose data is unavailable at that stage is an error, as in HAProxy's rules.
+    /// It is an error if the fetch cannot work at that stage, such as `res.hdr` in an `http-request` rule.
+    /// HAProxy's rules have the same restriction.
     pub fn compile(expr: &model::Expr, context: &mut Context<'_>, place: Place) -> Option<Self> {
         Self::build(expr, context, place, true)
     }
@@ -160,8 +161,8 @@ impl Expr {
     }
 }
 
-/// Returns whether a fetch with these `needs` reads a parsed HTTP request although its proxy is in `mode
-/// tcp`.
+/// Returns whether a fetch needs a parsed HTTP request while its proxy is in `mode tcp`. An example is `path`
+/// in a `tcp-request content` rule.
 fn reads_http(needs: Needs, place: Place, context: &Context<'_>) -> bool {
     let request = matches!(needs, Needs::Request | Needs::RequestLine | Needs::RequestBody | Needs::Message);
     let tcp = context.proxy.is_some_and(|proxy| proxy.mode == model::Mode::Tcp);

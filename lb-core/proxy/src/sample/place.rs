@@ -71,8 +71,8 @@ pub enum Needs {
     Response,
     /// The fetch needs the original response head (`capture.res.*`, and `status` in logs).
     ResponseHistory,
-    /// The fetch needs the original response status line. Such a fetch is allowed in request rules too, but
-    /// yields no value there.
+    /// The fetch needs the original response status line (`capture.res.ver`). Request rules may use the fetch
+    /// too, but it yields no value there.
     Kept,
     /// The fetch needs the request head in request rules, or the response head in response rules (for
     /// example `hdr`).

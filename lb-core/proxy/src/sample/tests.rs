@@ -98,7 +98,8 @@ fn unavailable_fetches_and_bad_arguments_are_rejected() {
     }
 }
 
-/// Compares fetch results on slightly varying requests with those recorded from HAProxy 3.
+/// Evaluates fetches on many variants of a request, and compares the results with those recorded from HAProxy
+/// 3.2.
 #[test]
 fn requests_are_read_as_haproxy_reads_them() {
     let mut wrong = Vec::new();
@@ -121,8 +122,8 @@ fn requests_are_read_as_haproxy_reads_them() {
     assert!(wrong.is_empty(), "{} differ:\n{}", wrong.len(), wrong.join("\n"));
 }
 
-/// Compares fetches on a client's first bytes in `mode tcp` with HAProxy 3.2. `None` means no
-/// value.
+/// Evaluates fetches on the first bytes of a `mode tcp` connection, and compares the results with HAProxy
+/// 3.2's. An expected result of `None` means that the fetch yields no value.
 #[test]
 fn first_bytes_are_read_as_haproxy_reads_them() {
     let rdp = b"\x03\0\0\x2a\x25\xe0\0\0\0\0\0Cookie: mstshash=user\r\n\x01\0";

@@ -61,8 +61,8 @@ impl VarKey {
         self.0 & 7 == scope_bits(scope)
     }
 
-    /// Returns whether the variable can be used in the kind of rule or format given by `place`. Variables
-    /// of scope `res` are available only in response rules and logs, and those of scope `check` never are.
+    /// Returns whether the variable's scope is available at the processing stage `place`. Scope `res` is
+    /// available only in response rules and logs. Scope `check` is never available.
     pub(crate) fn is_reachable(self, place: Place) -> bool {
         match self {
             key if key.is(Scope::Check) => false,
@@ -112,8 +112,8 @@ pub struct Vars {
     values: Values,
     pending: Mutex<Option<Box<Values>>>,
     has_pending: AtomicBool,
-    /// Storage for all values after [`Self::share`] has been called; the other fields then stay
-    /// empty.
+    /// Storage that clones of this struct share, created by [`Self::share`]. If set, it holds all the
+    /// variables and the other fields stay empty.
     shared: Option<Arc<Mutex<Values>>>,
 }
 
@@ -158,8 +158,8 @@ impl Vars {
         }
     }
 
-    /// Sets a variable, or removes it with `None`. Writes to a parent stream's scopes, such as `ptxn`, are
-    /// ignored because no stream in lb has a parent.
+    /// Sets a variable, or removes it with `None`. Does nothing for scopes such as `ptxn`. In HAProxy those
+    /// refer to a parent stream, and lb has no parent streams.
     pub fn set(&mut self, key: VarKey, value: Option<Sample<'static>>) {
         self.merge_pending();
         match &self.shared {
@@ -178,8 +178,8 @@ impl Vars {
         }
     }
 
-    /// Sets a variable, or removes it with `None`, without needing `&mut self`, as the `set-var` converter
-    /// requires.
+    /// Sets a variable, or removes it with `None`. This takes `&self` because the `set-var` converter has no
+    /// mutable access to the variables.
     pub fn set_later(&self, key: VarKey, value: Option<Sample<'static>>) {
         if key.is(Scope::Parent) {
             return;
@@ -189,8 +189,8 @@ impl Vars {
         }
         let mut waiting = lock(&self.pending);
         let waiting = waiting.get_or_insert_default();
-        // Writes from the `set-var` converter are queued in this list. Keep only the latest one for each
-        // variable: a session's list lasts as long as the connection and would otherwise keep growing.
+        // Drop any earlier pending write to this variable. A session's list of pending writes lives as long
+        // as the connection and would otherwise keep growing.
         waiting.retain(|(name, _)| *name != key);
         waiting.push((key, value));
         self.has_pending.store(true, Ordering::Relaxed);
@@ -232,8 +232,8 @@ pub(super) fn process_get(key: VarKey) -> Option<Sample<'static>> {
     PROCESS.read().unwrap_or_else(PoisonError::into_inner).get(&key).cloned()
 }
 
-/// Sets a `proc` variable, or removes it with `None`. The map of these variables cannot grow without bound,
-/// because the number of variable names is limited.
+/// Sets a `proc` variable, or removes it with `None`. No size check is needed here, because the number of
+/// distinct variable names is already limited.
 pub(super) fn process_set(key: VarKey, value: Option<Sample<'static>>) {
     let mut map = PROCESS.write().unwrap_or_else(PoisonError::into_inner);
     match value {
@@ -265,7 +265,8 @@ impl crate::exchange::Exchange {
         }
     }
 
-    /// Like [`Self::set_var`], but through a shared borrow, for use by converters.
+    /// Sets a variable of any scope, or removes it with `None`. This takes `&self` because converters have no
+    /// mutable access to the exchange.
     pub fn set_var_later(&self, key: VarKey, value: Option<Sample<'static>>) {
         if key.is_process() {
             process_set(key, value);

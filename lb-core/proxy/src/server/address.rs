@@ -7,7 +7,8 @@ use haproxy_cfg_parser::model;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-/// An address that can be read without a lock or reference count, and its change counter.
+/// A server's current address and the number of times it has changed. Reading the address needs no lock and
+/// updates no reference count.
 #[derive(Debug)]
 pub(super) struct AddressCell {
     now: ArcSwap<ServerAddress>,
@@ -32,16 +33,18 @@ impl Server {
         matches!(**self.current_address.now.load(), ServerAddress::Unix(_) | ServerAddress::Abstract(_))
     }
 
-    /// Returns the number of address changes. Read it before [`Self::address`] to detect later
-    /// whether a connection's address is stale.
+    /// Returns how many times the server's address has changed. To detect a stale connection, save this count
+    /// before calling [`Self::address`] and compare it later.
     #[inline]
     pub fn moves(&self) -> u32 {
         self.current_address.moves.load(Ordering::Acquire)
     }
 
-    /// Sets the address for new connections and returns whether it changed. Each thread closes its
-    /// idle connections to the old address, active ones are not reused, and state derived from the
-    /// address is rebuilt. As in HAProxy, the health state is kept until the next check.
+    /// Sets the address for new connections and returns whether it changed.
+    ///
+    /// After a change, idle connections to the old address are closed and active ones are not reused. The
+    /// load-balancing table is rebuilt. As in HAProxy, the server stays up or down until its next health
+    /// check.
     pub fn set_address(self: &Arc<Self>, address: ServerAddress) -> bool {
         let before = self.current_address.now.swap(Arc::new(address.clone()));
         if *before == address {
@@ -52,7 +55,7 @@ impl Server {
         true
     }
 
-    /// Enables or disables TLS for traffic. Idle connections are closed as on an address change.
+    /// Enables or disables TLS for traffic to this server. A change closes the server's idle connections.
     pub(crate) fn set_encrypted(&self, encrypted: bool) {
         if let Some(connector) = self.way.tls.as_ref().filter(|one| one.is_for_traffic() != encrypted) {
             connector.set_for_traffic(encrypted);
@@ -84,8 +87,8 @@ impl Server {
         }
     }
 
-    /// Makes the backend rebuild its load-balancing table, because `hash-key` can derive a server's
-    /// position from its address.
+    /// Makes the backend rebuild its load-balancing table. With `hash-key addr`, a server's position on the
+    /// consistent hash ring depends on its address.
     fn address_changed(self: &Arc<Self>) {
         self.farm.changed();
     }

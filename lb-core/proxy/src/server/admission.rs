@@ -1,5 +1,6 @@
-//! Obtains a slot (one unit of a server's `maxconn`) for a request: on its persistent server, else on the
-//! server that the balancing algorithm selects, else by queueing.
+//! Assigns a request to a server and reserves a connection slot, which counts against that server's
+//! `maxconn`. Persistence or the balancing algorithm selects the server. If no slot is free, the request is
+//! queued.
 
 use super::{Priority, Server, Slot, Turn, Waiting};
 use crate::balance::{Balance, Choice};
@@ -12,10 +13,10 @@ use tokio::time::Instant;
 /// Immediate result of trying to assign a request to a server of a backend.
 #[derive(Debug)]
 pub enum Admission {
-    /// The request has a slot on a server.
+    /// The request was assigned to a server and now counts against that server's `maxconn`.
     Slot(Slot),
-    /// The request is queued. If the wait ends with [`Turn::Again`], the caller must repeat server
-    /// selection, this time ignoring the server that persistence had chosen.
+    /// The request is queued. If its server goes down meanwhile, the wait ends with [`Turn::Again`]. The
+    /// caller must then select another server, ignoring persistence.
     Wait(Waiting),
     /// The request must be answered with 503.
     Refused(Refusal),
@@ -35,14 +36,16 @@ pub enum Refusal {
     QueueTimeout,
 }
 
-/// A slot, with the request's queue positions for the log (`%sq`, `%bq`).
+/// A connection slot reserved on a server, with the request's queue positions for the log (`%sq`, `%bq`).
 #[derive(Debug)]
 pub struct Acquired {
     /// The connection slot reserved on the selected server.
     pub slot: Slot,
-    /// Number of requests that left server queues while this request waited, including this request.
+    /// The request's position in server queues (`%sq`). It counts the requests dequeued during the wait,
+    /// including this one.
     pub server_queue: u32,
-    /// Number of requests that left the backend's queue while this request waited, including this request.
+    /// The request's position in the backend's queue (`%bq`). It counts the requests dequeued during the
+    /// wait, including this one.
     pub backend_queue: u32,
 }
 
@@ -69,8 +72,8 @@ pub fn admit(
     admission
 }
 
-/// Admits a request and waits for a slot, until `deadline` if given. Dropping the future leaves the
-/// queue.
+/// Selects a server for a request and waits for a free connection slot, until `deadline` if given. Dropping
+/// the future removes the request from the queue.
 pub async fn acquire(
     backend: &Backend,
     exchange: &Exchange,
@@ -105,8 +108,8 @@ pub async fn acquire(
     }
 }
 
-/// Implements [`admit`], taking the backend's settings and the request's properties as separate arguments.
-/// `hash` computes the request's key for hash-based algorithms.
+/// Selects a server for a request and reserves a connection slot on it, or queues the request. This is the
+/// implementation of [`admit`]. `hash` computes the request's key for hash-based balancing.
 pub(crate) fn admit_with(
     balance: &Balance,
     servers: &[Arc<Server>],
@@ -117,7 +120,8 @@ pub(crate) fn admit_with(
     priority: Priority,
 ) -> Admission {
     let mut direct = direct;
-    // The selected server may fill up before its slot is taken, so retry a bounded number of times.
+    // Another thread may take the selected server's last connection slot first. In that case select again, up
+    // to a limit.
     for _ in 0..servers.len() + 2 {
         let server = match direct {
             Some(server) => server.clone(),

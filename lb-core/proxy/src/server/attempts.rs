@@ -35,13 +35,15 @@ impl Attempts {
         }
     }
 
-    /// Returns the server that the next attempt should avoid.
+    /// Returns the server that just failed if the next attempt is a redispatch, so that load balancing can
+    /// avoid that server.
     pub fn avoid(&self) -> Option<Arc<Server>> {
         self.failed.clone().filter(|_| self.redispatch)
     }
 
-    /// Counts an attempt on `server` at time `now` ([`crate::clock`]). Returns `true` for a
-    /// redispatch away from a failed server, `false` for a first attempt or plain retry.
+    /// Updates the statistics for a connection attempt on `server`. Returns `true` if the attempt is a
+    /// redispatch, meaning that the previous attempt failed on a different server. `now` is the current time
+    /// from [`crate::clock`].
     pub fn count(&self, backend: &Backend, server: &Arc<Server>, now: u64) -> bool {
         let counters = server.counters.mine();
         counters.sess_tot.inc();
@@ -72,12 +74,13 @@ impl Attempts {
         self.decide(retries, backend.options.redispatch, spreads);
     }
 
-    /// Decides whether the next attempt goes to another server. `interval` is the argument of `option
-    /// redispatch`; `None` disables redispatching.
+    /// Decides whether the next retry is redispatched to another server.
     ///
-    /// A request that is not pinned by a cookie or rule is redispatched whenever `spreads` reports that the
-    /// balancing algorithm can select another server. Otherwise `interval` decides: 0 never, N on every Nth
-    /// retry, -N on the Nth retry from the end.
+    /// `interval` is the argument of `option redispatch`. N redispatches every Nth retry, -N the Nth retry
+    /// from the end, and 0 none. `None` disables redispatching altogether.
+    ///
+    /// A retry is also redispatched early if no cookie or rule pins the request to its server and `spreads`
+    /// returns true. `spreads` reports whether the balancing algorithm can select a different server.
     fn decide(&mut self, retries: u32, interval: Option<i32>, spreads: impl FnOnce() -> bool) {
         let Some(interval) = interval else { return };
         let due = match interval {
@@ -94,7 +97,7 @@ impl Attempts {
 mod tests {
     use super::*;
 
-    /// Returns, for each of three retries, whether it is redispatched.
+    /// Simulates three retries and returns whether each one is redispatched to another server.
     fn redispatches(is_pinned: bool, interval: Option<i32>, spreads: bool) -> Vec<bool> {
         let mut attempts = Attempts { left: 3, is_pinned, ..Attempts::default() };
         let mut decide = |retries| {
@@ -120,8 +123,8 @@ mod tests {
         assert_eq!(redispatches(false, None, true), [false, false, false]);
         assert_eq!(redispatches(false, Some(0), true), [true, true, true]);
         assert_eq!(redispatches(true, Some(-1), true), [false, false, true]);
-        // A request pinned to a server loses the pin at its first redispatch, so every later retry is
-        // redispatched too.
+        // Persistence pins this request to a server, but only until its first redispatch. Every later retry
+        // is therefore redispatched too.
         assert_eq!(redispatches(true, Some(-2), true), [false, true, true]);
     }
 }

@@ -89,7 +89,8 @@ pub(crate) trait Waiter {
     /// Returns the exchange's entry in the session table.
     fn entry(&self) -> Option<&Entry>;
 
-    /// Awaits `wanted` while monitoring the client. Returns `None` if `limit` elapses first.
+    /// Awaits the future `wanted` while watching for the client to disconnect. Returns `None` if the timeout
+    /// `limit` expires first.
     ///
     /// # Errors
     /// Fails if the client disconnects or an operator kills the exchange.
@@ -109,13 +110,16 @@ pub(crate) trait Waiter {
         None
     }
 
-    /// Turns a new connection into the connection or stream that carries the exchange.
+    /// Wraps the newly opened socket `io` in the protocol's connection type. For HTTP/2, the result is one
+    /// stream of the new connection.
     fn wrap_connection(&mut self, backend: &Backend, server: &Arc<Server>, io: Io) -> Self::ServerConnection;
 }
 
-/// Connects to a server, retrying while attempts remain. `first` holds request bytes that may be sent while
-/// connecting, and `direct` is the server required by a rule or cookie. Returns the connection and the
-/// number of bytes of `first` already sent.
+/// Connects to a server, retrying while attempts remain. `direct` is the server required by a rule or cookie,
+/// if any.
+///
+/// `first` is the start of the request, which may be sent during connection setup. Returns the connection and
+/// the number of bytes of `first` that were sent.
 ///
 /// # Errors
 /// Returns the reason why no connection was obtained.
@@ -142,8 +146,8 @@ pub(crate) async fn connect_to_server<W: Waiter>(
             return Ok((upstream(waiter.exchange(), &server, io, true, in_use, slot), 0));
         }
         if server.connects_itself() {
-            // With reverse HTTP, the server connects to lb and lb cannot connect to it. No idle connection
-            // from the server is available, so the attempt fails.
+            // A reverse HTTP server opens its own connections to lb, so lb cannot open one. None of the
+            // existing connections is idle, so the attempt fails.
             server.counters.mine().econ.inc();
             backend.stats.counters.mine().econ.inc();
             return Err(NoConnection::Failed);
@@ -153,14 +157,15 @@ pub(crate) async fn connect_to_server<W: Waiter>(
         backend.stats.counters.mine().connect.inc();
         let limit = waiter.exchange().connect_timeout(backend);
         let opening = ConnectParams::of(&server, waiter.exchange());
-        // This deadline never expires, because `wait_watching_client` below enforces the connect timeout.
+        // `connect` requires a deadline. Give it one that never expires, because `wait_watching_client` below
+        // enforces the connect timeout.
         let mut never = Deadline::default();
-        // Pass request bytes to send during connection setup only if the server uses HTTP/1; HTTP/2 must
-        // send its connection preface first.
+        // `first` is the start of the request, to be sent during connection setup. Only HTTP/1 allows that,
+        // because HTTP/2 must send its connection preface first.
         let first = if server.way.speech.requires_h2(waiter.exchange()) == Some(false) { first } else { b"" };
         let opened = {
-            // Pin the connect future here and pass a reference, so that the future of
-            // `wait_watching_client` does not reserve space for a second copy.
+            // Pass the future as a pinned reference to save memory. If it were passed by value, the async
+            // function `wait_watching_client` would reserve space for a second copy.
             let opened = pin!(opening.connect(first, &mut never));
             let waited = waiter.wait_watching_client(backend, Phase::Connect, limit, opened).await;
             waited.inspect_err(|_| server.observe_abandoned_connect(now))?
@@ -240,8 +245,8 @@ fn set_stage(waiter: &impl Waiter, stage: Stage) {
     }
 }
 
-/// Bundles a server connection with its reserved `maxconn` slot and the handle that shuts it down when the
-/// server's state changes.
+/// Bundles a server connection with its reserved `maxconn` slot. Also registers the connection, so that
+/// `on-marked-down` and `on-marked-up` can shut it down.
 fn upstream<P: ServerConnection>(
     exchange: &mut Exchange,
     server: &Arc<Server>,

@@ -49,8 +49,9 @@ impl End {
         }
     }
 
-    /// Overrides the address for the whole connection in `tcp-request connection` rules, for the session in
-    /// `tcp-request session` rules, and otherwise only for this exchange.
+    /// Overrides the source or destination address. The scope of the change depends on the ruleset: the
+    /// connection for `tcp-request connection`, the session for `tcp-request session`, and otherwise the
+    /// current request.
     fn set(self, kind: Kind, exchange: &mut Exchange, address: SocketAddr) {
         let session = &mut exchange.session;
         let (own, seen, now) = match self {

@@ -1,5 +1,5 @@
-//! The `attach-srv` action (reverse HTTP): turns an incoming connection into a connection to a
-//! server (HAProxy manual 4.3).
+//! The `attach-srv` action for reverse HTTP (HAProxy manual 4.3). A server connects to one of lb's frontends,
+//! and this action makes that connection available for sending requests to the server.
 
 use super::{ActionBuilder, ActionSpec, BuildResult, Error, act, action};
 use crate::connect::Attachment;

@@ -17,8 +17,8 @@ fn capture(build: &mut ActionBuilder<'_, '_>) -> BuildResult {
             let slot = usize::try_from(slot).map_err(|_| "too many capture slots")?;
             (slot, length.ok_or("length must be > 0")?)
         }
-        // With `id`, the maximum length is that of the frontend's declared slot. For a rule in a backend,
-        // the frontend is not known yet, so the length is limited at run time.
+        // With `id`, the maximum length comes from the frontend's `declare capture`. A rule in a backend can
+        // run for any frontend, so its limit is looked up at run time.
         (None, Some(id)) => {
             let slot = usize::try_from(id).map_err(|_| format!("cannot parse id '{id}'"))?;
             let slots =

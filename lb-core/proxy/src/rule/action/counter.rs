@@ -45,7 +45,8 @@ fn cell(build: &ActionBuilder<'_, '_>, is_array: bool) -> Result<CounterElement,
         _ => Err(Error::from("invalid stick table track ID")),
     };
     match is_array {
-        // Saturate: an oversized index is out of range for every array anyway.
+        // Clamp an array index to `u32::MAX`. No stick table array is that long, so the index stays out of
+        // range.
         true => {
             Ok(CounterElement { index: u32::try_from(number(0)?).unwrap_or(u32::MAX), counter: number(1)? })
         }
@@ -151,18 +152,17 @@ fn start_tracking(counter: usize, expr: &Expr, table: &Arc<Table>, kind: Kind, e
         .as_ref()
         .is_some_and(|peeked| peeked.take_unsettled().then(|| peeked.unsettle()).is_some())
     {
-        // The key is incomplete, so track nothing yet. The rule runs again when more request data has
-        // arrived.
+        // Part of the tracking key has not been received yet, so do not track it. The rule runs again when
+        // more request data arrives.
         return;
     }
     let Some(key) = key else { return };
-    // The current request has not been counted for the newly tracked key yet.
+    // The key was not tracked when this request arrived, so its counters may not include the request yet.
     let mut events = [(Event::Request, 1); 2];
     let events = match kind {
         Kind::HttpRequest => &events[..1],
-        // An HTTP frontend updates the request counters of tracked keys before the backend's `tcp-request
-        // content` rules run. A key first tracked by those rules has missed that update, so count the
-        // request here.
+        // With an HTTP frontend, a backend's `tcp-request content` rules run after the request was counted
+        // for all tracked keys. This key is new and missed that count, so count the request here.
         Kind::TcpContent
             if exchange.backend.is_some()
                 && exchange.frontend.mode == haproxy_cfg_parser::model::Mode::Http =>

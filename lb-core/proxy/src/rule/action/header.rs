@@ -85,8 +85,9 @@ fn del_header(build: &mut ActionBuilder<'_, '_>) -> BuildResult {
     })
 }
 
-/// Compiles `replace-header NAME REGEX FORMAT` (per header line) or `replace-value` (per list
-/// element). On a match, the format with its capture groups replaces the entire line or element.
+/// Compiles `replace-header NAME REGEX FORMAT` or `replace-value`. `replace-header` matches the regex against
+/// each header line, and `replace-value` against each comma-separated element. A matching line or element is
+/// replaced entirely by FORMAT, which may refer to capture groups.
 fn replace(build: &mut ActionBuilder<'_, '_>, values: bool) -> BuildResult {
     let pattern = Pattern::new(build.text(1)?, false)?;
     let data = (key(build)?, pattern, build.format(2)?, build.kind, values);
@@ -113,7 +114,8 @@ fn replace(build: &mut ActionBuilder<'_, '_>, values: bool) -> BuildResult {
     })
 }
 
-/// Keeps the request target consistent after the `Host` header was set, added or replaced.
+/// If a rule changed the request's `Host` header, copies the new host into an absolute request target such as
+/// `http://host/path`.
 fn on_header_changed(kind: Kind, key: &HeaderKey, exchange: &mut Exchange) {
     if key.id() == HeaderId::Host && !kind.is_response() {
         exchange.request.follow_host();

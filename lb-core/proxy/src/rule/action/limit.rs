@@ -19,7 +19,7 @@ pub(super) const ROWS: &[ActionSpec] = &[
 
 /// Rulesets that run before a server is selected.
 const BEFORE_QUEUE: &[Kind] = &[Kind::TcpContent, Kind::HttpRequest];
-/// Maximum magnitude of a priority class and offset, as in HAProxy.
+/// Largest absolute value for `set-priority-class`. This limit and the next match HAProxy's.
 const MAX_PRIORITY_CLASS: i64 = 0x7FF;
 const MAX_PRIORITY_OFFSET: i64 = 0x7_FFFF;
 

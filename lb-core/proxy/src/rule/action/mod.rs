@@ -44,9 +44,9 @@ pub trait Action: Send + Sync {
 
 /// Error from compiling an action.
 pub enum Error {
-    /// The error has already been recorded.
+    /// The error has already been added to the configuration diagnostics.
     Reported,
-    /// A message to be recorded with the action's name and location.
+    /// An error message that has not been reported yet. The caller adds the action's name, file and line.
     Text(String),
 }
 
@@ -69,7 +69,7 @@ pub type BuildResult = Result<Box<dyn Action>, Error>;
 pub struct ActionSpec {
     /// Action name, without the ruleset keyword.
     pub name: &'static str,
-    /// Rulesets in which this definition applies.
+    /// Rulesets in which the action is allowed, such as `http-request`.
     pub kinds: &'static [Kind],
     pub(super) build: fn(&mut ActionBuilder<'_, '_>) -> BuildResult,
 }
@@ -142,9 +142,9 @@ pub struct ActionBuilder<'b, 'c> {
     pub args: &'b [ActionArg],
     /// The ruleset that contains the rule.
     pub kind: Kind,
-    /// The processing stage for which to compile expressions.
+    /// The processing stage at which the action's expressions will be evaluated.
     pub place: Place,
-    /// The section being compiled.
+    /// Compilation context, which holds the current proxy section and collects errors.
     pub context: &'b mut Context<'c>,
 }
 
@@ -167,7 +167,7 @@ impl<'b> ActionBuilder<'b, '_> {
         }
     }
 
-    /// Compiles an argument as a format whose output is not encoded.
+    /// Compiles an argument as a format string whose values are inserted verbatim, without percent-encoding.
     fn plain_format(&mut self, index: usize) -> Result<Format, Error> {
         match self.args.get(index) {
             Some(ActionArg::Format(format)) => {
@@ -217,7 +217,7 @@ impl<'b> ActionBuilder<'b, '_> {
         }
     }
 
-    /// Returns whether the keyword is present among the arguments.
+    /// Returns whether the action's arguments include the keyword `key`, such as `keep-query`.
     pub fn has(&self, key: &str) -> bool {
         self.args.iter().any(|arg| matches!(arg, ActionArg::Keyed(name, _) if *name == key))
     }
@@ -247,7 +247,8 @@ thread_local! {
     static SCRATCH: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
 }
 
-/// Renders a format into a thread-local buffer and passes the text to a closure.
+/// Renders the format string and passes the resulting text to `use_it`. A thread-local buffer is reused to
+/// avoid an allocation.
 #[inline]
 fn with_text<R>(
     format: &Format,

@@ -7,7 +7,8 @@ use std::borrow::Cow;
 
 pub(super) const ROWS: &[ActionSpec] = &[action("normalize-uri", REQUEST, normalize)];
 
-/// Function that normalises part of a request target. The flag is the `strict` or `full` option.
+/// Function that normalises the path or query. The `bool` is true if the rule has the `strict` or `full`
+/// option.
 type Normalizer = for<'a> fn(&'a [u8], bool) -> Result<Cow<'a, [u8]>, InvalidEscape>;
 
 /// Error in `strict` mode: a percent sign is not followed by two hexadecimal digits.
@@ -88,7 +89,7 @@ fn merge_slashes(path: &[u8]) -> Vec<u8> {
     out
 }
 
-/// Removes `.` segments. A trailing one keeps its slash.
+/// Removes `.` segments from a path. For example, `/a/./b` becomes `/a/b` and `/a/.` becomes `/a/`.
 fn strip_dot(path: &[u8]) -> Vec<u8> {
     rebuild(path, |segments, segment, last| match segment {
         b"." => {
@@ -108,8 +109,8 @@ fn strip_dotdot(path: &[u8], full: bool) -> Vec<u8> {
             return segments.push(segment);
         }
         match segments.last() {
-            // `..` removes the preceding segment, unless that is another `..` or the empty segment before
-            // the leading slash.
+            // `..` cancels the preceding segment, as in `/a/..`. There is nothing to cancel at the root or
+            // after another `..`.
             Some(&before) if segments.len() > 1 && before != b".." => {
                 segments.pop();
             }
@@ -122,8 +123,8 @@ fn strip_dotdot(path: &[u8], full: bool) -> Vec<u8> {
     })
 }
 
-/// Splits `path` at slashes and joins the segments that `take` keeps. `take` is called for each segment
-/// with the list kept so far, the segment, and whether it is the last.
+/// Rebuilds `path` segment by segment. `take` receives the output segments so far, the next input segment and
+/// whether it is the last one. It adds or removes output segments, which are finally joined with `/`.
 fn rebuild<'a>(path: &'a [u8], take: impl Fn(&mut Vec<&'a [u8]>, &'a [u8], bool)) -> Vec<u8> {
     let mut kept = Vec::new();
     let mut segments = path.split(|byte| *byte == b'/').peekable();

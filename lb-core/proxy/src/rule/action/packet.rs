@@ -29,8 +29,8 @@ pub(super) const ROWS: &[ActionSpec] = &[
     action("set-fc-tos", KINDS, |build| marks(build, client, set_tos)),
     action("set-bc-mark", REQUEST, |build| marks(build, server, set_mark)),
     action("set-bc-tos", REQUEST, |build| marks(build, server, set_tos)),
-    // `set-nice` is accepted but ignored, because lb's connections have no priorities. `compile::supported`
-    // reports this.
+    // `set-nice` is accepted but does nothing, because lb's connections have no priorities. It is reported to
+    // the user as an ignored keyword.
     action("set-nice", &[Kind::TcpContent, Kind::TcpResponse, Kind::HttpRequest, Kind::HttpResponse], |_| {
         act((), |(), _| Verdict::Continue)
     }),

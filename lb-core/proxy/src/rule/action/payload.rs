@@ -9,7 +9,7 @@ use haproxy_cfg_parser::model::ActionArg;
 use haproxy_cfg_parser::raw;
 use std::sync::Arc;
 
-/// A response, precomputed as far as possible at load time.
+/// The response that a `return`, `deny` or `tarpit` rule sends. Constant responses are built at load time.
 #[derive(Debug)]
 pub(in crate::rule) enum Payload {
     /// The error page for this status, taken from the exchange's backend or frontend.
@@ -36,9 +36,9 @@ enum Body {
 }
 
 impl Payload {
-    /// Compiles the response of `deny` or `tarpit`. Without arguments, this is the error page for
-    /// `default_status`; with only `deny_status`, the error page for that status. Other arguments are
-    /// handled as in [`Self::for_return`].
+    /// Compiles the response of `deny` or `tarpit`. By default, this is the error page for `default_status`.
+    /// A lone `deny_status` argument selects another error page. Other arguments work as in
+    /// `http-request return`.
     pub(super) fn for_deny(build: &mut ActionBuilder<'_, '_>, default_status: u16) -> Result<Self, Error> {
         match (build.args, build.number("deny_status")) {
             ([], _) => Ok(Self::Page(default_status)),
@@ -115,8 +115,7 @@ impl Computed {
         let text = |format: &Format| exchange.map(|exchange| format.text(exchange)).unwrap_or_default();
         let mut message = Message::new(self.status);
         for (name, value) in &self.headers {
-            // Omit headers with an empty value. HAProxy 2.6.12 does so for the `hdr` arguments of a
-            // generated response, but not for `set-header`.
+            // Omit a header whose value is empty, as HAProxy 2.6.12 does for `http-request return ... hdr`.
             let value = text(value);
             if !value.is_empty() {
                 message = message.header(name, value);

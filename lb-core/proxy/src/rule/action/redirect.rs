@@ -118,7 +118,7 @@ impl Redirect {
                 out.extend_from_slice(b"://");
                 out.extend_from_slice(request.authority().unwrap_or_default());
             }
-            // The prefix `/` adds nothing, so the redirect points to the same URL.
+            // `redirect prefix /` adds no prefix, so the client is redirected to the URL that it requested.
             Target::Prefix if text == b"/" => {}
             Target::Prefix => out.extend_from_slice(text),
         }

@@ -76,8 +76,8 @@ pub(super) const ROWS: &[ConverterSpec] = &[
 /// joined by a separator.
 fn chunks(args: &Args<'_>, max_size: usize, print: fn(&[u8], &mut Vec<u8>)) -> Built {
     let separator = raw::bytes(args.text(0).unwrap_or_default()).into_owned();
-    // `be2hex`, which has no maximum chunk size, prints the whole input as one chunk if no size is given.
-    // `be2dec` requires a size.
+    // Choose the default chunk size. `be2hex` passes an unlimited `max_size` and defaults to a single chunk.
+    // `be2dec` has no default, so it gets 0, which is rejected below.
     let whole = if max_size == usize::MAX { i64::MAX } else { 0 };
     let given = args.int(1)?.unwrap_or(whole);
     let size = usize::try_from(given).ok().filter(|size| (1..=max_size).contains(size));

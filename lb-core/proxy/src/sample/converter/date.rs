@@ -47,8 +47,9 @@ enum Segment {
     Fraction(usize),
 }
 
-/// Compiles `ltime(format[,offset])` and its variants: `strftime(3)` in the C locale, plus `%N` for
-/// the fraction of millisecond and microsecond inputs. The offset is in the input's unit.
+/// Compiles `ltime(format[,offset])` and variants such as `ms_utime`. The format is that of `strftime(3)` in
+/// the C locale. The millisecond and microsecond variants also accept `%N` for fractional seconds. The offset
+/// has the same unit as the input.
 fn formatted(args: &Args<'_>, unit: i64, local: bool) -> Built {
     let pieces = parse_format(args.required(0)?, unit > 1, local);
     let offset = args.int(1)?.unwrap_or(0);

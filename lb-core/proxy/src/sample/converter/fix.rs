@@ -22,7 +22,8 @@ pub(super) const ROWS: &[ConverterSpec] = &[
     }),
 ];
 
-/// Returns `valid` as a sample and marks it as final, so that content rules do not wait for more data.
+/// Returns `valid` as a boolean sample. Also marks the result as final, so that a `tcp-request content` rule
+/// does not wait for more data.
 pub(super) fn final_result(valid: bool, exchange: &Exchange) -> Option<Sample<'_>> {
     if let Some(peeked) = &exchange.peeked {
         peeked.take_unsettled();
@@ -99,8 +100,8 @@ fn value(mut text: &[u8], tag: u64) -> Result<Option<&[u8]>, Unfinished> {
 /// Minimum length of a FIX message, in bytes.
 const MIN_MESSAGE_LEN: usize = 26;
 
-/// Returns whether a FIX (Financial Information eXchange) message is valid from its first field to its
-/// checksum, ignoring trailing data. Returns `None` if the message is incomplete.
+/// Returns whether `text` starts with a valid FIX (Financial Information eXchange) message. Data after the
+/// checksum field is ignored. Returns `None` if the message is incomplete.
 fn is_valid(text: &[u8]) -> Option<bool> {
     if text.len() < MIN_MESSAGE_LEN {
         return None;

@@ -65,8 +65,8 @@ pub fn wt6(bytes: &[u8]) -> u32 {
     low ^ high
 }
 
-/// Spreads a hash over all 32 bits: applies Bob Jenkins' integer hash, then multiplies by a prime
-/// near three quarters of the range.
+/// Mixes a hash so that its values spread over all 32 bits. Applies Bob Jenkins' integer hash, then
+/// multiplies by a prime close to 0.75 * 2^32.
 pub fn avalanche(a: u32) -> u32 {
     let a = a.wrapping_add(0x7ed5_5d16).wrapping_add(a << 12);
     let a = a ^ 0xc761_c23c ^ a >> 19;

@@ -62,8 +62,8 @@ impl Query {
                 if !self.integer {
                     return Some(Sample::owned(printf::format_g(number)));
                 }
-                // Take the integer part, if it is in the range that all JSON parsers represent
-                // exactly (RFC 8259 6).
+                // Return the number's integer part. Reject magnitudes of 2^53 or more, which not all JSON
+                // parsers represent exactly (RFC 8259 6).
                 let whole = parse_int(text);
                 (whole.unsigned_abs() < 1 << 53).then_some(Sample::Int(whole))
             }

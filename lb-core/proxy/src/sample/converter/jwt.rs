@@ -66,13 +66,15 @@ impl CertificateName {
     }
 }
 
-/// Error codes of `jwt_verify`, which otherwise returns 0 (invalid signature) or 1 (valid).
+/// Error codes that `jwt_verify` returns. Its normal results are 1 for a valid signature and 0 for an invalid
+/// one.
 const UNKNOWN_ALGORITHM: i64 = -1;
 const INVALID_TOKEN: i64 = -3;
 const UNKNOWN_KEY: i64 = -5;
 
-/// Compiles a converter that decodes or queries the dot-separated part of a JWT at `index`. The token is
-/// not required to have exactly three parts, because encrypted tokens have five.
+/// Compiles `jwt_header_query` or `jwt_payload_query`. `index` selects the dot-separated part of the token: 0
+/// for the header, 1 for the payload. The number of parts is not checked, because signed tokens have three
+/// and encrypted tokens have five.
 fn part(args: &Args<'_>, index: usize) -> Built {
     with(Query::new(args, 0)?, move |query, input, _| {
         let token = input.into_bytes();
@@ -104,7 +106,8 @@ fn algorithm(args: &Args<'_>) -> Result<Operand<Algorithm>, String> {
 }
 
 impl Operand<Algorithm> {
-    /// Resolves the algorithm, or returns the converter's error code for an unknown one.
+    /// Returns the signature algorithm, reading its name from a variable if necessary. An unknown name gives
+    /// `Err(UNKNOWN_ALGORITHM)`. An unset or empty variable gives `None`.
     fn of(&self, exchange: &Exchange) -> Option<Result<Algorithm, i64>> {
         let variable = match self {
             Self::Fixed(algorithm) => return Some(Ok(*algorithm)),

@@ -350,8 +350,8 @@ fn connack<'a>(mut packet: Packet<'a>, mut reader: Reader<'a>) -> Option<Packet<
     packet.number(Field::Flags, flags);
     let reason = reader.byte()?;
     packet.number(Field::ReasonCode, reason);
-    // A CONNACK carries no version. Infer MQTT 5.0 if bytes remain, because only that version has a
-    // property list, whose length is present even if the list is empty.
+    // A CONNACK does not state the MQTT version. Only MQTT 5.0 has more bytes after the reason code: a
+    // property list, which takes at least one byte even when empty.
     let version: u8 = if reader.0.is_empty() { 4 } else { 5 };
     packet.number(Field::ProtocolVersion, version);
     if version == 5 {

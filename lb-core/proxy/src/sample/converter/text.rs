@@ -114,7 +114,8 @@ pub(super) const ROWS: &[ConverterSpec] = &[
         plain(|input| {
             let text = input.into_bytes();
             let port = text.get(host_end(&text) + 1..).unwrap_or_default();
-            // Like HAProxy, treat every byte as a digit without validating it.
+            // Like HAProxy, do not check that the port consists of digits. Other bytes give a meaningless
+            // number.
             let number = port.iter().fold(0u32, |number, byte| {
                 number.wrapping_mul(10).wrapping_add(u32::from(*byte).wrapping_sub(u32::from(b'0')))
             });
@@ -165,8 +166,8 @@ fn host_end(text: &[u8]) -> usize {
     memchr::memrchr(b':', rest).map_or(text.len(), |colon| after + colon)
 }
 
-/// The `field` and `word` converters. They extract `count` delimited fields (0 for all) from a
-/// 1-based index, which counts from the end if negative.
+/// The `field` and `word` converters, which split text at delimiters. They return `count` fields starting at
+/// `index`. The first field is 1 and the last is -1. A `count` of 0 selects all remaining fields.
 struct FieldSelector {
     index: i64,
     delimiters: Vec<u8>,
@@ -183,9 +184,8 @@ impl FieldSelector {
         Ok(Self { index, delimiters: raw::bytes(args.required(1)?).into_owned(), count, skip_empty })
     }
 
-    /// Returns the byte range of the selected fields, or `None` if the index is out of range. With
-    /// fewer than `count` fields left, the range extends to the end of the text, including
-    /// delimiters.
+    /// Returns the byte range of the selected fields, or `None` if the index is out of range. If fewer than
+    /// `count` fields remain, the range covers all the remaining text.
     fn range(&self, text: &[u8]) -> Option<(usize, usize)> {
         let mut spans = Vec::new();
         let mut start = 0;

@@ -12,8 +12,8 @@ pub(super) const ROWS: &[ConverterSpec] = &[
             let key = args.var(0)?.ok_or("missing variable name")?;
             let names = (1..args.list.len()).filter_map(|index| args.text(index));
             let conditions = Conditions::new(names.filter(|name| !name.is_empty()), key)?;
-            // `set-var` yields no value if it does not set the variable, because the scope is unavailable
-            // here or a condition is false.
+            // `set-var` yields no value if it does not set the variable. That happens if a condition is false
+            // or the variable's scope is unavailable, such as `res` in a request rule.
             let reachable = key.is_reachable(args.place);
             with((key, conditions, reachable), |(key, conditions, reachable), input, exchange| {
                 let set = *reachable && conditions.hold(|| exchange.var(*key), &input);

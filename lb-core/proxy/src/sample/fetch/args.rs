@@ -7,14 +7,15 @@ use haproxy_cfg_parser::model::{Arg, Userlist, VarName};
 use haproxy_cfg_parser::raw;
 use std::net::IpAddr;
 
-/// The arguments of a fetch or converter, and the place where it is evaluated.
+/// The arguments of a fetch or converter, and the processing stage at which it is evaluated.
 ///
-/// The parser has already checked their number and types, so a missing argument is an optional one.
+/// The parser has already checked the number and types of the arguments, so only optional ones can be
+/// missing.
 #[derive(Clone, Copy)]
 pub struct Args<'a> {
     /// The parsed arguments of the sample fetch or converter.
     pub list: &'a [Arg],
-    /// Place where the expression is evaluated.
+    /// Processing stage at which the expression is evaluated, such as `http-response` rules.
     pub place: Place,
 }
 

@@ -122,8 +122,8 @@ impl Users {
     }
 }
 
-/// The `http_auth_group` fetch. Its value is the user name, but the `auth` match method tests the
-/// user's groups.
+/// The `http_auth_group` fetch. It yields the authenticated user's name. In an ACL, the patterns are compared
+/// with that user's groups instead.
 struct Group(Users);
 
 impl Fetch for Group {

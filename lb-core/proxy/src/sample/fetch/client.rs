@@ -87,8 +87,8 @@ pub(super) const ROWS: &[FetchSpec] = &[
     fetch("fc_pp_tlv", Type::Str, Client, |args, _| tlv_fetch(parse_tlv_type(args.required(0)?)?)),
 ];
 
-/// Returns the configuration location of the last rule that stopped the evaluation of a ruleset. Falls back
-/// to the connection's rules if none did so for this exchange.
+/// Returns the file and line of the last rule that ended a ruleset, such as a `deny`. If the current request
+/// has no such rule, returns the one recorded for its connection.
 fn last_rule(exchange: &Exchange) -> Option<&Place> {
     exchange.last_rule.as_ref().or(exchange.session.last_rule.as_ref())
 }

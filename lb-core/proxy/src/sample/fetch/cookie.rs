@@ -104,9 +104,9 @@ fn names(args: &Args<'_>, side: Side) -> Built {
     })
 }
 
-/// Iterates over a message's cookie names and values, taking at most `most` per header and skipping
-/// headers under `shortest` bytes. Names that start with `$` are attributes (RFC 2965 3.3.4) and
-/// are skipped.
+/// Iterates over the names and values of a message's cookies. Each header yields at most `most` cookies.
+/// Headers shorter than `shortest` bytes are skipped. So are names that start with `$`, which are attributes
+/// rather than cookies (RFC 2965 3.3.4).
 fn cookies(
     side: Side,
     exchange: &Exchange,
@@ -121,9 +121,11 @@ fn cookies(
     lines.flat_map(move |line| pairs(line, attributes).filter(|(name, _)| !name.starts_with(b"$")).take(most))
 }
 
-/// Iterates over the `name=value` pairs of a cookie header, skipping items without `=`. Separators inside
-/// quotes are ignored. If `attributes` is set, as for `Set-Cookie`, the attributes that follow each pair
-/// are skipped up to the next comma.
+/// Iterates over the `name=value` pairs of a cookie header. Items without `=` are skipped, and a quoted `;`
+/// or `,` is not a separator.
+///
+/// Set `attributes` for a `Set-Cookie` header. Attributes such as `Path=/` are then skipped, up to the comma
+/// that starts the next cookie.
 fn pairs(line: &[u8], attributes: bool) -> impl Iterator<Item = (&[u8], &[u8])> {
     let mut rest = line;
     let mut within = false;

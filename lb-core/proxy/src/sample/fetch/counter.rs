@@ -16,13 +16,13 @@ pub(in crate::sample) enum EntryOp {
     Read(Data),
     /// Reads a byte counter of the stick table entry, in units of 1,024 bytes.
     Kilobytes(Data),
-    /// Increments a counter and its rate, and yields the new value.
+    /// Increments a counter and the matching rate, such as `gpc0` and `gpc0_rate`. Yields the new count.
     Increment(Data, Data),
     /// Resets a counter and yields its previous value.
     Clear(Data),
-    /// Counts a connection and yields the new connection count.
+    /// Increments the entry's connection count (`conn_cnt`) and yields the new value.
     Connect,
-    /// Reads the number of sticky counters that track the entry.
+    /// Reads how many connections and requests currently track the entry with `track-sc`.
     Trackers,
 }
 
@@ -32,8 +32,8 @@ impl EntryOp {
         matches!(self, Self::Increment(..) | Self::Clear(_) | Self::Connect)
     }
 
-    /// Performs the operation, on element `index` for an array. Returns `None` if the table does
-    /// not store the data type, and 0 if there is no entry.
+    /// Applies the operation to a stick table entry. For an array such as `gpc`, `index` selects the element.
+    /// Returns 0 if there is no entry, and `None` if the table does not store the data type.
     pub(in crate::sample) fn apply(
         self,
         table: &Table,
@@ -188,8 +188,8 @@ pub(in crate::sample) fn table(
     }
 }
 
-/// Compiles a sample fetch of the form `sc_NAME([element,]counter[,table])`, such as `sc_get_gpc`. `at` is
-/// the position of the `counter` argument: 1 if an array index (`element`) precedes it, otherwise 0.
+/// Compiles a fetch that takes the sticky counter number as an argument. `at` is that argument's position: 0
+/// in `sc_conn_cnt(counter)`, and 1 in array fetches such as `sc_get_gpc(index,counter)`.
 fn counter(args: &Args<'_>, context: &mut Context<'_>, at: usize, op: EntryOp) -> Built {
     let index = if at == 0 { 0 } else { element(args)? };
     tracked(args, context, number(args, at)?, index, at + 1, op)
@@ -200,9 +200,11 @@ fn numbered(args: &Args<'_>, context: &mut Context<'_>, number: usize, op: Entry
     tracked(args, context, number, 0, 0, op)
 }
 
-/// Compiles a fetch on the entry that sticky counter `number` tracks. If the argument at position `named`
-/// names another table, the fetch looks up the tracked key in that table instead. `index` selects the
-/// element of an array.
+/// Compiles a fetch that uses the stick table entry tracked by sticky counter `number`. For an array such as
+/// `gpc`, `index` selects the element.
+///
+/// `named` is the position of the optional table argument. If a table is given, the tracked key is looked up
+/// in that table instead.
 fn tracked(
     args: &Args<'_>,
     context: &mut Context<'_>,
@@ -230,7 +232,7 @@ fn same_key_type(one: &Table, other: &Table) -> bool {
     (one.spec.key, one.spec.length) == (other.spec.key, other.spec.length)
 }
 
-/// Compiles a fetch on the entry for the client's source address.
+/// Compiles a `src_*` fetch, which looks up the client's source address in a stick table.
 fn source(args: &Args<'_>, context: &mut Context<'_>, is_array: bool, op: EntryOp) -> Built {
     let index = if is_array { element(args)? } else { 0 };
     let named = table(args, usize::from(is_array), context)?;

@@ -69,7 +69,7 @@ pub(super) fn side_at(place: Place) -> Side {
 
 #[derive(Clone, Copy)]
 enum Split {
-    /// Comma-separated elements.
+    /// Each comma-separated element of a header line is one value.
     Elements,
     /// Each header line is one value, even if it contains commas.
     Lines,
@@ -216,7 +216,7 @@ impl HeaderAddress {
         Self(Values { key, side: Side::Request, split: Split::Elements, occurrence, convert: address })
     }
 
-    /// Returns the address found in the exchange's request.
+    /// Returns the IP address in the selected request header.
     pub fn of(&self, exchange: &Exchange) -> Option<IpAddr> {
         match self.0.eval(exchange).filter(|_| self.0.occurrence != 0)? {
             Sample::Ip(ip) => Some(ip),

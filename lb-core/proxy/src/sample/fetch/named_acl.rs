@@ -68,8 +68,8 @@ fn build(args: &Args<'_>, context: &mut Context<'_>) -> Built {
     let before = context.diagnostics.len();
     let compiled = Condition::compile(&condition, context, args.place);
     context.here = here;
-    // Keep only the errors from compiling the ACL. An ACL that cannot match where the `acl()` fetch is used
-    // is simply false, and HAProxy does not warn about it.
+    // Discard the warnings from compiling the ACLs, but keep the errors. HAProxy does not warn when `acl()`
+    // refers to an ACL that can never match in this ruleset.
     let found = context.diagnostics.split_off(before.min(context.diagnostics.len()));
     let wrong = |diagnostic: &Diagnostic| diagnostic.severity == Severity::Alert;
     context.diagnostics.extend(found.into_iter().filter(wrong));

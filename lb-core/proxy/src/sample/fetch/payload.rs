@@ -25,8 +25,8 @@ pub(super) const ROWS: &[FetchSpec] = &[
     fetch("res.payload_lv", Type::Bin, ResponseBytes, |args, _| length_prefixed(args, true)),
 ];
 
-/// Returns the raw request or response bytes buffered for TCP content inspection, with the inspection
-/// state. Returns `None` if the traffic has been parsed as HTTP instead.
+/// Returns the state of `tcp-request content` or `tcp-response content` inspection, and the buffer of raw
+/// request or response bytes. Returns `None` if the traffic was parsed as HTTP instead.
 pub(super) fn peeked(exchange: &Exchange, response: bool) -> Option<(&Peeked, &Buffer)> {
     let peeked = exchange.peeked.as_deref()?;
     Some((peeked, if response { &peeked.response } else { &peeked.request }))
@@ -35,8 +35,9 @@ pub(super) fn peeked(exchange: &Exchange, response: bool) -> Option<(&Peeked, &B
 fn request_length(exchange: &Exchange) -> Option<Sample<'_>> {
     match &exchange.peeked {
         Some(peeked) => Some(length(peeked, &peeked.request)),
-        // For a parsed HTTP request, emulate the size of HAProxy's internal (HTX) message: the head, a
-        // one-byte end marker, the body received so far, and another marker after a non-empty chunked body.
+        // For an HTTP request, HAProxy reports the size of its internal (HTX) representation, so compute the
+        // same number. It is the head, a one-byte end marker and the body received so far. A non-empty
+        // chunked body adds a second marker.
         None => {
             let body = exchange.request_body.len() as u64;
             let end = u64::from(exchange.request.framing == Framing::Chunked && body > 0);

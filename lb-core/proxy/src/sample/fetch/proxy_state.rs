@@ -1,8 +1,7 @@
 //! Fetches for the state of named backends, frontends and servers (HAProxy manual 7.3.2).
 //!
-//! The named proxy or server may be compiled after the expression, so each evaluation looks it up by name
-//! in the compiled configuration. The cost is acceptable because such expressions are rare and never run
-//! per byte.
+//! The proxy or server is looked up by name on every evaluation, because it may not exist yet when the
+//! expression is compiled. These fetches are used rarely enough that the lookup cost does not matter.
 
 use super::{Args, Built, FetchSpec, fetch, with};
 use crate::clock;
@@ -32,7 +31,7 @@ pub(super) const ROWS: &[FetchSpec] = &[
     }),
     fetch("avg_queue", Type::Int, Nothing, |args, context| {
         backend(args, context, |backend| match usable_servers(backend) {
-            // With no usable server, each queued request counts tenfold, as in HAProxy.
+            // There is no usable server to divide by. Like HAProxy, return ten times the queue length.
             0 => i64::from(queued_requests(backend)) * 10,
             servers => i64::from(queued_requests(backend).div_ceil(servers)),
         })

@@ -25,8 +25,8 @@ pub(super) const ROWS: &[FetchSpec] = &[
     }),
 ];
 
-/// Returns the error of the server connection: `Some(None)` if it succeeded, and `None` if no
-/// outcome is known.
+/// Returns the outcome of connecting to the server: `Some(Some(error))` for a failure, `Some(None)` for
+/// success and `None` if it is unknown.
 fn fault(exchange: &Exchange) -> Option<Option<&'static Fault>> {
     match &exchange.server_connection.unopened {
         Some(unopened) => unopened.fault.map(Some),

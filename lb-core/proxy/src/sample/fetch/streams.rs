@@ -22,7 +22,8 @@ pub(super) const ROWS: &[FetchSpec] = &[
 
 type Number = fn(&Connection) -> u32;
 
-/// Reads a statistic of an HTTP/2 connection, or returns `plain` for other protocols.
+/// Reads a statistic of an HTTP/2 connection, such as its stream count. Returns the default value `plain` if
+/// the connection is not HTTP/2.
 fn number(shared: Option<&Shared>, number: Number, plain: Option<i64>) -> Option<Sample<'static>> {
     shared.map_or(plain, |shared| Some(number(&shared.lock()).into())).map(Sample::Int)
 }

@@ -56,7 +56,8 @@ fn timestamp(args: &Args<'_>, read: fn(&Exchange) -> SystemTime) -> Built {
     with((unit(args, 0)?, read), |(unit, read), exchange| Some(Sample::Int(micros(read(exchange)) / unit)))
 }
 
-/// Compiles a fetch for a log timer, measured up to the time of evaluation.
+/// Compiles a fetch for one of the timers shown in logs, such as `req.timer.hdr`. The value is computed when
+/// the fetch is evaluated.
 fn timer(read: fn(&Timers) -> i64) -> Built {
     with(read, |read, exchange| Some(Sample::Int(read(&Timers::new(&exchange.times, Instant::now())))))
 }

@@ -62,7 +62,8 @@ pub(super) const ROWS: &[FetchSpec] = &[
     fetch("ssl_fc_early_rcvd", Type::Bool, Client, |_, _| {
         plain(|exchange| Some(Sample::Bool(client(exchange)?.early)))
     }),
-    // Always false: rules run after the handshake, when early data can no longer be a replay.
+    // This fetch tells rules that TLS early data could be a replay. It is always false in lb, because rules
+    // only run once the handshake has completed.
     fetch("ssl_fc_has_early", Type::Bool, Client, |_, _| {
         plain(|exchange| client(exchange).map(|_| Sample::Bool(false)))
     }),

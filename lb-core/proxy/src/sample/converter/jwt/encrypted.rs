@@ -116,8 +116,8 @@ impl DecryptionKey {
                 (own.group().curve_name() == group.curve_name()).then_some(())?;
                 let theirs = EcKey::from_public_key(&group, &point).ok()?;
                 let shared = agree(key, &PKey::from_ec_key(theirs).ok()?).ok()?;
-                // With key wrapping, the `alg` header determines the length of the derived key. With direct
-                // key agreement, the derived key encrypts the content, so the `enc` header determines it.
+                // The derived key either unwraps the content key or is the content key itself. The `alg`
+                // header determines its length in the first case, and the `enc` header in the second.
                 let (name, length, wraps) = match length {
                     Some(length) => (header.get("alg")?.as_str()?, length, true),
                     None => {
@@ -136,7 +136,7 @@ impl DecryptionKey {
 /// Key management algorithm (`alg`), which conveys the content encryption key.
 #[derive(Clone, Copy)]
 enum KeyManagement {
-    /// `dir`: the shared secret is the content key.
+    /// Direct encryption (`"alg":"dir"`): the shared secret itself encrypts the content.
     None,
     /// AES key wrap (RFC 3394) such as `A128KW`, with the key length in bytes.
     Wrap(usize),

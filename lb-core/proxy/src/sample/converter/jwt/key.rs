@@ -92,7 +92,8 @@ impl Key {
         Ok(Self { secret: Vec::new(), public: Some(public) })
     }
 
-    /// Uses the text as a shared secret and, if it names a key file, also loads that public key.
+    /// Creates a key from an argument that could be an HMAC secret or a file name. `text` always becomes the
+    /// secret. If it also names a public key file, that key is loaded too.
     pub(super) fn secret_or_file(text: &str, context: &Context<'_>) -> Self {
         let public = Self::read(text, context).ok().and_then(|key| key.public);
         Self { secret: text.as_bytes().to_vec(), public }

@@ -10,8 +10,8 @@ use std::hash::{BuildHasher, RandomState};
 /// Maximum number of cached passwords per thread. A full cache is cleared entirely.
 const MAX_ENTRIES: usize = 1024;
 
-/// HMACs of verified passwords, under a key that never leaves the thread. The passwords themselves
-/// are not stored.
+/// A thread's cache of verified passwords. It stores an HMAC of each password, never the password itself. The
+/// HMAC key is private to the thread.
 struct PasswordCache {
     key: Hmac<Sha256>,
     verified: HashSet<[u8; 32]>,
@@ -21,8 +21,8 @@ thread_local! {
     static CACHE: RefCell<Option<PasswordCache>> = const { RefCell::new(None) };
 }
 
-/// Returns whether the password `given` matches `hash`, calling `check` unless this thread has
-/// already verified it.
+/// Returns whether the password `given` matches `hash`. `check` performs the slow comparison. It is skipped
+/// if this thread has already verified the same password against the same hash.
 pub(super) fn verify_cached(hash: &str, given: &[u8], check: impl FnOnce() -> bool) -> bool {
     CACHE.with_borrow_mut(|known| {
         if known.is_none() {
