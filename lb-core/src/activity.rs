@@ -23,7 +23,7 @@ pub struct ThreadActivity {
     pub sessions: u64,
     /// Number of idle server connections.
     pub idle_servers: u64,
-    /// Number of pooled buffer sets available for HTTP exchanges.
+    /// Number of idle buffer sets in this thread's pool. One set holds the buffers for one HTTP request.
     pub sets: u64,
     /// Number of pooled large buffers available for long bodies.
     pub large: u64,
@@ -113,8 +113,8 @@ struct ByteRate {
 }
 
 impl ByteRate {
-    /// Recomputes this thread's byte rate from the byte counter `total`, and adjusts the process-wide rate
-    /// `sum` by the change. `passed` is the time since the last update, or zero on the first call.
+    /// Updates this thread's share of the process-wide byte rate `sum`. `total` is the thread's byte count so
+    /// far. `passed` is the time since the last update, or zero on the first call.
     fn add(&mut self, sum: &AtomicU64, total: u64, passed: Duration) {
         // The total can decrease when a reload removes a frontend.
         let delta = total.saturating_sub(self.total);

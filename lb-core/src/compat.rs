@@ -1,8 +1,10 @@
-//! Hidden, deprecated aliases that keep the previously released names of renamed items working.
+//! Deprecated aliases for renamed items, so that code written for earlier releases still compiles.
 //!
-//! Each submodule is glob-imported by the module that it is named after, which keeps the old paths valid.
-//! Enums, traits and functions are re-exported, because a type alias cannot replace them in every position.
-//! Using their old names causes no warning, because the compiler ignores deprecation on a re-export.
+//! Each submodule holds the old names of one module, which glob-imports it. For example, `crate::admin`
+//! imports `compat::admin::*`.
+//!
+//! Enums, traits and functions use `pub use`, because a type alias cannot fully replace them. Their old names
+//! give no warning, because the compiler ignores `#[deprecated]` on a re-export.
 
 pub(crate) mod admin {
     #[doc(hidden)]

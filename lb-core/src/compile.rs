@@ -1,5 +1,5 @@
-//! Compiles the parsed configuration into a runnable plan: resolves names, compiles rules and collects all
-//! errors.
+//! Compiles the parsed configuration into a `Plan`, the form that lb uses to serve traffic. Compilation
+//! resolves names, compiles rules and collects all errors.
 
 use crate::stats::file;
 use haproxy_cfg_parser::model::Config;
@@ -8,10 +8,10 @@ pub use lb_proxy::compile::*;
 use std::path::Path;
 use std::sync::Arc;
 
-/// Compiles a configuration into a plan and a list of warnings.
+/// Compiles a parsed configuration into the form that lb uses to serve traffic. Also returns any warnings.
 ///
 /// # Errors
-/// Returns all diagnostics, including warnings, if any of them is an error.
+/// If the configuration has errors, returns them together with the warnings.
 pub fn compile(
     config: &Arc<Config>,
     options: &Options<'_>,

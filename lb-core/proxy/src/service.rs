@@ -1,8 +1,8 @@
-//! Built-in services that respond to a request instead of a server, such as the statistics page and
-//! the Prometheus exporter.
+//! Built-in services, such as the statistics page and the Prometheus exporter. lb answers their requests
+//! itself, without contacting a server.
 //!
-//! A service inspects the request and returns a response, which the exchange loop sends. Long
-//! bodies are generated in chunks to bound memory use.
+//! A service only builds the response; the HTTP code sends it. Long bodies are generated in chunks to bound
+//! memory use.
 
 use crate::exchange::Exchange;
 use crate::proxy::Page;
@@ -40,7 +40,7 @@ pub enum Choice {
     Page(Arc<Page>),
     /// `use-service prometheus-exporter`.
     Exporter,
-    /// A service instance supplied directly by a rule.
+    /// A service that a module provides, selected with `use-service <name>`.
     Own(Arc<dyn Service>),
 }
 
@@ -54,8 +54,8 @@ impl std::fmt::Debug for Choice {
     }
 }
 
-/// Supplies the services that need the runtime API's context, which is defined above this crate: the
-/// statistics page and the Prometheus exporter.
+/// Creates the statistics page and Prometheus exporter services. This is a trait because both need the
+/// runtime API's state, whose type is defined in a crate that depends on this one.
 #[doc(hidden)]
 pub trait BuiltInServices {
     fn page(&self, page: &Arc<Page>) -> Arc<dyn Service>;
@@ -97,7 +97,8 @@ pub trait Pieces: Send {
     fn next(&mut self, out: &mut String) -> bool;
 }
 
-/// Returns a body that prints `items` with `write`, about [`PIECE`] bytes at a time.
+/// Returns a response body that is generated in chunks of about [`PIECE`] bytes. `write` formats each of the
+/// `items`.
 #[doc(hidden)]
 pub fn pieces_of<I>(items: I, write: impl FnMut(I::Item, &mut String) + Send + 'static) -> Box<dyn Pieces>
 where

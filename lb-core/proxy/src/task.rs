@@ -1,8 +1,8 @@
-//! Spawns background tasks as boxed futures, so that they all have the same type.
+//! Spawns background tasks as boxed futures, to shorten the build.
 //!
-//! tokio's task machinery is compiled four times for each type of future that is spawned. Boxing the tasks
-//! that carry no traffic lets them share that code, which shortens the build. Connection and request tasks
-//! are spawned with tokio directly.
+//! The compiler generates four copies of tokio's task code for each type of future that is spawned. Boxed
+//! futures all have the same type, so they share those copies. Tasks that serve connections and requests do
+//! not use this module; they call tokio directly.
 
 use std::future::Future;
 use std::pin::Pin;

@@ -11,7 +11,8 @@ use haproxy_cfg_parser::{Diagnostic, Severity, Source, SystemWorld, parse};
 use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
-/// Returns compiler options for a single-threaded process.
+/// Returns the options for compiling a test configuration with one thread. `previous` is the configuration
+/// being reloaded, if any.
 pub fn options(previous: Option<&Plan>) -> Options<'_> {
     static WORLD: LazyLock<SystemWorld> = LazyLock::new(SystemWorld::default);
     Options { threads: 1, maxconn: 100, world: &*WORLD, previous, held: &[] }
@@ -29,7 +30,8 @@ pub fn plan(text: &str, previous: Option<&Plan>) -> Result<Plan, Vec<Diagnostic>
 
 /// Compiles a configuration and returns its first frontend, or all errors.
 pub fn frontend(text: &str) -> Result<Arc<Frontend>, Vec<Diagnostic>> {
-    // Leak the plan: expressions use it to find other proxies for the lifetime of the process.
+    // Leak the compiled configuration to keep it alive. The returned frontend's expressions still need it to
+    // look up other proxies.
     Ok(Arc::clone(Box::leak(Box::new(plan(text, None)?)).frontends.first().unwrap()))
 }
 

@@ -22,7 +22,7 @@ pub fn commands(line: &str) -> Vec<&str> {
     commands
 }
 
-/// Returns true if the input `input` starts with the command name `words`.
+/// Returns true if `input` starts with the command name `words`, such as `["show", "stat"]`.
 pub(crate) fn matches_command(words: &[&str], input: &[String]) -> bool {
     input.len() >= words.len() && words.iter().zip(input).all(|(name, word)| name == word)
 }
@@ -43,8 +43,8 @@ pub(super) fn words(command: &str) -> Vec<String> {
     words
 }
 
-/// Splits off a trailing payload marker (`<<` or `<<PATTERN`). Returns the rest of the line and the
-/// pattern that terminates the payload; an empty pattern means an empty line.
+/// Splits `command <<EOF` into the command and `EOF`, the line that will end its payload. After a bare `<<`,
+/// an empty line ends the payload. Returns `None` if the line announces no payload.
 pub fn payload(line: &str) -> Option<(&str, &str)> {
     let at = line.rfind("<<")?;
     let (command, pattern) = (&line[..at], &line[at + 2..]);

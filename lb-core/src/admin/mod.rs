@@ -38,7 +38,8 @@ use std::time::Duration;
 pub struct Context {
     /// Access to the active plan, which is the compiled configuration that new requests use.
     pub stage: Arc<ActivePlan>,
-    /// Returns every plan that is still in use, starting with the active one.
+    /// Returns the active compiled configuration, followed by the older ones that sessions may still be using
+    /// after a reload.
     pub plans: Box<dyn Fn() -> Vec<Arc<Plan>> + Send + Sync>,
     /// Mailboxes for running closures on the traffic threads.
     pub errands: Mailboxes,

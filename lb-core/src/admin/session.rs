@@ -182,9 +182,9 @@ impl Session<'_> {
         }
     }
 
-    /// Returns the error for a command that is larger than the normal input buffer, or `None` if reading
-    /// may continue. Only a command that modifies cluster state, sent by an authorised client, may exceed
-    /// that size.
+    /// Checks a command whose input has reached `tune.bufsize`. Returns the error to send, or `None` to keep
+    /// reading. Only extension commands that modify cluster state may be larger than that, and only if the
+    /// client is authorised to run them.
     fn oversize_error(&self, buffer: &[u8]) -> Option<String> {
         let first = memchr::memchr(b'\n', buffer).and_then(|end| buffer.get(..end));
         let text = String::from_utf8_lossy(first.unwrap_or_default());
@@ -349,8 +349,8 @@ impl Session<'_> {
     }
 }
 
-/// Returns true for `expert-mode` or `experimental-mode` with a trailing `-`, which the master socket sends
-/// on behalf of its client. Such a command must produce no output.
+/// Returns true for commands such as `expert-mode on -` and `experimental-mode on -`. The trailing `-`
+/// suppresses their output. The master CLI sends them to pass on its client's mode.
 fn is_silent(words: &[String]) -> bool {
     matches!(words, [mode, _, quiet] if quiet == "-" && matches!(mode.as_str(), "expert-mode" | "experimental-mode"))
 }

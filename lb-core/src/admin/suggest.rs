@@ -29,8 +29,9 @@ struct HelpEntry {
     doc: &'static str,
 }
 
-/// Returns two lists of help entries: the commands sorted by name, including those of modules and of `extension`,
-/// and the commands that are always shown at the end of the help output.
+/// Returns the entries of the `help` output in two lists. The first has the ordinary commands, sorted by
+/// name, including those added by modules and `extension`. The second has `help`, `prompt` and `quit`, which
+/// are always printed last.
 fn lines(extension: &Extension) -> (Vec<HelpEntry>, Vec<HelpEntry>) {
     let own = COMMANDS.iter().map(|&Command { words, usage, doc, .. }| HelpEntry { words, usage, doc });
     let mut named: Vec<_> = own.collect();
@@ -54,22 +55,24 @@ fn list(title: &str, words: &[String], extension: &Extension) -> String {
 /// Maximum number of suggestions for a misspelt keyword.
 const MAX_SUGGESTIONS: usize = 5;
 
-/// Returns the commands to suggest for the input `words`: those that share the most leading words with it.
-/// If the next input word matches none of these commands, returns the ones closest in spelling.
+/// Returns the commands to suggest for the input `words`. The candidates are the commands that share the most
+/// leading words with the input. For example, `show stt` selects all `show` commands, and then keeps those
+/// whose second word is spelt most like `stt`.
 fn matching<'a>(commands: &'a [HelpEntry], words: &[String]) -> Vec<&'a HelpEntry> {
     let shared = |command: &HelpEntry| command.words.iter().zip(words).take_while(|(a, b)| a == b).count();
     let most = commands.iter().map(shared).max().unwrap_or(0);
     let near = commands.iter().filter(|command| shared(command) == most);
     let Some(word) = words.get(most).filter(|word| !word.is_empty()) else { return near.collect() };
-    // The input is a valid command followed by arguments, so no keyword is misspelt. Return the matching
-    // commands without ranking them by spelling.
+    // The input starts with a complete command name, so its remaining words are arguments and not typos. Skip
+    // the spelling comparison.
     if most > 0 && near.clone().any(|command| command.words.len() == most) {
         return near.collect();
     }
     let mut ranked: Vec<_> = near
         .clone()
         .filter_map(|command| {
-            // An exact match on a later word outweighs spelling distance.
+            // Treat the command as a best match if a word after the misspelt one is right, like `state` in
+            // `show xyz state`.
             let fits = command.words.iter().zip(words).skip(most + 1).any(|(name, word)| name == word);
             let distance = if fits { 0 } else { distance(command.words.get(most)?, word) };
             (distance <= word.len()).then_some((distance, command))

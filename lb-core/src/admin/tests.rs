@@ -18,7 +18,7 @@ fn context() -> Context {
     context_for(stats::tests::plan())
 }
 
-/// Builds a session context with `plan` as the active plan.
+/// Builds the context for a runtime API session, with `plan` as the active configuration.
 fn context_for(plan: Arc<Plan>) -> Context {
     let running = plan.clone();
     Context {
@@ -423,8 +423,8 @@ async fn lists_of_patterns_are_changed_as_in_haproxy() {
             wrong.push((command, format!("{command}\n{answer}instead of\n{expected}")));
         }
     }
-    // Known differences from HAProxy: the error for `add acl` on a map, and the entry counts after
-    // a pattern or value was rejected.
+    // These commands are known to respond differently from HAProxy. `add acl` on a map gives another error.
+    // `show map` and `show acl` report other entry counts after an entry was rejected.
     let known = ["add acl DIR/x.map bar", "show map", "show map", "show acl"];
     let (commands, texts): (Vec<_>, Vec<_>) = wrong.into_iter().unzip();
     assert_eq!(commands, known, "{}", texts.join("\n"));
@@ -488,7 +488,7 @@ async fn addresses_change() {
     );
 }
 
-/// Compiles `text` and builds a session context for the resulting plan.
+/// Compiles the configuration `text` and builds the context for a runtime API session on it.
 fn compiled(text: &str) -> Context {
     let head = "defaults\n mode http\n timeout client 5s\n timeout server 5s\n timeout connect 5s\n";
     context_for(Arc::new(crate::testing::plan(&format!("{head}{text}"), None).unwrap()))
@@ -569,8 +569,8 @@ async fn frontends_close_and_open() {
     }
 }
 
-/// A name set with `set server ... fqdn` appears in the next command's output without waiting for the
-/// resolver task, which this test does not start.
+/// After `set server ... fqdn`, the next command must already show the new name. This must not depend on the
+/// DNS resolver task, so the test does not start that task.
 #[tokio::test]
 async fn a_new_fqdn_is_visible_to_the_next_command() {
     let config = "resolvers r\n nameserver n 127.0.0.1:53\nbackend b\n server s 127.0.0.1:80 resolvers r\n";

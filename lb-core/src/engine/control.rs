@@ -31,21 +31,25 @@ use tokio::sync::{oneshot, watch};
 
 /// Interval for polling whether the traffic threads have exited.
 const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(10);
-/// How long an exiting process waits for the final output of modules, which have one second.
+/// How long an exiting process waits for modules to send their buffered data, such as OpenTelemetry spans.
+/// Slightly longer than the one second that each module is allowed for this.
 const FLUSH_TIMEOUT: Duration = Duration::from_millis(1200);
 
 /// Handle to the control thread.
 pub(super) struct Control {
     probes: Arc<dyn ProbePolicy>,
-    /// Sender that wakes the control service. `None` once a configuration has needed it.
+    /// Starts the control thread's work the first time that a configuration needs background tasks. `None`
+    /// after that.
     start_tx: Mutex<Option<oneshot::Sender<ControlThread>>>,
-    /// Whether any plan has needed a module's task. Otherwise there is nothing to flush.
+    /// Whether any configuration so far has needed a module's background task, such as the OpenTelemetry
+    /// exporter. If not, no module has data to flush at exit.
     has_module_tasks: AtomicBool,
     /// Sends flush requests to the control thread once it is running.
     flush_tx: Mutex<Option<UnboundedSender<FlushRequest>>>,
 }
 
-/// A request to export the pending output of modules. The control thread drops it when that is done.
+/// Asks the control thread to make modules send their buffered data, such as OpenTelemetry spans. The thread
+/// signals completion by dropping this sender.
 type FlushRequest = mpsc::Sender<Infallible>;
 
 /// The Pingora service that runs the control thread.
@@ -75,7 +79,7 @@ impl Control {
         (control, ControlService(Mutex::new(Some(start_rx))))
     }
 
-    /// Exports the pending output of modules before the process exits.
+    /// Makes modules send their buffered data, such as OpenTelemetry spans, before the process exits.
     pub(super) fn flush(&self) {
         if !self.has_module_tasks.load(Ordering::Relaxed) {
             return;
@@ -181,8 +185,9 @@ impl ControlThread {
                 .for_each(mail::drive);
             drop((plan, yielding));
             tokio::select! {
-                // Handle a pending reload before shutdown: the new configuration may already have served
-                // requests whose output must be exported.
+                // If a reload and a shutdown are both pending, handle the reload first. Requests may already
+                // have used the new configuration, and their data, such as trace spans, must still be
+                // exported.
                 biased;
                 Ok(()) = self.reloads.changed() => {}
                 Ok(()) = revised.changed() => {}
@@ -199,8 +204,8 @@ impl ControlThread {
         self.finish(modules).await;
     }
 
-    /// Hands the stick tables to the next process, exports the last output of `modules` and waits for the
-    /// engine to stop.
+    /// Shuts the control thread down. Sends the stick tables to the process that replaces this one, makes
+    /// `modules` send their buffered data, and waits for the engine to stop.
     async fn finish(mut self, mut modules: Vec<Box<dyn Task>>) {
         for section in &self.plan.load().peers {
             let (section, held) = (Arc::clone(section), self.shutdown_guard.clone());
@@ -210,8 +215,8 @@ impl ControlThread {
             });
         }
         if !modules.is_empty() {
-            // Wait for the traffic threads to finish their last requests, so that the output of those is
-            // exported too, unless a flush is requested first.
+            // Wait for the traffic threads to exit, so that the final flush includes the data of their last
+            // requests, such as trace spans. An explicit flush request ends the wait early.
             let mut call = None;
             while call.is_none() && self.alive.load(Ordering::Acquire) > 0 {
                 tokio::select! {
@@ -261,9 +266,9 @@ async fn flush(modules: &mut [Box<dyn Task>]) {
 struct ResolverTasks(Vec<Weak<Resolvers>>);
 
 impl ResolverTasks {
-    /// Starts a task for each new `resolvers` section and passes the backends of `plan`, the compiled
-    /// configuration, to every section. A removed section gets an empty backend list. Its task ends once no
-    /// compiled configuration references the section.
+    /// Updates the DNS tasks for the configuration `plan`. Starts a task for each new `resolvers` section,
+    /// and gives every section the current backends. A removed section gets no backends, and its task ends
+    /// when the old configurations that contain it are dropped.
     fn serve(&mut self, plan: &Plan) {
         let gone = |section: &Arc<Resolvers>| !plan.resolvers.iter().any(|known| Arc::ptr_eq(known, section));
         for section in self.0.iter().filter_map(Weak::upgrade).filter(gone) {

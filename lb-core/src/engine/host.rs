@@ -1,4 +1,5 @@
-//! The interface through which the background tasks of modules change the running proxy.
+//! Implements `Host`, the trait that lets a module's background task change the running proxy, for example to
+//! edit a map or replace a certificate.
 
 use crate::admin::{ActivePlan, Authority, COMMIT_TIMEOUT, Change, PatternEdit, Requester};
 use crate::compile::Plan;

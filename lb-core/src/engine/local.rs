@@ -1,7 +1,7 @@
-//! Runs futures that are not `Send` inside a Pingora service, whose own future must be `Send`.
+//! Runs a future that is not `Send` inside a Pingora service, although Pingora requires `Send` futures.
 //!
-//! The future lives in a thread-local slot, and the service's task only polls that slot. This works because a
-//! runtime without work stealing never moves a task to another thread.
+//! The future is stored in a thread-local variable, and a `Send` wrapper polls it from there. This works
+//! because the service's runtime has no work stealing, so the wrapper never moves to another thread.
 
 use std::cell::RefCell;
 use std::future::poll_fn;
@@ -13,7 +13,8 @@ thread_local! {
     static FUTURE: RefCell<Option<Pin<Box<dyn Future<Output = ()>>>>> = const { RefCell::new(None) };
 }
 
-/// Guard that drops the thread's future when the service ends or is cancelled, while the runtime still exists.
+/// Drops the future stored in the thread-local `FUTURE` when the Pingora service ends or is cancelled. This
+/// ensures that the future is dropped before its tokio runtime.
 struct ClearOnDrop;
 
 impl Drop for ClearOnDrop {

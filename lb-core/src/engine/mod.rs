@@ -44,7 +44,7 @@ pub struct Hooks {
     /// Called on each traffic thread before it serves traffic, with its zero-based index. Used for
     /// `cpu-map`.
     pub thread_start: Box<dyn Fn(usize) + Send + Sync>,
-    /// Commits the changes requested through the runtime API, locally or through a cluster.
+    /// Applies the changes that runtime API commands request. In a cluster, it replicates them first.
     pub authority: Arc<dyn admin::Authority>,
     /// Process information for `show info` and the statistics page.
     pub process: Arc<stats::Process>,
@@ -59,22 +59,22 @@ pub struct Hooks {
 /// State shared by all threads of an engine.
 pub(crate) struct Shared {
     pub(crate) plan: Arc<ArcSwap<Plan>>,
-    /// Handle to the active compiled configuration. It serialises runtime API changes and reloads, so that
-    /// they never run concurrently.
+    /// Handle to the active compiled configuration. Its lock keeps a runtime API change and a reload from
+    /// running at the same time.
     stage: Arc<admin::ActivePlan>,
     pub(crate) threads: usize,
     /// Reload counter. Threads pick up the new plan when it changes.
     pub(crate) reloads: watch::Sender<u64>,
-    /// Sessions that use a plan (compiled configuration) older than this generation are terminated
-    /// immediately.
+    /// Set by a hard reload to the generation number of the new configuration. Sessions that still use an
+    /// older configuration are terminated immediately.
     pub(crate) min_generation: AtomicU64,
     pub(crate) phase: watch::Sender<Phase>,
     pub(crate) thread_start: Box<dyn Fn(usize) + Send + Sync>,
     pub(crate) admin: Arc<admin::Context>,
     /// Number of traffic threads still running.
     pub(crate) alive: Arc<AtomicU32>,
-    /// Queue of runtime API sessions that were passed in through `serve_session` instead of being accepted
-    /// on a `stats socket`. A single traffic thread takes `session_receiver` and serves them all.
+    /// Queue of the runtime API connections passed to [`Engine::serve_session`]. One traffic thread serves
+    /// all of them. Connections accepted on a `stats socket` do not go through this queue.
     pub(crate) sessions: mpsc::Sender<ForwardedSession>,
     pub(crate) session_receiver: Mutex<Option<mpsc::Receiver<ForwardedSession>>>,
     /// The receiving end of each thread's mailbox, taken by that thread at startup.
@@ -84,8 +84,8 @@ pub(crate) struct Shared {
     retired_plans: Arc<Mutex<Vec<Arc<Plan>>>>,
     /// For each thread, the listening sockets that it has not picked up yet.
     pub(crate) sockets: Vec<Mutex<Sockets>>,
-    /// Channel that closes once the control thread has pushed the stick tables to the process that replaces
-    /// this one. `None` if no configuration has needed the control thread.
+    /// Lets an exiting process wait until its stick tables have been sent to the new process. The control
+    /// thread closes this channel when it has sent them. `None` if the control thread was never started.
     handover: Mutex<Option<mpsc::Receiver<Infallible>>>,
 }
 
@@ -100,7 +100,8 @@ pub struct Engine {
 }
 
 impl Engine {
-    /// Starts the traffic threads for `plan` on sockets created by [`crate::listen::bind`].
+    /// Starts the traffic threads with the compiled configuration `plan`. `sockets` are its listening
+    /// sockets, created by [`crate::listen::bind`].
     pub fn start(plan: Arc<Plan>, sockets: Sockets, hooks: Hooks) -> io::Result<Self> {
         let threads = plan.threads;
         let Hooks { thread_start, authority, process, probes, admin_timeout: timeout, extension } = hooks;
@@ -163,8 +164,8 @@ impl Engine {
         });
     }
 
-    /// Exports the pending output of modules, such as OpenTelemetry spans, for a process that is about to exit
-    /// without stopping its traffic threads. Blocks for up to about a second.
+    /// Makes modules send their buffered data, such as OpenTelemetry spans. Call this before exiting while
+    /// the traffic threads are still running. Blocks for up to about a second.
     pub fn flush(&self) {
         self.control.flush();
     }
@@ -199,13 +200,15 @@ impl Engine {
         self.shared.plan.load_full()
     }
 
-    /// Switches to the compiled configuration `plan`, which must have been compiled with the active one as
-    /// its predecessor. `sockets` are the listening sockets for newly added addresses
+    /// Switches to the new configuration `plan`. It must have been compiled as a reload of the active
+    /// configuration. `sockets` are the listening sockets for newly added addresses
     /// ([`crate::listen::bind_new`]).
     ///
-    /// New requests use the new configuration. Requests in progress finish on the one they started with, or
-    /// are terminated if `hard` is set. A listening socket whose address remains is never closed; a removed
-    /// one has its accept queue drained first.
+    /// New requests use the new configuration. Requests in progress finish with the old one, or are
+    /// terminated if `hard` is set.
+    ///
+    /// A listening socket stays open if its address is still configured. Otherwise it is closed after its
+    /// pending connections have been accepted.
     ///
     /// # Errors
     /// Fails if a file descriptor cannot be duplicated. The active configuration then stays in place.

@@ -1,4 +1,5 @@
-//! State that a server inherits from its predecessor on reload, or from the server it tracks.
+//! Copies a server's state from its previous instance on reload, or from the server that it follows with
+//! `track`.
 
 use super::{Operational, Server, admin};
 use std::sync::atomic::Ordering::Relaxed;
@@ -8,10 +9,12 @@ const OPERATOR_BITS: u8 = admin::FORCED_MAINT | admin::CONFIG_MAINT | admin::FOR
 const INHERITED: u8 = admin::INHERITED_MAINT | admin::INHERITED_DRAIN;
 
 impl Server {
-    /// Copies state from `previous`, the server of the same name that a reload replaces. A runtime API
-    /// change is kept if the reload did not change the corresponding setting. The health check state is
-    /// kept if `healthy` is set, which means that the check and its target are unchanged. Must be called
-    /// before the server carries traffic.
+    /// Carries a server's runtime state across a reload. `previous` is the same server in the old
+    /// configuration. Must be called before the new server carries traffic.
+    ///
+    /// A setting changed through the runtime API, such as the weight, is kept unless the reload changes that
+    /// setting too. Health check results are kept only if `healthy` is true. The caller sets it when the
+    /// check and its target are unchanged.
     pub(crate) fn inherit(&self, previous: &Self, healthy: bool) {
         if self.config.disabled == previous.config.disabled {
             let bits =

@@ -1,5 +1,5 @@
-//! Shuts down connections when their server goes down, or when an active server replaces their
-//! backup (manual 5.2 "on-marked-down", "on-marked-up").
+//! Shuts down a server's connections when it goes down (manual 5.2 "on-marked-down"). Also shuts down the
+//! connections of backup servers when an active server comes back up ("on-marked-up").
 
 use super::Server;
 use crate::exchange::Cause;
@@ -9,12 +9,12 @@ use std::os::fd::{AsRawFd, BorrowedFd, RawFd};
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// Registry of a server's connections that may be shut down on a state change. Exists only where
-/// configured.
+/// A server's open connections, recorded so that `on-marked-down` or `on-marked-up` can shut them down. A
+/// server has this registry only if one of those options affects it.
 #[derive(Debug, Default)]
 pub struct KillRegistry(Mutex<HashMap<RawFd, RegisteredConnection>>);
 
-/// A registered connection and the number of exchanges it carries.
+/// A server connection in the registry, and the number of requests that are using it.
 #[derive(Debug, Default)]
 struct RegisteredConnection {
     severed: Arc<KillStatus>,
@@ -46,8 +46,8 @@ pub struct KillHandle {
 }
 
 impl KillHandle {
-    /// Returns the flag that tells the request using this connection whether a server state change shut it
-    /// down.
+    /// Returns the shared status that records whether `on-marked-down` or `on-marked-up` has shut this
+    /// connection down.
     pub fn severed(&self) -> &Arc<KillStatus> {
         &self.severed
     }
@@ -57,8 +57,8 @@ impl Drop for KillHandle {
     fn drop(&mut self) {
         if let Some(ties) = self.server.ties.get() {
             let mut ties = ties.0.lock().unwrap_or_else(PoisonError::into_inner);
-            // Check that the registry entry belongs to this handle: a connection that was shut down is
-            // already unregistered, and another connection may have reused its descriptor number.
+            // The descriptor number may now belong to a different connection, because shutting a connection
+            // down also unregisters it. Update the registry entry only if it is still this connection's.
             if let Some(held) = ties.get_mut(&self.fd)
                 && Arc::ptr_eq(&held.severed, &self.severed)
             {
@@ -83,8 +83,8 @@ impl Server {
             held.exchanges += 1;
             Arc::clone(&held.severed)
         };
-        // The server may have gone down after it was selected but before this connection was registered, so
-        // the shutdown would have missed the connection.
+        // The server may have gone down just before this connection was registered. `on-marked-down` would
+        // then have missed the connection, so apply it again.
         if !self.up() {
             self.end_sessions();
         }

@@ -59,7 +59,8 @@ pub struct Server {
     pub start: ServerAddress,
     /// The id within the backend (`sid`).
     pub id: u32,
-    /// Process-wide index, unique for the server's lifetime. Used for per-thread pools.
+    /// Small integer that no other live server in the process has. Each thread uses it as an index to find
+    /// its connection pool for this server.
     pub uid: usize,
     _lease: uid::UidLease,
     /// Whether the server was added through the runtime API.
@@ -109,7 +110,7 @@ pub struct Server {
     pub idle_connections: IdlePools,
     /// HTTP/2 connections to this server that other threads may take over while they are idle.
     pub offers: Offers,
-    /// Connections opened by the server itself (reverse HTTP).
+    /// Connections that the backend server has opened to lb (reverse HTTP).
     pub arrivals: ReverseConnections,
     /// Time of the last session, in milliseconds since process start; 0 if there was none.
     pub last_session: AtomicU64,
@@ -286,9 +287,9 @@ impl Server {
         self.has_wildcard_address && address.ip().is_unspecified()
     }
 
-    /// Returns whether connections to this server are specific to a client or request, which restricts
-    /// their reuse. This is the case with a PROXY header, a client-dependent source or destination address,
-    /// or a dynamic name such as the SNI.
+    /// Returns whether a connection to this server is tied to one client or request, which restricts its
+    /// reuse. That is the case if the connection sends a PROXY header, if its source or destination address
+    /// depends on the client, or if a name such as its SNI is computed per request.
     pub fn is_personal(&self) -> bool {
         self.presents_client() || self.follows_client() || self.way.has_dynamic_name()
     }
@@ -306,7 +307,7 @@ impl Server {
         self.introduces.is_some_and(introduced) || self.way.source.is_request_specific()
     }
 
-    /// Returns the destination address and transport settings with which `exchange` connects to this
+    /// Returns the destination address and transport settings for sending the request in `exchange` to this
     /// server.
     #[inline]
     pub(crate) fn route(&self, exchange: &Exchange) -> Route<'_> {

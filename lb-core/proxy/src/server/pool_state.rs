@@ -15,8 +15,8 @@ use tokio::sync::oneshot;
 pub struct ServerPool {
     /// Incremented on each weight or state change, so that the balancer rebuilds its table.
     changes: AtomicU64,
-    /// The backend load at which servers with `minconn` reach their `maxconn` (`fullconn`). With 0, they
-    /// always allow `maxconn`.
+    /// The backend's `fullconn`: the load at which a server's limit has grown from `minconn` to `maxconn`. If
+    /// 0, the limit is always `maxconn`.
     fullconn: AtomicU32,
     /// Whether requests queued on a server that goes down are redispatched (`option redispatch`
     /// without `persist`).
@@ -51,7 +51,7 @@ impl ServerPool {
         self.changed();
     }
 
-    /// Returns the reporter of state changes, or `None` if nothing is reported.
+    /// Returns the object that logs and sends alerts when a server changes state, if one has been set.
     pub fn announcer(&self) -> Option<Arc<Announcer>> {
         self.announcer.load_full()
     }
@@ -62,7 +62,8 @@ impl ServerPool {
         self.changes.load(Ordering::Acquire)
     }
 
-    /// Records a change of a server's weight or state, which invalidates the balancing table.
+    /// Records that a server's weight or state has changed, so that the load balancer rebuilds its table of
+    /// usable servers.
     pub fn changed(&self) {
         self.changes.fetch_add(1, Ordering::Release);
     }
@@ -77,8 +78,8 @@ impl ServerPool {
         self.stats.current.load(Ordering::Relaxed).saturating_sub(self.waiting())
     }
 
-    /// Returns whether all of the backend's requests are queued. If so, they could be stuck, because no
-    /// request is in progress whose completion would dequeue the next.
+    /// Returns whether every request of the backend is waiting in its queue. The queue may then be stuck: it
+    /// normally advances when a running request finishes, and none is running.
     pub(crate) fn is_fully_queued(&self) -> bool {
         self.waiting() >= self.stats.current.load(Ordering::Relaxed)
     }
@@ -124,8 +125,8 @@ impl ServerPool {
         let (sender, receiver) = oneshot::channel();
         let mut queues = self.lock();
         let rank = queues.push(&place, priority, sender);
-        // Increment the queue length with `SeqCst` ordering, so that either a thread releasing a connection
-        // slot sees this request queued, or this thread sees the free slot.
+        // Another thread may be freeing capacity on a server right now. `SeqCst` guarantees that either that
+        // thread sees the longer queue, or this thread sees the free capacity.
         let (now, max) = match &place {
             QueueId::Server(server) => (&server.queued, &server.queued_max),
             QueueId::Backend => (&self.stats.queued, &self.stats.queued_max),
@@ -142,8 +143,8 @@ impl ServerPool {
         Some(waiter)
     }
 
-    /// Returns the number of requests dequeued since the request at `rank` was queued, plus one for that
-    /// request itself.
+    /// Returns the queue position to log for a waiting request: one more than the number of requests dequeued
+    /// since it arrived.
     pub(crate) fn position(&self, place: &QueueId, rank: Rank) -> u32 {
         self.lock().queue(place).map_or(0, |line| line.position(rank))
     }
@@ -156,8 +157,8 @@ impl ServerPool {
         .fetch_sub(1, Ordering::Relaxed);
     }
 
-    /// Assigns the free slots of `server` to requests from its own queue and the backend's, in
-    /// priority order. Returns the number of requests dequeued.
+    /// Hands queued requests to `server`, in priority order, until it reaches its `maxconn`. Takes them from
+    /// both the server's queue and the backend's. Returns the number of requests dequeued.
     pub fn dispatch(&self, server: &Arc<Server>) -> u32 {
         if server.queued.load(Ordering::SeqCst) == 0 && self.stats.queued.load(Ordering::SeqCst) == 0 {
             return 0;

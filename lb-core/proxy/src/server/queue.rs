@@ -1,7 +1,7 @@
-//! Server slots and the queues of requests waiting for one (manual 5.2 "maxconn", "maxqueue").
+//! Enforces a server's `maxconn` and queues the excess requests (manual 5.2 "maxconn", "maxqueue").
 //!
-//! Below the limit, taking a slot costs one atomic operation. The server pool's lock is taken only
-//! to queue a request, or to release a slot while others are queued.
+//! Each running request holds one of the server's `maxconn` slots. Taking a free slot costs one atomic
+//! operation. A lock is needed only to queue a request, or to release a slot while requests are queued.
 
 use super::{Server, ServerPool};
 use crate::clock;
@@ -17,7 +17,8 @@ pub struct Slot {
 }
 
 impl Slot {
-    /// Takes a free slot, if any, bypassing the queues.
+    /// Takes one of the server's `maxconn` slots, even if other requests are queued. Returns `None` if the
+    /// server is full.
     pub(crate) fn take(server: &Arc<Server>) -> Option<Self> {
         let limit = server.limit();
         let served = if limit == 0 {
@@ -32,7 +33,7 @@ impl Slot {
         Some(Self { server: Some(server.clone()) })
     }
 
-    /// Returns the server that this slot belongs to.
+    /// Returns the server whose `maxconn` this slot counts against.
     pub fn server(&self) -> Option<&Arc<Server>> {
         self.server.as_ref()
     }
@@ -54,13 +55,14 @@ impl Drop for Slot {
     }
 }
 
-/// Outcome for a queued request, with the number of queue positions it advanced.
+/// The reason why a request's wait in a queue has ended. The `u32` in each variant is the queue position to
+/// log.
 #[derive(Debug)]
 pub enum Turn {
-    /// The request has obtained a slot.
+    /// The request may proceed, and holds one of the server's `maxconn` slots.
     Slot(Slot, u32),
     /// The server went down while the request was queued, so the request must select another server. The
-    /// value is the number of queue positions that the request advanced.
+    /// value is the queue position to log.
     Again(u32),
 }
 
@@ -82,7 +84,8 @@ pub struct Priority {
     pub offset: i32,
 }
 
-/// Sort key in a queue: class, then arrival time plus offset, then arrival order.
+/// Sort key of a queued request. Compares the priority class first, then the arrival time plus the priority
+/// offset, then the order of arrival.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Rank {
     class: i32,
@@ -117,11 +120,11 @@ impl Queue {
 #[derive(Debug, Default)]
 pub(crate) struct Queues {
     next_ticket: u64,
-    /// Arrival time of the most recently queued request, in milliseconds. It is never moved backwards,
-    /// although the clocks of different threads may disagree slightly.
+    /// Latest arrival time of any queued request, in milliseconds. Threads' clocks can differ slightly, so a
+    /// new request's arrival time is raised to at least this value.
     now: i64,
     backend: Queue,
-    /// Per-server queues by uid, created on first use.
+    /// Each server's own queue, keyed by `Server::uid` and created on first use.
     servers: HashMap<usize, Queue>,
 }
 
@@ -170,8 +173,8 @@ impl Queues {
         }
     }
 
-    /// Dequeues the first request. Also returns its queue position, counted as the number of requests
-    /// dequeued while it waited, including itself.
+    /// Dequeues the first request. Also returns the queue position to log for it: one more than the number of
+    /// other requests dequeued while it waited.
     pub(crate) fn pop(&mut self, place: &QueueId) -> Option<(QueueEntry, u32)> {
         let line = self.queue(place)?;
         let (_, waiter) = line.waiters.pop_first()?;
@@ -181,7 +184,7 @@ impl Queues {
     }
 }
 
-/// A queued request that can await its [`Turn`]. Dropping it leaves the queue.
+/// Handle to a request that waits in a queue. Dropping the handle removes the request from the queue.
 #[derive(Debug)]
 pub struct Waiting {
     farm: Arc<ServerPool>,
@@ -208,8 +211,8 @@ impl Waiting {
         }
     }
 
-    /// Returns the queue position to log if the request gives up: the number dequeued while it
-    /// waited, plus one.
+    /// Returns the queue position to log if the request is aborted now: one more than the number of requests
+    /// dequeued while it waited.
     pub fn position(&self) -> u32 {
         self.farm.position(&self.queue, self.rank)
     }

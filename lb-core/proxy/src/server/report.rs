@@ -22,7 +22,8 @@ pub fn address_changed(backend: &Backend, server: &Server, from: &ServerAddress,
         changes.push(format!("IP changed from '{from}' to '{}'", to.ip()));
     }
     if from.port() != to.port() {
-        // A server without a port uses the client's port with offset 0, shown as `+0`.
+        // A server configured without a port uses the port that the client connected to. The log shows that
+        // as port `+0`.
         let relative = if from.port() == 0 { "+" } else { "" };
         changes.push(format!("port changed from '{relative}{}' to '{}'", from.port(), to.port()));
     }

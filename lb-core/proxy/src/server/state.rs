@@ -13,8 +13,8 @@ pub mod admin {
     pub const FORCED_MAINT: u8 = 0x01;
     /// Maintenance inherited from a tracked server.
     pub const INHERITED_MAINT: u8 = 0x02;
-    /// Set if the server has `disabled` in the configuration, even after a runtime API command has enabled
-    /// it. This bit alone does not put the server in maintenance.
+    /// The `server` line has `disabled`. This bit is only a record of that: it stays set after
+    /// `enable server`, and does not by itself put the server in maintenance.
     pub const CONFIG_MAINT: u8 = 0x04;
     /// Forced into drain mode.
     pub const FORCED_DRAIN: u8 = 0x08;

@@ -19,8 +19,8 @@ struct Bench {
 impl Bench {
     fn new(algorithm: &'static str, count: usize, edit: impl Fn(&mut model::ServerLine)) -> Self {
         let stats = Arc::new(ProxyStats::new(1));
-        // Simulate other active sessions; without any, the balancer lets new requests bypass the
-        // queue.
+        // Pretend that the backend has running requests. With none, the balancer would consider the queue
+        // stuck and let new requests skip it.
         stats.current.store(1000, Ordering::Relaxed);
         let farm = ServerPool::new(stats.clone(), 0, true);
         let servers = testing::servers_of(&farm, &vec![1; count], edit);
@@ -119,12 +119,12 @@ fn aborted_request_passes_its_slot_on() {
     let (first, mut second, third) = (bench.wait(None), bench.wait(None), bench.wait(None));
     assert_eq!(third.position(), 1);
     drop(slot);
-    // For a request aborted in the queue, HAProxy 2.6.12 logs as its queue position the number of requests
-    // dequeued while it waited, plus one.
+    // One request was dequeued while `third` waited. HAProxy 2.6.12 logs that count plus one as the queue
+    // position of an aborted request.
     assert_eq!(third.position(), 2);
     drop(third);
-    // Of three waiting requests, `first` was assigned the freed connection slot and `third` was aborted, so
-    // only `second` is still queued. Dropping `first` without polling it must pass the slot to `second`.
+    // Only `second` is still queued: `third` was aborted, and `first` was given the server's only `maxconn`
+    // slot. Aborting `first` must pass that slot on to `second`.
     assert_eq!(bench.queued(), (1, vec![0]));
     drop(first);
     assert!(granted(&mut second).is_some());

@@ -208,8 +208,7 @@ impl Server {
         format!("('{}') ", self.hostname().as_deref().map_or("", String::as_str))
     }
 
-    /// Returns the starting state instead of the running state if the server has `slowstart`. Other states
-    /// are returned unchanged.
+    /// Maps `Running` to `Starting` if the server has `slowstart`. Otherwise returns `to` unchanged.
     fn with_slow_start(&self, to: Operational) -> Operational {
         match to {
             Operational::Running if self.config.slowstart.is_some() => Operational::Starting,
@@ -235,10 +234,12 @@ impl Server {
         requests
     }
 
-    /// Updates the queues after the server's state has changed. If the server is up, it takes queued
-    /// requests; otherwise its own queue is redistributed, if redispatching is enabled. Returns the number
-    /// of requests dequeued. A draining server keeps its queue, because those requests are bound to it by
-    /// persistence.
+    /// Updates the request queues after the server's state has changed. Returns the number of requests
+    /// dequeued.
+    ///
+    /// A server that is up takes queued requests. A server that is down gives up its own queue to other
+    /// servers, if `option redispatch` is set. A draining server keeps its queue, because persistence binds
+    /// those requests to it.
     fn update_queues(self: &Arc<Self>) -> u32 {
         self.changed.store(clock::millis(), Relaxed);
         self.farm.changed();

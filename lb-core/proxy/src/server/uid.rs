@@ -1,5 +1,5 @@
-//! Allocates process-wide server indices. Threads use them as array indices, so freed ones are reused to
-//! keep those arrays small.
+//! Gives each server a number that is unique in the process. The numbers index per-thread arrays, so those of
+//! deleted servers are reused to keep the arrays small.
 
 use std::sync::{Mutex, PoisonError};
 
@@ -10,7 +10,7 @@ struct Numbers {
     free: Vec<usize>,
 }
 
-/// A server index that is unique until this value is dropped.
+/// A server's unique number. Dropping this value frees the number for another server.
 #[derive(Debug)]
 pub(super) struct UidLease(usize);
 

@@ -1,13 +1,14 @@
 //! Enforces cluster-wide rate limits without making any request wait for another node.
 //!
-//! A node's stick-table counts take a few milliseconds to reach the other nodes. In that time, each other
-//! node may count as many events as this one. Rules therefore read a pessimistic estimate: the known sum of
-//! all nodes' counts, plus this node's unacknowledged count multiplied by the number of other nodes.
+//! A node's stick-table counts take a few milliseconds to reach the other nodes. To stay within a limit
+//! despite this delay, each node assumes that every other node has just counted as many events as it has.
 //!
-//! With N nodes, each new local event thus raises the estimate by N. A node can therefore use only 1/N of
-//! the remaining allowance until its updates are acknowledged, so all nodes together never exceed the
-//! limit. This requires that a node acknowledges a batch of updates only after it has sent all of its own
-//! counts up to that time.
+//! For example, in a cluster of 3 nodes, the known total is 10, and 2 of this node's events are not
+//! acknowledged yet. Rules then read 10 + 2 * 2 = 14. Each new event raises that estimate by 3, so a node can
+//! use only a third of the remaining allowance before it needs an acknowledgement. The nodes together
+//! therefore never exceed the limit.
+//!
+//! This relies on one rule: a node must send all of its own counts before it acknowledges a batch of updates.
 
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed};
 
@@ -28,8 +29,8 @@ impl AckTracker {
         self.others.store(u32::try_from(others).unwrap_or(u32::MAX), Relaxed);
     }
 
-    /// Records that all other nodes have acknowledged this node's update batch `batch`, and that everything
-    /// they had counted by then has been received.
+    /// Records that all other nodes have acknowledged update batch `batch`. The counts that they had at the
+    /// time of acknowledging must already have been received.
     pub fn settle(&self, batch: u64) {
         self.acked.fetch_max(batch, Relaxed);
     }
@@ -44,17 +45,19 @@ impl AckTracker {
         self.made.fetch_add(1, Relaxed) + 1
     }
 
-    /// Returns an upper bound on the events that other cluster nodes have counted but not yet replicated to
-    /// this node. Each of them is assumed to have as many as `unheard`, the number of this node's events
-    /// that they have not acknowledged.
+    /// Estimates how many events the other cluster nodes have counted but not yet sent to this node.
+    /// `unheard` is the number of this node's own unacknowledged events. The estimate assumes that every
+    /// other node has the same number.
     pub(super) fn max_unseen(&self, unheard: u64) -> u64 {
         unheard.saturating_mul(self.others.load(Relaxed).into())
     }
 }
 
-/// Returns the number of 32-bit words that a stick-table entry with `values` counters needs to track the
-/// increments that other nodes have not acknowledged. Two words hold the number of the update batch in
-/// flight. Each counter needs two more: its increments in that batch, and its increments since.
+/// Returns how many 32-bit words a stick-table entry needs to track unacknowledged events. `values` is the
+/// entry's number of counters.
+///
+/// The first two words hold the sequence number of the update batch that awaits acknowledgement. Each counter
+/// then has two words: the events counted after that batch was sent, and the events in that batch.
 pub(super) fn words(values: u32) -> usize {
     2 + 2 * values as usize
 }
@@ -75,8 +78,8 @@ pub fn count(words: &mut [u32], value: usize, events: u64) {
     }
 }
 
-/// Returns how many events of the counter at index `value` have not yet been acknowledged by all other
-/// nodes.
+/// Returns the number of this node's events that at least one other node has not acknowledged. `value` is the
+/// index of the counter within the stick-table entry.
 #[inline]
 pub(super) fn unacked(words: &[u32], value: usize, acks: &AckTracker) -> u64 {
     let Some([since, in_flight]) = words.get(2 + 2 * value..).and_then(|rest| rest.first_chunk()) else {
@@ -94,10 +97,10 @@ pub(super) fn reset(words: &mut [u32], value: usize) {
     }
 }
 
-/// Records that a stick-table entry's counts are sent to the other nodes in update batch `number`.
+/// Records that a stick-table entry's counts were sent to the other nodes in update batch `number`.
 ///
-/// Does nothing while an earlier batch for the entry is unacknowledged. Otherwise, under constant load, the
-/// entry would always be waiting for the newest batch, and its counts would never be acknowledged.
+/// An entry waits for the acknowledgement of one batch at a time, so this does nothing while it is still
+/// waiting. If each new batch replaced the awaited one, a busy entry would wait forever.
 pub(super) fn mark_sent(words: &mut [u32], number: u64, acks: &AckTracker) {
     if batch(words) > acks.acked.load(Relaxed) {
         return;
@@ -124,9 +127,8 @@ mod tests {
         mark_sent(&mut entry, acks.next(), &acks);
         count(&mut entry, 1, 1);
         assert_eq!(all(&entry), 12);
-        // An entry tracks only one update batch in flight. Batch 1 is still unacknowledged, so the entry
-        // ignores batch 2, and the event counted after batch 1 stays unacknowledged until batch 3 is
-        // acknowledged.
+        // An entry waits for the acknowledgement of one update batch at a time. It still waits for batch 1,
+        // so it ignores batch 2. Its latest event is therefore acknowledged only with batch 3.
         mark_sent(&mut entry, acks.next(), &acks);
         acks.settle(1);
         assert_eq!(all(&entry), 2);

@@ -1,15 +1,15 @@
 //! Stick tables shared by all cluster nodes (`stick-table ... cluster`).
 //!
-//! Each node counts locally and replicates its counts, and an entry's value is their sum. Concurrent
-//! updates are therefore never lost, and no request waits for another node.
+//! Each node counts locally and sends its counts to the other nodes. An entry stores every node's count
+//! separately, and reading it returns the sum. Concurrent updates are therefore never lost, and no request
+//! waits for another node.
 //!
-//! An entry stores a separate set of values for each node: first this node's, then the last values received
-//! from each other node. For values that are not counters (tags, servers), the last write wins. Overwriting
-//! a counter discards all nodes' earlier counts.
+//! Overwriting a counter discards all nodes' earlier counts. For values that are not counters, such as `gpt0`
+//! and `server_id`, the last write wins.
 //!
-//! Totals (counters other than rates and `conn_cur`) outlive the node that counted them, because rules use
-//! them to ban clients. When a node restarts, the other nodes send its totals back to it. When a node is
-//! removed, one remaining node adds that node's totals to its own.
+//! Cumulative counters such as `gpc0` must survive the loss of a node, because rules use them to ban clients.
+//! A node that restarts gets them back from the other nodes. When a node is removed, one remaining node takes
+//! them over. Rates and `conn_cur` are not preserved.
 
 use super::column::Cell;
 use super::wire::{DICTIONARY_SIZE, Definition, ReceivedValue, put_varint, take_bytes, take_varint};
@@ -21,8 +21,8 @@ use tokio::sync::watch;
 
 /// Size in bytes at which a replication message is considered full.
 const MESSAGE_SIZE: usize = 32 << 10;
-/// First byte of a message that sends a restarted node the cumulative counters that it had before the
-/// restart. Other messages start with a non-zero length, so older versions reject this one as malformed.
+/// First byte of a restore message, which gives a restarted node its stick-table counters back. No other
+/// message starts with 0, so older versions of lb reject a restore message as malformed.
 const RESTORE: u8 = 0;
 /// Maximum number of other cluster nodes for which a stick table entry stores counter values.
 pub const MAX_OTHER_NODES: usize = 15;
@@ -48,9 +48,9 @@ impl Tables {
         self.all().iter().filter(|table| table.spec.cluster)
     }
 
-    /// Returns the sequence number of the most recently created stick table that is shared with the
-    /// cluster, or 0 if there is none. If this number changes, a table was recreated and does not have the
-    /// other nodes' counts yet.
+    /// Returns the creation sequence number of the newest cluster-wide stick table, or 0 if there is none.
+    /// The number grows when a reload creates or recreates such a table. The new table still lacks the other
+    /// nodes' counts.
     pub fn newest_shared(&self) -> u64 {
         self.shared().map(|table| table.number).max().unwrap_or(0)
     }
@@ -89,8 +89,10 @@ impl Tables {
         }
     }
 
-    /// Applies a message from another node, identified locally by a number from 1 to [`MAX_OTHER_NODES`].
-    /// `lesson` marks the message as part of a full sync. Returns `None` if it is malformed.
+    /// Applies a stick-table message from another cluster node. Returns `None` if the message is malformed.
+    ///
+    /// `node` is the sender's index, from 1 to [`MAX_OTHER_NODES`]. `lesson` is true if the message is part
+    /// of a full sync.
     pub fn hear(&self, node: usize, lesson: bool, mut message: &[u8]) -> Option<()> {
         let restores = message.first() == Some(&RESTORE);
         message = message.get(usize::from(restores)..)?;
@@ -120,8 +122,8 @@ impl Tables {
         Some(())
     }
 
-    /// Handles the restart of another node: discards its rates and `conn_cur`, and returns the messages
-    /// that send its cumulative counters back to it.
+    /// Handles the restart of another node. Discards the rates and `conn_cur` received from that node.
+    /// Returns messages for it that restore its cumulative counters, such as `gpc0`.
     #[doc(hidden)]
     pub fn restart_node(&self, node: usize) -> Vec<Vec<u8>> {
         let mut messages = Vec::new();
@@ -159,7 +161,8 @@ impl Tables {
         }
     }
 
-    /// Discards a node's counts, or only its `conn_cur` if `open` is set.
+    /// Discards the stick-table counts received from cluster node `node`. If `open` is true, discards only
+    /// its count of open connections (`conn_cur`).
     pub fn forget(&self, node: usize, open: bool) {
         for table in self.shared() {
             let cell = table.layout.cell(Data::ConnCur, 0).map(|cell| cell.for_node(node));
@@ -179,8 +182,8 @@ impl Tables {
 }
 
 impl Table {
-    /// Iterates over the values that are summed over the cluster nodes, each with whether it is a
-    /// cumulative counter rather than a rate or `conn_cur`.
+    /// Iterates over the counters that are summed across cluster nodes. The `bool` is true for a cumulative
+    /// counter such as `gpc0`, and false for a rate or `conn_cur`.
     fn summed_cells(&self) -> impl Iterator<Item = (Cell, bool)> {
         let cells = self.layout.columns().flat_map(|column| {
             (0..column.count).filter_map(|index| Some((column.cell(index)?, is_total(column.data))))
@@ -188,8 +191,9 @@ impl Table {
         cells.filter(|(cell, _)| cell.is_summed())
     }
 
-    /// Zeroes the rates and `conn_cur` that `node` contributed to `entry`, and keeps its cumulative
-    /// counters. If any of those counters is non-zero, encodes them into `out` and returns true.
+    /// Updates `entry` after cluster node `node` has restarted: zeroes that node's rates and `conn_cur`, but
+    /// keeps its cumulative counters. Encodes the kept counters into `out` and returns true, unless they are
+    /// all zero.
     fn keep_totals(&self, entry: &Entry, node: usize, out: &mut Vec<u8>) -> bool {
         let (mut words, mut has_totals) = (entry.words(), false);
         for (cell, is_total) in self.summed_cells() {
@@ -208,8 +212,8 @@ impl Table {
         has_totals
     }
 
-    /// Raises this node's cumulative counters for `key` to the values that they had before it restarted.
-    /// Every other node sends the same counters back, so the maximum is taken instead of the sum.
+    /// Restores this node's cumulative counters for `key` after a restart, from the copy that another node
+    /// kept. Every other node sends its copy, so each counter takes the highest value instead of the sum.
     fn restore(&self, left: u64, key: &Key, values: &[ReceivedValue]) {
         let now = Timestamp::now();
         let Some(entry) = self.find_or_add(key, now, false) else { return };
@@ -339,7 +343,8 @@ mod tests {
             &self.0[node].all()[0]
         }
 
-        /// Returns the node number under which simulated node `on` stores the counts of node `of`.
+        /// Returns the index that simulated node `on` uses for node `of`. Each node numbers the others from
+        /// 1.
         fn number(of: usize, on: usize) -> usize {
             if of < on { of + 1 } else { of }
         }
@@ -398,8 +403,8 @@ mod tests {
         );
     }
 
-    /// A batch of stick table updates in transit between two simulated nodes. `told` is the sequence number
-    /// of the sender's last batch, and `heard` that of the last batch that the sender has received from the
+    /// Stick-table updates in transit between two simulated nodes. `told` is the number of the sender's
+    /// latest batch of updates. `heard` is an acknowledgement: the number of the last batch received from the
     /// recipient.
     struct InFlight {
         news: Vec<Vec<u8>>,
@@ -411,11 +416,9 @@ mod tests {
     struct DelayedCluster {
         nodes: Nodes,
         links: [[VecDeque<InFlight>; 3]; 3],
-        /// For each simulated node: the number of the last batch of table updates received from each other
-        /// node.
+        /// `received[a][b]` is the number of the last batch of updates that node `a` received from node `b`.
         received: [[u64; 3]; 3],
-        /// For each simulated node: the number of its last batch of table updates that each other node has
-        /// acknowledged.
+        /// `acked[a][b]` is the number of node `a`'s last batch of updates that node `b` has acknowledged.
         acked: [[u64; 3]; 3],
         limit: u64,
     }
@@ -494,8 +497,8 @@ mod tests {
                 }
             }
         }
-        // Slightly fewer than the limit of 50 may pass, because each node assumes that the other two admit
-        // a request at the same time.
+        // The limit is 50, but the cluster may admit slightly fewer requests. A node that admits one assumes,
+        // to be safe, that the other two nodes have each just admitted one too.
         assert!((48..=50).contains(&passed), "{passed}");
     }
 

@@ -130,8 +130,8 @@ impl Data {
         matches!(self, Self::Gpt | Self::Gpc | Self::GpcRate)
     }
 
-    /// Returns the array type and element index that can substitute for a legacy data type, such as element
-    /// 0 of `gpc` for `gpc0`.
+    /// Returns the array element that is equivalent to a legacy data type. For example, `gpc0` is element 0
+    /// of `gpc`.
     fn array(self) -> Option<(Self, u32)> {
         Some(match self {
             Self::Gpt0 => (Self::Gpt, 0),
@@ -194,7 +194,7 @@ pub struct Cell {
     format: StorageFormat,
     offset: usize,
     period: u32,
-    /// Index of the value among all values of an entry.
+    /// Zero-based position of this value in a stick-table entry. Each array element counts as one value.
     number: u32,
     /// Location, within an entry, of the counts that other cluster nodes contribute to this value. All
     /// fields are zero if the value is not summed over nodes.
@@ -210,11 +210,11 @@ pub struct Layout {
     /// Layout of the per-node areas of a stick-table entry. In a table that is replicated across the
     /// cluster, each entry stores every node's counts separately.
     pub(super) blocks: NodeBlocks,
-    /// Offset of the bitmap that records which values were overwritten rather than incremented, for
-    /// replication to other cluster nodes.
+    /// Offset of a bitmap within each entry, with one bit per stored value. A set bit means that the value
+    /// was overwritten rather than incremented, so the other cluster nodes must overwrite it too.
     marks: usize,
-    /// Offset within an entry, in 32-bit words, of this node's counts that other cluster nodes have not
-    /// acknowledged yet (see the `acks` module).
+    /// Offset, in 32-bit words, of the part of an entry that counts unacknowledged events. These are local
+    /// events whose receipt the other cluster nodes have not confirmed yet (see the `acks` module).
     pub(super) unacked: usize,
 }
 
@@ -276,14 +276,13 @@ impl Layout {
 }
 
 impl Layout {
-    /// Returns the part of an entry that stores this node's counts that other cluster nodes have not
-    /// acknowledged yet.
+    /// Returns the part of an entry that counts the local events not yet acknowledged by other cluster nodes.
     pub(super) fn unacked_words<'w>(&self, words: &'w mut [u32]) -> Option<&'w mut [u32]> {
         words.get_mut(self.unacked..self.blocks.begin(1))
     }
 
-    /// Resets one value of an entry to zero, including other cluster nodes' counts and this node's counts
-    /// that they have not acknowledged yet.
+    /// Resets one value of an entry to zero. In a cluster-wide table, also clears the counts received from
+    /// other nodes and the count of unacknowledged local events.
     pub(super) fn reset(&self, cell: Cell, words: &mut [u32]) {
         cell.reset(words);
         if let Some(unheard) = self.unacked_words(words).filter(|_| cell.is_summed()) {
@@ -299,8 +298,8 @@ impl Layout {
         }
     }
 
-    /// Returns the values of an entry that were overwritten rather than incremented, and clears that
-    /// record. Each is identified by its data type number in the peers protocol and its array index.
+    /// Lists the values of an entry that were overwritten, rather than incremented, since the previous call.
+    /// Each item is `(data type, array index)`, with data types numbered as in the peers protocol.
     pub(super) fn take_marks(&self, words: &mut [u32]) -> Vec<(u32, u32)> {
         let Some(marks) =
             words.get_mut(self.marks..self.unacked).filter(|marks| marks.iter().any(|word| *word != 0))
@@ -334,7 +333,8 @@ impl Column {
 }
 
 impl Cell {
-    /// Returns the index of this value among all values of an entry.
+    /// Returns the zero-based position of this value in a stick-table entry. Each array element counts as one
+    /// value.
     pub(super) fn number(self) -> usize {
         self.number as usize
     }
@@ -344,8 +344,8 @@ impl Cell {
         self.offset
     }
 
-    /// Returns the current time in milliseconds if this value is a rate counter. Returns 0 without reading
-    /// the clock for other values, which do not depend on time.
+    /// Returns the current time in milliseconds if this value is a rate counter. Other values do not depend
+    /// on time, so for them it skips the clock read and returns 0.
     #[inline]
     pub(super) fn now(self) -> u32 {
         if self.format == StorageFormat::Rate { Timestamp::now().millis() } else { 0 }

@@ -22,7 +22,8 @@ pub fn sample_type(key: KeyType) -> Type {
 
 /// Casts a sample to a key of the table, or returns `None` if it cannot be cast.
 pub fn of_sample(table: &StickTable, sample: Sample<'_>) -> Option<Key> {
-    // An address given as a string is not converted to the other address family.
+    // IP addresses are converted between IPv4 and IPv6 to fit the table's key type, unless the sample is a
+    // string.
     let is_text = matches!(sample, Sample::Str(_));
     Some(match table.key {
         KeyType::Ip => match sample.to_ip()? {

@@ -49,8 +49,8 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering:
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::watch;
 
-/// Number of partitions of a large table. A small table has one, so that it evicts strictly the
-/// oldest entry.
+/// Number of separately locked partitions in a large stick table. Eviction picks the oldest entry of one
+/// partition. A small table has a single partition, so it always evicts its oldest entry overall.
 const PARTITIONS: usize = 32;
 const MAX_SMALL_TABLE_SIZE: u64 = 4096;
 
@@ -104,7 +104,8 @@ pub struct Entry {
     /// Expiry time in microseconds since process start. In a table without `expire`, the time of
     /// last use.
     expires_at: AtomicU64,
-    /// Number of exchanges and connections that track the entry, which prevents its removal.
+    /// Number of requests and connections that track the entry (`track-sc`). A tracked entry is never
+    /// removed.
     trackers: AtomicU32,
     /// Whether the entry has been removed from the table.
     removed: AtomicBool,
@@ -114,7 +115,7 @@ pub struct Entry {
 }
 
 impl Entry {
-    /// Returns the number of exchanges and connections that track the entry.
+    /// Returns the number of requests and connections that track the entry (`track-sc`).
     pub fn trackers(&self) -> u32 {
         self.trackers.load(Relaxed)
     }
@@ -149,9 +150,8 @@ impl Timestamp {
 }
 
 impl Table {
-    /// Returns the stick table to use after a reload. Reuses the previous table, `before`, if neither its
-    /// settings nor the way stick rules and peers use it have changed. Otherwise creates a table and copies
-    /// the compatible data into it.
+    /// Returns the stick table to use after a reload. Reuses the previous table, `before`, if `spec` and
+    /// `usage` are unchanged. Otherwise creates a new table and copies the compatible data from `before`.
     pub(crate) fn reuse_or_migrate(
         spec: &StickTable,
         usage: &Usage<'_>,
@@ -202,8 +202,8 @@ impl Table {
         self.write_to.store(Some(other));
     }
 
-    /// Copies the entries of a table with the same key type. `conn_cur` is skipped, because open
-    /// connections still decrement the old table.
+    /// Copies the entries of `other`, which must have the same key type. Skips `conn_cur`: connections that
+    /// are already open will decrement it in `other` when they close, not in this table.
     fn copy_entries_from(&self, other: &Self) {
         let now = Timestamp::now();
         other.each(|entry| {
@@ -276,9 +276,8 @@ impl Table {
         self.find_or_add(key, Timestamp::now(), false)
     }
 
-    /// Returns the entry for a key, creating it if needed. If `tracked` is set, also increments the entry's
-    /// count of tracking sessions before releasing the lock, so that the entry cannot be evicted before the
-    /// caller starts tracking it.
+    /// Returns the entry for a key, creating it if needed. If `tracked` is true, also marks the entry as in
+    /// use while the lock is still held, so that no other thread can evict it first.
     fn find_or_add(&self, key: &[u8], now: Timestamp, tracked: bool) -> Option<Arc<Entry>> {
         let kept = |entry: Arc<Entry>| {
             entry.trackers.fetch_add(tracked.into(), Relaxed);

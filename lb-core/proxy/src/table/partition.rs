@@ -16,8 +16,8 @@ const TRACKED_RETRY_MICROS: u64 = 1_000_000;
 #[derive(Debug, Default)]
 pub(super) struct Partition {
     entries: HashTable<Arc<Entry>>,
-    /// Expiry queue with one item per stick-table entry, ordered by the expiry time that the entry had when
-    /// it was queued. An entry that has been refreshed since then expires later than its item indicates.
+    /// Min-heap of the entries by expiry time. Refreshing an entry does not update the heap, so an entry may
+    /// expire later than the time recorded here.
     queue: BinaryHeap<QueueItem>,
 }
 
@@ -54,7 +54,8 @@ impl Partition {
     /// Inserts an entry whose key is not present yet.
     pub(super) fn add(&mut self, entry: Arc<Entry>) {
         if self.queue.len() > 2 * self.entries.len() + MAX_EVICTION_TRIES {
-            // Most queued items refer to entries removed by the runtime API, so prune them.
+            // Entries removed through the runtime API stay in the expiry queue. They now make up most of it,
+            // so drop them.
             self.queue.retain(|due| !due.1.removed.load(Relaxed));
         }
         self.queue.push(QueueItem(entry.expires_at.load(Relaxed), Arc::clone(&entry)));

@@ -22,7 +22,7 @@ fn rotate([began, count, before]: &mut [u32; WORDS], period: u32, now: u32) {
     if age < period {
         return;
     }
-    // If a whole period was skipped, the old count no longer contributes.
+    // If the counter was idle for a whole period, its last count has left the sliding window.
     let missed = age - period >= period;
     *before = if missed { 0 } else { *count };
     *count = 0;
@@ -49,8 +49,8 @@ pub(super) fn read(rate: &[u32; WORDS], period: u32, now: u32) -> u32 {
     rotate(&mut rate, period, now);
     let [began, count, before] = rate;
     if count == 0 && before <= 1 {
-        // With at most one event in the previous period and none in the current one, return the previous
-        // count without scaling it down over time. Otherwise a low rate would flap between 0 and 1.
+        // A single event from the previous period counts in full. Scaling it down with time would round it to
+        // 0, and a low rate would then flap between 0 and 1.
         return before;
     }
     let left = period.saturating_sub(age(began, now));

@@ -24,7 +24,7 @@ pub(super) fn spec(size: u64, names: &[&'static str]) -> StickTable {
     }
 }
 
-/// Builds the table set of a configuration that contains only this table.
+/// Builds a `Tables` that contains a single stick table, defined by `spec`.
 pub(super) fn tables(spec: StickTable) -> Tables {
     let proxy = haproxy_cfg_parser::model::Proxy { stick_table: Some(spec), ..Default::default() };
     let config = haproxy_cfg_parser::model::Config { proxies: vec![proxy], ..Default::default() };

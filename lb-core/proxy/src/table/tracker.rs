@@ -1,4 +1,4 @@
-//! Sticky counters: stick table entries tracked by exchanges and connections (HAProxy manual 4.3,
+//! Sticky counters: the stick table entries that a request or connection tracks (HAProxy manual 4.3,
 //! `track-sc0`).
 
 use super::{Data, Entry, Table, Timestamp};
@@ -101,7 +101,7 @@ pub struct Hold {
 }
 
 impl Hold {
-    /// Holds the entry for a key, creating it if needed. Returns `None` if the table is full.
+    /// Finds or creates the entry for `key` and keeps it from expiring. Returns `None` if the table is full.
     pub fn new(table: &Arc<Table>, key: &[u8]) -> Option<Self> {
         Some(Self { entry: table.find_or_add(key, Timestamp::now(), true)?, table: Arc::clone(table) })
     }

@@ -4,9 +4,11 @@ use super::{Cell, Data, Entry, Event, Table, Timestamp, acks, cluster};
 use std::sync::Arc;
 
 impl Table {
-    /// Reads a value or array element of a stick table entry, or returns `None` if the table does not store
-    /// `data`. For a counter that is summed over the cluster, returns an upper bound on the total, which
-    /// allows for updates that nodes have not exchanged yet.
+    /// Reads a value or array element of a stick table entry. Returns `None` if the table does not store
+    /// `data`.
+    ///
+    /// In a cluster-wide table, a counter may read too high on purpose. It includes an estimate of the events
+    /// that other nodes have counted but not yet sent to this node.
     #[inline]
     pub fn read(&self, entry: &Entry, data: Data, index: u32) -> Option<u64> {
         let cell = self.layout.cell(data, index)?;
@@ -22,9 +24,8 @@ impl Table {
     fn max_unseen(&self, cell: Cell, words: &[u32], now: u32) -> u64 {
         let unacked = words.get(self.layout.unacked..).unwrap_or_default();
         let unacked = acks::unacked(unacked, cell.number(), &self.heard);
-        // `unacked` counts this node's events that the other nodes have not acknowledged. Cap it at this
-        // node's own current count, because it may include events that have already left a rate's sliding
-        // window.
+        // A rate counter forgets old events, but `unacked`, the number of events that other nodes have not
+        // acknowledged, still includes them. Cap it at this node's current count.
         self.heard.max_unseen(unacked.min(cell.own(words, now)))
     }
 
@@ -50,8 +51,8 @@ impl Table {
         }
     }
 
-    /// Queues an entry of a cluster table for immediate replication to the other nodes. Does nothing for a
-    /// table in a `peers` section, whose entries are only sent when their expiry is refreshed.
+    /// Queues an entry for immediate replication to the other cluster nodes. Does nothing unless the table is
+    /// declared with `cluster`. Tables that use `peers` send an entry only when its expiry is refreshed.
     #[inline]
     pub(super) fn queue_for_cluster(&self, entry: &Arc<Entry>) {
         if let Some(journal) = self.journal.as_ref().filter(|_| self.spec.cluster) {
@@ -69,8 +70,8 @@ impl Table {
         Some(before)
     }
 
-    /// Reads the value at `cell`. Unlike `read`, does not add an estimate of the counts that other cluster
-    /// nodes have not yet delivered.
+    /// Reads the value at `cell`, including the counts received from other cluster nodes. Unlike
+    /// [`Self::read`], adds no estimate for counts that are still in transit.
     pub fn value(&self, entry: &Entry, cell: Cell) -> u64 {
         cell.read(&entry.words(), cell.now())
     }

@@ -106,7 +106,7 @@ impl Definition {
         if columns.len() != types.count_ones() as usize {
             return None;
         }
-        // Arrays and rates are followed by their length and period.
+        // The rest of the table definition gives the length of each array and the period of each rate.
         while let Some(bit) = take_varint(bytes) {
             let shape = columns.iter_mut().find(|shape| u64::from(shape.data.bit()) == bit)?;
             if shape.data.is_array() {
@@ -160,7 +160,8 @@ impl Table {
         self.spec.name.find('/').and_then(|at| self.spec.name.get(at..)).unwrap_or(&self.spec.name)
     }
 
-    /// Encodes the table's definition under the local ID `id`.
+    /// Encodes a table definition for the peers protocol. `id` is the number by which this peer identifies
+    /// the table.
     #[doc(hidden)]
     pub fn encode_definition(&self, id: u64, out: &mut Vec<u8>) {
         let name = self.wire_name();

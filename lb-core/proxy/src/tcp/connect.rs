@@ -13,8 +13,8 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
-/// Time for which an attempt to connect to a server continues after the client has half-closed without
-/// sending data. A healthy server accepts the connection within this time.
+/// How long lb keeps trying to connect to a server after the client has half-closed without sending data.
+/// This is long enough for a healthy server to accept the connection.
 const HALF_CLOSE_GRACE: Duration = Duration::from_millis(100);
 
 impl Stream {
@@ -29,9 +29,8 @@ impl Stream {
         let mut attempts = Attempts::new(retries, ruled.as_ref());
         let (upstream, _) = connect_to_server(self, backend, ruled.as_ref(), &mut attempts, b"").await?;
         if self.exchange.server.as_ref().is_some_and(|server| server.introduces.is_some()) {
-            // A connection that sends a PROXY header is opened with delayed ACKs, so that the handshake's
-            // final ACK can share a segment with the first data. A TCP session may have no data to send, so
-            // send the ACK now.
+            // When a PROXY header is configured, the socket delays the last ACK of the TCP handshake, to send
+            // it together with the first data. A `mode tcp` client may never send data, so send the ACK now.
             upstream.io.acknowledge();
         }
         backend.store_sticky_server(&mut self.exchange);
@@ -75,8 +74,8 @@ impl Waiter for Stream {
         Some(&self.entry)
     }
 
-    /// Awaits the future `wanted` while monitoring the client. Aborts if the client closes with no data
-    /// pending or, under `option abortonclose`, if it closes at all.
+    /// Awaits `wanted`, but gives up if the client closes without having sent any data. With
+    /// `option abortonclose`, gives up whenever the client closes.
     async fn wait_watching_client<T>(
         &mut self,
         backend: &Backend,
@@ -89,7 +88,8 @@ impl Waiter for Stream {
         let mut wanted = pin!(wanted);
         let aborts_on_close = backend.options.abortonclose.unwrap_or(false);
         let timeout = self.exchange.frontend.timeouts.client.filter(|timeout| !timeout.is_zero());
-        // A client that had already half-closed is still served, unless it would have to queue.
+        // A client that half-closed before this connection attempt began is still served. This exception does
+        // not apply while waiting in a queue.
         let closed_before_connect = self.client.ended && phase == Phase::Connect;
         poll_fn(|cx| {
             if let Poll::Ready(value) = wanted.as_mut().poll(cx) {

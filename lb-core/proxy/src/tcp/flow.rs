@@ -20,8 +20,9 @@ pub(super) struct FlowProgress {
     pub(super) wrote: bool,
 }
 
-/// Number of consecutive full-buffer reads after which splicing starts. With a value above 1, a series of
-/// 100 KB responses would never be spliced, because the short last read of each resets the count.
+/// Number of consecutive reads that must fill the buffer before splicing starts. Any shorter read resets the
+/// count. With a threshold above 1, a stream of 100 KB responses would never be spliced, because each
+/// response ends with a short read.
 const FULL_READS_BEFORE_SPLICE: u32 = 1;
 /// Read size below which copying is cheaper than splicing.
 const MIN_SPLICE_READ: usize = 4096;
@@ -102,7 +103,8 @@ impl Flow {
         self.pipe.is_some() || self.has_buffered_data() || self.filters.as_deref().is_some_and(has_data)
     }
 
-    /// Returns whether a filter is delaying the data, in which case neither peer is at fault for the pause.
+    /// Returns whether a filter, such as a bandwidth limit, is holding data back. Such a pause must not count
+    /// towards the client or server timeout.
     #[inline]
     pub(super) fn is_throttled(&self) -> bool {
         self.filters.as_ref().is_some_and(|filters| filters.is_throttled() && filters.output().is_empty())
@@ -255,8 +257,8 @@ impl Flow {
         Ok(moved)
     }
 
-    /// Moves data from `from` to `to` through a pipe with `splice(2)`. If reads are small or no pipe is
-    /// available, resets `full_reads`, which switches the flow back to copying through a buffer.
+    /// Moves data from `from` to `to` through a pipe with `splice(2)`. Switches back to copying through a
+    /// buffer if reads are small or no pipe is available.
     fn splice(
         &mut self,
         cx: &mut Context<'_>,

@@ -1,8 +1,7 @@
-//! Relays both directions of a TCP session until both sides have closed, handling half-closes and
-//! timeouts.
+//! Relays both directions of a TCP session until both sides have closed, handling half-closes and timeouts.
 //!
-//! Like HAProxy's channels, each direction has a read timer and a write timer. A write to a side
-//! also counts as activity of that side, unless `option independent-streams` is set.
+//! As in HAProxy, each direction has a read timer and a write timer. Writing to the client or server also
+//! restarts the timer for reading from it, unless `option independent-streams` is set.
 
 use super::flow::{Flow, FlowError};
 use crate::clock;
@@ -34,8 +33,8 @@ pub(super) struct RelayTimeouts {
     pub(super) server_fin: Option<Duration>,
     /// Whether `timeout tunnel` applies.
     pub(super) tunnel: bool,
-    /// `option independent-streams` for the client and the server: writes to that side do not
-    /// refresh its read timer.
+    /// Whether `option independent-streams` is set, as `(client, server)`. With it, writing to a connection
+    /// does not restart that connection's read timer.
     pub(super) independent: (bool, bool),
 }
 
@@ -113,12 +112,12 @@ pub(super) struct Relay {
     timeouts: RelayTimeouts,
     /// First error or timeout.
     pub(super) incident: Option<Incident>,
-    /// Whether the server connection failed, possibly after an earlier incident.
+    /// Whether the server connection failed. Set even if that was not the session's first error.
     pub(super) server_failed: bool,
     /// Deadline of response inspection, while the server's data is held back.
     pub(super) inspect_deadline: Option<Instant>,
-    /// Shared status that is set when a change of the server's state kills the server connection. The relay
-    /// then ends in both directions.
+    /// Set by `on-marked-down` or `on-marked-up` when it shuts down the server connection. The relay then
+    /// ends in both directions.
     pub(super) severed: Option<Arc<KillStatus>>,
     pub(super) meter: Meter,
 }
@@ -137,8 +136,8 @@ impl Relay {
         }
     }
 
-    /// Relays data until both client and server have closed. While `tcp-response content` rules are waiting
-    /// for data, returns as soon as the server has sent more.
+    /// Relays data until both client and server have closed. If `tcp-response content` rules are waiting for
+    /// more data, returns early when some arrives from the server.
     pub(super) async fn run(
         &mut self,
         client: &mut Io,

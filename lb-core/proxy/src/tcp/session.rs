@@ -127,8 +127,8 @@ impl Stream {
         }
     }
 
-    /// Serves the TCP session. Returns `true` if it is upgraded to HTTP, in which case it has not been
-    /// logged and its filters have not ended.
+    /// Serves the TCP session. Returns `true` if it must be upgraded to HTTP. The session then continues, so
+    /// no log line is written and its filters stay active.
     async fn serve(&mut self) -> bool {
         match self.route().await {
             Routed::Relayed => self.forward().await,

@@ -8,8 +8,10 @@ use std::future::poll_fn;
 use std::task::Poll;
 
 impl Stream {
-    /// Waits as a rule requested, and returns the rule's verdict, which is never another wait. Returns `None`
-    /// if the session was killed or, before it has a server, the client's connection failed.
+    /// Waits until a suspended content rule finishes, and returns its verdict. Never returns `Verdict::Wait`.
+    ///
+    /// Returns `None` if the session is killed. Also returns `None` if the client connection fails before a
+    /// server has been selected.
     pub(super) async fn wait(&mut self, mut wait: Wait) -> Option<Verdict> {
         loop {
             let since = clock::now();

@@ -119,7 +119,8 @@ pub(super) enum Outcome {
     Dump(String),
     /// A dump of unbounded size, generated while it is sent.
     Chunks(Box<dyn Pieces>),
-    /// [`Self::Chunks`] whose data must be gathered first, or the reason why that failed.
+    /// A large dump that is prepared asynchronously and then sent in chunks. Preparing it may fail with an
+    /// error message.
     DeferredChunks(Deferred<Box<dyn Pieces>>),
     /// An informational message, prefixed according to `set severity-output`.
     Info(String),
@@ -179,8 +180,8 @@ pub(super) enum Severity {
     Word,
 }
 
-/// The commands that `help` lists, besides those of modules: sorted by name, followed by the commands that act on the
-/// CLI session itself.
+/// The built-in commands that `help` lists. They are sorted by name, except that `help`, `prompt` and `quit`
+/// come last.
 pub(super) static COMMANDS: &[Command] = &[
     certificate::ABORT_CA_FILE,
     certificate::ABORT,
@@ -302,7 +303,7 @@ static EXPERIMENTAL: &[Command] = &[variable::SET];
 /// Number of entries at the end of `COMMANDS` that every help listing includes.
 pub(super) const ALWAYS_SHOWN: usize = 3;
 
-/// Finds the command whose name is a prefix of `words`.
+/// Finds the command that the input `words` invokes. Any words after the command's name are ignored.
 pub(super) fn find(words: &[String]) -> Option<&'static Command> {
     COMMANDS
         .iter()

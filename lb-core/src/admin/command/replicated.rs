@@ -2,8 +2,8 @@
 
 use super::super::matches_command;
 
-/// Commands that read or modify replicated state. The node catches up with the cluster before
-/// running them.
+/// Commands that read or modify state that is replicated across the cluster, such as maps and server weights.
+/// Before running one, the node applies the changes that the cluster has already committed.
 const REPLICATED: &[&[&str]] = &[
     &["add"],
     &["clear", "acl"],
@@ -30,11 +30,12 @@ const REPLICATED: &[&[&str]] = &[
     &["wait"],
 ];
 
-/// Commands whose output may get a warning that this node's replicated state is stale. The extra line is
-/// harmless because the output is read by people, or by parsers that skip comment lines.
+/// Commands that append a warning line to their output when this node lags behind the cluster. The extra line
+/// is safe for these commands, because their output is read by people or by parsers that skip comments.
 const WARN_IF_STALE: &[&[&str]] = &[&["get"], &["show", "acl"], &["show", "backend"], &["show", "map"]];
 
-/// Returns true if the command reads or modifies replicated state.
+/// Returns true if the command reads or modifies state that is replicated across the cluster, such as maps
+/// and server weights.
 pub(in super::super) fn is_shared(input: &[String]) -> bool {
     REPLICATED.iter().any(|words| matches_command(words, input))
 }

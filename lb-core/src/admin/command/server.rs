@@ -203,7 +203,8 @@ fn port(text: &str) -> Result<u16, String> {
     u16::try_from(number).map_err(|_| format!("invalid port '{text}'"))
 }
 
-/// Handles `fqdn <name>`, which replaces any hostname from which the address was resolved.
+/// Handles `set server ... fqdn <name>`, which changes the host name that is resolved to get the server's
+/// address.
 fn set_fqdn(call: &Call<'_>, backend: String, server: String, found: &Server) -> Result<Outcome, String> {
     let name = call.arg(2);
     if name.is_empty() {

@@ -207,8 +207,9 @@ struct Scan {
     sorted: BinaryHeap<Run>,
 }
 
-/// A sorted run for the merge: entries in descending key order, so that `pop` yields the smallest. `Ord` is
-/// reversed so that a `BinaryHeap` returns the run with the smallest remaining key first.
+/// The entries of one table partition, sorted for a merge by key. They are in descending order, so `Vec::pop`
+/// yields the smallest key. `Ord` is reversed, so a `BinaryHeap` of runs yields the one with the smallest key
+/// first.
 struct Run(Vec<Arc<Entry>>);
 
 impl Ord for Run {

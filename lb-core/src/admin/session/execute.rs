@@ -16,7 +16,7 @@ use tokio::io::AsyncWrite;
 struct ExecOptions<'a> {
     /// Whether the command applies to all cluster nodes.
     shared: bool,
-    /// The reason why this node's state may lag behind the cluster, if any.
+    /// Set if this node may be missing recent changes made in the cluster. The text explains why.
     stale: Option<&'a str>,
     /// Deadline for committing the change.
     deadline: Instant,
@@ -50,7 +50,8 @@ impl Session<'_> {
         let local = words.first().is_some_and(|word| word == LOCAL_PREFIX);
         let words = if local { words.get(1..).unwrap_or_default() } else { words };
         let extension = &self.context.extension;
-        // A module cannot replace a working command, only the explanation of an unsupported one.
+        // A built-in command takes precedence over a module's command of the same name, unless it is only a
+        // stub that reports "not supported".
         let of_module = CommandSpec::find(words).filter(|_| extension.command(words).is_none());
         let is_hidden = |command: &command::Command| of_module.is_some() && command::is_unsupported(command);
         let Some(command) = command::find(words).filter(|command| !is_hidden(command)) else {
@@ -98,7 +99,8 @@ impl Session<'_> {
         Ok(is_over)
     }
 
-    /// Runs the command `words` of a module, and then on the other nodes if it is a broadcast command.
+    /// Runs a command that a module provides. If the command is marked `is_broadcast` and succeeds, also runs
+    /// it on the other cluster nodes.
     async fn run_module_command(
         &self,
         spec: &CommandSpec,

@@ -43,8 +43,8 @@ fn filled(command: &str) -> String {
     text
 }
 
-/// Compiles the test configuration in a temporary directory, then deletes it. Returns the plan, the
-/// directory's path and the diagnostics.
+/// Compiles the test configuration with its certificate files in a temporary directory, and then deletes the
+/// directory. Returns the compiled configuration, the directory's path and the warnings.
 fn compiled(name: &str) -> (Arc<Plan>, String, Vec<Diagnostic>) {
     let folder = std::env::temp_dir().join(format!("lb-{name}-{}", std::process::id()));
     let dir = folder.to_str().unwrap();
@@ -54,8 +54,8 @@ fn compiled(name: &str) -> (Arc<Plan>, String, Vec<Diagnostic>) {
     }
     std::fs::copy(files().join("old.pem"), folder.join("folder/x.pem")).unwrap();
     std::fs::write(folder.join("list"), LIST.replace("DIR", dir)).unwrap();
-    // Prepend two lines so that line numbers in the output match those in the responses recorded from
-    // HAProxy.
+    // The expected responses, recorded from HAProxy, contain configuration line numbers. Prepend two lines so
+    // that the numbers match.
     let text = format!("global\n\n{}", SECTIONS.replace("DIR", dir));
     let (config, _) = parse(&[Source::new("t.cfg", text)], &SystemWorld::default());
     let (plan, findings) = compile(&Arc::new(config), &options(None)).unwrap();
@@ -63,8 +63,8 @@ fn compiled(name: &str) -> (Arc<Plan>, String, Vec<Diagnostic>) {
     (Arc::new(plan), dir.to_owned(), findings)
 }
 
-/// Certificate edits made on one node have the same effect on a second node, which starts from the same
-/// files, once copies of the changed files are replicated to it.
+/// Two nodes start with the same certificate files. One edits them and replicates the changed files to the
+/// other. Both must then show the same certificates.
 #[test]
 fn replicated_copies_match_direct_edits() {
     let ((one, dir, _), (other, _, _)) = (compiled("copies"), compiled("copies"));
@@ -102,8 +102,8 @@ fn replicated_copies_match_direct_edits() {
     }
     assert_eq!(shown(&other), shown(&one));
     assert_ne!(shown(&other), before);
-    // `base` is the hash of the sender's on-disk certificate file. A node whose own file has a different
-    // hash must ignore the replicated copy.
+    // A node must ignore a replicated certificate if its own file on disk differs from the sender's. Simulate
+    // that with a wrong `base`, the hash of the sender's file.
     let older = FileCopy { base: 1, ..copies[0].clone() };
     assert_eq!(other.store.take(&older, false), Ok(false));
 }
@@ -123,8 +123,7 @@ async fn certificate_responses_match_haproxy() {
         let end = if command.contains("<<") { "\n\n" } else { "\n" };
         let input = filled(&command.replace("DIR", dir)) + end;
         let answer = run_as(&context, Level::Admin, &input).await.replace(dir, "DIR");
-        // HAProxy prints two spaces after the ALPN protocol list, so also accept a response with a single
-        // space instead.
+        // The recorded HAProxy output has two spaces after the ALPN list. Accept one space as well.
         if answer.trim_end() != expected.replace("  ", " ").trim_end()
             && answer.trim_end() != expected.trim_end()
         {

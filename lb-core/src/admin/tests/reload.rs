@@ -32,8 +32,8 @@ fn command_during_reload_is_not_lost() {
             let _ = done_tx.send(());
             answer
         }));
-        // Prolong the reload by 100 ms. If the command wrongly bypassed the reload lock, it would modify
-        // the old plan in this time and fail the test.
+        // Keep the reload running for 100 ms. The command must wait for it. A command that did not wait would
+        // modify the old configuration during this time, and the test would fail.
         let _ = done.recv_timeout(Duration::from_millis(100));
     });
     assert_eq!(client.map(|client| client.join().unwrap()).as_deref(), Some("\n"));

@@ -20,9 +20,9 @@ use std::sync::Arc;
 pub struct Found {
     /// The server that the cookie names, if it is usable.
     pub server: Option<Arc<Server>>,
-    /// Request cookie flag in `%tsc`: `N` none, `I` invalid, `D` server down, `V` valid, `E`
-    /// expired, `O` too old, `U` unused because the server was chosen otherwise, `-` the proxy only
-    /// reads the cookie.
+    /// The request's cookie flag in the `%tsc` log field: `N` no cookie, `I` invalid, `D` server down, `V`
+    /// valid, `E` expired, `O` too old, `U` unused because a rule overrode it. It is `-` if the `cookie`
+    /// directive has none of `insert`, `rewrite`, `prefix` and `indirect`.
     pub flag: u8,
     /// The cookie's last-seen time in seconds since 1970, with a resolution of 4 seconds; 0 if the cookie
     /// has none.

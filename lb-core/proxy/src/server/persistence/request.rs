@@ -11,11 +11,12 @@ static COOKIE: LazyLock<HeaderKey> = LazyLock::new(|| HeaderKey::new(b"cookie"))
 /// Maximum time in seconds that a cookie may be dated in the future before it counts as expired.
 const MAX_CLOCK_SKEW: u64 = 86400;
 
-/// Finds the server named by a request's cookie, and removes the cookie or its prefix if the mode
-/// requires it.
+/// Finds the server that the request's persistence cookie names. Also hides lb's data from the server:
+/// `insert indirect` removes the cookie, and `prefix` removes its prefix.
 ///
-/// `decided` means that `use-server` has chosen the server or `ignore-persist` applies. `even_down`
-/// accepts a server that is down (`option persist`). `now` is in seconds since 1970.
+/// If `decided` is true, the cookie selects no server, because `use-server` or `ignore-persist` overrides it.
+/// If `even_down` is true, it may select a server that is down (`option persist`). `now` is in seconds since
+/// 1970.
 pub fn from_request(
     cookie: &Cookie,
     servers: &[Arc<Server>],
@@ -68,8 +69,8 @@ fn read<'a>(cookie: &Cookie, value: &'a [u8], found: &mut Found, now: u64) -> &'
     let mut parts = value.splitn(3, |byte| *byte == DATE_DELIMITER);
     let own = parts.next().unwrap_or_default();
     found.last = parts.next().map_or(0, |_| {
-        // The last-seen date has a fixed width and need not end at the next delimiter, so parse it from the
-        // whole remainder of the value instead of the split part.
+        // The cookie value is `server|last-seen|first-seen`. The last-seen date is always the five bytes
+        // after the first `|`, even if they include another `|`.
         value.get(own.len() + 1..).map_or(0, date::read)
     });
     found.first = parts.next().map_or(0, date::read);
@@ -87,7 +88,8 @@ fn read<'a>(cookie: &Cookie, value: &'a [u8], found: &mut Found, now: u64) -> &'
     &[]
 }
 
-/// Finds the first usable server whose cookie value is `own`.
+/// Finds the first usable server whose `cookie` setting equals `own`, the value from the client's cookie.
+/// Stores the result in `found`.
 fn find(own: &[u8], servers: &[Arc<Server>], found: &mut Found, decided: bool, even_down: bool) {
     let usable = !own.is_empty() && !decided;
     for server in servers.iter().filter(|_| usable) {
@@ -114,8 +116,9 @@ enum Forward {
     Nothing,
 }
 
-/// Edits each cookie called `name` in a `Cookie` header as `decide` directs. Returns the new header
-/// if it changed; it is empty if only attributes (`$Path`) remain.
+/// Rewrites a `Cookie` header. For each cookie called `name`, the callback `decide` chooses how much of it to
+/// keep. Returns the new header value, or `None` if nothing changed. The value is empty if no cookie is left;
+/// attributes such as `$Path` do not count as cookies.
 fn edit(header: &[u8], name: &[u8], mut decide: impl FnMut(&[u8]) -> Forward) -> Option<Vec<u8>> {
     let mut out = Vec::new();
     let (mut changed, mut gap, mut anything) = (false, false, false);
@@ -156,8 +159,8 @@ fn edit(header: &[u8], name: &[u8], mut decide: impl FnMut(&[u8]) -> Forward) ->
                     Some(value) => {
                         let start = part.len() - part.trim_ascii_start().len();
                         let plain = [before, b"=", value].concat();
-                        // The cookie is rewritten without whitespace around its equals sign, so any such
-                        // whitespace counts as a change to the header.
+                        // `name = value` is rewritten as `name=value`, which also counts as a change to the
+                        // header.
                         changed |= part.trim_ascii() != plain;
                         if !gap {
                             out.extend_from_slice(&part[..start]);

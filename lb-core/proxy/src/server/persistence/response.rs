@@ -10,12 +10,14 @@ use std::sync::LazyLock;
 static SET_COOKIE: LazyLock<HeaderKey> = LazyLock::new(|| HeaderKey::new(b"set-cookie"));
 static CACHE_CONTROL: LazyLock<HeaderKey> = LazyLock::new(|| HeaderKey::new(b"cache-control"));
 
-/// Processes the cookie that `server` sets, and inserts the persistence cookie if the client lacks
-/// it. `direct` means that the server was chosen by the cookie or by `use-server`. `now` is in
-/// seconds since 1970. Must not be called under `ignore-persist`.
+/// Applies the `cookie` directive to a response. Edits the persistence cookie if `server` set one, and
+/// inserts one if the client lacks it. Must not be called under `ignore-persist`.
 ///
-/// Returns the log flag: `N` no cookie, `P` server's cookie passed, `D` deleted, `I` inserted, `U`
-/// updated, `R` rewritten, `-` the proxy only reads the cookie.
+/// `direct` is true if the client's cookie or `use-server` chose the server. `now` is in seconds since 1970.
+///
+/// Returns the response's cookie flag for `%tsc`: `N` no cookie, `P` server's cookie passed on, `D` deleted,
+/// `I` inserted, `U` updated, `R` rewritten. The flag is `-` if the directive has none of `insert`,
+/// `rewrite`, `prefix` and `indirect`.
 pub fn on_response(
     cookie: &Cookie,
     found: &Found,
@@ -52,8 +54,8 @@ fn needs_refresh(cookie: &Cookie, found: &Found, now: u64) -> bool {
     (dated && found.last < now) || cookie.maxlife.is_some() != (found.first > 0)
 }
 
-/// Deletes, rewrites, prefixes or passes the persistence cookie set by the server, depending on the
-/// mode.
+/// Handles a persistence cookie that the server itself set. Depending on the `cookie` directive, it is
+/// deleted, rewritten, prefixed or left unchanged. Returns the flag to log in `%tsc`.
 fn process_server_cookie(cookie: &Cookie, server: &Server, direct: bool, response: &mut Response) -> u8 {
     let name = cookie.name.as_bytes();
     let mut flag = b'N';

@@ -51,10 +51,13 @@ fn servers() -> Vec<Arc<Server>> {
     })
 }
 
-/// Replays exchanges recorded from HAProxy 2.6.12 with servers s1 (c1), s2 (c2, disabled) and s3
-/// (c3, weight 0). Columns: configuration, method, status, headers (those prefixed `x-` go into the
-/// response), time, selected server, first `Cookie` header forwarded, the response's `Set-Cookie`
-/// and `Cache-Control`, and `%tsc`.
+/// Replays requests and responses recorded from HAProxy 2.6.12. The servers are s1, s2 (disabled) and s3
+/// (weight 0), with the cookie values c1, c2 and c3.
+///
+/// Each line of the data file starts with the inputs: configuration, method, status, headers and time. A
+/// header named `x-<name>` is the response header `<name>`; the others are request headers. The expected
+/// results follow: the selected server, the first `Cookie` header forwarded, the response's `Set-Cookie` and
+/// `Cache-Control` headers, and `%tsc`.
 #[test]
 fn cookies_are_handled_as_haproxy_does() {
     let mut wrong = Vec::new();

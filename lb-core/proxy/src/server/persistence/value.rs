@@ -6,7 +6,8 @@ use std::borrow::Cow;
 use std::net::{IpAddr, SocketAddr};
 use xxhash_rust::xxh64::xxh64;
 
-/// Keyword under which a `server` line stores the key for dynamic cookies.
+/// Name of the directive that sets the secret for dynamic cookies. Its value is copied from the backend into
+/// each server's settings under this name.
 pub(crate) const KEY: &str = "dynamic-cookie-key";
 
 /// Returns a server's cookie value, if it has one.

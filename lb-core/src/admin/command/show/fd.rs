@@ -43,8 +43,8 @@ fn fd(call: &Call<'_>) -> Result<Outcome, String> {
 
 /// Formats the local and peer addresses of a socket.
 fn socket_addresses(number: i32) -> String {
-    // Another thread may close the descriptor concurrently. At worst this shows another socket's
-    // addresses, or none.
+    // Another thread may close this descriptor, and its number may be reused. That is harmless: at worst,
+    // `show fd` prints the wrong addresses or none.
     let Ok(fd) = sys::inherited_fd(number) else { return String::new() };
     let socket = SockRef::from(&fd);
     let Ok(local) = socket.local_addr() else { return String::new() };

@@ -18,7 +18,8 @@ pub struct SessionProxies {
 }
 
 impl SessionProxies {
-    /// Finds the proxies and server of a session in the plans that are still in use.
+    /// Finds a session's frontend, backend and server. `plans` holds the active configuration and the older
+    /// ones that sessions may still be using after a reload.
     pub fn of(row: &SessionSummary, plans: &[Arc<Plan>]) -> Self {
         let frontends = plans.iter().flat_map(|plan| &plan.frontends);
         let rosters: Vec<_> = plans.iter().map(|plan| plan.backends.snapshot()).collect();

@@ -24,8 +24,8 @@ pub(in super::super) const CONN: Command = Command {
     run: conn,
 };
 
-/// Reports connection pool usage. lb does not separate safe from unsafe idle connections: all count
-/// as safe, subject to `http-reuse`.
+/// Implements `show servers conn`. HAProxy counts idle connections in two columns, `safe_nb` and `unsafe_nb`.
+/// lb reports all of them in `safe_nb`; `http-reuse` still governs their reuse.
 fn conn(call: &Call<'_>) -> Outcome {
     let wanted = call.arg(0);
     if !wanted.is_empty() && call.plan.backends.load().named(wanted).is_none() {
@@ -131,7 +131,7 @@ fn line(backend: &Backend, server: &Server, out: &mut String) {
     );
 }
 
-/// Bits of `srv_check_state` and `srv_agent_state`.
+/// This constant and the next four are the bits of the `srv_check_state` and `srv_agent_state` columns.
 const RUNNING: u8 = 1;
 const CONFIGURED: u8 = 2;
 const ENABLED: u8 = 4;
