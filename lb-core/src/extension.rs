@@ -56,8 +56,8 @@ pub struct Command {
     pub doc: &'static str,
     /// The minimum privilege level required to run the command.
     pub level: Level,
-    /// Whether the command modifies cluster state. If so, the socket needs `cluster-write` and the
-    /// `@local` prefix is rejected.
+    /// Whether the command modifies cluster state. Such a command needs a stats socket with `cluster-write`.
+    /// It cannot be limited to one node with the `@local` prefix.
     pub writes: bool,
     /// The handler that executes the command.
     pub run: Run,

@@ -1,13 +1,13 @@
-//! Turns a configuration into a running proxy, and is the one crate that programs need to embed or extend lb.
+//! Turns a configuration into a running proxy. Programs that embed or extend lb need only this crate.
 //!
 //! - To run a configuration, [`compile`] it, bind its sockets with [`listen`] and start an [`engine::Engine`].
 //!   [`admin`], [`stats`] and [`extension`] observe and control it.
 //! - To add a feature, write a [`module::Module`] with [`filter`]s, [`rule`] actions, [`sample`] fetches or
 //!   [`service`]s, and [`register!`] it. docs/modules.md has an example.
 //!
-//! The other modules are the internals that these expose. Hidden items exist only for lb's own crates and may
-//! change in any release. `ARCHITECTURE.md` describes the crates that this one re-exports, and
-//! `tests/layers.rs` enforces the layers within each.
+//! The other modules hold internal types that appear in those APIs. `#[doc(hidden)]` items are only for lb's
+//! own crates and may change in any release. `ARCHITECTURE.md` describes the re-exported crates, and
+//! `tests/layers.rs` enforces the module layering inside each crate.
 
 mod activity;
 pub mod admin;

@@ -1,4 +1,4 @@
-//! The modules that are built into lb. This is the only list of them.
+//! Registers the feature modules that are built into lb. No other file lists them.
 
 lb_proxy::register!(
     lb_acme::MODULE,
@@ -13,7 +13,8 @@ lb_proxy::register!(
 mod tests {
     use crate::compile::{Support, supports};
 
-    /// This test is here because lb-proxy alone rejects the keywords of the modules.
+    /// Every unsupported keyword must have a specific explanation. This test cannot be in lb-proxy: the
+    /// feature modules are not registered there, so their keywords would count as unsupported.
     #[test]
     fn every_rejection_has_a_reason() {
         for row in haproxy_cfg_parser::tables::rows() {

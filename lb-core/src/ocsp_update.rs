@@ -21,7 +21,7 @@ const MAX_SCAN_INTERVAL: i64 = 60;
 /// Limit on the size of a response, in bytes.
 const MAX_RESPONSE: usize = 1 << 20;
 
-/// Background task that refreshes the OCSP responses of a plan's certificate store.
+/// Background task that refreshes the OCSP responses of the configured certificates.
 #[derive(Default)]
 pub(crate) struct OcspUpdater {
     generation: Option<u64>,
@@ -29,7 +29,8 @@ pub(crate) struct OcspUpdater {
 }
 
 impl OcspUpdater {
-    /// Starts the update task for `plan` and aborts the previous plan's task.
+    /// Starts the update task for the configuration `plan`, and aborts the task of the previous
+    /// configuration.
     pub(crate) fn serve(&mut self, plan: &Plan, install: &InstallResponse) {
         if self.generation.replace(plan.generation) == Some(plan.generation) {
             return;

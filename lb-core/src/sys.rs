@@ -8,9 +8,10 @@ use std::cell::Cell;
 /// CPU time a thread must use before the handler installed by [`yield_on_signal`] yields, in nanoseconds.
 pub(crate) const MIN_TIME_SLICE: i64 = 100_000;
 
-/// Installs a handler for `signal` that yields the CPU, but only if the thread has run for
-/// [`MIN_TIME_SLICE`] since it last yielded. Otherwise, a signal that arrived while the thread was
-/// descheduled would make the thread yield again as soon as it resumed.
+/// Installs a handler for `signal` that yields the CPU.
+///
+/// The handler does nothing until the thread has used [`MIN_TIME_SLICE`] of CPU time since its last yield.
+/// This stops a pending signal from making the thread yield again as soon as it resumes.
 pub(crate) fn yield_on_signal(signal: Signal) -> nix::Result<()> {
     thread_local!(static CPU_TIME_AT_YIELD: Cell<i64> = const { Cell::new(0) });
     extern "C" fn on_signal(_: libc::c_int) {

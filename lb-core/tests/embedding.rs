@@ -1,5 +1,5 @@
-//! Embeds the engine through lb-core 0.1's public API: parses, compiles and runs a configuration.
-//! External programs use every path here, so none may be removed.
+//! Parses, compiles and runs a configuration using only the public API of lb-core 0.1. External programs
+//! depend on every item used here, so none may be moved or removed.
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test ends at what goes wrong")]
 
 use haproxy_cfg_parser::model::Config;

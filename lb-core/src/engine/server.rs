@@ -1,7 +1,7 @@
-//! The Pingora server that owns the traffic threads and the control thread.
+//! Runs the traffic threads and the control thread inside a Pingora server.
 //!
-//! Each thread is a service with a single-threaded runtime. Work stealing is off, because it would require
-//! every buffer and pool to be shared and would add cross-thread wake-ups. Pingora's proxy layer, signal
+//! Each thread is a Pingora service with its own single-threaded runtime. Work stealing is off: it would
+//! force threads to share every buffer and pool, and to wake each other. Pingora's proxy layer, signal
 //! handling and daemon mode are not used.
 
 use super::control::ControlService;
@@ -20,14 +20,16 @@ use std::thread::{self, JoinHandle};
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::{Mutex, mpsc};
 
-/// Number of threads besides the traffic threads: the control thread, Pingora's main loop, and the thread that
-/// runs the server.
+/// Number of threads that carry no traffic. One is the control thread, one runs Pingora's main loop, and one
+/// starts Pingora and waits for it to finish.
 const SUPPORT_THREADS: usize = 3;
 
-/// Guard that keeps the server running. The server stops all runtimes once every clone has been dropped.
+/// Keeps the Pingora server running. Each traffic thread holds a clone, and the server stops once all clones
+/// are dropped.
 pub(super) type Running = mpsc::Sender<Infallible>;
 
-/// Starts the server on a new thread, which exits after the traffic threads and the control service.
+/// Starts the Pingora server on a new thread. That thread exits once the traffic threads and the control
+/// thread have finished.
 ///
 /// # Errors
 /// Fails if the process may not create enough threads or file descriptors.
@@ -43,8 +45,8 @@ pub(super) fn start(shared: &Arc<Shared>, control: ControlService) -> io::Result
     })
 }
 
-/// Creates `count` threads and runtimes and releases them again. Pingora panics if it cannot create its own,
-/// so this turns an insufficient resource limit into an error at startup.
+/// Checks that resource limits allow `count` threads and runtimes, by briefly creating them. Without this
+/// check, a low limit would make Pingora panic.
 fn check_limits(count: usize) -> io::Result<()> {
     let explain = |error: io::Error| {
         let remedy = "lower 'nbthread', or raise the limits on processes and open files";
@@ -61,7 +63,8 @@ fn check_limits(count: usize) -> io::Result<()> {
             Ok(())
         });
         drop(closed);
-        // Join explicitly: the end of the scope does not wait until the system has released a thread.
+        // Join each thread, so that it stops counting against the thread limit. `thread::scope` alone waits
+        // only for the closures to return.
         threads.into_iter().for_each(|thread| drop(thread.join()));
         result.map_err(explain)
     })
@@ -86,7 +89,8 @@ fn run(shared: &Arc<Shared>, control: ControlService) {
     server.run(RunArgs { shutdown_signal: Box::new(signal) });
 }
 
-/// Pingora's shutdown signal, which fires once no work is left. The binary handles Unix signals itself.
+/// Triggers Pingora's shutdown once all work has finished. It replaces Pingora's default trigger, Unix
+/// signals, which lb handles itself.
 struct WorkFinished {
     /// Channel that closes once every traffic thread has left its event loop.
     traffic: Mutex<mpsc::Receiver<Infallible>>,

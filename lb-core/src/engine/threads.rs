@@ -31,7 +31,7 @@ thread_local! {
     static ADMIN: RefCell<Option<Arc<admin::Context>>> = const { RefCell::new(None) };
 }
 
-/// The statistics services, which work on the runtime API's context.
+/// Creates the services for the statistics page and the Prometheus exporter.
 struct Statistics(Arc<admin::Context>);
 
 impl BuiltInServices for Statistics {
@@ -74,7 +74,7 @@ impl pingora_core::services::Service for TrafficThread {
         thread::set_index(self.index);
         (self.shared.thread_start)(self.index);
         event_loop(self.index, &self.shared).await;
-        // Clear the server connection pools while the runtime, with which their sockets are registered, exists.
+        // Close pooled server connections now, while the Tokio runtime that owns their sockets still exists.
         shared::clear();
         pool::clear();
     }
@@ -85,7 +85,7 @@ impl pingora_core::services::Service for TrafficThread {
 }
 
 impl Drop for TrafficThread {
-    /// Marks the thread as finished. Pingora drops a service when it returns or panics.
+    /// Marks the thread as finished. Pingora drops this value when the thread's event loop returns or panics.
     fn drop(&mut self) {
         let _ =
             self.shared.alive.fetch_update(Ordering::AcqRel, Ordering::Acquire, |count| count.checked_sub(1));
@@ -105,8 +105,8 @@ async fn event_loop(index: usize, shared: &Arc<Shared>) {
     current::attach(Arc::clone(&shared.plan));
     take_sockets(index, shared, &mut acceptors);
     let mut tick = tokio::time::interval(Duration::from_secs(1));
-    // For each configuration replaced by a reload: its `hard-stop-after` deadline, and the generation
-    // number of the configuration that replaced it.
+    // Pending `hard-stop-after` deadlines, one per reload, each with a configuration generation. At the
+    // deadline, sessions that use an older generation are terminated.
     let mut hard_stops: VecDeque<(tokio::time::Instant, u64)> = VecDeque::new();
     let mut visitors = shared.session_receiver.lock().ok().and_then(|mut visitors| visitors.take());
     let mut errands = shared.mailboxes.get(index).and_then(|slot| slot.lock().ok()?.take());
@@ -170,8 +170,8 @@ async fn event_loop(index: usize, shared: &Arc<Shared>) {
     }
 }
 
-/// Terminates the sessions that still use a configuration older than `generation`. They are logged, and
-/// dropped if they cannot finish immediately.
+/// Terminates the sessions that still use a configuration older than `generation`. Each session is logged.
+/// One that cannot finish immediately is dropped.
 fn end_before(generation: u64) {
     if current::end_before(generation) {
         sessions::kill(|row| row.generation < generation);

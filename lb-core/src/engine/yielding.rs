@@ -13,11 +13,12 @@ const SIGNAL: Signal = Signal::SIGURG;
 /// Interval between yields.
 const YIELD_INTERVAL: Duration = Duration::from_nanos(sys::MIN_TIME_SLICE.unsigned_abs());
 
-/// A guard that makes the creating thread yield the CPU every 0.1 ms while it is alive.
+/// While this guard exists, the thread that created it yields the CPU every 0.1 ms.
 ///
-/// The kernel only preempts at scheduler ticks, which are milliseconds apart. A low-priority thread
-/// (nice(2)) is rarely scheduled, but each of its time slices is a pause that clients notice.
-/// System calls made under this guard may be interrupted; the kernel restarts them where it can.
+/// This keeps background work, such as a reload, from delaying traffic. A low priority (nice(2)) is not
+/// enough: once scheduled, a thread runs until the next scheduler tick, which can be milliseconds away.
+///
+/// The guard uses a signal, which may interrupt system calls. The kernel restarts them where it can.
 #[must_use = "the thread yields the CPU only while this guard is held"]
 #[derive(Debug)]
 pub struct Yielding {

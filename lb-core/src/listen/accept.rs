@@ -35,7 +35,7 @@ thread_local! {
 /// The accept loops of one thread.
 #[derive(Default)]
 pub struct Acceptors {
-    /// Accept loops of the runtime API, which keep running while the engine drains.
+    /// Accept loops of the stats sockets. They keep running during a soft stop.
     admin: Vec<(Arc<Listener>, AbortHandle)>,
 }
 
@@ -101,7 +101,7 @@ impl Acceptor {
         })
     }
 
-    /// Registers the acceptor so that [`listening`] finds it while it is active.
+    /// Adds the acceptor to this thread's [`LISTENING`] list, unless its listener is bound to a VIP.
     pub(super) fn register(self, listener: &Listener) -> Arc<Self> {
         let acceptor = Arc::new(self);
         if listener.permit.is_none() {
@@ -120,9 +120,10 @@ impl Acceptor {
         }
     }
 
-    /// Refuses connections for as long as `obstacle` returns a reason. As in HAProxy, queued TCP
-    /// connections are reset; Unix sockets keep them waiting. Returns `None` if the thread is
-    /// shutting down.
+    /// Stops accepting until `obstacle` returns `None`. As in HAProxy, a TCP socket refuses new connections
+    /// and resets queued ones, while a Unix socket keeps them waiting.
+    ///
+    /// Returns `None` if the thread is shutting down.
     async fn pause(
         self,
         lease: &mut LeaseBinding,
@@ -132,8 +133,8 @@ impl Acceptor {
             resumed(|| obstacle().is_some()).await;
             return Ok(Some(self));
         };
-        // Pausing shuts the listening socket down. Deregister it from the event loop first, which would
-        // otherwise report the shutdown as an event over and over.
+        // Remove the socket from the event loop before shutting it down. Otherwise the event loop would keep
+        // reporting the shutdown as a new event.
         let socket = Socket::from(listener.into_inner());
         lease.stop_listening(&socket);
         loop {
@@ -182,9 +183,9 @@ async fn resumed(mut is_paused: impl FnMut() -> bool) {
 
 async fn accept_loop(mut listener: Arc<Listener>, acceptor: Acceptor) {
     let mut acceptor = acceptor.register(&listener);
-    // A socket bound to a wildcard address also accepts connections to VIPs. Register the socket with each
-    // such VIP's lease, so that new connections to a VIP can be blocked while it is handed over to another
-    // node. If registration fails, they are accepted until the VIP is removed from this node.
+    // A wildcard socket also accepts connections to VIPs. Share it with the lease of each VIP, so that the
+    // lease can block new connections while its VIP moves to another node. If sharing fails, the socket
+    // accepts them until the VIP is removed from this node.
     let _shared = listener.covered.as_ref().and_then(|covered| covered.share(acceptor.fd()).ok());
     let mut lease = LeaseBinding::new(listener.permit.clone());
     let _woken = poll_fn(|cx| Poll::Ready(watch_phase(cx.waker()))).await;
@@ -193,8 +194,8 @@ async fn accept_loop(mut listener: Arc<Listener>, acceptor: Acceptor) {
         let accepted = poll_fn(|cx| poll_connection(&mut listener, &acceptor, &lease, &mut pause, cx)).await;
         match accepted {
             None if is_paused(&mut listener) || is_running(&listener) && !lease.is_valid() => {
-                // Take sole ownership of the acceptor in order to pause it. Other references exist only
-                // briefly, while `listening()` duplicates the socket.
+                // Pausing consumes the acceptor, so take it out of its `Arc`. The only other user,
+                // `listening()`, holds its reference just long enough to duplicate the socket.
                 let Some(paused) = Arc::into_inner(acceptor) else { return };
                 match paused.pause(&mut lease, || pause_reason(&mut listener)).await {
                     Ok(Some(resumed)) => acceptor = resumed.register(&listener),
@@ -231,8 +232,8 @@ fn poll_connection(
 ) -> Poll<Option<io::Result<Accepted>>> {
     match phase() {
         Phase::Paused | Phase::Stopped => Poll::Ready(None),
-        // On a soft stop, a listener bound to a VIP has no accept queue to drain, because its queued
-        // connections have already been reset.
+        // This node is stopping and no longer holds the listener's VIP. Losing the VIP reset the queued
+        // connections, so there are none left to accept.
         Phase::Draining if listener.permit.is_some() && !listener.outlasts_draining() => Poll::Ready(None),
         // Serve the connections already in the accept queue, then close the socket.
         Phase::Draining if !listener.outlasts_draining() => match acceptor.poll_accept(cx) {
@@ -270,8 +271,8 @@ fn poll_connection(
     }
 }
 
-/// Spawns the task that serves an accepted connection, or drops a connection that must not be served.
-/// Returns true if a session was started and a session rate limit applies to it.
+/// Spawns the task that serves an accepted connection. Drops the connection instead if, for example, it is
+/// lb's own test connection. Returns true if the new session counts against a session rate limit.
 #[inline]
 fn start_session(listener: &mut Arc<Listener>, io: Io, source: Option<SocketAddr>) -> bool {
     let frontend = Listener::current(listener);
@@ -285,8 +286,7 @@ fn start_session(listener: &mut Arc<Listener>, io: Io, source: Option<SocketAddr
     }
     let tenure = listener.permit_for(reached).map(LeaseTerm::of);
     if matches!(tenure, Some(None)) {
-        // The connection is to a VIP whose lease this node has lost since the connection
-        // arrived, so reset it.
+        // This node lost the VIP's lease while the connection was queued, so reset the connection.
         io.abandon();
         return false;
     }
@@ -313,8 +313,8 @@ async fn peers_loop(mut listener: Arc<Listener>, acceptor: Acceptor) {
             while let Some(next) = listener.successor.load_full() {
                 listener = next;
             }
-            // Stop accepting peers during a soft stop, since the new process listens on the same address,
-            // or if a reload has removed the listener.
+            // Stop accepting if a reload has removed the listener. Also stop during a soft stop, so that
+            // peers reach the new process, which listens on the same address.
             if phase() >= Phase::Draining || listener.is_retired() {
                 return Poll::Ready(None);
             }
@@ -405,8 +405,8 @@ fn has_lease(listener: &Listener) -> bool {
     listener.permit.as_ref().is_none_or(ListenLease::is_granted)
 }
 
-/// Handles an accept error. Backs off if descriptors or memory ran out, because the socket stays
-/// readable. Other errors affect only one connection.
+/// Handles a failed `accept`. If descriptors or memory ran out, sleeps briefly, because an immediate retry
+/// would fail again. Other errors affect only one connection and are ignored.
 pub(super) async fn on_accept_error(listener: &Listener, error: &io::Error) {
     if matches!(error.raw_os_error(), Some(libc::EMFILE | libc::ENFILE | libc::ENOBUFS | libc::ENOMEM)) {
         tracing::warn!(address = listener.address, %error, "temporarily unable to accept connections");

@@ -1,7 +1,7 @@
-//! Detects reloads that change which connections a listener admits.
+//! Decides whether existing client connections may stay open after a reload.
 //!
-//! TLS verification and `tcp-request connection|session` rules run once per connection. A connection
-//! may move on to a new configuration only if these checks are unchanged.
+//! TLS verification and `tcp-request connection|session` rules run only when a connection opens. If a reload
+//! changes them, existing connections have not passed the new checks and must close.
 
 use crate::compile::{BindSpec, Plan};
 use crate::plan::{canonical_text, fingerprint};
@@ -25,10 +25,11 @@ impl<'a> Admission<'a> {
         Self { rules: proxies.map(|proxy| (proxy.name.as_str(), rules(plan, proxy))).collect() }
     }
 
-    /// Returns true if connections accepted by the `bind` line `old` may continue under the line `new`
-    /// after a reload. That requires the same TLS checks, the same expected PROXY or NetScaler header, and
-    /// the same `tcp-request connection|session` rules. `self` and `next` hold the rule fingerprints of the
-    /// old and new configurations.
+    /// Returns true if connections accepted by the `bind` line `old` may stay open after a reload replaces it
+    /// with `new`. `self` belongs to the old configuration and `next` to the new one.
+    ///
+    /// Both lines must have the same TLS checks and `tcp-request connection|session` rules, and expect the
+    /// same PROXY or NetScaler header.
     pub(super) fn carries_over(&self, old: &BindSpec, next: &Self, new: &BindSpec) -> bool {
         let prelude = |spec: &BindSpec| (spec.listener.accept_proxy, spec.listener.accept_netscaler);
         let same_tls = match (&old.listener.tls, &new.listener.tls) {
@@ -53,9 +54,9 @@ fn rules(plan: &Plan, proxy: &Proxy) -> u64 {
     let mut files: Vec<_> =
         files.filter_map(|(file, _, content)| mentions(&text, file?).then_some((file, content))).collect();
     files.sort_unstable();
-    // Include in the hash the memory address of each stick table that the rules may use. A changed
-    // `stick-table` line replaces the table, and that must count as a change because existing connections
-    // would still track entries of the old table.
+    // Hash the memory address of each stick table that the rules may use. Editing a `stick-table` line
+    // creates a new table at a new address. The hash must then change, because existing connections still
+    // track entries in the old table.
     let tables = plan
         .tables
         .all()

@@ -62,14 +62,14 @@ impl Sockets {
         self.all.is_empty()
     }
 
-    /// Returns the file descriptors, for passing to the worker process, which rebuilds the set with
-    /// [`Self::received`].
+    /// Converts the sockets to file descriptors that can be sent to the worker process. The worker converts
+    /// them back with [`Self::received`].
     pub fn into_fds(self) -> Vec<OwnedFd> {
         self.all.into_iter().flat_map(|(_, sockets)| sockets).map(OwnedFd::from).collect()
     }
 
-    /// Rebuilds the set of listening sockets from descriptors that another process bound by calling
-    /// [`bind_new`] with the same configuration (`plan`).
+    /// Wraps the listening sockets `fds` received from another process. That process must have created them
+    /// by calling [`bind_new`] with the same `known` and `plan`.
     ///
     /// # Errors
     /// Fails if the number of descriptors does not match the configuration.
@@ -119,14 +119,14 @@ impl Sockets {
     }
 }
 
-/// Binds every address of a plan, reusing the sockets `offered` by another process. Collects all
-/// errors.
+/// Binds every listening address in the configuration, reusing the sockets `offered` by another process. On
+/// failure, returns one error per address that could not be bound.
 pub fn bind(plan: &Plan, offered: &Offered) -> Result<Sockets, Vec<BindError>> {
     bind_specs(plan.binds.iter(), plan.threads, offered)
 }
 
-/// Binds the addresses of a plan that are not in `known` ([`super::addresses`] of the active plan).
-/// Collects all errors.
+/// Binds the addresses that a reload adds. `plan` is the new configuration, and `known` is the result of
+/// [`super::addresses`] for the old one. On failure, returns one error per address that could not be bound.
 pub fn bind_new(known: &[String], plan: &Plan) -> Result<Sockets, Vec<BindError>> {
     bind_specs(reload::added_binds(known, plan).into_iter(), plan.threads, &Offered::default())
 }

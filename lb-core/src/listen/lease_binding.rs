@@ -1,4 +1,5 @@
-//! Starts and stops listening on a socket, subject to the lease on its VIP if it has one.
+//! Starts and stops listening on a socket. A socket bound to a VIP listens only while this node holds the
+//! VIP's lease.
 
 use super::ListenLease;
 use crate::lease::stop_listening;
@@ -15,17 +16,16 @@ pub(super) struct LeaseBinding {
     /// The listening socket, registered with the VIP lease so that it is shut down when the lease is
     /// revoked.
     listening: Option<Arc<Socket>>,
-    /// The bound socket, while the only reason for not listening is that this node lacks the VIP's lease.
-    /// It starts listening as soon as the lease is granted.
+    /// The socket, while it waits only for this node to obtain the VIP's lease. It starts listening as soon
+    /// as the lease is granted.
     awaiting_lease: Option<Arc<Socket>>,
-    /// Number of the VIP lease term (one uninterrupted period of holding the lease) in which the socket
-    /// started listening. If it differs from the current term, the lease was lost in between and `listen`
-    /// must be called again.
+    /// The number of the VIP lease under which the socket started listening. Each new grant has a new number.
+    /// A mismatch therefore means that the lease was lost, and `listen` must be called again.
     tenure: Option<u64>,
 }
 
 impl LeaseBinding {
-    /// Creates the binding for a socket. `permit` is `None` if the socket is not bound to a VIP.
+    /// Creates the binding. `permit` is the lease of the socket's VIP, or `None` for any other address.
     pub(super) fn new(permit: Option<ListenLease>) -> Self {
         Self { permit, listening: None, awaiting_lease: None, tenure: None }
     }
@@ -39,14 +39,13 @@ impl LeaseBinding {
         self.listening = None;
     }
 
-    /// Registers the socket to start listening as soon as this node obtains the lease on its VIP or, if
-    /// `expects` is false, cancels that registration.
+    /// If `expects` is true, arranges for the socket to start listening as soon as this node obtains the
+    /// VIP's lease. If it is false, cancels that arrangement.
     pub(super) fn listen_on_grant(&mut self, socket: &Socket, expects: bool) {
         match &self.permit {
             Some(permit) if expects => {
-                // Registering the socket with the VIP lease fails if its descriptor cannot be duplicated.
-                // The socket then starts listening slightly later, when its accept loop is notified that
-                // the lease was granted.
+                // Ignore a failure to duplicate the socket's descriptor. It causes only a short delay: the
+                // accept loop also calls `listen` once the lease is granted.
                 self.awaiting_lease = self
                     .awaiting_lease
                     .take()

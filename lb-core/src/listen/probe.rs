@@ -1,12 +1,13 @@
-//! Self-test of the VIP listeners, which determines whether this node is eligible to hold a VIP.
+//! Tests whether this node's VIP listeners accept connections. A node that fails this self-test may not hold
+//! the VIP.
 //!
-//! Each listener is probed with a local connection: ten times per second while this node holds the
-//! VIP or the test is failing, otherwise rarely or on request from the cluster. The accept loop
-//! recognises probes by their source address and does not count them as sessions.
+//! The test opens a local connection, called a probe, to each listener. It runs ten times per second while
+//! this node holds the VIP or the test is failing. Otherwise it runs every two seconds, or when the cluster
+//! requests it. The accept loop recognises probes by their source address and does not count them as
+//! sessions.
 //!
-//! Only definite failures count. A full accept queue or a connection limit leaves the node healthy,
-//! because another node would fill up too. So does a backend without usable servers, unless other
-//! nodes can reach some of them.
+//! A full accept queue or a connection limit does not fail the test, because another node would fill up too.
+//! A backend without usable servers fails it only if another node can reach one of those servers.
 
 use crate::check::ProbePolicy;
 use crate::compile::Plan;
@@ -22,13 +23,13 @@ use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-/// Probe interval while this node holds the VIP or the self-test is failing.
+/// Interval between test connections to a listener while this node holds its VIP, or after a failed test.
 const ACTIVE_PROBE_INTERVAL: Duration = Duration::from_millis(100);
-/// Probe interval while the self-test passes and another node holds the VIP, unless the cluster
-/// requests a probe.
+/// Interval between test connections to a healthy listener whose VIP this node does not hold. The cluster can
+/// request an earlier test.
 const STANDBY_PROBE_INTERVAL: Duration = Duration::from_secs(2);
 
-/// A listener whose self-test determines eligibility for a VIP.
+/// A listener to test with local connections. If the test fails, this node may not hold the listener's VIPs.
 pub(crate) struct ProbeTarget<'a> {
     pub(crate) listener: &'a Arc<Listener>,
     /// The name of the listener's frontend.
@@ -38,8 +39,8 @@ pub(crate) struct ProbeTarget<'a> {
     pub(crate) permits: Vec<ListenLease>,
 }
 
-/// Selects the listeners to self-test: those bound to a VIP and, for each VIP group without such a
-/// listener, the wildcard listeners that cover it.
+/// Selects the listeners to test with local connections. Listeners bound to a VIP are selected. A wildcard
+/// listener is selected only if it serves a VIP group that has no listener of its own.
 pub(crate) fn probe_targets(plan: &Plan) -> Vec<ProbeTarget<'_>> {
     let own = |permit: &ListenLease| {
         let probed = plan.binds.iter().filter(|spec| spec.listener.probe.is_some());
@@ -66,8 +67,8 @@ pub(crate) struct ListenerProber {
     /// The name of the listener's frontend.
     pub(crate) frontend: String,
     pub(crate) probe: Arc<Probe>,
-    /// The listen leases (permissions to accept connections) of the VIPs that this listener serves. A
-    /// failed self-test is recorded on each. Only a wildcard listener can have more than one.
+    /// The leases of the VIPs that this listener serves. If the listener fails its test, the failure is
+    /// reported to each lease. Only a wildcard listener can have more than one.
     pub(crate) permits: Vec<ListenLease>,
     pub(crate) phase: watch::Receiver<Phase>,
     pub(crate) errands: Mailboxes,
@@ -97,8 +98,8 @@ impl ListenerProber {
                     complaints.extend(self.permits.iter().map(ListenLease::report_failure));
                 }
                 failures = failures.saturating_add(1);
-                // Log only on the second failed self-test: just after this node acquires the VIP, the
-                // listener may not be listening yet.
+                // Wait for a second failure before logging. One failure is normal just after this node
+                // acquires the VIP, when the socket may not be listening yet.
                 if failures == 2 {
                     self.log(
                         Severity::Warning,
@@ -139,8 +140,8 @@ impl ListenerProber {
         );
     }
 
-    /// Returns the name of the first backend of this listener's frontend that has no usable server on this
-    /// node, although another node can reach one of its servers.
+    /// Returns the name of a backend that other nodes can reach but this node cannot. Only the backends of
+    /// this listener's frontend are considered.
     fn unreachable_backend(&self) -> Option<String> {
         let is_cut_off = |backend: &&Arc<Backend>| {
             let servers = backend.servers.load();
@@ -155,8 +156,8 @@ impl ListenerProber {
     async fn is_served(&mut self) -> bool {
         let phase = *self.phase.borrow();
         if phase != Phase::Running {
-            // Paused listeners (SIGTTOU) fail the self-test. A stopping process does not, because its
-            // shutdown sequence hands the VIPs over anyway.
+            // The test fails if the process is paused (SIGTTOU). It passes if the process is stopping,
+            // because the VIPs are then handed over anyway.
             return phase != Phase::Paused;
         }
         let mut current = Arc::clone(&self.listener);

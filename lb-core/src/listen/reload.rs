@@ -1,8 +1,7 @@
-//! Matches listening addresses across a reload to find those that are kept, added or removed.
+//! Compares the listening addresses before and after a reload.
 //!
-//! The socket of a kept address passes to the new configuration's listener. Existing connections switch to
-//! that listener once the old one's `frontend` is cleared. For a removed address, the accept queue is
-//! emptied before the socket closes.
+//! If an address is kept, the new listener takes over its socket and its existing connections. If an address
+//! is removed, its queued connections are accepted and then its socket is closed.
 
 use super::admission::Admission;
 use crate::compile::{BindSpec, Plan};
@@ -11,7 +10,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-/// The difference between the listeners of two plans.
+/// The difference between the listeners before and after a reload.
 #[derive(Debug, Default)]
 struct ListenerDiff<'a> {
     /// The (old, new) pairs of listeners whose address is kept.
@@ -45,7 +44,8 @@ pub fn addresses(plan: &Plan) -> Vec<String> {
     plan.binds.iter().map(key).collect()
 }
 
-/// Returns the listeners of `plan` whose addresses are not in `known`.
+/// Returns the `bind` lines that a reload adds. `known` lists the addresses of the old configuration, and
+/// `plan` is the new configuration.
 pub(super) fn added_binds<'a>(known: &[String], plan: &'a Plan) -> Vec<&'a BindSpec> {
     let mut before: HashMap<&str, usize> = HashMap::new();
     for address in known {
@@ -61,8 +61,8 @@ pub(super) fn added_binds<'a>(known: &[String], plan: &'a Plan) -> Vec<&'a BindS
     plan.binds.iter().filter(|spec| is_new(spec)).collect()
 }
 
-/// Returns a key that is equal for `bind` lines that can share a socket. A stats socket never
-/// matches a frontend's.
+/// Returns the key that matches `bind` lines across a reload. Lines with equal keys can use the same socket.
+/// A stats socket and a frontend have different keys even if their address is the same.
 fn key(spec: &BindSpec) -> String {
     let options = &spec.options;
     let family = (options.v6only, options.v4v6);
@@ -84,8 +84,8 @@ pub fn hand_over(running: &Plan, plan: &Plan) {
             before.closing.store(true, Ordering::Release);
         }
         before.successor.store(Some(Arc::clone(&spec.listener)));
-        // Unsetting the old listener's frontend makes its connections switch to the listener that replaces
-        // it.
+        // Clear the old listener's frontend. When its connections find the field empty, they switch to the
+        // new listener.
         before.frontend.store(None);
     }
     for gone in all.gone {

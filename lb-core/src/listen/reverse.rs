@@ -65,7 +65,8 @@ async fn serve(listener: &mut Arc<Listener>, arrival: Arrival) {
     calls.standing.fetch_sub(1, Relaxed);
 }
 
-/// Connects to the remote server and presents the connection as if a client had opened it.
+/// Connects to the remote proxy of an `rhttp@` listener. The frontend then treats the connection like one
+/// accepted from a client.
 async fn connect_reverse(listener: &Arc<Listener>, frontend: Arc<Frontend>) -> Option<Arrival> {
     let plan = current::plan()?;
     let (io, to) = open(&plan, listener.reverse_http.as_ref()?).await?;
@@ -90,7 +91,7 @@ async fn open(plan: &Plan, calls: &Calls) -> Option<(Io, Option<SocketAddr>)> {
     Some((io, at))
 }
 
-/// The state of a reverse listener, as reported in the log.
+/// The connection status of a reverse HTTP (`rhttp@`) listener, as reported in the log.
 #[derive(Clone, Copy)]
 #[repr(u8)]
 enum ReverseStatus {
@@ -99,8 +100,8 @@ enum ReverseStatus {
     Error,
 }
 
-/// Logs a state change to the frontend's log in HAProxy's wording. Repeats of the same state are
-/// suppressed.
+/// Writes the listener's status to the frontend's log, in HAProxy's wording. Does nothing if the status is
+/// unchanged.
 fn log_status(listener: &mut Arc<Listener>, status: ReverseStatus) {
     let Some(frontend) = Listener::current(listener) else { return };
     let Some(calls) = &listener.reverse_http else { return };

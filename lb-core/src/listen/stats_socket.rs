@@ -16,7 +16,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use tokio::net::UnixStream;
 
-/// A forwarded runtime API session: its socket, its privilege level and the bytes already read.
+/// A runtime API session forwarded from the master CLI: its socket, its privilege level and the bytes already
+/// read.
 pub(crate) type ForwardedSession = (OwnedFd, admin::Level, Vec<u8>);
 
 /// Serves a runtime API session that was forwarded from the master socket.
@@ -24,8 +25,8 @@ pub fn serve_forwarded((socket, level, buffered): ForwardedSession, admin: &Arc<
     let admin = Arc::clone(admin);
     match Io::adopt(socket) {
         Ok(io) => {
-            // Clients of the master socket have full control of the process, so they may also make
-            // cluster-wide changes, as `cluster-write` allows on a stats socket.
+            // Master CLI clients already have full control of the process, so give them `cluster-write`
+            // permission too.
             let by = Requester { socket: "master CLI".to_owned(), peer: peer(&io, None) };
             let client = ClientInfo { level, shares: true, by };
             crate::task::spawn(session(io, None, 0, client, false, admin, buffered));
@@ -34,7 +35,8 @@ pub fn serve_forwarded((socket, level, buffered): ForwardedSession, admin: &Arc<
     }
 }
 
-/// Describes the remote client, as shown by `show cluster events`.
+/// Identifies a runtime API client for `show cluster events`: by its address or, on a Unix socket, by its UID
+/// and PID.
 fn peer(io: &Io, source: Option<SocketAddr>) -> String {
     match (io, source) {
         (_, Some(source)) => source.to_string(),

@@ -17,7 +17,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 pub struct Column {
     /// The column name in the CSV header.
     pub name: &'static str,
-    /// The origin, nature and scope for typed output.
+    /// The three-letter tags printed by `show stat typed`, such as `MGP` for metric, gauge, process.
     pub tags: Tags,
     /// The column's description, printed by `show stat` with the `desc` option.
     pub doc: &'static str,
@@ -85,8 +85,8 @@ const fn column(name: &'static str, tags: &[u8; 3], doc: &'static str) -> Column
     }
 }
 
-/// Defines a 64-bit counter column for the listed row types: `f`rontend, `b`ackend, `s`erver or
-/// `l`istener.
+/// Defines a 64-bit counter column. The last arguments list the rows that have it: `f` for frontends, `b` for
+/// backends, `s` for servers and `l` for listeners.
 macro_rules! counter {
     ($name:literal, $doc:literal, $counters:ident => $read:expr, $($kind:ident)+) => {{
         let column = column($name, b"MCP", $doc);
@@ -120,8 +120,8 @@ macro_rules! counter {
     };
 }
 
-/// Defines a column that shows the average or, with `max`, the maximum of one request timer. `$index`
-/// selects the timer in the counters' array.
+/// Defines a column that shows the average of a request timing, such as queue time or connect time. `$index`
+/// selects the timing. With `max`, the column shows the maximum instead.
 macro_rules! time {
     ($name:literal, $doc:literal, $index:literal) => {
         column($name, b"MaP", $doc)
@@ -146,7 +146,8 @@ fn text(text: &str) -> Value {
 /// Window size of the sliding time averages, in requests (HAProxy's `TIME_STATS_SAMPLES`).
 const TIME_SAMPLES: u64 = 512;
 
-/// Returns the mean of the per-thread sliding averages, ignoring threads without samples.
+/// Returns the average of the request timing at `index`, such as connect time. Each thread keeps its own
+/// moving average, and this is their mean. Threads without samples are ignored.
 fn average(counters: &PerThread<ProxyCounters>, index: usize) -> Value {
     let time = |counters: &ProxyCounters| counters.times.get(index).map_or(0, |sum| sum.get());
     let busy = counters.iter().filter(|counters| time(counters) > 0).count() as u64;

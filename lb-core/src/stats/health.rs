@@ -4,12 +4,12 @@ use super::value::Value;
 use crate::check::{Last, Probe};
 use std::sync::atomic::Ordering::Relaxed;
 
-/// Applies `value` to a health or agent check. Returns an empty value if the check is absent or disabled.
+/// Calls `value` with a health or agent check. Returns `Value::None` if the check is absent or disabled.
 pub(super) fn enabled(probe: Option<&Probe>, value: impl Fn(&Probe) -> Value) -> Value {
     probe.filter(|probe| probe.enabled.load(Relaxed)).map_or(Value::None, value)
 }
 
-/// Applies `value` to a health or agent check and its last result. Returns an empty value if the check is
+/// Calls `value` with a health or agent check and its last result. Returns `Value::None` if the check is
 /// absent, disabled or paused.
 pub(super) fn active(probe: Option<&Probe>, value: impl Fn(&Probe, &Last) -> Value) -> Value {
     probe.filter(|probe| probe.is_active()).map_or(Value::None, |probe| value(probe, &probe.last()))

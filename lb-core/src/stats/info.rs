@@ -13,7 +13,7 @@ use std::time::UNIX_EPOCH;
 pub struct Field {
     /// The field name as printed.
     pub name: &'static str,
-    /// The origin, nature and scope for typed output.
+    /// The three-letter tags printed by `show info typed`, such as `MGP` for metric, gauge, process.
     pub tags: Tags,
     /// The description printed with `desc`.
     pub doc: &'static str,
@@ -59,7 +59,7 @@ fn text(text: &str) -> Value {
     Value::Str(text.to_owned().into())
 }
 
-/// Reader for fields that lb does not track, which are omitted from the output.
+/// Returns no value, so that `show info` omits the field. Used for fields that lb does not track.
 fn none(_: &Source<'_>) -> Value {
     Value::None
 }
@@ -93,15 +93,15 @@ fn sum(of_threads: &AtomicU64) -> Value {
     Value::u32(of_threads.load(Ordering::Relaxed))
 }
 
-/// Returns the number of TLS session cache lookups: 0 if no listener uses TLS, and otherwise no value,
-/// because the TLS library does not report it.
+/// Returns the number of TLS session cache lookups, if it is known. The TLS library does not report it, so it
+/// is known only when no listener uses TLS, and is then 0.
 fn ssl_cache_lookups(source: &Source<'_>) -> Value {
     let is_asked = source.plan.binds.iter().any(|spec| spec.listener.tls.is_some());
     if is_asked { Value::None } else { Value::U32(0) }
 }
 
-/// Counts the connected stick table peers. `show info` reports this number as both `ConnectedPeers` and
-/// `ActivePeers`, because lb starts the peers handshake as soon as it connects.
+/// Counts the connected stick table peers. `show info` uses this for both `ConnectedPeers` and `ActivePeers`:
+/// lb starts the handshake as soon as it connects, so every connected peer is active.
 fn connected_peers(source: &Source<'_>) -> Value {
     let peers = source.plan.peers.iter().flat_map(|section| &section.peers);
     Value::u32(peers.filter(|peer| peer.state().open > 0).count() as u64)

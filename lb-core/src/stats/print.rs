@@ -169,7 +169,8 @@ fn json_row(row: &Row<'_>, style: Style) -> String {
 /// The JSON `processNum` member, which is always 1.
 const PROCESS_NUM: &str = "\"processNum\":1,";
 
-/// Additional members of a value's JSON object. Each string is empty or ends with a comma.
+/// JSON text to insert before and after the `"field"` member of a statistic's JSON object. Each string is
+/// empty or ends with a comma.
 #[derive(Clone, Copy, Default)]
 pub(super) struct ExtraMembers<'a> {
     before_field: &'a str,
@@ -239,7 +240,8 @@ pub fn print_info(plan: &Plan, process: &Process, style: Style) -> String {
     let fields = || {
         FIELDS.iter().enumerate().map(|(at, field)| (at, field, (field.read)(&source))).filter(
             |(_, field, value)| {
-                // The plain format prints `description` even when it is unset.
+                // Fields without a value are omitted, except that plain `show info` always prints
+                // `description`.
                 *value != Value::None || (field.name == "description" && !style.json && !style.typed)
             },
         )

@@ -31,6 +31,6 @@ pub struct Process {
     pub startup_logs: String,
     /// The environment variables, after the configuration's changes to them.
     pub environment: Vec<(String, String)>,
-    /// The address, as written, and the level of each `stats socket` line.
+    /// For each `stats socket` line: its address as written in the configuration, and its privilege level.
     pub sockets: Vec<(String, &'static str)>,
 }

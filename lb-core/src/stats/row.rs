@@ -116,10 +116,10 @@ impl RowFilter {
     }
 }
 
-/// A cursor over all statistics rows of a compiled configuration (`Plan`) in section order: a frontend, its
-/// listeners, the servers, then their backend.
+/// A cursor over all statistics rows, in configuration order. Each proxy yields its frontend row, its
+/// listeners, its servers and then its backend row.
 ///
-/// The cursor does not borrow the plan, which allows printing long lists in chunks.
+/// The cursor does not borrow the configuration, so a long list can be printed in chunks.
 #[derive(Debug)]
 pub struct Walk {
     /// Snapshot of the backends, taken when the cursor was created.
@@ -130,7 +130,7 @@ pub struct Walk {
     next: usize,
 }
 
-/// The frontend or backend side of a proxy, as an index into the list of frontends or the list of backends.
+/// The index of a frontend or a backend. A `listen` section has one of each.
 #[derive(Clone, Copy, Debug)]
 enum ProxySide {
     Frontend(usize),
@@ -161,7 +161,7 @@ impl Walk {
         Self { sides, backends, at: 0, next: 0 }
     }
 
-    /// Returns the next row. `plan` must be the plan for which the cursor was created.
+    /// Returns the next row. `plan` must be the configuration that was passed to [`Self::new`].
     pub fn next<'a>(&mut self, plan: &'a Plan) -> Option<Row<'a>> {
         match *self.sides.get(self.at)? {
             ProxySide::Frontend(index) => {

@@ -140,7 +140,7 @@ fn line(name: &str, address: &str, edit: impl Fn(&mut model::ServerLine)) -> mod
     line
 }
 
-/// Builds a plan equivalent to the configuration used for the recordings in `testdata`.
+/// Builds the configuration that HAProxy was running when the output in `testdata` was recorded.
 pub(crate) fn plan() -> Arc<Plan> {
     use model::Mode::{Http, Tcp};
     let mut be = backend(

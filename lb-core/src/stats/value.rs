@@ -21,7 +21,7 @@ impl Value {
         Self::U32(u32::try_from(number).unwrap_or(u32::MAX))
     }
 
-    /// Returns the name of the value's type in typed output.
+    /// Returns the type name that `show stat typed` prints for this value, such as `u32`.
     pub fn type_name(&self) -> &'static str {
         match self {
             Self::None => "",
@@ -52,13 +52,12 @@ impl Value {
 pub struct Tags(pub [u8; 3]);
 
 impl Tags {
-    /// Returns the tags as a three-letter string.
+    /// Returns the three tag letters, such as `MGP` for metric, gauge, process.
     pub fn letters(&self) -> &str {
         std::str::from_utf8(&self.0).unwrap_or_default()
     }
 
-    /// Returns the name of the tag's origin (where the value comes from, such as `Metric` or `Config`) as
-    /// shown in JSON output.
+    /// Returns where the value comes from, such as `Metric` or `Config`. This is `origin` in JSON output.
     pub fn origin(&self) -> &'static str {
         match self.0[0] {
             b'M' => "Metric",
@@ -69,8 +68,7 @@ impl Tags {
         }
     }
 
-    /// Returns the name of the tag's nature (the kind of quantity, such as a counter or a gauge) as shown
-    /// in JSON output.
+    /// Returns the kind of value, such as `Counter` or `Gauge`. This is `nature` in JSON output.
     pub fn nature(&self) -> &'static str {
         match self.0[1] {
             b'A' => "Age",
@@ -88,8 +86,7 @@ impl Tags {
         }
     }
 
-    /// Returns the name of the tag's scope (what the value applies to, such as `Process` or `Cluster`) as
-    /// shown in JSON output.
+    /// Returns what the value applies to, such as `Process` or `Cluster`. This is `scope` in JSON output.
     pub fn scope(&self) -> &'static str {
         match self.0[2] {
             b'C' => "Cluster",

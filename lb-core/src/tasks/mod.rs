@@ -1,4 +1,5 @@
-//! Background tasks of the control thread. The data that they maintain is in lb-proxy, where requests read it.
+//! Background tasks that run on the control thread, such as health checks and DNS resolution. They store
+//! their results in types from the lb-proxy crate, where request handling reads them.
 
 pub(crate) mod checks;
 pub(crate) mod dns;

@@ -13,8 +13,8 @@ use std::path::{Path, PathBuf};
 /// Special `ca-file` value that selects the system's CAs.
 const SYSTEM: &str = "@system-ca";
 
-/// Locations of the CA bundle in common distributions. The built-in TLS library's default path
-/// differs from them.
+/// Paths of the system CA bundle on common Linux distributions. They are listed here because the statically
+/// linked TLS library has a different default path.
 const BUNDLES: [&str; 5] = [
     "/etc/ssl/certs/ca-certificates.crt",
     "/etc/pki/tls/certs/ca-bundle.crt",

@@ -34,7 +34,7 @@ struct CaptureState {
     /// `tune.ssl.capture-buffer-size`: maximum number of bytes captured from each list in a ClientHello,
     /// such as its cipher suites or extensions.
     max_len: usize,
-    /// Secrets with their key log labels.
+    /// The session's TLS secrets, as (key log label, secret) pairs.
     secrets: Mutex<Vec<(String, String)>>,
 }
 
@@ -107,8 +107,8 @@ fn cut(bytes: &[u8], max_len: usize) -> Vec<u8> {
     bytes.iter().take(max_len).copied().collect()
 }
 
-/// Returns the captured ClientHello. If its cipher suite list is empty, fills it in from `session`, because
-/// AWS-LC makes that list available only after the ClientHello has been captured.
+/// Returns the captured ClientHello. With AWS-LC, the cipher suites are not yet available at capture time, so
+/// they are read from `session` here.
 fn complete(kept: &CaptureState, session: &SslRef) -> Option<CapturedHello> {
     let mut hello = kept.hello.clone()?;
     if hello.ciphers.is_empty() {
@@ -136,8 +136,8 @@ fn certificates() -> Result<Index<SslContext, Vec<Arc<CertifiedKey>>>, ErrorStac
     }
 }
 
-/// Stores the certificates `pairs` in the TLS context, so that each session can report the name of the
-/// certificate that it presented.
+/// Attaches the certificates to the TLS context, so that a session can look up the name of the one it
+/// presented.
 pub(crate) fn name(context: &mut SslContextBuilder, pairs: &[Arc<CertifiedKey>]) -> Result<(), ErrorStack> {
     context.set_ex_data(certificates()?, pairs.to_vec());
     Ok(())

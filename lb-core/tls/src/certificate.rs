@@ -18,7 +18,7 @@ pub enum Side {
 pub struct DnSelector {
     /// Attribute type, such as `CN`; `None` selects the whole name.
     part: Option<String>,
-    /// Occurrence of the attribute, counted from 1, or from -1 backwards.
+    /// Which occurrence of the attribute to return: 1 is the first and -1 is the last.
     occurrence: i64,
     /// Whether to use RFC 2253 format: reverse order, separated by commas.
     rfc2253: bool,

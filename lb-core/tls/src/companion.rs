@@ -1,5 +1,6 @@
-//! Locates a certificate's companion files, bundles, directory entries and issuer chains (manual
-//! 3.1 "ssl-load-extra-files", "ssl-load-extra-del-ext", "issuers-chain-path").
+//! Finds the files that belong with a certificate, such as its `.key` and `.ocsp` files and its issuer chain.
+//! Also expands certificate bundles and directories (manual 3.1 "ssl-load-extra-files",
+//! "ssl-load-extra-del-ext", "issuers-chain-path").
 
 use super::pair::{CertificateDraft, CompanionFile, certificates, reason};
 use super::settings::Defaults;
@@ -17,8 +18,8 @@ pub(crate) fn file(certificate: &str, extension: &str, defaults: &Defaults) -> S
     format!("{}.{extension}", stem.unwrap_or(certificate))
 }
 
-/// Expands a `crt PATH` that is not a directory to the file itself, or to its bundle (`PATH.rsa`
-/// and so on).
+/// Returns the files to load for `crt PATH`, where `PATH` is not a directory. This is `PATH` itself if it
+/// exists, and otherwise the files of a bundle, such as `PATH.rsa` and `PATH.ecdsa`.
 pub(crate) fn expand_bundle(path: &str, defaults: &Defaults, world: &dyn World) -> Vec<String> {
     let is_file = |path: &str| world.read(Path::new(path)).is_ok();
     if !defaults.reads_extra("bundle") || is_file(path) {
@@ -77,8 +78,8 @@ impl Issuers {
         Ok(())
     }
 
-    /// Adds the issuer's chain to a certificate that has none, and applies
-    /// `ssl-skip-self-issued-ca`.
+    /// Adds the issuer's chain to a certificate that has no chain. With `ssl-skip-self-issued-ca`, also
+    /// removes self-signed CAs from the chain.
     pub(crate) fn complete(&self, draft: &mut CertificateDraft) {
         if draft.chain.is_empty()
             && let Some(certificate) = &draft.certificate

@@ -33,7 +33,7 @@ const NO_CA_FILE: &str = "verify is enabled by default but no CA file specified.
 /// The most recent TLS session and its SNI, kept for resumption.
 type LastSession = Arc<Mutex<Option<(Option<String>, SslSession)>>>;
 
-/// Compiled sample expression that yields the SNI. The proxy, which defines expressions, evaluates it.
+/// A compiled sample expression that yields the SNI. This crate only stores it; lb-proxy evaluates it.
 #[doc(hidden)]
 pub trait SniExpression: Any + Send + Sync {
     /// Returns the expression as written in the configuration.
@@ -51,13 +51,12 @@ pub struct SniSources {
     pub host: Option<Box<dyn SniExpression>>,
     /// The host used in check requests (`check-sni-auto`).
     pub check_host: Option<String>,
-    /// Whether a server name that is an IP address is only verified against the certificate and not sent as
-    /// SNI (RFC 6066, 3).
+    /// Whether to omit the SNI when the server name is an IP address (RFC 6066, 3). The certificate is still
+    /// verified against that address.
     pub omits_ip_sni: bool,
 }
 
-/// Whether lb itself speaks HTTP to the server rather than tunnelling bytes, recorded separately for
-/// traffic and for health checks.
+/// Whether connections to a server carry HTTP or raw bytes. Traffic and health checks can differ.
 #[derive(Clone, Copy, Debug)]
 #[doc(hidden)]
 pub struct HttpUse {
@@ -78,15 +77,15 @@ pub struct Connector {
     settings: Settings,
     /// Names under which the client certificates are kept in the certificate store.
     certificates: Vec<String>,
-    /// Whether sessions capture extra data for sample fetches.
+    /// Whether TLS sessions record handshake data for later use by sample fetches.
     captures: bool,
     /// Whether to resume TLS sessions (`ssl-reuse`).
     reuses: bool,
     /// TLS for traffic, encoded as in server state files: 1 for `ssl`, 0 for off, -1 for explicit
     /// `no-ssl`.
     for_traffic: AtomicI8,
-    /// Whether checks use TLS: with `check-ssl`, or with `ssl` if checks use the traffic address
-    /// and port.
+    /// Whether health checks use TLS. `check-ssl` enables this. So does `ssl`, unless the check has its own
+    /// `addr` or `port`.
     #[doc(hidden)]
     pub for_checks: bool,
     /// Whether a server name that is an IP address is left out of the SNI; see
@@ -191,7 +190,8 @@ impl Connector {
         self.for_traffic.load(Relaxed) == 1
     }
 
-    /// Returns the traffic TLS setting as encoded in server state files.
+    /// Returns the server's `ssl` setting as written in server state files: 1 for `ssl`, 0 for off, and -1
+    /// for an explicit `no-ssl`.
     #[doc(hidden)]
     pub fn use_for_traffic(&self) -> i8 {
         self.for_traffic.load(Relaxed)
@@ -240,9 +240,10 @@ impl Connector {
         self.settings.early == Some(true)
     }
 
-    /// Performs the TLS handshake on an established connection. `name` is the SNI, and `protocols`
-    /// overrides the configured ALPN list. `early` may be sent as early data; the number of bytes
-    /// that the server accepted is returned.
+    /// Performs the TLS handshake on an established connection. `name` is the SNI, and `protocols` overrides
+    /// the configured ALPN list. `early` may be sent as 0-RTT data.
+    ///
+    /// Returns the TLS connection and the number of 0-RTT bytes that the server accepted.
     ///
     /// # Errors
     /// Fails if the handshake fails or the deadline expires.
@@ -255,8 +256,8 @@ impl Connector {
         early: &[u8],
         deadline: &mut Deadline,
     ) -> Result<(Io, usize), HandshakeError> {
-        // The SNI may come from a client, so reject a NUL, and also a leading dot, with which OpenSSL would
-        // accept a certificate for any subdomain.
+        // Validate the SNI, because it may come from a client. A NUL byte is invalid. A leading dot would
+        // make OpenSSL accept a certificate for any subdomain.
         if name.is_some_and(|name| name.contains('\0') || (self.verifies && name.starts_with('.'))) {
             return Err(Failure::Name(true).into());
         }
@@ -351,7 +352,8 @@ fn ready(
         })?;
     }
     let latest = LastSession::default();
-    // Disable the internal cache, which cannot associate a session with its server.
+    // Disable the TLS library's own session cache, which does not record which server a session belongs to.
+    // The callback below stores the session instead.
     context.set_session_cache_mode(SslSessionCacheMode::CLIENT | SslSessionCacheMode::NO_INTERNAL);
     let kept = Arc::clone(&latest);
     context.set_new_session_callback(move |ssl, session| {

@@ -126,7 +126,7 @@ pub(crate) fn new_builder(
     Ok(context)
 }
 
-/// Applies the settings that can fail only for lack of memory.
+/// Applies the remaining settings to the TLS context. This can fail only if memory runs out.
 fn finish(
     context: &mut SslContextBuilder,
     settings: &Settings,
@@ -190,8 +190,8 @@ fn finish(
     Ok(())
 }
 
-/// Returns the TLS peer verification mode. The flag that demands a peer certificate applies only when
-/// verifying clients, since a server always presents one.
+/// Converts the `verify` setting to OpenSSL flags. `FAIL_IF_NO_PEER_CERT` is set only when verifying clients,
+/// because a server always presents a certificate.
 pub(crate) fn mode(settings: &Settings, side: Role) -> SslVerifyMode {
     match (settings.verify.unwrap_or_default(), side) {
         (Verify::None, _) => SslVerifyMode::NONE,
@@ -240,7 +240,7 @@ pub(crate) fn enable_stapling(
     if timestamps.is_empty() { Ok(()) } else { library::set_sct_lists(context, timestamps) }
 }
 
-/// Finds the entry of `pairs` that holds the certificate a session presents.
+/// Finds the entry of `pairs` whose certificate is `own`, the one that lb presented in a handshake.
 pub(crate) fn find_presented<'a>(
     pairs: &'a [Arc<CertifiedKey>],
     own: Option<&X509Ref>,

@@ -1,9 +1,9 @@
 //! TLS termination for a `bind` line, with certificate selection by SNI.
 //!
-//! A session starts in a context that lives as long as the `bind` line, so session tickets survive
-//! certificate changes. The ClientHello then switches it to the selected certificate's context.
-//! That context is built on first use, because few certificates of a large set are requested soon
-//! after loading.
+//! Every handshake starts in one `SslContext` per `bind` line. That context is never replaced, so session
+//! tickets survive certificate changes. After the ClientHello, the handshake switches to the selected
+//! certificate's own context. These contexts are built on first use, because most certificates of a large set
+//! are not needed right away.
 
 use super::context::{Role, Trust, new_builder};
 use super::generate::Signer;
@@ -40,16 +40,16 @@ pub struct Endpoint {
     tickets: Arc<TicketKeys>,
     /// Whether TLS sessions record handshake data for later use by sample fetches.
     captures: bool,
-    /// Whether a runtime API command has changed the conditions under which handshakes are accepted
-    /// ([`CertificateTable::admission`]) since the `bind` line was compiled.
+    /// Whether the runtime API has changed a setting that decides if a handshake succeeds, such as client
+    /// verification. See [`CertificateTable::admission`].
     admission_changed: AtomicBool,
 }
 
-/// How the proxy uses the connections of an [`Endpoint`].
+/// Properties of the frontend that affect the TLS setup of its `bind` line.
 #[derive(Clone, Copy, Debug)]
 #[doc(hidden)]
 pub struct EndpointUse {
-    /// Whether lb terminates HTTP itself.
+    /// Whether lb parses the decrypted traffic as HTTP, rather than forwarding it as raw bytes.
     pub speaks_http: bool,
     /// Whether sample fetches need data recorded during the handshake.
     pub captures: bool,
@@ -64,8 +64,7 @@ pub(crate) struct BindLine {
     pub(crate) sources: Vec<Source>,
     /// The CA that signs certificates for `generate-certificates`.
     pub(crate) signer: Option<Arc<Signer>>,
-    /// Name of the proxy. Error messages identify the `bind` line by this name, its addresses (`title`) and
-    /// its location in the configuration (`place`).
+    /// Name of the proxy, for error messages.
     pub(crate) proxy: String,
     pub(crate) title: String,
     pub(crate) place: Place,
@@ -73,9 +72,9 @@ pub(crate) struct BindLine {
 
 /// A source of certificates for a `bind` line.
 pub(crate) enum Source {
-    /// `crt`, `default-crt`, or `ssl-f-use` with its own settings.
+    /// Certificates named by `crt`, `default-crt` or `ssl-f-use`. Only `ssl-f-use` has its own `settings`.
     Certificates { names: Vec<String>, settings: Option<Arc<Settings>>, is_default: bool },
-    /// `crt-list`, or a directory.
+    /// The path of a `crt-list` file or of a directory of certificates.
     List(String),
 }
 
@@ -98,8 +97,8 @@ impl fmt::Debug for Endpoint {
 pub enum EndpointError {
     /// An invalid keyword or referenced file.
     Keyword(String),
-    /// An error in the `bind` line as a whole. The message consists of the first string, a description of
-    /// the `bind` line, and the second string.
+    /// An error in the `bind` line as a whole, printed as
+    /// `<first string> bind '<address>' at [<location>]<second string>`.
     BindLine(String, &'static str),
     /// `generate-certificates` lacks a usable signing CA. The message already includes the location in the
     /// configuration.
@@ -187,8 +186,8 @@ impl Endpoint {
         let table = CertificateTable::build(&line, &store.files(), defaults, &parameters, &store.generated)?;
         let table = Arc::new(ArcSwap::from_pointee(table));
         let context = initial_context(&line, Arc::clone(&table), defaults.capture)?;
-        // Identify the `bind` line by its proxy and its index there, so that every process derives the same
-        // session ticket keys for it.
+        // Derive the session ticket keys from the proxy's name and the `bind` line's index in that proxy.
+        // Every process then gets the same keys for this line.
         let place = proxy.binds.iter().position(|other| other.place == bind.place).unwrap_or_default();
         let own = || store.derived_ticket_keys.keys(format!("{}/{place}", proxy.name));
         let tickets = tickets
@@ -235,9 +234,8 @@ impl Endpoint {
         table.map_err(|wrong| self.describe_error(wrong))
     }
 
-    /// Returns a copy of the `bind` line's certificate table, updated for the one replaced certificate
-    /// `pair`. Returns `None` if such an incremental update is not possible and the table must be built
-    /// from scratch.
+    /// Returns a copy of the `bind` line's certificate table in which `pair` replaces the old version of that
+    /// certificate. Returns `None` if the whole table must be rebuilt instead.
     ///
     /// # Errors
     /// Returns HAProxy's error message if the certificate is incompatible with the `bind` line.
@@ -268,8 +266,8 @@ impl Endpoint {
         self.table.store(Arc::new(table));
     }
 
-    /// Returns true if the replacement endpoint `next` would accept every handshake that this endpoint has
-    /// accepted.
+    /// Returns true if every client that completed a handshake here would also be accepted by `next`, the TLS
+    /// configuration after a reload.
     pub fn admits_like(&self, next: &Self) -> bool {
         !self.admission_changed.load(Ordering::Relaxed)
             && self.table.load().admission == next.table.load().admission
@@ -313,8 +311,8 @@ fn initial_context(
     };
     let mut context = new_builder(&line.settings, Role::Server, &Trust::default())
         .map_err(|reason| EndpointError::BindLine(format!("{reason} for"), "."))?;
-    // Leave the TLS versions unrestricted in the context with which every handshake starts, because the
-    // certificate selected later by SNI may allow different versions than its `bind` line.
+    // Allow all TLS versions until SNI has selected a certificate. That certificate may allow different
+    // versions than the `bind` line does.
     context.set_min_proto_version(None).map_err(|error| wrong(&error))?;
     context.set_max_proto_version(None).map_err(|error| wrong(&error))?;
     sys::ticket::set_ticket_key_provider::<SessionTicketKeys>(&mut context);

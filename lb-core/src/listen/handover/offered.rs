@@ -58,8 +58,8 @@ impl Offered {
         self.matching(|one| one.address.as_abstract_namespace() == Some(name))
     }
 
-    /// Returns duplicates of the received sockets that satisfy `suits`. The originals are kept because
-    /// binding is retried from the start if any other address fails.
+    /// Returns duplicates of the received sockets that satisfy `suits`. The originals are kept for a retry:
+    /// if one address fails to bind, all addresses are bound again.
     fn matching(&self, suits: impl Fn(&OfferedSocket) -> bool) -> io::Result<Vec<Socket>> {
         self.0.iter().filter(|one| suits(one)).map(|one| one.socket.try_clone()).collect()
     }

@@ -13,7 +13,8 @@ pub(super) struct SocketMetadata {
 const OPTIONS: [u8; 4] = [0; 4];
 
 impl SocketMetadata {
-    /// Appends the encoded metadata to `out`: two length-prefixed names, then the options field.
+    /// Appends the metadata to `out`: the namespace and the interface, each after a length byte, then four
+    /// zero bytes.
     pub(super) fn write(&self, out: &mut Vec<u8>) {
         for name in [&self.namespace, &self.interface] {
             let length = u8::try_from(name.len()).unwrap_or(0);

@@ -18,7 +18,8 @@ use std::fmt::Write;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 
-/// A stats file column, with the source of its value in the frontend and backend sections.
+/// A column of the stats file. `front` locates its value for frontends and listeners, and `back` for backends
+/// and servers.
 struct Column {
     name: &'static str,
     front: Option<Source>,
@@ -29,8 +30,8 @@ struct Column {
 #[derive(Clone, Copy)]
 enum Source {
     Counter(fn(&ProxyCounters) -> &Counter),
-    /// A column that HAProxy counts per HTTP version, whereas lb has one counter for all versions. It is
-    /// dumped as 0, and a loaded value is added to that counter.
+    /// A count for one HTTP version. lb keeps only a total for all versions, so it writes the column as 0.
+    /// When loading a file, it adds the column's value to that total.
     Part(fn(&ProxyCounters) -> &Counter),
     Rate(fn(&ProxyCounters) -> &Rate),
     Number(Field),
@@ -70,7 +71,8 @@ const fn count(of: fn(&ProxyCounters) -> &Counter) -> Source {
     Source::Counter(of)
 }
 
-/// The stats file columns that HAProxy loads at startup and for which lb has counters, in HAProxy's order.
+/// The columns of the stats file, in HAProxy's order. A column is listed only if HAProxy loads it at startup
+/// and lb has a counter for it.
 static COLUMNS: &[Column] = &[
     both("stot", |c| &c.sess_tot),
     both("bin", |c| &c.bin),
@@ -162,8 +164,9 @@ impl<'a> Subject<'a> {
         })
     }
 
-    /// Sets a counter to a value loaded from the stats file. Only valid before the proxy, listener or
-    /// server carries traffic, because it writes to another thread's counters.
+    /// Sets a counter to a value loaded from the stats file. Call this only before the proxy, listener or
+    /// server carries traffic: the counter belongs to a traffic thread, whose updates would race with this
+    /// write.
     fn write(&self, source: Source, value: u64) {
         let Some(counters) = self.counters().iter().next() else { return };
         match source {
@@ -253,8 +256,8 @@ struct GuidTarget {
     server: Option<Arc<Server>>,
 }
 
-/// Indexes all proxies, listeners and servers by GUID. Counters that a reload carried over from `previous`
-/// are left out, so that the stats file does not overwrite them.
+/// Indexes the counters of proxies, listeners and servers by GUID. Omits counters that already existed in the
+/// `previous` configuration, so that the stats file does not overwrite them on a reload.
 fn targets_by_guid(plan: &Plan, previous: Option<&Plan>) -> HashMap<String, GuidTarget> {
     let mut named: HashMap<String, GuidTarget> = HashMap::new();
     let runs: HashMap<&str, ()> = previous

@@ -15,7 +15,7 @@ pub(super) enum CellFormat {
     Age,
     /// A duration in seconds.
     Duration,
-    /// A flag for a server (a mark for 1, a dash for 0), or a count for a backend.
+    /// The `Act` and `Bck` columns: `Y` or a dash for a server, and a number of servers for a backend.
     Mark,
     /// Text, or a number that is not a quantity and is therefore shown without formatting.
     Text,
@@ -183,7 +183,7 @@ pub(super) static GROUPS: LazyLock<Vec<Group>> = LazyLock::new(|| {
         .collect()
 });
 
-/// The tooltip of a row's name.
+/// The tooltip shown when hovering over a proxy or server name.
 pub(super) static NAME_DETAILS: LazyLock<Vec<Detail>> = LazyLock::new(|| details(LEGENDS));
 
 /// Returns the `lastchg` column, the time since the last state change.

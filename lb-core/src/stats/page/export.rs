@@ -6,7 +6,7 @@ use crate::service::Pieces;
 use crate::stats::{Style, stream_stat};
 use std::sync::Arc;
 
-/// Returns the rows that `page` shows in the machine-readable form that `view` selects.
+/// Returns the page's statistics as CSV, typed output or JSON, as selected by `view`.
 pub(super) fn export(page: &Arc<Page>, view: View, present: &RenderContext) -> Box<dyn Pieces> {
     let (typed, json) = (view.form == OutputFormat::Typed, view.form == OutputFormat::Json);
     let style = Style { typed, json, private: page.legends, ..Style::default() };

@@ -83,8 +83,8 @@ impl Pieces for Html {
 /// A link that switches to another view of the page.
 struct Link {
     text: &'static str,
-    /// Label shown instead of `text` while the display option that this link toggles is already on, such as
-    /// "Disable refresh".
+    /// Label shown instead of `text` when a click would undo the option. For example, "Show all servers"
+    /// replaces "Hide 'DOWN' servers".
     back: &'static str,
     is_set: fn(&View) -> bool,
     form: &'static str,

@@ -48,7 +48,7 @@ fn redirect_to_page(page: &Page, view: &View, outcome: Outcome) -> Message {
         .header("location", location)
 }
 
-/// The state used to render one page.
+/// The configuration and runtime API access needed to serve one request for the statistics page.
 struct RenderContext {
     /// The compiled configuration that was active when the request arrived.
     plan: Arc<Plan>,
@@ -81,7 +81,8 @@ impl Service for PageService {
     }
 }
 
-/// Builds the response to a request for `page`, which is either the page or the result of a form.
+/// Answers a request for the statistics page. A POST request submits the admin form; other requests get the
+/// page itself.
 fn answer(page: &Arc<Page>, exchange: &Exchange, body: Option<&[u8]>, render: &RenderContext) -> Answer {
     let request = &exchange.request;
     let view = view_of(page, request);
@@ -94,8 +95,8 @@ fn answer(page: &Arc<Page>, exchange: &Exchange, body: Option<&[u8]>, render: &R
                 let in_scope = |name: &str| has_in_scope(page, name);
                 let Submission { outcome, changes, end } = form::read(body, &render.plan, in_scope);
                 if !end.is_empty() {
-                    // Request that the selected sessions be shut down, and drop the future: the traffic
-                    // threads do the work, and the HTTP response does not wait for them.
+                    // Ask the traffic threads to shut down the selected servers' sessions. The future only
+                    // waits for completion, so dropping it lets the response go out at once.
                     drop(render.admin.end_sessions(&end));
                 }
                 if !changes.is_empty() {

@@ -21,8 +21,7 @@ pub(super) struct Table {
     id: u32,
 }
 
-/// The columns of HAProxy's statistics modules (`stats show-modules`), which follow the column named `-` in
-/// `show stat`.
+/// The columns shown by `stats show-modules`. In `show stat`, they come after the separator column `-`.
 static MODULES: LazyLock<Vec<&'static Column>> =
     LazyLock::new(|| COLUMNS.iter().skip_while(|column| column.name != "-").skip(1).collect());
 
@@ -272,7 +271,8 @@ pub(super) fn format_value(value: &Value, kind: CellFormat) -> Cow<'_, str> {
     }
 }
 
-/// Groups digits into thousands using markup only, so that copying the number yields plain digits.
+/// Formats a number with each trailing group of three digits in an `<i>` element. CSS spaces the groups, so
+/// copying the number yields plain digits.
 fn grouped(number: u64) -> String {
     if number < 1000 {
         return number.to_string();

@@ -55,7 +55,8 @@ impl View {
         view
     }
 
-    /// Formats the options as a URL suffix, omitting the output format and the form result.
+    /// Formats the display options as a URL suffix, such as `;up;scope=web`. The export format (`;csv`) and
+    /// the form status (`;st=`) are left out.
     pub(super) fn suffix(&self) -> String {
         let mut text = String::new();
         for (is_set, word) in [(self.up, "up"), (self.no_maint, "no-maint"), (self.norefresh, "norefresh")] {

@@ -22,7 +22,7 @@ pub(super) struct Source {
     pub(super) query: Query,
 }
 
-/// A metric family, identified by its scope and data source.
+/// A Prometheus metric family. The variant determines where its samples come from.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Family {
     /// A process metric, usually a field of `show info`.

@@ -41,11 +41,11 @@ pub(super) enum Form {
 pub(super) enum Missing {
     /// Export 0. Used where an empty column means that the event has not occurred yet.
     Zero,
-    /// Export NaN. Used where an empty column means that there is no such limit, check or server.
+    /// Export NaN. Used, for example, for a limit that is not configured.
     Nan,
     /// Omit the sample. Used where an empty `show stat` column means that the server has no checks.
     Skip,
-    /// Export 0 if the server has active checks, otherwise omit the sample.
+    /// Export 0 if health checks are running for the server, otherwise omit the sample.
     Checked,
 }
 
@@ -188,8 +188,8 @@ pub(super) struct ProcessMetric {
 pub(super) enum ValueSource {
     /// A field of `show info`, exported as 0 if it is empty.
     Field(&'static str),
-    /// An info metric with value 1: the label name, the help text and the reader of the label's
-    /// value.
+    /// A metric that is always 1 and carries its information in a label, such as `build_info`. The fields are
+    /// the label's name, the help text and a function that returns the label's value.
     Label(&'static str, &'static str, fn(&Process) -> &str),
     /// A metric that is always 0 in lb, with its help text.
     Zero(&'static str),

@@ -1,8 +1,8 @@
-//! The Prometheus exporter (`http-request use-service prometheus-exporter`), which uses HAProxy's
-//! metric names.
+//! The Prometheus exporter (`http-request use-service prometheus-exporter`), which uses HAProxy's metric
+//! names.
 //!
-//! The `prometheus` crate encodes each family in batches of rows, so neither memory use nor the
-//! delay to other connections grows with the number of servers.
+//! The response is encoded with the `prometheus` crate, a few hundred proxies or servers at a time. Even with
+//! many servers, a scrape therefore uses little memory and delays other connections only briefly.
 
 mod extension;
 mod family;
@@ -89,8 +89,8 @@ impl<I: Iterator<Item = Family> + Send> Pieces for Scrape<I> {
     }
 }
 
-/// Maximum number of batches of statistics rows encoded per chunk of the response. Bounds the time spent on
-/// a chunk when the rows produce little output.
+/// Maximum number of row batches to process for one chunk of the response. Without this limit, filling a
+/// chunk could take a long time when most rows are filtered out.
 const MAX_BATCHES: usize = 16;
 
 impl<I: Iterator<Item = Family>> Scrape<I> {

@@ -36,8 +36,8 @@ fn types(text: &str) -> BTreeMap<&str, &str> {
     text.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split_once(' ')).collect()
 }
 
-/// Returns true for metrics that the test plan cannot produce, as it has no resolvers, stick tables
-/// or health checks.
+/// Returns true for metrics that need resolvers, stick tables or health checks. The test configuration has
+/// none of these.
 fn is_unused(name: &str) -> bool {
     name.starts_with("resolver_")
         || name.starts_with("sticktable_")
@@ -135,7 +135,7 @@ fn labels_and_values_match_haproxy() {
 fn query_filters_metrics() {
     assert!(Query::parse("scope=foo").is_none() && Query::parse("scope").is_none());
     assert_eq!(scrape("scope="), "");
-    // No listener in this plan has `option socket-stats`.
+    // No listener in the test configuration has `option socket-stats`.
     assert_eq!(scrape("scope=listener"), "");
     assert_eq!(types(&scrape("scope=*")), types(&scrape("foo=bar")));
     let text = scrape("scope=%73erver&no-maint");

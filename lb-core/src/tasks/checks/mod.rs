@@ -26,7 +26,7 @@ pub(crate) struct Drivers {
     /// Reference time for aligning check schedules.
     started: Instant,
     tasks: JoinSet<()>,
-    /// Tasks keyed by server uid and by whether they run an agent check.
+    /// The running tasks. The key is the server's unique ID and a flag that is true for an agent check.
     running: HashMap<(usize, bool), CheckTask>,
 }
 
@@ -136,8 +136,8 @@ impl Driver<'_> {
     async fn run(&self, delay: Duration, policy: &dyn ProbePolicy) {
         let (server, probe) = (self.server, self.probe);
         let mut due = probe.due().unwrap_or_else(|| Instant::now() + delay);
-        // A check that finishes before this time and repeats the previous outcome counts towards neither
-        // `rise` nor `fall`.
+        // Time of the next scheduled check. An on-demand check that finishes earlier counts towards `rise` or
+        // `fall` only if its outcome differs from the previous one.
         let mut counts_from = due;
         loop {
             probe.set_due(due);
@@ -154,16 +154,13 @@ impl Driver<'_> {
                 continue;
             }
             let busy = InProgressGuard::new(probe);
-            // The callback below sets `early` if this check ran on demand and does not replace the next
-            // scheduled check.
+            // `early` becomes true if this is an extra, on-demand check that leaves the schedule unchanged.
             //
-            // The check's future is boxed so that idle tasks stay small and successive checks reuse the
-            // same memory.
+            // Boxing the check's future keeps idle tasks small and lets successive checks reuse the memory.
             let mut early = false;
             let report = Box::pin(self.check(&config, watch, |mut report| {
-                // An on-demand check counts as an extra (`early`) check only if it has the same outcome as
-                // the previous check and finishes before the next scheduled one is due. Otherwise it
-                // replaces the scheduled check.
+                // An on-demand check normally replaces the next scheduled check. The schedule stays unchanged
+                // only if the check finishes before that one is due and repeats the previous outcome.
                 early = Instant::now() < counts_from && probe.last().outcome == report.status.outcome();
                 report.early = early;
                 // Apply an agent's reply before closing the connection, because the agent may treat the
@@ -195,8 +192,8 @@ impl Driver<'_> {
         }
     }
 
-    /// Waits until `due`, or until live traffic or the cluster's check policy requests an earlier check.
-    /// Returns the due time, which errors observed in traffic may have moved earlier.
+    /// Waits until the check is `due`, or until the cluster requests an immediate check. Errors in live
+    /// traffic can move `due` earlier. Returns the final value of `due`.
     async fn wait(&self, mut due: Instant, policy: &dyn ProbePolicy) -> Instant {
         let probe = self.probe;
         loop {
@@ -290,9 +287,8 @@ impl Driver<'_> {
         let new = |status, info: String| Report { duration, ..Report::new(status, info) };
         match (words.health, words.unknown, warning) {
             (Some((word, up)), unknown, warning) => {
-                // The check's description normally includes the comment from the agent's reply. If the
-                // reply has an unknown word or caused a parse warning, show that instead. The exception is
-                // a reply that reports the server down: its comment, if any, takes priority.
+                // Choose the text for the check's description. An unknown word or a parse warning normally
+                // replaces the agent's comment. If the agent reports the server down, its comment is kept.
                 let odd = unknown.or(warning).filter(|_| up || words.comment.is_empty());
                 let text = odd.unwrap_or(words.comment);
                 let text = if text.is_empty() { String::new() } else { format!(" ({text})") };

@@ -49,7 +49,8 @@ struct Run<'a> {
     io: Option<Io>,
     /// The connection, if it uses HTTP/2.
     h2: Option<Box<H2Check>>,
-    /// Unsent part of the next step's data; the rest was sent while connecting.
+    /// Data that the next `send` step still has to write. Part of its payload may already have been sent
+    /// while connecting.
     unsent: Option<Vec<u8>>,
     linger: bool,
     input: Buffer,
@@ -110,8 +111,8 @@ impl Run<'_> {
                     continue;
                 }
                 Action::Connect(connect) => {
-                    // If the script has no expressions, the data that the next step sends is known in
-                    // advance and can be sent while connecting.
+                    // Prepare the next step's data so that it can be sent while connecting. This is possible
+                    // only if the check script has no sample expressions to evaluate.
                     let next = script.steps.get(index + 1).filter(|_| self.subject.exchange.is_none());
                     self.unsent = next.and_then(|next| self.bytes(next)?.ok());
                     self.connect(step, connect, script.sends_or_ends_after(index)).await?;
@@ -165,19 +166,19 @@ impl Run<'_> {
         }
     }
 
-    /// Returns the response buffer, which is in the exchange if the script has expressions.
+    /// Returns the buffer that holds the server's response.
     fn received(&self) -> &Buffer {
         let peeked = self.subject.exchange.as_ref().and_then(|exchange| exchange.peeked.as_ref());
         peeked.map_or(&self.input, |peeked| &peeked.response)
     }
 
-    /// Returns whether the server is not down, which `disable-on-404` requires.
+    /// Returns true unless the server is down. `disable-on-404` does not apply to a server that is down.
     fn was_up(&self) -> bool {
         self.subject.server.state() != Operational::Stopped
     }
 
-    /// Opens the check's connection. `quiet` means that the next step sends data or the script ends, so the
-    /// final ACK of the TCP handshake can be delayed.
+    /// Opens the check's connection. `quiet` delays the final ACK of the TCP handshake, to save a packet. It
+    /// is set if the check sends data or ends right after connecting.
     async fn connect(&mut self, step: &Step, connect: &Connect, quiet: bool) -> Result<(), Report> {
         self.close();
         input(&mut self.input, &mut self.subject.exchange).clear();
@@ -225,7 +226,8 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Returns whether to use HTTP/2 according to the `connect` step, or else the `server` line.
+    /// Returns whether the check is configured to use HTTP/2, or `None` if that is unspecified. The `connect`
+    /// step's setting overrides the `server` line's.
     fn protocol(&self, connect: &Connect) -> Option<bool> {
         let inherits = self.script.http && (connect.implicit || connect.default) && self.subject.health;
         connect.h2.or(self.subject.server.way.speech.checks.filter(|_| inherits))
@@ -381,7 +383,8 @@ impl Run<'_> {
             Ok(0) => self.ended = true,
             Ok(_) => {}
             Err(Fail::Timeout) => return Err(self.script.timed_out(step, Some(expect))),
-            // A reset after some response data counts as a normal close.
+            // A read error fails the check only if no data has arrived. Otherwise it counts as a normal
+            // close.
             Err(Fail::Io(error)) if input.is_empty() => return Err(self.script.io_failed(step, &error)),
             Err(Fail::Io(_)) => self.ended = true,
         }
@@ -403,8 +406,8 @@ impl Run<'_> {
     }
 }
 
-/// Returns the buffer that holds the response. If expressions in the script need to read the response, this
-/// is the buffer in `exchange`; otherwise it is `own`.
+/// Returns the buffer for the server's response. This is normally `own`. A check with sample expressions uses
+/// the buffer in `exchange`, where the expressions can read it.
 fn input<'a>(own: &'a mut Buffer, exchange: &'a mut Option<Box<Exchange>>) -> &'a mut Buffer {
     let peeked = exchange.as_mut().and_then(|exchange| exchange.peeked.as_mut());
     peeked.map_or(own, |peeked| &mut peeked.response)

@@ -31,7 +31,8 @@ impl ProbePolicy for BackToBackPolicy {
     }
 }
 
-/// Runs `checks` back-to-back checks on one server whose counter starts at `health`.
+/// Runs `checks` health checks back to back on one server. `health` is the initial value of its `rise`/`fall`
+/// counter.
 fn run_back_to_back(port: u16, health: u32, checks: usize) -> (Arc<Server>, Vec<(bool, u32)>) {
     let text = format!("backend b\n server s 127.0.0.1:{port} check inter 1h rise 2 fall 3\n");
     let plan = Arc::new(plan(&text, None).unwrap());
@@ -40,7 +41,7 @@ fn run_back_to_back(port: u16, health: u32, checks: usize) -> (Arc<Server>, Vec<
     (server, run_checks(&plan, checks))
 }
 
-/// Runs `checks` checks on a plan's servers and returns the recorded results.
+/// Runs `checks` health checks on the servers configured in `plan` and returns the results.
 fn run_checks(plan: &Arc<Plan>, checks: usize) -> Vec<(bool, u32)> {
     let policy = Arc::new(BackToBackPolicy {
         checks: AtomicUsize::new(checks),

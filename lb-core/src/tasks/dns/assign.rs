@@ -7,8 +7,13 @@ use std::collections::VecDeque;
 use std::net::IpAddr;
 use std::time::Instant;
 
-/// Chooses an address for a server. Prefers, in order: an address in a preferred network, one
-/// unused by other servers of the backend, and the current address. Ties go to the first candidate.
+/// Chooses an address for a server. The criteria, most important first, are:
+///
+/// 1. The address is in a `resolve-net` network.
+/// 2. No other server of the backend uses it.
+/// 3. The server already has it.
+///
+/// Ties go to the first candidate.
 pub(super) fn address(
     candidates: impl Iterator<Item = IpAddr>,
     current: Option<IpAddr>,
@@ -62,7 +67,7 @@ fn contains(network: IpAddr, bits: u8, ip: IpAddr) -> bool {
 pub(super) enum Assignment {
     /// The server's record has disappeared.
     Leave(usize),
-    /// The server takes an unassigned record.
+    /// The server is given an SRV record that no other server has.
     Take(usize, Service),
     /// The server keeps its record, whose weight may have changed.
     Stay(usize, Service),
@@ -75,11 +80,11 @@ pub(super) struct SrvSlot {
     pub(super) free_since: Option<Instant>,
 }
 
-/// Assigns sorted SRV records to servers. A server keeps its record while that record exists. Each new
-/// record goes to the server that has been without one the longest, and surplus records stay unassigned.
+/// Assigns sorted SRV records to servers. A server keeps its record while that record exists. A new record
+/// goes to the server that has been free the longest. Surplus records stay unassigned.
 ///
-/// New and vanished records are processed in one pass, ordered by the hash of their target. A server whose
-/// record has vanished only becomes available when the pass reaches that record.
+/// Added and removed records are processed together, ordered by the hash of their target. A server becomes
+/// free only when the removal of its record is processed.
 pub(super) fn services(servers: &[SrvSlot], records: &[Service]) -> Vec<Assignment> {
     let mut moves = Vec::new();
     let mut free: Vec<usize> = Vec::new();
@@ -205,8 +210,8 @@ mod tests {
     }
 
     proptest! {
-        /// After every update, as many servers as possible have a record, no two share one, and
-        /// surviving records do not move.
+        /// After every update, as many servers as possible have an SRV record, and no two share one. A record
+        /// that still exists stays with the same server.
         #[test]
         fn srv_assignment_is_complete_unique_and_stable(rounds in proptest::collection::vec(proptest::collection::btree_set(1..9u16, 0..9), 1..9), count in 1..6usize) {
             let mut servers = vec![SrvSlot::default(); count];

@@ -66,8 +66,8 @@ impl RecordCache {
     }
 }
 
-/// Returns a record's sort key: the hash of its address or target in wire format, seeded with its
-/// type.
+/// Returns a record's sort key. This is a hash of its IP address or SRV target, in wire format. The record
+/// type is the hash seed.
 fn sort_key(record: &Record) -> u32 {
     match record {
         Record::Address(IpAddr::V4(ip)) => xxh32(&ip.octets(), Question::A as u32),
@@ -130,9 +130,8 @@ mod tests {
             ips.filter_map(|ip| ip.to_string().rsplit('.').next()?.parse().ok()).collect()
         };
         assert_eq!(given(&mut cache, 14), [6, 2, 12, 7, 1, 3, 5, 11, 4, 8, 10, 9, 6, 2]);
-        // Each case starts with addresses 1, 2 and 3 in the cache. Its fields are the number of lookups
-        // made before a new DNS response arrives, the addresses in that response, and the expected results
-        // of the next three lookups.
+        // The cache starts with addresses 1, 2 and 3. Each case makes `before` lookups, receives a DNS
+        // response with the addresses `others`, then expects the next three lookups to return `after`.
         for (before, others, after) in [
             (2, &[1, 2, 3, 4, 5][..], [3, 5, 4]),
             (2, &[1, 2, 5], [2, 1, 5]),

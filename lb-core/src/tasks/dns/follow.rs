@@ -81,8 +81,8 @@ pub(super) fn assign_addresses(
     for index in 0..followers.len() {
         let Some(one) = followers.get(index) else { break };
         let now = one.server.address().ip();
-        // An address set through the runtime API overrides the server's DNS-assigned address. Keep the
-        // override for as long as DNS still returns the DNS-assigned address.
+        // Leave the server alone while DNS still returns the address that it last assigned. This preserves an
+        // address that an operator has since set through the runtime API.
         if now.is_some() && one.held.is_some_and(|assigned| kept.addresses().any(|ip| ip == assigned)) {
             continue;
         }
@@ -113,10 +113,11 @@ pub(super) enum TargetChange {
     End(Arc<Server>, String),
 }
 
-/// Source name logged for addresses from an SRV response's additional section.
+/// How the log describes the origin of an address taken from an SRV response's additional section.
 const ADDITIONAL_RECORD_SOURCE: &str = "DNS additional record";
 
-/// Assigns the address included with an SRV record, or else starts resolving its target.
+/// Gives a server the address of its SRV target, if the SRV response included one. Otherwise, requests a
+/// separate DNS lookup of the target. `known` is true if the server already had this SRV record.
 fn locate(follower: &mut ResolvedServer, service: &Service, known: bool) -> Option<TargetChange> {
     let server = Arc::clone(&follower.server);
     let from_additional =
@@ -225,8 +226,8 @@ mod tests {
         assign_addresses(followers, kept, "d")
     }
 
-    /// As in HAProxy 3.2, an address set through the runtime API overrides the server's DNS-assigned
-    /// address until DNS stops returning that DNS-assigned address.
+    /// As in HAProxy 3.2, an address set through the runtime API lasts until the server's previous address
+    /// disappears from DNS.
     #[test]
     fn manual_address_is_kept_until_dns_changes() {
         let text = "backend b\n server s a.test:80 resolvers dns init-addr none\nresolvers dns\n nameserver d 127.0.0.1:53\n";

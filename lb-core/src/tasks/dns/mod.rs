@@ -4,10 +4,11 @@
 //! [`assign`] assigns records to servers. These three use no sockets or clocks. [`follow`] applies the
 //! results to servers.
 //!
-//! hickory-proto encodes and decodes the messages. hickory-resolver is not used, because its cache
-//! and retries would hide the timers and counters that HAProxy exposes to operators. Against
-//! spoofing, each name server has a connected socket, query IDs are unpredictable, and a response
-//! must repeat the question.
+//! hickory-proto encodes and decodes the messages. hickory-resolver is not used, because lb must control
+//! caching and retries itself to provide HAProxy's timers and counters.
+//!
+//! Three measures resist spoofing: each name server has a connected socket, query IDs are unpredictable, and
+//! a response must repeat the question.
 
 mod assign;
 mod cache;
@@ -44,8 +45,8 @@ const MAX_NAMES: usize = 65_536;
 /// Maximum number of received datagrams waiting to be processed.
 const MAX_QUEUED_RESPONSES: usize = 4096;
 
-/// Returns the task that runs a `resolvers` section, on the first call only. The task ends when the section is
-/// dropped.
+/// Returns the task that runs a `resolvers` section. Later calls for the same section return `None`. The task
+/// ends when the section is dropped.
 pub(crate) fn task(section: &Resolvers) -> Option<impl Future<Output = ()> + 'static> {
     let incoming = section.incoming.lock().unwrap_or_else(PoisonError::into_inner).take()?;
     let (config, nameservers) = (Arc::clone(&section.config), Arc::clone(&section.nameservers));
@@ -93,7 +94,7 @@ struct TrackedName {
     found: bool,
     followers: Vec<ResolvedServer>,
     waiting: Vec<oneshot::Sender<IpAddr>>,
-    /// Outbound HTTP requests waiting for the full address list.
+    /// Lookups by lb's own HTTP client that are waiting for all addresses of this name.
     clients: Vec<oneshot::Sender<Vec<IpAddr>>>,
     due: Instant,
 }
@@ -247,8 +248,8 @@ impl Task {
         let is_definite = matches!(reply, Reply::Nx | Reply::Empty);
         let step = name.resolution.on_response(reply, now);
         if is_definite && step == Step::Wait && name.resolution.pending_query().is_none() {
-            // The name has no records, so fail the waiting lookups of lb's HTTP client now. The client can
-            // then try its next search domain without waiting for the retries.
+            // The name has no records. If lb's HTTP client is waiting for it, fail that lookup now, so that
+            // the client can try its next search domain without waiting for DNS retries.
             name.clients.clear();
         }
         self.step(key, step, now, Some(index));

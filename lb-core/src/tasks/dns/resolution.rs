@@ -33,7 +33,7 @@ impl From<Lookup> for QueryKind {
 }
 
 impl QueryKind {
-    /// Returns the first query type and its fallback.
+    /// Returns the record type to query first and the one to fall back to, such as A and then AAAA.
     fn questions(self, families: Families) -> (Question, Option<Question>) {
         match self {
             Self::Ipv4First | Self::Ipv6First if families == Families::Ipv4 => (Question::A, None),
@@ -119,7 +119,7 @@ impl Resolution {
         Self { families: Families::Both, wanted, timing, state: State::Idle { until: now } }
     }
 
-    /// Restricts queries to `families`.
+    /// Restricts queries to the given address families (IPv4, IPv6 or both).
     pub(super) fn accepting(self, families: Families) -> Self {
         Self { families, ..self }
     }
@@ -162,8 +162,8 @@ impl Resolution {
                 self.start_query(self.wanted.questions(self.families).0, self.timing.tries.max(1), now)
             }
             State::PendingQuery(asking) if asking.left > 1 => {
-                // After a timeout, repeat the same query: a name server that did not respond would not
-                // respond to a query for the other address family either.
+                // If a name server timed out, repeat the same query. Switching between A and AAAA would not
+                // help with a server that does not respond.
                 let first = self.wanted.questions(self.families).0;
                 let question = if asking.outstanding == 0 { first } else { asking.question };
                 self.start_query(question, asking.left - 1, now)
@@ -348,8 +348,8 @@ mod tests {
                     }
                     Step::Found(_) | Step::Failed(_) => {
                         prop_assert!(asked > 0);
-                        // The bound is doubled because the query for each address family (A and AAAA) may
-                        // restart the retry timer.
+                        // Each try can take two retry intervals: one for the A query and one for the AAAA
+                        // query.
                         prop_assert!(now - began <= 2 * TIMING.tries * TIMING.retry);
                         asked = 0;
                         prop_assert_eq!(machine.due(), now + TIMING.interval);

@@ -42,9 +42,10 @@ pub(super) async fn listen(
     }
 }
 
-/// Sends a datagram, retrying once because the first error may be left over from an earlier send. Bypasses
-/// tokio, which treats a new socket as unwritable until it has been polled, so the first query would not be
-/// sent until it timed out and was retried.
+/// Sends a datagram. Retries once, because the socket may report an error left over from an earlier send.
+///
+/// Writes to the socket directly. Tokio's `try_send` fails on a socket that has not been polled yet, which
+/// would lose the first query.
 pub(super) fn send(socket: &UdpSocket, bytes: &[u8]) -> bool {
     let socket = SockRef::from(socket);
     socket.send(bytes).is_ok() || socket.send(bytes).is_ok()

@@ -24,10 +24,11 @@ const MIN_BATCH_INTERVAL: Duration = Duration::from_millis(2);
 const RECONNECT_DELAY: Duration = Duration::from_secs(5);
 /// Maximum duration of a handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Time to wait for a peer to resync from before this process considers itself up to date.
+/// How long to wait for a peer that can provide a resync. After that, this process considers its stick tables
+/// up to date.
 const RESYNC_TIMEOUT: Duration = Duration::from_secs(5);
-/// If a peer connects to this process within this time after this process connected to it, the two
-/// connections count as simultaneous, and the peer names decide which one is kept.
+/// If two peers connect to each other within this interval, the connections count as simultaneous. The one
+/// opened by the peer whose name sorts first is kept.
 const SIMULTANEOUS_OPEN_WINDOW: Duration = Duration::from_secs(2);
 /// Time for which a stopping process tries to send its stick tables to the process that replaces it.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -54,7 +55,8 @@ impl UpdateLog {
         Self { table: Arc::clone(table), last: 0, entries: BTreeMap::new(), update_ids: HashMap::new() }
     }
 
-    /// Moves the table's pending changes into the log. Returns whether there were any.
+    /// Assigns an update ID to each changed stick table entry and adds it to the update log. Returns whether
+    /// any entry had changed.
     fn collect_changes(&mut self) -> bool {
         let changes = self.table.changes();
         let any = !changes.is_empty();
@@ -164,8 +166,8 @@ impl SectionState {
         }
     }
 
-    /// Returns whether to request a resync from `peer`: it has not already answered with a partial resync,
-    /// and its shard has not been resynced yet.
+    /// Returns whether `peer` is worth a resync request. It is not if it has already sent a partial resync,
+    /// or if its shard is already resynced.
     fn can_resync_from(&self, peer: usize) -> bool {
         !self.partial.borrow().contains(&peer)
             && self.peer(peer).is_some_and(|peer| !self.resynced.borrow().contains(&peer.shard))
@@ -199,7 +201,7 @@ impl SectionState {
         }
     }
 
-    /// Returns whether the resync has finished, or timed out with no peer available.
+    /// Returns true once the resync has finished, or the wait for a peer to provide it has timed out.
     fn is_up_to_date(&self) -> bool {
         match self.resync.get() {
             Resync::Done => true,
@@ -251,7 +253,8 @@ impl SectionState {
                         self.dialled_at.borrow_mut().insert(index, Instant::now());
                         self.run_session(index, io, &rest).await;
                     }
-                    // A random delay keeps two peers from connecting simultaneously again.
+                    // Wait a random time, so that the two peers do not reconnect to each other at the same
+                    // moment.
                     tokio::time::sleep(Duration::from_millis(50 + fastrand::u64(..2000))).await;
                 }
                 Err(reason) => {
@@ -282,7 +285,7 @@ impl SectionState {
     }
 }
 
-/// Runs a `peers` section until it is removed from the plan.
+/// Runs a `peers` section until a reload removes it.
 async fn serve(section: Arc<Section>) {
     let incoming = section.incoming.lock().unwrap_or_else(PoisonError::into_inner).take();
     let Some(mut incoming) = incoming else { return };
@@ -320,8 +323,8 @@ async fn serve(section: Arc<Section>) {
     }
 }
 
-/// Pushes the table contents to the successor process, which listens on this process's former peer
-/// address. Returns early if the connection fails, because there is then no successor.
+/// Sends the stick tables to the new process, which has taken over this process's peer address. Gives up if
+/// it cannot connect, because that means there is no new process.
 pub(crate) async fn push_to_successor(section: Arc<Section>) {
     let Some(index) = section.peers.iter().position(|peer| peer.name == section.local) else { return };
     let hub = SectionState::new(Arc::clone(&section));
@@ -339,15 +342,15 @@ pub(crate) async fn push_to_successor(section: Arc<Section>) {
                 }
             }
             Ok(Err(handshake::HandshakeError::Connection(_))) => return,
-            // Retry after a failed handshake or a timeout: while closing its listener, this process may
-            // have accepted the connection that was meant for its successor.
+            // Retry after a failed handshake or a timeout. This process may have connected to itself, because
+            // its own listener on the same address was still closing.
             Ok(Err(_)) | Err(_) => {}
         }
         tokio::time::sleep(HANDOVER_RETRY_DELAY).await;
     }
 }
 
-/// Tasks that run the `peers` sections of a plan.
+/// The running tasks, one per `peers` section.
 #[derive(Default)]
 pub(crate) struct Sections(Vec<(Arc<Section>, JoinHandle<()>)>);
 

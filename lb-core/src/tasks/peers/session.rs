@@ -86,7 +86,7 @@ pub(super) struct Session<'h> {
     sent: usize,
     /// Control messages waiting to be sent.
     control: Vec<u8>,
-    /// Index of the table whose definition was sent last, to which the peer applies subsequent updates.
+    /// Index of the last table announced to the peer. The peer applies the updates that follow to this table.
     defined: Option<usize>,
     /// ID of the last update sent, per table.
     last_sent: Vec<u64>,
@@ -127,7 +127,8 @@ impl<'h> Session<'h> {
         }
     }
 
-    /// Makes the session end once the peer has confirmed a full resync.
+    /// Makes this a session that only sends a full copy of the stick tables. It ends when the peer confirms
+    /// receipt.
     pub(super) fn teaching(mut self) -> Self {
         self.resync_only = true;
         self
@@ -202,9 +203,8 @@ impl<'h> Session<'h> {
         {
             self.hub.resync.set(Resync::From(self.peer));
         } else if self.resync_requested || !self.hub.is_local(self.peer) {
-            // Do not request a resync (a full copy of the tables) that is not needed from this peer. The
-            // local peer, which is the old process during a reload, is always sent one request, because it
-            // has entries that no other peer received.
+            // No resync is needed from this peer. The exception is the old process during a reload (the local
+            // peer). It always gets one request, because it has entries that no other peer received.
             return;
         }
         self.resync_requested = true;
