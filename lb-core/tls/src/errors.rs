@@ -1,7 +1,7 @@
 //! Names and OpenSSL numbers of X.509 verification errors (`x509_v_err_str`, `crt-ignore-err`,
 //! `ca-ignore-err`).
 
-/// Error names without the `X509_V_ERR_` prefix, starting at number 1.
+/// X.509 verification error names without the `X509_V_ERR_` prefix, in numeric order. The first is error 1.
 const NAMES: &[&str] = &[
     "UNSPECIFIED",
     "UNABLE_TO_GET_ISSUER_CERT",

@@ -127,7 +127,7 @@ impl fmt::Display for Failure {
 pub struct LibraryError {
     /// The library's numeric error code.
     pub code: u64,
-    /// The code and reason, formatted as OpenSSL does.
+    /// The error in OpenSSL's text format: `error:CODE:LIBRARY::REASON`.
     pub text: String,
 }
 

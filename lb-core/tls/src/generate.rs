@@ -138,11 +138,11 @@ impl Default for Cache {
     }
 }
 
-/// Generates certificates for one version of a `bind` line's configuration.
+/// Generates certificates for one `bind` line. It is replaced whenever the line's certificates change.
 pub(crate) struct CertificateGenerator {
     signer: Arc<Signer>,
     cache: Arc<Cache>,
-    /// This generator's id in cache keys.
+    /// Unique ID of this generator, which separates its entries from others in the shared cache.
     number: u64,
     /// The default certificate, whose key and settings all generated certificates share.
     template: Arc<CertificateChoice>,
@@ -154,9 +154,8 @@ impl CertificateGenerator {
         Self { signer: Arc::clone(signer), cache: Arc::clone(cache), number, template }
     }
 
-    /// Returns a generator with the same CA and cache, whose template is the result of calling `with` on
-    /// the current template. The template is the default certificate, from which generated certificates
-    /// take their key and settings.
+    /// Returns a copy of this generator with a new template, computed by `with` from the current one. The
+    /// template is the certificate whose key and settings the generated certificates reuse.
     pub(crate) fn with_template(
         &self,
         with: impl Fn(&Arc<CertificateChoice>) -> Arc<CertificateChoice>,

@@ -88,8 +88,8 @@ pub fn library() -> &'static str {
     openssl::version::version()
 }
 
-/// Returns the TLS library's name and the OpenSSL API version it implements, for configuration
-/// conditions.
+/// Returns the TLS library's name and the OpenSSL API version that it implements. `.if` conditions in the
+/// configuration can test both.
 pub fn interface() -> (&'static str, &'static str) {
     let (name, version) = library().split_once(' ').unwrap_or_default();
     (name, library::INTERFACE.or(version.split(' ').next()).unwrap_or_default())

@@ -20,7 +20,7 @@ pub(crate) struct CrtListEntry {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct CrtList {
     pub(crate) is_directory: bool,
-    /// Highest line number assigned so far.
+    /// Highest line number used so far. Entries added at run time are numbered after it.
     pub(crate) lines: usize,
     pub(crate) items: Vec<CrtListEntry>,
 }
@@ -51,8 +51,8 @@ const OPTIONS: [(&str, bool); 22] = [
     ("jwt", true),
 ];
 
-/// crt-list options that concern a certificate's files rather than its TLS sessions. Of these, `show ssl
-/// crt-list` displays only `ocsp-update`.
+/// crt-list options that concern a certificate's files rather than its TLS settings. `show ssl crt-list`
+/// hides them, except for `ocsp-update`.
 const FILE_OPTIONS: [&str; 7] = ["ca-verify-file", "key", "ocsp", "issuer", "sctl", "ocsp-update", "jwt"];
 
 impl CrtListEntry {
@@ -66,8 +66,9 @@ impl CrtListEntry {
             return Ok(None);
         }
         let (file, rest) = text.split_at(text.find([' ', '\t', '[']).unwrap_or(text.len()));
-        // Like HAProxy, accept a crt-list line's bracketed options even after an SNI filter. If `[verify
-        // required]` were parsed as further filters, client certificates would silently go unverified.
+        // Like HAProxy, accept `[options]` even after an SNI filter, as in
+        // `site.pem example.com [verify required]`. Treating those words as more filters would silently
+        // disable client verification.
         let (before, (inside, after)) = match rest.split_once('[') {
             None => (rest, ("", "")),
             Some((before, rest)) => {

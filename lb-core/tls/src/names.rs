@@ -36,8 +36,8 @@ impl<T: Copy + Eq + Hash> SniIndex<T> {
         }
     }
 
-    /// Returns the certificates for a server name: exact matches first, then wildcard matches. The wildcard
-    /// matches are a fallback for clients that support none of the exactly matching certificates.
+    /// Returns the certificates for a server name: exact matches first, then wildcard matches. Wildcard
+    /// matches are always included, in case the client does not support the key type of any exact match.
     pub(crate) fn find(&self, name: &str) -> Vec<T> {
         let name = name.to_ascii_lowercase();
         let whole = self.exact.get(&name).map_or(&[][..], Vec::as_slice);

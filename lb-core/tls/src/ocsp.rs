@@ -65,7 +65,8 @@ pub fn text(response: &[u8]) -> Option<String> {
 
 /// Splits a DER certificate id into the issuer name hash, issuer key hash and serial number.
 pub(crate) fn parts(id: &[u8]) -> Option<(&[u8], &[u8], &[u8])> {
-    // The id is a SEQUENCE of the hash algorithm followed by the three values.
+    // The id is a DER SEQUENCE: hash algorithm, issuer name hash, issuer key hash, serial number. Skip the
+    // algorithm.
     let (_, rest) = value(value(id)?.0)?;
     let (name, rest) = value(rest)?;
     let (key, rest) = value(rest)?;

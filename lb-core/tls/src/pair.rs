@@ -103,7 +103,8 @@ impl CertificateDraft {
         })
     }
 
-    /// Adds the content of a companion file. Returns `false` if it is invalid for `part`.
+    /// Adds a file that accompanies the certificate, such as its key or OCSP response. `part` is the kind of
+    /// file. Returns `false` if the content is invalid.
     pub(crate) fn add_companion(&mut self, part: CompanionFile, content: &[u8]) -> bool {
         match part {
             CompanionFile::Key => match key(content) {
@@ -148,7 +149,8 @@ impl CertificateDraft {
         Ok(String::from_utf8_lossy(&text).into_owned())
     }
 
-    /// Returns the extensions and contents of the issuer, OCSP and SCTL companion files.
+    /// Returns the certificate's `.issuer`, `.ocsp` and `.sctl` files, each as its file extension and
+    /// content.
     pub(crate) fn companion_files(&self) -> Vec<(String, Vec<u8>)> {
         let issuer = self.issuer.as_ref().and_then(|issuer| issuer.to_pem().ok());
         let parts = [("issuer", issuer), ("ocsp", self.ocsp.clone()), ("sctl", self.sctl.clone())];
@@ -159,8 +161,8 @@ impl CertificateDraft {
     pub(crate) fn find_issuer(&self) -> Option<&X509> {
         let certificate = self.certificate.as_ref()?;
         let has_signed = |authority: &&X509| authority.issued(certificate) == X509VerifyResult::OK;
-        // A certificate from the `.issuer` file is not verified here. If it is the wrong issuer, the OCSP
-        // response does not match and is rejected later.
+        // Fall back to the `.issuer` file without checking it. A wrong issuer is detected later, because the
+        // OCSP response will not match it.
         self.chain.iter().find(has_signed).or(self.issuer.as_ref())
     }
 

@@ -10,8 +10,8 @@ pub(crate) const TO_CLIENTS: &[&str] = &["h2", "http/1.1"];
 pub(crate) const TO_SERVERS: &[&str] = &["h2", "http/1.1"];
 
 impl Protocols {
-    /// Parses a comma-separated list of ALPN protocol names. If `speaks_http` is set, keeps only the HTTP
-    /// versions that lb supports towards servers.
+    /// Parses a comma-separated list of ALPN protocol names. If `speaks_http` is set, drops every name that
+    /// is not an HTTP version that lb can use with a backend server.
     ///
     /// # Errors
     /// Fails if a name is empty or longer than 255 bytes.
@@ -29,8 +29,8 @@ impl Protocols {
         Ok(read)
     }
 
-    /// Removes the ALPN protocols that are not in `spoken`. If a peer selected one of them, lb could not
-    /// communicate with it.
+    /// Keeps only the ALPN protocols listed in `spoken`, so that a peer cannot select one that lb does not
+    /// support.
     pub(crate) fn retain_supported(&mut self, spoken: &[&str]) {
         let is_spoken = |name: &&[u8]| spoken.iter().any(|one| one.as_bytes() == *name);
         let kept = self.names().filter(is_spoken).flat_map(|name| [&[name.len() as u8], name].concat());

@@ -1,7 +1,7 @@
-//! The ACME order that produced a certificate, stored as a comment in its PEM text.
+//! Records how a certificate was ordered through ACME, in a comment line of its PEM file.
 //!
-//! The comment is written to disk and replicated with the certificate, so that after a restart any
-//! node can determine whether the certificate still matches the configuration.
+//! The comment is saved and replicated with the certificate. After a restart, any node can use it to check
+//! that the certificate still matches the ACME configuration.
 
 const PREFIX: &str = "# acme: ";
 

@@ -15,8 +15,7 @@ pub struct SessionInfo {
     pub version: &'static str,
     /// Name of the cipher suite; `(NONE)` if none was negotiated.
     pub cipher: &'static str,
-    /// The cipher's key size in bits, as (bits that the algorithm processes, bits that are actually
-    /// secret).
+    /// The cipher's nominal key size and its effective strength, both in bits.
     pub bits: (i32, i32),
     /// The SNI sent by the client.
     pub server_name: Option<String>,
@@ -35,7 +34,8 @@ pub struct SessionInfo {
     pub verify_errors: VerifyErrors,
     /// The peer's certificate.
     pub peer: Option<X509>,
-    /// The peer's certificate chain. It starts with the leaf only if the peer is a server.
+    /// The peer's certificate chain. A server's chain starts with its own certificate; a client's chain omits
+    /// it.
     pub chain: Vec<X509>,
     /// The root CA of the peer's verified chain.
     pub root: Option<X509>,
@@ -86,7 +86,7 @@ impl SessionInfo {
     }
 }
 
-/// Groups that the library does not name, or names differently from the TLS registry.
+/// Standard names of the key exchange groups for which the TLS library has no name or a non-standard one.
 const GROUPS: &[(i64, &str)] = &[
     (Nid::X9_62_PRIME256V1.as_raw() as i64, "SECP256R1"),
     (UNNAMED | 0x11EB, "SECP256R1MLKEM768"),
@@ -94,5 +94,6 @@ const GROUPS: &[(i64, &str)] = &[
     (UNNAMED | 0x11ED, "SECP384R1MLKEM1024"),
 ];
 
-/// Marker bit for a group that has no NID and is identified by its TLS id.
+/// Flag that OpenSSL adds to the TLS ID of a key exchange group for which it has no identifier (NID) of its
+/// own.
 const UNNAMED: i64 = 0x100_0000;

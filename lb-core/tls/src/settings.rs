@@ -178,7 +178,8 @@ pub struct Defaults {
     pub(crate) dh_bits: Option<u32>,
     /// `ssl-load-extra-files`: the companion files to load; `None` loads all.
     extra: Option<Vec<String>>,
-    /// `ssl-load-extra-del-ext`: the companion files of `NAME.crt` are `NAME.key` and so on.
+    /// `ssl-load-extra-del-ext`: drop `.crt` when looking for a certificate's related files. For example, the
+    /// key of `site.crt` is `site.key` instead of `site.crt.key`.
     pub(crate) deletes_extension: bool,
     /// `issuers-chain-path`: directory of the intermediate certificate chains used to complete certificates
     /// that lack one.
@@ -191,13 +192,14 @@ pub struct Defaults {
     pub(crate) disables_ocsp_update: bool,
     /// `ocsp-update.mindelay` and `maxdelay`, in seconds.
     pub(crate) ocsp_delays: (i64, i64),
-    /// `tune.ssl.capture-buffer-size`: bytes captured from each ClientHello list.
+    /// `tune.ssl.capture-buffer-size`: maximum number of bytes captured from each list in a ClientHello, such
+    /// as the cipher list.
     pub(crate) capture: usize,
     /// `tune.ssl.ssl-ctx-cache-size`: number of generated certificates to cache.
     pub(crate) generated_cache_size: usize,
-    /// Earlier values of the `bind` and `server` TLS defaults, keyed by the location of the configuration
-    /// line that uses them. An `ssl-default-*` directive affects only later lines, so the lines before it
-    /// need the defaults that were in force at that point.
+    /// TLS defaults for the `bind` and `server` lines that appear before an `ssl-default-*` directive, keyed
+    /// by line location. Such a directive affects only later lines, so these lines cannot use the final
+    /// defaults.
     earlier: HashMap<Place, Arc<(Settings, Settings)>>,
 }
 
@@ -216,8 +218,8 @@ impl Defaults {
             (word.class == Class::Keyword && (is_line || word.name.starts_with(POSITIONAL)))
                 || (word.class == Class::Server && word.name == "ssl")
         };
-        // As in HAProxy, a server uses the `ssl-default-*` settings in force at the line on which its `ssl`
-        // keyword appears, which may be a `default-server` line.
+        // `ssl-default-*` directives affect only later lines. For a server, the line that counts is the one
+        // with the `ssl` keyword, as in HAProxy. That may be a `default-server` line.
         let (mut seen, mut current, mut inherited, mut keyword) = (0, None, None, "");
         for used in config.uses.of(is_relevant).take_while(|_| total > 0) {
             let name = used.word.name;
@@ -256,7 +258,8 @@ impl Defaults {
         self.earlier.get(place).map_or(&self.server, |earlier| &earlier.1)
     }
 
-    /// Applies all global TLS lines, but only the first `positional` of the `ssl-default-*` ones.
+    /// Builds the defaults from the TLS directives of the `global` section. Only the first `positional`
+    /// `ssl-default-*` directives are applied; all other directives always are.
     fn after(lines: &[(String, Vec<String>)], mut positional: usize) -> Self {
         let mut all = Self {
             ocsp_delays: (300, 3600),
@@ -342,7 +345,7 @@ impl Defaults {
     }
 }
 
-/// Joins `path` to `base`, unless it is absolute or an `@` reference.
+/// Joins `path` to `base`. An absolute path, or a name such as `@store/alias`, is returned unchanged.
 pub(crate) fn join_base(base: Option<&str>, path: &str) -> String {
     match base {
         Some(base) if !path.starts_with(['/', '@']) => format!("{base}/{path}"),

@@ -176,7 +176,7 @@ pub(crate) fn randoms(session: &SslRef) -> [Vec<u8>; 2] {
     })
 }
 
-/// Returns a certificate's zero-based version.
+/// Returns a certificate's X.509 version field, which counts from zero: 2 means v3.
 pub(crate) fn certificate_version(certificate: &X509Ref) -> i32 {
     // SAFETY: the certificate is borrowed, and the call only reads a small number from it.
     unsafe { openssl_sys::X509_get_version(certificate.as_ptr()) as i32 }

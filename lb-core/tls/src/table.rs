@@ -29,11 +29,12 @@ pub(crate) struct ServedCertificate {
     pub(crate) name: Arc<str>,
     pub(crate) pair: Arc<CertifiedKey>,
     pub(crate) settings: Arc<Settings>,
-    /// SNI filters, which replace the names in the certificate.
+    /// SNI filters from the crt-list entry. If there are any, they are matched instead of the certificate's
+    /// own names.
     pub(crate) names: Vec<String>,
     /// Whether this certificate is served when no name matches.
     pub(crate) is_default: bool,
-    /// Whether this is the line's first certificate, which makes it an implicit default.
+    /// Whether this is the first certificate on the `bind` line. The first is always a default certificate.
     pub(crate) is_first: bool,
     /// Line number of the crt-list entry, if it comes from one.
     pub(crate) line: Option<usize>,
@@ -54,16 +55,17 @@ pub(crate) struct CertificateTable {
     default: Option<Arc<CertificateChoice>>,
     /// Generates certificates for SNI names that have none (`generate-certificates`).
     generator: Option<CertificateGenerator>,
-    /// Whether any entry verifies client certificates.
+    /// Whether client certificates are verified for any certificate in this table.
     pub(crate) verifies: bool,
-    /// Whether any entry accepts early data.
+    /// Whether early data is accepted for any certificate in this table.
     pub(crate) accepts_early_data: bool,
     /// Digest of the settings that determine whether a client's handshake succeeds, such as client
     /// verification, TLS versions and ciphers. Renewing a certificate does not change it.
     pub(crate) admission: u64,
 }
 
-/// The certificates for one set of names, one per key type, with their session settings.
+/// The certificates that can be served for an SNI name, and their TLS settings. There is one certificate per
+/// key type, such as RSA or ECDSA.
 pub(crate) struct CertificateChoice {
     pairs: Vec<Arc<CertifiedKey>>,
     settings: Arc<Settings>,
@@ -88,9 +90,8 @@ impl CertificateTable {
     ) -> Result<Self, EndpointError> {
         let certificates = shown(line, files)?;
         let is_strict = line.settings.strict.unwrap_or_default();
-        // A `bind` line without certificates is valid only with `strict-sni`. Even then,
-        // `generate-certificates` needs one, because generated certificates reuse an existing certificate's
-        // key.
+        // A `bind` line needs a certificate unless it has `strict-sni`. With `generate-certificates` it
+        // always needs one, because generated certificates reuse its key.
         if certificates.is_empty() && (!is_strict || line.signer.is_some()) {
             return Err(EndpointError::BindLine("no SSL certificate specified for".into(), " (use 'crt')."));
         }
@@ -159,8 +160,9 @@ impl CertificateTable {
         })
     }
 
-    /// Returns a copy of the table with one certificate replaced, a fast path for renewals. Returns
-    /// `None` if its names or key type differ, which requires a full rebuild.
+    /// Fast path for certificate renewal: returns a copy of the table in which `pair` replaces the old
+    /// certificate. Returns `None` if the host names or the key type have changed. The caller must then
+    /// rebuild the table.
     ///
     /// # Errors
     /// Fails if the certificate is incompatible with the `bind` line.
@@ -225,8 +227,8 @@ fn admission(
     let distinct: BTreeSet<u64> = shown.iter().map(|one| policy(one)).collect();
     let mut hasher = DefaultHasher::new();
     (is_strict, &distinct).hash(&mut hasher);
-    // SNI names affect whether a handshake succeeds only under `strict-sni`, or if the certificates differ
-    // in their verification, version or cipher settings.
+    // Hash the SNI names only if they can decide whether a handshake succeeds. They can with `strict-sni`, or
+    // if the certificates have different verification, version or cipher settings.
     if is_strict || distinct.len() > 1 {
         shown.iter().for_each(|one| (policy(one), one.all_names(), one.is_default).hash(&mut hasher));
     }
@@ -259,8 +261,8 @@ fn validate_settings(
 }
 
 impl CertificateChoice {
-    /// Checks that the TLS library can serve these certificates' signed certificate timestamps (SCTs).
-    /// AWS-LC stores them per context, so it cannot if the context has several certificates.
+    /// Checks that the TLS library can serve the signed certificate timestamps (SCTs) of these certificates.
+    /// AWS-LC can serve SCTs only from a context that has a single certificate.
     fn validate(&self) -> Result<(), EndpointError> {
         let stamped = self.pairs.iter().find(|pair| pair.parts.sctl.is_some());
         match stamped.filter(|_| library::SHARES_TIMESTAMPS && self.pairs.len() > 1) {
@@ -295,7 +297,7 @@ impl CertificateChoice {
         }
     }
 
-    /// Switches a session to these certificates and their settings.
+    /// Makes a TLS connection use these certificates and their settings.
     pub(crate) fn apply_to(&self, session: &mut SslRef) -> Result<(), ErrorStack> {
         let context =
             self.context.get_or_init(|| self.build_context().ok()).as_ref().ok_or_else(ErrorStack::get)?;
@@ -318,8 +320,9 @@ impl CertificateChoice {
         add_certificates(&mut context, &self.pairs, &self.parameters)?;
         enable_stapling(&mut context, &self.pairs)?;
         capture::name(&mut context, &self.pairs)?;
-        // A resumed session is not verified again, so derive the session id context from the verification
-        // settings and certificates. A session then resumes only while those are unchanged.
+        // A resumed session skips client verification, so it must not survive a change of the verification
+        // settings or certificates. Hash both into the session ID context: the library resumes a session only
+        // if that value is unchanged.
         let mut identity = Sha256::new_with_prefix(self.trust.digest(&self.settings));
         for pair in &self.pairs {
             identity.update(pair.certificate.to_der()?);

@@ -1,4 +1,5 @@
-//! TLS session ticket keys, loaded from files or derived from seeds (manual 5.1 "tls-ticket-keys").
+//! TLS session ticket keys (manual 5.1 "tls-ticket-keys"). Keys are loaded from a file or derived from random
+//! secrets.
 
 use super::pair::unix_time;
 use super::store::decode;
@@ -40,10 +41,11 @@ struct Key {
     mac: Vec<u8>,
 }
 
-/// A set of ticket keys. The penultimate key encrypts; the last one decrypts tickets from processes
-/// that have already rotated.
+/// Three session ticket keys: previous, current and next. The current key encrypts new tickets, and all three
+/// decrypt. The next key is needed for tickets from processes that have already rotated their keys.
 pub(crate) struct TicketKeys {
-    /// Path of the key file as configured, or the `bind` line's identifier for derived keys.
+    /// Path of the key file as configured. Derived keys have no file, so this identifies their `bind` line
+    /// instead, as `PROXY/INDEX`.
     pub(crate) file: String,
     /// The keys, oldest first. The runtime API can replace them.
     keys: ArcSwap<[Key; KEY_COUNT]>,
@@ -75,8 +77,8 @@ impl TicketKeys {
         })
     }
 
-    /// Appends a key and drops the oldest; with `apply` unset, only validates. Returns `false` if
-    /// the key has the wrong size.
+    /// Adds a new ticket key and drops the oldest one. Returns `false` if the new key has the wrong size. If
+    /// `apply` is false, only checks the size.
     pub(crate) fn rotate(&self, bytes: &[u8], apply: bool) -> bool {
         let keys = self.keys.load();
         let [_, second, last] = &**keys;
@@ -113,14 +115,15 @@ impl TicketKeys {
 #[derive(Default)]
 #[doc(hidden)]
 pub struct DerivedKeys {
-    /// Key derivation seeds, shared by all cluster nodes once replicated.
+    /// Random secrets from which the ticket keys are derived. The cluster replicates them, so that all nodes
+    /// derive the same keys.
     seeds: Mutex<Option<Seeds>>,
     all: Mutex<Vec<Arc<TicketKeys>>>,
 }
 
 impl DerivedKeys {
-    /// Derives the ticket keys for one `bind` line. `name` identifies that line in the same way in all
-    /// processes.
+    /// Derives the session ticket keys for one `bind` line. `name` identifies the line and must be the same
+    /// in every process, so that all processes derive the same keys.
     pub(crate) fn keys(&self, name: String) -> Option<Arc<TicketKeys>> {
         let own = || Some([secret()?, secret()?, secret()?]);
         let seeds = self.seeds().or_else(own)?;
@@ -130,12 +133,12 @@ impl DerivedKeys {
         Some(keys)
     }
 
-    /// Returns the seeds shared with other nodes, if any.
+    /// Returns the cluster-wide secrets from which ticket keys are derived, if they have been set.
     pub fn seeds(&self) -> Option<Seeds> {
         *self.seeds.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Sets the seeds and derives all keys from them again.
+    /// Replaces the secrets from which ticket keys are derived, and recomputes the keys of every `bind` line.
     pub(crate) fn seed(&self, seeds: &Seeds) {
         *self.seeds.lock().unwrap_or_else(PoisonError::into_inner) = Some(*seeds);
         for line in self.all.lock().unwrap_or_else(PoisonError::into_inner).iter() {
@@ -144,10 +147,12 @@ impl DerivedKeys {
     }
 }
 
-/// Derives a `bind` line's keys with HMAC, so that they reveal nothing about another line's keys.
+/// Derives the ticket keys of one `bind` line from the secrets in `seeds`. The derivation uses HMAC, so one
+/// line's keys reveal nothing about another's.
 fn derived(line: &str, seeds: &Seeds) -> [Key; KEY_COUNT] {
     seeds.map(|seed| {
-        // Zero-padding to the block size is equivalent to HMAC's own key padding.
+        // `Mac::new` takes a 64-byte key, so pad the seed with zeros. HMAC pads short keys the same way, so
+        // the result is unchanged.
         let mut block = [0; 64];
         block[..seed.len()].copy_from_slice(&seed);
         let part = |number: u8| -> [u8; 32] {
@@ -190,11 +195,11 @@ pub(crate) fn attach_keys(session: &mut SslRef, keys: &Arc<TicketKeys>) -> Resul
 /// Session lifetime in seconds when `tune.ssl.lifetime` is unset: OpenSSL's default.
 const DEFAULT_LIFETIME: i64 = 7200;
 
-/// Limits how long the verification of a client's certificate stays valid.
+/// Deadline after which a client cannot resume its session and must present its certificate again.
 ///
-/// The TLS library gives every renewed ticket a full lifetime, so a client that keeps resuming would never
-/// be verified again. An expiry time is therefore fixed at the full handshake and passed from ticket to
-/// ticket in the last four bytes of the IV, which the ticket's MAC covers.
+/// The TLS library gives every renewed ticket a full lifetime. Without this deadline, a client that keeps
+/// resuming would never be verified again. The deadline is set at the full handshake and copied into each
+/// renewed ticket. It is stored in the last four bytes of the ticket's IV, which the MAC protects.
 struct Expiry {
     lifetime: i64,
     /// Expiry time of the session ticket that the client presented, in seconds since 1970.
@@ -225,8 +230,8 @@ impl Expiry {
             Some(_) if session.session_reused() => self.presented.load(Ordering::Relaxed),
             Some(certificate) => {
                 let now = unix_seconds();
-                // Cap the deadline at the client certificate's expiry, unless the certificate has already
-                // expired and was accepted through `crt-ignore-err`.
+                // Resumption must end when the client certificate expires. Skip this limit for a certificate
+                // that has already expired, which `crt-ignore-err` can allow.
                 let not_after = unix_time(certificate.not_after()).filter(|end| *end >= now);
                 let deadline = now.saturating_add(self.lifetime).min(not_after.unwrap_or(i64::MAX));
                 u32::try_from(deadline).unwrap_or(u32::MAX)
@@ -245,7 +250,7 @@ impl Expiry {
     }
 }
 
-/// Makes a session with a client certificate resumable for at most `lifetime` seconds after its full handshake.
+/// Limits resumption to `lifetime` seconds after the full handshake, if the client presents a certificate.
 pub(crate) fn limit_lifetime(session: &mut SslRef, lifetime: Option<i64>) -> Result<(), ErrorStack> {
     let lifetime = lifetime.filter(|seconds| *seconds > 0).unwrap_or(DEFAULT_LIFETIME);
     session.set_ex_data(Expiry::index()?, Expiry { lifetime, presented: AtomicU32::new(0) });
@@ -289,7 +294,8 @@ impl TicketKeyProvider for SessionTicketKeys {
             && cipher.decrypt_init(Some(method(key)), Some(&key.cipher), Some(iv)).is_ok();
         match ready {
             false => 0,
-            // TLS 1.3 tickets are single-use (RFC 8446 C.4), so always issue a new one.
+            // Return 1 to keep the ticket, or 2 to issue a new one. TLS 1.3 tickets are single-use (RFC 8446
+            // C.4), so they are always replaced.
             true if key == sealing && session.version2() != Some(SslVersion::TLS1_3) => 1,
             true => 2,
         }

@@ -10,7 +10,7 @@ use std::fmt::Write;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::Notify;
 
-/// Descriptions of update results, indexed by status code.
+/// Description of each possible result of an OCSP update, indexed by the result's numeric code.
 #[doc(hidden)]
 pub const OUTCOMES: [&str; 6] = [
     "Unknown",
@@ -25,8 +25,8 @@ pub const OUTCOMES: [&str; 6] = [
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct UpdateSetting {
     on: bool,
-    /// Whether the `ocsp-update` setting comes from a `crt-store` section. If so, other lines that use the
-    /// certificate without the option inherit the setting.
+    /// Whether `ocsp-update` was set in a `crt-store` section. Such a setting also applies to configuration
+    /// lines that use the certificate and omit `ocsp-update`.
     is_from_crt_store: bool,
     /// The certificate's position in configuration order.
     position: usize,
@@ -102,11 +102,11 @@ impl Updates {
     pub fn uses_https(&self) -> bool {
         lock(&self.entries).values().any(|entry| entry.url.starts_with("https:"))
     }
-    /// Registers a certificate's `ocsp-update` setting; `explicit` is `None` if the option is absent.
-    /// `is_from_crt_store` is set for a `crt-store` section.
+    /// Records whether `ocsp-update` is on for the certificate `name`. `explicit` is the configured value,
+    /// and `default` applies if there is none.
     ///
     /// # Errors
-    /// Fails if another line has a conflicting setting.
+    /// Fails if another configuration line gives the certificate a conflicting setting.
     pub(crate) fn register(
         &self,
         name: &str,
@@ -136,18 +136,19 @@ impl Updates {
         lock(&self.settings).get(name).is_some_and(|wish| wish.on)
     }
 
-    /// Stops updates for a certificate that is no longer used.
+    /// Stops OCSP updates for a certificate that is no longer used.
     pub(crate) fn forget(&self, name: &str) {
         lock(&self.settings).remove(name);
         lock(&self.entries).remove(name);
     }
 
-    /// Returns whether no updates are scheduled.
+    /// Returns whether no OCSP updates are scheduled.
     pub fn is_empty(&self) -> bool {
         lock(&self.entries).is_empty()
     }
 
-    /// Returns the due updates, most overdue first, with ties in configuration order.
+    /// Returns the OCSP requests that are due to be sent, most overdue first. Ties are in configuration
+    /// order.
     pub fn due(&self) -> Vec<Update> {
         let now = unix_seconds();
         let entries = lock(&self.entries);
@@ -219,9 +220,10 @@ impl Store {
         self.updates.wakeup.notify_one();
     }
 
-    /// Schedules an immediate OCSP update for the certificate `name`, even if `ocsp-update` is off. A
-    /// certificate that is not already being updated needs a loaded OCSP response and a responder to query;
-    /// returns `false` otherwise.
+    /// Schedules an immediate OCSP update for the certificate `name`, even if `ocsp-update` is off. Returns
+    /// `false` if that is not possible.
+    ///
+    /// A certificate without scheduled updates must already have an OCSP response and a responder URL.
     #[doc(hidden)]
     pub fn update_now(&self, name: &str) -> bool {
         let files = self.files();
@@ -304,8 +306,8 @@ mod tests {
     fn conflicting_ocsp_update_settings_are_rejected() {
         let updates = Updates::default();
         updates.register("a", Some(true), false, true).unwrap();
-        // Once a `crt-store` has turned `ocsp-update` on for a certificate, a line that omits the option
-        // inherits the setting. A line that turns it off is rejected.
+        // The `crt-store` section above turned `ocsp-update` on. Later uses of the certificate may omit the
+        // option, but may not turn it off.
         updates.register("a", None, false, false).unwrap();
         let why = updates.register("a", Some(false), false, false).unwrap_err();
         assert!(why.contains("different parameter 'ocsp-update' : previously 'on' vs 'off'"), "{why}");

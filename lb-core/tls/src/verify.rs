@@ -52,7 +52,7 @@ pub(crate) struct VerifyErrorRecorder {
     certificate: AtomicI32,
     /// First error in a CA certificate.
     ca: AtomicI32,
-    /// Chain depth of the first CA error.
+    /// Position in the chain of the first CA certificate that failed verification. The leaf is at 0.
     depth: AtomicI32,
     /// The peer's certificate, saved here because the TLS library does not keep it after a failed
     /// handshake.
@@ -103,7 +103,7 @@ pub(crate) fn peer(session: &SslRef) -> Option<X509> {
 pub(crate) struct IgnoredErrors {
     /// Errors in the peer's own certificate (`crt-ignore-err`).
     pub(crate) certificate: Ignored,
-    /// Errors in the CA certificates above it (`ca-ignore-err`).
+    /// Errors in the CA certificates of the peer's chain (`ca-ignore-err`).
     pub(crate) ca: Ignored,
 }
 

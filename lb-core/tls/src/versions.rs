@@ -31,7 +31,8 @@ pub(crate) struct Versions {
 pub(crate) struct Range {
     pub(crate) min: SslVersion,
     pub(crate) max: SslVersion,
-    /// Whether a disabled version lies inside the range, where it stays enabled.
+    /// Whether a `no-...` keyword names a version strictly between `min` and `max`. A range cannot have gaps,
+    /// so that version stays enabled.
     pub(crate) hole: bool,
     /// Whether `no-...` keywords are ignored because a minimum or maximum is also set.
     pub(crate) ignored: bool,

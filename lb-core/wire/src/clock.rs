@@ -1,7 +1,7 @@
-//! Cached monotonic time, and milliseconds since process start for timestamps stored in atomics.
+//! Cached monotonic clock. Also provides timestamps that fit in an atomic: milliseconds since process start.
 //!
-//! The clock is read once per task step, a stretch of work that never blocks. Code that compares the time
-//! with a deadline that has only just expired must read the real clock instead.
+//! [`step`] reads the clock once and caches the time while it runs a piece of non-blocking work. The cached
+//! time lags slightly. To check a deadline that has only just expired, read the real clock instead.
 
 use std::cell::Cell;
 use std::sync::LazyLock;
@@ -13,20 +13,19 @@ static START: LazyLock<Instant> = LazyLock::new(Instant::now);
 thread_local! {
     /// Time cached for the current task step (one stretch of non-blocking work). `None` between steps.
     static STEP: Cell<Option<Instant>> = const { Cell::new(None) };
-    /// Memoised argument and result of the last call to [`at`]. Consecutive callers usually pass the same
-    /// cached instant.
+    /// The last argument and result of [`at`]. Consecutive calls usually pass the same instant, so the result
+    /// can be reused.
     static LAST: Cell<(Option<Instant>, u64)> = const { Cell::new((None, 0)) };
 }
 
-/// Returns the time cached at the start of the current task step (one stretch of non-blocking work), or
-/// reads the clock if called outside a step.
+/// Returns the current time. Inside a call to [`step`], returns the time cached when that call began.
 #[inline]
 pub fn now() -> Instant {
     STEP.get().unwrap_or_else(Instant::now)
 }
 
-/// Runs one non-blocking step of a task with the clock read only once, as HAProxy does per event
-/// loop iteration.
+/// Reads the clock once and runs `work`, during which [`now`] returns that cached time. `work` must not
+/// block. HAProxy caches the time in the same way for each event loop iteration.
 #[inline]
 pub fn step<T>(work: impl FnOnce() -> T) -> T {
     /// Guard that restores the previous cached time, even on panic.
@@ -53,15 +52,16 @@ pub fn millis() -> u64 {
     at(now())
 }
 
-/// Returns the milliseconds since the timestamp `moment`, which may precede [`start`]; see [`ago`].
+/// Returns the milliseconds elapsed since the timestamp in `moment`. Also works for a timestamp from before
+/// process start, which [`ago`] can return.
 #[inline]
 pub fn since(moment: &AtomicU64) -> u64 {
     let passed = millis().wrapping_sub(moment.load(Ordering::Relaxed));
     u64::try_from(passed.cast_signed()).unwrap_or(0)
 }
 
-/// Returns the timestamp of `millis_ago` milliseconds ago. Timestamps before [`start`] are
-/// negative, in two's complement.
+/// Returns the timestamp for `millis_ago` milliseconds before now. Timestamps count from process start, so an
+/// earlier time is negative and wraps around in the `u64`.
 #[inline]
 pub fn ago(millis_ago: u64) -> u64 {
     match millis().wrapping_sub(millis_ago) {
@@ -70,7 +70,8 @@ pub fn ago(millis_ago: u64) -> u64 {
     }
 }
 
-/// Returns the milliseconds from [`start`] to `instant`, at least 1.
+/// Converts `instant` to milliseconds since process start. The result is at least 1, so that 0 can mean
+/// "never".
 #[inline]
 pub fn at(instant: Instant) -> u64 {
     match LAST.get() {

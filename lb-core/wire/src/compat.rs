@@ -1,8 +1,8 @@
-//! Released names of items that have been renamed, as hidden, deprecated aliases.
+//! Deprecated aliases that keep the old names of renamed public items working.
 //!
-//! Each submodule is glob-imported by the module that it is named after, which keeps the old paths
-//! valid. Enums, traits and functions are re-exported, because a type alias cannot replace them in
-//! every position; the compiler does not warn about the use of a deprecated re-export.
+//! Each submodule is glob-imported by the module of the same name, so the old paths stay valid. Enums, traits
+//! and functions use `pub use`, because a type alias cannot fully replace them. The compiler gives no
+//! deprecation warning for those re-exports.
 
 pub(crate) mod root {
     #[doc(hidden)]

@@ -43,8 +43,9 @@ pub enum Kind {
 pub enum Edit {
     /// Creates an empty certificate, CA file or CRL file in the store (`new ssl ...`).
     New(Kind, String),
-    /// Stages new content for the named certificate, CA file or CRL file until `commit ssl ...` applies it.
-    /// If the `bool` is true, the new content is appended instead of replacing the existing content.
+    /// Stages new content for a certificate, CA file or CRL file (`set ssl ...`), to be applied by
+    /// `commit ssl ...`. The fields are the kind of file, its name, the content, and whether to append
+    /// instead of replacing.
     Set(Kind, String, Secret, bool),
     /// Applies the content that `set ssl ...` staged for the named file (`commit ssl ...`).
     Commit(Kind, String),
@@ -143,7 +144,8 @@ impl Store {
         Ok(message)
     }
 
-    /// Splits `name` into a known certificate and an optional companion file extension.
+    /// Finds the loaded certificate that the file `name` belongs to. For example, `site.pem.key` gives
+    /// `site.pem` and `Some(Key)`, and `site.pem` itself gives `site.pem` and `None`.
     fn part_of(&self, name: &str) -> Option<(String, Option<CompanionFile>)> {
         let files = self.files();
         if files.certificates.contains_key(name) {

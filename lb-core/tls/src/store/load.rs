@@ -95,7 +95,8 @@ impl Store {
         (join_base(crt_base, &line.crt), key.map(|(_, path)| join_base(key_base, path)))
     }
 
-    /// Returns the store name of a `load` line's certificate.
+    /// Returns the name by which the configuration refers to a certificate loaded in a `crt-store` section,
+    /// such as `@web/site1`.
     #[doc(hidden)]
     pub fn name_of(&self, section: &CrtStore, line: &CrtLoad) -> String {
         let base = section.crt_base.as_ref().or(self.defaults.crt_base.as_ref());
@@ -226,7 +227,7 @@ impl Store {
     /// Loads the CA and CRL files that `settings` refers to.
     ///
     /// # Errors
-    /// Names the option and describes the problem with its file.
+    /// Fails if a file cannot be loaded. The message includes the option, such as `ca-file`, and the cause.
     pub(crate) fn load_trust_files(&self, settings: &Settings, world: &dyn World) -> Result<(), String> {
         for (option, file) in [("ca-file", &settings.ca_file), ("ca-verify-file", &settings.ca_verify_file)] {
             let Some(path) = file.as_ref().map(|file| self.defaults.ca_path(file)) else { continue };

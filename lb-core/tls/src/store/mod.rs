@@ -98,10 +98,10 @@ pub(crate) struct Files {
     pub(crate) lists: BTreeMap<Arc<str>, Arc<CrtList>>,
 }
 
-/// State of a named certificate in the store.
+/// A certificate's entry in the store: empty, valid or invalid.
 #[derive(Clone)]
 pub(crate) enum StoredCertificate {
-    /// Created through the runtime API and not yet filled.
+    /// Created with `new ssl cert`, but has no content yet.
     Empty,
     Valid(Arc<CertifiedKey>),
     /// Unusable, for the given reason. Any line that refers to it is rejected.
@@ -206,7 +206,8 @@ impl Store {
         known.push(Arc::downgrade(connector));
     }
 
-    /// Unregisters a deleted server, which open connections may still keep alive.
+    /// Stops rebuilding the TLS connector of a deleted server. This needs an explicit call, because open
+    /// connections can keep the connector alive.
     #[doc(hidden)]
     pub fn unregister_connector(&self, connector: &Arc<Connector>) {
         lock(&self.connectors).retain(|known| !std::ptr::eq(known.as_ptr(), Arc::as_ptr(connector)));

@@ -6,7 +6,8 @@ use super::super::settings::Defaults;
 use super::super::table::{CertificateTable, ServedCertificate};
 use super::{Files, Kind, Store};
 
-/// Deferred actions that install the rebuilt tables and contexts.
+/// Closures that each put the rebuilt TLS settings of one `bind` or `server` line into use. They run only
+/// after every rebuild has succeeded.
 type PendingInstalls = Vec<Box<dyn FnOnce()>>;
 
 impl Store {
@@ -29,8 +30,8 @@ impl Store {
         shown.sum::<usize>() + servers.sum::<usize>()
     }
 
-    /// Installs `files` and rebuilds the TLS settings of the `bind` and `server` lines that use the changed
-    /// file `name`. If any rebuild fails, nothing changes.
+    /// Replaces the store's files with `files`, in which the file `name` has changed. Rebuilds the TLS
+    /// settings of every `bind` and `server` line that uses that file. If any rebuild fails, nothing changes.
     pub(super) fn renew(&self, files: Files, kind: Kind, name: &str) -> Result<(), String> {
         let mut changes: PendingInstalls = Vec::new();
         let uses = |table: &CertificateTable| {
@@ -56,8 +57,9 @@ impl Store {
         Ok(())
     }
 
-    /// Makes `files` the current set of TLS files and rebuilds the certificate tables of the `bind` lines
-    /// that use the crt-list `path`. Nothing changes if any rebuild fails or if `apply` is false.
+    /// Replaces the store's files with `files`, in which the crt-list `path` has changed. Rebuilds the
+    /// certificate table of every `bind` line that uses that list. Nothing changes if a rebuild fails or
+    /// `apply` is false.
     pub(super) fn rebuild_list_users(&self, files: Files, path: &str, apply: bool) -> Result<(), String> {
         let mut changes: PendingInstalls = Vec::new();
         for endpoint in self.endpoints().into_iter().filter(|endpoint| endpoint.line.has_list(path)) {
@@ -73,7 +75,7 @@ impl Store {
 }
 
 impl ServedCertificate {
-    /// Returns whether this entry uses the file `name` as its certificate, CA file or CRL.
+    /// Returns whether the file `name` is this certificate, or a CA or CRL file named in its settings.
     fn uses(&self, kind: Kind, name: &str, defaults: &Defaults) -> bool {
         let settings = &self.settings;
         let is = |file: &Option<String>| file.as_ref().is_some_and(|file| defaults.ca_path(file) == name);

@@ -16,9 +16,8 @@ use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 pub struct FileCopy {
     /// The file's name in the configuration and the runtime API.
     pub name: String,
-    /// Hash of the file as stored on the sending node's disk, or 0 if there is no such file. If the
-    /// receiving node's on-disk file has a different hash, that node assumes that its own file is newer
-    /// than this copy.
+    /// Hash of the file on the sending node's disk, or 0 if there is no such file. The receiving node
+    /// compares it with its own file. If they differ, it assumes that its own file is newer.
     pub base: u64,
     /// The file's current content.
     pub content: Content,
@@ -27,7 +26,8 @@ pub struct FileCopy {
 /// Content of a replicated TLS file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Content {
-    /// A certificate with its chain and key, and its companion files by extension.
+    /// A certificate with its chain and key, followed by related files such as its OCSP response. Each of
+    /// those is a file extension and the file's content.
     Certificate(Secret, Vec<(String, Vec<u8>)>),
     /// CA certificates in PEM.
     Authorities(String),
@@ -41,7 +41,8 @@ pub enum Content {
     Gone(Kind),
 }
 
-/// Prefixes that give the kind of a TLS file in the key under which the cluster replicates it.
+/// Names of the kinds of TLS file. A replicated file is identified by its kind and name, as in
+/// `certificate site.pem`.
 const CERTIFICATE: &str = "certificate";
 const LIST: &str = "list";
 const TICKETS: &str = "tickets";
@@ -55,8 +56,8 @@ fn kind_name(kind: Kind) -> &'static str {
 }
 
 impl FileCopy {
-    /// Returns the key that identifies the file in cluster replication: its kind and name. A later copy
-    /// with the same key replaces this one.
+    /// Returns the file's identifier in the cluster, such as `certificate site.pem`. A later copy with the
+    /// same identifier replaces this one.
     pub fn key(&self) -> String {
         let kind = match &self.content {
             Content::Certificate(..) => CERTIFICATE,
@@ -75,7 +76,8 @@ fn key(kind: &str, name: &str) -> String {
 }
 
 impl Store {
-    /// Records the hash of a file's on-disk content, given as DER parts.
+    /// Records the hash of a file loaded from disk. `parts` are the DER-encoded items in the file, such as
+    /// its certificates.
     pub(super) fn record_file_hash(&self, kind: Kind, name: &str, parts: impl Iterator<Item = Vec<u8>>) {
         let mut hash = Xxh3::new();
         parts.for_each(|part| hash.update(&part));
@@ -87,8 +89,8 @@ impl Store {
         lock(&self.file_hashes).insert(key(TICKETS, name), xxh3_64(text.as_bytes()));
     }
 
-    /// Discards the recorded hash of an ACME certificate's file. To decide which node has the newer ACME
-    /// certificate, replication compares validity periods instead of file hashes.
+    /// Discards the file hash of an ACME certificate. Nodes compare validity periods, not hashes, to decide
+    /// which of them has the newer ACME certificate.
     pub(super) fn forget_file_hash(&self, name: &str) {
         lock(&self.file_hashes).remove(&key(CERTIFICATE, name));
     }
@@ -102,8 +104,8 @@ impl Store {
         lock(&self.file_hashes).get(key).copied().unwrap_or(0)
     }
 
-    /// Returns the file contents to send to other nodes to replicate `edit`, which has already been
-    /// applied. An edit within an uncommitted runtime API transaction yields none.
+    /// Returns copies of the files that `edit` changed, to send to other nodes. Call it after applying the
+    /// edit. Returns nothing for an uncommitted change, such as `set ssl cert` before `commit ssl cert`.
     pub fn copies(&self, edit: &Edit) -> Vec<FileCopy> {
         let all = match edit {
             Edit::New(..) | Edit::Set(..) | Edit::Abort(..) => Vec::new(),
@@ -165,11 +167,11 @@ impl Store {
         Some(FileCopy { name: keys.file.clone(), base, content: Content::Tickets(texts) })
     }
 
-    /// Applies a copy of a TLS file received from another node. `is_new` is true if the change was just
-    /// made, and false if an earlier change is being resent.
+    /// Applies a copy of a TLS file received from another node. Returns `false` if the copy is ignored.
     ///
-    /// A resent copy is ignored if this node's on-disk file differs from the sender's, because the local
-    /// file then counts as newer. Returns `false` in that case.
+    /// `is_new` is true for a change that was just made, and false for an earlier change that is being
+    /// resent. A resent change is ignored if the two nodes have different files on disk. The local file is
+    /// then assumed to be newer.
     ///
     /// # Errors
     /// Fails if the copy is incompatible with this node's configuration.
@@ -251,7 +253,8 @@ impl Store {
         self.rebuild_list_users(files, path, true)
     }
 
-    /// Sets the cluster-wide seeds for the ticket keys of `bind` lines without `tls-ticket-keys`.
+    /// Sets the cluster-wide secrets from which session ticket keys are derived. They apply to `bind` lines
+    /// without `tls-ticket-keys`.
     pub fn seed(&self, seeds: &Seeds) {
         self.derived_ticket_keys.seed(seeds);
     }

@@ -14,8 +14,8 @@ use openssl::pkey::Id;
 use openssl::x509::{X509, X509Crl, X509NameRef};
 use std::fmt::Write;
 
-/// Separator between output sections. It contains a space because an empty line would end the
-/// response.
+/// Line that separates sections of a runtime API response. It contains a space, because an empty line marks
+/// the end of the response.
 const SECTION_SEPARATOR: &str = " \n";
 
 impl Store {
@@ -136,8 +136,8 @@ impl Store {
         Some(format!("# {path}\n{}", items.collect::<String>()))
     }
 
-    /// Lists SNI names and their certificates, optionally only for one `frontend` or for
-    /// certificates that expire `within` the given seconds.
+    /// Lists SNI names and their certificates. `frontend` limits the list to one frontend. `within` limits it
+    /// to certificates that expire within that many seconds.
     #[doc(hidden)]
     pub fn show_sni(&self, frontend: Option<&str>, within: Option<i64>) -> String {
         let mut out =

@@ -8,7 +8,8 @@ use haproxy_cfg_parser::World;
 use std::sync::Arc;
 
 impl Store {
-    /// Loads a ticket key file, or returns the keys already shared by other lines that name it.
+    /// Returns the keys of a session ticket key file. The file is loaded once, and all `bind` lines that name
+    /// it share the keys.
     ///
     /// # Errors
     /// Returns HAProxy's error message.

@@ -64,7 +64,8 @@ pub(crate) fn set_client_signatures(_: &mut SslContextBuilder, _: &str) -> Resul
     Ok(())
 }
 
-/// Adds a CA certificate to the chain of the context's most recently set certificate only.
+/// Adds a CA certificate to the chain of the certificate most recently set on `context`. The context's other
+/// certificates are not affected.
 pub(crate) fn add_to_chain(context: &mut SslContextBuilder, authority: &X509Ref) -> Result<(), ErrorStack> {
     // SAFETY: both pointers are valid, and the context takes its own reference.
     let done = unsafe { openssl_sys::SSL_CTX_add1_chain_cert(context.as_ptr(), authority.as_ptr()) };
@@ -129,8 +130,8 @@ pub(crate) fn choose_by_hello(
     context: &mut SslContextBuilder,
     choose: impl Fn(&mut SslRef) -> Result<bool, ErrorStack> + Send + Sync + 'static,
 ) {
-    /// Index of the TLS context's application data (ex-data) slot that owns the ClientHello callback, so
-    /// that the callback lives as long as the context.
+    /// Index of the `ex_data` slot in which a TLS context stores the `choose` closure. Storing it there keeps
+    /// it alive as long as the context.
     static PLACE: OnceLock<Option<Index<SslContext, Box<Choose>>>> = OnceLock::new();
     let Some(place) = *PLACE.get_or_init(|| SslContext::new_ex_index().ok()) else { return };
     let choose: Box<Choose> = Box::new(Box::new(choose));
@@ -145,8 +146,8 @@ unsafe extern "C" fn chosen(
     alert: *mut libc::c_int,
     choose: *mut libc::c_void,
 ) -> libc::c_int {
-    // SAFETY: the session is valid for this call. It keeps alive the TLS context that it was created with,
-    // which owns the closure behind `choose`.
+    // SAFETY: `session` is valid for this call. `choose` points to a closure owned by the session's original
+    // TLS context, which the session keeps alive.
     let chosen = unsafe { (*choose.cast::<Choose>())(SslRef::from_ptr_mut(session)) };
     if let Ok(false) = chosen {
         // SAFETY: the library provides a valid `alert` pointer for this call.
@@ -174,8 +175,8 @@ pub(crate) fn cipher_name(_: &SslRef, number: &[u8]) -> Option<String> {
 
 /// Returns the negotiated key exchange group in OpenSSL's numbering, or 0 if there is none.
 pub(crate) fn negotiated_group(session: &SslRef) -> i64 {
-    /// Lowest TLS group ID that has no OpenSSL numeric identifier (NID). For such a group, OpenSSL returns
-    /// the group ID combined with the flag `0x100_0000`, and the `match` below imitates that.
+    /// OpenSSL has no identifier (NID) for TLS group IDs from this value up. It reports such a group as
+    /// `0x100_0000 | id`, and this function does the same.
     const NEW: u16 = 0x1000;
     // SAFETY: the session is borrowed for both calls, which only read an integer from it.
     unsafe {
@@ -186,7 +187,8 @@ pub(crate) fn negotiated_group(session: &SslRef) -> i64 {
     }
 }
 
-/// Sets the TLS session to resume, provided that the connection belongs to `context`.
+/// Makes the connection `session` resume the TLS session `earlier`, which `context` created. Does nothing if
+/// the connection uses a different context.
 pub(crate) fn resume(
     session: &mut SslRef,
     earlier: &SslSessionRef,
@@ -195,11 +197,12 @@ pub(crate) fn resume(
     if !std::ptr::eq(session.ssl_context().as_ptr(), context.as_ptr()) {
         return Ok(());
     }
-    // SAFETY: the caller stores `earlier` together with `context`, which created it.
+    // SAFETY: `set_session` requires a session from the connection's own context. The caller guarantees that
+    // `context` created `earlier`, and the check above shows that the connection uses `context`.
     unsafe { session.set_session(earlier) }
 }
 
-/// Enables early data if `most` is non-zero. AWS-LC applies its own size limit.
+/// Enables early data if the size limit `most` is non-zero. AWS-LC enforces its own limit instead of `most`.
 pub(crate) fn set_early_data(session: &mut SslRef, most: u32) -> Result<(), ErrorStack> {
     // SAFETY: the session is borrowed, and the call only stores a flag in it.
     unsafe { openssl_sys::SSL_set_early_data_enabled(session.as_ptr(), (most > 0).into()) };
@@ -212,8 +215,8 @@ pub(crate) fn early_data_accepted(session: &SslRef) -> bool {
     unsafe { openssl_sys::SSL_early_data_accepted(session.as_ptr()) == 1 }
 }
 
-/// Always returns an empty slice. The caller need not check a stored session's ALPN protocol, because
-/// AWS-LC sends early data only if that protocol is offered again.
+/// Always returns an empty slice, which makes the caller skip its ALPN check before sending early data.
+/// AWS-LC performs that check itself.
 pub(crate) fn session_alpn(_: &SslSessionRef) -> &[u8] {
     &[]
 }

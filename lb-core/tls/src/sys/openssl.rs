@@ -36,8 +36,8 @@ pub(crate) const OPTIONS: SslOptions = SslOptions::NO_COMPRESSION
 pub(crate) const SERVER_CIPHER_ORDER: SslOptions =
     SslOptions::CIPHER_SERVER_PREFERENCE.union(SslOptions::PRIORITIZE_CHACHA);
 
-/// `SSL_OP_NO_ANTI_REPLAY`: keeps tickets reusable when early data is enabled. This is safe because
-/// early data is acted on only after the handshake completes.
+/// `SSL_OP_NO_ANTI_REPLAY`: keeps session tickets reusable when early data is enabled. Replayed early data is
+/// harmless, because lb processes early data only after the handshake completes.
 pub(crate) const REUSABLE_TICKETS: SslOptions = SslOptions::from_bits_retain(1 << 24);
 
 unsafe extern "C" {
@@ -73,7 +73,8 @@ pub(crate) fn set_client_signatures(context: &mut SslContextBuilder, list: &str)
     if done == 1 { Ok(()) } else { Err(ErrorStack::get()) }
 }
 
-/// Adds a CA certificate to the chain of the context's most recently set certificate only.
+/// Adds a CA certificate to the chain of the certificate most recently set on `context`. The context's other
+/// certificates are not affected.
 pub(crate) fn add_to_chain(context: &mut SslContextBuilder, authority: &X509Ref) -> Result<(), ErrorStack> {
     /// `SSL_CTRL_CHAIN_CERT`; with argument 1 the context takes its own reference.
     const CHAIN_CERT: libc::c_int = 89;
@@ -168,7 +169,8 @@ pub(crate) fn negotiated_group(session: &SslRef) -> i64 {
     unsafe { openssl_sys::SSL_ctrl(session.as_ptr(), SSL_CTRL_GET_NEGOTIATED_GROUP, 0, std::ptr::null_mut()) }
 }
 
-/// Sets the TLS session to resume, provided that the connection belongs to `context`.
+/// Makes the connection `session` resume the TLS session `earlier`, which `context` created. Does nothing if
+/// the connection uses a different context.
 pub(crate) fn resume(
     session: &mut SslRef,
     earlier: &SslSessionRef,
@@ -180,12 +182,11 @@ pub(crate) fn resume(
     unsafe extern "C" {
         fn SSL_SESSION_dup(session: *const openssl_sys::SSL_SESSION) -> *mut openssl_sys::SSL_SESSION;
     }
-    // Resume a copy of the stored TLS session. OpenSSL invalidates a session whose connection closes
-    // without `close_notify`, and the original must stay usable because not every server issues a new
-    // ticket each time.
+    // Resume a copy, because OpenSSL invalidates a session if its connection closes without `close_notify`.
+    // The original must stay usable, since the server may not send a new ticket.
     //
-    // SAFETY: the caller stores `earlier` together with `context`, which created it. The copy is freed
-    // once, and the library takes its own reference to it.
+    // SAFETY: the caller guarantees that `context` created `earlier`. The copy is freed once, and the library
+    // takes its own reference to it.
     unsafe {
         let copy = SSL_SESSION_dup(earlier.as_ptr());
         if copy.is_null() {

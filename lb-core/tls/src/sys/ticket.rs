@@ -7,10 +7,13 @@ use openssl::ssl::{SslContextBuilder, SslRef};
 
 /// Provides the keys that encrypt and decrypt session tickets.
 pub(crate) trait TicketKeyProvider {
-    /// Initialises `cipher` to encrypt (`seals` is set) or decrypt a session ticket, and passes the HMAC
-    /// key to `mac`. When encrypting, writes the key name to `name` and the IV to `start`; when decrypting,
-    /// both hold the values from the ticket. Returns 0 if the key is unknown, 1 on success, or 2 if the
-    /// ticket is valid but must be renewed.
+    /// Sets up the encryption of a session ticket if `seals` is true, and its decryption otherwise.
+    /// Initialises `cipher` and passes the HMAC key to `mac`.
+    ///
+    /// `name` is the key name and `start` is the IV. They are outputs when encrypting and inputs when
+    /// decrypting.
+    ///
+    /// Returns 0 if the key is unknown, 1 on success, or 2 if the ticket is valid but must be renewed.
     fn prepare(
         session: &SslRef,
         name: &mut [u8; 16],

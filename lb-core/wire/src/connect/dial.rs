@@ -52,20 +52,20 @@ impl fmt::Display for ConnectError {
 struct DialOptions<'a> {
     /// Data to send as soon as the connection is established.
     first: &'a [u8],
-    /// Whether to delay the final ACK of the TCP handshake. The ACK then travels with the first data, or a
-    /// connect-only health check closes without waking the server.
+    /// Whether to delay the final ACK of the TCP handshake, so that it travels with the first data. A health
+    /// check that only connects can then close without waking the server.
     delay_ack: bool,
-    /// Whether to defer registration with the event loop, because the connection may finish without
-    /// blocking.
+    /// Whether to register the socket with the event loop only once an operation would block. A short health
+    /// check may never need the registration.
     lazy: bool,
 }
 
-/// Connects along `route` before the deadline and sends as much of `first` as possible without blocking. A
-/// connection to a local server is established immediately, so this saves an event loop iteration. Returns
-/// the connection and the number of bytes sent.
+/// Connects along `route` and sends as much of `first` as possible without blocking. Returns the connection
+/// and the number of bytes sent. Sending here saves an event loop iteration when the server is local, because
+/// the connection is then established immediately.
 ///
-/// Uses tokio's sockets directly. Pingora's connector would add connection metadata ("digests"), a boxed
-/// stream and a system call per close, which is costly with one cleartext connection per request.
+/// Uses tokio's sockets rather than Pingora's connector, which adds metadata, a boxed stream and a system
+/// call to every connection. That is costly when each request opens its own cleartext connection.
 pub async fn dial(
     route: &Route<'_>,
     first: &[u8],
@@ -74,11 +74,11 @@ pub async fn dial(
     dial_with(route, DialOptions { first, delay_ack: !first.is_empty(), lazy: false }, deadline).await
 }
 
-/// Like [`dial`], but registers the socket with the event loop only once an operation would block. Meant
-/// for health checks, which may finish without blocking.
+/// Like [`dial`], but registers the socket with the event loop only once an operation would block. Meant for
+/// health checks, which may finish without blocking.
 ///
-/// `delay_ack` delays the final ACK of the TCP handshake. Set it if data will be sent right away, or if
-/// none will be sent: a connect-only check then does not wake the server.
+/// `delay_ack` delays the final ACK of the TCP handshake. If data is sent right away, the ACK travels with
+/// it. If the check only connects and closes, the server is never woken. Set it in these two cases.
 ///
 /// # Errors
 /// Fails like [`dial`].
@@ -126,8 +126,8 @@ async fn connect(
                 address.and_then(|address| std::os::unix::net::UnixStream::connect_addr(&address));
             connected.and_then(wrap_unix).map_err(classify)
         }
-        // A server without an address is in maintenance, so this is only reached when `force-persist`
-        // selects it anyway.
+        // There is no address to connect to. A server without an address is in maintenance mode, but
+        // `force-persist` can still select it.
         ServerAddress::Unresolved(_) | ServerAddress::Reversed => {
             Err(ConnectError::Refused(io::ErrorKind::AddrNotAvailable.into()))
         }
@@ -214,7 +214,7 @@ fn attempt(to: SocketAddr, route: &Route<'_>, options: DialOptions<'_>) -> io::R
         route.from.bind(&socket, to)?;
     }
     if route.user_timeout.is_some() {
-        // If the option is unsupported, the kernel's default timeout applies.
+        // Ignore a failure to set `TCP_USER_TIMEOUT`: the kernel's default timeout then applies.
         let _ = socket.set_tcp_user_timeout(route.user_timeout);
     }
     if route.fast_open && !options.first.is_empty() {

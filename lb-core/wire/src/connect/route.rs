@@ -77,11 +77,11 @@ impl Origin<'_> {
         self.ports.map_or(1, |ports| ports.count.min(MAX_PORT_ATTEMPTS))
     }
 
-    /// Binds `socket` to the source for a connection to `to`.
+    /// Binds `socket` to the configured source interface, address and port. `to` is the destination.
     pub(super) fn bind(&self, socket: &Socket, to: SocketAddr) -> io::Result<()> {
         if let Some(interface) = self.interface {
-            // As in HAProxy, fall back to the routing table if binding to the device is not
-            // permitted.
+            // Ignore a failure, such as a missing permission, as HAProxy does. The routing table then
+            // determines the interface.
             let _ = socket.bind_device(Some(interface.as_bytes()));
         }
         let foreign = self.foreign.filter(|foreign| foreign.is_ipv4() == to.is_ipv4());

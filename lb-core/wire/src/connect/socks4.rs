@@ -81,7 +81,7 @@ pub(super) async fn handshake(io: &mut Io, to: SocketAddr, deadline: &mut Deadli
 mod tests {
     use super::*;
 
-    /// Uses a request recorded from HAProxy 2.6.12, and its verdicts on replies.
+    /// Checks that lb sends the same SOCKS4 request as HAProxy 2.6.12 and accepts the same replies.
     #[test]
     fn requests_and_replies_match_haproxy() {
         let to = SocketAddrV4::new([127, 0, 9, 7].into(), 0x8F0F);

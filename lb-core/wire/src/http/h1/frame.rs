@@ -1,5 +1,6 @@
-//! Framing headers of outgoing messages. They are derived from the actual body, so that rules that
-//! change headers, method or status can never move a message boundary.
+//! Writes the `Content-Length` or `Transfer-Encoding` header of an outgoing message. The header is derived
+//! from the actual body. Rules that change the headers, method or status therefore cannot change where the
+//! message ends.
 
 use super::head::is_http2;
 use crate::http::header::{HeaderId, Headers, list_elements};
@@ -8,8 +9,8 @@ use crate::http::message::{Framing, Method, Request, Response, Version};
 /// Framing header to write in a message head.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FramingHeader {
-    /// Keep the existing `Content-Length` or `Transfer-Encoding`, which describe a body that is not sent
-    /// (responses to HEAD, and 304).
+    /// Keep the existing `Content-Length` or `Transfer-Encoding` header although no body is sent. Used for
+    /// 304 responses and responses to HEAD.
     Described,
     /// No framing header.
     Silent,
@@ -25,8 +26,8 @@ impl FramingHeader {
     pub fn of_request(request: &Request) -> Self {
         match request.framing {
             Framing::Length(length) => Self::Length(length),
-            // A request body of unknown length (`UntilClose`) can only come from HTTP/2. Send it chunked
-            // too.
+            // `UntilClose` here means an HTTP/2 request body of unknown length. HTTP/1 can only send such a
+            // body chunked.
             Framing::Chunked | Framing::UntilClose => Self::Chunked,
             // Keep `content-length: 0` if the client sent it, because some servers require it on a request
             // without a body.
@@ -35,10 +36,11 @@ impl FramingHeader {
         }
     }
 
-    /// Selects the framing header for a response to `method`, and the framing of the body sent to
-    /// the client.
+    /// Decides how to delimit the body of a response to a `method` request. Returns the header to send, such
+    /// as `content-length`, and the matching body framing.
     ///
-    /// If rules removed the framing header, the body is close-delimited, as in HAProxy.
+    /// If a rule removed `Content-Length` or `Transfer-Encoding`, closing the connection ends the body, as in
+    /// HAProxy.
     #[inline]
     pub fn of_response(response: &Response, method: Method) -> (Self, Framing) {
         let has = |id| response.headers.first_of(id).is_some();
@@ -71,9 +73,10 @@ impl FramingHeader {
     }
 }
 
-/// Writes all headers, with `frame` replacing `Content-Length` and `Transfer-Encoding`: at the position of
-/// the first of them, or else at the end. With `FramingHeader::Described` (HEAD and 304), those two headers
-/// are kept instead and each is written once.
+/// Writes all headers, replacing `Content-Length` and `Transfer-Encoding` with `frame`. `frame` takes the
+/// place of the first such header, or goes last if there is none.
+///
+/// With `FramingHeader::Described` (HEAD and 304), both headers are kept and only duplicates are dropped.
 #[inline]
 pub(super) fn write_lines(headers: &Headers, frame: FramingHeader, out: &mut Vec<u8>) {
     let (mut is_written, mut described) = (frame == FramingHeader::Described, HeaderId::Other);
@@ -106,8 +109,8 @@ fn line(name: &[u8], value: &[u8], out: &mut Vec<u8>) {
     out.extend_from_slice(b"\r\n");
 }
 
-/// Writes the `Upgrade` header without any HTTP/2 tokens that rules may have added. Requests sent after an
-/// upgrade to HTTP/2 would bypass all rules; see `HeadScan::on_upgrade`.
+/// Writes the `Upgrade` header without HTTP/2 tokens such as `h2c`, which a rule may have added. After an
+/// upgrade to HTTP/2, lb would tunnel further requests without applying any rules.
 #[cold]
 fn write_upgrade(value: &[u8], out: &mut Vec<u8>) {
     let others: Vec<&[u8]> = list_elements(value).filter(|token| !is_http2(token)).collect();

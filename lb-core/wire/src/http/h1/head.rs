@@ -17,8 +17,8 @@ pub struct Connection {
     pub upgrade: bool,
     /// Whether the request has `Expect: 100-continue`.
     pub expect_continue: bool,
-    /// Whether the framing is ambiguous: specified twice, or chunked in HTTP/1.0. The server
-    /// connection must not be reused.
+    /// Whether the body length is ambiguous, so that the server connection must not be reused. An example is
+    /// a response with both `Content-Length` and `Transfer-Encoding`, or a chunked HTTP/1.0 message.
     pub doubtful: bool,
 }
 
@@ -33,7 +33,8 @@ impl Refusal {
     pub(super) const BAD: Self = Self { status: 400 };
 }
 
-/// Accumulates, header by header, the state that determines framing and connection options.
+/// Collects information from headers such as `Content-Length` and `Connection` while a head is parsed. The
+/// body framing and the connection options are derived from it.
 #[derive(Debug, Default)]
 pub(super) struct HeadScan {
     /// Whether the head is a response.
@@ -162,8 +163,8 @@ impl HeadScan {
             let coding = coding.trim_ascii();
             let chunked = coding.eq_ignore_ascii_case(b"chunked");
             self.coding = match self.coding {
-                // In lenient mode, accept a response whose `Transfer-Encoding` has an empty item or repeats
-                // `chunked`, and ignore that item.
+                // Ignore an empty item or a repeated `chunked` in a response, if
+                // `option accept-unsafe-violations-in-http-response` is set.
                 known
                     if (coding.is_empty() || (chunked && known == Coding::Chunked))
                         && self.response
@@ -197,8 +198,8 @@ impl HeadScan {
         }
     }
 
-    /// Removes HTTP/2 tokens from `Upgrade`, and the header if it becomes empty. Requests sent
-    /// after such an upgrade would bypass all rules.
+    /// Removes HTTP/2 tokens such as `h2c` from `Upgrade`, and drops the header if no token is left. After an
+    /// upgrade to HTTP/2, lb would tunnel further requests without applying any rules.
     fn on_upgrade(&mut self, headers: &mut Headers) {
         let (mut kept, mut dropped) = (0, 0);
         for token in list_elements(headers.last_value()) {

@@ -1,8 +1,9 @@
-//! Protocol violations accepted with `option accept-unsafe-violations-in-http-request` and
-//! `-response`, as in HAProxy 3.2.
+//! Protocol violations accepted with `option accept-unsafe-violations-in-http-request` and `-response`, as in
+//! HAProxy 3.2.
 //!
-//! No accepted violation may move a message boundary. lb therefore rejects two cases that HAProxy
-//! drops: a framing header whose name has invalid bytes, and a bare carriage return.
+//! An accepted violation must never change where a message ends. lb is therefore stricter than HAProxy in two
+//! cases. It rejects a message with a bare carriage return, or with invalid bytes in the name of a
+//! `Content-Length` or `Transfer-Encoding` header. HAProxy only drops the header.
 
 use super::parse::{Line, TOKEN, line};
 use crate::http::message::{Request, Response, Version};
@@ -12,13 +13,14 @@ use crate::http::message::{Request, Response, Version};
 pub struct Lenience {
     allowed: bool,
     seen: Option<usize>,
-    /// Offset within the message head of the part being parsed. It is added to the position of a violation
-    /// when that is recorded.
+    /// Offset in the message head of the text being parsed. Violations are reported relative to that text, so
+    /// this is added to their offsets.
     pub(super) base: usize,
 }
 
 impl Lenience {
-    /// Creates the policy. `allowed` is `true` if violations are accepted.
+    /// Creates the tracker of HTTP syntax violations for one message. `allowed` is `true` if they are
+    /// accepted.
     #[inline]
     pub fn new(allowed: bool) -> Self {
         Self { allowed, ..Self::default() }
@@ -73,8 +75,9 @@ fn split_before(text: &[u8], ends: impl Fn(u8) -> bool) -> (&[u8], &[u8]) {
     text.split_at(text.iter().position(|byte| ends(*byte)).unwrap_or(text.len()))
 }
 
-/// Parses a request line that has a URI fragment, non-ASCII bytes or a protocol other than HTTP. Returns
-/// `Some(true)` if the protocol is missing, so that the line is the whole request (HTTP/0.9).
+/// Parses a request line, allowing a URI fragment, non-ASCII bytes and protocols other than HTTP. Returns
+/// `None` if the line is still invalid. Returns `Some(true)` for an HTTP/0.9 request such as `GET /`, which
+/// has no headers.
 pub(super) fn request_line(text: &[u8], request: &mut Request) -> Option<bool> {
     let (method, rest) = split_before(text, |byte| TOKEN[usize::from(byte)] == 0);
     let (gap, rest) = split_before(rest, |byte| !is_blank(byte));
@@ -185,8 +188,8 @@ mod tests {
         out
     }
 
-    /// Normalises a head recorded from HAProxy by removing `connection` headers and leading zeros
-    /// of the status.
+    /// Prepares a message head recorded from HAProxy for comparison. Removes `connection` headers, and
+    /// leading zeros from the status code.
     fn head(text: &str) -> Vec<u8> {
         let text = unescape(text);
         let end = memchr::memmem::find(&text, b"\r\n\r\n").map_or(text.len(), |at| at + 4);
@@ -242,9 +245,9 @@ mod tests {
         assert!(wrong.is_empty(), "{} differ:\n{}", wrong.len(), wrong.join("\n"));
     }
 
-    /// Checks that a malformed header that could affect message framing is rejected even when other
-    /// protocol violations are accepted. HAProxy drops such a header, so it can disagree about the end of
-    /// the message with a parser that honours the header.
+    /// A malformed header that could change where the body ends is rejected, even when protocol violations
+    /// are accepted. HAProxy drops such a header instead, and so may disagree with another parser about the
+    /// end of the message.
     #[test]
     fn violations_that_affect_framing_are_rejected() {
         for header in [

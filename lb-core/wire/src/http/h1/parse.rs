@@ -1,9 +1,8 @@
 //! Parser for HTTP/1 request and response heads.
 //!
-//! httparse is not used, for compatibility rather than speed. HAProxy rejects some input that
-//! httparse accepts, accepts some that it rejects, and sanitises bare line feeds, folded headers
-//! and conflicting framing headers. Each case has its own status code and termination state in the
-//! log.
+//! lb has its own parser because httparse does not behave like HAProxy; speed is not the reason. The two
+//! accept different input. HAProxy also sanitises bare line feeds, folded headers and conflicting framing
+//! headers. lb must match its status code and logged termination state in each case.
 
 use super::head::{Connection, HeadScan, Refusal};
 use super::lenient::{self, InvalidName, Lenience};
@@ -328,9 +327,9 @@ fn parse_plain_headers(
             (status, start + value_offset(&input[start..]))
         })?;
         if headers.stored() != stored {
-            // `lines` copies upcoming input lines into the spare space of the header buffer ahead of time.
-            // `process_header` has just written to that space and overwritten the copy, so restart the scan
-            // at the next line.
+            // For speed, `lines` pre-copies the next input lines into the unused end of the header buffer.
+            // `process_header` has just appended to that buffer and overwritten them. Create a new `lines`
+            // that starts at the next line.
             at += lines.taken();
             lines = Lines::of(&input[at..]);
         }
@@ -347,8 +346,8 @@ fn value_offset(line: &[u8]) -> usize {
     memchr::memchr(b':', line).map_or(0, |colon| colon + 1)
 }
 
-/// Validates the header most recently added to `headers`, and adds its size to the message size that is
-/// logged. `length` is the combined length of its name and value. The error is an HTTP status code.
+/// Validates the last header in `headers` and counts it towards the message size shown in logs. `length` is
+/// the combined length of its name and value. The error is an HTTP status code.
 #[inline]
 fn process_header(
     id: HeaderId,
@@ -358,9 +357,9 @@ fn process_header(
 ) -> Result<(), u16> {
     let before = headers.len();
     scan.on_header(id, headers).map_err(|refusal| refusal.status)?;
-    // Add the header to the message size that is logged. As in HAProxy, a `Connection` or `Content-Length`
-    // header that the parser has shortened or dropped counts with its remaining size. Any other header
-    // counts in full, even if it is removed later.
+    // Count the header towards the message size shown in logs. As in HAProxy, `Connection` and
+    // `Content-Length` count with their size after clean-up, or 0 if they were dropped. All other headers
+    // count with their original size.
     scan.counted_size += match id {
         HeaderId::Connection | HeaderId::ContentLength if headers.len() < before => 0,
         HeaderId::Connection | HeaderId::ContentLength => {
@@ -371,8 +370,11 @@ fn process_header(
     Ok(())
 }
 
-/// Skips a header with invalid bytes in its name. Returns the offset of the next header, `None` if
-/// more bytes are needed, or the offset of the offending byte as an error.
+/// Skips a header that has invalid bytes in its name. Returns the offset of the next header, or `None` if
+/// more input is needed.
+///
+/// # Errors
+/// Returns the offset of the offending byte if the message must be rejected.
 #[cold]
 fn skip_invalid_header(text: &[u8], lenience: &mut Lenience, bad: usize) -> Result<Option<usize>, usize> {
     match lenient::header(text) {
@@ -550,8 +552,9 @@ fn store_status_line(text: &[u8], response: &mut Response) -> Result<usize, usiz
     Ok(digits)
 }
 
-/// Returns the size that HAProxy attributes to a response without headers or body, given the lengths of its
-/// status code and reason phrase. Logs report this size rather than the number of bytes on the wire.
+/// Returns the size shown in logs for a response without headers or body. `status` and `reason` are the
+/// lengths of the status code and the reason phrase. The formula is HAProxy's and differs from the size on
+/// the wire.
 #[inline]
 pub fn message_weight(status: usize, reason: usize) -> u64 {
     (20 + 8 + status + reason + 1) as u64

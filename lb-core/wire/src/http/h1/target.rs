@@ -81,9 +81,9 @@ fn absolute(request: &mut Request, lenience: &mut Lenience) -> Result<(), Refusa
         if strip_userinfo(&plain).eq_ignore_ascii_case(tidy) {
             tidy_host = Some(tidy.to_vec()).filter(|tidy| has_spare_port && tidy.len() != host.len());
         } else if lenience.tolerate(0) {
-            // `option accept-unsafe-violations-in-http-request` allows a `Host` that differs from the
-            // authority in the request target. As in HAProxy, the authority replaces `Host` only if the
-            // target is rewritten anyway, to remove a default port or add a missing path.
+            // `Host` differs from the authority in the request target, which
+            // `option accept-unsafe-violations-in-http-request` allows. As in HAProxy, leave `Host` alone
+            // unless the target is rewritten below. In that case, set `Host` to the authority.
             tidy_host = Some(strip_userinfo(&plain).to_vec()).filter(|_| has_spare_port || lacks_path);
         } else {
             return Err(Refusal::BAD);
@@ -101,8 +101,8 @@ fn absolute(request: &mut Request, lenience: &mut Lenience) -> Result<(), Refusa
     Ok(())
 }
 
-/// Bytes that HAProxy forbids in a host or port. This allows more than valid names need, but
-/// nothing that could end an authority or start another.
+/// Bytes that HAProxy forbids in a host or port: spaces, control and non-ASCII bytes, and delimiters such as
+/// `/` or `@`. Other bytes are allowed, even if no valid host name contains them.
 const INVALID_IN_AUTHORITY: [bool; 256] = {
     let mut table = [false; 256];
     let mut byte = 0;

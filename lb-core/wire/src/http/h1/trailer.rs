@@ -5,10 +5,10 @@ use super::head::is_http2;
 use super::target::is_authority;
 use crate::http::header::list_elements;
 
-/// Normalises trailer lines for forwarding, without the final blank line: lower-case names, trimmed
-/// values, and spaces instead of folded line endings. Names that are significant in a head have no
-/// effect in trailers (RFC 9110 6.5.1) and are allowed. Returns the total length of the names and
-/// values.
+/// Writes normalised trailer lines to `out`, without the final blank line. Names are lower-cased, values are
+/// trimmed, and folded lines are joined with spaces. Returns the total length of the names and values.
+///
+/// Fields such as `Content-Length` are allowed, because they have no effect in trailers (RFC 9110 6.5.1).
 ///
 /// # Errors
 /// Fails if a line is not a valid header field.

@@ -143,8 +143,8 @@ impl Connection {
         let (is_over, window) =
             (self.goaway_stream_id.is_some() || self.failed || id > MAX_STREAM_ID, self.allowed.window);
         let tunnel = Tunnel::of(request);
-        // Extended CONNECT allows no body before the response and needs server support (RFC 8441
-        // section 3).
+        // Protocol upgrades use extended CONNECT (RFC 8441 section 3). The server must support it, and the
+        // request must have no body.
         if matches!(tunnel, Tunnel::Protocol(_)) && !(ends && self.allowed.extended_connect) {
             return false;
         }
@@ -230,7 +230,8 @@ impl Connection {
         Ok(())
     }
 
-    /// Processes GOAWAY from the server. Requests after its last stream ID can be retried.
+    /// Processes GOAWAY from the server. Streams above the frame's last stream ID were not processed, so
+    /// their requests can be retried.
     pub(super) fn on_goaway(&mut self, payload: &[u8]) -> Result<(), Code> {
         let Some((last, _)) = payload.split_first_chunk().filter(|(_, rest)| rest.len() >= 4) else {
             return Err(Code::FrameSize);
@@ -244,8 +245,8 @@ impl Connection {
         Ok(())
     }
 
-    /// Enlarges the connection-level flow-control window when DATA arrives, if lb is the client or several
-    /// streams share the window.
+    /// Enlarges the connection's receive window if this is a connection to a server or has several streams.
+    /// Called when DATA arrives.
     pub(super) fn enlarge_window_if_needed(&mut self) {
         if self.is_client || self.streams.len() > 1 {
             self.enlarge_window();
@@ -255,8 +256,8 @@ impl Connection {
     /// Enlarges the connection window once, so that only the stream windows limit the peer.
     pub(super) fn enlarge_window(&mut self) {
         if !std::mem::replace(&mut self.is_window_enlarged, true) {
-            // Make the connection window as large as all stream windows together. This is safe because the
-            // stream windows still bound the buffered data, even if every stream's reader stalls.
+            // Make the connection window as large as all stream windows together. Memory use stays bounded,
+            // because each stream buffers at most its own window.
             let streams = u64::from(self.limits.streams) * u64::from(self.limits.window.max(DEFAULT_WINDOW));
             let more = (streams + u64::from(MAX_WINDOW_GROWTH)).min(u64::from(MAX_STREAM_ID - DEFAULT_WINDOW))
                 as u32;

@@ -25,8 +25,8 @@ const MAX_IDLE_OUTPUT_CAPACITY: usize = 512;
 /// treated as errors.
 const MAX_RECENTLY_RESET: usize = 128;
 
-/// A newly opened stream: its slot in the stream table, and the flags parsed from its request head, such as
-/// `Expect: 100-continue`. The flags are `None` if the request must be rejected with status 400.
+/// A newly opened stream: its index in the stream table, and the options in its request headers, such as
+/// `Expect: 100-continue`. The options are `None` for an invalid request that needs a 400 response.
 pub type Opened = (usize, Option<h1::Connection>);
 
 /// Result of processing received bytes.
@@ -44,7 +44,7 @@ pub struct Connection {
     pub(super) limits: Limits,
     pub(super) allowed: PeerSettings,
     pub(super) decoder: Decoder,
-    /// Whether the connection preface, and the first SETTINGS frame after it, have been received.
+    /// Whether the peer has sent the connection preface (`.0`) and its first SETTINGS frame (`.1`).
     pub(super) preface_received: (bool, bool),
     pub(super) block: Option<Block>,
     /// Whether lb has the client role and opens the streams.
@@ -87,9 +87,11 @@ pub struct Connection {
     pub(super) malformed: u32,
     /// Last stream ID of the GOAWAY that was sent or received.
     pub(super) goaway_stream_id: Option<u32>,
-    /// Packet marking requested by a rule, for the owner of the socket to apply.
+    /// Packet mark and TOS that a rule has set (`set-fc-mark`, `set-fc-tos`). The connection's I/O task
+    /// applies them to the socket.
     pub marking: Marking,
-    /// TTL of a `silent-drop` requested by a rule (see [`crate::net::Io::vanish`]).
+    /// Set when a `silent-drop` rule applies to this connection. Holds the IP TTL for the TCP reset; see
+    /// [`crate::net::Io::vanish`].
     pub vanishes: Option<u8>,
     pub(super) failed: bool,
     pub(super) driver: Option<Waker>,
@@ -134,8 +136,8 @@ impl Connection {
         }
     }
 
-    /// Registers the connection's I/O task, to be woken when there is output or a stream ends. Call
-    /// on every poll.
+    /// Stores the waker of the connection's I/O task. The task is woken when there are frames to send or a
+    /// stream ends. Call on every poll.
     pub fn drive(&mut self, waker: &Waker) {
         self.poll_count = self.poll_count.wrapping_add(1);
         if self.driver.as_ref().is_none_or(|driver| !driver.will_wake(waker)) {
@@ -184,8 +186,8 @@ impl Connection {
         }
     }
 
-    /// Prevents in-place changes to already queued frames. Call after a write has blocked, because TLS may
-    /// already have encrypted those bytes.
+    /// Marks the queued frames as final, so that END_STREAM is no longer set on them in place. Call after a
+    /// write has blocked, because TLS may already have encrypted those bytes.
     pub fn offered(&mut self) {
         self.last_data = None;
     }
@@ -195,8 +197,8 @@ impl Connection {
         self.out.len() - self.sent >= OUTPUT_HIGH_WATER
     }
 
-    /// Returns whether the pending output far exceeds the limit at which streams stop writing. This means
-    /// that the peer keeps triggering control frames, such as PING replies, without reading them.
+    /// Returns whether far more unsent data is queued than streams alone can produce. This happens when the
+    /// peer keeps sending frames such as PING and does not read the replies.
     pub fn is_flooded(&self) -> bool {
         self.out.len() - self.sent >= 4 * OUTPUT_HIGH_WATER
     }
@@ -242,13 +244,14 @@ impl Connection {
         self.is_idle() && self.room() > 0 && self.preface_received.1 && !self.is_torn
     }
 
-    /// Records a takeover by another thread and wakes the previous I/O task.
+    /// Records that another thread has taken over this idle connection. Wakes the old thread's I/O task so
+    /// that it stops.
     pub(super) fn hand_over(&mut self) {
         self.moves += 1;
         self.stir();
     }
 
-    /// Returns whether GOAWAY has ruled out any new streams.
+    /// Returns whether a GOAWAY, sent or received, prevents any new stream from being opened.
     pub fn is_left(&self) -> bool {
         self.goaway_stream_id.is_some_and(|last| self.is_client || last <= self.last_stream_id)
     }
@@ -261,8 +264,9 @@ impl Connection {
         }
     }
 
-    /// Sends a graceful GOAWAY once the connection has reached its limit on the total number of streams.
-    /// The last stream ID in the frame leaves room for requests that the client may already have sent.
+    /// Sends a graceful GOAWAY once the connection has opened its maximum total number of streams. The frame
+    /// announces a higher stream ID than any seen so far, so that requests already in flight are still
+    /// served.
     pub(super) fn enforce_total_limit(&mut self) {
         if self.limits.total > 0 && self.opened >= self.limits.total && self.goaway_stream_id.is_none() {
             let last = self
@@ -288,14 +292,15 @@ impl Connection {
 
     /// Handles a connection error: sends GOAWAY with `code` and aborts all streams.
     pub(super) fn fail(&mut self, code: Code) {
-        // Count the connection error as a glitch, except for ENHANCE_YOUR_CALM, which results from glitches
-        // that were already counted.
+        // Count the error as a glitch (protocol anomaly). Skip ENHANCE_YOUR_CALM, which lb itself sends when,
+        // for example, there are already too many glitches.
         self.glitches = self.glitches.saturating_add(u32::from(code != Code::EnhanceYourCalm));
         self.send_goaway(self.last_stream_id, code);
         self.lose();
     }
 
-    /// Queues GOAWAY with the last peer-initiated stream ID, which is 0 if the peer is a server.
+    /// Queues a GOAWAY frame. `last` is the highest stream ID that lb will process. Servers open no streams,
+    /// so 0 is sent to a server instead.
     fn send_goaway(&mut self, last: u32, code: Code) {
         let last = if self.is_client { 0 } else { last };
         write_u32_frame(GOAWAY, 0, &[last, code as u32], &mut self.out);
@@ -362,8 +367,8 @@ impl Connection {
         self.last_data = None;
     }
 
-    /// Returns `bytes` of consumed data to the receive window, sending WINDOW_UPDATE when enough
-    /// has accumulated.
+    /// Credits `bytes` of consumed data to the connection's receive window. Sends WINDOW_UPDATE once enough
+    /// credit has accumulated.
     pub(super) fn consumed(&mut self, bytes: usize) {
         self.unannounced += bytes as u32;
         if self.unannounced >= DEFAULT_WINDOW / 2 {
@@ -374,7 +379,7 @@ impl Connection {
         }
     }
 
-    /// Removes a stream and returns its unread data to the connection's receive window.
+    /// Removes a stream. Its unread bytes are credited to the connection's receive window.
     pub(super) fn remove_stream(&mut self, slot: usize) -> Option<StreamState> {
         let state = self.streams.try_remove(slot)?;
         if let Ok(at) = self.ids.binary_search_by_key(&state.id, |(id, _)| *id) {

@@ -69,10 +69,11 @@ impl Decoder {
         Self { table: Table::new(max), max_table_size: max }
     }
 
-    /// Decodes a complete HPACK header block. Stores each field's name and value in the buffer of
-    /// `headers`, and calls `on_field` with their positions. Returns `false` if the fields exceed
-    /// `max_size` bytes. Excess fields are still decoded, to keep the dynamic table in sync, and then
-    /// discarded. Fails if the discarded data exceeds `MAX_EXPANSION` times `max_size`.
+    /// Decodes a complete HPACK header block. Stores each field's name and value in `headers`, and calls
+    /// `on_field` with their positions.
+    ///
+    /// Returns `false` if the fields exceed `max_size` bytes. The excess fields are discarded, but still
+    /// decoded to keep the dynamic table in sync. Fails if they exceed `MAX_EXPANSION * max_size` bytes.
     pub(super) fn decode(
         &mut self,
         block: &[u8],

@@ -127,8 +127,8 @@ pub(super) fn response(response: &Response, frame: FramingHeader, out: &mut Vec<
             _ => field(name, value, out),
         }
     }
-    // Add `content-length` if it is known and missing, unless it is 0. END_STREAM already marks an empty
-    // body, and gRPC's trailers-only responses must not gain that header.
+    // Add a missing `content-length` if the length is known. Omit it for an empty body: END_STREAM already
+    // signals that, and gRPC's trailers-only responses must not have the header.
     if !length.is_empty() && !length_field && frame != FramingHeader::Length(0) {
         field(b"content-length", length, out);
     }

@@ -11,8 +11,8 @@ use super::stream::StreamState;
 use crate::http::header::Headers;
 use crate::http::message::{Framing, Request};
 
-/// Number of frames that any header block may span without counting as a glitch (HAProxy's term for a
-/// protocol anomaly). A large block may span one frame per kilobyte if that is more.
+/// A header block may always be split into this many frames. With more frames, and less than a kilobyte per
+/// frame on average, it counts as a glitch (HAProxy's term for a protocol anomaly).
 const MAX_BLOCK_FRAMES: usize = 4;
 /// An excessively fragmented header block counts as one glitch (protocol anomaly) per this many frames.
 const FRAMES_PER_GLITCH: usize = 16;
@@ -43,8 +43,8 @@ fn check_priority(stream: u32, priority: &[u8]) -> Result<(), Code> {
 }
 
 impl Connection {
-    /// Processes complete frames, stopping after the first that completes a request head, which is
-    /// stored in `request`.
+    /// Processes the complete frames in `input`. Stops early when a new request's head is complete, and
+    /// stores that head in `request`.
     pub fn receive(&mut self, input: &[u8], request: &mut Request) -> Received {
         let mut taken = 0;
         if !self.preface_received.0 {
@@ -80,7 +80,8 @@ impl Connection {
         Received { taken: if self.failed { input.len() } else { taken }, opened: None }
     }
 
-    /// Returns whether `frame` starts, continues or interrupts the header block of a new request.
+    /// Returns whether `frame` starts a new request, or arrives while a new request's header block is still
+    /// incomplete.
     fn begins_request(&self, frame: FrameHeader) -> bool {
         let stream = match &self.block {
             Some(block) => block.stream,
@@ -128,8 +129,9 @@ impl Connection {
                 let code = u32::from_be_bytes([a, b, c, d]);
                 let turn = self.poll_count;
                 if let Some((_, state)) = self.find(id) {
-                    // Defence against rapid reset attacks: a stream cancelled before its task could start
-                    // only generates load, so count it as a glitch (a protocol anomaly, as in HAProxy).
+                    // Defence against rapid reset attacks. If the client opens and resets a stream within one
+                    // poll, the stream only generates load. Count that as a glitch (HAProxy's term for a
+                    // protocol anomaly).
                     let is_glitch =
                         !state.is_aborted() && state.sent_request.is_none() && state.opened_at_poll == turn;
                     state.on_reset(code);
@@ -321,8 +323,8 @@ impl Connection {
         let read = self.decoder.decode(block, &mut request.headers, self.limits.head, see);
         let fits = read.map_err(|_| Code::Compression)?;
         if self.goaway_stream_id.is_some_and(|last| id > last) {
-            // This endpoint has sent a GOAWAY, and this stream's ID is above the last one that it
-            // announced. Ignore the stream and any further frames for it.
+            // lb has already sent a GOAWAY with a lower last stream ID. Ignore this stream and any further
+            // frames for it.
             self.note_reset(id);
             return Ok(None);
         }

@@ -175,8 +175,8 @@ impl RequestBuilder {
         RequestOutcome::Valid(connection)
     }
 
-    /// Returns whether the request target and the `Host` header need no normalisation. That is the case if
-    /// both come from a simple `:authority` that does not spell out a default port.
+    /// Returns whether normalising the request target and `Host` can be skipped. It can if `:path` starts
+    /// with `/` and `:authority` is a plain host name, with no port or one other than 80 and 443.
     fn is_normalised(&self, headers: &Headers) -> bool {
         let Pseudo { authority: Some(authority), path: Some(path), .. } = self.pseudo else { return false };
         let is_unusual = |bytes: u8x16| {

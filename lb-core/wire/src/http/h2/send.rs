@@ -41,8 +41,8 @@ impl Connection {
         let (start, ends) = (self.out.len(), if ends { END_STREAM } else { 0 });
         self.out.extend_from_slice(&[0; HEADER_LEN]);
         if self.allowed.shrinks_table {
-            // The peer has reduced its HPACK table, so announce a table size of 0 (RFC 7541 4.2). That
-            // satisfies any limit, and the encoder never uses the dynamic table.
+            // The peer has reduced its HPACK table size, so a size update must be sent (RFC 7541 4.2). Send
+            // size 0, which fits any limit. lb's encoder never uses the dynamic table anyway.
             self.allowed.shrinks_table = false;
             self.out.push(0x20);
         }
@@ -79,8 +79,8 @@ impl Connection {
         };
         let read = state.read(space);
         state.unannounced += read as u32;
-        // Send WINDOW_UPDATE once all buffered data, or half a window, has been read. Like HAProxy, send it
-        // even if a client has already ended the stream.
+        // Send WINDOW_UPDATE when the buffer is empty or half a window has been read. Like HAProxy, send it
+        // to a client even after its END_STREAM.
         let least = if state.unread() == 0 { 1 } else { self.limits.window / 2 };
         let is_due = state.unannounced >= least && !(state.sent_request.is_some() && state.remote_ended);
         if read == 0 && !state.remote_ended {
@@ -100,9 +100,10 @@ impl Connection {
         }
     }
 
-    /// Sends a stream WINDOW_UPDATE for the data consumed since the last one. If that is at least half a
-    /// window and the receive buffer is now empty, flow control is the bottleneck, so the stream's window
-    /// is also doubled.
+    /// Sends a WINDOW_UPDATE for the data that has been read from a stream since the previous update.
+    ///
+    /// Also doubles the stream's window if flow control is the bottleneck. That is assumed when at least half
+    /// a window has been read and the buffer is empty.
     fn send_window_update(&mut self, slot: usize) {
         let growth =
             self.streams.iter().map(|(_, state)| state.window_size.saturating_sub(self.limits.window));

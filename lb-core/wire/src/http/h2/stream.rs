@@ -30,11 +30,10 @@ pub(super) struct StreamState {
     pub(super) opened_at_poll: u32,
     /// Send window of the stream.
     pub(super) send_window: i64,
-    /// Flow-control receive window of the stream, in bytes. The next field, `unannounced`, counts the bytes
-    /// consumed since the last WINDOW_UPDATE was sent.
+    /// Flow-control receive window of the stream, in bytes.
     pub(super) recv_window: i64,
     pub(super) unannounced: u32,
-    /// Size of the stream's receive window when no received data is outstanding.
+    /// Full size of the stream's receive window. `recv_window` is the part of it that the peer may still use.
     pub(super) window_size: u32,
     /// Whether a response head has been sent.
     pub(super) is_response_started: bool,
@@ -127,8 +126,8 @@ impl StreamState {
         self.wake_writer();
     }
 
-    /// Returns whether this is a stream that lb opened to a server and that is now closed. Always false for
-    /// a stream opened by a client, which counts as open until it is dropped.
+    /// Returns whether a stream to a server is closed. Always false for a stream from a client, which counts
+    /// as open until its handle is dropped.
     pub(super) fn is_over(&self) -> bool {
         self.sent_request.is_some() && (self.aborted || (self.remote_ended && self.local_ended))
     }
@@ -226,7 +225,8 @@ impl Shared {
         is_moved
     }
 
-    /// Locks the socket of a server connection. `None` for a client connection.
+    /// Locks and returns the socket of a connection to a server. Returns `None` for a connection from a
+    /// client.
     #[inline]
     pub fn io(&self) -> Option<MutexGuard<'_, Io>> {
         self.0.io.as_ref().map(|io| io.lock().unwrap_or_else(PoisonError::into_inner))
