@@ -56,7 +56,7 @@ pub(crate) fn list(classes: &str) -> String {
     text
 }
 
-/// Returns whether a keyword that belongs to no section is fully supported.
+/// Returns whether lb fully supports the sample fetch or converter called `name`.
 fn is_supported(class: Class, name: &str) -> bool {
     supports(class, "", name) == Support::Full
 }

@@ -1,7 +1,8 @@
 //! `lb`, a HAProxy-compatible load balancer: command line, process management and wiring. The proxy
 //! itself is in `lb-core`.
 //!
-//! This is a library so that a program can link further modules and then call [`main`]; see docs/modules.md.
+//! This is a library so that users can build their own lb binary with extra modules. Such a binary calls
+//! [`main`]; see docs/modules.md.
 
 mod check;
 mod cli;

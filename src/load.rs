@@ -56,8 +56,7 @@ pub(crate) enum Failure {
 }
 
 impl Failure {
-    /// Returns the error message, which has not been printed yet. It is empty if no configuration file was
-    /// found.
+    /// Returns the error message for the caller to print. It is empty for `NoFiles`.
     pub(crate) fn text(&self) -> &str {
         match self {
             Self::NoFiles => "",
@@ -72,12 +71,13 @@ impl Failure {
 pub(crate) enum Stage<'a> {
     /// Initial load, before anything runs.
     Start,
-    /// A reload. Holds the number of traffic threads (0 in a process that carries no traffic), and the
-    /// compiled configuration and cluster settings currently in use.
+    /// A reload. `previous` and `cluster` are the compiled configuration and cluster settings now in use.
+    /// `threads` is the number of traffic threads, or 0 if this process carries no traffic.
     Reload { threads: usize, previous: Option<&'a Plan>, cluster: Option<&'a Cluster> },
 }
 
-/// Environment at startup, from which every reload starts again.
+/// The environment variables as they were at startup. Every reload is parsed with these, so that it does
+/// not see the `setenv` lines of an earlier configuration.
 static ENVIRONMENT: OnceLock<Vec<(String, String)>> = OnceLock::new();
 
 /// Reads, validates and compiles the configuration at startup, printing all diagnostics.
@@ -156,8 +156,8 @@ pub(crate) fn load_in(
         config.proxies.clear();
     }
     let mut held = node.as_ref().map(cluster::held_vips).unwrap_or_default();
-    // The cluster only starts managing a VIP added by a reload after the next restart. Add its address to
-    // the known VIPs anyway, so that `bind` lines that use it pass validation now.
+    // A VIP added by a reload is not managed until the next restart. Count it as a VIP already, so that
+    // `bind` lines with its address pass validation.
     for added in config.cluster.iter().filter(|_| node.is_some()).flat_map(cluster::held_vips) {
         if held.iter().all(|known| known.ip != added.ip) {
             held.push(added);
@@ -302,8 +302,8 @@ fn apply_overrides(config: &mut Config, options: &Options) {
     }
 }
 
-/// Prints the diagnostics, naming each file with errors after its last diagnostic. Returns whether
-/// there were errors.
+/// Prints the diagnostics. After the last one for an invalid file, also prints an alert that names the
+/// file. Returns whether there were errors.
 fn print_diagnostics(config: &Config, diagnostics: &[Diagnostic], messages: &Messages) -> bool {
     let mut wrong = config.wrong_files.iter().peekable();
     for (index, diagnostic) in diagnostics.iter().enumerate() {
@@ -322,18 +322,20 @@ pub(crate) fn reason(error: &io::Error) -> String {
         .map_or_else(|| error.to_string(), |number| nix::errno::Errno::from_raw(number).desc().to_owned())
 }
 
-/// Options for which `enabled()` is true on Linux, unless they are disabled on the command line.
+/// Options for which the configuration condition `enabled(OPTION)` is true, unless a command-line flag
+/// disables them.
 const DEFAULT_ENABLED: [&str; 6] = ["EPOLL", "POLL", "SPLICE", "FAST-FORWARD", "GETADDRINFO", "REUSEPORT"];
 
-/// Gives the configuration parser access to the real system, and reports this build's features and the
-/// options enabled on the command line.
+/// Gives the configuration parser access to files, DNS and environment variables. Also answers the
+/// `feature()` and `enabled()` conditions of `.if` lines.
 pub(crate) struct HostWorld {
     system: SystemWorld,
     disabled: Vec<&'static str>,
 }
 
 impl HostWorld {
-    /// Creates the environment described by the command-line options.
+    /// Creates the configuration parser's view of this host. `options` lists the features that command-line
+    /// flags have disabled.
     pub(crate) fn new(options: &Options) -> Self {
         let features = version::features().map(str::to_owned).collect();
         let system =

@@ -77,8 +77,8 @@ impl Messages {
         write_as(severity, &formatted);
     }
 
-    /// Runs `act` and returns its result with the messages it produced, even in quiet mode, up to
-    /// about `MAX_RECORD_BYTES` bytes.
+    /// Runs `act` and returns its result together with the messages that it logged. Messages are captured
+    /// even in quiet mode, up to about `MAX_RECORD_BYTES` bytes.
     pub(crate) fn record<T>(&self, act: impl FnOnce() -> T) -> (T, String) {
         let set =
             |value| self.record.lock().ok().and_then(|mut record| std::mem::replace(&mut *record, value));
@@ -106,8 +106,8 @@ impl Messages {
         }
     }
 
-    /// Marks startup as complete. From then on, the first warning or alert is no longer preceded by the
-    /// notices that give lb's version and path.
+    /// Marks startup as complete. During startup, lb prints its version and path before the first warning
+    /// or alert; this call turns that off.
     pub(crate) fn started(&self) {
         self.banner_printed.store(true, Ordering::Relaxed);
     }
@@ -149,9 +149,9 @@ static TO_JOURNAL: LazyLock<bool> = LazyLock::new(|| {
         .is_ok_and(|journal| journal == format!("{}:{}", stderr.st_dev, stderr.st_ino))
 });
 
-/// Writes a message to stderr, with a priority prefix if stderr is the systemd journal. The prefix lets
-/// `journalctl -p warning` find the message among request logs, and stops the journal from dropping it when
-/// it drops request logs.
+/// Writes a message to stderr. If stderr is the systemd journal, each line is prefixed with its priority.
+/// The journal can then tell these messages from request logs, both for `journalctl -p warning` and when it
+/// drops excess lines.
 fn write_as(severity: Severity, message: &str) {
     if !*TO_JOURNAL {
         return write(message);

@@ -46,8 +46,8 @@ pub(crate) struct Options {
     pub(crate) list_objects: bool,
     /// `-dK`: comma-separated keyword classes to list.
     pub(crate) keywords: Option<String>,
-    /// Runtime options disabled by flags, under the names used by `enabled()` (HAProxy manual,
-    /// section 2.4).
+    /// Features that command-line flags have disabled, such as `SPLICE`. The names are those of the
+    /// `enabled()` condition (HAProxy manual, section 2.4).
     pub(crate) disabled: Vec<&'static str>,
     /// `-dr`: start even if server names do not resolve; those servers wait for an address.
     pub(crate) allow_unresolved: bool,

@@ -51,7 +51,7 @@ const fn value(
 /// Accepts and ignores a flag that only affects HAProxy's internals.
 fn ignore(_: &mut Options, _: &str) {}
 
-/// All flags. The first match wins, so a name must precede any name that is its prefix.
+/// All flags. The first match wins, so a longer name such as `vv` must come before its prefix `v`.
 pub(crate) const FLAGS: &[Flag] = &[
     value("f", "<file|dir>", "load this file, or the *.cfg files in this directory; repeatable", |o, v| {
         o.files.push(PathBuf::from(v));

@@ -1,5 +1,5 @@
-//! Detects changes to the `cluster` section on reload. They take effect only at the next start,
-//! because all nodes must agree on these settings.
+//! Detects changes to the `cluster` section on reload. Such changes need a restart to take effect, because
+//! all nodes must agree on these settings.
 
 use haproxy_cfg_parser::model::{Cluster, ClusterOptions, VirtualAddress};
 

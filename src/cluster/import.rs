@@ -61,8 +61,8 @@ fn section(text: &str) -> Result<String, String> {
         let preferred = match (known, is_master(group[0]), preempts(group[0])) {
             _ if groups.len() == 1 => None,
             (_, true, _) => Some("lb1"),
-            // The imported file belongs to `lb1`, a VRRP backup with preemption enabled. With only two
-            // nodes, `lb2` must then be the VRRP master, so make `lb2` the preferred node.
+            // The imported file belongs to node `lb1`, which is a VRRP backup. The only other node, `lb2`,
+            // must be the VRRP master. Preemption is enabled, so prefer `lb2`.
             (2, false, true) => Some("lb2"),
             _ => None,
         };
@@ -127,7 +127,8 @@ fn is_master(instance: &Entry) -> bool {
     preempts(instance) && instance.all("state").any(|entry| entry.value() == "MASTER")
 }
 
-/// Tracks the first VIP of a group, which the group's other VIPs reference through `with`.
+/// Tracks a group of VIPs while its `virtual-ip` lines are written. Each line after the first gets
+/// `with <first VIP>`, so that the VIPs fail over together.
 struct GroupHead {
     /// Whether the configuration has several VIP groups, which fail over independently.
     spread: bool,

@@ -1,4 +1,4 @@
-//! `lb cluster keygen DIR NODE...`, which issues node certificates, and dispatch of
+//! `lb cluster keygen DIR NODE...`, which issues node certificates. This module also dispatches
 //! `lb cluster import`.
 
 use lb_cluster::transport::keygen::Authority;

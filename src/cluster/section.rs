@@ -31,13 +31,14 @@ const EXPIRY_WARNING_DAYS: i32 = 30;
 /// This node's cluster settings, resolved from the configuration.
 pub(crate) struct Membership {
     settings: Settings,
-    /// VIP groups, each with its own holder.
+    /// Groups of VIPs that fail over together. Different nodes may hold different groups.
     groups: Vec<Group>,
     /// For each group, the VIPs that are added to a network interface.
     placed: Vec<Vec<InterfaceAddress>>,
     guard: GuardKind,
-    /// Whether established connections can survive a planned VIP handover. This requires that no VIP is
-    /// `bind-only` and that the VIPs are fenced by nftables rules (`GuardKind::Kernel`).
+    /// Whether established connections can survive a planned move of the VIPs to another node. This
+    /// requires lb to add every VIP to an interface and to control its traffic with nftables
+    /// (`guard kernel`).
     preserves_connections: bool,
     notify: Option<Command>,
     options: ClusterOptions,
@@ -47,15 +48,15 @@ pub(crate) struct Membership {
     place: Place,
 }
 
-/// Returns the cluster's VIPs. This node listens on each only while it holds that VIP.
+/// Returns all VIPs of the cluster. This node accepts connections on a VIP only while it holds that VIP.
 pub(crate) fn held_vips(cluster: &Cluster) -> Vec<Vip> {
     let held =
         |address: &VirtualAddress| Vip { ip: address.ip, guarded: address.holding != Holding::BindOnly };
     cluster.addresses.iter().map(held).collect()
 }
 
-/// Returns each VIP with the name of the mechanism that fences it when the lease expires: `kernel`, `weak`
-/// or `bind-only`.
+/// Returns each VIP with the mechanism that stops its traffic when this node's lease expires: `kernel`
+/// (nftables rules), `weak` (the address expires from the interface) or `bind-only` (lb stops listening).
 pub(crate) fn vip_guards(cluster: &Cluster) -> Vec<(IpAddr, &'static str)> {
     let kind = guard_kind(cluster).name();
     let guard = |address: &VirtualAddress| match address.holding {
@@ -153,9 +154,8 @@ impl Membership {
             events,
             counts,
         };
-        // A witness never holds VIPs, so it gets no interface addresses, `notify` command or
-        // scripts below.
         let preserves_connections = guard == GuardKind::Kernel && on_interfaces == cluster.addresses.len();
+        // A witness never holds VIPs, so it needs no interface addresses, `notify` command or track scripts.
         let placed = if me.witness { vec![Vec::new(); groups.len()] } else { placed };
         let notify = cluster.notify.as_ref().filter(|_| !me.witness).map(|notify| Command {
             program: notify.command.clone(),
@@ -211,7 +211,7 @@ impl Membership {
         missing.map(text).chain(tracked).collect()
     }
 
-    /// Returns the number of VIP groups, which is 1 if there are no VIPs.
+    /// Returns the number of VIP groups. A cluster without VIPs counts as having one group.
     pub(crate) fn groups(&self) -> usize {
         self.groups.len().max(1)
     }
@@ -242,8 +242,8 @@ impl Membership {
         })
     }
 
-    /// Returns the name of the nftables table that fences a group's VIPs: the cluster name, plus the lowest
-    /// VIP for every group but the first.
+    /// Returns the name of the nftables table that blocks a group's VIPs when this node does not hold them.
+    /// The first group uses the cluster name. Other groups append their lowest VIP, as in `web_192.0.2.10`.
     fn table(&self, group: usize) -> String {
         let cluster = &self.settings.cluster;
         let lowest = self.groups.get(group).and_then(|group| group.addresses.iter().min());
@@ -253,7 +253,8 @@ impl Membership {
         }
     }
 
-    /// Returns the VIPs of a group whose connections can survive a planned handover.
+    /// Returns the group's VIPs if established connections can survive a planned move to another node.
+    /// Otherwise returns an empty list.
     pub(crate) fn drainable_vips(&self, group: usize) -> Vec<InterfaceAddress> {
         self.placed.get(group).filter(|_| self.preserves_connections).cloned().unwrap_or_default()
     }
@@ -269,14 +270,15 @@ impl Membership {
         self.notify.clone().map(|notify| Command { addresses, ..notify })
     }
 
-    /// Returns the `notify-verify` command, which checks that the VIPs lead to this node after the `notify`
-    /// command has run.
+    /// Returns the `notify-verify` command. It checks that the `notify` command succeeded in routing the
+    /// VIPs to this node.
     pub(crate) fn verification(&self) -> Option<Verification> {
         self.options.verify.clone().map(|(program, interval)| Verification { program, interval })
     }
 
-    /// Opens the raw sockets with which a two-node cluster (`pair on`) pings the tie-breaker and sends ARP
-    /// or NDP queries for a group's VIPs. Returns `None` without `pair on`. Requires privileges.
+    /// Opens the raw sockets that a two-node cluster (`pair on`) uses when its peer is unreachable. The
+    /// node pings a third host, the tie-breaker, and checks by ARP or NDP whether the group's VIPs are in
+    /// use. Requires privileges. Returns `None` without `pair on`.
     pub(crate) fn prober(&self, group: usize) -> Result<Option<(RemoteProber, ProbeService)>, String> {
         let Some(vips) = self.placed.get(group).filter(|_| self.options.pair) else { return Ok(None) };
         tie_breaker::open(vips.clone(), self.options.tie_breaker).map(Some).map_err(|error| {
@@ -299,8 +301,8 @@ impl Membership {
         Lease::new(self.settings.election.1).length()
     }
 
-    /// Performs the startup steps that may need privileges or can fail for reasons that an operator
-    /// can fix.
+    /// Prepares the cluster node to start, for example by opening its `data-dir`. These steps may need
+    /// privileges, and may fail for reasons that an operator can fix.
     ///
     /// # Errors
     /// Returns a message with the cause, the configuration line and the remedy.
@@ -308,8 +310,8 @@ impl Membership {
         let Self { settings, place, groups, .. } = self;
         let cluster = settings.cluster.clone();
         let prepared = Prepared::new(settings);
-        // Spread the VIP groups over the nodes only if there are several groups. With a single group, the
-        // Raft leader holds all VIPs, as it does without the `spread` option.
+        // Only several VIP groups can be spread over the nodes. If there is just one, the Raft leader holds
+        // it.
         let spread =
             |prepared: Prepared| if groups.len() > 1 { prepared.spread(&groups) } else { Ok(prepared) };
         prepared.and_then(spread).map_err(|error| {

@@ -102,8 +102,8 @@ fn listed(words: &BTreeSet<String>) -> String {
     words.iter().map(String::as_str).collect::<Vec<_>>().join(", ")
 }
 
-/// Returns the keyword's name, prefixed with its section unless that is `global` or a proxy
-/// section.
+/// Returns the keyword's name in the form `section: name`. Keywords of `global` and proxy sections get no
+/// prefix.
 fn qualified_name(row: &Row) -> String {
     match row.section {
         "" | "global" | "proxy" => row.name.to_owned(),
@@ -111,8 +111,8 @@ fn qualified_name(row: &Row) -> String {
     }
 }
 
-/// Converts keyword specs to sorted entries, merging an action that several rule sets share into
-/// one.
+/// Converts keywords to sorted man page entries. An action gets a single entry even if it is valid in
+/// several rule sets, such as `deny` in `http-request` and `http-response`.
 fn entries<'a>(rows: impl Iterator<Item = &'a Row>) -> BTreeSet<Entry> {
     let mut entries = BTreeSet::new();
     let mut actions: BTreeMap<(&str, &'static str), Vec<&str>> = BTreeMap::new();

@@ -6,12 +6,12 @@ use std::fmt::Write;
 /// Kind of argument to complete after a flag.
 #[derive(Clone, Copy, PartialEq)]
 enum ArgumentKind {
-    /// No argument; another flag follows.
+    /// The flag takes no argument, so the shell offers more flags.
     Flag,
     File,
     Directory,
     Process,
-    /// A free-form value that cannot be completed.
+    /// A free-form value, for which the shell has no suggestions.
     Word,
 }
 
@@ -92,8 +92,8 @@ pub(super) fn fish() -> String {
     for (flag, doc) in flags() {
         let (kind, name) = match flag.name.strip_prefix('-') {
             Some(long) => ("-l", long),
-            // Declare even single letters as fish's old-style options (`-o`), because lb's flags cannot be
-            // combined as in `-abc`.
+            // Use fish's `-o` (old-style option) even for single letters. With `-s`, fish would offer
+            // combined flags such as `-abc`, which lb does not accept.
             None => ("-o", flag.name),
         };
         let next = match ArgumentKind::of(flag) {

@@ -13,7 +13,8 @@ pub(crate) fn usable_cpus() -> usize {
     count.clamp(1, lb_core::thread::MAX_THREADS)
 }
 
-/// Returns the CPUs of a thread, numbered from 1. Later `cpu-map` lines override earlier ones.
+/// Returns the CPUs that `cpu-map` assigns to `thread`. Threads are numbered from 1. Later lines override
+/// earlier ones.
 fn cpus(maps: &[CpuMap], thread: u32) -> Option<&[u32]> {
     let map = maps.iter().rev().find(|map| (map.first..=map.last).contains(&thread))?;
     if map.auto {

@@ -1,5 +1,5 @@
-//! Records the files and DNS results that the monitor reads for a configuration, so that the
-//! unprivileged worker can load it without access to them.
+//! Lets the unprivileged worker load a configuration whose files it cannot read. The privileged parent
+//! process records the file contents and DNS results in a bundle, and sends that to the worker.
 
 use crate::load::HostWorld;
 use haproxy_cfg_parser::World;
@@ -102,7 +102,8 @@ impl Bundle {
     }
 }
 
-/// Implements the `World` methods that involve no files or DNS by delegating to `self.real`.
+/// Implements the methods of the `World` trait that need no files or DNS, such as `env`. Each one calls the
+/// same method on `self.real`.
 macro_rules! real_answers {
     () => {
         fn env(&self) -> Vec<(String, String)> {
@@ -127,8 +128,7 @@ macro_rules! real_answers {
     };
 }
 
-/// Implementation of `World`, the parser's access to files and DNS, that uses the real system and records
-/// the results in a `Bundle`.
+/// Reads files and resolves host names for the configuration parser, and records the results in a `Bundle`.
 pub(crate) struct Recorder {
     real: HostWorld,
     bundle: RefCell<Bundle>,
@@ -180,8 +180,8 @@ impl World for Recorder {
     }
 }
 
-/// Implementation of `World`, the parser's access to files and DNS, that uses the real system but
-/// substitutes the contents of one file.
+/// Reads files and resolves host names for the configuration parser, but returns `text` as the contents of
+/// the file at `path`.
 pub(crate) struct Overlay {
     real: HostWorld,
     path: PathBuf,
@@ -214,11 +214,11 @@ impl World for Overlay {
     }
 }
 
-/// Implementation of `World`, the parser's access to files and DNS, that serves both from a `Bundle`
-/// recorded by another process.
+/// Answers the configuration parser's file reads and DNS lookups from a `Bundle` that another process
+/// recorded.
 pub(crate) struct Replay {
     bundle: Bundle,
-    /// Source of the environment variables and build features, which are not recorded.
+    /// Provides the environment variables and build features, which the bundle does not contain.
     real: HostWorld,
 }
 

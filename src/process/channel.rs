@@ -18,16 +18,16 @@ pub(crate) struct Channel(OwnedFd);
 pub(crate) enum ChannelMessage {
     /// The worker has started accepting connections.
     Ready,
-    /// Reload request from the monitor process to the worker. The fields are a descriptor for the contents
-    /// of the files that the monitor read, the newly bound sockets, and whether to close the previous
-    /// configuration's sessions immediately.
+    /// Asks the worker to reload. The first field is a memfd with the contents of the configuration files.
+    /// The second holds the newly bound sockets. The third is `true` for a hard reload, which closes
+    /// existing sessions immediately.
     Reload(OwnedFd, Vec<OwnedFd>, bool),
     /// The worker has applied the reload.
     Reloaded,
     /// The worker has rejected the reload, with the reason.
     Refused(String),
-    /// A message's file descriptors were dropped on receipt. `expects_reply` is set if the sender is
-    /// waiting for a response.
+    /// A message arrived without some of its file descriptors, for example because this process has reached
+    /// its descriptor limit. `expects_reply` is set if the sender is waiting for a response.
     DescriptorsLost { expects_reply: bool },
     /// Hands a runtime API session over to the worker.
     Session(Session),
@@ -46,8 +46,8 @@ pub(crate) struct Session {
 const READY: &[u8] = b"ready";
 const RELOADED: &[u8] = b"reloaded";
 const REFUSED: &[u8] = b"refused ";
-/// Marks a packet that carries some of a reload's file descriptors, with more to follow. The final packet
-/// is [`GO`] or [`HARD`].
+/// A reload request may need several packets for its file descriptors. This marks every packet except the
+/// last, which is [`GO`] or [`HARD`].
 const PART: &[u8] = b"part";
 const GO: &[u8] = b"go";
 /// Final packet of a hard reload, which closes existing sessions immediately.
@@ -121,8 +121,8 @@ impl Channel {
         Ok(())
     }
 
-    /// Sends a reload request to the worker, with a descriptor for the bundle of files that the monitor has
-    /// read and with the listening sockets.
+    /// Sends a reload request to the worker. `bundle` is a memfd with the contents of the configuration
+    /// files, and `sockets` are the listening sockets.
     ///
     /// # Errors
     /// As for [`Self::send_ready`].
@@ -175,7 +175,8 @@ impl Channel {
         }
     }
 
-    /// Receives one packet and appends its descriptors to `fds`. Sets `cut` if any were dropped.
+    /// Receives one packet and appends its file descriptors to `fds`. Sets `cut` if the kernel could not
+    /// deliver all of them.
     fn packet(&self, fds: &mut Vec<OwnedFd>, cut: &mut bool) -> io::Result<Vec<u8>> {
         loop {
             match sys::receive(self.0.as_fd(), MAX_PACKET_BYTES, MAX_FDS_PER_PACKET) {

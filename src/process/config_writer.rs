@@ -1,5 +1,5 @@
-//! The config writer, which runs in the privileged process. On request of the unprivileged cluster
-//! node, it replaces the configuration file with a pushed version and reloads it.
+//! Installs a configuration sent by `lb cluster push`: replaces the configuration file and reloads it. The
+//! cluster node has no privileges, so it asks this code, which runs in the privileged process.
 
 use super::master_cli::ReloadOutcome;
 use crate::cli::Options;
@@ -17,7 +17,7 @@ pub(crate) struct ConfigWriter {
     file: ConfigFile,
 }
 
-/// Operations that the config writer needs from its host process.
+/// Checks and reloads the configuration on behalf of the config writer.
 pub(crate) trait ConfigHost {
     /// Validates `text` as the configuration. Returns the warnings on success and the errors on
     /// failure.
@@ -68,8 +68,8 @@ impl ConfigWriter {
         let noted = if loaded.is_ok() { self.file.settle() } else { self.file.restore() };
         match (loaded, noted) {
             (Ok(warnings), Ok(())) => Ok(warnings),
-            // The pushed configuration is running, but marking it as installed failed. Report success, with
-            // that error as a warning.
+            // The new configuration is running, but recording that fact on disk failed. Report success, and
+            // add the error as a warning.
             (Ok(warnings), Err(why)) => Ok(format!("{warnings}{why}\n")),
             (Err(why), Ok(())) => Err(why),
             (Err(why), Err(other)) => Err(format!("{why}{other}\n")),

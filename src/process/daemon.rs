@@ -46,7 +46,8 @@ pub(crate) fn detach() -> io::Result<Side> {
 }
 
 impl Starter {
-    /// Detaches from the terminal and then lets the parent exit. Does nothing in the foreground.
+    /// Redirects the standard streams to `/dev/null` and notifies the waiting parent process, which then
+    /// exits. Does nothing if lb runs in the foreground.
     pub(crate) fn ready(&mut self) {
         if let Some(channel) = self.0.take() {
             close_standard_streams();
@@ -54,8 +55,8 @@ impl Starter {
         }
     }
 
-    /// Redirects the worker's standard streams away from the terminal in daemon mode. Unlike `ready`, this
-    /// does not notify the original process, which is waiting to exit.
+    /// In daemon mode, redirects the worker's standard streams to `/dev/null`. Unlike `ready`, this does
+    /// not signal that startup is complete; the worker's parent does that.
     pub(crate) fn detach_worker(&mut self) {
         if self.0.take().is_some() {
             close_standard_streams();

@@ -48,7 +48,7 @@ pub(super) struct HelperHandles {
     pub(super) watch: Option<Watch>,
 }
 
-/// The helper threads, when they run in the monitor process.
+/// Join handles of the cluster node's privileged helper threads, when these run in the monitor process.
 #[derive(Default)]
 pub(crate) struct HelperThreads {
     agents: Vec<Service>,
@@ -90,7 +90,8 @@ fn socket_pair_error(error: io::Error) -> String {
 }
 
 impl PrivilegedHelpers {
-    /// Opens the privileged resources without changing any system state.
+    /// Opens the sockets that the helper threads need, which requires privileges. Does not change the
+    /// network configuration yet.
     ///
     /// # Errors
     /// Fails if a resource is missing or access is denied.
@@ -104,7 +105,8 @@ impl PrivilegedHelpers {
         Ok(Self { groups: groups.collect::<Result<_, _>>()?, tracker: tracker.transpose()? })
     }
 
-    /// Starts the helper threads in the node's own process. The returned handles own the threads.
+    /// Starts the helper threads in the same process as the cluster node. Used when lb runs as a single
+    /// process. The returned handles own the threads.
     pub(super) fn start_in_process(self) -> Result<HelperHandles, String> {
         let failed = |error| cannot("start a thread", &error);
         let groups: io::Result<_> = self.groups.into_iter().map(GroupHelpers::start_in_process).collect();
@@ -114,8 +116,8 @@ impl PrivilegedHelpers {
         Ok(HelperHandles { groups: groups.map_err(failed)?, watch: watch.transpose().map_err(failed)? })
     }
 
-    /// Returns the cluster node's ends of the helper sockets and drops the rest. Used in the worker process
-    /// when the helper threads run in the monitor.
+    /// Keeps only the cluster node's ends of the sockets to the helper threads. The worker process calls
+    /// this after the fork, because the helper threads run in the parent process.
     pub(super) fn into_handles(self) -> HelperHandles {
         let ends = |group: GroupHelpers| GroupHandles {
             agent: group.agent.map(|(remote, ..)| remote),
@@ -133,8 +135,8 @@ impl PrivilegedHelpers {
     pub(super) fn start_threads(self) -> Result<HelperThreads, String> {
         let failed = |error| cannot("start a thread", &error);
         let mut threads = HelperThreads::default();
-        // Drop this process's copies of the worker's socket ends, so that the helper threads see EOF when
-        // the worker dies.
+        // Each `_` below drops the worker's end of a socket pair. If this process kept it open, the helper
+        // thread would not see EOF when the worker dies.
         for GroupHelpers { agent, runner, prober } in self.groups {
             prober.map_or(Ok(()), |(_, service)| service.start()).map_err(failed)?;
             let agent = agent.map(|(_, orders, linux, lease)| Service::start(orders, linux, lease));

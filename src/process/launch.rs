@@ -32,7 +32,8 @@ use std::time::{Duration, SystemTime};
 const DEFAULT_STATS_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Startup {
-    /// Forks the required processes and runs them. Returns the exit code of the calling process.
+    /// Starts lb, forking first for daemon or master-worker mode. Each resulting process returns from this
+    /// function with its own exit code.
     pub(super) fn launch(self, options: &Arc<Options>, messages: &Arc<Messages>) -> Result<u8, String> {
         log::date::zone(); // load the time zone before the worker can chroot
         signals::block_all();
@@ -92,13 +93,14 @@ impl Startup {
                 drop((ours, broker));
                 privileged::connect(to_broker);
                 (self.pidfile, self.master) = (None, None);
-                // The worker keeps only its channels to the privileged helpers.
+                // The privileged helper threads run in the parent process, so the worker keeps only the
+                // sockets for sending requests to them.
                 let ends = std::mem::take(&mut self.helpers).into_handles();
                 let (ours, _) = self.config_writer.take().unzip();
                 let node = self.prepare_node(ours)?;
                 self.drop_privileges(messages)?;
-                // Request SIGKILL on the monitor's death only now, because changing user clears that
-                // setting. Then check that the monitor has not already died.
+                // Have the kernel kill this worker if its parent, the monitor, dies. This must come after
+                // dropping privileges, which clears the setting. Then check that the parent is still alive.
                 let tied = prctl::set_pdeathsig(Signal::SIGKILL);
                 if tied.is_err() || getppid() != monitor {
                     return Ok(1);
@@ -115,11 +117,12 @@ impl Startup {
                     .map_err(|error| cannot("start a thread", &error))?;
                 reloader.broker = Some(broker);
                 let Self { mut pidfile, master, sockets, plan, helpers, config_writer, .. } = self;
-                // The cluster node has configuration files written by a privileged process, over a channel.
-                // The monitor is that process, so it keeps the privileged end and closes the node's end.
+                // The worker's cluster node sends configuration files over a channel to this privileged
+                // process, which writes them to disk. Keep the receiving end and close the worker's end.
                 let config_writer = config_writer.map(|(_, config_writer)| config_writer);
                 let addresses = listen::addresses(&plan);
-                // Otherwise the monitor would keep listeners open after the worker closes them.
+                // Close this process's copies of the listening sockets. Otherwise they would stay open
+                // after the worker closes its own.
                 drop((sockets, plan));
                 if mode != MonitorMode::Plain {
                     messages.notice(&format!("Initializing new worker ({child})"));
@@ -214,7 +217,7 @@ impl Startup {
         }
     }
 
-    /// Starts the cluster node, which grants and revokes the engine's listen leases.
+    /// Starts the cluster node, which controls when the proxy may accept connections on the VIPs.
     fn start_node(
         &self,
         node: Option<Prepared>,

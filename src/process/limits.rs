@@ -25,7 +25,8 @@ const FDS_PER_THREAD: u64 = 4;
 pub(crate) struct Limits {
     /// Maximum number of concurrent connections.
     pub(crate) maxconn: u64,
-    /// Number of file descriptors needed for `maxconn` connections plus those reserved for other uses.
+    /// Total number of file descriptors needed: those for `maxconn` connections, plus listeners, health
+    /// checks and other fixed uses.
     pub(crate) descriptors: u64,
     /// Minimum descriptor limit to set: `ulimit-n` if configured, otherwise `descriptors`.
     pub(crate) wanted: u64,
@@ -76,7 +77,8 @@ impl fmt::Display for FdLimitError {
     }
 }
 
-/// Returns the number of descriptors that a configuration needs apart from its connections.
+/// Returns the number of file descriptors needed for everything except proxied connections, such as
+/// listeners and health checks.
 pub(crate) fn reserved(config: &Config, threads: u64) -> u64 {
     let addresses: u64 = config.proxies.iter().map(listening).sum();
     let stats: u64 =
@@ -145,13 +147,13 @@ fn set_descriptors(soft: rlim_t, hard: rlim_t) -> nix::Result<()> {
     setrlimit(Resource::RLIMIT_NOFILE, soft, hard)
 }
 
-/// Environment variable that sets how many KiB mimalloc reserves on first use. It is only read at
-/// startup.
+/// Environment variable that sets how much address space mimalloc reserves, in KiB. mimalloc reads it only
+/// at process start.
 const ARENA_RESERVE_VAR: &str = "MIMALLOC_ARENA_RESERVE";
 
-/// Re-executes the program with mimalloc's arena reservation disabled, because the gigabyte of address
-/// space reserved by default would use up the `-m` memory limit. Returns only if `MIMALLOC_ARENA_RESERVE`
-/// is already set or `exec` fails.
+/// Re-executes lb with an environment variable that stops mimalloc from reserving address space. The
+/// default reservation of 1 GiB would use up the `-m` memory limit. Returns only if the variable is already
+/// set or `exec` fails.
 pub(crate) fn start_without_reserve() {
     if std::env::var_os(ARENA_RESERVE_VAR).is_some() {
         return;
@@ -159,8 +161,8 @@ pub(crate) fn start_without_reserve() {
     let mut words = std::env::args_os();
     let name = words.next().unwrap_or_default();
     let mut command = Command::new("/proc/self/exe");
-    // If re-executing the process fails, continue with the address space that mimalloc has already
-    // reserved. Any resulting failure to apply the `-m` memory limit is reported later.
+    // If `exec` fails, continue in this process. The `-m` memory limit may then be impossible to apply,
+    // which is reported later.
     let _ = command.arg0(name).args(words).env(ARENA_RESERVE_VAR, "0").exec();
 }
 

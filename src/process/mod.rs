@@ -59,7 +59,7 @@ use std::sync::atomic::Ordering::Relaxed;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Layout {
     background: bool,
-    /// Mode of the monitor process; `None` for a single process.
+    /// Mode of the parent process that supervises the worker. `None` if lb runs as a single process.
     monitor: Option<MonitorMode>,
 }
 
@@ -70,7 +70,8 @@ impl Layout {
         let foreground = options.foreground || options.debug || options.notify;
         let background = (options.daemon || config.global.daemon) && !foreground;
         let monitor = match &config.global.master_worker {
-            // `no-exit-on-failure` is ignored, because it only matters with several workers.
+            // The `no-exit-on-failure` argument of `master-worker` is ignored. It only matters with several
+            // workers, and lb has one.
             Some(_) => Some(MonitorMode::Master),
             None if options.worker => Some(MonitorMode::Master),
             None if !identity.is_unchanged() => Some(MonitorMode::Plain),
@@ -109,13 +110,13 @@ struct Startup {
     master: Option<MasterSocket>,
     membership: Option<Membership>,
     helpers: PrivilegedHelpers,
-    /// Both ends of the channel over which the cluster node requests writes of configuration files: first
-    /// the node's end, then the privileged end that performs the writes.
+    /// Channel over which the cluster node has a pushed configuration written to disk. The first element is
+    /// the node's end; the second is the privileged end that writes the file.
     config_writer: Option<(files::writer::ConfigWriter, ConfigWriter)>,
 }
 
-/// Performs the startup steps that can fail, with the same error messages as HAProxy. Detailed errors are
-/// printed as they occur. The returned error is the closing alert, which HAProxy prefixes with `main()`.
+/// Performs the startup steps that can fail, such as binding the listeners. Prints each detailed error as
+/// it occurs, and returns a summary for the caller to print last. The messages match HAProxy's.
 fn prepare(
     options: &Options,
     loaded: Loaded,
@@ -140,11 +141,11 @@ fn prepare(
             "Some protocols failed to start their listeners! Exiting.".to_owned()
         })?;
     if membership.is_some() {
-        // Disable transparent huge pages: most cluster nodes are idle standbys, and use 18 MB less without
-        // them. Failure is harmless.
+        // Disable transparent huge pages, which saves 18 MB on an idle node. Most cluster nodes are idle
+        // standbys. Failure is harmless.
         let _ = prctl::set_thp_disable(true);
-        // Huge pages allocated before they were disabled stay resident and hold about 6 MB of zeros, so
-        // release the zero-filled pages. A failure only costs memory.
+        // Huge pages that were allocated earlier still occupy about 6 MB of unused, zero-filled memory.
+        // Return it to the kernel. Failure is harmless.
         let _ = sys::release_zero_pages();
     }
     let helpers = membership.as_ref().map(PrivilegedHelpers::new).transpose()?.unwrap_or_default();

@@ -32,7 +32,7 @@ static FACTS: OnceLock<Facts> = OnceLock::new();
 /// Sets the process information. Call once, before the first traffic thread starts; later calls are
 /// ignored.
 pub fn set_facts(facts: Facts) {
-    // A second engine in the same process, as in tests, shares the first one's values.
+    // Tests may start several proxy engines in one process. They all use the values that were set first.
     let _ = FACTS.set(facts);
 }
 
@@ -79,7 +79,8 @@ const PRIORITY_LIMITS: &[Resource] = &[Resource::RLIMIT_RTPRIO, Resource::RLIMIT
 pub fn program(path: &str) -> Command {
     let mut command = Command::new(path);
     let is_granted = |resource: &Resource| getrlimit(*resource).is_ok_and(|(_, hard)| hard > 0);
-    // Only add the `pre_exec` hook if needed, because it disables the cheaper `posix_spawn` path.
+    // Setting the child's priority limits to zero requires `fork` instead of the cheaper `posix_spawn`. Skip
+    // it if they are already zero.
     if PRIORITY_LIMITS.iter().any(is_granted) {
         sys::zero_limits_in_child(&mut command, PRIORITY_LIMITS);
     }
@@ -96,14 +97,14 @@ pub fn uptime_millis() -> u64 {
     crate::clock::whole_millis(facts().started.elapsed())
 }
 
-/// Sums of the load figures that each traffic thread publishes about once a second.
+/// Load statistics, summed over all traffic threads. Each thread updates its share about once a second.
 #[derive(Debug, Default)]
 pub struct Load {
     /// Number of live tasks (`Tasks`).
     pub tasks: AtomicU64,
     /// Number of tasks woken by other threads that have not run yet (`Run_queue`).
     pub queue: AtomicU64,
-    /// Number of current exchanges and sessions (`CurrStreams`).
+    /// Number of HTTP requests and other sessions in progress (`CurrStreams`).
     pub streams: AtomicU64,
     /// Total number of streams since startup (`CumStreams`).
     pub begun: AtomicU64,
@@ -115,9 +116,9 @@ pub struct Load {
     pub compressing: AtomicU64,
     /// Bytes of compression output within the last second (`CompressBpsOut`).
     pub compressed: AtomicU64,
-    /// Bytes allocated for exchange buffers, including those in use (`PoolAlloc_bytes`).
+    /// Bytes allocated for request and response buffers, whether in use or free (`PoolAlloc_bytes`).
     pub buffers: AtomicU64,
-    /// Bytes of exchange buffers in use (`PoolUsed_bytes`).
+    /// Bytes of request and response buffers in use (`PoolUsed_bytes`).
     pub lent: AtomicU64,
 }
 

@@ -1,13 +1,14 @@
 //! Per-thread table of active HTTP exchanges, TCP sessions and runtime API sessions, which operators can
 //! list and kill.
 //!
-//! Only a thread's own tasks access its table, so an entry needs no lock or reference count and reuses its
-//! memory. Entries refer to proxies and servers by memory address ([`Identity`]), which readers resolve to
-//! names by searching the compiled configurations. Idle connections have no entry.
+//! Only a thread's own tasks access its table, so entries need no locks or reference counts, and their
+//! memory is reused. Idle connections have no entry. An entry stores the memory addresses of its proxies
+//! and server ([`Identity`]). To show their names, a reader looks up those addresses in the compiled
+//! configurations.
 //!
-//! Runtime API commands reach a table through its thread's mailbox. Killing a session marks its entry and
-//! wakes its task. The task notices the mark whatever it is waiting for, because every wait also polls the
-//! task's `Deadline`. The session therefore ends through its normal code path and writes its log line.
+//! A runtime API command accesses a table by sending a closure to the thread that owns it. Killing a
+//! session marks its entry and wakes its task. Every wait in that task also polls a `Deadline`, which
+//! checks the mark. A killed session therefore ends through its normal code path and writes its log line.
 
 use crate::clock::whole_millis;
 #[doc(hidden)]
@@ -26,13 +27,13 @@ thread_local! {
     static COUNT: Cell<u64> = const { Cell::new(0) };
 }
 
-/// Memory address of a proxy or server, used only for comparison and never dereferenced. The
-/// address cannot be reused while a listed session still holds the object.
+/// Identifies a proxy or server by its memory address, which is compared but never dereferenced. A session
+/// keeps its proxies and server alive, so their addresses cannot be reused while it runs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Identity(usize);
 
 impl Identity {
-    /// Returns the identity of the object in an `Arc`.
+    /// Returns the memory address of the proxy or server in `object`, for use as its identifier.
     #[inline]
     pub fn of<T>(object: &Arc<T>) -> Self {
         Self(Arc::as_ptr(object).addr())
@@ -48,7 +49,7 @@ impl Identity {
 /// Processing stage of a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stage {
-    /// Rules are evaluating the request, or waiting for more of it.
+    /// The request is being checked against the configured rules, which may be waiting for more data.
     Rules,
     /// The session is queued for a server.
     Queue,
@@ -63,7 +64,7 @@ pub enum Stage {
 }
 
 impl Stage {
-    /// Returns the stage's three-letter abbreviation.
+    /// Returns the abbreviation that `show sess` prints for this stage, such as `QUE` for a queued session.
     pub fn name(self) -> &'static str {
         match self {
             Self::Rules => "REQ",
@@ -76,7 +77,7 @@ impl Stage {
     }
 }
 
-/// Description of an active exchange or session, as shown to operators.
+/// Details of an active HTTP request, TCP session or runtime API session, as listed by `show sess`.
 #[derive(Clone, Copy, Debug)]
 pub struct SessionSummary {
     /// Session ID, unique within the process.
@@ -127,11 +128,10 @@ enum KillState {
     Ending,
 }
 
-/// Means of waking a session's task.
+/// How to wake a session's task when the session is killed.
 enum Wake {
-    /// The session belongs to a client connection's task. The value is the key of that task's `PhaseWatch`,
-    /// its existing registration for wake-ups when the thread pauses or stops, which is reused to wake it
-    /// when the session is killed.
+    /// The session runs in a client connection's task. That task has already registered a waker, to be
+    /// notified when its thread pauses or stops. The value is the key of that waker.
     Connection(usize),
     Session(Waker),
 }
@@ -142,7 +142,8 @@ struct Record {
     wake: Wake,
 }
 
-/// Guard that keeps a session in its thread's session table. Must be dropped on that thread.
+/// A session's entry in the calling thread's session table. Dropping it removes the entry, and must happen
+/// on the same thread.
 #[derive(Debug)]
 pub struct Entry(KillWatch);
 
@@ -158,8 +159,8 @@ impl Default for KillWatch {
 }
 
 impl Entry {
-    /// Registers an HTTP request or TCP session of a client connection. If it is killed, its task is woken
-    /// through `woken`.
+    /// Adds a client's HTTP request or TCP session to the session table. `woken` identifies the task to
+    /// wake if the session is killed.
     #[inline]
     pub fn of(row: SessionSummary, woken: &PhaseWatch) -> Self {
         Self::insert(row, Wake::Connection(woken.key()))
@@ -294,8 +295,8 @@ pub fn count() -> (usize, u64) {
     (SESSIONS.with_borrow(Slab::len), COUNT.get())
 }
 
-/// Kills the calling thread's sessions that match `which`, by waking their tasks. Returns their
-/// number.
+/// Kills the calling thread's sessions that match `which`: marks each as killed and wakes its task. Returns
+/// the number of matching sessions.
 pub fn kill(which: impl Fn(&SessionSummary) -> bool) -> usize {
     SESSIONS.with_borrow_mut(|sessions| {
         let mut count = 0;

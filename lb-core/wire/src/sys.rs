@@ -67,13 +67,13 @@ pub(crate) fn accept(listener: &TcpListener) -> io::Result<(TcpStream, SocketAdd
 
 /// Registers a connection with the event loop.
 pub(crate) fn register(socket: &Arc<TcpStream>) -> io::Result<AsyncFd<Arc<TcpStream>>> {
-    // SAFETY: the registered value keeps the socket open, and its descriptor never changes.
+    // SAFETY: the `AsyncFd` holds a clone of the `Arc`, so the socket stays open with the same descriptor.
     Ok(unsafe { AsyncFd::register(Arc::clone(socket)) }?)
 }
 
 /// Registers a listening socket with the event loop.
 pub(crate) fn register_listener(socket: TcpListener) -> io::Result<AsyncFd<TcpListener>> {
-    // SAFETY: the registered value keeps the socket open, and its descriptor never changes.
+    // SAFETY: the `AsyncFd` owns the socket, so it stays open with the same descriptor.
     Ok(unsafe { AsyncFd::register_with_interest(socket, Interest::READABLE) }?)
 }
 
@@ -114,8 +114,9 @@ pub fn inherited_fd(fd: i32) -> io::Result<BorrowedFd<'static>> {
     if fd < 0 {
         return Err(io::ErrorKind::InvalidInput.into());
     }
-    // SAFETY: `fd` is not -1, and the `fcntl` below fails if it is not open. `show fd` also passes descriptors that
-    // another thread may close; it only queries them, so at worst it prints a wrong line.
+    // SAFETY: `fd` is not -1, and the `fcntl` below checks that it is open. One caller, `show fd`, passes
+    // descriptors that another thread may close at any time. It only reads their properties, so at worst it
+    // prints a wrong line.
     let borrowed = unsafe { BorrowedFd::borrow_raw(fd) };
     nix::fcntl::fcntl(borrowed, nix::fcntl::FcntlArg::F_GETFD)?;
     Ok(borrowed)

@@ -139,8 +139,8 @@ fn vector(bytes: &[u8], size: usize) -> Option<(&[u8], &[u8])> {
     rest.split_at_checked(length.iter().fold(0, |sum, byte| sum << 8 | usize::from(*byte)))
 }
 
-/// Returns the ClientHello's protocol version, with the major number in the upper and the minor in the
-/// lower 16 bits. The whole record must be present, or its first `capacity` bytes if it is longer.
+/// Returns the ClientHello's protocol version as `major << 16 | minor`. `bytes` must contain the whole TLS
+/// record, or at least `capacity` bytes of it.
 ///
 /// # Errors
 /// Returns [`Short`] if more data is needed.

@@ -9,9 +9,9 @@ const SHELL_SYNTAX: &[char] =
 /// Programs that test for a running process.
 const PROCESS_CHECKS: &[&str] = &["killall", "pidof", "pgrep", "pkill", "systemctl", "service"];
 
-/// Converts a keepalived `vrrp_script` block, `script`, into an lb configuration line. `reference` is the
-/// entry that names it in a `track_script` block. Settings that the line cannot express are described in
-/// `notes`.
+/// Converts the keepalived `vrrp_script` block `script` into a `track-script` line. `reference` is the line
+/// of a `track_script` block that uses this script; it may override the weight. Adds a note to `notes` for
+/// each setting that cannot be converted.
 pub(super) fn convert(script: &Entry, reference: &Entry, notes: &mut Vec<String>) -> Option<String> {
     let name = script.value();
     let value = |word| script.all(word).next()?.words.get(1..).map(|words| words.join(" "));

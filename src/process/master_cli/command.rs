@@ -36,8 +36,8 @@ const fn prefix(usage: &'static str, doc: &'static str) -> Command {
     Command { words: &[], usage, level: Level::User, doc, run: |_, _| CommandOutput::Silent }
 }
 
-/// All commands, in `help` order. The entries for `@` prefixes exist only for `help`: they have no words to
-/// match, because prefixes are stripped before a command is looked up.
+/// All commands, in the order that `help` lists them. The `@` entries only provide help text; the `@`
+/// prefixes themselves are parsed elsewhere.
 pub(super) const COMMANDS: &[Command] = &[
     prefix("@!<pid>", "send a command to the <pid> process"),
     prefix("@<relative pid>", "send a command to the <relative pid> process"),

@@ -75,7 +75,7 @@ struct Client {
 /// Outcome of a reload.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ReloadOutcome {
-    /// Whether the new configuration is running; otherwise the previous one still is.
+    /// `true` if the new configuration is running, `false` if the previous one is still running.
     pub(crate) success: bool,
     /// Messages logged during the reload.
     pub(crate) logs: String,
@@ -95,7 +95,7 @@ pub(crate) trait Master {
     fn pass(&mut self, socket: OwnedFd, level: Level, input: Vec<u8>) -> io::Result<()>;
 }
 
-/// Monitor state and operations available to a command.
+/// Gives a master CLI command access to the master process: its version, PID, uptime and reloads.
 struct CommandContext<'a> {
     version: &'static str,
     monitor: i32,

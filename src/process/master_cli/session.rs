@@ -16,7 +16,7 @@ pub(super) struct Session {
     modes: [bool; 2],
     /// Remaining commands of the current line, each with its payload.
     waiting: VecDeque<(String, String)>,
-    /// Whether a line has been received, after which a non-interactive session closes.
+    /// Whether a command line has been received. A non-interactive session closes after its first line.
     done: bool,
 }
 
@@ -38,8 +38,8 @@ pub(super) enum Reply {
     Close,
 }
 
-/// CLI modes that stay enabled across commands. Each command forwarded to the worker runs in a new session
-/// there, so it is prefixed with the commands that enable these modes.
+/// CLI modes that stay on for the rest of a session. The worker runs each forwarded command in a new
+/// session, so these modes must be enabled again before every command.
 const MODES: [&str; 2] = ["expert-mode", "experimental-mode"];
 
 /// Process that a command is addressed to.
@@ -115,8 +115,8 @@ impl Session {
             Target::WorkerSession => {
                 let mut all = request(rest);
                 for (command, payload) in self.waiting.drain(..) {
-                    // Join the remaining commands into one line by replacing each trailing newline with
-                    // `;`. Only the last command can have a payload, so no payload is cut short.
+                    // Append the next command to the same line, replacing the newline with `;`. This
+                    // newline is never part of a payload, because only the last command can have one.
                     all.pop();
                     all.extend(format!(";{command}\n{payload}").into_bytes());
                 }
@@ -139,13 +139,13 @@ impl Session {
         Reply::Text(text + &self.prompt(context))
     }
 
-    /// Handles a command that sets `expert-mode` or `experimental-mode`, or lowers the access level of
-    /// commands sent to the worker. Returns `None` for any other command.
+    /// Handles the commands that change how later commands run on the worker: `expert-mode`,
+    /// `experimental-mode`, `operator` and `user`. Returns `None` for any other command.
     fn set_mode(&mut self, text: &str) -> Option<String> {
         let mut words = text.split_whitespace();
         let mode = words.next()?;
-        // Record the access level that `operator` or `user` lowers, so that it also applies to later
-        // commands sent to the worker.
+        // The `operator` and `user` commands lower the access level. Store the new level here, because the
+        // worker runs each command in a new session.
         if let ("operator" | "user", true) = (mode, self.worker) {
             self.level = self.level.min(if mode == "user" { Level::User } else { Level::Operator });
             return Some(String::new());
@@ -233,7 +233,7 @@ mod tests {
     use std::os::fd::OwnedFd;
     use std::time::Duration;
 
-    /// Fake monitor whose reloads all return `outcome`.
+    /// Fake master process. Every reload returns `outcome`.
     #[derive(Default)]
     struct FakeMaster {
         outcome: ReloadOutcome,

@@ -93,7 +93,8 @@ impl Slot {
 pub struct Headers {
     arena: Arena,
     slots: Vec<Slot>,
-    /// Bit set of the header IDs added so far, to speed up the common lookup of an absent header.
+    /// One bit for each header ID added so far. Most lookups are for an absent header, and a clear bit
+    /// answers them without a search.
     ids: u32,
 }
 
@@ -122,8 +123,8 @@ impl Headers {
         slots.iter().filter(move |slot| slot.id == id)
     }
 
-    /// Returns the number of bytes in the arena, including removed headers. This is roughly an
-    /// upper bound on the head's size.
+    /// Returns the number of bytes stored for this message head. Removed headers still count, so the result
+    /// can exceed the head's current size.
     #[inline]
     pub fn stored(&self) -> usize {
         self.arena.len()
@@ -172,20 +173,20 @@ impl Headers {
         self.arena.truncate(stored);
     }
 
-    /// Returns the bytes at the range `span` of the buffer that stores these headers' names and values.
+    /// Returns the stored bytes that `span` refers to, such as a header name or value.
     #[inline]
     pub fn bytes(&self, span: Span) -> &[u8] {
         self.arena.get(span.range())
     }
 
-    /// Returns the offset of the first byte in `span` that the SIMD predicate `matches` matches.
+    /// Returns the offset of the first matching byte in `span`. `matches` tests 16 bytes at once.
     #[inline]
     pub(crate) fn first_in(&self, span: Span, matches: impl Fn(u8x16) -> u8x16) -> Option<usize> {
         scan::first(self.arena.from(span.start as usize), span.len(), matches)
     }
 
-    /// Searches the value of the last header and returns the offset of the first byte that satisfies the
-    /// SIMD predicate `matches`.
+    /// Returns the offset of the first matching byte in the last header's value. `matches` tests 16 bytes
+    /// at once.
     #[inline]
     pub(crate) fn first_in_last(&self, matches: impl Fn(u8x16) -> u8x16) -> Option<usize> {
         self.slots.last().and_then(|slot| self.first_in(slot.value, matches))
@@ -201,11 +202,13 @@ impl Headers {
         id
     }
 
-    /// Fast path for parsing header lines. Adds headers until the block holds `max_headers`.
+    /// Parses header lines with the SIMD fast path and adds them to this header list.
     ///
-    /// Stops early after a header that needs further handling by the caller (`HeaderId::SPECIAL`), and
-    /// returns that header's ID and the combined length of its name and value. Returns `None` at the limit,
-    /// at the end of the head, or if the next line needs the slow path.
+    /// Stops after a header that the caller must process itself, such as `Connection`. It then returns that
+    /// header's ID and the combined length of its name and value.
+    ///
+    /// Otherwise returns `None`, after stopping at `max_headers` headers, at the end of the head, or at a
+    /// line that the fast path cannot parse.
     #[inline]
     pub(crate) fn parse_lines(
         &mut self,
@@ -287,7 +290,7 @@ impl Headers {
         self.push(Slot::line(start, name.len(), value.len(), id));
     }
 
-    /// Appends a header with a precomputed name.
+    /// Appends a header named `key`. The name is already in lower case and its ID is known.
     #[inline]
     pub fn append_key(&mut self, key: &HeaderKey, value: &[u8]) {
         if let Some(start) = self.push_line(key.name(), value) {
@@ -326,8 +329,8 @@ impl Headers {
         self.slots.iter().map(|slot| (slot.id, self.bytes(slot.name), self.bytes(slot.value)))
     }
 
-    /// Returns whether the header in `slot` has the name of `key`. The caller must already have checked
-    /// that their header IDs are equal.
+    /// Returns whether the header in `slot` is named `key`, given that both have the same header ID. Only
+    /// `HeaderId::Other` covers several names, so only that ID needs a comparison of the text.
     #[inline]
     fn matches(&self, slot: &Slot, key: &HeaderKey) -> bool {
         key.id() != HeaderId::Other || self.bytes(slot.name) == key.name()
@@ -458,8 +461,8 @@ impl Headers {
         self.write_lines_except(|_| false, out, |_, _, _, _| {});
     }
 
-    /// Writes all headers to `out` as HTTP/1 lines. A header whose ID satisfies `matches` is written by the
-    /// callback `write` instead. Adjacent unmodified lines are copied in one piece.
+    /// Writes all headers to `out` as HTTP/1 lines. If `matches` returns `true` for a header's ID, the
+    /// `write` callback writes that header instead. Consecutive unmodified headers are copied in one piece.
     #[inline]
     pub(crate) fn write_lines_except(
         &self,

@@ -17,7 +17,7 @@ pub enum Link {
     Stream(Stream),
 }
 
-/// State of the remote end of a link, as returned by [`Link::watch_peer`].
+/// Whether the client or server is still connected, as returned by [`Link::watch_peer`].
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PeerState {
@@ -40,11 +40,13 @@ pub trait End {
     -> Poll<io::Result<usize>>;
     /// Sends an immediate TCP ACK for the data received so far; see [`Io::acknowledge`].
     fn acknowledge(&self);
-    /// Takes the trailers that arrived outside chunked encoding, as HTTP/1 lines. Valid after EOF.
+    /// Takes the trailers received on an HTTP/2 stream, formatted as HTTP/1 header lines. Call this after
+    /// EOF. Returns nothing for HTTP/1, where trailers are part of the chunked body.
     fn take_trailers(&mut self) -> Vec<u8> {
         Vec::new()
     }
-    /// Marks the end of the message. `trailers` are those not already sent with chunked encoding.
+    /// Ends the message on an HTTP/2 stream, with `trailers` if there are any. Does nothing for HTTP/1,
+    /// where trailers are written as part of the chunked body.
     fn finish(&mut self, _trailers: &[u8]) {}
 }
 
@@ -145,8 +147,8 @@ impl Link {
         }
     }
 
-    /// Returns whether the transport carries other exchanges at the same time. It then delimits messages
-    /// itself, takes heads as fields instead of text, and outlives the exchange.
+    /// Returns whether this is a stream of a multiplexed connection, as in HTTP/2. Such a connection frames
+    /// messages itself, sends heads as fields instead of text, and stays open after the exchange.
     #[doc(hidden)]
     #[inline]
     pub fn is_multiplexed(&self) -> bool {
@@ -160,8 +162,8 @@ impl Link {
         framing == Framing::Chunked && !self.is_multiplexed()
     }
 
-    /// Returns the framing with which to read a body whose head declares `framing`. A stream checks the length
-    /// itself and may have trailers after any body, so it is read until it ends.
+    /// Returns how to find the end of a body whose head declares `framing`. An HTTP/2 body is always read
+    /// to the end of its stream, because trailers may follow it. The HTTP/2 layer checks `Content-Length`.
     #[doc(hidden)]
     #[inline]
     pub fn read_framing(&self, framing: Framing) -> Framing {
@@ -185,8 +187,11 @@ impl Link {
         ready.map(|()| stream.send_request(request, Body::new(request.framing).is_done()))
     }
 
-    /// Polls for a response head. HTTP/2 decodes the head into `response` and returns its connection flags.
-    /// HTTP/1 appends the received bytes to `buffer` for the caller to parse, and returns `None`.
+    /// Polls for a response head.
+    ///
+    /// For HTTP/2, decodes the head into `response` and returns flags such as whether it is a protocol
+    /// upgrade. For HTTP/1, appends the received bytes to `buffer` for the caller to parse, and returns
+    /// `None`.
     #[doc(hidden)]
     #[inline]
     pub fn poll_response(
@@ -227,8 +232,8 @@ impl Link {
         }
     }
 
-    /// Checks whether the peer has closed its side after a complete message, and records this in `ended`.
-    /// Data that arrives meanwhile is appended to `buffer`.
+    /// Checks whether the peer has disconnected since it finished sending its message, and sets `ended` if
+    /// so. Any further data from the peer is appended to `buffer`.
     #[doc(hidden)]
     #[inline]
     pub fn watch_peer(&mut self, cx: &mut Context<'_>, buffer: &mut Buffer, ended: &mut bool) -> PeerState {
@@ -253,8 +258,8 @@ impl Link {
         if *ended { PeerState::Ended } else { PeerState::Connected }
     }
 
-    /// Calls `act` with the underlying connection. Returns `None` for a stream of a client's HTTP/2
-    /// connection.
+    /// Calls `act` with the underlying connection. Returns `None` without calling `act` if this is an
+    /// HTTP/2 stream from a client.
     #[inline]
     pub fn with_io<T>(&self, act: impl FnOnce(&Io) -> T) -> Option<T> {
         match self {

@@ -1,4 +1,5 @@
-//! Typed request and response heads, which are always re-serialised for forwarding.
+//! Parsed request and response heads. lb forwards a head by serialising these types, never by passing on
+//! the received bytes.
 
 use super::header::{HeaderId, HeaderKey, Headers, Span};
 use super::scan;
@@ -15,7 +16,7 @@ pub enum Version {
     /// HTTP/1.1.
     #[default]
     Http11,
-    /// HTTP/2. Describes the received message; the sending codec determines the outgoing version.
+    /// HTTP/2. A message received over HTTP/2 keeps this version even if it is forwarded over HTTP/1.
     Http2,
 }
 
@@ -76,15 +77,14 @@ pub enum Framing {
     Length(u64),
     /// Delimited by `Transfer-Encoding: chunked`.
     Chunked,
-    /// Delimited by the sender's close: of the connection for an HTTP/1 server, or of the stream
-    /// for an HTTP/2 client.
+    /// The body ends when the sender closes its HTTP/1 connection or ends its HTTP/2 stream.
     UntilClose,
 }
 
 /// A request head and the framing of its body.
 #[derive(Clone, Debug, Default)]
 pub struct Request {
-    /// The request's headers. Their byte storage also holds the request line.
+    /// The request's headers. The request line is stored in the same buffer.
     pub headers: Headers,
     /// Parsed method.
     pub method: Method,
@@ -99,8 +99,8 @@ pub struct Request {
     protocol: Option<Span>,
     /// Framing of the body.
     pub framing: Framing,
-    /// Whether the target is absolute only because it came from HTTP/2 pseudo-headers. An HTTP/1
-    /// server then gets the origin form.
+    /// Whether the target is a full URL that lb assembled from HTTP/2 pseudo-headers. If so, an HTTP/1
+    /// server receives only the path and query.
     pub is_abridged: bool,
     /// Whether the client specified the `http` scheme rather than `https`.
     pub is_plain: bool,
@@ -142,7 +142,7 @@ impl Request {
         }
     }
 
-    /// Stores the protocol field of a request line that names a protocol other than HTTP.
+    /// Sets the protocol name for a request line that ends in something other than an HTTP version.
     #[inline]
     pub(crate) fn set_protocol(&mut self, name: Span) {
         self.protocol = Some(name);
@@ -172,7 +172,7 @@ impl Request {
     pub(crate) fn h1_target(&self) -> &[u8] {
         match self.is_abridged {
             false => self.target(),
-            // Without a path, the target is `*`; only a server-wide OPTIONS request has no path.
+            // Only `OPTIONS *` has no path, so an empty path is sent as `*`.
             true => Some(self.path_and_query()).filter(|path| !path.is_empty()).unwrap_or(b"*"),
         }
     }
@@ -251,8 +251,8 @@ impl Request {
         }
     }
 
-    /// Copies `Host` into the target's authority, if it has one, to keep them consistent after a
-    /// rule changed the header.
+    /// Replaces the host and port in the request target with the value of `Host`, after a rule has changed
+    /// that header. Does nothing if the target is only a path.
     #[inline]
     pub fn follow_host(&mut self) {
         let (target, connect) = (self.target(), self.method == Method::Connect);
@@ -268,10 +268,12 @@ impl Request {
 
     /// Returns the size of this request head for logs (`%U`) and statistics.
     ///
-    /// Like HAProxy, this counts the size of HAProxy's internal representation instead of the bytes on the
-    /// wire: the method, target and version plus 20 bytes, header names and values without separators, and
-    /// 1 byte for the end of the headers. A body is counted separately: its payload, 1 byte for the end of
-    /// chunked encoding, and trailers in the same way as headers.
+    /// Like HAProxy, this is not the size on the wire but the size in HAProxy's internal format. The
+    /// request line counts as its method, target and version plus 20 bytes. Each header counts as its name
+    /// and value. The end of the headers counts as 1 byte.
+    ///
+    /// The body is counted elsewhere. It adds its payload, 1 byte if it is chunked, and any trailers, which
+    /// count like headers.
     #[inline]
     pub fn counted_size(&self) -> u64 {
         let line = self.method_text.len() + self.target.len() + self.protocol().len();
@@ -320,7 +322,7 @@ pub fn path_start(target: &[u8]) -> usize {
 /// A response head and the framing of its body.
 #[derive(Debug, Default)]
 pub struct Response {
-    /// The response's headers. Their byte storage also holds the status line.
+    /// The response's headers. The status line is stored in the same buffer.
     pub headers: Headers,
     /// The status code.
     pub status: u16,
@@ -366,7 +368,7 @@ impl Response {
         if self.version == Version::Http2 { b"HTTP/1.1" } else { self.protocol() }
     }
 
-    /// Stores the protocol field of a status line that names a protocol other than HTTP.
+    /// Sets the protocol name for a status line that starts with something other than an HTTP version.
     #[inline]
     pub(crate) fn set_protocol(&mut self, name: Span) {
         self.protocol = Some(name);

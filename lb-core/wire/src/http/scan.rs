@@ -2,9 +2,11 @@
 
 use wide::u8x16;
 
-/// Returns the offset of the first byte, among the first `length` of `text`, for which the SIMD predicate
-/// `matches` sets the lane. Passing a `text` longer than `length` is faster, because a final block of fewer
-/// than 16 bytes has to be copied and padded.
+/// Searches the first `length` bytes of `text` and returns the offset of the first match. `matches` tests
+/// 16 bytes at once and returns 0xff for each byte that matches.
+///
+/// For speed, pass a `text` that extends beyond `length`. Otherwise the last few bytes must be copied and
+/// padded to 16.
 #[inline]
 pub(super) fn first(text: &[u8], length: usize, matches: impl Fn(u8x16) -> u8x16) -> Option<usize> {
     let mut at = 0;
@@ -29,20 +31,20 @@ fn padded(rest: &[u8]) -> [u8; 16] {
     part
 }
 
-/// Returns a lane mask of the bytes equal to `one`.
+/// Tests 16 bytes at once. Returns 0xff for each byte equal to `one`, and 0 for the others.
 #[inline]
 pub(super) fn is_eq(bytes: u8x16, one: u8) -> u8x16 {
     bytes.cmp_eq(u8x16::splat(one))
 }
 
-/// Returns a lane mask of the bytes in `first..=last`.
+/// Tests 16 bytes at once. Returns 0xff for each byte in `first..=last`, and 0 for the others.
 #[inline]
 pub(super) fn is_within(bytes: u8x16, first: u8, last: u8) -> u8x16 {
     let above = bytes - u8x16::splat(first);
     above.min(u8x16::splat(last - first)).cmp_eq(above)
 }
 
-/// Returns a lane mask of the control characters below 0x20.
+/// Tests 16 bytes at once. Returns 0xff for each control character (below 0x20), and 0 for the others.
 #[inline]
 pub(super) fn is_control(bytes: u8x16) -> u8x16 {
     bytes.min(u8x16::splat(0x1f)).cmp_eq(bytes)

@@ -15,7 +15,7 @@ pub enum ServerAddress {
     Abstract(Arc<str>),
     /// A host name that has not been resolved yet, with its port.
     Unresolved(u16),
-    /// No address: the server connects to lb (reverse HTTP).
+    /// A reverse HTTP server. It has no address, because it opens the connections to lb.
     Reversed,
 }
 

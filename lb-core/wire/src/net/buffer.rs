@@ -52,7 +52,8 @@ impl Buffer {
         self.bytes.len()
     }
 
-    /// Returns the free space at the end, first moving the data to the front if there is none.
+    /// Returns the free space after the data. If the data reaches the end of the buffer, it is first moved
+    /// to the front to make room.
     #[inline]
     pub fn space(&mut self) -> &mut [u8] {
         if self.start == self.end {
@@ -93,8 +94,8 @@ impl Buffer {
         self.filled().get(range).unwrap_or_default()
     }
 
-    /// Moves `n` bytes from offset `from` down to offset `to`, both relative to the unconsumed
-    /// bytes.
+    /// Moves `n` bytes from offset `from` to the lower offset `to`. Offsets count from the first unconsumed
+    /// byte.
     #[inline]
     pub fn join(&mut self, to: usize, from: usize, n: usize) {
         if to != from && n > 0 {
@@ -103,7 +104,7 @@ impl Buffer {
         }
     }
 
-    /// Removes the bytes between offsets `from` and `to` by shifting the preceding bytes up.
+    /// Removes the bytes in `from..to`. The bytes before them are moved to close the gap.
     #[inline]
     pub fn close_gap(&mut self, from: usize, to: usize) {
         if from < to {

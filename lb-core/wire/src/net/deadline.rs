@@ -1,11 +1,11 @@
 //! A reusable deadline that needs no timer operation per request.
 //!
-//! Each connection has one deadline for all of its timeouts. Setting it is a plain store, so a
-//! request rarely touches the timer wheel.
+//! Each connection has one deadline for all of its timeouts. Setting it only writes a field, so a request
+//! rarely has to update tokio's timer.
 //!
-//! An expired deadline lets the event loop poll the sockets once more before it fires. Otherwise a
-//! stalled thread would time out on data that arrived in time, and health checks with short
-//! intervals would mark servers down on a busy machine.
+//! Before a timeout is reported, the event loop polls the sockets once more. This matters when a thread has
+//! stalled, because data may have arrived in time without being noticed. Without that poll, health checks
+//! with short intervals would mark servers down on a busy machine.
 
 use crate::sessions::KillWatch;
 use std::future::Future;
@@ -16,18 +16,19 @@ use tokio::time::Sleep;
 
 /// Time at which a task's current wait times out.
 ///
-/// Postponing it does not touch the timer, which is re-armed if it fires early. A deadline belongs
-/// to one task, whose waker the timer keeps, so polling a pending deadline is a single load.
+/// Postponing a deadline does not reset its tokio timer. The timer fires at the old time and is then set
+/// again. Only one task may use a deadline: the timer keeps that task's waker, so later polls need only
+/// check whether the timer has fired.
 #[derive(Debug, Default)]
 pub struct Deadline {
     at: Option<Instant>,
     armed: Option<Instant>,
     registered: bool,
-    /// Handle to the owning session. If an operator kills that session, the deadline fires regardless of
-    /// the time.
+    /// Detects that an operator has killed the session that uses this deadline. The deadline then fires
+    /// immediately.
     mark: KillWatch,
-    /// The expiry time, if it has passed and the task has since yielded once so that the event loop could
-    /// poll the sockets. The next call to `poll` then reports the timeout.
+    /// The expiry time that was last found to have passed. The task then yields once to let the event loop
+    /// poll the sockets, and the next `poll` reports the timeout.
     passed: Option<Instant>,
     sleep: Option<Pin<Box<Sleep>>>,
 }
@@ -46,8 +47,8 @@ impl Deadline {
         self.at = timeout.filter(|timeout| !timeout.is_zero()).and_then(|timeout| now.checked_add(timeout));
     }
 
-    /// Links the deadline to the session identified by `mark`, so that it also fires, once, if an operator
-    /// kills that session.
+    /// Makes the deadline fire early if an operator kills the session that `mark` refers to. A kill is
+    /// reported only once.
     #[inline]
     pub fn watch(&mut self, mark: KillWatch) {
         self.mark = mark;
@@ -72,9 +73,10 @@ impl Deadline {
         self.at
     }
 
-    /// Returns `true` if the session was killed, or if the deadline has passed and the event loop
-    /// has polled all sockets since. Otherwise schedules a wake-up. A stalled thread therefore
-    /// finds data that arrived in time before it reports a timeout.
+    /// Returns `true` if the deadline has passed or the session was killed. Otherwise schedules a wake-up.
+    ///
+    /// Before a timeout is reported, the event loop polls the sockets once more. Data that arrived in time
+    /// is therefore found even if the thread was stalled.
     #[inline]
     pub fn poll(&mut self, cx: &mut Context<'_>) -> bool {
         if self.mark.take_cut() {
@@ -110,8 +112,8 @@ impl Deadline {
 }
 
 impl Deadline {
-    /// Yields so that the event loop polls the sockets once more before a timeout is reported. Returns
-    /// `true` without yielding if the timer has fired, because the event loop has then just polled them.
+    /// Ensures that the event loop polls the sockets before a timeout is reported. If the timer has fired,
+    /// the event loop has just done so, and this returns `true`. Otherwise the task yields once.
     fn yield_to_event_loop(&mut self, at: Instant, cx: &mut Context<'_>) -> bool {
         self.passed = Some(at);
         if self.armed == Some(at) && self.sleep.as_ref().is_some_and(|sleep| sleep.is_elapsed()) {

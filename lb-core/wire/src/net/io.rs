@@ -1,8 +1,8 @@
 //! One stream type for connections over any transport, such as TCP or TLS.
 //!
-//! Cleartext connections use tokio's sockets directly instead of the L4 stream type of the Pingora proxy
-//! library. That type would add boxing, connection metadata and a buffer that lb's codecs do not need
-//! (about 0.3 µs per request), as well as a system call per close.
+//! Cleartext connections use tokio's sockets directly. lb does not use the stream wrapper of the Pingora
+//! proxy library, which would cost about 0.3 µs per request and one more system call per close. lb has no
+//! need for that wrapper's boxing, metadata and buffering.
 
 use super::{Buffer, Deadline, Lazy, Tls};
 use nix::sys::socket::{MsgFlags, recv, send};
@@ -21,7 +21,8 @@ use tokio::net::{TcpStream, UnixStream};
 pub enum Io {
     /// Cleartext TCP.
     Tcp(TcpStream),
-    /// TCP with deferred event loop registration, for clients and health checks.
+    /// Cleartext TCP that registers with the event loop only when an operation would block. Used for client
+    /// connections and health checks.
     Lazy(Lazy),
     /// A Unix socket.
     Unix(UnixStream),
@@ -89,8 +90,8 @@ pub(crate) async fn write_all_with(
     .await
 }
 
-/// Reads or writes up to `length` bytes directly on the descriptor. Returns `None` if the socket is
-/// not ready. Avoids the lock and the task budget check of tokio's poll methods.
+/// Calls `act` to read or write up to `length` bytes. Returns `None` if the socket is not ready. This is
+/// cheaper than tokio's poll methods, which take a lock and check the cooperative scheduling budget.
 #[inline]
 fn try_direct(
     stream: &TcpStream,
@@ -140,9 +141,9 @@ impl Io {
         )
     }
 
-    /// Reads the first bytes of a message; the socket has usually been reported readable already. Do not
-    /// use this for bodies: it bypasses tokio's cooperative scheduling budget, so a busy task could starve
-    /// others.
+    /// Reads the first bytes of a message. This is faster than a normal read if the socket is already
+    /// readable. Do not use it for bodies: it never yields to other tasks while data is available, so a
+    /// large body could starve them.
     #[inline]
     pub fn poll_read_first(&mut self, cx: &mut Context<'_>, space: &mut [u8]) -> Poll<io::Result<usize>> {
         match self {
@@ -259,7 +260,8 @@ impl Io {
         }
     }
 
-    /// Calls `act` with the descriptor, clearing tokio's readiness if it would block.
+    /// Calls `act` with the file descriptor. If `act` returns `WouldBlock`, tokio marks the socket as not
+    /// ready.
     fn try_io<T>(
         &self,
         interest: Interest,
@@ -302,14 +304,14 @@ impl Io {
         write_all_with(bytes, deadline, |cx, bytes| self.poll_write(cx, bytes)).await
     }
 
-    /// Closes a connection with no outstanding data by a reset, avoiding the closing handshake and
-    /// TIME_WAIT.
+    /// Closes the connection with a TCP reset, which avoids the closing handshake and TIME_WAIT. Use this
+    /// only if no data remains to be delivered.
     pub fn abandon(self) {
         self.reset_on_close();
     }
 
-    /// Re-registers the connection with the calling thread's event loop. Returns `None` on failure, and for
-    /// the `Lazy` and `Tls` variants.
+    /// Moves the connection to the calling thread's event loop. Returns `None` on failure. `Lazy` and `Tls`
+    /// connections are not supported and always give `None`.
     pub fn moved_here(self) -> Option<Self> {
         match self {
             Self::Tcp(stream) => stream.into_std().and_then(TcpStream::from_std).map(Self::Tcp).ok(),
@@ -373,8 +375,9 @@ impl Io {
         let _ = socket2::SockRef::from(&fd).set_linger(Some(std::time::Duration::ZERO));
     }
 
-    /// Makes the next close invisible to the peer (`silent-drop`). Uses `TCP_REPAIR` if permitted;
-    /// otherwise the TCP reset is sent with the IP time-to-live `ttl`, so that it expires on the way.
+    /// Makes the next close invisible to the peer (`silent-drop`). With the privilege to set `TCP_REPAIR`,
+    /// no packet is sent. Without it, a TCP reset is sent with time-to-live `ttl`, so that it expires
+    /// before it reaches the peer.
     pub fn vanish(&self, ttl: u8) {
         if let Self::Tls(tls) = self {
             tls.hush();
@@ -387,12 +390,12 @@ impl Io {
         }
     }
 
-    /// Sends an immediate TCP ACK. A peer using Nagle's algorithm holds back the rest of its
-    /// message until then, and a delayed ACK can take 40 ms.
+    /// Sends a TCP ACK immediately, instead of up to 40 ms later. A peer that uses Nagle's algorithm waits
+    /// for this ACK before it sends the rest of its message.
     #[inline]
     pub fn acknowledge(&self) {
         if !matches!(self, Self::Unix(_)) {
-            // If setting `TCP_QUICKACK` fails, the rest of the peer's message is only delayed.
+            // Ignore errors: without `TCP_QUICKACK`, the ACK is still sent, only later.
             let _ = socket2::SockRef::from(&self.fd()).set_tcp_quickack(true);
         }
     }

@@ -21,9 +21,8 @@ pub struct Lazy {
     /// Registration with the event loop, created on first need.
     watch: Option<AsyncFd<Arc<TcpStream>>>,
     socket: Arc<TcpStream>,
-    /// Whether a read has already been attempted before the socket was registered with the event loop. Only
-    /// one such read is allowed, because it bypasses tokio's cooperative budget and could starve other
-    /// tasks.
+    /// Whether the first read has been attempted. Only that read goes straight to the socket. Later reads
+    /// go through tokio, which makes a busy task yield so that it cannot starve others.
     has_read: bool,
 }
 
@@ -34,7 +33,8 @@ impl Lazy {
         Self { watch: None, socket: Arc::new(socket), has_read: false }
     }
 
-    /// Wraps a non-blocking socket to a server, which has no data before a request is sent.
+    /// Wraps a non-blocking socket to a server. The first read waits for the event loop, because the
+    /// response is unlikely to have arrived yet.
     #[inline]
     pub fn dialled(socket: TcpStream) -> Self {
         Self { has_read: true, ..Self::accepted(socket) }
@@ -51,8 +51,8 @@ impl Lazy {
         })
     }
 
-    /// Calls `act` when the socket is readable. `short` returns whether the result was a short read, which
-    /// means that the receive buffer is now empty.
+    /// Calls `act` to read from the socket once it is readable. `short` must return `true` if `act` read
+    /// fewer bytes than requested, which means that the receive buffer is now empty.
     #[inline]
     fn poll_in<T>(
         &mut self,
@@ -69,8 +69,8 @@ impl Lazy {
         }
     }
 
-    /// Calls `act` when the socket may be writable. `short` returns whether the result was a short write,
-    /// which means that the send buffer is now full.
+    /// Calls `act` to write to the socket, waiting if it would block. `short` must return `true` if `act`
+    /// wrote only part of its data, which means that the send buffer is now full.
     #[inline]
     fn poll_out<T>(
         &mut self,
@@ -200,14 +200,14 @@ impl Lazy {
     }
 }
 
-/// Returns whether the operation should be retried once the socket is ready.
+/// Returns whether `error` is temporary, so that the read or write should be retried.
 #[inline]
 fn should_retry(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted)
 }
 
-/// Calls `act` if the socket is known to be ready, or returns `None`. Avoids the lock and the task
-/// budget check of tokio's poll methods.
+/// Calls `act` if tokio has marked the socket as ready, and otherwise returns `None`. This is cheaper than
+/// tokio's poll methods, which take a lock and check the cooperative scheduling budget.
 #[inline]
 fn try_direct<T>(
     watch: &AsyncFd<Arc<TcpStream>>,
@@ -216,9 +216,8 @@ fn try_direct<T>(
     short: &impl Fn(&T) -> bool,
 ) -> Option<io::Result<T>> {
     let mut done = None;
-    // `try_io` clears tokio's readiness flag when the closure returns `WouldBlock`. The closure also
-    // returns that error after a partial read or write, to avoid a further system call that would only
-    // block.
+    // After a partial read or write, the next attempt would block. The closure then returns `WouldBlock`,
+    // which makes tokio mark the socket as not ready and saves that system call.
     let _ = watch.try_io(interest, |socket| match act(socket) {
         Err(error) if should_retry(&error) => Err(error),
         result => {
@@ -230,8 +229,8 @@ fn try_direct<T>(
     done
 }
 
-/// Updates tokio's readiness flag for the socket from an I/O result. Returns `None` if the operation must
-/// be retried. A partial read or write also clears the flag, since another attempt would block.
+/// Marks the socket as not ready if the read or write in `done` would have blocked or was only partial.
+/// Returns `done`, or `None` if the operation must be retried.
 #[inline]
 fn update_readiness<T>(
     mut guard: AsyncFdReadyGuard<'_, Arc<TcpStream>>,

@@ -1,4 +1,4 @@
-//! Network I/O: one stream type for all transports, fixed-size buffers and lazily armed deadlines.
+//! Network I/O: one stream type for all transports, fixed-size buffers, and deadlines for timeouts.
 
 mod abstract_name;
 mod address;

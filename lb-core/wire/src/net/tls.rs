@@ -44,13 +44,14 @@ struct Early {
 
 /// A TLS session over a connection.
 ///
-/// When a write returns `Pending`, its TLS record has already been encrypted. The caller must therefore
-/// retry with the same bytes, optionally followed by more. All code that writes to an [`Io`] does so, and
-/// the retry sends the record, so no separate flush is needed.
+/// If a write returns `Pending`, its data has already been encrypted. The caller must retry with the same
+/// bytes, and may append more. The retry sends the encrypted record, so no flush is needed. All code that
+/// writes to an [`Io`] follows this rule.
 #[derive(Debug)]
 pub struct Tls {
     stream: SslStream<Io>,
-    /// Whether the TLS library has no buffered input, so that readiness depends only on the socket.
+    /// Whether the TLS library has run out of buffered input. If so, more data can only come from the
+    /// socket.
     drained: bool,
     /// Whether to omit `close_notify` on close.
     silent: AtomicBool,
@@ -59,7 +60,8 @@ pub struct Tls {
 }
 
 impl Tls {
-    /// Creates a session before its handshake, as client or server according to `ssl`.
+    /// Wraps `io` in TLS without starting the handshake. `ssl` determines whether this end is the client or
+    /// the server.
     ///
     /// # Errors
     /// Fails if memory allocation fails.
@@ -71,16 +73,16 @@ impl Tls {
         Ok(Self { stream, drained: false, silent: true.into(), early })
     }
 
-    /// Advances the handshake. Early data is buffered until the handshake completes. An attacker who
-    /// replays early data cannot complete it, so replayed data is never delivered.
+    /// Advances the handshake. Early data (0-RTT) is held back until the handshake completes. This prevents
+    /// replay attacks, because an attacker who replays the data cannot complete the handshake.
     pub fn poll_handshake(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), ssl::Error>> {
         let done = match self.poll_early(cx) {
             Poll::Ready(Ok(())) => library::poll_handshake(Pin::new(&mut self.stream), cx),
             done => done,
         };
         if done.is_ready() {
-            // Callbacks may leave entries in the thread's error queue, which would fail the next read or
-            // write of any connection (SSL_get_error(3)).
+            // Clear OpenSSL's per-thread error queue. An error left there by a handshake callback would
+            // make the next read or write fail, on any connection of this thread (SSL_get_error(3)).
             drop(ErrorStack::get());
         }
         *self.silent.get_mut() = !matches!(done, Poll::Ready(Ok(())));
@@ -106,8 +108,8 @@ impl Tls {
         Poll::Ready(Ok(()))
     }
 
-    /// Sends as much of `bytes` as early data as the resumed session allows, and returns that
-    /// length.
+    /// Sends the start of `bytes` as TLS early data (0-RTT), up to the limit of the resumed session.
+    /// Returns the number of bytes sent.
     pub fn poll_write_early(
         &mut self,
         cx: &mut Context<'_>,
@@ -203,8 +205,8 @@ impl Tls {
         Pin::new(&mut self.stream).poll_write(cx, bytes)
     }
 
-    /// Encrypts and writes the leading bytes of `parts`, and returns their number. Small parts share a TLS
-    /// record, so no more records are sent than for one contiguous buffer.
+    /// Encrypts and writes data from `parts`, and returns the number of bytes written. Small parts are
+    /// joined into one TLS record instead of getting a record each.
     pub fn poll_write_vectored(
         &mut self,
         cx: &mut Context<'_>,

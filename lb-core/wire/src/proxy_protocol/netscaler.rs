@@ -18,8 +18,8 @@ const TCP: u8 = 6;
 /// Length of an IPv6 header.
 const IPV6_HEADER_LEN: usize = 40;
 
-/// Parses the header at the start of `bytes` and returns it with its length, which may exceed that
-/// of `bytes`.
+/// Parses the NetScaler header at the start of `bytes` and returns it with its total length. The end of the
+/// header is not needed for parsing, so that length may exceed `bytes.len()`.
 ///
 /// # Errors
 /// Returns the reason if the header is missing, incomplete or unsupported.
@@ -33,8 +33,8 @@ pub(super) fn parse(bytes: &[u8], magic: u32) -> Result<(Header, usize), Refused
     if u32::from_be_bytes(*number) != magic {
         return Err((Refusal::NoHeader, None));
     }
-    // Detect the format from `form`, the byte after the 8-byte legacy prefix. In the legacy format it
-    // starts the IP header, with version 4 or 6; in the newer format it is 0.
+    // `form` is the byte at offset 8, which identifies the format. In the legacy format it is the first
+    // byte of an IPv4 or IPv6 header. In the newer format it is 0.
     let (prefix, length) = match form {
         _ if form & 0xD0 == 0x40 => (LEGACY_PREFIX_LEN, bytes.get(4..LEGACY_PREFIX_LEN).unwrap_or_default()),
         0 => (PREFIX_LEN, place.get(2..).unwrap_or_default()),
@@ -141,8 +141,8 @@ mod tests {
             (old(&ip6(0x70, TCP)), Err(Unhandled)),
             (new(1, 40, &ip4(0x55, TCP, b"")), Err(Unhandled)),
             (old(&ip4(0x46, TCP, b"\0\0\0\0")), Ok(52)),
-            // The IP header length places the TCP ports beyond the received data. lb rejects this, whereas
-            // HAProxy reads stale buffer contents.
+            // According to the IP header's length field, the TCP ports lie beyond the received data. lb
+            // rejects this, whereas HAProxy reads stale buffer contents.
             (old(&ip4(0x4F, TCP, b"")), Err(Truncated)),
             (old_of(0, &v4), Ok(8)),
             (old_of(20, &v4), Ok(28)),

@@ -42,7 +42,8 @@ fn version_1(line: &[u8]) -> Result<(Header, usize), Refusal> {
         return Err(Refusal::Unhandled);
     }
     let window = line.get(..line.len().min(MAX_LINE_LEN)).unwrap_or_default();
-    // A bare LF does not end the line, and only counts as invalid once another byte follows it.
+    // Detects an LF without a CR before it, which is invalid. If the LF is the last byte received, the
+    // header counts as truncated instead.
     let early = |end: usize| memchr::memchr(b'\n', window).is_some_and(|at| at + 1 < end);
     let Some(end) = memchr::memchr(b'\r', window) else {
         let wrong = early(window.len()) || memchr::memchr(b'\r', line).is_some();
@@ -139,8 +140,8 @@ fn parse_tlvs(bytes: &[u8]) -> Option<Vec<(u8, Vec<u8>)>> {
     Some(values)
 }
 
-/// Verifies the CRC32C TLV, if present, over the header with that field zeroed. `at` is the offset
-/// of the first TLV.
+/// Returns whether the header's CRC32C TLV is correct or absent. The checksum covers the whole header, with
+/// the checksum field set to zero. `at` is the offset of the first TLV.
 fn is_checksum_valid(header: &[u8], at: usize) -> bool {
     let mut at = at;
     while let Some([kind, high, low]) = header.get(at..at + 3) {

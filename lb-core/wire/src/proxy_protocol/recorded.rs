@@ -61,8 +61,8 @@ fn verdict(bytes: &[u8]) -> String {
         Ok((header, _)) => match header.addresses {
             None => "ok own".into(),
             Some((source, destination)) => {
-                // Use the last of duplicate TLVs, to match the results recorded from HAProxy 2.6. HAProxy
-                // 3.x uses the first.
+                // If a TLV type occurs more than once, use the last occurrence. The results were recorded
+                // from HAProxy 2.6, which does so; HAProxy 3.x uses the first.
                 let last = |kind| {
                     header.tlvs.iter().rev().find(|(found, _)| *found == kind).map(|(_, value)| &**value)
                 };
@@ -88,8 +88,8 @@ fn results_match_haproxy() {
     for line in record.lines().filter(|line| !line.starts_with('#')) {
         let (expected, text) = line.split_once('\t').unwrap_or_else(|| panic!("no verdict: {line}"));
         count += 1;
-        // Expect lb to reject the malformed headers that HAProxy accepts: those in `STRICTER`, and those
-        // with a number that overflows an address.
+        // HAProxy accepts some malformed headers that lb rejects: those listed in `STRICTER`, and those
+        // whose address contains a huge number.
         let stricter = STRICTER.contains(&text) || text.contains("11111111111111111111");
         let expected = if stricter && expected.starts_with("ok") { "invalid" } else { expected };
         let found = verdict(&unescape(text));

@@ -47,8 +47,10 @@ impl Style {
 const NO_TLS: [u8; 5] = [0; 5];
 
 /// Writes a PROXY protocol header for `addresses`. If `addresses` is `None`, writes a LOCAL (version 2) or
-/// UNKNOWN (version 1) header. `value` returns the content of a standard TLV given its type, and `further`
-/// holds custom TLVs.
+/// UNKNOWN (version 1) header.
+///
+/// The `value` callback returns the content for a standard TLV type, such as the unique ID. `further` lists
+/// custom TLVs to append.
 pub fn write<'a>(
     style: Style,
     addresses: Option<(SocketAddr, SocketAddr)>,

@@ -28,8 +28,8 @@ pub(crate) fn offer(session: &SslRef) {
     unsafe { openssl_sys::SSL_set_early_data_enabled(session.as_ptr(), 1) };
 }
 
-/// Resumes a handshake after early data was rejected ([`is_rejected`]). In any other state, AWS-LC
-/// aborts the process.
+/// Lets the handshake continue after the server rejected early data. Call this only after [`is_rejected`]
+/// returned `true`; otherwise AWS-LC aborts the process.
 pub(crate) fn reset_after_reject(session: &SslRef) {
     // SAFETY: the session is borrowed from the stream that exclusively owns it.
     unsafe { openssl_sys::SSL_reset_early_data_reject(session.as_ptr()) };

@@ -32,7 +32,7 @@ impl Limit {
         self.max.load(Ordering::Relaxed)
     }
 
-    /// Changes the maximum, without evicting current users.
+    /// Changes the maximum. The current count is unaffected, even if it exceeds the new maximum.
     pub fn set_max(&self, max: u32) {
         self.max.store(max, Ordering::Relaxed);
         self.wake();

@@ -15,7 +15,7 @@ const MAILBOX_CAPACITY: usize = 64;
 /// Time to wait for a thread's reply before treating it as overloaded.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Senders for the mailboxes of all traffic threads.
+/// Channels for sending closures to the traffic threads, one channel per thread.
 #[derive(Clone, Debug, Default)]
 pub struct Mailboxes(Arc<[mpsc::Sender<ThreadJob>]>);
 

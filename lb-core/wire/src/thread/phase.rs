@@ -42,8 +42,8 @@ impl PhaseWatch {
     }
 }
 
-/// Returns the number of connection and acceptor tasks on this thread that are waiting to be notified of a
-/// change of lifecycle phase, such as the start of a soft stop.
+/// Returns the number of tasks on this thread that are woken when it pauses, resumes or stops. These are
+/// the tasks that accept or serve connections.
 pub fn phase_watchers() -> usize {
     WAKERS.with_borrow(Slab::len)
 }
@@ -58,7 +58,8 @@ pub fn wake(key: usize) {
     });
 }
 
-/// Registers `waker` to be woken on every phase change until the result is dropped.
+/// Registers `waker` to be woken whenever this thread pauses, resumes or stops. Dropping the returned value
+/// cancels the registration.
 #[inline]
 pub fn watch_phase(waker: &Waker) -> PhaseWatch {
     PhaseWatch(WAKERS.with_borrow_mut(|wakers| wakers.insert(waker.clone())))

@@ -2,7 +2,8 @@
 
 use super::Counter;
 
-/// Events per second of one thread: HAProxy's two-slot sliding counter with a period of one second.
+/// One thread's rate of events per second. As in HAProxy, the rate is estimated from two counts: one for
+/// the current second and one for the previous second.
 #[derive(Debug, Default)]
 pub struct Rate {
     second: Counter,

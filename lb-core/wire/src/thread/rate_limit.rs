@@ -21,13 +21,15 @@ impl RateLimit {
         Self { configured: max, max: AtomicU32::new(max), rate: Arc::new(PerThread::new(threads)) }
     }
 
-    /// Creates the limit for a reloaded configuration, sharing the counters of `previous`.
+    /// Creates a rate limit after a reload. It shares the event counters of `previous`, so the measured
+    /// rate carries over.
     pub fn succeed(previous: Option<&Self>, threads: usize, max: u32) -> Self {
         let Some(previous) = previous else { return Self::new(threads, max) };
         Self { configured: max, max: AtomicU32::new(max), rate: Arc::clone(&previous.rate) }
     }
 
-    /// Keeps a limit set through the runtime API if the configured value is unchanged.
+    /// Copies the current limit from `previous` if a reload did not change the configured limit. This
+    /// preserves a value set through the runtime API.
     pub fn inherit(&self, previous: &Self) {
         if self.configured == previous.configured {
             self.set_max(previous.max());

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-/// The static table (appendix A).
+/// The HPACK static table (RFC 7541 appendix A).
 pub(super) const STATIC: [(&[u8], &[u8]); 61] = [
     (b":authority", b""),
     (b":method", b"GET"),

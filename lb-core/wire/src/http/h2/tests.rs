@@ -119,8 +119,8 @@ fn request_and_response_round_trip() {
     assert!(client.shared.lock().is_idle());
 }
 
-/// After a blocked write, TLS may already have encrypted the last DATA frame. That frame must not be
-/// modified, so END_STREAM is sent in a new frame.
+/// END_STREAM is normally set on the last queued DATA frame. After a blocked write, TLS may already have
+/// encrypted that frame, so END_STREAM must go in a new one.
 #[test]
 fn offered_output_is_not_modified() {
     let mut client = Client::new();
@@ -167,7 +167,8 @@ fn flow_control_limits_both_directions() {
     client.send(&frame(WINDOW_UPDATE, 0, 0, &[0, 0, 0, 9]));
     assert_eq!((client.write(0, b"a"), client.write(1, &[0; 99])), (Poll::Pending, Poll::Ready(Some(9))));
     client.take_output();
-    // Send data without reading it: the stream's window must not be replenished until it is read.
+    // The client sends data that the application does not read yet, so the stream's window must not be
+    // replenished.
     let piece = frame(DATA, 0, 1, &[0; 16_000]);
     for _ in 0..4 {
         client.send(&piece);
@@ -177,7 +178,7 @@ fn flow_control_limits_both_directions() {
     let room = LIMITS.streams * LIMITS.window + super::send::MAX_WINDOW_GROWTH;
     assert_eq!(client.take_output(), [(WINDOW_UPDATE, 0, 0, room.to_be_bytes().to_vec())]);
     assert_eq!(client.read(0), Poll::Ready(Some(vec![0; 64_000])));
-    // The application has read all the data received, so the stream's flow control window doubles.
+    // The application has caught up with the client, so lb doubles the stream's flow control window.
     let [wider, more] = [64_000 + 65_536, 64_000_u32].map(|number| number.to_be_bytes().to_vec());
     assert_eq!(client.take_output(), [(WINDOW_UPDATE, 0, 1, wider), (WINDOW_UPDATE, 0, 0, more)]);
     for _ in 0..9 {
@@ -282,9 +283,9 @@ fn floods_close_the_connection() {
     let opened: usize = (0..2000).map(|_| client.send(&frame(CONTINUATION, 0, 1, &[]))).sum();
     assert_eq!(opened, 0);
     assert_eq!(client.last_error(), Some((GOAWAY, 0, 11)));
-    // Rapid reset attack: the client opens streams and cancels each at once. A cancelled stream counts
-    // against the concurrency limit until the application drops it. The attack also counts as glitches
-    // (minor protocol violations), so the connection ends with ENHANCE_YOUR_CALM.
+    // Rapid reset attack: the client opens streams and cancels each at once. A cancelled stream still
+    // counts against the stream limit until the application drops it. lb also counts the client's protocol
+    // violations, and closes the connection with ENHANCE_YOUR_CALM when there are too many.
     let mut client = Client::new();
     let opened: usize = (0..50)
         .map(|at| {

@@ -1,5 +1,5 @@
-//! Byte storage of a header block. Spare capacity stays initialised, so that the next HTTP message's head
-//! can be copied into it without zeroing it first.
+//! Byte buffer that stores the headers of an HTTP message. Its unused part stays initialised, so the buffer
+//! can be reused for the next message without zeroing it.
 
 use std::ops::Range;
 
@@ -29,7 +29,8 @@ impl Arena {
         self.bytes.get(range).unwrap_or_default()
     }
 
-    /// Returns the storage from `start` onwards, including the unspecified bytes after the end.
+    /// Returns the buffer from offset `start` onwards. This includes the spare capacity, whose contents are
+    /// unspecified.
     #[inline]
     pub(super) fn from(&self, start: usize) -> &[u8] {
         self.bytes.get(start..).unwrap_or_default()

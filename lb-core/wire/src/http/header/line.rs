@@ -1,8 +1,8 @@
-//! SIMD fast path that copies and splits regular header lines. Other lines use the scalar parser.
+//! SIMD fast path for parsing header lines of the plain form `name: value`. All other lines go to the
+//! scalar parser. The two parsers must agree on which input is valid.
 //!
-//! One pass copies the head in blocks of 64 bytes and records the positions of control characters,
-//! which takes fewer instructions than a pass per line. Both paths must accept and reject the same
-//! input.
+//! The fast path copies the message head in 64-byte blocks and records where control characters such as CR
+//! occur. This takes fewer instructions than scanning each line separately.
 
 use super::HeaderId;
 use crate::http::scan::is_control;
@@ -12,12 +12,12 @@ use wide::u8x16;
 const MAX_SCAN_LEN: usize = 1024;
 /// Number of bytes copied at once, one per bit of a `u64` mask.
 const BLOCK: usize = 64;
-/// Size of the buffer that header lines are copied to. The two extra blocks let the SIMD code copy the last
-/// 64-byte block whole and read past the end of the last header name.
+/// Size of the buffer that header lines are copied to. It has two spare blocks, because the SIMD code reads
+/// and writes in fixed sizes and may run past the end of the input.
 pub(super) const OUTPUT_LEN: usize = MAX_SCAN_LEN + 2 * BLOCK;
 
-/// Cursor that copies header lines to an output buffer as it parses them. Each byte keeps its input offset,
-/// and only the output before [`Self::at`] is valid.
+/// Parser that copies header lines to an output buffer. A byte has the same offset in the output as in the
+/// input. The output is valid only up to offset [`Self::at`].
 #[derive(Debug)]
 #[doc(hidden)]
 pub struct Lines<'a> {
@@ -26,7 +26,7 @@ pub struct Lines<'a> {
     at: usize,
     /// Number of input bytes copied so far.
     copied: usize,
-    /// Bit mask of the control characters in the last copied block.
+    /// Bit `n` is set if byte `n` of the most recently copied 64-byte block is a control character.
     controls: u64,
 }
 
@@ -58,15 +58,15 @@ impl<'a> Lines<'a> {
         self.at
     }
 
-    /// Copies the next line with its name in lower case. Returns `None` unless it is complete,
-    /// short enough and regular: `name: value` with one space, no trailing space, CRLF and no
-    /// continuation line.
+    /// Copies the next header line to `out` and lower-cases its name. The line must be exactly
+    /// `name: value` and CRLF, with no extra whitespace and no continuation line. Returns `None` for any
+    /// other line, including one that is incomplete or too long.
     #[inline]
     pub(super) fn next(&mut self, out: &mut [u8; OUTPUT_LEN]) -> Option<Line> {
         let start = self.at;
         let end = self.next_control(out)?;
-        // Load the last byte of the value, the CRLF and the next byte, which is whitespace for a
-        // continuation line.
+        // Load four bytes: the last byte of the value, CR, LF and the first byte of the next line. If the
+        // next line starts with whitespace, it continues this header.
         let around = self.text.get(end.wrapping_sub(1)..)?.first_chunk::<4>()?;
         let [last, b'\r', b'\n', next] = *around else { return None };
         let length = end - start;
@@ -78,20 +78,20 @@ impl<'a> Lines<'a> {
             Some(found) => found,
             None => lower_name(line)?,
         };
-        // `first` is the first byte of the header value. If the value is empty it is the carriage return,
-        // so the check below rejects the line.
+        // `first` is the byte after `": "`. The check below requires it to be neither whitespace nor CR, so
+        // the value cannot be empty.
         let [b':', b' ', first] = *line.get(name..)?.first_chunk::<3>()? else { return None };
         if first <= b' ' || name >= length {
             return None;
         }
-        // The input is copied to `out` in 64-byte blocks, and copying stops when the head ends. The line's
-        // LF may be the first byte of a block that is never copied, so write it explicitly.
+        // `out` is filled in 64-byte blocks, so far only up to the block with this line's CR. The LF may be
+        // in the next block, which might never be copied, so write it explicitly.
         *out.get_mut(end + 1)? = b'\n';
         self.at = end + 2;
         Some(Line { start, name, value: length - name - 2, id })
     }
 
-    /// Returns the offset of the first control character at or after the start of the line.
+    /// Returns the offset of the next control character, normally the CR that ends the current line.
     #[inline]
     fn next_control(&mut self, out: &mut [u8; OUTPUT_LEN]) -> Option<usize> {
         let mut from = self.at;
@@ -121,7 +121,7 @@ impl<'a> Lines<'a> {
     }
 }
 
-/// Copies a block and returns the bit mask of its control characters.
+/// Copies 64 bytes. Returns a mask in which bit `n` is set if byte `n` is a control character.
 #[inline(always)]
 fn copy(from: &[u8; BLOCK], to: &mut [u8; BLOCK]) -> u64 {
     let mut controls = 0;
@@ -143,8 +143,8 @@ fn copy_last(rest: &[u8], to: &mut [u8; BLOCK]) -> Option<u64> {
     (!rest.is_empty()).then(|| copy(&from, to))
 }
 
-/// Lower-cases the leading letters, digits and dashes of `text`, and returns their length and
-/// header ID. Returns `None` if there are none.
+/// Lower-cases the header name at the start of `text`, and returns its length and ID. The name ends at the
+/// first byte that is not a letter, digit or dash. Returns `None` if the name is empty.
 #[inline(never)]
 fn lower_name(text: &mut [u8]) -> Option<(usize, HeaderId)> {
     let plain = |byte: &u8| byte.is_ascii_alphanumeric() || *byte == b'-';

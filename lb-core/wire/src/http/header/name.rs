@@ -103,7 +103,8 @@ impl HeaderId {
     }
 }
 
-/// A header name precomputed for lookups, lower-cased once when the configuration is loaded.
+/// A lower-case header name with its ID. Both are computed when the configuration is loaded, so that
+/// lookups do not repeat the work for each request.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct HeaderKey {
     id: HeaderId,

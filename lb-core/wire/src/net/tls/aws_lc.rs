@@ -8,12 +8,12 @@ use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_openssl::SslStream;
 
-/// Maximum amount of TLS early data to send, in bytes, equal to what AWS-LC servers accept. If a server
-/// announces a lower limit, AWS-LC enforces that limit itself.
+/// Maximum number of bytes of TLS early data to send. AWS-LC servers accept this much. If a server
+/// announces a lower limit, the AWS-LC library applies it automatically.
 const MAX_EARLY_DATA: u32 = 14336;
 
-/// Returns whether the session may receive early data. This is true for every server-side session, because
-/// the answer is unknown until the ClientHello arrives.
+/// Returns whether this connection may receive TLS early data. Every server-side connection may, because
+/// only the ClientHello shows whether the client is sending any.
 pub(super) fn accepts_early_data(session: &SslRef) -> bool {
     session.is_server()
 }
@@ -46,9 +46,9 @@ pub(super) fn poll_handshake(
     }
 }
 
-/// Sends an immediate TCP ACK for the client's last handshake message. AWS-LC defers session tickets until
-/// the first write, so no data would carry the ACK. A client using Nagle's algorithm would then hold back
-/// its request until the delayed ACK arrives, 40 ms later.
+/// Sends a TCP ACK for the client's last handshake message immediately, instead of 40 ms later. A client
+/// that uses Nagle's algorithm waits for this ACK before it sends its request. No other packet would carry
+/// the ACK, because AWS-LC sends session tickets only with the first write.
 fn acknowledge(io: &Io) {
     // Non-TCP sockets reject the option and do not need it.
     let _ = set_tcp_option(&io.fd(), libc::TCP_QUICKACK, 1);
@@ -66,19 +66,20 @@ pub(super) fn poll_read_early(
     if !early::in_early_data(stream.ssl()) {
         return Poll::Ready(Ok(0));
     }
-    // Peek first: this may complete the handshake and find regular data, which must stay unread.
+    // Peek before reading. The handshake may complete during this call, and any data found is then ordinary
+    // data, which this function must not consume.
     let seen = stream.as_mut().poll_peek(cx, space);
     if matches!(seen, Poll::Ready(Ok(_)) | Poll::Pending) && !early::in_early_data(stream.ssl()) {
         return Poll::Ready(Ok(0));
     }
-    // The read returns the data that was just peeked.
+    // Consume the bytes that were just peeked. They are already buffered, so the read cannot fail.
     let mut found = ReadBuf::new(&mut space[..ready!(seen)?]);
     let _ = stream.poll_read(cx, &mut found);
     Poll::Ready(Ok(found.filled().len()))
 }
 
-/// Offers early data and sends it if the handshake permits. A write error is reported later by the
-/// handshake.
+/// Starts the handshake and sends `bytes` as TLS early data if possible. Returns the number of bytes sent.
+/// A write error is ignored here, because the handshake reports it later.
 pub(super) fn poll_write_early(
     mut stream: Pin<&mut SslStream<Io>>,
     cx: &mut Context<'_>,

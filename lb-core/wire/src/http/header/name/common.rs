@@ -1,5 +1,5 @@
-//! Perfect hash that recognises common header names with one comparison. Other names take a slower
-//! path with the same result.
+//! Perfect hash table that recognises common header names with one comparison. It is only an optimisation:
+//! names that are not in the table are handled by slower code.
 
 use super::HeaderId;
 use wide::u8x16;
@@ -109,8 +109,11 @@ const fn hash_slot(name: u128) -> usize {
 }
 
 impl HeaderId {
-    /// If the text before the first colon is a common header name, lower-cases it and returns its length
-    /// and ID. Lower-casing sets bit 0x20, so a control character in `text` may be mistaken for a dash.
+    /// Recognises a common header name followed by a colon at the start of `text`. Lower-cases the name in
+    /// place and returns its length and ID.
+    ///
+    /// The caller must rule out control characters in the name. Lower-casing sets bit 0x20, which would
+    /// turn a CR into a dash.
     #[inline(always)]
     pub(in crate::http::header) fn match_common(text: &mut [u8; 16]) -> Option<(usize, Self)> {
         let bytes = u8x16::new(*text);
@@ -120,8 +123,8 @@ impl HeaderId {
         }
         let length = colons.trailing_zeros() as usize % 16;
         let within = u8x16::new(PREFIX_MASKS[length]);
-        // Lower-case the name by setting bit 0x20 in every byte. Digits and dashes already have that bit,
-        // and only letters can become lower-case letters this way.
+        // Lower-case the name by setting bit 0x20 in every byte. This leaves digits and dashes unchanged,
+        // and never turns a non-letter into a letter.
         let name = (bytes | u8x16::splat(0x20)) & within;
         let slot = hash_slot(u128::from_le_bytes(name.to_array())) % SLOTS;
         if !name.cmp_eq(u8x16::new(TABLE.0[slot])).all() {
