@@ -9,8 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 use std::sync::Arc;
 
-/// Output format of the HAProxy compatibility report when it is requested on the command line. It is then
-/// printed even for a valid configuration.
+/// Output format of the HAProxy compatibility report. Selecting a format on the command line makes lb print
+/// the report even for a valid configuration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ReportFormat {
     /// Human-readable text (`--report`).
@@ -29,8 +29,8 @@ const KINDS: [(Kind, &str, &str); 3] = [
 /// Maximum number of lines listed per reason in the text report. JSON lists all.
 const MAX_LISTED_LINES: usize = 8;
 
-/// One entry of the compatibility report: the keywords and configuration lines that differ from HAProxy for
-/// the same reason.
+/// One entry of the compatibility report. It groups the keywords that lb treats differently from HAProxy for
+/// one reason, and the configuration lines that use them.
 #[derive(Default)]
 struct Item<'a> {
     words: BTreeSet<&'a str>,
@@ -47,7 +47,8 @@ impl<'a> Item<'a> {
     }
 }
 
-/// Report items by subject and then by reason, in alphabetical order.
+/// Entries of the compatibility report, keyed by subject and then by the reason why lb differs from HAProxy.
+/// Both levels are in alphabetical order.
 type Subjects<'a> = BTreeMap<&'a str, BTreeMap<&'a str, Item<'a>>>;
 
 /// Report of the differences between how lb and HAProxy handle a configuration. It can also be built for an
@@ -57,7 +58,8 @@ pub(crate) struct Report {
 }
 
 impl Report {
-    /// Collects the compatibility gaps of `config`, reading referenced files through `world`.
+    /// Finds the places where lb treats `config` differently from HAProxy. `world` provides access to the
+    /// files that the configuration refers to.
     pub(crate) fn new(config: &Arc<Config>, world: &dyn World) -> Self {
         Self { gaps: gaps(config, world) }
     }
@@ -70,7 +72,7 @@ impl Report {
         subjects
     }
 
-    /// Formats the report as text, which is empty if there are no gaps.
+    /// Formats the report as text. The text is empty if lb handles the configuration exactly as HAProxy does.
     pub(crate) fn text(&self) -> String {
         let mut text = String::new();
         for (kind, title, _) in KINDS {
@@ -110,7 +112,7 @@ impl Report {
     }
 }
 
-/// Counts distinct source lines, so a line with several gaps counts once.
+/// Counts the configuration lines that `items` refer to. A line that appears in several items counts once.
 fn lines<'a>(items: impl Iterator<Item = &'a Item<'a>>) -> usize {
     items.flat_map(|item| &item.places).collect::<BTreeSet<_>>().len()
 }

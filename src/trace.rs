@@ -46,11 +46,11 @@ impl Trace {
     /// Installs the global `tracing` subscriber.
     pub(crate) fn start(self) {
         let plain = tracing_subscriber::fmt().with_writer(std::io::stderr).with_max_level(self.level);
-        // lb skips some Raft heartbeats on purpose, and openraft would log a warning for each, so only let
-        // that module's errors through.
+        // Show only errors from openraft's heartbeat module. lb skips some heartbeats on purpose, and that
+        // module would log a warning for each one.
         let filter =
             Targets::new().with_default(self.level).with_target("openraft::core::heartbeat", Level::ERROR);
-        // Initialisation only fails if the same subscriber is already installed.
+        // Ignore the error: it only means that an earlier call has already installed the subscriber.
         let _ = if self.json {
             plain.event_format(Json).finish().with(filter).try_init()
         } else {

@@ -39,7 +39,8 @@ const EXIT_TIMEOUT: Duration = Duration::from_secs(45);
 /// processes, including daemons.
 const OUTPUT_VARIABLE: &str = "LB_TUTORIAL_OUTPUT";
 
-/// Absolute paths with these prefixes are redirected into the directory of a configuration example.
+/// When a configuration example is tested, paths with these prefixes are moved under a temporary directory.
+/// For example, `/etc/lb` becomes `TMP/etc/lb`.
 const REDIRECTED_PREFIXES: [&str; 3] = ["/etc/", "/run/", "/var/"];
 
 /// A fenced code block.
@@ -108,7 +109,8 @@ impl Page {
     }
 }
 
-/// Lists the Markdown files below `directory` relative to the repository root, skipping build output.
+/// Lists the Markdown files below `directory`, skipping build output. All paths are relative to the
+/// repository root.
 fn markdown_files(directory: &Path) -> Vec<PathBuf> {
     let mut files = Vec::new();
     for entry in fs::read_dir(Path::new(ROOT).join(directory)).unwrap() {
@@ -186,7 +188,8 @@ fn configuration_examples_are_valid() {
     assert_no_failures(&failures);
 }
 
-/// Runs `lb -c` on `block`, with the files that the `earlier` blocks of its page define.
+/// Runs `lb -c` on the configuration example in `block`. First writes the files that are shown in the
+/// `earlier` code blocks of the same page.
 fn check_configuration(block: &Block, earlier: &[Block]) -> Result<(), String> {
     let directory = tempfile::tempdir().unwrap();
     let root = directory.path();
@@ -214,7 +217,7 @@ fn check_configuration(block: &Block, earlier: &[Block]) -> Result<(), String> {
     run_lb(Command::new(crate::lb()).args(arguments).env("NODE", "lb1").current_dir(root))
 }
 
-/// Runs `command`, and returns its exit status and output as the error if it fails.
+/// Runs `command`. If it fails, the error contains its exit status and output.
 fn run_lb(command: &mut Command) -> Result<(), String> {
     let output = command.output().unwrap();
     if output.status.success() {
@@ -241,9 +244,12 @@ fn redirect_paths(text: &str, root: &Path) -> String {
     redirected
 }
 
-/// Creates a file below `root` if `word`, taken from a documentation example, names one that the example
-/// needs. That can be one of the `files` shown on the same page, a certificate, a `certs/` directory or a
-/// pattern file. Certificates are copied from the directory `keys`.
+/// Creates a file that a configuration example refers to, below `root`. `word` is any word of the example,
+/// and is ignored unless it names one of these:
+///
+/// - a file shown on the same page, whose contents are in `files`;
+/// - a certificate or `certs/` directory, for which a certificate is copied from `keys`;
+/// - a map or ACL file, which is created empty.
 fn create_fixture(word: &str, root: &Path, keys: &Path, files: &HashMap<&str, String>) {
     let mut word = word.replace("${NODE}", "lb1").replace("$NODE", "lb1");
     if word.ends_with("/certs/") {
@@ -388,8 +394,8 @@ fn run_script(script: &str, root: &Path, outputs: &Path) -> Result<(), String> {
 /// Lists the live processes that a tutorial started: those whose environment has [`OUTPUT_VARIABLE`] set to
 /// `outputs`.
 ///
-/// They are not identified by a private `TMPDIR`, as `leftovers::kill_by_tmpdir` would require. Changing
-/// `TMPDIR` would hide them from the test runner's own clean-up after an interrupt.
+/// Other tests mark their processes with a private `TMPDIR`. Tutorials keep the inherited `TMPDIR`, because
+/// the test runner uses it to find and kill processes after an interrupt.
 fn tutorial_processes(outputs: &Path) -> Vec<Pid> {
     let marker = [OUTPUT_VARIABLE.as_bytes(), "=".as_bytes(), outputs.as_os_str().as_bytes()].concat();
     let mut pids = Vec::new();
@@ -403,9 +409,10 @@ fn tutorial_processes(outputs: &Path) -> Vec<Pid> {
     pids
 }
 
-/// Replaces each prefix `127.x.y.` with that of a reserved network, so that tests cannot collide on a port.
+/// Moves each address `127.x.y.z` in `text` to a /24 network reserved for this test, so that concurrent tests
+/// cannot collide on a port.
 ///
-/// The host part is left as it is, because it may be a shell variable.
+/// The last part, `z`, is left unchanged, because it may be a shell variable.
 fn remap_loopback(text: &str, networks: &mut HashMap<String, Network>) -> String {
     let mut remapped = String::new();
     for token in text.split_inclusive(|c: char| !c.is_ascii_digit() && c != '.') {

@@ -39,7 +39,8 @@ fn package_assets_exist() {
     }
 }
 
-/// Replacements that turn lb's systemd unit into the unit that runs lb under HAProxy's name.
+/// Text replacements that turn the systemd unit `lb.service` into `haproxy.service`, which runs lb under
+/// HAProxy's name.
 const UNIT_SUBSTITUTIONS: [(&str, &str); 4] = [
     ("/usr/sbin/lb", "/usr/sbin/haproxy"),
     ("/run/lb", "/run/haproxy"),

@@ -23,7 +23,7 @@ fn lb(lines: &str, server: &Server, options: &str) -> Result<(Proxy, SocketAddr)
     Ok((proxy, front))
 }
 
-/// Sends `request` and returns the response up to its final bytes, `end`.
+/// Sends `request`, waits until the bytes `end` arrive, and returns the response.
 fn send_request(client: &Client, request: &str, end: &[u8]) -> Result<String, Box<dyn Error>> {
     let from = client.received().bytes.len();
     client.send(request.replace('\n', "\r\n").as_bytes())?;

@@ -27,7 +27,8 @@ const CRATES: &[(&str, &[&str])] = &[
         &[
             "cluster",
             "status",
-            // The Raft node passes requests from other nodes to the services that are built on it.
+            // These modules share a layer because they depend on each other. The services are built on
+            // `raft`, and `raft` passes them the requests that arrive from other nodes.
             "raft control command_replication secret_replication table_replication files health vip",
             "messages peer_tasks",
             "state store transport track notify counts events",

@@ -38,8 +38,8 @@ const SIGNALS: &[Signal] = &[
 pub(crate) enum MonitorMode {
     /// `-W`: behaves like HAProxy's master process, with the same messages and exit codes.
     Master,
-    /// The monitor exists only because the worker drops privileges, and behaves like a single
-    /// HAProxy process.
+    /// Without `-W`: the monitor and the worker together behave like one HAProxy process. The monitor is only
+    /// needed to keep the privileges that the worker drops.
     Plain,
 }
 
@@ -60,9 +60,11 @@ pub(crate) struct Monitor<'a> {
     pub(crate) reloader: Reloader,
     /// Addresses that the worker currently listens on.
     pub(crate) addresses: Vec<String>,
-    /// Privileged helper threads of the worker's cluster node, joined after the worker exits.
+    /// Threads that do privileged work for the worker, such as adding and removing VIPs. They are joined
+    /// after the worker exits.
     pub(crate) helpers: HelperThreads,
-    /// The config writer, if `shared-config` lets other nodes replace the configuration file.
+    /// Replaces the configuration file when another cluster node pushes a new one. Only set with
+    /// `shared-config`.
     pub(crate) config_writer: Option<ConfigWriter>,
 }
 
@@ -77,8 +79,8 @@ impl Monitor<'_> {
         let mut ready = Some(ready);
         let mut stop_signal = None; // the last stop signal received
         loop {
-            // Poll the worker's channel only until its `Ready` message. After that the worker only sends
-            // replies, which are read where the request is made.
+            // Poll the channel to the worker only until the worker has sent `Ready`. All its later messages
+            // are replies, and the code that sends a request reads the reply itself.
             let channel = ready.as_ref().map(|_| self.channel.as_fd());
             let read = |fd| (fd, PollFlags::POLLIN);
             // Until the worker is ready, do not read requests to rewrite the configuration file.
@@ -199,7 +201,7 @@ impl Monitor<'_> {
         }
     }
 
-    /// Logs how the worker exited and decides how the monitor exits.
+    /// Logs how the worker exited. Returns the exit code or signal with which the monitor process must end.
     fn decide_exit(&self, ending: WorkerExit, stop_signal: Option<Signal>) -> MonitorExit {
         let failed = ending.code() != 0 && !ending.is_stop_signal();
         if let MonitorMode::Plain = self.mode {
@@ -262,7 +264,8 @@ enum MonitorExit {
     DieBy(Signal),
 }
 
-/// Adapter that exposes the monitor to the master CLI and the config writer.
+/// Wrapper through which master CLI commands and configuration pushes call the monitor process, for example
+/// to reload.
 struct MonitorHost<'a, 'b> {
     monitor: &'a mut Monitor<'b>,
 }

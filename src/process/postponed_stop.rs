@@ -1,5 +1,7 @@
-//! Postpones a stop signal while client traffic still reaches this node. With a cloud address, that lasts
-//! until the `notify` command of the next VIP holder has moved the address.
+//! Postpones a stop signal while clients are still routed to this node.
+//!
+//! In a cloud, the next VIP holder moves the VIP by running its `notify` command. Until that command has
+//! finished, traffic still arrives at this node.
 
 use super::worker::VIP_DRAIN_TIMEOUT;
 use lb_cluster::Cluster;
@@ -11,7 +13,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Default)]
 pub(super) struct PostponedStop {
-    /// The postponed signal, and the time at which it takes effect regardless.
+    /// The postponed stop signal, and the latest time at which it must be handled.
     pending: Option<(Signal, Instant)>,
     /// Whether a stop signal has arrived. Only the first one is postponed.
     has_begun: bool,
@@ -23,8 +25,9 @@ impl PostponedStop {
         self.pending.map(|_| Instant::now() + POLL_INTERVAL)
     }
 
-    /// Returns the signals to handle now. These are the `received` signals, except for a stop signal that
-    /// has to be postponed. A signal postponed earlier is included once its wait is over.
+    /// Returns the signals to handle now. Holds back the first stop signal in `received` if clients are still
+    /// routed to this node. A later call returns that signal, once the VIP has moved or the wait has timed
+    /// out.
     pub(super) fn filter(
         &mut self,
         received: impl IntoIterator<Item = Signal>,

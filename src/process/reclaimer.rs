@@ -48,8 +48,9 @@ impl PlanReclaimer {
     }
 }
 
-/// Calls `sweep`, which frees unused old configurations and returns whether any remain. Repeats at the
-/// interval `each` while some remain, and otherwise only when woken.
+/// Main loop of the thread that frees old configurations. `sweep` frees the unused ones and returns whether
+/// any are still in use. If so, it runs again after the interval `each`. If not, the thread sleeps until it
+/// is woken.
 fn run(sweep: impl Fn() -> bool, woken: &Receiver<()>, each: Duration) {
     loop {
         let some = sweep();
@@ -75,8 +76,8 @@ mod tests {
         let sweep = || {
             sweeps.set(sweeps.get() + 1);
             match sweeps.get() {
-                // On the third call of `sweep`, which stands in for freeing old configurations, report that
-                // nothing is left to free. Also send a wake-up to simulate another reload.
+                // Third call: simulate another reload by sending a wake-up, and return `false` for "nothing
+                // left to free".
                 3 => wake.replace(None).is_some_and(|sender| {
                     let _ = sender.try_send(());
                     wake.set(Some(sender));

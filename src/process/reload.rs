@@ -46,12 +46,12 @@ pub(crate) struct Reloader {
 /// Time that the monitor waits for the worker's reload result.
 const WORKER_RELOAD_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// Niceness of reload work (nice(2)), which gets about a tenth of a CPU that it shares with
-/// traffic.
+/// Nice value of the thread that loads a new configuration. When it competes with a traffic thread for a CPU,
+/// it gets about a tenth of the time.
 pub(super) const NICENESS: i32 = 10;
 
-/// Stack size of the reload thread, equal to the default of the main thread that loads the
-/// configuration at startup.
+/// Stack size of the reload thread. It matches the main thread's default, so that a configuration that loads
+/// at startup also loads on a reload.
 const RELOAD_STACK_SIZE: usize = 8 << 20;
 
 /// Error message for a configuration without listeners.
@@ -137,9 +137,9 @@ impl Reloader {
         Ok(())
     }
 
-    /// Performs the monitor process's side of a reload: reads the configuration files, binds the addresses
-    /// that are not already bound (`known`), and sends both to the worker so that it switches to the new
-    /// configuration.
+    /// Performs the monitor process's side of a reload. Reads the configuration files and binds any new
+    /// addresses, then sends the files and sockets to the worker. `known` lists the addresses that are
+    /// already bound.
     pub(crate) fn reload_in_monitor(
         &mut self,
         channel: &Channel,
@@ -177,9 +177,8 @@ impl Reloader {
         }
     }
 
-    /// Performs the worker's side of a reload. Compiles the configuration files that the monitor process
-    /// has read and sent in `file`, reusing state from the running configuration, and then switches to the
-    /// result.
+    /// Performs the worker's side of a reload: compiles the new configuration and switches to it, reusing
+    /// state from the running one. `file` contains the configuration files, as read by the monitor process.
     pub(crate) fn reload_in_worker(
         &mut self,
         engine: &Engine,
@@ -242,8 +241,8 @@ fn run_at_low_priority<T: Send>(work: impl FnOnce() -> T + Send) -> T {
     match (done, take()) {
         (Some(done), _) => done,
         (None, Some(work)) => work(),
-        // If the thread took the closure, it either returned a result or its panic was propagated
-        // above.
+        // A thread that took the closure has either returned a result or panicked. A panic has already been
+        // resumed above.
         (None, None) => unreachable!("one of the two threads runs the closure"),
     }
 }
@@ -288,7 +287,7 @@ mod tests {
 
     #[test]
     fn low_priority_work_progresses_under_cpu_contention() {
-        // Calibrate how many work units take 10 ms of CPU time.
+        // Count how many calls of `work_unit` fit into 10 ms of CPU time.
         let (begun, mut pieces) = (run_time(), 0);
         while run_time() < begun + Duration::from_millis(10) {
             work_unit();
@@ -311,8 +310,8 @@ mod tests {
             stop.store(true, Relaxed);
             turns
         });
-        // 10 ms of work in time slices of 0.1 ms should take about 100 context switches. The limit allows
-        // for extra preemptions by the kernel.
+        // The thread does 10 ms of work in time slices of 0.1 ms, so expect about 100 context switches. The
+        // limit is higher because the kernel may preempt the thread more often.
         assert!(turns < 700, "{turns} turns");
     }
 

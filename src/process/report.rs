@@ -35,7 +35,8 @@ impl Section<'_> {
             .unwrap_or_default()
     }
 
-    /// Returns `proxy` for a section with a backend, otherwise `frontend`.
+    /// Returns the word that messages use for this section: `frontend` for a `frontend` section, and `proxy`
+    /// for a `backend` or `listen` section.
     fn kind(&self) -> &'static str {
         if self.back.is_some() { "proxy" } else { "frontend" }
     }

@@ -33,13 +33,14 @@ const SIGNALS: &[Signal] = &[
     Signal::SIGTTIN,
 ];
 
-/// Time that connections to VIPs may continue after SIGTERM, if `hard-stop-after` is not set.
+/// Maximum time to wait for connections on the VIPs to finish after SIGTERM. Applies if `hard-stop-after` is
+/// not set.
 pub(super) const VIP_DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
 /// Time allowed for closing the remaining connections after a hard stop.
 const HARD_STOP_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Serves traffic until the proxy stops, and returns the exit code. After a terminating signal, the process
-/// dies by that signal instead.
+/// Serves traffic until the proxy stops, and returns the exit code. If SIGTERM or SIGINT stops the proxy,
+/// this function does not return: it kills the process with that signal.
 ///
 /// - `cluster` is this process's cluster node, which stops together with the process.
 /// - `monitor` is the channel to the supervising process; the worker exits when the channel closes.
@@ -157,8 +158,8 @@ impl Worker<'_> {
         let (engine, messages) = (self.engine, self.messages);
         let warn_all = |lines: Vec<String>| lines.iter().for_each(|line| messages.warning(line));
         match signal {
-            // Hand the VIPs over and let their connections drain. A second signal terminates
-            // immediately.
+            // Hand the VIPs over to another node, and let the open connections on them finish. A second
+            // SIGTERM stops the process immediately.
             Signal::SIGTERM
                 if self.cluster.as_ref().is_some_and(Cluster::spares)
                     && (engine.plan().permits.running() > 0
@@ -215,8 +216,8 @@ impl Worker<'_> {
     }
 }
 
-/// Waits while `condition` holds, until a signal arrives or `deadline` (by default
-/// `VIP_DRAIN_TIMEOUT`) passes.
+/// Waits until `condition` becomes false, a signal arrives or `deadline` passes. Without a deadline, waits
+/// for at most `VIP_DRAIN_TIMEOUT`.
 fn wait_while(condition: impl Fn() -> bool, signals: &Signals, deadline: Option<Instant>) -> io::Result<()> {
     const POLL_INTERVAL: Duration = Duration::from_millis(100);
     let deadline = deadline.unwrap_or_else(|| Instant::now() + VIP_DRAIN_TIMEOUT);
@@ -297,8 +298,8 @@ impl Stopping {
         }
     }
 
-    /// Starts a soft stop, or returns `false` if one has already begun. `limit` is the drain
-    /// timeout if `hard-stop-after` is not set.
+    /// Starts a soft stop. Returns `false` if the process is already stopping. Connections may drain for the
+    /// `hard-stop-after` time, or for `limit` if that is not configured.
     fn begin(&mut self, engine: &Engine, limit: Option<Duration>) -> bool {
         let first = matches!(self, Self::No);
         if first {

@@ -4,11 +4,12 @@ use libmimalloc_sys::{mi_free, mi_malloc, mi_realloc, mi_zalloc};
 use mimalloc::MiMalloc;
 use std::alloc::{GlobalAlloc, Layout};
 
-/// mimalloc wrapper that calls mimalloc's aligned allocation functions only when the default alignment is
-/// insufficient. The aligned functions are slower for larger allocations and use more memory.
+/// Allocator that forwards to mimalloc. It uses plain `mi_malloc` whenever that gives enough alignment,
+/// because mimalloc's `_aligned` functions use more memory and are slower for larger sizes.
 pub(crate) struct Allocator;
 
-/// Alignment that mimalloc guarantees. Smaller allocations are only aligned to their own size.
+/// Alignment that mimalloc guarantees for allocations of at least this many bytes. A smaller allocation is
+/// only aligned to its own size.
 const DEFAULT_ALIGN: usize = 16;
 
 /// Returns whether mimalloc's default alignment satisfies `layout`.
@@ -17,8 +18,8 @@ fn fits_default_align(layout: Layout) -> bool {
     layout.align() <= DEFAULT_ALIGN && layout.align() <= layout.size()
 }
 
-// SAFETY: all memory comes from mimalloc, whose aligned and unaligned functions may be mixed. It
-// aligns each allocation to 16 bytes, or to its size rounded up to 8 if that is less.
+// SAFETY: all memory comes from mimalloc, which allows mixing its plain and `_aligned` functions. The plain
+// ones align to 16 bytes, except that allocations of up to 8 bytes are aligned to 8.
 unsafe impl GlobalAlloc for Allocator {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {

@@ -111,13 +111,14 @@ impl Case {
         text
     }
 
-    /// Returns the normalised results to compare with the recording.
+    /// Returns the health check request and log lines that the proxy produced for this test case. Values that
+    /// vary between runs, such as ports, are masked.
     pub(crate) fn observed(&self, peer: &Peer, lines: Vec<String>, recording: bool) -> Observed {
         let plain = |text: String| {
             text.replace(&peer.addr().port().to_string(), "PORT").replace(&peer.addr().ip().to_string(), "IP")
         };
         let first = peer.first_request().map(|bytes| plain(escape::encode(&normalise_request(bytes))));
-        // A repeating check logs indefinitely, so compare only a prefix of the log.
+        // Health checks repeat and can keep adding log lines, so compare only the first lines.
         let most = if recording { MAX_LOG_LINES } else { self.expected.lines.len().max(1) };
         let lines = lines.into_iter().map(plain).take(most).collect();
         let told = if recording { self.connections.len() == 1 } else { self.expected.sent.is_some() };

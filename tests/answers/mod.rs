@@ -72,8 +72,8 @@ fn sequences() -> TestResult {
 /// Names of the cases that lb does not pass yet, one per line. `#` starts a comment.
 const PENDING: &str = include_str!("pending.txt");
 
-/// Maximum attempts per test case on HAProxy. A busy machine can make one run differ from the recorded
-/// results even though they are correct.
+/// Maximum attempts per test case on HAProxy. On a busy machine, even HAProxy sometimes fails to reproduce
+/// its own recorded results.
 const HAPROXY_ATTEMPTS: usize = 3;
 
 /// Runs the cases in `file` on HAProxy, if available, and on lb. Both must match the recorded
@@ -141,9 +141,8 @@ fn run(program: &Path, cases: &[&Case]) -> Result<Vec<Observed>, Box<dyn Error>>
         peers.push(peer);
     }
     let proxy = Launch::new(program).config(&config).listening_on(front).start()?;
-    // Give the scripted servers lb's PID, so that a pause in their script can wait until lb is idle.
-    // HAProxy's PID is not passed, because HAProxy busy-polls, and so is never idle, while it waits for the
-    // rest of a SOCKS4 reply.
+    // Give lb's PID to the scripted servers, whose pause steps wait until that process is idle. Do not do
+    // this for HAProxy, which is never idle while it busy-polls for the rest of a SOCKS4 reply.
     let _ = pid.set((program == Path::new(crate::lb())).then(|| proxy.pid()));
     let lines = || case::group_by_backend(&syslog.lines(), cases.len());
     let recording = env::var_os("LB_RECORD").is_some();

@@ -18,7 +18,7 @@ const READ_TIMEOUT: Duration = Duration::from_secs(20);
 /// One step of the server's script.
 #[derive(Clone, Debug)]
 pub(crate) enum Step {
-    /// Reads until these bytes have arrived, or reads once if they are empty.
+    /// Reads until these bytes have arrived. With an empty vector, performs a single read.
     Read(Vec<u8>),
     Write(Vec<u8>),
     /// Shuts down the write side.
@@ -40,8 +40,8 @@ pub(crate) struct Peer {
 }
 
 impl Peer {
-    /// Starts the scripted server of `case`. The caller sets `proxy` once the proxy has started; if it
-    /// holds a PID, each pause step first waits until that process is idle.
+    /// Starts the scripted server of `case`. The caller may later store the proxy's PID in `proxy`. Each
+    /// pause in the script then first waits until the proxy is idle.
     pub(crate) fn start(case: &Case, proxy: Arc<OnceLock<Option<u32>>>) -> io::Result<Self> {
         let socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;
         socket.bind(&SocketAddr::new(loopback::own_address(), 0).into())?;

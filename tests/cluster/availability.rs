@@ -31,8 +31,8 @@ fn last_voter_keeps_serving() {
         assert_eq!(site.command(holder, &format!("cluster remove-node {}", Site::name(gone))), "\n");
         site.stop_node(gone, Signal::SIGKILL);
     }
-    // Wait for longer than the election timeout, so that any VIP lease acknowledged by the removed nodes
-    // has expired and the last voter must renew it alone.
+    // Wait longer than the election timeout, so that the VIP lease granted by the removed nodes expires. The
+    // remaining node then has to renew the lease on its own.
     std::thread::sleep(Duration::from_millis(1500));
     assert_eq!(site.holder(), holder);
     site.stop_node(holder, Signal::SIGKILL);
@@ -74,7 +74,8 @@ fn followers_report_a_holder_whose_lease_expired_briefly() {
         followers.iter().for_each(|index| site.signal(*index, Signal::SIGSTOP));
         assert!(eventually(TIMEOUT, || expiries(&mut site) > before), "{}", site.all_stderr());
         followers.iter().for_each(|index| site.signal(*index, Signal::SIGCONT));
-        // The command is replicated, so every earlier log entry is committed when it returns.
+        // Wait until the whole Raft log is committed. This command goes through the log, so its success shows
+        // that all earlier entries are committed too.
         let commit = || site.command(site.holder(), "set maxconn frontend site 77") == "\n";
         assert!(
             eventually(TIMEOUT, commit),
@@ -105,7 +106,8 @@ impl Disk {
         let disk = skip::unless_root().then(|| Self(dir.to_owned()))?;
         let script = "mkdir $0 && truncate -s 64M $0.img && mkfs.ext4 -q $0.img && mount -o loop $0.img $0";
         if !disk.run(script) {
-            // The programs are installed, so the kernel or the container does not permit the mount.
+            // All required programs are installed, so the likely cause is that the kernel or container
+            // forbids the mount.
             skip::because("cannot mount an ext4 file system on a loop device");
             return None;
         }
@@ -136,9 +138,9 @@ fn stalled_disks_do_not_take_the_vip_down() {
     // test that is killed would leave its directory frozen and impossible to remove.
     const FREEZE: &str = "mountpoint -q $0 && fsfreeze -f $0 && \
                           { env -u TMPDIR setsid sh -c 'sleep 40; mountpoint -q $0 && fsfreeze -u $0' $0 >/dev/null 2>&1 & }";
-    // Freeze the disk of the VIP holder, then of the witness (node 2), then of both. The 15-second stall
-    // checks for leaked connections: if each of the leader's retries left one open, the witness would reach
-    // its connection limit in that time.
+    // Freeze the disk of the VIP holder, then of the witness (node 2), then of both. The 15-second freeze
+    // tests for a connection leak. The leader keeps retrying its requests to the witness, and one leaked
+    // connection per retry would exhaust the witness's limit in that time.
     for (stalled, seconds) in [(vec![holder], 3), (vec![2], 15), (vec![holder, 2], 3)] {
         assert_eq!(site.holder(), holder);
         stalled.iter().for_each(|index| assert!(disks[*index].run(FREEZE)));

@@ -1,5 +1,5 @@
-//! A backend server that counts health checks per source, and can be killed or made unreachable for
-//! one node.
+//! A backend server that counts the health checks from each source address. A test can kill it, or make it
+//! unreachable from one node.
 
 use lb_harness::loopback;
 use std::collections::HashMap;

@@ -1,5 +1,5 @@
-//! A node is not eligible to hold the VIP if its frontend accepts no connections or only other
-//! nodes can reach its servers.
+//! Tests which nodes are eligible to hold the VIP. A node is ineligible if its frontend accepts no
+//! connections. It is also ineligible if it cannot reach backend servers that other nodes can reach.
 
 use crate::cluster::backend::BackendServer;
 use crate::cluster::site::{Site, TIMEOUT};
@@ -9,8 +9,8 @@ use lb_harness::{eventually, http_request};
 fn vip_moves_only_to_a_node_that_can_serve_it() {
     let site = Site::start();
     let first = site.holder();
-    // Leave time for the node to probe its own frontend a few times. Those probes must not count as
-    // connections.
+    // The node checks its own frontend by connecting to it. Wait for a few of these checks, which must not
+    // appear in the frontend's connection counter.
     std::thread::sleep(std::time::Duration::from_millis(400));
     let metrics = http_request(site.own(first), "GET /metrics", &[], "").unwrap().text();
     let counted = metrics.lines().find_map(|line| {
@@ -23,7 +23,8 @@ fn vip_moves_only_to_a_node_that_can_serve_it() {
     site.wait_for_output(first, "show cluster events", "released the VIPs");
     site.wait_for_output(first, "show cluster events", "this node is unhealthy");
 
-    // If no node can serve the VIP, the holder keeps it until one can.
+    // If the frontend is disabled on every node, the VIP stays where it is until some node can serve it
+    // again.
     for index in (0..3).filter(|index| *index != first) {
         assert_eq!(site.command(index, "@local disable frontend site"), "\n");
     }
@@ -46,8 +47,8 @@ fn holder_cut_off_from_its_servers_hands_over() {
     let first = site.holder();
     site.wait_for_output(first, "show cluster health", "farm/s up up lb");
     web.cut(Some(site.source(first)));
-    // Keep sending requests while waiting for the VIP to move. The health checks may run on another node,
-    // in which case only failed requests show the VIP holder that it cannot reach the server.
+    // Keep sending requests while waiting for the VIP to move. Another node may be running the health checks.
+    // The VIP holder then needs failed requests to detect that it cannot reach the server.
     let second = site.holder_among(|index| {
         let _ = http_request(site.front, "GET /slow", &[], "");
         index != first

@@ -9,8 +9,8 @@ use std::time::Duration;
 /// fail only during the failover. Returns the indices of the old and new VIP holders.
 fn assert_failover(site: &mut Site, signal: Signal) -> (usize, usize) {
     let first = site.holder();
-    // On a soft stop (SIGUSR1), the node drops SYNs just before it exits. The test client retransmits them
-    // after one second, so give it a longer timeout in that case.
+    // Use a longer client timeout for a soft stop (SIGUSR1). The stopping node drops SYNs just before it
+    // exits, and the client retransmits a SYN only after one second.
     let patience = if signal == Signal::SIGUSR1 { 3 } else { 1 };
     let watch = Watch::with_timeout(site.front, Duration::from_secs(patience));
     watch.wait_for_responses(&Site::name(first));

@@ -1,5 +1,5 @@
-//! Health checks shared among three nodes: which node checks each server (its prober), the cost of a server
-//! failure, and servers that only one node cannot reach.
+//! Tests health checks that three nodes share. Each server is checked by one node, called its prober. The
+//! tests cover the choice of prober, the cost of a server failure, and a server that one node cannot reach.
 
 use crate::cluster::backend::BackendServer;
 use crate::cluster::site::{Site, TIMEOUT};
@@ -84,7 +84,8 @@ impl Fixture {
         (0..3).find(|index| words.get(3) == Some(&Site::name(*index)))
     }
 
-    /// Returns whether node `index` reports this cluster verdict and local state for `server`.
+    /// Returns whether node `index` shows `verdict` as the cluster-wide state of `server` and `here` as its
+    /// local state. States are words such as `up` and `down`.
     fn has_state(&self, index: usize, server: usize, verdict: &str, here: &str) -> bool {
         let words = self.server_fields(index, server);
         words.get(1).is_some_and(|word| word == verdict) && words.get(2).is_some_and(|word| word == here)
@@ -140,8 +141,8 @@ fn each_server_has_one_prober_which_fails_over() {
         let checks = web.checks();
         let prober = fixture.prober(0, server).unwrap();
         let by_prober = checks.get(&fixture.site.source(prober)).copied().unwrap_or_default();
-        // Require only that the node assigned to check this server sent some of the checks: on a busy
-        // machine it can stall long enough for another node to take them over.
+        // The node assigned to this server must have sent some of its checks, but not necessarily all. On a
+        // busy machine that node can stall, and another node then takes over the checks.
         assert!(by_prober > 0, "{checks:?}");
         total += checks.values().sum::<usize>();
     }
@@ -149,8 +150,8 @@ fn each_server_has_one_prober_which_fails_over() {
     // nodes that checked independently would send three times that many. With shared checks, the cluster
     // must send fewer than twice as many as a single HAProxy.
     assert!(total < 6 * 21 * 2, "{total}");
-    // Pick a node that leaves the first server's checks to another node, so that its
-    // `lb_cluster_probes_saved_total` metric is not zero.
+    // Pick a node that is not assigned to check server 0. It skips those checks, so its
+    // `lb_cluster_probes_saved_total` must be above zero.
     let other = (0..3).find(|index| fixture.prober(0, 0) != Some(*index)).unwrap();
     let metrics = http_request(fixture.site.own(other), "GET /metrics?scope=global", &[], "").unwrap().text();
     assert!(metrics.contains("\nlb_cluster_health_shared 1\n"), "{metrics}");

@@ -56,8 +56,8 @@ fn wiped_node_can_be_added_again() {
     let added = format!("cluster add-node {} {}", Site::name(lost), site.link(lost));
     assert_eq!(site.command(site.holder(), &added), "\n");
     site.wait_for_output(lost, "show cluster", " follower, term ");
-    // Check that the node that was removed and added again can vote: with the remaining node stopped, it
-    // must form a quorum with the VIP holder.
+    // Check that the re-added node can vote. Stop the third node, so that the VIP holder needs the re-added
+    // node for a quorum.
     let holder = site.holder();
     let third = (0..3).find(|index| *index != holder && *index != lost).unwrap();
     site.stop_node(third, Signal::SIGKILL);

@@ -69,7 +69,8 @@ fn families(exposition: &str) -> BTreeSet<String> {
     identifiers(&lines.join("\n"), METRIC_PREFIX)
 }
 
-/// Returns the names of the cluster series in `exposition`, with histogram suffixes such as `_bucket`.
+/// Returns the names of the cluster's time series in a Prometheus scrape. Histogram names keep their
+/// suffixes, such as `_bucket`.
 fn series(exposition: &str) -> BTreeSet<String> {
     let lines: Vec<&str> = exposition.lines().filter(|line| !line.starts_with('#')).collect();
     identifiers(&lines.join("\n"), METRIC_PREFIX)
@@ -115,7 +116,8 @@ fn dashboard_expressions_are_valid_promql() {
 
 #[test]
 fn exported_metrics_match_the_alerts_dashboard_and_runbook() {
-    // Nodes that use a shared secret do not export `lb_cluster_certificate_days`.
+    // Authenticate the nodes with certificates. With a shared secret, they would not export
+    // `lb_cluster_certificate_days`.
     let mut site = Site::new();
     let keys = site.path("keys");
     let mut keygen = Command::new(crate::lb());
@@ -128,7 +130,7 @@ fn exported_metrics_match_the_alerts_dashboard_and_runbook() {
     used.extend(identifiers(&read(DASHBOARD), METRIC_PREFIX));
     assert!(!used.is_empty());
     let mut in_runbook = documented(METRIC_PREFIX);
-    // Only a two-node cluster (`pair on`) exports these metrics; the `vip::pair` tests check them.
+    // Skip the metrics that only a two-node cluster (`pair on`) exports. The `vip::pair` tests check those.
     for name in ["lb_cluster_pair_alone", "lb_cluster_pair_tie_breaker_up"] {
         assert!(used.remove(name) && in_runbook.remove(name), "{name}");
     }

@@ -21,8 +21,8 @@ fn paused_holder_does_not_respond_after_its_lease_expires() {
     let watch = Watch::start(site.front);
     watch.wait_for_responses(&Site::name(first));
     site.signal(first, Signal::SIGSTOP);
-    // The old VIP holder is suspended, but its kernel still accepts some connections. A successful connect
-    // therefore proves no failover, so wait for an HTTP response from another node.
+    // Wait for an HTTP response from another node. A successful connect would not show that the VIP has
+    // moved, because the kernel still accepts some connections for the suspended node.
     let second = site.holder_among(|index| index != first);
     kept.write_all(REQUEST).unwrap();
     site.signal(first, Signal::SIGCONT);

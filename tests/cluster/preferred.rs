@@ -25,8 +25,8 @@ fn preferred_node_takes_over_after_a_delay_and_moves_are_notified() {
     let mut site = Site::new();
     let (script, log) = (site.path("moved"), site.path("told"));
     let text = format!("#!/bin/sh\necho $LB_NODE $* >> {}\n", log.display());
-    // Write the script from a child process: executing a file that this process has open for
-    // writing would fail with ETXTBSY.
+    // Let a child process write the script. If this process held the file open for writing, executing the
+    // script could fail with ETXTBSY.
     let write = "cat > \"$0\" <<'E'\n".to_owned() + &text + "E\nchmod 700 \"$0\"";
     assert!(Command::new("sh").args(["-ec", &write]).arg(&script).status().unwrap().success());
     site.append_config(&format!(" prefer lb2\n notify {} timeout 2s\n", script.display()));
@@ -53,8 +53,9 @@ fn preferred_node_takes_over_after_a_delay_and_moves_are_notified() {
         let own: Vec<_> = all.iter().filter(|(node, ..)| *node == Site::name(index)).collect();
         for pair in own.windows(2) {
             let ((_, before, earlier), (_, after, later)) = (pair[0], pair[1]);
-            // A killed node sends no "released" notification, so any event may follow in a later term.
-            // Within one term, only "released" may follow "acquired".
+            // Check two consecutive notifications from one node. In the same term, they must be "acquired"
+            // and then "released". In different terms any events are valid, because a killed node never sends
+            // "released".
             let follows = earlier < later || earlier == later && before == "acquired" && after == "released";
             assert!(follows, "{all:?}");
         }

@@ -225,8 +225,8 @@ fn offline_node_catches_up_and_local_edits_are_kept() {
     fleet.push_ok(0, &four, "--watch 1 --force");
     fleet.assert_runs("four", &four);
 
-    // If the leader dies while a pushed configuration is still in its `watch` period, the next leader
-    // detects this and rolls the configuration back.
+    // After a push, the leader observes the new configuration for the `watch` period before accepting it. If
+    // the leader dies during that period, the next leader must roll the configuration back.
     let leader = fleet.leader();
     let other = (leader + 1) % 3;
     let (socket, five) = (fleet.socket(other), fleet.config("five", ""));
@@ -282,8 +282,8 @@ fn pushed_file_must_allow_a_restart() {
             "{output}"
         );
     }
-    // A newly added VIP only takes effect when lb next starts, but a pushed configuration that binds it is
-    // accepted now.
+    // A pushed configuration may add a VIP and bind it. The push must succeed, although the new VIP only
+    // takes effect after a restart.
     let added = fleet.config("three", " bind 192.0.2.9:8080") + " virtual-ip 192.0.2.9 bind-only\n";
     fleet.push_ok(0, &added, "--watch 1");
     fleet.assert_runs("three", &added);
@@ -294,9 +294,8 @@ fn bad_version_is_rolled_back_after_all_nodes_crash_during_its_trial() {
     let mut fleet = Fleet::start(&[]);
     let two = fleet.config("two", "");
     fleet.push_ok(0, &two, "--watch 1");
-    // The test crashes all nodes while a bad pushed configuration is still being evaluated. This server
-    // accepts connections but never responds, so that configuration's first health check stays pending
-    // until the crash.
+    // The test must crash all nodes before they notice that the pushed configuration is bad. Its server
+    // therefore accepts connections but never responds, which keeps the first health check pending.
     let silent = TcpListener::bind(fleet.spare[0]).unwrap();
     let bad = fleet.config("bad", "").replace(
         &format!(" server s1 {} check inter 100ms", fleet.web.at),

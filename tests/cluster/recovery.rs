@@ -18,8 +18,8 @@ fn survivor_serves_and_former_members_cannot_form_a_second_cluster() {
     assert!(response.starts_with("lb1 is now the only member"), "{response}");
     assert_eq!(site.holder(), 0);
 
-    // Node 0 has just been made the only member with `cluster recover`. Its cluster state must survive a
-    // restart, even with a configuration that lists two new nodes in place of the two lost ones.
+    // `cluster recover` has made node 0 the only member. Restart it with a configuration that replaces the
+    // two lost nodes with new ones. It must keep its cluster state.
     for _ in 0..2 {
         site.allocate_node();
     }

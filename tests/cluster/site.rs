@@ -149,14 +149,14 @@ impl Site {
         format!("lb{}", index + 1)
     }
 
-    /// Returns a free address reserved for a node, on which a test can bind an extra listener. It replaces
-    /// `%WORK%` in the configuration lines that the test adds.
+    /// Returns a spare address on which node `index` can listen. Tests write it as `%WORK%` in their
+    /// configuration lines.
     pub(crate) fn work(&self, index: usize) -> SocketAddr {
         self.work[index]
     }
 
-    /// Returns the source address of a node's server connections, which replaces `%SOURCE%` in the
-    /// configuration lines that a test adds.
+    /// Returns the address from which node `index` connects to backend servers. Tests write it as `%SOURCE%`
+    /// in their configuration lines.
     pub(crate) fn source(&self, index: usize) -> IpAddr {
         self.network.host(u8::try_from(index + 1).unwrap())
     }

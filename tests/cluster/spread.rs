@@ -52,7 +52,7 @@ fn each_node_holds_one_vip_and_a_crash_moves_only_that_one() {
     let scraped = http_request(spread.site.own(1), "GET /metrics", &[], "").unwrap().text();
     assert!(scraped.contains(&metric), "{metric} is not in\n{scraped}");
 
-    // Killing lb1 does not interrupt the VIPs that the other nodes hold, whether or not lb1 was the leader.
+    // Killing lb1 must not interrupt traffic to the VIPs on lb2 and lb3, even if lb1 was the Raft leader.
     let others = [second, third].map(Watch::start);
     spread.site.stop_node(0, Signal::SIGKILL);
     spread.wait_for_holders([Some(1), Some(1), Some(2)]);
@@ -63,7 +63,7 @@ fn each_node_holds_one_vip_and_a_crash_moves_only_that_one() {
     spread.site.start_node(0);
     spread.wait_for_holders([Some(0), Some(1), Some(2)]);
 
-    // After a step-down, the VIP returns to its assigned node.
+    // When lb3 steps down, its VIP moves to lb1 and later returns to lb3.
     let watch = Watch::start(first);
     let given = format!("cluster step-down {}", third.ip());
     assert!(spread.site.command(1, &given).contains("This node does not hold"));
@@ -83,7 +83,8 @@ fn wiped_node_regains_its_vote_for_every_vip() {
     spread
         .site
         .wait_for_log(2, "already belongs to a cluster; waiting for 'cluster add-node' to add this node.");
-    // A follower forwards `cluster add-node` to the leader, so lb1 only needs to have a quorum.
+    // Wait until lb1 has a quorum before sending it `cluster add-node`. It need not be the leader, because a
+    // follower forwards the command.
     spread.site.wait_for_output(0, "show cluster", "\nquorum: yes\n");
     let added = format!("cluster add-node lb3 {}", spread.site.link(2));
     assert_eq!(spread.site.command(0, &added), "\n");

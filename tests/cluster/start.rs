@@ -36,7 +36,8 @@ fn startup_errors_name_the_cause_and_location() {
 fn two_processes_do_not_share_a_data_dir() {
     let mut site = Site::new();
     site.start_node(0);
-    // The node binds its sockets before it locks the directory, but responds only afterwards.
+    // Wait until the node has locked its data directory. An open socket does not prove that, but a response
+    // to a command does.
     site.wait_for_output(0, "show cluster", "lb1");
     let free = lb_harness::loopback::free_port().unwrap();
     let other = site.config(0).replace(&site.link(0).to_string(), &free.to_string());

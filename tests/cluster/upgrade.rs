@@ -73,8 +73,8 @@ fn reload_renews_certificates_without_closing_links() {
         site.signal(index, Signal::SIGUSR2);
         site.wait_for_log(index, "Loading success.");
     }
-    // The reload must not close any connection between nodes. One read of the kernel's socket table can
-    // miss an entry, so read until each has been seen; a closed connection never reappears.
+    // The reload must not close any connection between nodes. A read of the kernel's socket table can miss
+    // entries, so repeat it until every connection has been seen. A closed connection would never be seen.
     let mut missing = before.clone();
     let all_seen = eventually(TIMEOUT, || {
         missing = &missing - &links(&site);

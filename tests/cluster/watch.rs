@@ -104,9 +104,11 @@ impl fmt::Debug for History {
 }
 
 impl History {
-    /// Lists the successive VIP holders, as seen from which node responded to each request. A late response
-    /// from an earlier holder is ignored if its request was already in flight when the new holder first
-    /// responded, because the client thread may have been descheduled before it recorded the time.
+    /// Lists the nodes that held the VIP, in order, based on which node responded to each request.
+    ///
+    /// A response from an earlier holder is ignored if its request began before the new holder's first
+    /// response. It may only look late, because the client thread can be descheduled before it records the
+    /// time.
     pub(crate) fn holders(&self) -> Vec<&str> {
         let mut holders: Vec<&str> = Vec::new();
         let mut changed: Option<Instant> = None;
@@ -122,17 +124,17 @@ impl History {
         holders
     }
 
-    /// Lists the successive VIP holders strictly in the order in which their responses completed. Unlike
-    /// [`Self::holders`], this also counts an earlier holder's late response to a request that was already
-    /// in flight when the new holder first responded.
+    /// Lists the nodes that responded on the VIP, in the order in which their responses completed.
+    /// Consecutive responses from one node give one entry. Unlike [`Self::holders`], this does not ignore
+    /// late responses from an earlier VIP holder.
     pub(crate) fn holders_by_completion(&self) -> Vec<&str> {
         let mut holders: Vec<&str> = self.0.iter().filter_map(|probe| probe.by.as_deref()).collect();
         holders.dedup();
         holders
     }
 
-    /// Asserts that the VIP moved exactly once, and that requests failed only between the last one
-    /// served by `from` and the first response from `to`.
+    /// Asserts that the VIP moved exactly once, from node `from` to node `to`. Requests may have failed only
+    /// between the last response from the old node and the first from the new one.
     pub(crate) fn assert_one_move(&self, from: &str, to: &str) {
         assert_eq!(self.holders(), [from, to], "{self:?}");
         let last = self.by(from).map(|probe| probe.begun).max().unwrap();

@@ -88,7 +88,7 @@ fn rule(rng: &mut Rng) -> String {
 
 fn header_action(rng: &mut Rng) -> String {
     let (name, values) = if rng.one_in(4) { rng.choose(&HEADERS) } else { rng.choose(&HEADERS[..5]) };
-    // An empty argument would end the configuration line.
+    // Avoid an empty header value, because the configuration parser treats `""` as the end of the line.
     let value = Some(rng.choose(values)).filter(|value| !value.is_empty()).unwrap_or("none");
     match rng.below(6) {
         0 => format!("add-header {name} \"{}\"", value.replace('"', "\\\"")),

@@ -1,4 +1,5 @@
-//! Structured requests and responses that can be shrunk and serialised.
+//! The HTTP requests and responses of generated tests. They are stored as separate fields, so that a failing
+//! test can be simplified one field at a time.
 
 use lb_harness::escape;
 use std::fmt::{self, Write as _};
@@ -29,7 +30,8 @@ pub(crate) struct Body {
     /// Chunk extension appended to each chunk size.
     pub(crate) extension: String,
     pub(crate) trailers: Vec<Header>,
-    /// Non-canonical spelling of the framing header's value. `#` is replaced by the body length.
+    /// Unusual form of the value of `Content-Length` or `Transfer-Encoding`. `#` stands for the body
+    /// length, so `0#` adds a leading zero.
     pub(crate) spelling: Option<String>,
 }
 
@@ -102,9 +104,9 @@ pub(crate) struct Response {
 }
 
 impl Response {
-    /// Serialises the response as a conforming server would for the request it received: without a
-    /// body if none is allowed, and without chunks for HTTP/1.0. Also returns whether the server
-    /// then closes the connection.
+    /// Serialises the response for a request with this `method` and `version`. Omits the body where HTTP
+    /// forbids one, and avoids chunked encoding for HTTP/1.0. Also returns whether the server must then close
+    /// the connection.
     pub(crate) fn bytes(&self, method: &str, version: &str) -> (String, bool) {
         let mut this = self.clone();
         if this.body.frame == Frame::Chunked && version == "HTTP/1.0" {
@@ -149,8 +151,8 @@ pub(crate) struct Conversation {
 }
 
 impl Conversation {
-    /// Returns the exchanges plus a final `Connection: close` request, whose outcome shows whether
-    /// both sides still agree on message boundaries.
+    /// Returns the exchanges plus a final request with `Connection: close`. That request only arrives intact
+    /// if the earlier messages were framed correctly.
     pub(crate) fn with_final_exchange(&self) -> Vec<Exchange> {
         let header = |name: &str, value: &str| (name.to_owned(), value.to_owned());
         let request = Request {

@@ -33,8 +33,8 @@ use std::{
 const PER_PROXY: usize = 10;
 /// Number of generated conversations that run against one proxy process before a new one is started.
 const BATCH: usize = 1000;
-/// Maximum number of distinct kinds of difference between lb and HAProxy that are reduced to a minimal
-/// example and reported.
+/// Maximum number of differences between lb and HAProxy to report. Similar differences count as one, and each
+/// is reduced to a minimal example.
 const MAX_REPORTED: usize = 20;
 /// Time limit for reducing the conversations on which lb and HAProxy differ to minimal examples.
 const SHRINK_TIMEOUT: Duration = Duration::from_secs(60);
@@ -80,7 +80,8 @@ impl Difference {
     }
 }
 
-/// Runs the conversations on both binaries and returns those that differ, with their indexes.
+/// Runs the test conversations through HAProxy and lb. Returns the index and both outcomes of each
+/// conversation on which the two proxies differ.
 fn differences(programs: &[PathBuf; 2], conversations: &[Conversation]) -> Vec<(usize, Difference)> {
     if conversations.is_empty() {
         return Vec::new();
@@ -141,8 +142,8 @@ fn random_conversations_match_haproxy() {
     assert!(found.is_empty(), "LB_SEED={seed}: {all} kinds of differences\n{text}");
 }
 
-/// Tries to simplify each conversation on which lb and HAProxy differ by removing one element while keeping
-/// the difference. Returns whether any got smaller.
+/// Runs one round of test case reduction. For each conversation in `found`, tries to remove one element such
+/// that lb and HAProxy still differ. Returns whether any conversation got smaller.
 fn shrink(programs: &[PathBuf; 2], known: &KnownDifferences, found: &mut [(usize, Difference)]) -> bool {
     let (mut all, mut of) = (Vec::new(), Vec::new());
     for (at, (_, difference)) in found.iter().enumerate() {

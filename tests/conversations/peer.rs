@@ -28,7 +28,8 @@ pub(crate) struct Peer {
 }
 
 impl Peer {
-    /// Starts a server that serves `answers`, keyed by marker, until the process exits.
+    /// Starts a server that runs until the process exits. A request's `X-Mark` header selects its response
+    /// from `answers`.
     pub(crate) fn start(answers: Arc<BTreeMap<String, Response>>) -> io::Result<Self> {
         let listener = TcpListener::bind(SocketAddr::new(loopback::own_address(), 0))?;
         let this = Self { addr: listener.local_addr()?, recorded: Recorded::default() };
@@ -116,8 +117,8 @@ impl Connection {
         }
     }
 
-    /// Reads tunnelled bytes until EOF, or until they end with the client's final `GET /last` request,
-    /// which is not parsed as HTTP inside a tunnel.
+    /// Reads the raw bytes of a tunnel until EOF or the end of the client's final `GET /last` request. Inside
+    /// a tunnel, that request arrives as plain data.
     fn tunnel(&mut self) {
         while !self.bytes.windows(11).any(|part| part == b"GET /last H") || !self.bytes.ends_with(b"\r\n\r\n")
         {
@@ -142,7 +143,9 @@ impl Connection {
     }
 }
 
-/// Returns a valid response to the request as received, which the proxy's rules may have changed.
+/// Serialises the scripted `answer`, adjusted to be valid for the request that actually arrived. For example,
+/// a 101 becomes a 200 if the proxy removed the `Upgrade` header. Also returns whether to close the
+/// connection.
 fn build_response(answer: &Response, request: &Message, method: &str, version: &str) -> (String, bool) {
     let upgrades = request.header("upgrade").is_some()
         && request.header("connection").is_some_and(|value| value.to_ascii_lowercase().contains("upgrade"));

@@ -1,4 +1,4 @@
-//! Shrinks a failing conversation by removing the parts that do not affect the difference.
+//! Reduces a test conversation on which lb and HAProxy differ to a minimal example.
 
 use crate::conversations::message::{Body, Conversation, Exchange, Frame, Header};
 

@@ -68,7 +68,7 @@ impl Pebble {
     }
 }
 
-/// Returns the sorted names of the certificate that the site serves, and its issuer.
+/// Connects to `at` and returns the sorted DNS names and the issuer of the server's certificate.
 pub(crate) fn served(at: SocketAddr) -> (Vec<String>, String) {
     let certificate = Tls::new(None).handshake(at, |_| ()).unwrap().ssl().peer_certificate().unwrap();
     let mut names: Vec<String> = certificate

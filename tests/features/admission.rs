@@ -1,4 +1,5 @@
-//! Client certificates and connection rules across session resumption, commands and reloads.
+//! Tests which clients lb admits based on certificates and connection rules, including after TLS session
+//! resumption, runtime API commands and reloads.
 
 use crate::support::client::{Connection, Tls, get};
 use crate::support::{message::response, origin::Origin, pki::Ca, site::Site, wait_until};

@@ -64,8 +64,8 @@ fn refreshing_an_object_frees_the_previous_copy() {
     });
     let rules = " http-request cache-use c\n http-response cache-store c";
     let site = Site::running(&format!("{CACHE}listen l\n bind <0>\n{rules}\n server s {}", origin.address));
-    // Cache 500 small objects first, so that they are evicted before any copy of the large object `/`. The
-    // test then replaces `/` repeatedly and checks that the old copies do not pile up in memory.
+    // Replace the large object `/` many times, and check that its old copies do not pile up in memory. First
+    // cache 500 small objects, so that eviction would remove those rather than the old copies.
     for number in 0..500 {
         get(site.at[0], &format!("/{number}"), &[]);
     }

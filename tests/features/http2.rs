@@ -1,4 +1,4 @@
-//! State that the streams of an HTTP/2 connection share.
+//! Tests HTTP/2 behaviour, mainly how streams on the same connection affect each other.
 
 use crate::support::client::{Connection, get};
 use crate::support::{message::response, origin::Origin, site::Site, wait_until};

@@ -1,4 +1,5 @@
-//! Keywords and formats that must behave as in HAProxy, and configuration limits.
+//! Tests that assorted configuration keywords and formats behave as in HAProxy, and that lb reports a
+//! configuration that exceeds its limits.
 
 use crate::support::client::{Connection, Tls, get};
 use crate::support::{message::response, origin::Origin, pki::Ca, site::Site, wait_until};

@@ -79,9 +79,9 @@ fn peers_that_restart_together_learn_from_the_third() {
     let pid = nix::unistd::Pid::from_raw(
         info.lines().find_map(|line| line.strip_prefix("Pid: ")).unwrap().parse().unwrap(),
     );
-    // Suspend peer 0 while the other two restart and lose their copies of the stick table entry. The two
-    // then connect to each other first, with no entries to send, and must still get the entry from peer 0
-    // once it resumes.
+    // Suspend peer 0 and restart the other two, which makes them lose the stick table entry. They first sync
+    // with each other, while both tables are empty. They must still get the entry from peer 0 when it
+    // resumes.
     nix::sys::signal::kill(pid, nix::sys::signal::SIGSTOP).unwrap();
     peers[1].start("frontend f\n bind <0>");
     peers[2].start(&config(2));

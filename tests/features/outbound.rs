@@ -4,7 +4,8 @@ use crate::support::{client::get, message::response, origin::Origin, pki::Ca, si
 use lb_harness::{DnsReply, NameServer, loopback};
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
-/// Returns Consul's response for `count` instances, each padded to the size of a real one.
+/// Returns a mock Consul response that lists `count` service instances. Each entry is padded to a realistic
+/// size.
 pub(crate) fn instances(count: usize) -> Vec<u8> {
     let padding = "x".repeat(1500);
     let instance = |n| {

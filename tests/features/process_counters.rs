@@ -1,4 +1,4 @@
-//! Values that count from the start of the process or from `clear counters all`.
+//! Tests process-wide statistics: the uptime, and the counters that `clear counters all` resets.
 
 use lb_harness::{Launch, command, eventually, http_request, loopback};
 use std::io::Write;

@@ -1,6 +1,7 @@
 //! `filter bwlim-in` and `filter bwlim-out`.
 //!
-//! The tests only check that transfers are not faster than their limit, which holds on a busy machine too.
+//! The tests check that a transfer is not faster than its limit. They do not check for a minimum speed, which
+//! a busy machine could miss.
 
 use super::{connect, post, round_trip, text};
 use crate::support::client::{Connection, get};

@@ -1,4 +1,5 @@
-//! The cache's optional features: collapsing, stale responses, revalidation, ranges, early hints and purges.
+//! Tests the cache's optional features: collapsing concurrent misses into one request, stale responses,
+//! revalidation, range requests, early hints and purges.
 
 use super::{connect, round_trip};
 use crate::rfc9113::frame::{END_HEADERS, END_STREAM, HEADERS, PREFACE, SETTINGS, fields, frame};
@@ -15,7 +16,8 @@ use std::sync::{Arc, RwLock};
 const FRESH: &str = "cache-control: max-age=600\n";
 const SHORT: &str = "cache-control: max-age=2\n";
 
-/// An origin that numbers its responses from 1, and that a test can hold back by locking `gate`.
+/// An origin server that numbers its responses from 1. It does not respond while a test holds the write lock
+/// on `gate`.
 struct Counting {
     origin: Origin,
     gate: Arc<RwLock<()>>,
@@ -33,7 +35,8 @@ impl Counting {
         Self { origin, gate }
     }
 
-    /// Starts an origin whose bodies are their own numbers.
+    /// Starts an origin server that responds with `headers`. The body is `1` in the first response, `2` in
+    /// the second, and so on.
     fn with_headers(headers: &'static str) -> Self {
         Self::start(move |number, _| response(200, headers, &number.to_string()))
     }
@@ -67,7 +70,8 @@ fn wait_for_expiry(site: &Site) {
     wait_until("the expiry", || site.cli("show cache").contains("expire:-"));
 }
 
-/// Sends `count` concurrent requests, and lets the origin respond once all but one are waiting for it.
+/// Sends `count` concurrent requests for one URL and returns the responses. Delays the origin's response
+/// until lb has collapsed all the other requests into the first.
 fn concurrent(site: &Site, origin: &Counting, count: usize) -> Vec<Message> {
     let gate = origin.gate.write().unwrap();
     let mut clients: Vec<_> =
@@ -139,7 +143,8 @@ fn request_with_a_body_does_not_make_others_wait() {
         let mut client = connect(site.at[0]);
         client.get_mut().write_all(format!("GET / HTTP/1.1\r\nhost: a\r\n{rest}").as_bytes()).unwrap();
         clients.push(client);
-        // The origin has not responded to any of the earlier requests.
+        // The origin is still withholding all responses. The new request must reach it anyway, instead of
+        // waiting in lb for the response to an earlier one.
         wait_until("the request", || origin.count() == clients.len() || metric(&site, "collapsed_total") > 0);
         assert_eq!(metric(&site, "collapsed_total"), 0, "{rest:?}");
     }
@@ -149,7 +154,8 @@ fn request_with_a_body_does_not_make_others_wait() {
 
 #[test]
 fn incoming_bodies_count_towards_the_size() {
-    // Two bodies of this size fit into the cache, and one into the half that incoming bodies may use.
+    // The 1 MB cache can hold two bodies of this size. Bodies that are still being received may use only half
+    // of the cache, so only one of those fits.
     const SIZE: usize = 400_000;
     let origin = Origin::start(|request| {
         let mut bytes = response(200, FRESH, &"x".repeat(SIZE));
@@ -171,7 +177,8 @@ fn incoming_bodies_count_towards_the_size() {
     };
     assert_eq!(["/a", "/b", "/a", "/b"].map(fetch), [1; 4]);
 
-    // The cache processes body data before the client receives it.
+    // Start a download whose last byte never arrives. Once the client has read the rest, the cache has
+    // already counted those bytes towards its size.
     let mut client = connect(site.at[0]);
     client.get_mut().write_all(b"GET /unfinished HTTP/1.1\r\nhost: a\r\n\r\n").unwrap();
     assert_eq!(Message::read(&mut client, true).unwrap().status, 200);
@@ -201,7 +208,7 @@ fn timeout_client_ends_a_hit_that_an_http2_client_stops_reading() {
         fields(&[(":method", "GET"), (":scheme", "https"), (":path", "/"), (":authority", "site.test")]);
     let request =
         [PREFACE, &frame(SETTINGS, 0, 0, &[]), &frame(HEADERS, END_STREAM | END_HEADERS, 1, &head)].concat();
-    // On a busy machine the timeout can expire before the request is sent, which needs another attempt.
+    // Retry if needed: on a busy machine, `timeout client` can expire before the request is sent.
     wait_until("a cache hit", || {
         let (mut client, mut received) = (connect(site.at[1]), Vec::new());
         let _ = client.get_mut().write_all(&request);
@@ -298,7 +305,8 @@ fn background_refresh_stores_only_what_an_ordinary_miss_would() {
     assert_eq!(get(site.at[0], "/", &[("x-outsider", "1")]).text(), "1");
     wait_until("the redirect", || site.stat("f", "FRONTEND", "hrsp_3xx") == "1");
     assert_eq!(origin.count(), 1);
-    // A third request can only reach the server after the response to the second one was discarded.
+    // lb must not cache the response to a background refresh that carries `authorization`. Wait for a second
+    // refresh, which only starts after lb has discarded the response to the first.
     wait_until("two refreshes", || {
         assert_eq!(get(site.at[0], "/", &[("x-user", "1")]).text(), "1");
         origin.count() >= 3
@@ -351,7 +359,8 @@ fn revalidation_with_another_etag_removes_the_object_and_keeps_collapsing() {
         origin.count() == 2
     });
     assert_eq!(metric(&site, "objects"), 0);
-    // The 304 must not mark the URL as uncacheable, which would send each of these requests to the origin.
+    // The URL must still count as cacheable after the 304. Otherwise lb would send all three requests to the
+    // origin instead of collapsing them into one.
     assert!(concurrent(&site, &origin, 3).iter().all(|response| response.text() == "new"));
     assert_eq!(origin.count(), 3);
 }

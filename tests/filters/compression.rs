@@ -1,4 +1,5 @@
-//! Compression: the additional codings with real clients, streaming, requests and limits.
+//! Tests compression: decoding each content coding with real clients, streamed responses, compressed requests
+//! and limits.
 
 use super::{connect, post, round_trip, text};
 use crate::support::client::{Connection, get};
@@ -77,7 +78,7 @@ fn python_decodes_every_coding() {
     if !has_modules {
         return lb_harness::skip::missing_tool("python3-brotli or python3-zstandard is not installed");
     }
-    // Each of these decoders rejects a stream that lacks its end.
+    // Each decoder in this script fails if the compressed stream is truncated.
     let script = "import brotli, gzip, sys, urllib.request, zlib, zstandard
 def zstd(data):
     decoder = zstandard.ZstdDecompressor().decompressobj()
@@ -156,7 +157,8 @@ fn cache_hits_are_compressed_for_each_client() {
         );
         assert!(matches!(coding, Some("br" | "zstd")) || response.text() == text(SIZE));
     }
-    // HTTP/1 and cleartext HTTP/2 requests have different schemes, and so different keys.
+    // The origin gets one request per HTTP version. The URL scheme is part of the cache key, and it differs
+    // between the HTTP/1 and the cleartext HTTP/2 requests.
     assert_eq!(origin.requests("/").len(), 2);
 }
 

@@ -1,5 +1,4 @@
-//! Black-box tests of the modules that are filters: the cache's optional features, compression and bandwidth
-//! limits, alone and combined.
+//! Black-box tests of lb's filters, alone and combined: the cache, compression and bandwidth limits.
 
 mod bandwidth;
 mod cache;
@@ -34,7 +33,8 @@ fn post(target: &str, body: &str) -> Vec<u8> {
     format!("{head}\r\n{body}").into_bytes()
 }
 
-/// Returns `length` bytes of compressible text in which every position is recognisable.
+/// Returns `length` bytes of compressible text. The lines are numbered, so lost or reordered data is
+/// detectable.
 fn text(length: usize) -> String {
     (0..)
         .flat_map(|number: u32| format!("line {number}\n").into_bytes())

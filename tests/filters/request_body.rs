@@ -1,4 +1,5 @@
-//! Request bodies that were only partly forwarded must never be read as further requests, or appear complete.
+//! Tests request bodies that lb forwards only in part. The rest of such a body must never be parsed as a new
+//! request, and the server must never see the partial body as complete.
 
 use super::{connect, round_trip};
 use crate::support::TIMEOUT;
@@ -28,7 +29,8 @@ fn connection_closes_after_an_error_within_the_body() {
     }
     drop(server);
     assert_eq!(Message::read(&mut client, false).unwrap().status, 502);
-    // Draining the whole declared length again would end four bytes into the next request.
+    // Only four of the eight body bytes (`efgh`) remain. If lb discarded eight, it would also drop `POST` and
+    // then serve the smuggled request.
     assert_eq!(round_trip(&mut client, format!("efghPOST{SMUGGLED}").as_bytes()), None);
 }
 

@@ -1,4 +1,4 @@
-//! Actions that suspend the rules.
+//! Tests actions that make rule evaluation wait, such as `pause` and `do-resolve`.
 
 use super::connect;
 use crate::support::client::Connection;
@@ -23,7 +23,7 @@ fn disconnect_ends_a_pause() {
 #[test]
 fn do_resolve_suspends_content_rules_in_tcp_mode() {
     let origin = Origin::start(|_| response(200, "", ""));
-    // The name server never answers. Its lookup fails, and the rules after it must still run.
+    // The name server never responds, so `do-resolve` fails. The rules after it must still run.
     let site = Site::running(&format!(
         "resolvers dns\n nameserver a <3>\n timeout retry 100ms\n resolve_retries 1\n\
          listen open\n mode tcp\n bind <0>\n tcp-request content do-resolve(txn.ip,dns) str(a.test)\n server s {0}\n\

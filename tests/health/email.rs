@@ -27,7 +27,7 @@ fn email_alerts_match_haproxy() -> TestResult {
     Ok(())
 }
 
-/// Returns the lines that the proxy sent in the SMTP session of its first alert.
+/// Runs the proxy `program` until it sends an email alert, and returns the lines that it sent over SMTP.
 fn run(program: &Path) -> Result<Vec<String>, Box<dyn Error>> {
     let sink = SmtpServer::start()?;
     let front = loopback::free_port()?;

@@ -24,8 +24,8 @@ fn killed_server_fails_no_more_requests_than_on_haproxy() -> TestResult {
     let theirs = haproxy.map(|haproxy| run(&haproxy)).transpose()?;
     let ours = run(&lb)?;
     println!("haproxy {theirs:?}\nlb {ours:?}");
-    // Allow one failure per client more than HAProxy had, because each client may have a request in flight
-    // on the server when it is killed.
+    // lb may fail up to `CLIENTS` more requests than HAProxy did, because each client may have one request in
+    // flight when the server is killed.
     let allowed = theirs.as_ref().map_or(0, |theirs| theirs.errors) + CLIENTS;
     let Outcome { errors, requests, .. } = ours;
     assert!(errors <= allowed, "{errors} of {requests} requests failed; the limit is {allowed}");

@@ -5,9 +5,9 @@
 //! Exits with status 1 if a count exceeds its value in `recorded.txt` by more than [`TOLERANCE`];
 //! `--record` updates that file. Arguments select scenarios by name; the default is all of them.
 //!
-//! Each scenario runs twice, with [`SHORT_RUN_REQUESTS`] and [`LONG_RUN_REQUESTS`] requests, and the difference excludes
-//! startup and shutdown. Requests are sequential, so the proxy handles the same events in every
-//! run. Kernel instructions are not counted.
+//! Each scenario runs twice, with [`SHORT_RUN_REQUESTS`] and [`LONG_RUN_REQUESTS`] requests. Subtracting the
+//! two counts removes the cost of startup and shutdown. Requests are sequential, so the proxy handles the
+//! same events in every run. Kernel instructions are not counted.
 
 use lb_harness::{Launch, debian, loopback};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
@@ -220,7 +220,7 @@ fn serve(server: &TcpListener, kept: &mut Vec<TcpStream>, answer: &[u8]) -> io::
     }
 }
 
-/// Reads a head terminated by `end`, followed by `body` bytes.
+/// Reads one HTTP message, whose head ends with the bytes `end` and whose body is `body` bytes long.
 fn read_message(socket: &mut TcpStream, end: &[u8], body: usize) -> io::Result<()> {
     let (mut bytes, mut buffer) = (Vec::new(), [0; 16 << 10]);
     loop {

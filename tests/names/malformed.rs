@@ -1,5 +1,5 @@
-//! Invalid, truncated, oversized and garbage DNS responses. lb must not take an address from any
-//! that HAProxy rejects.
+//! Tests invalid, truncated, oversized and garbage DNS responses. If HAProxy rejects a response, lb must not
+//! use its address either.
 
 use crate::names::{TIMEOUT, TestResult, addresses};
 use lb_harness::{DnsReply, Launch, NameServer, debian, eventually, loopback};
@@ -21,7 +21,7 @@ fn message(flags: u16, counts: [u16; 4], parts: &[&[u8]]) -> Vec<u8> {
     out
 }
 
-/// Builds a record whose owner name points to the question.
+/// Builds a DNS record for the queried name, which it encodes as a compression pointer to the question.
 fn record(kind: u16, class: u16, data: &[u8], length: usize) -> Vec<u8> {
     record_with_owner(&[0xc0, 12], kind, class, data, length)
 }
@@ -121,8 +121,8 @@ fn first_record_offset(asked: &[u8]) -> u8 {
     (12 + asked.len()) as u8
 }
 
-/// Runs the proxy binary `program` against a DNS server that sends each of the malformed test responses.
-/// Returns, for each kind of malformation, the address that the proxy assigned to the server.
+/// Runs the proxy `program` with one backend server per malformed DNS response. Returns a map from the
+/// description of each response to the address that its backend server ended up with.
 fn resolved_addresses(program: &Path) -> Result<BTreeMap<String, String>, Box<dyn Error>> {
     let server = NameServer::start()?;
     let count = responses("n").len();
@@ -150,8 +150,8 @@ fn resolved_addresses(program: &Path) -> Result<BTreeMap<String, String>, Box<dy
         config.push_str(&format!(" server {label} {label}.test:80\n"));
     }
     let _proxy = Launch::new(program).config(&config).listening_on(front).start()?;
-    // Returns whether a name has been queried often enough. The name with the valid response (`n0`) is
-    // cached, so it is only queried once.
+    // Returns whether the proxy has queried a name `MIN_QUERIES` times. One query is enough for `n0`, because
+    // its response is valid and the proxy caches it.
     let asked = |(label, _): &(String, String)| {
         server.queries(&format!("{label}.test")) >= if label == "n0" { 1 } else { MIN_QUERIES }
     };

@@ -41,8 +41,8 @@ fn address(name: usize, moves: u8) -> IpAddr {
     Ipv4Addr::new(127, 10 + moves, high, low).into()
 }
 
-/// Returns the reply of test DNS server number `server` for name number `name`, whose correct address is
-/// `truth`. For each name the three servers behave differently, and at least one responds correctly.
+/// Returns the reply that DNS server `server` gives for name number `name`. `truth` is the correct address.
+/// The three test servers reply differently for each name, and at least one of them replies correctly.
 fn reply_for(server: usize, name: usize, truth: IpAddr) -> DnsReply {
     let forged = vec![FORGED_ADDRESS];
     let truth = DnsReply::Addresses(vec![truth]);
@@ -115,9 +115,9 @@ fn check_resolution(names: usize) -> TestResult {
     Ok(())
 }
 
-/// Addresses in the additional section of an SRV response are used directly and updated when they
-/// change. A target without one is resolved separately. Also runs against HAProxy if it is
-/// installed.
+/// Checks that the proxy takes the addresses of SRV targets from the additional section, and follows changes
+/// to them. A target with no address there must be resolved with its own query. Also runs against HAProxy if
+/// it is installed.
 #[test]
 fn srv_targets_use_addresses_from_the_additional_section() -> TestResult {
     for program in debian::HAPROXY.require().into_iter().chain([crate::lb().into()]) {

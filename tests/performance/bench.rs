@@ -72,8 +72,8 @@ fn main() -> ExitCode {
     }
 }
 
-/// Measures and prints every selected scenario. Returns false if one failed or missed its goal by
-/// more than the tolerance.
+/// Runs the selected benchmark scenarios and prints their results. Returns `false` if a scenario failed, or
+/// if lb missed its performance target by more than the allowed margin.
 fn measure_all(options: &Options, programs: &Programs) -> io::Result<bool> {
     let known = |name: &String| scenario::ALL.iter().any(|scenario| options::name_matches(name, scenario));
     if let Some(unknown) = options.scenarios.iter().find(|name| !known(name)) {
@@ -184,8 +184,8 @@ fn load(
     let load = wrk::run(loads, &testbed.dir, scenario, proxy.port, seconds)?;
     let after = proxy.usage()?;
     let logged = testbed.sink.lines() - lines;
-    // The kernel may drop some datagrams, but a proxy that skips most log lines would have an
-    // unfair advantage.
+    // Require log lines for at least half of the requests, so that a proxy cannot look faster by skipping
+    // them. Some loss is normal, because the kernel may drop syslog datagrams.
     if scenario.logged && logged < load.requests / 2 {
         return Err(io::Error::other(format!("only {logged} log lines for {} requests", load.requests)));
     }

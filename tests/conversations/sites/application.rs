@@ -1,11 +1,12 @@
-//! The backend application that serves every randomly configured site.
+//! The backend web application behind all the randomly generated proxy configurations.
 
 use crate::support::TIMEOUT;
 use crate::support::message::{Message, response};
 use std::collections::{HashMap, HashSet};
 use std::sync::{Condvar, Mutex};
 
-/// Sets of response headers that each forbid caching a personal page for other users.
+/// Response headers for a user's personal page. Each entry is a different way to forbid a cache from serving
+/// the page to other users.
 pub(super) const PERSONAL: &[&str] = &[
     "Cache-Control: private, max-age=600\n",
     "Cache-Control: no-store\n",

@@ -7,7 +7,8 @@ use std::net::SocketAddr;
 
 pub(super) const USERS: [&str; 2] = ["alice", "bob"];
 
-/// Rules that can be placed in any position. None of them lets a request bypass a later rule.
+/// Proxy rules that the generator may insert in any order. None of them lets a request skip a later rule, as
+/// `http-request allow` would.
 const RULES: &[&str] = &[
     "http-request set-var(txn.user) req.cook(user)",
     "http-request set-var(sess.last) path",
@@ -34,7 +35,8 @@ pub(super) struct SiteConfig {
     server_options: String,
     /// The user allowed to access `/members`, before and after the reload.
     pub(super) member: [&'static str; 2],
-    /// Frontend and backend lines, before and after the reload.
+    /// Configuration lines, indexed by phase (0 before the reload, 1 after) and then by section (0 frontend,
+    /// 1 backend).
     rules: [[Vec<String>; 2]; 2],
 }
 
@@ -51,9 +53,9 @@ impl SiteConfig {
         Self { has_tls: !verify.is_empty(), verify, server_options, member, rules }
     }
 
-    /// Returns whether the frontend compresses responses that the backend caches. HAProxy then
-    /// caches nothing that it compresses, while lb stores the uncompressed response (see
-    /// `tests/versions.md`).
+    /// Returns whether the frontend has compression and the backend has a cache. The proxies differ in that
+    /// case: HAProxy does not cache a response that it compresses, but lb caches the uncompressed version.
+    /// See `tests/versions.md`.
     pub(super) fn caches_behind_compression(&self, epoch: usize) -> bool {
         let [front, back] = &self.rules[epoch];
         front.iter().any(|line| line == "filter compression")
@@ -122,8 +124,8 @@ fn rules(rng: &mut Rng, member: &str, has_certificates: bool) -> [Vec<String>; 2
         let section = rng.below(2);
         insert(rng, section, line);
     }
-    // A cache hit in the frontend never reaches the backend's rules. Put the cache in the section with the
-    // `/members` access rule or a later one, so that a hit cannot bypass that rule.
+    // A cache hit in the frontend skips the backend's rules. So if the access rule for `/members` is in the
+    // backend, the cache must be there too.
     let guard_section = usize::from(!sections[0].iter().any(|line| line.contains("/members")));
     let (section, has_cache, has_compression) =
         (rng.choose(&[guard_section, 1]), !rng.one_in(4), rng.one_in(2));

@@ -1,5 +1,4 @@
-//! Tests with random configurations that combined features behave as on HAProxy and leak no data between
-//! users.
+//! Tests random combinations of features. lb must behave like HAProxy and must not leak data between users.
 //!
 //! One proxy process serves a batch of randomly configured websites. Two users and an anonymous visitor
 //! send random requests, the process reloads with different rules, and the users continue. Every response

@@ -27,7 +27,8 @@ pub(super) struct Transcript {
 }
 
 impl Transcript {
-    /// Describes the first difference from `actual`, with the exchanges before it.
+    /// Compares this transcript from HAProxy with lb's, `actual`. Returns the first differing line and the
+    /// lines that lead up to it.
     pub(super) fn difference(&self, actual: &Self) -> Option<String> {
         let at = (0..self.lines.len().max(actual.lines.len()))
             .find(|at| self.lines.get(*at) != actual.lines.get(*at))?;
@@ -39,9 +40,9 @@ impl Transcript {
 impl Stage {
     /// Runs `scripts` against the proxy, with a reload part-way through, and returns their transcripts.
     ///
-    /// If `is_lb` is set, the requests made before the reload are also repeated after it. HAProxy does not
-    /// keep connections, caches and tables across a reload, so the responses to these repeats are not
-    /// compared with HAProxy's. They are only checked for leaks of one user's data to another.
+    /// With `is_lb`, the requests from before the reload are sent again after it. Their responses are only
+    /// checked for leaks of one user's data to another. They cannot be compared with HAProxy's, because
+    /// HAProxy loses its connections, caches and tables on a reload.
     pub(super) fn play(
         &mut self,
         designs: &[SiteConfig],
@@ -144,8 +145,8 @@ impl Conversation<'_> {
     /// the step has one.
     fn send(&mut self, step: &Step, namespace: usize) -> Vec<Option<Message>> {
         let user = USERS.get(step.visitor);
-        // Make URLs and stick table keys unique to this conversation and to the phase before or after the
-        // reload.
+        // Build a unique tag for URLs and stick table keys. It keeps each test script's requests apart from
+        // those of other scripts, and requests before the reload apart from those after it.
         let scope = format!("{}-{namespace}", self.id);
         let (key, cookie) = (format!("{scope}-{}", step.visitor), user.map(|user| format!("user={user}")));
         let encode = |user| {

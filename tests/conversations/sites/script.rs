@@ -1,4 +1,4 @@
-//! The random requests of one conversation.
+//! Generates the random sequence of requests that simulated users send to one test website.
 
 use super::application::PERSONAL;
 use lb_harness::Rng;

@@ -42,9 +42,8 @@ impl Connection {
     pub(crate) fn reset(mut self) -> Received {
         let received = self.recorder.snapshot();
         let _ = setsockopt(&*self.stream, Linger, &nix::libc::linger { l_onoff: 1, l_linger: 0 });
-        // The socket only closes once the recorder thread drops its reference. Shutting down the
-        // read side wakes that thread without sending anything, whereas `Shutdown::Both` would send
-        // a FIN first.
+        // Stop the reader thread, because its reference keeps the socket open. Shut down only the read side:
+        // that wakes the thread without sending a FIN before the reset.
         let _ = self.stream.shutdown(Shutdown::Read);
         if let Some(listener) = self.reader_thread.take() {
             let _ = listener.join();
@@ -55,8 +54,8 @@ impl Connection {
 
 impl Drop for Connection {
     fn drop(&mut self) {
-        // Shut the socket down to wake the recorder thread. If `reset` has already joined that thread, skip
-        // the shutdown, because a connection that is being reset must not send a FIN.
+        // Shut the socket down to wake the reader thread. After `reset`, the thread is already gone, and a
+        // shutdown would send an unwanted FIN.
         if self.reader_thread.is_some() {
             let _ = self.stream.shutdown(Shutdown::Both);
         }

@@ -35,8 +35,7 @@ impl Usage {
         Ok(usage)
     }
 
-    /// Returns the combined usage of a process and its descendants, such as a monitor and its
-    /// workers.
+    /// Returns the combined CPU and memory usage of a process and all its descendants.
     ///
     /// # Errors
     /// Fails if the process does not exist. Descendants that exit during the scan are omitted.

@@ -6,7 +6,8 @@
 
 use std::fmt::Write;
 
-/// Minimum length of a run of one letter or digit that [`encode`] shortens to `\(c*N)`.
+/// Minimum number of repeats of one letter or digit that [`encode`] abbreviates. For example, it writes 40
+/// `x` characters as `\(x*40)`.
 pub const MIN_RUN_LEN: usize = 40;
 
 /// Minimum number of identical lines that [`encode_lines`] collapses into one.

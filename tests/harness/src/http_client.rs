@@ -37,8 +37,8 @@ impl HttpResponse {
     }
 }
 
-/// Sends `GET /` and returns the body if the status is 200 and neither the connect nor a read times
-/// out.
+/// Sends `GET /` and returns the body of a 200 response. Returns `None` on any other status, error or
+/// timeout.
 #[must_use]
 pub fn try_get(at: SocketAddr, timeout: Duration) -> Option<String> {
     let mut stream = TcpStream::connect_timeout(&at, timeout).ok()?;

@@ -38,8 +38,8 @@ pub struct Launch {
     listening: Vec<SocketAddr>,
 }
 
-/// Returns the lb binary named by `LB_PROGRAM`, or `built` if that is unset. The path must be
-/// absolute.
+/// Returns the path of the lb binary to test: the `LB_PROGRAM` environment variable if set, otherwise
+/// `built`. The path must be absolute.
 #[must_use]
 pub fn program_under_test(built: &str) -> String {
     std::env::var("LB_PROGRAM").unwrap_or_else(|_| built.to_owned())
@@ -247,7 +247,8 @@ impl Drop for Proxy {
     }
 }
 
-/// Waits until all threads of a process sleep. It has then processed everything that was sent to it over loopback.
+/// Waits until all threads of a process are asleep. At that point, the process has handled all data sent to
+/// it over loopback.
 pub fn wait_until_idle(pid: u32) {
     let _ = eventually(Duration::from_secs(10), || {
         let threads = fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
@@ -261,7 +262,7 @@ pub fn wait_until_idle(pid: u32) {
 struct Output(Arc<Mutex<Vec<u8>>>);
 
 impl Output {
-    /// Returns whether the reader thread has reached EOF and dropped its reference.
+    /// Returns whether all output has been read. The reader thread drops its clone of the `Arc` at EOF.
     fn is_complete(&self) -> bool {
         Arc::strong_count(&self.0) == 1
     }

@@ -35,8 +35,7 @@ mod tests {
         let (mine, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         let start = |folder: &Path| Command::new("sleep").arg("60").env("TMPDIR", folder).spawn().unwrap();
         let (mut ends, mut stays) = (start(mine.path()), start(other.path()));
-        // Retry, because a child keeps its parent's environment, and so lacks this `TMPDIR`, until it calls
-        // exec.
+        // Retry, because the child's `TMPDIR` only appears in `/proc` once the child has called `exec`.
         let ended = crate::eventually(Duration::from_secs(5), || kill_by_tmpdir(mine.path()) == 1);
         let still_there = stays.try_wait().unwrap().is_none();
         stays.kill().unwrap();

@@ -1,8 +1,8 @@
 //! Loopback addresses and ports that no other test uses, in this process or in any other.
 //!
-//! A test must often choose a port before the program under test binds it. Binding port 0 and closing the socket
-//! leaves a window in which the kernel can give the port to someone else. Ports therefore come from below the
-//! ephemeral range, and test processes reserve them from each other with locks that end with the process.
+//! A test must often choose a port before the program under test binds it. A port found by binding port 0 is
+//! unsafe, because the kernel can reassign it as soon as the socket closes. This module therefore uses ports
+//! below the ephemeral range. Each test process locks its ports until it exits.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream};
@@ -21,8 +21,8 @@ const BLOCKS: u16 = 440;
 /// Number of /24 networks in 127.128.0.0/9, without the last, which holds the broadcast address.
 const NETWORKS: u16 = 0x7fff;
 
-/// The sockets that lock the blocks of ports reserved by this process, and the ports of the newest block
-/// that are still unused.
+/// This process's port reservations: one socket per block of ports, which acts as the lock on that block, and
+/// the range of ports not yet handed out.
 static RESERVED: Mutex<(Vec<UnixDatagram>, Range<u16>)> = Mutex::new((Vec::new(), 0..0));
 
 /// Returns a loopback address unique to this process: 127.64.0.0/10 with the pid as the host part. A Linux
@@ -41,9 +41,9 @@ pub fn own_address() -> IpAddr {
 pub fn free_port() -> io::Result<SocketAddr> {
     let (locks, ports) = &mut *RESERVED.lock().unwrap_or_else(PoisonError::into_inner);
     loop {
-        // Skip ports on which an unrelated program listens on the wildcard address. Probe by connecting
-        // rather than binding. If another thread forked during a trial bind, the child would hold the port
-        // until its `exec`, and the test's real bind would fail.
+        // Skip ports that an unrelated program listens on. Detect them by connecting, because a trial bind is
+        // unsafe: a child forked by another thread would inherit the socket and block the port until its
+        // `exec`.
         let mut candidates = ports.by_ref().map(|port| SocketAddr::new(own_address(), port));
         if let Some(address) = candidates.find(|address| TcpStream::connect(address).is_err()) {
             return Ok(address);
@@ -74,9 +74,9 @@ impl Network {
     }
 }
 
-/// Reserves a number below `count` that no other test process holds. The number identifies a port block or
-/// a network, depending on `kind`. The lock is a bound abstract Unix socket, which the kernel releases even
-/// after SIGKILL.
+/// Reserves a block of ports or a network, depending on `kind`, and returns its number, which is below
+/// `count`. Binding an abstract Unix socket named after that number locks out other test processes. The
+/// kernel releases this lock even after SIGKILL.
 fn reserve(kind: &str, count: u16, locks: &mut Vec<UnixDatagram>) -> io::Result<u16> {
     // Start the search at an offset derived from the pid. This avoids port blocks and networks that another
     // test has just released, which may still have sockets in TIME_WAIT.

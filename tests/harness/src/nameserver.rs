@@ -89,8 +89,8 @@ impl NameServer {
                 let key = (question.name.clone(), question.kind);
                 queries.lock().unwrap_or_else(PoisonError::into_inner).push(key.clone());
                 let reply = zone.lock().unwrap_or_else(PoisonError::into_inner).get(&key).cloned();
-                // A name with records of only one address family gets an empty response for the
-                // other, not NXDOMAIN.
+                // If a name has only A records, an AAAA query gets an empty response instead of NXDOMAIN, and
+                // vice versa.
                 let known = |kind| {
                     let zone = zone.lock().unwrap_or_else(PoisonError::into_inner);
                     zone.contains_key(&(question.name.clone(), kind))

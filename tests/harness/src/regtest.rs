@@ -17,7 +17,7 @@ pub struct Build {
     pub target: String,
     /// Enabled features: those marked `+` in the feature list.
     pub features: Vec<String>,
-    /// The list of available services.
+    /// Built-in services for `use-service`, such as `prometheus-exporter`.
     pub services: Vec<String>,
 }
 
@@ -69,13 +69,14 @@ pub struct Requirements {
 }
 
 impl Requirements {
-    /// Parses the requirement comments of a test.
+    /// Parses the requirements from the comment lines of a `.vtc` file, such as `#REQUIRE_VERSION=2.4`.
     pub fn parse(test: &str) -> Requirements {
         let mut found = Requirements::default();
         let fields = test.lines().filter_map(|line| line.strip_prefix('#')?.split_once('='));
         for (name, value) in fields {
-            // In singular keys such as `REQUIRE_OPTION`, a comma starts a remark; in plural keys such as
-            // `REQUIRE_OPTIONS`, it separates list items.
+            // A singular key takes one value and an optional remark, as in `REQUIRE_OPTION=LUA, remark`.
+            // Strip the remark. Plural keys such as `REQUIRE_OPTIONS` use commas to separate their values
+            // instead.
             let first = value.rsplit_once(',').map_or(value, |(first, _)| first);
             match name {
                 "REQUIRE_VERSION" => found.at_least = Some(value.trim().into()),

@@ -15,7 +15,7 @@ use std::{
 /// Timeout for a step that waits for data or EOF.
 const STEP_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Maximum connections accepted, which bounds a proxy that reconnects endlessly.
+/// Maximum number of connections to accept, in case the proxy under test reconnects endlessly.
 const MAX_CONNECTIONS: usize = 4096;
 
 /// One step of a server script.
@@ -41,12 +41,11 @@ pub enum Step {
 
 /// The steps with which the mock server handles one request.
 ///
-/// If the first step waits for input, the steps start at the first byte of the request. Otherwise they
-/// start as soon as the connection is accepted.
+/// If the first step waits for input, the server runs the steps once a request begins to arrive. Otherwise it
+/// runs them as soon as it accepts the connection.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Exchange {
-    /// Steps that the mock server runs in order. If the connection is still open afterwards, the script's
-    /// next exchange begins.
+    /// The steps, in order. Unless they close the connection, the server then handles the next request on it.
     pub steps: Vec<Step>,
 }
 
@@ -56,11 +55,11 @@ impl Exchange {
     }
 }
 
-/// The mock server's script: one exchange (list of steps) per request, assigned in order across all
-/// connections. The last exchange is repeated for all further requests.
+/// The mock server's script. The first exchange handles the first request, the second exchange the second
+/// request, and so on, across all connections. The last exchange also handles all further requests.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Script {
-    /// Exchanges in order. If empty, the server accepts connections and never responds.
+    /// The steps for each successive request. If empty, the server accepts connections and never responds.
     pub exchanges: Vec<Exchange>,
 }
 
@@ -100,8 +99,8 @@ struct Shared {
     connections: Mutex<Vec<Accepted>>,
 }
 
-/// The data recorded from an accepted connection, and a weak reference to its socket. A strong reference
-/// would keep the socket open and prevent a reset.
+/// A connection that the server has accepted. The reference to the socket is weak, because a strong one would
+/// keep the socket open when the script resets the connection.
 #[derive(Debug)]
 struct Accepted {
     recorder: Recorder,
@@ -218,17 +217,17 @@ impl Shared {
         }
     }
 
-    /// Returns the steps with which the mock server handles the request at offset `at` of the received
-    /// data. They are the script's next exchange, or its last one once all have been used.
+    /// Returns the script's steps for the next request on `connection`, which starts at byte `at` of the
+    /// received data. Once the script has run out, its last steps are reused.
     fn next_exchange(&self, connection: &Connection, at: usize) -> Option<&Exchange> {
         let begun =
             || connection.recorder.wait_for(|h| h.bytes.len() > at || h.end != End::Open, STEP_TIMEOUT);
         let exchanges = &self.script.exchanges;
         let pick = |index: usize| exchanges.get(index).or(exchanges.last());
         let upcoming = self.next.load(Ordering::SeqCst);
-        // If the script's next exchange (list of steps) does not begin with a wait for input, run it
-        // without waiting for a request. Once the script is exhausted, its last exchange is repeated, but
-        // only when a request arrives.
+        // If the next step of the script needs no input, such as sending a greeting, run it without waiting
+        // for a request. Once the script has run out, always wait for a request before repeating its last
+        // steps.
         let unasked = exchanges.get(upcoming).is_some_and(|e| !e.waits());
         if !unasked && (!begun() || connection.recorder.snapshot().bytes.len() <= at) {
             return None;

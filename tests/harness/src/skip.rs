@@ -26,7 +26,8 @@ pub fn because(reason: impl Display) {
     let _ = io::stderr().write_all(format!("{MARKER}{reason}\n").as_bytes());
 }
 
-/// Returns true if the process runs as root. Otherwise acts like [`missing_tool`].
+/// Returns whether the process runs as root. If not, marks the current test as skipped, or panics under
+/// `LB_DEMAND_TOOLS=1`.
 #[must_use]
 pub fn unless_root() -> bool {
     let is_root = nix::unistd::geteuid().is_root();

@@ -20,7 +20,7 @@ pub struct Options {
     pub update: bool,
     /// Also run the tests that are not expected to pass.
     pub run: bool,
-    /// List the tests instead of running them, as test runners request.
+    /// List the tests instead of running them (`--list`).
     pub list: bool,
     /// Filters must match the whole test name.
     pub exact: bool,
@@ -29,8 +29,8 @@ pub struct Options {
 }
 
 impl Options {
-    /// Parses the process's arguments. A filter equal to `suite`, the target's name, selects all
-    /// tests.
+    /// Parses the command line. `suite` is the name of this test binary. Passing that name as a test filter
+    /// selects all tests.
     ///
     /// # Errors
     /// Fails on an unknown flag or an invalid value.

@@ -3,7 +3,8 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// Bounds of the polling interval, which grows with the time waited so that concurrent tests leave the CPU free.
+/// Shortest and longest polling interval. The interval grows during a long wait, to leave CPU time for other
+/// tests.
 const MIN_INTERVAL: Duration = Duration::from_millis(2);
 const MAX_INTERVAL: Duration = Duration::from_millis(25);
 
@@ -12,8 +13,8 @@ const MAX_INTERVAL: Duration = Duration::from_millis(25);
 pub fn eventually(limit: Duration, mut condition: impl FnMut() -> bool) -> bool {
     let start = Instant::now();
     loop {
-        // Read the clock before checking the condition, so that a thread that was descheduled past the
-        // deadline still makes one last check.
+        // Read the clock first. This guarantees one check of the condition after the deadline, even if the
+        // thread is descheduled for a long time.
         let waited = start.elapsed();
         if condition() {
             return true;

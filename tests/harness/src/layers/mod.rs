@@ -6,13 +6,15 @@ use source::{Reference, Source};
 use std::io;
 use std::path::Path;
 
-/// Returns a message with the file, line and both layers for each reference to a higher layer.
+/// Checks that no module of a crate refers to a module in a higher layer. Returns one message per violation,
+/// with the file, the line and both layers.
 ///
-/// `library` is the crate's `lib.rs`, which may refer to any module. The layers are listed from
-/// highest to lowest, and modules in one layer may refer to each other. A submodule such as
-/// `log::outlet` can be placed in a different layer from the rest of `log`. Top-level modules
-/// without a layer and listed modules that do not exist are also reported. The `compat` module,
-/// which only holds aliases for the other modules, needs no layer.
+/// `library` is the path of the crate's `lib.rs`, which may refer to any module. `layers` runs from highest
+/// to lowest, and modules in one layer may refer to each other. A submodule such as `log::outlet` may be in a
+/// different layer from its parent.
+///
+/// Every module in `layers` must exist. Every top-level module must have a layer, except for `compat`, which
+/// only holds aliases.
 ///
 /// # Errors
 /// Fails if a source file cannot be read or tokenised.

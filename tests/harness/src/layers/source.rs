@@ -6,7 +6,8 @@ use std::collections::{BTreeSet, HashMap};
 use std::path::{Path, PathBuf};
 use std::{fmt, fs, io};
 
-/// A reference from a module to a path. Both are relative to the crate root.
+/// A place where the code in `module` uses `path`, such as `log::outlet`. Both names are relative to the
+/// crate root.
 pub(super) struct Reference {
     pub(super) module: String,
     pub(super) path: String,
@@ -20,11 +21,11 @@ pub(super) struct Reference {
 pub(super) struct Source {
     /// Paths of all modules, relative to the crate root.
     pub(super) modules: BTreeSet<String>,
-    /// The paths of items within this crate that each module other than `lib.rs` refers to.
+    /// Every use of one of the crate's own items, except for uses in `lib.rs`.
     pub(super) references: Vec<Reference>,
     folder: PathBuf,
-    /// Paths used in `lib.rs`, keyed by last segment, to resolve re-exports such as
-    /// `crate::Severity` to `diagnostic::Severity`.
+    /// Re-exports of `lib.rs`, from name to full path. For example, `Severity` maps to
+    /// `diagnostic::Severity`.
     exports: HashMap<String, String>,
 }
 
@@ -56,7 +57,8 @@ impl Source {
         self.tokens(text.parse().map_err(|error| wrong(&error))?, place, &[])
     }
 
-    /// Scans `tokens`. `start` is the path prefix inside a braced `use` list, and otherwise empty.
+    /// Records the modules and paths in `tokens`. Inside the braces of `use a::b::{..}`, `start` is the
+    /// prefix `a::b`. Elsewhere it is empty.
     fn tokens(&mut self, tokens: TokenStream, place: Location<'_>, start: &[String]) -> io::Result<()> {
         let tokens: Vec<TokenTree> = tokens.into_iter().collect();
         let mut rest = tokens.as_slice();
