@@ -386,7 +386,8 @@ impl Io {
         if crate::sys::set_tcp_option(&fd, libc::TCP_REPAIR, 1).is_err() {
             let socket = socket2::SockRef::from(&fd);
             let _ = socket.set_linger(Some(std::time::Duration::ZERO));
-            let _ = socket.set_ttl_v4(ttl.into()).or_else(|_| socket.set_unicast_hops_v6(ttl.into()));
+            // Set both: an IPv6 socket accepts the IPv4 option too, but applies it only to IPv4 clients.
+            let _ = (socket.set_ttl_v4(ttl.into()), socket.set_unicast_hops_v6(ttl.into()));
         }
     }
 
