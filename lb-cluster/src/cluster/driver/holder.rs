@@ -86,7 +86,10 @@ impl Driver {
                 }
             }
         }
-        if self.unrecorded_release.is_some_and(|lease| (status.role, status.term) != (Role::Leader, lease.term)) {
+        if self
+            .unrecorded_release
+            .is_some_and(|lease| (status.role, status.term) != (Role::Leader, lease.term))
+        {
             self.record_release();
         }
     }
