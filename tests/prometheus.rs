@@ -136,8 +136,8 @@ fn promtool_finds_no_error() {
     assert!(!said.contains("error while linting"), "{said}");
 }
 
-/// Returns whether a promtool message concerns a metric name taken from HAProxy. Those names cannot be
-/// changed, whereas lb's own must pass the linter.
+/// Returns whether a promtool warning is about a `haproxy_*` metric. The test ignores these warnings,
+/// because lb must keep HAProxy's metric names.
 fn is_haproxy_name_lint(line: &str) -> bool {
     line.starts_with("haproxy_")
 }

@@ -41,7 +41,8 @@ const SCOPES: &str = r#"
         otel-event on-http-reply
 "#;
 
-/// A running lb with a traced frontend, and the filter's configuration files.
+/// A running lb whose frontend has an OpenTelemetry filter, and the directory with that filter's
+/// configuration.
 struct Fixture {
     proxy: Proxy,
     front: SocketAddr,
@@ -195,7 +196,7 @@ fn dead_collector_fails_no_request_and_is_logged_once() {
 #[test]
 fn reload_rereads_otel_files_and_stop_flushes_spans() {
     let collector = Server::start(Script::answer(OK)).unwrap();
-    // With a one-hour batch delay, spans are only sent by an explicit flush.
+    // Make lb batch spans for an hour, so that it sends them only when it stops.
     let mut fixture = Fixture::start(collector.addr(), 3_600_000, SCOPES);
     assert_eq!(fixture.get_status("/", &[]), 200);
     write_otel_files(
@@ -218,8 +219,8 @@ fn reload_rereads_otel_files_and_stop_flushes_spans() {
 
     let mut fixture = Fixture::start(collector.addr(), 3_600_000, SCOPES);
     assert_eq!(fixture.get_status("/", &[]), 200);
-    // SIGTERM does not wait for requests in progress, and lb still counts a request as in progress for a
-    // moment after sending its response. Wait until the session has ended before sending the signal.
+    // Wait until the session has ended, which happens shortly after the response is sent. SIGTERM does not
+    // wait for sessions, so sending it earlier could lose the request's spans.
     let sessions = || lb_harness::command(&fixture.files.path().join("cli"), "show sess", TIMEOUT).unwrap();
     assert!(eventually(TIMEOUT, || !sessions().contains("fe=web")));
     fixture.proxy.signal(Signal::SIGTERM).unwrap();

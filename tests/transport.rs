@@ -109,7 +109,7 @@ fn for_each_binary(
     Ok(())
 }
 
-/// Client source address that is outside every test's own address range.
+/// Loopback address from which the test clients connect.
 const CLIENT: Ipv4Addr = Ipv4Addr::new(127, 77, 1, 2);
 
 /// Sends one request and returns the source address that the server observed.
@@ -136,7 +136,8 @@ fn usesrc_hdr_ip_uses_the_address_in_a_header() -> TestResult {
     for_each_binary("source 0.0.0.0 usesrc hdr_ip(x-forwarded-for,-1)", "", |_, front, seen| {
         let mut stream = connect(CLIENT, front)?;
         for last in [4, 5] {
-            // A different address in the client's next request requires a new server connection.
+            // Each request names a different source address, so the proxy must open a new server connection
+            // for it.
             let header = format!("X-Forwarded-For: 127.77.1.9, 127.77.1.{last}\r\n");
             assert_eq!(get_status(&mut stream, &header)?, "200");
             let [(from, _)] = &seen.take()[..] else { return Err("expected exactly one connection".into()) };
@@ -254,7 +255,8 @@ fn custom_tlvs_are_sent_in_the_proxy_header() -> TestResult {
     Ok(())
 }
 
-/// A server with address 0.0.0.0 uses the client's original destination, or the one set by rules.
+/// For a server with address 0.0.0.0, the proxy connects to the client's original destination. `set-dst`
+/// and `set-dst-port` rules override that destination.
 #[test]
 fn wildcard_server_uses_the_destination_set_by_rules() -> TestResult {
     for program in binaries() {

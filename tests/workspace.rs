@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 use std::process::Command;
 
-/// Lists the packages that Cargo resolves over the given kinds of dependency, each with its features.
+/// Returns each package in `cargo tree` with its enabled features. `edges` selects the kinds of dependency,
+/// for example `normal,build`.
 fn resolve(edges: &str) -> BTreeSet<String> {
     let output = Command::new(env!("CARGO"))
         .args([
@@ -36,7 +37,8 @@ fn binary_and_tests_share_one_feature_set() {
     );
 }
 
-/// Automatic discovery is off, so a suite that `main.rs` does not name would silently never run.
+/// `Cargo.toml` sets `autotests = false`, so Cargo silently ignores a test suite unless it is listed there
+/// or in `tests/main.rs`.
 #[test]
 fn every_suite_is_compiled() {
     for entry in std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/tests")).unwrap() {

@@ -101,7 +101,8 @@ pub(crate) fn print_cpu(names: &[&str], rounds: &[Vec<Round>], goal: f64) -> Ver
     verdict
 }
 
-/// Prints a table of bytes per idle connection. The arguments are laid out as for [`print_cpu`].
+/// Prints a table of bytes per idle connection. Each element of `rounds` holds one measurement per proxy,
+/// in the order of `names`.
 pub(crate) fn print_idle(names: &[&str], rounds: &[Vec<f64>], goal: f64) -> Verdict {
     println!("  {:8} {:>16}   per round", "", "bytes/connection");
     let mut verdict = Verdict::NoBaseline;

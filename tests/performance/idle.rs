@@ -10,8 +10,8 @@ use crate::stand::{self, Running};
 /// Time for a proxy to release its buffers. Much shorter than any configured timeout.
 const SETTLE_TIME: Duration = Duration::from_millis(500);
 
-/// Returns the growth of the proxy's resident memory, in bytes per connection left idle after one
-/// request.
+/// Opens many connections, sends one request on each and leaves them idle. Returns the growth of the
+/// proxy's resident memory, in bytes per connection.
 ///
 /// # Errors
 /// Fails if a connection or request fails, or if a connection is closed during the measurement.

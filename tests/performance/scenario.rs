@@ -3,7 +3,7 @@
 /// A benchmark workload and its goal.
 #[derive(Debug)]
 pub(crate) struct Scenario {
-    /// The name on the command line and in the table.
+    /// Name that selects the scenario on the command line and labels its results.
     pub(crate) name: &'static str,
     /// Short description of the workload.
     pub(crate) description: &'static str,
@@ -53,7 +53,8 @@ impl Scenario {
 /// A scenario's metric and lb's upper bound for it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Goal {
-    /// Maximum CPU time per request at 64 connections, as a fraction of the baseline proxy's.
+    /// Upper bound on lb's CPU time per request, divided by that of the proxy it is compared with. Measured
+    /// with 64 connections.
     CpuRatio(f64),
     /// Maximum growth of resident memory per idle connection, in bytes.
     IdleBytes(f64),
@@ -66,8 +67,8 @@ pub(crate) const TOLERANCE: f64 = 1.25;
 /// Number of connections that the load generator keeps open.
 pub(crate) const CONNECTIONS: u32 = 64;
 
-/// Number of idle connections without and with TLS. A handshake takes about 1 ms on each side, so TLS uses
-/// fewer to keep the first connection from timing out before the last is open.
+/// Number of idle connections to open: 5,000 in clear text, 1,000 with TLS. A TLS handshake takes about 1
+/// ms on each side. With more connections, the first would time out before the last was open.
 const IDLE_CONNECTIONS: (u32, u32) = (5000, 1000);
 
 /// Size of the large response body, in bytes.
@@ -229,8 +230,8 @@ pub(crate) const ALL: [Scenario; 22] = [
     Scenario {
         name: "h2-idle",
         description: "5,000 idle HTTP/2 connections after one request each",
-        // Warm up with a single stream. With many concurrent streams, the proxy would free their memory
-        // during the idle-memory measurement and skew the result.
+        // Use only one stream for the warm-up. Many streams would leave memory behind that the proxy frees
+        // later, which would make the idle connections look cheaper than they are.
         client: Client::Streams { connections: 1, each: 1 },
         goal: Goal::IdleBytes(3072.0),
         ..H2

@@ -29,8 +29,8 @@ pub(crate) struct LoadReport {
     pub(crate) p99: Option<Duration>,
 }
 
-/// Runs a scenario's load generator against the proxy on `port`: for `seconds`, or, in a huge-body
-/// scenario, until the body stored in `folder` is transferred.
+/// Runs a scenario's load generator against the proxy on `port` for `seconds`. The large upload and
+/// download scenarios instead run until one file from `folder` has been transferred.
 ///
 /// # Errors
 /// Fails if the load generator cannot run or reports a failed connection or non-2xx response, which would

@@ -34,7 +34,8 @@ fn parent_exits_with_success_once_the_daemon_listens() {
         let sandbox = Sandbox::new();
         let config = sandbox.config(global);
         let ended = sandbox.run(args.into_iter().chain(["-f", config.to_str().unwrap()]));
-        // HAProxy's parent process may exit just before the PID file is written.
+        // When testing HAProxy, wait for the PID file: its parent process may exit before the file is
+        // written.
         assert!(is_lb() || eventually(TIMEOUT, || sandbox.pid_in("pid").is_some()));
         let daemon = Daemon::of(&sandbox);
         assert_eq!(ended.exit, Exit::Code(0), "{ended:?}");

@@ -79,8 +79,8 @@ fn a_bad_configuration_names_file_and_line() {
     assert_eq!((quiet.exit, quiet.stderr.as_str()), (Exit::Code(1), ""));
 }
 
-/// systemd sets `JOURNAL_STREAM` to the device and inode of stderr when that is connected to the
-/// journal.
+/// lb detects that stderr goes to the systemd journal from `JOURNAL_STREAM`. The test sets that variable as
+/// systemd does, to the device and inode of stderr.
 #[test]
 fn journal_messages_have_a_priority_prefix() {
     if !needs_lb() {

@@ -97,7 +97,8 @@ impl Addresses {
         self.sandbox.path("cli")
     }
 
-    /// Returns the response body from each listening address.
+    /// Sends a request to each listening address and returns the response bodies. Each body names the
+    /// process that responded.
     fn responders(&self) -> [String; 4] {
         use std::os::linux::net::SocketAddrExt as _;
         let name = |answer: std::io::Result<String>| {

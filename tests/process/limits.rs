@@ -64,8 +64,8 @@ fn silent_client_allocates_no_buffer() {
     let descriptors = || std::fs::read_dir(format!("/proc/{}/fd", running.pid())).unwrap().count();
     let clients: Vec<_> = (0..CLIENTS).map(|_| TcpStream::connect(sandbox.front).unwrap()).collect();
     assert!(eventually(TIMEOUT, || descriptors() > clients.len()));
-    // A connection that sends a request allocates two 16 KB buffers; these silent clients must allocate
-    // none. The bound of 16 KB per client allows for warm-up allocations.
+    // Clients that send nothing must not be given buffers. Two buffers would cost 32 KB per client. Allow
+    // up to 16 KB per client for the proxy's other allocations.
     let grown = resident(running.pid()).saturating_sub(before);
     assert!(grown < 16 * CLIENTS as u64, "{grown} KB");
 }

@@ -1,4 +1,4 @@
-//! Master-worker mode (`-W`): a monitor process and a worker process.
+//! Master-worker mode (`-W`). lb calls its master process the monitor.
 
 use crate::process::program::{Exit, Running, Sandbox, TIMEOUT, exists, is_lb};
 use lb_harness::eventually;

@@ -1,5 +1,5 @@
-//! Black-box tests of the process lifecycle: flags, exit codes, signals, monitor and worker, daemon
-//! mode, privileges, limits and threads.
+//! Black-box tests of the process lifecycle: flags, exit codes, signals, master-worker mode, daemon mode,
+//! privileges, limits and threads.
 //!
 //! `PROCESS_TEST_PROGRAM=target/oracle/bin/haproxy` runs these tests on HAProxy 3.2, except those
 //! for lb-only features.

@@ -194,7 +194,7 @@ impl Running {
         self.child.id() as i32
     }
 
-    /// Returns the worker's PID, if this process is a monitor.
+    /// Returns the PID of this master process's worker, or `None` if it has no child process.
     pub(crate) fn worker(&self) -> Option<i32> {
         children(self.pid()).first().copied()
     }

@@ -39,7 +39,7 @@ fn switching_rules_skip_unpublished_backends() {
         "Backend unpublished.\n\nNo such backend.\n\n"
     );
     assert_eq!(answers(), "c");
-    // The unpublished state survives a reload.
+    // Unpublished backends stay unpublished after a reload.
     sandbox.write("lb.cfg", &config("e"));
     running.signal(Signal::SIGUSR2);
     assert!(eventually(TIMEOUT, || answers() != "c"));

@@ -119,8 +119,8 @@ fn reload_keeps_connections_to_unchanged_servers() {
     running.signal(nix::sys::signal::Signal::SIGUSR2);
     let mut comes = accept(&two);
     request(sandbox.front, 1);
-    // Each server receives exactly one new message: the server added by the reload gets none that were
-    // logged before it.
+    // Each server must receive exactly one message. The newly added server must not get the message that
+    // was logged before the reload.
     for stream in [&mut stays, &mut comes] {
         assert_eq!(read(stream, false, 1).len(), 1);
         stream.set_read_timeout(Some(Duration::from_millis(100))).unwrap();

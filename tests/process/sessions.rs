@@ -61,8 +61,8 @@ impl Fixture {
         client
     }
 
-    /// Sends `text` and waits until it reaches the server. Returns the client's and the server's
-    /// socket.
+    /// Connects to the proxy at `to`, sends `text` and waits until it reaches the server. Returns the
+    /// client's socket and the server's socket.
     fn served(&self, to: SocketAddr, text: &str) -> (TcpStream, TcpStream) {
         let client = self.client(to, text);
         let (mut served, _) = self.server.accept().unwrap();
@@ -146,8 +146,8 @@ fn shutdown_while_awaiting_a_response_returns_502_and_keeps_alive() {
         assert!(is_open(&mut client) && is_open(&mut other));
         assert_eq!(fixture.rows().len(), 1);
         if is_lb() {
-            // Shutting down an already closed session must fail. This is tested only on lb, because HAProxy
-            // would reuse the closed session's ID for the runtime API session that sends this command.
+            // Shutting down the same session again must fail. Skip this on HAProxy, which reuses session
+            // IDs: the ID would now belong to the CLI session that sends this command.
             let again = fixture.cli(&format!("shutdown session {}", id(row)));
             assert_eq!(again, "No such session (use 'show sess').\n\n");
         }

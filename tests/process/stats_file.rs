@@ -40,13 +40,13 @@ fn counters_are_restored_from_the_stats_file() {
     std::fs::write(&file, &dump).unwrap();
     running.stop_with(Signal::SIGTERM);
 
-    // Rename the frontend to show that counters are matched by GUID, not by name. On a later reload, the
-    // live counters take precedence over the stats file.
+    // Rename the frontend, to show that saved counters are matched by GUID and not by name.
     sandbox.write("lb.cfg", &config("web", &format!(" stats-file {}\n", file.display())));
     let running = sandbox.start(["-db", "-f", "lb.cfg"]);
     assert_eq!(answers("web"), Some(3));
     assert_eq!(body(sandbox.front).as_deref(), Some("ok"));
     assert!(eventually(TIMEOUT, || answers("web") == Some(4)));
+    // A reload must keep the live counters and ignore the older values in the stats file.
     let text = config("web", &format!(" stats-file {}\n", file.display()));
     sandbox.write("lb.cfg", &format!("{text}backend more\n"));
     running.signal(Signal::SIGUSR2);

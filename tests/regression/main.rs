@@ -85,8 +85,8 @@ fn run(options: &Options) -> io::Result<bool> {
             None => applicable.push(name),
         }
     }
-    // Tests that are not listed in `passing.txt` are expected to fail. Most of them sit idle, waiting for a
-    // proxy that rejected its configuration, so run four times as many of them in parallel.
+    // Tests missing from `passing.txt` are expected to fail. Most use no CPU: the proxy rejects their
+    // configuration and they wait for a timeout. So run them with four times as many jobs.
     let (listed, others): (Vec<_>, Vec<_>) = applicable.into_iter().partition(|name| ratchet.contains(name));
     let jobs = options.jobs.unwrap_or(2);
     for (names, jobs) in [(listed, jobs), (others, jobs * 4)] {

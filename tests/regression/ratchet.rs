@@ -1,4 +1,4 @@
-//! The list of tests that must not regress.
+//! Reads and updates `passing.txt`, the list of HAProxy's regression tests that lb must keep passing.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -7,7 +7,7 @@ use std::io;
 use lb_harness::suite::Outcomes;
 use lb_harness::vtest::Outcome;
 
-/// Path of the list: one sorted test name per line, with `#` starting a comment.
+/// Path of `passing.txt`, which holds one test name per line, in sorted order. `#` starts a comment.
 const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/regression/passing.txt");
 
 const HEADING: &str =
@@ -35,8 +35,8 @@ impl Ratchet {
         self.0.contains(name)
     }
 
-    /// Returns the tests that are in `passing.txt` and satisfy `wanted` but did not pass, including skipped
-    /// and missing ones.
+    /// Returns the tests in `passing.txt` that failed, were skipped or did not run. Considers only the
+    /// names that `wanted` accepts.
     pub(crate) fn regressions(&self, outcomes: &Outcomes, wanted: impl Fn(&str) -> bool) -> Vec<String> {
         let lost = |name: &&String| wanted(name) && outcomes.get(*name) != Some(&Outcome::Passed);
         self.0.iter().filter(lost).cloned().collect()

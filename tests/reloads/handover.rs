@@ -100,9 +100,8 @@ fn compare_with_haproxy(rounds: usize, rate: usize) {
             outcome.samples.len(),
             races(&outcome)
         );
-        // A request can fail because the old process closes its idle connection at the same moment. Check
-        // the number of such failures only if the old process is lb, since lb cannot prevent those that
-        // HAProxy causes.
+        // A request fails if it arrives just as the old process closes its idle connection. As the old
+        // process, lb must not cause more such failures than HAProxy does.
         if programs[0] == lb {
             assert!(
                 races(&outcome) <= theirs,

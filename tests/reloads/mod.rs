@@ -16,13 +16,14 @@ use std::time::{Duration, Instant};
 struct Workload {
     rate: usize,
     reloads: usize,
-    /// Number of backends in addition to the one that serves requests.
+    /// Number of unused backends, which only make the configuration larger.
     backends: usize,
-    /// Whether to configure the process for measuring its memory.
+    /// Whether lb's allocator returns freed memory to the kernel immediately, for accurate memory
+    /// measurements.
     measure_memory: bool,
     /// Pause between reloads.
     pause: Duration,
-    /// Duration of the load before the first and after the last reload.
+    /// How long the clients run before the first reload, and again after the last.
     steady: Duration,
 }
 

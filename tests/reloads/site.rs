@@ -30,8 +30,8 @@ pub(crate) struct Site {
 }
 
 impl Site {
-    /// Starts lb. With `frugal`, the allocator purges freed memory immediately, so that resident
-    /// memory reflects only live allocations and fragmentation.
+    /// Starts lb. If `frugal` is set, its allocator returns freed memory to the kernel immediately, so that
+    /// freed memory does not inflate the measurements.
     pub(crate) fn start(backends: usize, frugal: bool) -> Self {
         let folder = tempfile::Builder::new().prefix("lbr").tempdir().unwrap();
         let (front, more) = (loopback::free_port().unwrap(), loopback::free_port().unwrap());
@@ -78,7 +78,7 @@ impl Site {
         info.lines().find_map(|line| line.strip_prefix("Pid: ")?.parse().ok())
     }
 
-    /// Returns the PIDs of the monitor and its children.
+    /// Returns the PIDs of lb's master process and its children.
     pub(crate) fn processes(&self) -> Vec<u32> {
         let own = self.proxy.pid();
         let children = fs::read_to_string(format!("/proc/{own}/task/{own}/children")).unwrap_or_default();

@@ -19,8 +19,8 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 /// processed all earlier frames.
 const FINAL_STREAM: u32 = 0x100_0001;
 
-/// A proxy that reads whole requests, responds itself, and counts glitches and errors per client
-/// address.
+/// A proxy under test that responds to requests itself, after reading the whole body. A stick table counts
+/// each client's HTTP errors and glitches, HAProxy's term for protocol anomalies.
 pub(crate) struct ClientFixture {
     proxy: Proxy,
     front: SocketAddr,
@@ -187,7 +187,7 @@ impl Client {
 
     fn verdict(&self) -> String {
         if let Some(why) = self.received.goaway {
-            // After a GOAWAY, per-stream results are irrelevant.
+            // A GOAWAY ends the whole connection, so report only its error code and omit the streams.
             return format!("end {why}");
         }
         let streams =

@@ -11,8 +11,8 @@ const GET: [(&str, &str); 4] = [(":method", "GET"), (":scheme", "http"), (":path
 const POST: [(&str, &str); 4] =
     [(":method", "POST"), (":scheme", "http"), (":path", "/"), (":authority", "a")];
 
-/// Returns the flood test cases, one per frame type, each with a name, the frames and HAProxy's reaction
-/// when its glitch threshold is 100.
+/// Returns the flood test cases. Each has a name, the frames to send, and HAProxy's reaction under
+/// `tune.h2.fe.glitches-threshold 100`.
 pub(crate) fn all() -> Vec<(&'static str, Vec<u8>, &'static str)> {
     let request = |stream, fields: &[u8]| frame(HEADERS, END_STREAM | END_HEADERS, stream, fields);
     let (get, bad) = (fields(&GET), fields(&[&GET[..], &[("te", "x")]].concat()));

@@ -16,7 +16,8 @@ use std::path::Path;
 
 type TestResult = Result<(), Box<dyn Error>>;
 
-/// Cases in which lb follows the RFC and differs from HAProxy, with lb's expected verdict.
+/// Test cases in which lb follows the RFC and HAProxy does not. Each entry holds the case's name and lb's
+/// expected reaction.
 const LB_DIFFERENCES: &[(&str, &str)] = &[
     // Frames of unknown type must be ignored.
     ("4.1 unknown frame on an idle stream", "1 200"),
@@ -25,8 +26,8 @@ const LB_DIFFERENCES: &[(&str, &str)] = &[
     ("5.1 HEADERS after a stream error", "1 reset PROTOCOL_ERROR, glitch 1, error"),
     ("6.5 SETTINGS ACK with a payload", "end FRAME_SIZE_ERROR, glitch 1"),
     ("6.9.2 SETTINGS overflows a stream window", "end FLOW_CONTROL_ERROR, glitch 1"),
-    // If a response contradicts its `Content-Length`, and lb detects that before it has forwarded the head,
-    // the client gets a 502 instead.
+    // The response announces a body but has none. lb detects this before it forwards the headers, so the
+    // client gets a 502. HAProxy forwards the 200.
     ("8.1.1 content-length without a body, from a server", "502, reset PROTOCOL_ERROR"),
 ];
 

@@ -13,9 +13,9 @@ use std::time::Duration;
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// One HTTP/2 response test: the RFC 9113 section, a description, the frames that the server sends after
-/// its SETTINGS, and the expected outcome. The outcome is the status that HAProxy returns to the client and
-/// any error that it sends to the server.
+/// One test case. The server sends `bytes` after its SETTINGS frame. `verdict` holds the status that
+/// HAProxy then sends to the client and any error that it sends to the server, for example "502, reset
+/// PROTOCOL_ERROR".
 pub(crate) struct ResponseCase {
     pub(crate) section: &'static str,
     pub(crate) description: &'static str,

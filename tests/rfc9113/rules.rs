@@ -5,8 +5,8 @@ use crate::rfc9113::frame::{
     PUSH_PROMISE, RST_STREAM, SETTINGS, WINDOW_UPDATE, field, fields, frame, length,
 };
 
-/// One test case: the RFC section, a description, the frames sent after the client's SETTINGS, and
-/// HAProxy's verdict.
+/// One test case. The client sends `bytes` after its SETTINGS frame. `verdict` summarises how HAProxy
+/// reacts, for example "end PROTOCOL_ERROR, glitch 1".
 pub(crate) struct Rule {
     pub(crate) section: &'static str,
     pub(crate) description: &'static str,
@@ -29,7 +29,7 @@ fn post(stream: u32, more: &[(&str, &str)]) -> Vec<u8> {
     frame(HEADERS, END_HEADERS, stream, &fields(&[&POST_FIELDS[..], more].concat()))
 }
 
-/// Returns a complete request with exactly these fields.
+/// Returns a HEADERS frame with END_STREAM that contains only the header fields in `list`.
 fn only(list: &[(&str, &str)]) -> Vec<u8> {
     frame(HEADERS, END_STREAM | END_HEADERS, 1, &fields(list))
 }
@@ -48,8 +48,8 @@ pub(crate) fn all() -> Vec<Rule> {
     let trailers = |flags, more: &[(&str, &str)]| frame(HEADERS, flags | END_HEADERS, 1, &fields(more));
     let data = |flags, stream, data: &[u8]| frame(DATA, flags, stream, data);
     let block = fields(&GET_FIELDS);
-    // A field added to the HPACK dynamic table, so that each later one-byte reference expands to
-    // 4,000 bytes.
+    // Add a header with a 4,000-byte value to the HPACK dynamic table. A single byte can then repeat the
+    // whole header.
     let remembered = [&[0x40, 1, b'x'], &length(4000)[..], &[b'y'; 4000]].concat();
     vec![
         rule("3.4", "a request", &[get(1, &[])], "1 200"),

@@ -44,8 +44,8 @@ fn verdicts(lines: &[String], count: usize) -> Vec<Option<String>> {
     (0..count).map(verdict).collect()
 }
 
-/// Checks a service with lb and, if installed, HAProxy. Both must log the same, expected results.
-/// Then stops the service and asserts that lb marks it down.
+/// Runs the health checks in `cases` against a service, on lb and, if installed, HAProxy. Asserts that both
+/// log the expected results. Then stops the service and asserts that lb marks it down.
 pub(crate) fn assert_checks(service: Service, at: SocketAddr, cases: &[Case<'_>]) -> TestResult {
     let lb = Path::new(crate::lb());
     let all = |lines: &[String]| verdicts(lines, cases.len()).iter().all(Option::is_some);

@@ -33,7 +33,8 @@ fn mariadb() -> TestResult {
         .arg(format!("--socket={}", socket.display()))
         .arg(format!("--pid-file={}", folder.path().join("pid").display()))
         .args([format!("--bind-address={}", at.ip()), format!("--port={}", at.port())])
-        // Some checks abort the handshake, which must not get the proxy's address blocked.
+        // MariaDB blocks a host after too many aborted handshakes. Raise that limit, because some health
+        // checks abort the handshake.
         .args(["--skip-name-resolve", "--max-connect-errors=100000"])
         .current_dir(folder.path())
         .stdout(Stdio::null())

@@ -25,8 +25,8 @@ impl Drop for Service {
     }
 }
 
-/// Returns the user `name` if the test runs as root, for services that refuse to run as root.
-/// `None` means the current user.
+/// Returns the user to run a service as, since some services refuse to run as root. If the test runs as
+/// root, that is the user `name`. Otherwise returns `None`, meaning the current user.
 pub(crate) fn user(name: &str) -> Result<Option<User>, Box<dyn Error>> {
     Ok(if geteuid().is_root() { User::from_name(name)? } else { None })
 }

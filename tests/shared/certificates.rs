@@ -8,8 +8,8 @@ use lb_harness::{eventually, http_request, loopback};
 use std::net::SocketAddr;
 use std::path::Path;
 
-/// Gives each node a TLS frontend with the certificate in `file`, and a plain frontend that
-/// forwards to the first node over TLS. Returns the addresses of both.
+/// Adds two frontends to each node. One accepts TLS with the certificate in `file`. The other accepts plain
+/// HTTP and forwards it to node 0's TLS frontend. Returns the TLS addresses and the plain addresses.
 fn add_tls_frontends(trio: &mut Trio, file: &Path) -> (Vec<SocketAddr>, Vec<SocketAddr>) {
     let ports = || ALL.iter().map(|_| loopback::free_port().unwrap()).collect::<Vec<_>>();
     let (at, through) = (ports(), ports());

@@ -75,7 +75,8 @@ fn commands_replicate_to_all_nodes_and_are_idempotent() {
     assert_same_state(&trio);
     assert!(trio.state(0).starts_with("x 2\n"), "{}", trio.state(0));
 
-    // `@local` affects one node only, and replicated changes require `cluster-write`.
+    // A command prefixed with `@local` changes only one node. Without the prefix, the change is replicated,
+    // which requires a socket with the `cluster-write` option.
     assert_eq!(trio.command(0, "@local set weight b/s1 3"), "\n");
     assert_eq!(trio.command(0, "get weight b/s1"), "3 (initial 1)\n\n");
     assert_eq!(trio.command(1, "get weight b/s1"), "7 (initial 1)\n\n");
@@ -103,8 +104,8 @@ fn commands_replicate_to_all_nodes_and_are_idempotent() {
     assert_same_state(&trio);
     assert_eq!(trio.state(0), before);
 
-    // Reloading an unchanged configuration keeps the changes made through the runtime API. If a section is
-    // changed on one node only, `show cluster config` reports the difference.
+    // Changes made through the runtime API survive a reload. After one node's configuration is edited,
+    // `show cluster config` must report that the nodes differ.
     trio.reload(0);
     assert_same_state(&trio);
     assert_eq!(trio.state(0), before);

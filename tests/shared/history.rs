@@ -41,8 +41,8 @@ impl Workload {
                 .unwrap_or_default();
             let answered = Instant::now();
             if answer.starts_with("Not committed") {
-                // Leave a rejected write out of the history, so that any read of its value fails
-                // the check.
+                // A rejected write must have no effect. Leave it out of the history, so that the
+                // linearizability check fails if a client reads its value.
                 self.counts[1].fetch_add(1, Ordering::Relaxed);
                 return;
             }

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 const COMMANDS: usize = 1000;
 const NODE: usize = 1;
 
-/// The state that a single HAProxy would have after the same commands.
+/// The expected server weights and map entries: those of a single HAProxy that ran each command once.
 #[derive(Default)]
 struct Model {
     weights: BTreeMap<String, usize>,

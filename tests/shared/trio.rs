@@ -92,7 +92,8 @@ impl Trio {
         self.dir.path().join(format!("{}.sock", Self::name(index)))
     }
 
-    /// Returns the path of a node's runtime API socket that lacks `cluster-write`.
+    /// Returns the path of a node's second runtime API socket. It lacks the `cluster-write` option, so it
+    /// rejects commands that would change the whole cluster.
     pub(crate) fn local_only_socket(&self, index: usize) -> PathBuf {
         self.dir.path().join(format!("{}n.sock", Self::name(index)))
     }
@@ -132,7 +133,7 @@ impl Trio {
         format!("unix@{}", self.dir.path().join(format!("{}.front", Self::name(index))).display())
     }
 
-    /// Sets a node's extra backend lines for its next start or reload.
+    /// Sets the extra lines in a node's `backend` section. They take effect at its next start or reload.
     pub(crate) fn set_backend_lines(&mut self, index: usize, lines: &str) {
         self.lines[index] = lines.to_owned();
     }
@@ -160,8 +161,10 @@ impl Trio {
         node.wait(TIMEOUT).expect("the process does not exit");
     }
 
-    /// Sends a command to a node and returns the response, or an empty string on error. While a
-    /// quorum is running, retries after errors caused by a leader change on a busy machine.
+    /// Sends a command to a node and returns the response, or an empty string on an I/O error.
+    ///
+    /// A busy machine can cause a leader change, which makes a command fail temporarily. Such a command is
+    /// retried if at least two nodes are running.
     pub(crate) fn command(&self, index: usize, line: &str) -> String {
         const TRANSIENT_ERRORS: [&str; 4] =
             ["Not committed:", "Commit status unknown", "Committed, but", "# this output may be stale"];
@@ -194,7 +197,8 @@ impl Trio {
         leader.unwrap()
     }
 
-    /// Returns a node's replicated map and server state, without node-local IDs.
+    /// Returns a node's map entries and server states as text, for comparison with other nodes. Omits the
+    /// entry IDs, which differ between nodes.
     pub(crate) fn state(&self, index: usize) -> String {
         let map = self.command(index, &format!("show map {}", self.map()));
         let pairs = map.lines().filter_map(|line| Some(line.split_once(' ')?.1.to_owned() + "\n"));

@@ -77,8 +77,8 @@ impl Browser {
         self.command("POST", &format!("/element/{}/value", self.find(selector)[0]), &json!({"text": text}));
     }
 
-    /// Returns the text of all matching elements. A single script reads them, so none can be
-    /// removed midway.
+    /// Returns the text of all elements that match `selector`. One JavaScript call reads them all, so that
+    /// the page cannot change in between.
     fn texts(&self, selector: &str) -> Vec<String> {
         let script =
             "return [...document.querySelectorAll(arguments[0])].map((element) => element.textContent)";
@@ -144,7 +144,8 @@ fn notes_can_be_created_listed_and_deleted_in_a_browser() {
     assert_eq!(browser.texts("#status"), [""]);
 }
 
-/// Inserts large numbers, as after a day of traffic, so that the columns reach their full width.
+/// Fills the stats page with large counter values, as after a day of traffic, to test the layout with its
+/// widest columns.
 #[test]
 fn stats_page_fits_a_laptop_and_shows_status_on_a_phone() {
     let Some(browser) = Browser::start() else { return };

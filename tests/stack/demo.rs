@@ -103,8 +103,8 @@ impl Demo {
         self.program.stdout() + &self.program.stderr()
     }
 
-    /// Stops one process of the demo stack (`tier`) with `how`, either `--stop` or `--kill`, and waits
-    /// until it has restarted and is marked UP.
+    /// Stops the demo process named `tier`, such as `web1`, and waits until it has restarted and is UP.
+    /// `how` is `--stop` or `--kill`.
     pub fn restart_tier(&self, how: &str, tier: &str) {
         let again = format!("{tier} restarted");
         let before = self.program.stdout().matches(&again).count();
@@ -123,7 +123,8 @@ impl Demo {
         assert!(done.status.success(), "{option}: {}", String::from_utf8_lossy(&done.stderr));
     }
 
-    /// Like [`Self::control`], for a request that may fail.
+    /// Sends a control option such as `--kill` to the running demo. Returns the command's output, even if
+    /// it failed.
     pub fn try_control(&self, option: &str, value: impl AsRef<OsStr>) -> std::process::Output {
         Command::new(&self.executable)
             .arg("--data")
@@ -149,13 +150,14 @@ impl Demo {
         self.data.path().join(name)
     }
 
-    /// Returns whether every load balancer reports the server `tier` as UP in all backends.
+    /// Returns whether every load balancer reports the server named `tier`, such as `web1`, as UP in all
+    /// backends.
     fn is_up(&self, tier: &str) -> bool {
         let server = format!(",{tier},");
         self.balancers().iter().all(|balancer| {
             let answer = self.cli(balancer, "show stat");
-            // The `all` below is also true if no `show stat` line names the server `tier`. That is
-            // intended, because the database may not be behind a load balancer.
+            // A server that is missing from `show stat` counts as up, because the database is not always
+            // behind a load balancer.
             !answer.is_empty()
                 && answer.lines().filter(|line| line.contains(&server)).all(|line| line.contains(",UP,"))
         })

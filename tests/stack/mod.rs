@@ -1,6 +1,6 @@
-//! End-to-end tests of the demo stack that `./examples/run` starts: tiers stopped under load, a
-//! database killed during writes, and a browser. `just stack` runs the long version and compares
-//! with HAProxy on the same configuration.
+//! End-to-end tests of the demo stack that `./examples/run` starts. They stop servers under load, kill a
+//! database during writes, and drive a browser. `just stack` runs the long version, which compares lb with
+//! HAProxy on the same configuration.
 
 mod browser;
 mod demo;
@@ -126,10 +126,10 @@ fn nothing_acknowledged_is_lost_when_the_database_is_killed() {
 /// Number of times the long comparison alternates between HAProxy and lb.
 const ROUNDS: usize = 3;
 
-/// Restarts every web and app process under load, twice with SIGTERM and twice with SIGKILL, and compares
-/// the failed requests behind HAProxy and lb. No proxy can save a response that a killed process had
-/// started to send. The number of those is random, so lb may lose one more per client than HAProxy does. No
-/// other request may fail.
+/// Restarts every web and app server under load, twice with SIGTERM and twice with SIGKILL.
+///
+/// Killing a server in mid-response truncates the response, whichever proxy is used. How often that happens
+/// is random, so lb's total may exceed HAProxy's by the number of clients. No other request may fail on lb.
 #[test]
 #[ignore = "takes minutes: just stack"]
 fn restarts_lose_no_more_requests_than_with_haproxy() {

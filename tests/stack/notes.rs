@@ -16,7 +16,7 @@ const WRITERS: usize = 4;
 pub struct Written {
     /// Location and title of each acknowledged (201) note.
     pub acknowledged: Vec<(String, String)>,
-    /// Number of writes rejected with the documented 503.
+    /// Number of writes that the application rejected with status 503 and the error code `unavailable`.
     pub refused: usize,
     /// Unexpected responses and errors.
     pub unexpected: Vec<String>,

@@ -5,7 +5,7 @@ use crate::stack::notes;
 use lb_harness::{eventually, skip};
 use std::path::Path;
 
-/// Kills each database once while it is the primary.
+/// Kills the primary database, waits for the standby to take over, and repeats with the roles swapped.
 #[test]
 fn nothing_acknowledged_is_lost_when_the_primary_is_killed() {
     if !Path::new("/usr/lib/postgresql").is_dir() {
@@ -16,7 +16,8 @@ fn nothing_acknowledged_is_lost_when_the_primary_is_killed() {
         let site = demo.address("SITE");
         let mut written = Vec::new();
         for (primary, standby) in [("db1", "db2"), ("db2", "db1")] {
-            // The standby only receives reads once it has caught up.
+            // Wait until the standby has caught up with the primary. Only then is it UP in the `reads`
+            // backend.
             let ready = || demo.is_server_up("db", primary) && demo.is_server_up("reads", standby);
             assert!(eventually(TIMEOUT, ready), "{}", demo.output());
             assert!(!demo.is_server_up("db", standby), "a standby rejects writes");
@@ -27,8 +28,8 @@ fn nothing_acknowledged_is_lost_when_the_primary_is_killed() {
             let before = writers.acknowledged();
             assert!(eventually(TIMEOUT, || writers.acknowledged() >= before + 50), "{}", demo.output());
             let ended = writers.end();
-            // Ignore connection errors: the databases' fsyncs can delay a load balancer node's Raft log
-            // writes on the same disk long enough for the VIP to move.
+            // Ignore connection errors, because the VIP may move during this test. PostgreSQL and lb share
+            // a disk, so PostgreSQL's fsyncs can stall lb's Raft log and cause a failover.
             let is_answer = |wrong: &&String| !wrong.starts_with("Err(");
             assert_eq!(ended.unexpected.iter().filter(is_answer).collect::<Vec<_>>(), [""; 0]);
             written.extend(ended.acknowledged);

@@ -11,7 +11,7 @@ use tempfile::TempDir;
 
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Number of keep-alive connections for the bulk traffic, each carrying `REQUESTS` requests.
+/// Number of keep-alive connections that the test client opens. It sends `REQUESTS` requests on each.
 const ROUNDS: usize = 100;
 const REQUESTS: usize = 100;
 

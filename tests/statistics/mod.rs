@@ -62,16 +62,16 @@ fn is_excluded(list: &Exclusions, name: &str) -> bool {
     list.iter().any(|(known, _)| *known == name)
 }
 
-/// Returns an error message for each name in the exclusion list `list` that HAProxy does not report, since
-/// such an exclusion is obsolete.
+/// Finds obsolete exclusions: returns an error message for each name in `list` that is missing from
+/// HAProxy's output, `theirs`.
 fn stale<'a>(list: &Exclusions, theirs: impl Iterator<Item = &'a str>) -> Vec<String> {
     let theirs: BTreeSet<&str> = theirs.collect();
     let gone = list.iter().filter(|(name, _)| !theirs.contains(name));
     gone.map(|(name, _)| format!("haproxy has no {name}")).collect()
 }
 
-/// Returns whether lb's and HAProxy's peak session counts are close enough. The test's clients connect one
-/// after another, so the peaks differ only by sessions that are still closing when the next one starts.
+/// Returns whether lb's and HAProxy's peak session counts are close enough. They can differ slightly,
+/// because one client's session may still be closing when the next client connects.
 fn peaks_agree(found: f64, expected: f64) -> bool {
     (found == 0.0) == (expected == 0.0) && (found - expected).abs() <= 2.0
 }

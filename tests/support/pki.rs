@@ -128,13 +128,15 @@ impl Ca {
         format!("-----BEGIN X509 CRL-----\n{}\n-----END X509 CRL-----\n", lines.join("\n"))
     }
 
-    /// Returns a "good" OCSP response for `serial` that `signer` signs and that lasts `seconds`.
+    /// Returns an OCSP response with status "good" for the certificate `serial`. It is signed by `signer`
+    /// and valid for `seconds`.
     pub(crate) fn ocsp_response(&self, serial: u8, signer: &Self, seconds: i64) -> Vec<u8> {
         let sha1 = |bytes: &[u8]| der(0x04, &[&hash(MessageDigest::sha1(), bytes).unwrap()]);
         let (name, key) =
             (self.certificate.subject_name().to_der().unwrap(), self.key.public_key_to_der().unwrap());
         let algorithm = b"\x30\x09\x06\x05\x2b\x0e\x03\x02\x1a\x05\x00";
-        // An uncompressed P-256 point has 65 bytes.
+        // OCSP identifies the issuer by a hash of its raw public key. For P-256, that key is the last 65
+        // bytes of the DER encoding.
         let id = der(0x30, &[algorithm, &sha1(&name), &sha1(&key[key.len() - 65..]), &[2, 1, serial]]);
         let single = der(0x30, &[&id, &[0x80, 0], &time(-60), &der(0xa0, &[&time(seconds)])]);
         let basic = signer.sign(&der(0x30, &[&der(0xa1, &[&name]), &time(-60), &der(0x30, &[&single])]));

@@ -62,7 +62,8 @@ impl Site {
         self.write("haproxy.cfg", format!("{prelude}{config}\n"));
     }
 
-    /// Starts the proxy with `config` after a common prelude. Stops a previous process first.
+    /// Starts the proxy with the configuration `PRELUDE` followed by `config`. If the proxy is already
+    /// running, stops it first.
     #[track_caller]
     pub(crate) fn start(&mut self, config: &str) {
         self.start_with(config, |launch| launch);

@@ -3,8 +3,9 @@
 use lb_harness::Rng;
 use std::fmt;
 
-/// Name and definition of each table. Periods and expiry times outlast the test. Eviction depends
-/// on timing, so the only table that fills up is `nopurge`.
+/// Name and definition of each stick table. Results must not depend on timing, so rate periods and expiry
+/// times are longer than the test, and no entry is ever evicted. Only the `nopurge` table is small enough
+/// to fill up.
 pub(crate) const TABLES: [(&str, &str); 8] = [
     (
         "ip",
@@ -46,7 +47,7 @@ impl fmt::Display for Step {
     }
 }
 
-/// Data type names for commands, both valid and invalid.
+/// Names of stick table data types to use in generated runtime API commands. Some are invalid on purpose.
 const DATA: [&str; 33] = [
     "server_key",
     "server_name",
@@ -105,7 +106,8 @@ const VALUES: [&str; 17] = [
 
 const OPERATORS: [&str; 8] = ["eq", "ne", "lt", "le", "gt", "ge", "gt", "is"];
 
-/// Counter actions that a request can select. `A` is replaced by the stick counter's index.
+/// Actions on stick counters. A generated request picks one through a header. `A` is a placeholder for the
+/// stick counter's index.
 pub(crate) const ACTIONS: [&str; 19] = [
     "sc-inc-gpc0(A)",
     "sc-inc-gpc1(A)",

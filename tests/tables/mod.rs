@@ -21,8 +21,8 @@ use std::env;
 const BATCH: usize = 100;
 /// Maximum number of differences between lb and HAProxy that are reduced to a minimal example and reported.
 const MAX_REPORTED: usize = 15;
-/// Number of runs in which a batch of operations must give different results on lb and HAProxy before it
-/// counts as a failure. Repeating rules out timing effects on a busy machine.
+/// Number of times that a difference between lb and HAProxy must occur before the test fails. Rerunning the
+/// operations rules out timing effects on a busy machine.
 const CONFIRMATION_RUNS: usize = 3;
 
 fn env_number(name: &str, usual: u64) -> u64 {

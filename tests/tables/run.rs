@@ -24,8 +24,8 @@ defaults
     timeout client 60s
 ";
 
-/// Sample fetches that report a tracked entry in the response body. `A` is replaced by the stick
-/// counter's index.
+/// Log-format string for the response body, which shows the counters of the tracked stick table entry. `A`
+/// is a placeholder for the stick counter's index.
 const FETCHES: &str = "%[sc_get_gpc0(A)] %[sc_get_gpc1(A)] %[sc_get_gpc(1,A)] %[sc_get_gpt0(A)] %[sc_get_gpt(2,A)] %[sc_gpc0_rate(A)] \
     %[sc_gpc_rate(1,A)] %[sc_conn_cnt(A)] %[sc_conn_cur(A)] %[sc_conn_rate(A)] %[sc_sess_cnt(A)] %[sc_sess_rate(A)] %[sc_http_req_cnt(A)] \
     %[sc_http_req_rate(A)] %[sc_http_err_cnt(A)] %[sc_http_err_rate(A)] %[sc_http_fail_cnt(A)] %[sc_kbytes_in(A)] %[sc_kbytes_out(A)] \

@@ -1,5 +1,5 @@
-//! Sharded peers (`shards`): HAProxy and lb assign keys to the same shards, whichever of them sends the
-//! updates, and a restarted peer resynchronises from all shards.
+//! Stick table sharding between peers (`shards`). HAProxy and lb must assign each key to the same shard. A
+//! restarted peer must recover the entries of all shards.
 
 use lb_harness::{Launch, Proxy, command, debian, eventually, loopback};
 use std::net::SocketAddr;

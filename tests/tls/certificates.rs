@@ -94,7 +94,8 @@ fn server_crt_and_ca_file_can_be_updated_at_runtime() -> TestResult {
     let client = authority.issue("anna", &["anna"], 9)?;
     let (at, behind) = (loopback::free_port()?, loopback::free_port()?);
     let ca = folder.path().join("ca.crt");
-    // Use a copy of the CA file, so that updating it only affects the `server` line.
+    // Give the `server` line its own copy of the CA file. The test can then update that copy without
+    // affecting the `bind` line.
     let trusted = folder.path().join("trusted.crt");
     std::fs::copy(&ca, &trusted)?;
     let sections = format!(
@@ -257,7 +258,8 @@ fn session_resumes_on_a_listener_with_the_same_ticket_keys() -> TestResult {
     Ok(())
 }
 
-/// The OCSP responder's address is fixed because it is embedded in the recorded certificate.
+/// The mock OCSP responder must listen on a fixed address, because the checked-in test certificate contains
+/// its URL.
 #[test]
 fn ocsp_update_fetches_and_staples_a_response() -> TestResult {
     let folder = tempfile::tempdir()?;

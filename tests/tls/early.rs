@@ -6,7 +6,8 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use lb_harness::{command, http_request, loopback};
 
-/// lb connects to its own TLS frontend and uses the previous session's ticket to send early data.
+/// lb acts as both TLS client and server: its backend connects to its own TLS frontend. The backend resumes
+/// an earlier session and sends the request as early data.
 #[test]
 fn request_is_sent_as_early_data() -> TestResult {
     let folder = tempfile::tempdir()?;

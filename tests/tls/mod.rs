@@ -256,7 +256,7 @@ fn cleartext_on_a_tls_port_is_rejected_and_logged() -> TestResult {
     Ok(())
 }
 
-/// Clients that connect simultaneously are delayed, not rejected.
+/// Handshakes beyond the `maxsslrate` limit are delayed, not rejected.
 #[test]
 fn maxsslrate_limits_simultaneous_handshakes() -> TestResult {
     let folder = tempfile::tempdir()?;

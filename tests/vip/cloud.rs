@@ -10,8 +10,13 @@ use std::os::unix::fs::PermissionsExt;
 
 const ROUTED: &str = "10.99.0.1";
 
-/// Starts a cluster whose `notify` command obeys files in the test's directory: `fail-once` and
-/// `fail-NODE` make it fail, `lie-once` makes it succeed without effect, and `wait` blocks it.
+/// Starts a cluster with a `notify` script that routes the VIP to the new holder. A test can make the
+/// script misbehave by creating one of these files in its directory:
+///
+/// - `fail-once`: the next run fails.
+/// - `fail-NODE`: every run on that node fails.
+/// - `lie-once`: the next run reports success without changing the route.
+/// - `wait`: the script blocks until the file is removed.
 fn start(name: &str) -> Option<Site> {
     let world = World::new(name, 3)?;
     let (dir, client) = (world.dir.path().display(), world.client());
@@ -37,7 +42,7 @@ fn start(name: &str) -> Option<Site> {
     Some(site)
 }
 
-/// Waits until a host that matches `which` responds on the routed address, and returns it.
+/// Waits until the VIP `ROUTED` is served by a host that `which` accepts. Returns that host's index.
 fn wait_for_route(site: &Site, which: impl Fn(usize) -> bool) -> usize {
     let mut responder = None;
     let found = eventually(TIMEOUT, || {

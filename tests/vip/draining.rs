@@ -1,5 +1,6 @@
-//! Tests that connections still draining on a former VIP holder survive slow clients, small MTUs, expired
-//! neighbour entries and failures of the node that relays their packets.
+//! Tests of connection draining after a VIP handover. The new holder relays the packets of existing
+//! connections to the old holder. These connections must survive slow clients, small MTUs, expired
+//! neighbour entries and a failure of the new holder.
 
 use crate::vip::site::{Failover, OBSERVATION_TIME, Site, TIMEOUT};
 use crate::vip::takeover::{
@@ -12,10 +13,12 @@ use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::thread::sleep;
 
-/// Size of a response that fits into the sender's socket buffer but not the client's.
+/// Response size in bytes. The response fits into the sender's socket buffer but overflows the client's
+/// receive buffer.
 const RESPONSE_SIZE: usize = 60_000;
 
-/// Starts a cluster whose port 82 responds to any data with `RESPONSE_SIZE` bytes and closes.
+/// Starts a cluster that serves downloads on port 82. The server sends the prompt `>`, waits for one byte,
+/// sends `RESPONSE_SIZE` bytes and closes the connection.
 fn site_with_downloads(name: &str) -> Option<Site> {
     let front = "listen downloads\n mode tcp\n timeout client 1m\n timeout server 1m\n bind 10.77.0.100:82\n \
                  bind fd77::100:82\n server local 127.0.0.1:84\n";
@@ -37,7 +40,7 @@ fn site_with_downloads(name: &str) -> Option<Site> {
     Some(site)
 }
 
-/// Connects from `namespace` to both VIPs, and waits for the server's prompt.
+/// Connects from `namespace` to the IPv4 and IPv6 VIPs, and waits for the server's first byte on each.
 fn connect(namespace: &str) -> [TcpStream; 2] {
     ["10.77.0.100:82", "[fd77::100]:82"].map(|at| {
         let at: SocketAddr = at.parse().unwrap();
@@ -115,8 +118,8 @@ fn draining_connections_outlive_the_relaying_node() {
     let Some(site) = site_with_sessions("dr") else { return };
     let first = site.holder();
     let mut kept = sessions(&site, 2);
-    // Move the VIPs by putting their holder into maintenance mode, so that they cannot return to it while
-    // it drains its connections.
+    // Put the holder into maintenance mode. This moves the VIPs to another node and keeps them from moving
+    // back during the test.
     assert_eq!(site.command(first, "cluster maintenance on"), "\n");
     let second = site.holder_among(|host| host != first);
     let third = 3 - first - second;

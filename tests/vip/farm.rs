@@ -31,8 +31,9 @@ const LB: Failover = Failover::Lb {
     more: "",
     front: concat!("frontend work\n bind 10.77.0.100:81\n", backend!()),
 };
-/// Frontend address on the VIP. `BY_HAPROXY` is the equivalent on the standalone HAProxy.
+/// Address of lb's frontend, on the VIP.
 const BY_VIP: ([u8; 4], u16) = (VIP, 81);
+/// Address of the standalone HAProxy's frontend.
 const BY_HAPROXY: ([u8; 4], u16) = ([10, 77, 0, 1], 82);
 
 /// The backend servers, one process each.
@@ -119,7 +120,8 @@ enum ServerFault {
     Blackholed,
 }
 
-/// Waits until every node reports `up` servers as up, each with a node assigned to check it.
+/// Waits until `show cluster health` on every node lists exactly `up` healthy servers. Each server must
+/// also have a node assigned to run its health checks.
 fn settle(site: &Site, up: usize) {
     for node in 0..site.world.hosts {
         let shown = || site.command(node, "show cluster health");
@@ -167,7 +169,8 @@ fn cut_off_prober(name: &str, hosts: usize) {
         sleep(OBSERVATION_TIME * 2);
         let link = |state| site.world.sh(&format!("ip -n {} link set r{blind} {state}", site.world.net()));
         link("down");
-        // Other nodes take over the cut-off node's checks and find the servers up.
+        // The node `blind` can no longer reach the servers. The other nodes must take over its health
+        // checks.
         let moved = || probed_by(&site, blind, holder) == 0;
         assert!(eventually(TIMEOUT, moved), "{}", site.command(holder, "show cluster health"));
         sleep(OBSERVATION_TIME * 4);
@@ -196,8 +199,9 @@ fn lost_server_fails_no_more_requests_than_with_haproxy() {
             let mut lose = |at: ([u8; 4], u16)| failures(&site, &mut pool, fault, round % SERVERS, at.into());
             let (theirs, ours) = (lose(BY_HAPROXY), lose(BY_VIP));
             println!("round {round}, {fault:?}: lb {ours:?}, haproxy {theirs:?} (failed, all requests)");
-            // lb may fail more requests than HAProxy: those in flight, plus those sent to the lost server
-            // while the other nodes confirm the failure (200 ms) and the cluster commits the new state.
+            // lb may fail more requests than HAProxy, because it marks a server down later: other nodes
+            // first confirm the failure (200 ms), then Raft commits it. Allow for the requests sent to the
+            // server in that time, plus one in flight per client.
             let allowed = theirs.0 + CLIENTS as usize + requests_per_server(Duration::from_millis(300));
             assert!(ours.0 <= allowed, "{allowed} are allowed\n{}", site.all_logs());
         }
@@ -227,7 +231,8 @@ fn haproxy(world: &World) -> Option<Running> {
     Some(child)
 }
 
-/// Fails and restores one server under load. Returns the failed and total request counts.
+/// Injects `fault` into one server under load, then restores the server. Returns the number of failed
+/// requests and the total number of requests.
 fn failures(
     site: &Site,
     pool: &mut ServerPool,

@@ -14,7 +14,7 @@ pub(crate) enum Fault {
     Stop,
     /// The node's processes are suspended by the cgroup freezer and later thawed.
     Freeze,
-    /// Both of the node's links go down.
+    /// The node's links to the clients and to the other nodes both go down.
     LinkDown,
     /// Only the client-facing link goes down; the nodes can still reach each other.
     DataDown,
@@ -68,8 +68,8 @@ impl Fault {
         }
     }
 
-    /// Returns how long the test observes the cluster after injecting this fault, if the VIP is allowed to
-    /// stay on its node. Returns `None` if the fault must cause a failover.
+    /// Returns `None` if this fault must cause a failover. For a milder fault, such as packet loss, returns
+    /// how long the test watches the cluster before it removes the fault.
     pub(crate) fn observation_time(self) -> Option<Duration> {
         match self {
             Self::Loss => Some(Duration::from_secs(4)),
@@ -83,7 +83,8 @@ impl Fault {
         !matches!(self, Self::OneWay | Self::Loss | Self::RestartIsolated | Self::Flush)
     }
 
-    /// Injects the fault into `host`. `round` selects among its variants.
+    /// Injects the fault into `host`. For `OneWay`, even and odd values of `round` block opposite
+    /// directions.
     pub(crate) fn inject(self, site: &mut Site, host: usize, round: usize) {
         match self {
             Self::Crash => site.signal(host, Signal::SIGKILL),
@@ -133,7 +134,7 @@ impl Fault {
         }
     }
 
-    /// Returns why the fault cannot be injected on this machine, if so.
+    /// Returns the reason to skip this fault, or `None` if this machine can inject it.
     pub(crate) fn skip_reason(self) -> Option<&'static str> {
         (self == Self::Freeze && !Freezer::is_available()).then_some("no control group can be made here")
     }

@@ -3,7 +3,8 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Candidate freezers: mount point, control file, and the values that freeze and thaw.
+/// Possible locations of the cgroup freezer. Each entry holds the mount point, the control file, the value
+/// to write to freeze, and the value to write to thaw.
 const FREEZERS: [(&str, &str, &str, &str); 3] = [
     ("/sys/fs/cgroup", "cgroup.freeze", "1", "0"),
     ("/sys/fs/cgroup/unified", "cgroup.freeze", "1", "0"),

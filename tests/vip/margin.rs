@@ -7,9 +7,9 @@ use std::net::SocketAddr;
 /// One node's cluster counters since it started.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Counts {
-    /// Number of VIP lease renewals. The next field, `narrow`, counts those made with less than half of the
-    /// lease left.
+    /// Number of VIP lease renewals.
     pub(crate) renewals: f64,
+    /// Number of VIP lease renewals made with less than half of the lease time left.
     pub(crate) narrow: f64,
     pub(crate) leader_changes: f64,
     pub(crate) acquired: f64,
@@ -17,7 +17,7 @@ pub(crate) struct Counts {
 }
 
 impl Counts {
-    /// Scrapes the counters from a host's own address.
+    /// Scrapes one host's Prometheus metrics, connecting to its own IP address rather than the VIP.
     pub(crate) fn read(site: &Site, host: usize) -> Self {
         let at: SocketAddr = format!("10.77.0.{}:8080", host + 1).parse().unwrap();
         let asked = site.world.on_client(move || http_request(at, "GET /metrics?scope=global", &[], ""));
@@ -51,7 +51,8 @@ impl Counts {
         }
     }
 
-    /// Asserts that at most one renewal in a thousand had less than half of the lease left.
+    /// Asserts that the VIP lease was renewed early enough. At most 0.1% of the renewals may happen with
+    /// less than half of the lease time left.
     pub(crate) fn assert_margin(self) {
         assert!(self.renewals > 100.0 && self.narrow <= self.renewals / 1000.0, "{self:?}");
     }

@@ -1,9 +1,9 @@
 //! Black-box tests of VIPs on real interfaces: three lb nodes and a client in bridged network
 //! namespaces, with faults injected into the holder. Skipped without root, `ip` and `nft`.
 //!
-//! `just bench-vip` prints outage times over many rounds, compared with keepalived. `just farm`,
-//! `moves`, `rounds`, `starve`, `under-load`, `soak`, `flap`, `stranger` and `versions` each run one long
-//! campaign; `LB_VIP_SECONDS` sets its duration.
+//! `just bench-vip` measures outage times over many rounds and compares them with keepalived. The other
+//! long-running tests each have a `just` recipe: `farm`, `moves`, `rounds`, `starve`, `under-load`, `soak`,
+//! `flap`, `stranger` and `versions`. `LB_VIP_SECONDS` or `LB_VIP_ROUNDS` sets their length.
 
 mod client;
 mod cloud;

@@ -8,9 +8,9 @@ use std::thread::{sleep, spawn};
 use std::time::{Duration, Instant};
 use tokio_util::sync::CancellationToken;
 
-/// Number of long-lived connections kept open during the VIP handovers. `ROUNDS`, below, is the number of
-/// rounds unless `LB_VIP_ROUNDS` overrides it.
+/// Number of long-lived connections kept open during the VIP handovers.
 const CONNECTIONS: usize = 1000;
+/// Number of VIP handovers, unless `LB_VIP_ROUNDS` overrides it.
 const ROUNDS: usize = 20;
 
 #[test]

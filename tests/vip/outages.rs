@@ -47,7 +47,8 @@ impl Measurements {
     }
 }
 
-/// Injects each fault into the holder `rounds` times and returns one table row per fault.
+/// Injects each fault into the VIP holder `rounds` times. Returns the measured outages as Markdown table
+/// rows, one per fault.
 fn measure(name: &str, shown: &str, mover: Failover, rounds: usize, faults: &[Fault]) -> Option<Vec<String>> {
     let mut site = Site::start(name, mover)?;
     let mut rows = Vec::new();

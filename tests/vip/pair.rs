@@ -1,5 +1,5 @@
-//! Tests of two-node clusters (`pair on`). The test client's host is the nodes' default gateway, and so is
-//! the tie-breaker that they ping when they lose contact.
+//! Tests of two-node clusters (`pair on`). When the nodes lose contact, each pings its default gateway to
+//! decide whether it may hold the VIP. In these tests, the client's host is that gateway.
 
 use crate::vip::fault::{Fault, cut};
 use crate::vip::site::{Failover, OBSERVATION_TIME, Site, TIMEOUT};
@@ -26,7 +26,7 @@ fn world(name: &str) -> Option<World> {
     World::new(name, 2).inspect(World::add_default_routes)
 }
 
-/// Starts a pair that runs without privileges, in a chroot.
+/// Starts a two-node cluster whose workers run unprivileged, in a chroot.
 fn start(name: &str) -> Option<Site> {
     let world = world(name)?;
     std::fs::create_dir(world.path("root")).unwrap();
@@ -84,13 +84,12 @@ fn survivor_serves_alone_and_refuses_changes() {
     assert!(eventually(TIMEOUT, || site.command(second, "show cluster").contains("\npair: serving alone")));
     assert!(kept.iter_mut().all(responds), "{}", site.all_logs());
 
-    // A node that starts while its peer is down also serves.
+    // A node that starts while its peer is down must take the VIP.
     site.restart(second);
     assert_eq!(site.holder(), second);
 
-    // Restart a node with an empty data directory while its peer is down. Although the node has never been
-    // in a cluster, it must take the VIP, and must keep its client connections when the peer returns and
-    // the cluster forms.
+    // Start a node with an empty data directory while its peer is down. It must take the VIP even though it
+    // has no Raft state. It must also keep its client connections when the peer returns.
     site.signal(second, Signal::SIGKILL);
     site.reap(second);
     site.world.sh(&format!("rm -r {}/*.data", site.world.dir.path().display()));
@@ -124,12 +123,14 @@ fn assert_holders_in_partitions(site: &Site, column: usize, settle: impl Fn(&Sit
         if column == 0 && name == "the holder is isolated" {
             site.holder_among(|host| host != holder);
         }
-        // The count must be reached and then last for longer than either product needs to react.
+        // The number of VIP holders must reach the expected value and stay there. Watch it for longer than
+        // lb or keepalived needs to react to the partition.
         let mut expected_since = Instant::now();
         let may_overlap = column == 1 || counts[0] == 2 || name == "the holder's frames are lost";
         let is_stable = eventually(TIMEOUT, || {
             let count = holders(site).len();
-            // The hosts are read one after the other, so a move between them needs a second reading.
+            // `holders` queries one host after the other. If the VIP moves in between, both appear to hold
+            // it, so query again before failing.
             assert!(
                 count < 2 || may_overlap || holders(site).len() < 2,
                 "{name}: two holders\n{}",

@@ -10,8 +10,8 @@ use std::collections::BTreeMap;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-/// Runs `LB_VIP_ROUNDS` rounds of the faults named in `LB_VIP_FAULTS` (default: all), skipping those for
-/// which `applies` returns false.
+/// Injects one fault per round, for `LB_VIP_ROUNDS` rounds. Cycles through the faults that `applies`
+/// accepts. `LB_VIP_FAULTS` can narrow those down by name.
 fn run(layout: &str, world: World, more: &'static str, applies: impl Fn(Fault) -> bool) {
     let mut site =
         Site::start_in(world, Failover::Lb { long_timeouts: false, arguments: &[], more, front: "" });
@@ -63,7 +63,7 @@ fn two_nodes_and_a_witness() {
 fn pair() {
     let Some(world) = World::new("rp", 2) else { return };
     world.add_default_routes();
-    // Skip `Partition`: if both nodes of a pair reach the gateway but not each other, both hold the VIP,
-    // which is a documented limit.
+    // Skip `Partition`, a documented limit of two-node clusters. Both nodes take the VIP if they can reach
+    // the gateway but not each other.
     run("pair", world, " pair on\n", |fault| fault != Fault::Partition);
 }

@@ -15,13 +15,14 @@ use std::time::{Duration, Instant};
 
 /// Timeout for every wait.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
-/// Time for clients to collect enough samples of the current state.
+/// Time for the test client's periodic probes to show which host holds the VIP.
 pub(crate) const OBSERVATION_TIME: Duration = Duration::from_millis(500);
 
 /// The mechanism that moves the VIP.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Failover {
-    /// lb's own cluster, with the default or longer election timeouts.
+    /// An lb cluster. `long_timeouts` lengthens the election timeouts. `front` adds configuration lines
+    /// after the frontend, and `more` adds them after the cluster section.
     Lb { long_timeouts: bool, arguments: &'static [&'static str], more: &'static str, front: &'static str },
     /// keepalived, with this advertisement interval in seconds.
     Keepalived(&'static str),
@@ -171,15 +172,15 @@ impl Site {
         all.into_iter().map(|pid| Pid::from_raw(i32::try_from(pid).unwrap())).collect()
     }
 
-    /// Returns the PID of a host's lb worker, the monitor's first child.
+    /// Returns the PID of a host's lb worker, which is the first child of the master process.
     pub(crate) fn worker(&self, index: usize) -> Pid {
         let monitor = self.running[index][0].id();
         Pid::from_raw(i32::try_from(children(monitor)[0]).unwrap())
     }
 
     pub(crate) fn signal(&self, index: usize, signal: Signal) {
-        // Send SIGTERM only to the processes that the test started, which stop their own children. Other
-        // signals go to the children too.
+        // Send SIGTERM only to the parent processes, because they stop their own children. Send any other
+        // signal to parents and children.
         let asked = if signal == Signal::SIGTERM { self.running[index].len() } else { usize::MAX };
         for process in self.processes(index).into_iter().take(asked) {
             let _ = kill(process, signal);
@@ -275,9 +276,11 @@ impl Site {
         (0..self.world.hosts).find(|index| Self::name(*index) == name)
     }
 
-    /// Injects a fault into the VIP holder while a test client sends traffic, waits for another host to
-    /// respond, and removes the fault. When keepalived is tested instead of lb, it is not a failure if no
-    /// other host ever responds.
+    /// Injects `fault` into the VIP holder under traffic, waits for another host to take over, and removes
+    /// the fault.
+    ///
+    /// Panics if the fault requires a failover and lb performs none. keepalived is allowed to miss a
+    /// failover.
     pub(crate) fn run_fault(&mut self, fault: Fault, round: usize) -> Episode {
         let first = self.holder();
         let client = Client::start(&self.world, self.is_lb());

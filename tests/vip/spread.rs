@@ -41,8 +41,8 @@ fn one_vip_moves_without_dropping_any_connection() {
         assert!(kept.iter_mut().all(responds), "{}", site.all_logs());
     }
     assert_eq!(site.holder(), 0);
-    // The third VIP, which `cluster step-down` moved away, must return to its preferred node. The
-    // connections opened before the move must keep working.
+    // After the step-down, the VIP `THIRD` must return to its preferred node, lb2. Open connections must
+    // keep working throughout.
     let is_back = || {
         assert!(kept.iter_mut().all(responds), "{}", site.all_logs());
         site.responder(THIRD) == Some(1)
@@ -50,8 +50,8 @@ fn one_vip_moves_without_dropping_any_connection() {
     assert!(eventually(TIMEOUT, is_back), "{}", site.all_logs());
     assert!(kept.iter_mut().all(responds), "{}", site.all_logs());
 
-    // When lb1 crashes, only connections to its own VIPs are lost. The connection to the third VIP, which
-    // lb2 holds, must survive.
+    // Crash lb1, which holds two of the three VIPs. The connection to the third VIP must survive, because
+    // lb2 holds that one.
     let mut third = kept.pop().unwrap();
     site.signal(0, Signal::SIGKILL);
     // Each VIP has its own election, so wait for each of lb1's two VIPs to move.

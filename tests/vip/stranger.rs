@@ -1,5 +1,5 @@
-//! Floods the cluster port with bogus TLS handshakes and checks that the lease is unaffected. The
-//! transport's own tests cover rejecting each kind of unauthenticated peer.
+//! Floods a node's Raft port with bogus TLS handshakes and checks that the node keeps its VIP lease. Peer
+//! authentication itself is tested with the cluster transport.
 
 use crate::vip::margin::Counts;
 use crate::vip::outages::env_number;
@@ -12,8 +12,9 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 use tokio_util::sync::CancellationToken;
 
-/// Number of flooding threads. `RATE` is their combined handshakes per second.
+/// Number of threads that send bogus handshakes.
 const FLOOD_THREADS: u32 = 8;
+/// Bogus handshakes per second, over all threads.
 const RATE: u32 = 5000;
 
 /// Returns a TLS record containing a ClientHello filled with garbage.
@@ -29,8 +30,8 @@ fn handshake_flood_does_not_affect_the_lease() {
     let lb = Failover::Lb { long_timeouts: false, arguments: &[], more: "", front: "" };
     let Some(site) = Site::start("x", lb) else { return };
     let holder = site.holder();
-    // Half of the bogus connections that flood the cluster port come from an unknown address, and half from
-    // a cluster member's host.
+    // Send half of the bogus handshakes from an address outside the cluster, and half from another node's
+    // address.
     let net = site.world.net();
     site.world.sh(&format!("ip -n {net} addr add 10.78.0.99/24 dev br1"));
     let member = site.world.host((holder + 1) % 3);

@@ -1,4 +1,5 @@
-//! The only module of this suite that may use `unsafe`.
+//! Link-layer socket addresses for sending raw Ethernet frames. No other module of the VIP tests may use
+//! `unsafe`.
 #![allow(unsafe_code)]
 
 use nix::sys::socket::{LinkAddr, SockaddrLike};

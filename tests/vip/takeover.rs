@@ -1,5 +1,5 @@
-//! Releasing the VIP: cleanup of addresses and nftables rules, and connections that survive a
-//! handover.
+//! Tests of a node that gives up the VIP: it must remove its addresses and nftables rules, and its
+//! connections must survive a planned handover.
 
 use crate::vip::site::{Failover, LB, OBSERVATION_TIME, Site, TIMEOUT};
 use crate::vip::world::World;
@@ -67,8 +67,8 @@ fn address_conflict_is_logged() {
     ] {
         let Some(site) = Site::start(name, LB) else { return };
         let (holder, client) = (site.holder(), site.world.client());
-        // Give the client host the VIP, then change its MAC address, which makes its kernel announce the
-        // conflicting address.
+        // Create an address conflict by adding the VIP to the client's host. Then change that host's MAC
+        // address, so that its kernel announces the VIP by ARP or NDP.
         site.world.sh(&format!(
             "ip netns exec {client} sh -c 'echo 1 >/proc/sys/net/{tells}'\nip -n {client} addr add {address} dev eth0
              ip -n {client} link set eth0 address 02:4c:42:00:00:98"
@@ -92,16 +92,15 @@ fn losing_the_vip_closes_its_connections_on_wildcard_binds() {
     assert_eq!(connections(&site, holder), "3");
     let wire = |state: &str| site.world.sh(&format!("ip -n {} link set p{holder} {state}", site.world.net()));
     wire("down");
-    // With its network link down, the VIP holder loses the VIPs. It must close the two connections to the
-    // VIPs, although no packet from the client can arrive. Only the third connection, to the host's own
-    // address, remains.
+    // The holder loses the VIPs when its link goes down. It must close the two connections to the VIPs
+    // without waiting for a packet from the client. The connection to the host's own address stays open.
     eventually("connections outlive the address", || connections(&site, holder) == "1");
     wire("up");
     assert!(responds(&mut kept[0]));
     site.holder_among(|host| host != holder);
 }
 
-/// Setup with a TCP frontend on the VIPs that forwards to a local server on each host.
+/// Cluster configuration with a TCP frontend on the VIPs. Each node forwards to a server on its own host.
 const SESSIONS: Failover = Failover::Lb {
     long_timeouts: true,
     arguments: &["-W"],
@@ -149,7 +148,7 @@ pub(crate) fn sessions(site: &Site, count: usize) -> Vec<TcpStream> {
     (0..count).map(|number| session(site, at(number))).collect()
 }
 
-/// Opens a connection to `at` and checks it with a request.
+/// Connects to `at` and asserts that a request on the new connection succeeds.
 pub(crate) fn session(site: &Site, at: &str) -> TcpStream {
     let at: std::net::SocketAddr = at.parse().unwrap();
     let connect = site.world.on_client(move || TcpStream::connect_timeout(&at, TIMEOUT));
@@ -173,8 +172,8 @@ fn connections_outlive_a_step_down() {
     let mut kept = sessions(&site, 10);
     let second = site.step_down(first);
     let begun = Instant::now();
-    // The connections were opened before the step-down. Keep using them for long enough that the new VIP
-    // holder has learnt which node serves each of them.
+    // The new VIP holder relays the packets of existing connections to the old holder. Keep using those
+    // connections for a while, to check that they still work once the handover is complete.
     while begun.elapsed() < 4 * OBSERVATION_TIME {
         for stream in &mut kept {
             assert!(responds(stream), "{}", site.all_logs());
@@ -210,7 +209,8 @@ fn no_new_connection_is_refused_during_a_handover() {
     }
 }
 
-/// After several handovers, a packet may have to be relayed through several nodes.
+/// A connection stays on the node that accepted it. After several VIP handovers, its packets may have to be
+/// relayed through several nodes to get there.
 #[test]
 fn connections_outlive_consecutive_handovers() {
     let Some(site) = site_with_sessions("r") else { return };

@@ -1,4 +1,4 @@
-//! A holder whose packets to the servers are silently dropped.
+//! Tests that a node gives up the VIP when its packets to the backend servers are silently dropped.
 
 use crate::vip::site::{Failover, TIMEOUT};
 use crate::vip::takeover::site_with_local_servers;
@@ -14,7 +14,8 @@ fn holder_hands_over_even_if_clients_leave_before_the_connect_timeout() {
     let mut holder = site.holder();
     let health = |host| site.command(host, "show cluster health");
     assert!(eventually(TIMEOUT, || health(holder).contains("\nweb/s up up lb")), "{}", health(holder));
-    // The node that checks the server would notice the failure without any traffic.
+    // The holder must detect the failure from client requests alone. If it is the node that runs the
+    // server's health check, move the VIP to another node first.
     if health(holder).contains(&format!("\nweb/s up up lb{} ", holder + 1)) {
         holder = site.step_down(holder);
     }

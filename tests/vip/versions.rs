@@ -11,7 +11,7 @@ use std::process::Command;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-/// Client timeout, long enough for TCP's retransmission after one second.
+/// Client timeout. It leaves time for TCP to retransmit a lost packet, which takes one second.
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Time within which a node releases the VIP after a step-down command.
@@ -83,8 +83,8 @@ fn rolling_upgrade_from_0_1_fails_no_request() {
     }
     assert_ne!(site.holder(), first);
     let all = load.stop();
-    // Version 0.1 resets requests in flight when it releases the VIP, unlike later versions, so requests
-    // begun close to the step-down are allowed to fail.
+    // Requests that start around the step-down may fail, because lb 0.1 resets requests in flight when it
+    // releases the VIP. Later versions do not.
     let runs_on_it = |from: Instant| from < stepped + RELEASE_WINDOW && stepped < from + RELEASE_WINDOW;
     let (reset, failed): (Vec<_>, Vec<_>) =
         all.iter().filter(|(.., by)| by.is_none()).partition(|(from, ..)| runs_on_it(*from));

@@ -30,7 +30,7 @@ pub(crate) const CLIENT_MAC: Mac = mac(0x99);
 pub(crate) struct World {
     tag: String,
     pub(crate) hosts: usize,
-    /// The host that runs a witness, if any.
+    /// Index of the host that runs a witness: an lb node that votes but never holds the VIP.
     pub(crate) witness: Option<usize>,
     pub(crate) dir: TempDir,
 }
@@ -78,8 +78,8 @@ impl World {
                  ip -n {ns} addr add 10.78.0.{number}/24 dev eth1\n"
             );
         }
-        // Probe for the kernel feature that lb needs to fence the VIP with nftables: netdev ingress and
-        // egress hooks.
+        // Fail early if the kernel lacks the nftables netdev ingress and egress hooks. lb uses them to
+        // block VIP traffic on a node that has no lease.
         script
             + &format!(
                 "ip netns exec {0} nft 'add table netdev probe\n\
@@ -127,8 +127,8 @@ impl World {
         format!("{}s", self.tag)
     }
 
-    /// Returns the name of the network namespace that contains the bridges. The veth peers of host N's
-    /// interfaces are in it, named `pN`, `qN` and `rN`.
+    /// Returns the name of the network namespace that contains the bridges. Host N's `eth0`, `eth1` and
+    /// `eth2` are connected to the bridge ports `pN`, `qN` and `rN`.
     pub(crate) fn net(&self) -> String {
         format!("{}n", self.tag)
     }

@@ -19,8 +19,8 @@ const DIRECTORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/vtc");
 /// Time limit per file. It is generous because the machine may be busy.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Attempts per file on HAProxy, which has races of its own, such as which thread takes over a
-/// connection. One pass is enough to validate the file. lb gets a single attempt.
+/// Maximum attempts per `.vtc` file on HAProxy, whose results can depend on thread timing. One pass is
+/// enough to show that the file is correct. lb gets only one attempt.
 const HAPROXY_ATTEMPTS: usize = 3;
 
 /// Files that lb does not pass yet, one per line. They run, and a failure counts as skipped.

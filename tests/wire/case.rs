@@ -4,7 +4,8 @@ use crate::wire::outcome::Outcome;
 use lb_harness::Step;
 use std::time::Duration;
 
-/// Duration of a `pause`, enough for the proxy to read the following data separately.
+/// Duration of the `pause` action. It gives the proxy time to read the data sent so far before more
+/// arrives.
 pub(crate) const PAUSE: Duration = Duration::from_millis(40);
 
 /// One scripted conversation and its expected outcome.
@@ -46,7 +47,7 @@ impl Case {
 /// A sequence of bytes, both as written in the record file and decoded.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct Block {
-    /// The escaped lines from the file.
+    /// The bytes as written in the record file, with escapes such as `\r\n`.
     pub(crate) lines: Vec<String>,
     /// The decoded bytes.
     pub(crate) bytes: Vec<u8>,

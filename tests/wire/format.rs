@@ -145,7 +145,7 @@ impl<'a> Lines<'a> {
         Some(line)
     }
 
-    /// Consumes the following `|` lines as one block of bytes.
+    /// Reads consecutive lines that start with `|`, and decodes their escaped text into one block of bytes.
     fn block(&mut self) -> Result<Block, String> {
         let mut block = Block::default();
         while let Some(line) = self.all.get(self.at).and_then(|line| line.strip_prefix("| ")) {

@@ -43,8 +43,8 @@ fn lb() -> PathBuf {
     crate::lb().into()
 }
 
-/// Cases with two possible outcomes on HAProxy, depending on how much of the request its first read
-/// returns. Only one is recorded.
+/// Cases in which HAProxy has two possible outcomes, depending on how much of the request it gets in its
+/// first read. The recording holds only one of them.
 const RACY_CASES: [&str; 3] = ["client-resets-in-body", "limit-chunk-extension", "limit-trailers"];
 
 /// Maximum number of times that a case is rerun on HAProxy when its outcome differs from the recorded one.

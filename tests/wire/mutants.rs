@@ -122,8 +122,8 @@ fn keep(cases: &mut Vec<Case>, wanted: impl Fn(&str, &Outcome) -> bool) {
     cases.retain(|case| case.record.as_ref().is_some_and(|(_, outcome)| wanted(&case.name, outcome)));
 }
 
-/// Returns a random case from `stock` with one to three mutations to the client's or the server's
-/// data.
+/// Copies a random case from `stock` and applies one to three mutations to the bytes that its client or
+/// server sends.
 fn mutant(rng: &mut XorShift, stock: &[&Case], number: usize) -> Case {
     let mut case = (*stock[rng.below(stock.len())]).clone();
     case.doc = vec![format!("Made of {}.", case.name)];

@@ -3,14 +3,15 @@
 use crate::wire::records::{self, Records};
 use std::collections::BTreeSet;
 
-/// Entry in `pending.txt` that excludes the byte counts in log lines from all comparisons.
+/// Special entry in `pending.txt`. If it is present, the tests ignore the byte count (`%B`) in log lines.
 const LOG_BYTES: &str = "%B";
 
-/// Case names from `pending.txt`, one per line. `#` starts a comment.
+/// Names of the test cases that lb is known to fail. `pending.txt` lists one per line, and `#` starts a
+/// comment.
 pub(crate) struct Pending(BTreeSet<String>);
 
 impl Pending {
-    /// Reads the list. Panics on an unknown case name, so that stale entries are noticed.
+    /// Reads `pending.txt`. Panics if it names a test case that does not exist.
     pub(crate) fn load(records: &Records) -> Self {
         let text = std::fs::read_to_string(records::path("pending.txt")).expect("tests/wire/pending.txt");
         let names = text.lines().map(|line| line.split('#').next().unwrap_or_default().trim());

@@ -34,7 +34,7 @@ const TIMEOUT: Duration = Duration::from_secs(4);
 /// Shorter timeout for a test case marked as pending, whose outcome is known to differ from the recorded
 /// one.
 const PENDING_TIMEOUT: Duration = Duration::from_millis(1200);
-/// Extra time to wait for unexpected data once the recorded outcome is reached.
+/// After a case has produced its expected outcome, how long to keep listening for unexpected extra data.
 const SETTLE_TIME: Duration = Duration::from_millis(60);
 /// While recording HAProxy's behaviour, a test case ends after this long without traffic. Longer than any
 /// timeout in the test configurations.
@@ -54,12 +54,13 @@ pub(crate) struct Program<'a> {
     pub(crate) side: Side,
     /// Path of the binary.
     pub(crate) path: &'a Path,
-    /// A test case that has no expected outcome to wait for ends after this long without traffic.
+    /// Idle time after which a case ends, if it has no recorded outcome to wait for.
     pub(crate) quiet: Duration,
 }
 
 impl Program<'_> {
-    /// Replays the cases. `pending` identifies those that are not expected to match.
+    /// Replays the cases. `pending` returns true for the name of a case that is known to fail, which then
+    /// gets a shorter timeout.
     pub(crate) fn play(&self, records: &Records, cases: &[&Case], pending: &dyn Fn(&str) -> bool) -> Results {
         let mut by_config: BTreeMap<&str, Vec<&Case>> = BTreeMap::new();
         for case in cases {
@@ -138,14 +139,15 @@ impl<'a> Stage<'a> {
         results
     }
 
-    /// Runs one case until its client finishes. Log lines are added later.
+    /// Runs one case and returns the data that its client and server received. `add_logs` adds the log
+    /// lines later.
     fn play_one(&self, index: usize, case: &Case) -> io::Result<Outcome> {
         let server = self.servers[index].lock().unwrap().take().ok_or(io::ErrorKind::NotFound)?;
         let client = Client::connect(self.fronts[index])?;
         let mut player = ScriptedClient { client: Some(client), heard: Received::default(), awaited: 0 };
         for act in &case.client {
-            // A scripted pause is meant to make the proxy receive the data before and after it in separate
-            // reads, so first wait until the proxy has processed the earlier data.
+            // A `pause` exists to split the client's data across two reads by the proxy. To guarantee the
+            // split, wait until lb has processed everything sent so far.
             if matches!((act, self.program.side), (ClientAction::Pause, Side::Lb)) {
                 lb_harness::wait_until_idle(self.proxy.pid());
             }

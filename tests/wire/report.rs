@@ -47,8 +47,8 @@ impl<'a> Report<'a> {
         format!("{} of {} cases match the record", self.matching().count(), self.rows.len())
     }
 
-    /// Formats the differences of the cases selected by `wanted`. `-` lines are recorded and `+`
-    /// lines are observed.
+    /// Formats a diff for each mismatching case that `wanted` selects. Lines marked `-` show the expected
+    /// outcome, and lines marked `+` the actual one.
     pub(crate) fn text(&self, wanted: impl Fn(&str) -> bool) -> String {
         let mut text = String::new();
         let mut last = "";

@@ -1,5 +1,5 @@
-//! Reloads that fail at each stage must leave the running state unchanged, including runtime API
-//! changes.
+//! A failed reload must change nothing, whichever step it fails at. Earlier changes made through the
+//! runtime API must be kept too.
 
 use super::{DEFAULTS, body, cli, reload, reload_with, start_master};
 use crate::process::program::{Sandbox, TIMEOUT, needs_lb, open_files};
@@ -67,8 +67,8 @@ fn a_failure_at_any_step_changes_nothing() {
     assert!(lb_harness::eventually(std::time::Duration::from_secs(20), || cli(&sandbox, "show stat")
         .contains(",L7OK,")));
     let before = state(&sandbox);
-    // Alter the configuration in ways that would be visible in the running state if a failed reload were
-    // partly applied.
+    // The invalid configurations below also contain these valid changes, such as a new weight. If a failed
+    // reload applied any of them, `state` would show it.
     let changed =
         text.replace("weight 9", "weight 8").replace("int(1)", "int(2)").replace("track b/s", "disabled");
     let taken = TcpListener::bind(loopback::free_port().unwrap()).unwrap();

@@ -87,8 +87,8 @@ fn configs(sandbox: &Sandbox, mode: &str, check: &str, [one, two]: [SocketAddr; 
     .collect()
 }
 
-/// Server options that run health checks about as often as the test reloads. `fall` is high because a busy
-/// machine can miss the 10 ms timeout several times in a row.
+/// Server options for very frequent health checks, about one per reload. `fall 100` keeps the server up
+/// even if a busy machine makes several checks in a row time out.
 const CHECK: &str = " check inter 10ms fall 100";
 
 fn no_request_fails(mode: &str, check: &str) {

@@ -5,8 +5,8 @@ use crate::process::program::{Sandbox, TIMEOUT, needs_lb};
 use lb_harness::{OkServer, eventually, loopback};
 use std::io::Read;
 
-/// Configuration lines that make health checks send data, so that the mock server can count them. A check
-/// that only connects resets its connection before the server can accept it.
+/// Configuration lines that make health checks send data, so that the mock server can count them. The
+/// server would miss a connect-only check, which resets the connection before it is accepted.
 const VISIBLE_CHECKS: &str = " option tcp-check\n tcp-check send x\n";
 
 fn global(sandbox: &Sandbox) -> String {
@@ -78,8 +78,8 @@ fn state_file_applies_only_to_new_servers() {
     assert_eq!((server(&sandbox, "t").1, server(&sandbox, "u").1), ("7".to_owned(), "1".to_owned()));
 }
 
-/// Counts the health checks that `backend` receives while the reference server `clock`, which has the same
-/// check interval, receives twenty.
+/// Waits until the server `clock` has received 20 health checks. Returns how many `backend` received in
+/// that time. Both servers have the same check interval.
 fn count_checks(backend: &OkServer, clock: &OkServer) -> usize {
     let (before, end) = (backend.accepted(), clock.accepted() + 20);
     assert!(eventually(TIMEOUT, || clock.accepted() >= end));
@@ -108,8 +108,8 @@ fn reloads_neither_duplicate_checks_nor_keep_removed_ones() {
         reload_with(&sandbox, &text(""));
         reload_with(&sandbox, &with);
     }
-    // The test verifies that the reloads above did not start duplicate health check tasks. Add a new
-    // server, which cannot have such duplicates, as the reference for the expected check rate.
+    // If the reloads above had duplicated a health check task, its server would now be checked too often.
+    // Add a new server and compare the check rates of the two.
     let clock = OkServer::start().unwrap();
     reload_with(&sandbox, &text(&format!(" server c {} check inter 30ms\n", clock.address())));
     let checks = count_checks(&stays, &clock);

@@ -60,9 +60,9 @@ impl Workspace {
         let mut arguments = vec!["test", "--no-run", "--message-format=json-render-diagnostics"];
         arguments.extend(options.cargo_flags.iter().map(String::as_str));
         if options.only_libraries {
-            // Also select the packages that have no library. Cargo derives the enabled features from the
-            // selected packages, so leaving these out could change the features and rebuild the
-            // dependencies. `--lib` keeps the extra packages from being compiled.
+            // Also pass the binary-only packages to Cargo, although `--lib` builds nothing in them. They
+            // affect which features Cargo enables in shared dependencies, so omitting them could force a
+            // rebuild.
             let packages =
                 self.packages.iter().filter(|package| is_selected(package) || !package.has_library);
             arguments.extend(packages.flat_map(|package| ["--package", &package.name]));
@@ -93,8 +93,8 @@ impl Workspace {
     }
 }
 
-/// Returns the prefix for the names of a binary's tests: the crate name, the target name, or both.
-/// Integration tests of the root package omit the crate name.
+/// Returns the prefix for the names of a binary's tests: `CRATE::` for unit tests and `CRATE::TARGET::` for
+/// integration tests. The root package's integration tests omit `CRATE::`.
 fn prefix(package: &str, target: &Value) -> String {
     let (name, crate_name) = (text(&target["name"]), package.replace('-', "_"));
     match (target["kind"][0] == "test", package == "lb") {

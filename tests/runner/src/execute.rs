@@ -66,8 +66,8 @@ pub fn scratch_directory() -> io::Result<TempDir> {
     public_directory(&if is_usable { memory.into() } else { std::env::temp_dir() }, "lb")
 }
 
-/// Creates a directory that servers which drop privileges can use like `/tmp`. Its name is short because the
-/// paths of Unix sockets are limited to 107 bytes.
+/// Creates a world-writable temporary directory, so that a server can still use it after dropping
+/// privileges. The name is short because Unix socket paths are limited to 107 bytes.
 fn public_directory(parent: &Path, prefix: &str) -> io::Result<TempDir> {
     let directory = tempfile::Builder::new().prefix(prefix).rand_bytes(4).tempdir_in(parent)?;
     fs::set_permissions(directory.path(), Permissions::from_mode(0o1777))?;
@@ -125,8 +125,8 @@ fn try_run(test: &Test, scratch: &Path, limit: Duration) -> io::Result<Run> {
     Ok(Run { outcome, output, elapsed, cpu })
 }
 
-/// Classifies a process that exited with status 0. That alone is not a pass, because it may have
-/// run no test.
+/// Determines the outcome of a test process that exited with status 0. The output must report a passed
+/// test, because the status is also 0 when no test ran.
 fn classify(output: &str) -> Outcome {
     if let Some((_, reason)) = output.lines().find_map(|line| line.split_once(skip::MARKER)) {
         return Outcome::Skipped(reason.into());
@@ -139,7 +139,8 @@ fn classify(output: &str) -> Outcome {
     }
 }
 
-/// Sums `utime`, `stime`, `cutime` and `cstime` of proc_pid_stat(5), which count hundredths of a second.
+/// Returns the CPU time of a process and the children that it waited for. `/proc/PID/stat` reports it in
+/// hundredths of a second, as `utime`, `stime`, `cutime` and `cstime`.
 fn cpu_time(pid: Pid) -> Option<Duration> {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     let fields = stat.rsplit_once(") ")?.1.split(' ').skip(11).take(4);

@@ -1,7 +1,8 @@
 //! The program behind `./tests/run`: builds the tests with Cargo and runs each in a process of its own.
 //!
-//! Most integration tests wait for timers and sockets, so several run per CPU core. `cargo test` runs one binary at
-//! a time, and neither it nor cargo-nextest can report a test as skipped once it has started.
+//! This runner exists because `cargo test` runs only one test binary at a time. Most integration tests wait
+//! for timers and sockets, so several can share a CPU core. The runner also lets a test skip itself at run
+//! time, which neither `cargo test` nor cargo-nextest can report.
 
 mod cargo;
 mod execute;
@@ -33,7 +34,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// Returns false if a test failed.
+/// Builds and runs the selected tests. Returns false if one failed.
 fn run() -> Result<bool> {
     let Some(options) = Options::parse(lexopt::Parser::from_env())? else {
         println!("{}", options::USAGE);
@@ -88,7 +89,8 @@ fn run_all(tests: &[Test], options: &Options, report: &mut Report) -> Result<()>
     thread::scope(|scope| {
         loop {
             while let Some(test) = if execute::is_interrupted() { None } else { schedule.start() } {
-                // Ignored tests are long campaigns that set their own duration.
+                // Apply no time limit when `#[ignore]` tests are included, because they can run for a long
+                // time.
                 let limit =
                     if options.ignored == Ignored::Exclude { execute::TIME_LIMIT } else { Duration::MAX };
                 let (sender, scratch) = (sender.clone(), scratch.path());

@@ -12,7 +12,8 @@ struct Suite {
     passed: usize,
     failed: usize,
     skipped: usize,
-    /// Sum of the durations of the suite's tests, which overlap in time.
+    /// Sum of the durations of the suite's tests. This can exceed wall-clock time, because tests run in
+    /// parallel.
     elapsed: Duration,
     cpu: Duration,
 }
@@ -38,7 +39,8 @@ impl Report {
         report
     }
 
-    /// Counts a result. Returns the text to print now: a failure's output, and the totals of a finished suite.
+    /// Records a test's result and returns the text to print. That text includes the test's output if it
+    /// failed, and the suite's totals if this was the suite's last test.
     pub fn record(&mut self, test: &Test, run: &Run, verbose: bool) -> String {
         let suite = self.suites.entry(test.suite().into()).or_default();
         suite.unfinished = suite.unfinished.saturating_sub(1);

@@ -3,7 +3,7 @@
 use crate::options::JOBS_PER_CORE;
 use crate::test::{Load, Test};
 
-/// The tests waiting to start, and the load class of each running test.
+/// The queue of tests waiting to start, and the CPU demand of each running test.
 #[derive(Debug)]
 pub struct Schedule<'a> {
     waiting: Vec<&'a Test>,
@@ -24,7 +24,8 @@ impl<'a> Schedule<'a> {
         if self.running.len() >= self.jobs || self.running.contains(&Load::Alone) {
             return None;
         }
-        // CPU-bound tests get half of the cores, and all of them once no other test is left.
+        // Limit CPU-bound tests to half of the cores while light tests are running or waiting. After that,
+        // they may use all cores.
         let cores = self.jobs.div_ceil(JOBS_PER_CORE);
         let has_light =
             self.running.contains(&Load::Light) || self.waiting.iter().any(|test| test.load() == Load::Light);

@@ -6,7 +6,8 @@ use lb_harness::debian::Tool;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-/// Name prefixes of the longest tests. They start first, in this order, so that short tests fill the end of a run.
+/// Name prefixes of the longest tests. They start first, in this order, so that no long test is left
+/// running alone at the end.
 const START_FIRST: &[&str] =
     &["vip::outages", "stack::postgresql", "cluster::", "stack::", "vip::", "shared::"];
 
@@ -46,7 +47,7 @@ pub fn unused_prefix(tests: &[Test]) -> Option<&'static str> {
 /// A test's CPU demand, which determines how it is scheduled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Load {
-    /// The test mostly waits, or is short.
+    /// The test uses little CPU, because it is short or mostly waits.
     Light,
     /// The test keeps a core busy. Few of these run at a time, so that they do not starve tests
     /// with timeouts.
@@ -75,12 +76,11 @@ impl Invocation {
         copy
     }
 
-    /// Returns the command that runs this test. If setsid(1) is installed, the test runs in a session of
-    /// its own.
+    /// Returns the command that runs this test, through setsid(1) if that is installed.
     ///
-    /// Linux shares the CPU equally between sessions (sched(7), "autogroup"), so a test with many busy
-    /// threads then cannot starve other tests. That matters most for lb's reload thread, which runs at a
-    /// low priority.
+    /// setsid gives each test its own session, and Linux divides CPU time equally between sessions (see
+    /// "autogroup" in sched(7)). Otherwise a test with many busy threads could starve other tests,
+    /// especially those that wait for lb's low-priority reload thread.
     pub fn command(&self) -> Command {
         let setsid = Tool { program: "setsid", package: "util-linux" }.find();
         let mut command = Command::new(setsid.as_ref().unwrap_or(&self.program));
@@ -92,7 +92,7 @@ impl Invocation {
 
 #[derive(Debug)]
 pub struct Test {
-    /// Full name. Its first component is the suite.
+    /// Full name, such as `vip::outages::outages`. The part before the first `::` names the suite.
     pub name: String,
     pub is_ignored: bool,
     pub invocation: Invocation,

@@ -215,7 +215,8 @@ pub(crate) fn serve(folder: &Path, http: Vec<SocketAddr>) -> Result<Arc<Server>,
     serve_with_eab(folder, http, None)
 }
 
-/// Starts a server that requires external account binding if `binding` is set.
+/// Starts a mock ACME server. If `binding` is set, new accounts need an external account binding (EAB) with
+/// that key ID and MAC key.
 pub(crate) fn serve_with_eab(
     folder: &Path,
     http: Vec<SocketAddr>,

@@ -7,7 +7,7 @@ const BROADCAST: Mac = [0xff; 6];
 const ICMP: u8 = 1;
 const ICMPV6: u8 = 58;
 
-/// The protocol by which a host claims the VIP.
+/// The protocol of a frame, such as an ARP reply, that shows that its sender has the VIP.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Protocol {
     Arp,

@@ -74,7 +74,8 @@ impl Client {
         Self { stop: end.drop_guard(), answers, http, echo, neighbours }
     }
 
-    /// Returns the node that served the latest request started after `since`.
+    /// Returns the name of the node that served the most recent HTTP probe. Ignores probes that started
+    /// before `since`.
     pub(crate) fn answered_since(&self, since: Instant) -> Option<String> {
         let answers = self.answers.lock().unwrap();
         let all = answers.iter().flatten().filter(|(at, _)| *at >= since);
@@ -92,13 +93,13 @@ impl Client {
 }
 
 impl Observations {
-    /// Returns the longest gap between successful HTTP probes sent from `from` to `to`.
+    /// Returns the longest gap between successful HTTP probes in the period `from..=to`.
     pub(crate) fn http_outage(&self, from: Instant, to: Instant) -> Duration {
         let gaps = self.answers.iter().map(|answers| gap(answers.iter().map(|(at, _)| *at), from, to));
         gaps.max().unwrap_or_default()
     }
 
-    /// Returns the longest gap between successful UDP probes sent from `from` to `to`.
+    /// Returns the longest gap between successful UDP probes in the period `from..=to`.
     pub(crate) fn udp_outage(&self, from: Instant, to: Instant) -> Duration {
         let gaps = self.echoes.iter().map(|answers| gap(answers.iter().map(|(at, _)| *at), from, to));
         gaps.max().unwrap_or_default()
@@ -110,8 +111,8 @@ impl Observations {
     }
 }
 
-/// Returns the longest interval between two consecutive responses received from `from` to `to`, or zero if
-/// there are fewer than two. `answers` holds the arrival times.
+/// Returns the longest gap between consecutive times in `answers`, within the period `from..=to`. Returns
+/// zero if the period contains fewer than two.
 fn gap(answers: impl Iterator<Item = Instant>, from: Instant, to: Instant) -> Duration {
     let answers: Vec<_> = answers.filter(|at| *at >= from && *at <= to).collect();
     answers.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap_or_default()

@@ -73,8 +73,8 @@ impl Claims {
         self.0.iter().filter(move |claim| claim.kind == kind)
     }
 
-    /// Returns how long two hosts both responded to probes of protocol `kind` for the VIP. An overlap is
-    /// detected when one host responds between two closely spaced responses of another.
+    /// Returns how long two hosts held the VIP at once, judging by their replies to `kind` probes. Replies
+    /// from host A, then B, then A again count as an overlap if all arrive within `OVERLAP_WINDOW`.
     fn overlap_by(&self, kind: Protocol) -> Duration {
         let claims: Vec<_> = self.by(kind).collect();
         let mut dual = Duration::ZERO;
