@@ -93,8 +93,8 @@ impl Words {
     }
 }
 
-/// Returns the candidate most similar to `word`. Fingerprints are not cached, so use this for short
-/// lists.
+/// Returns the candidate most similar to `word`. Each call indexes the candidates again, so use this
+/// for short lists.
 pub(crate) fn closest(
     word: &str,
     candidates: impl IntoIterator<Item = &'static str>,

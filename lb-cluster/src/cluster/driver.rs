@@ -68,10 +68,10 @@ pub(super) struct Driver {
     retiring_since: Option<Instant>,
     stopping: Option<Instant>,
     next_heartbeat: Instant,
-    /// To save CPU, an idle follower runs the VIP state machines on only some ticks. The first value is the
-    /// time of the next run. Until the second value, they run on every tick, because the leader has just
-    /// queried this node's health.
-    full_step_times: (Instant, Instant),
+    /// Time at which an idle follower next runs the VIP state machines. It skips earlier ticks to save CPU.
+    next_full_step: Instant,
+    /// Time until which no tick is skipped, so that a leader that polls this node's health gets fresh results.
+    no_skip_until: Instant,
     /// Time at which this node last started a pre-vote to replace an unreachable leader.
     last_campaign: Option<Instant>,
     /// Instant from which the VIP state machines measure time.
@@ -130,7 +130,8 @@ impl Driver {
             retiring_since: None,
             stopping: None,
             next_heartbeat: origin,
-            full_step_times: (origin, origin),
+            next_full_step: origin,
+            no_skip_until: origin,
             last_campaign: None,
             origin,
             backend_counters: (0, 0),

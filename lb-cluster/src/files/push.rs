@@ -43,7 +43,7 @@ const TRIAL_EXTRA_TIME: Duration = Duration::from_secs(420);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Maximum wait for reachable nodes to roll back.
 const ROLLBACK_TIMEOUT: Duration = Duration::from_secs(30);
-/// Maximum wait for unreachable nodes to confirm that they have rolled back a pushed configuration.
+/// Time that an unreachable node has to reconnect and confirm its rollback of a pushed configuration.
 const UNREACHABLE_ROLLBACK_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// An operator's request to push a configuration.

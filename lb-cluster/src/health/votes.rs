@@ -11,8 +11,8 @@ pub fn tally(good: usize, bad: usize, pending: usize, whole: bool) -> Option<Rul
         // Only a few peers were queried, and their vote must be unanimous. Any mix of passed and failed
         // checks counts as a dispute.
         (1.., 1.., _) if !whole => Some(Ruling::Disputed),
-        // Even if all outstanding checks fail, failures cannot reach a majority, so the server's health is
-        // disputed.
+        // The nodes disagree, and those that report a failure cannot become a majority even if all
+        // outstanding checks fail.
         (1.., 1.., pending) if bad + pending <= good => Some(Ruling::Disputed),
         (good, bad, 1..) if bad > good + pending && good > 0 => Some(Ruling::Down),
         (_, _, 1..) => None,

@@ -111,8 +111,8 @@ pub(crate) async fn run(node: Arc<Node>, shares: TableReplicator, view: watch::R
 async fn sync_peer(mut line: Line, me: NodeId, inner: Arc<Inner>, outbox: Arc<Outbox>) {
     let mut full_sync = Some((true, FullSync::default()));
     loop {
-        // If the peer has restarted, send back the stick table counters that it lost. Send one message per
-        // request, because older lb versions ignore anything that follows this kind of message.
+        // If the peer has restarted, send back the stick table counters that it lost. Each such restore
+        // message goes in a batch of its own, because older lb versions ignore the rest of its batch.
         if let Some(message) = inner.with_restore(line.to(), |queued| queued.last().cloned()).flatten() {
             let parcel =
                 TableUpdates { from: me, life: inner.life, lesson: None, messages: vec![message.clone()] };

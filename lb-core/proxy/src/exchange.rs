@@ -184,7 +184,7 @@ impl Default for Termination {
 /// Pending DNS lookup started by a `do-resolve` rule.
 #[derive(Debug)]
 pub struct Lookup {
-    /// Variable that receives the address.
+    /// Variable in which `do-resolve` stores the resolved IP address.
     pub variable: VarKey,
     /// Receiver for the resolved address. Fails if the name does not resolve.
     pub address: oneshot::Receiver<IpAddr>,

@@ -14,7 +14,7 @@ pub(crate) struct Section {
     /// Error message for a section header that lacks a name. It is printed after the file and line. `None` if
     /// the name is optional.
     pub(crate) missing_name_error: Option<&'static str>,
-    /// Error message for an unknown keyword, which replaces the `{}`. It is printed after the file and line.
+    /// Template of the error message for an unknown keyword. `{}` stands for the keyword.
     pub(crate) unknown_keyword_error: &'static str,
     /// Creates a section with the given name.
     pub(crate) open: fn(&mut Cx<'_>, &str),

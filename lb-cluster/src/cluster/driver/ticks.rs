@@ -57,7 +57,7 @@ impl Driver {
     /// To pick up the result promptly, the event loop skips no ticks for `HEALTH_QUERY_WINDOW`.
     pub(super) fn on_health_query(&mut self) {
         self.config.backend.execute(VipCommand::CheckHealth);
-        self.full_step_times.1 = now() + HEALTH_QUERY_WINDOW;
+        self.no_skip_until = now() + HEALTH_QUERY_WINDOW;
     }
 
     /// Returns whether this tick can skip stepping the VIP and handover state machines, which is usually
@@ -66,8 +66,8 @@ impl Driver {
         let now = now();
         let dozes =
             heard.is_some() && !self.is_catching_up() && self.is_passive(status) && self.is_handover_idle();
-        if !dozes || now >= self.full_step_times.0 || now < self.full_step_times.1 {
-            self.full_step_times.0 = now + FULL_STEP_INTERVAL;
+        if !dozes || now >= self.next_full_step || now < self.no_skip_until {
+            self.next_full_step = now + FULL_STEP_INTERVAL;
             return false;
         }
         self.config.view_tx.send_modify(|view| view.iter_mut().for_each(|view| view.leader_heard = heard));

@@ -30,7 +30,7 @@ pub(super) struct Carrier {
     parent: HeaderKey,
     state: HeaderKey,
     baggage: HeaderKey,
-    /// Whether the names have no prefix. Such standard W3C headers may also be set by software other than lb.
+    /// Whether the headers have their standard W3C names, such as `traceparent`, which other software also sets.
     is_standard: bool,
 }
 

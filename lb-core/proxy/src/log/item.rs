@@ -74,7 +74,7 @@ impl Item {
         Self { source, flags, name, output_type, encoding }
     }
 
-    /// Returns the item's name. Unnamed items are omitted from objects.
+    /// Returns the item's name. Unnamed items are omitted from JSON and CBOR logs.
     pub(super) fn name(&self) -> Option<&[u8]> {
         self.name.as_deref()
     }

@@ -207,9 +207,9 @@ struct Scan {
     sorted: BinaryHeap<Run>,
 }
 
-/// The entries of one table partition, sorted for a merge by key. They are in descending order, so `Vec::pop`
-/// yields the smallest key. `Ord` is reversed, so a `BinaryHeap` of runs yields the one with the smallest key
-/// first.
+/// The entries of one table partition, in descending key order so that `Vec::pop` yields the smallest key.
+///
+/// Partitions are merged through a `BinaryHeap`, which is a max-heap, so this type's `Ord` is reversed.
 struct Run(Vec<Arc<Entry>>);
 
 impl Ord for Run {

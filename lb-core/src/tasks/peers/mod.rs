@@ -166,8 +166,8 @@ impl SectionState {
         }
     }
 
-    /// Returns whether `peer` is worth a resync request. It is not if it has already sent a partial resync,
-    /// or if its shard is already resynced.
+    /// Returns whether to request a resync from `peer`. Returns `false` if the peer has already sent a partial
+    /// resync, or if its shard is already resynced.
     fn can_resync_from(&self, peer: usize) -> bool {
         !self.partial.borrow().contains(&peer)
             && self.peer(peer).is_some_and(|peer| !self.resynced.borrow().contains(&peer.shard))

@@ -73,8 +73,8 @@ impl FramingHeader {
     }
 }
 
-/// Writes all headers, replacing `Content-Length` and `Transfer-Encoding` with `frame`. `frame` takes the
-/// place of the first such header, or goes last if there is none.
+/// Writes all headers, but replaces `Content-Length` and `Transfer-Encoding` with the single header that
+/// `frame` specifies. It takes the place of the first replaced header, or goes last if there is none.
 ///
 /// With `FramingHeader::Described` (HEAD and 304), both headers are kept and only duplicates are dropped.
 #[inline]

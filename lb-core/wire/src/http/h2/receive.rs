@@ -11,8 +11,8 @@ use super::stream::StreamState;
 use crate::http::header::Headers;
 use crate::http::message::{Framing, Request};
 
-/// A header block may always be split into this many frames. With more frames, and less than a kilobyte per
-/// frame on average, it counts as a glitch (HAProxy's term for a protocol anomaly).
+/// Number of frames above which a header block is checked for excessive fragmentation, which means frames of
+/// less than a kilobyte on average.
 const MAX_BLOCK_FRAMES: usize = 4;
 /// An excessively fragmented header block counts as one glitch (protocol anomaly) per this many frames.
 const FRAMES_PER_GLITCH: usize = 16;
