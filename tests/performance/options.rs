@@ -6,7 +6,7 @@ use std::path::PathBuf;
 /// Text printed by `--help`.
 pub(crate) const USAGE: &str = "\
 cargo bench --workspace --bench performance [-- OPTIONS]
-  --scenario NAME    scenario to run, or a prefix such as 'h2*'; repeatable (default: all but HTTP/2)
+  --scenario NAME    scenario to run, or a prefix such as 'h2*'; repeatable (default: not cache or HTTP/2)
   --list             print the scenario names
   --rounds N         rounds per scenario; each round runs every proxy in turn (default 5)
   --seconds N        seconds of load per proxy and round (default 3)
@@ -26,7 +26,7 @@ pub(crate) enum Baseline {
 /// Selection and duration of the measurements.
 #[derive(Debug)]
 pub(crate) struct Options {
-    /// Names of the scenarios to run. If empty, all but the HTTP/2 ones run.
+    /// Names of the scenarios to run. If empty, all but `cache` and the HTTP/2 ones run.
     pub(crate) scenarios: Vec<String>,
     /// Number of rounds, at least one.
     pub(crate) rounds: u32,
@@ -58,7 +58,7 @@ impl Options {
     /// Returns whether `scenario` is selected.
     pub(crate) fn wants(&self, scenario: &Scenario) -> bool {
         match self.scenarios.is_empty() {
-            true => !scenario.is_http2(),
+            true => scenario.is_default && !scenario.is_http2(),
             false => self.scenarios.iter().any(|name| name_matches(name, scenario)),
         }
     }

@@ -23,6 +23,8 @@ pub(crate) struct Scenario {
     pub(crate) tls: bool,
     /// Whether every request must produce a log line.
     pub(crate) logged: bool,
+    /// Whether the scenario runs without being selected. No HTTP/2 scenario does, whatever this says.
+    pub(crate) is_default: bool,
     /// The metric and the target that lb must meet.
     pub(crate) goal: Goal,
 }
@@ -74,6 +76,9 @@ const IDLE_CONNECTIONS: (u32, u32) = (5000, 1000);
 /// Size of the large response body, in bytes.
 pub(crate) const LARGE: usize = 100 * 1024;
 
+/// Size of the cached response body, in bytes.
+pub(crate) const CACHED: usize = 10 * 1024;
+
 /// Size of the body in the upload and download scenarios, in bytes.
 pub(crate) const HUGE: u64 = 1 << 30;
 
@@ -88,6 +93,7 @@ const PLAIN: Scenario = Scenario {
     client: Client::Wrk,
     tls: false,
     logged: false,
+    is_default: true,
     goal: Goal::CpuRatio(0.95),
 };
 
@@ -165,6 +171,17 @@ pub(crate) const ALL: [Scenario; 22] = [
         path: "/large",
         body: LARGE,
         goal: Goal::CpuRatio(0.9),
+        ..PLAIN
+    },
+    Scenario {
+        name: "cache",
+        description: "64 keep-alive connections, 10 KB body from the cache",
+        haproxy_cfg: include_str!("cache.cfg"),
+        nginx_conf: None,
+        path: "/cached",
+        body: CACHED,
+        is_default: false,
+        goal: Goal::CpuRatio(0.7),
         ..PLAIN
     },
     Scenario {

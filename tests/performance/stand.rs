@@ -220,6 +220,7 @@ impl Testbed {
     pub(crate) fn start(folder: &Path, nginx: &Path, cpus: Cpus, large: usize) -> io::Result<Testbed> {
         pin_to_cpu(cpus.load)?;
         fs::write(folder.join("large"), vec![b'x'; large])?;
+        fs::write(folder.join("cached"), vec![b'x'; crate::scenario::CACHED])?;
         // Create a sparse file, which uses no disk space.
         fs::File::create(folder.join(HUGE_FILE))?.set_len(HUGE)?;
         let port = free_port()?;
