@@ -50,9 +50,7 @@ fn free_address() -> SocketAddr {
     lb_harness::loopback::free_port().unwrap()
 }
 
-#[test]
-fn embedded_engine_serves_a_configuration() {
-    let address = free_address();
+fn start(address: SocketAddr, thread_start: fn(usize)) -> Engine {
     let plan = Arc::new(plan(&format!(
         "frontend f\n mode http\n timeout client 5s\n bind {address}\n http-request return status 200 content-type text/plain string hello\n"
     )));
@@ -66,14 +64,27 @@ fn embedded_engine_serves_a_configuration() {
     });
     let sockets = bind(&plan, &Offered::default()).expect("the address is free");
     let hooks = Hooks {
-        thread_start: Box::new(|_| ()),
+        thread_start: Box::new(thread_start),
         authority: Arc::new(admin::Local),
         process: Arc::new(process_info()),
         probes: Arc::new(check::Unconditional),
         admin_timeout: Duration::from_secs(10),
         extension: Extension::default(),
     };
-    let engine = Engine::start(Arc::clone(&plan), sockets, hooks).expect("threads start");
+    Engine::start(Arc::clone(&plan), sockets, hooks).expect("threads start")
+}
+
+#[test]
+fn failure_of_one_traffic_thread_stops_the_engine() {
+    let engine = start(free_address(), |index| assert_ne!(index, 1, "simulated failure"));
+    engine.wait();
+    assert!(engine.is_finished());
+}
+
+#[test]
+fn embedded_engine_serves_a_configuration() {
+    let address = free_address();
+    let engine = start(address, |_| ());
     let mut client = TcpStream::connect(address).unwrap();
     client.write_all(b"GET / HTTP/1.1\r\nhost: a.test\r\nconnection: close\r\n\r\n").unwrap();
     let mut answer = String::new();
