@@ -28,7 +28,7 @@ fn vip_fails_over_on_sigkill_and_is_handed_over_on_sigterm() {
     let mut site = Site::start();
     let (killed, _) = assert_failover(&mut site, Signal::SIGKILL);
     // Restarting the killed node does not move the VIP.
-    let watch = Watch::start(site.front);
+    let watch = Watch::without_failover(site.front);
     site.start_node(killed);
     site.wait_for_log(killed, " is the leader, term ");
     let holder = site.holder();

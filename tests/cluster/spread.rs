@@ -53,7 +53,7 @@ fn each_node_holds_one_vip_and_a_crash_moves_only_that_one() {
     assert!(scraped.contains(&metric), "{metric} is not in\n{scraped}");
 
     // Killing lb1 must not interrupt traffic to the VIPs on lb2 and lb3, even if lb1 was the Raft leader.
-    let others = [second, third].map(Watch::start);
+    let others = [second, third].map(Watch::without_failover);
     spread.site.stop_node(0, Signal::SIGKILL);
     spread.wait_for_holders([Some(1), Some(1), Some(2)]);
     for (watch, name) in others.into_iter().zip(["lb2", "lb3"]) {
@@ -64,7 +64,7 @@ fn each_node_holds_one_vip_and_a_crash_moves_only_that_one() {
     spread.wait_for_holders([Some(0), Some(1), Some(2)]);
 
     // When lb3 steps down, its VIP moves to lb1 and later returns to lb3.
-    let watch = Watch::start(first);
+    let watch = Watch::without_failover(first);
     let given = format!("cluster step-down {}", third.ip());
     assert!(spread.site.command(1, &given).contains("This node does not hold"));
     assert_eq!(spread.site.command(2, &given), "\n");

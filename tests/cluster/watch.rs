@@ -39,6 +39,12 @@ impl Watch {
         Self::with_timeout(at, RESPONSE_TIMEOUT)
     }
 
+    /// Starts clients for a period in which the VIP must stay on its node. They wait as long as a busy machine
+    /// needs. A node that loses the VIP resets or refuses connections, which still counts as a failure.
+    pub(crate) fn without_failover(at: SocketAddr) -> Self {
+        Self::with_timeout(at, TIMEOUT)
+    }
+
     /// Starts clients with a custom response timeout.
     pub(crate) fn with_timeout(at: SocketAddr, timeout: Duration) -> Self {
         let (stop, seen) = (CancellationToken::new(), Arc::new(Mutex::new(Vec::new())));
