@@ -3,6 +3,7 @@
 lb_proxy::register!(
     lb_acme::MODULE,
     lb_bandwidth::MODULE,
+    lb_binary::MODULE,
     lb_cache::MODULE,
     lb_compression::MODULE,
     lb_discovery::MODULE,

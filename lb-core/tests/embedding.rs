@@ -71,7 +71,9 @@ fn start(address: SocketAddr, thread_start: fn(usize)) -> Engine {
         admin_timeout: Duration::from_secs(10),
         extension: Extension::default(),
     };
-    Engine::start(Arc::clone(&plan), sockets, hooks).expect("threads start")
+    let engine = Engine::start(Arc::clone(&plan), sockets, hooks).expect("threads start");
+    assert!(Arc::ptr_eq(&engine.plan(), &plan));
+    engine
 }
 
 #[test]
@@ -90,7 +92,6 @@ fn embedded_engine_serves_a_configuration() {
     let mut answer = String::new();
     client.read_to_string(&mut answer).unwrap();
     assert!(answer.starts_with("HTTP/1.1 200 ") && answer.ends_with("\r\n\r\nhello"), "{answer}");
-    assert!(Arc::ptr_eq(&engine.plan(), &plan));
     engine.soft_stop();
     engine.wait();
     assert!(engine.is_finished());

@@ -147,7 +147,7 @@ const H2_ONE: Scenario = Scenario {
 };
 
 /// All scenarios, in output order.
-pub(crate) const ALL: [Scenario; 22] = [
+pub(crate) const ALL: [Scenario; 23] = [
     PLAIN,
     Scenario {
         name: "logged",

@@ -239,7 +239,7 @@ fn check_ends_with_a_report_of_unsupported_features() {
     let sandbox = Sandbox::new();
     // An error on one line does not hide those on other lines.
     let front = format!("listen f\n mode http\n bind {}\n filter spoe\n nonsense\n", sandbox.front);
-    sandbox.write("mixed.cfg", &format!("{front} max-keep-alive-queue 1\n max-session-srv-conns 1\n"));
+    sandbox.write("mixed.cfg", &format!("{front} max-session-srv-conns 2\n max-session-srv-conns 1\n"));
     if !needs_lb() {
         return;
     }

@@ -97,6 +97,8 @@ pub struct Config {
     pub cluster_options: ClusterOptions,
     #[doc(hidden)]
     pub modules: ModuleSettings,
+    #[doc(hidden)]
+    pub line_conditions: module_settings::LineConditions,
     /// Environment variables after all `setenv`, `presetenv`, `unsetenv` and `resetenv` lines.
     pub environment: Vec<(String, String)>,
     /// Every keyword that the configuration uses, so that the engine can reject those it does not

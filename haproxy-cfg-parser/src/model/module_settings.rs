@@ -1,6 +1,7 @@
 //! Settings for bandwidth limits, optional cache features and process-wide compression limits.
 
-use super::{Expr, Place, Proxy};
+use super::{Condition, Expr, Place, Proxy};
+use std::collections::HashMap;
 use std::time::Duration;
 
 /// Settings for lb's bandwidth, cache and compression modules.
@@ -72,7 +73,17 @@ pub struct CompressionLimits {
     pub level: Option<u8>,
 }
 
+/// Parsed conditions of the lines in `Proxy::others`, such as `force-persist if ...`, by location.
+pub type LineConditions = HashMap<Place, Condition>;
+
 impl Proxy {
+    /// Returns the first argument and the location of the last `keyword` line in [`Self::others`].
+    #[doc(hidden)]
+    pub fn setting(&self, keyword: &str) -> Option<(&str, &Place)> {
+        let (_, args, place) = self.others.iter().rfind(|(name, ..)| *name == keyword)?;
+        Some((args.first().map_or("", String::as_str), place))
+    }
+
     /// Returns the name, arguments and location of each `filter` line, in order.
     #[doc(hidden)]
     pub fn filter_lines(&self) -> Vec<(&'static str, &[String], &Place)> {

@@ -35,7 +35,20 @@ pub(crate) fn replace_header(r: &mut Reader<'_, '_, '_>) -> Parsed {
     Ok(vec![ActionArg::Str(name.into()), Reader::regex(regex)?, ActionArg::Format(r.format_of(format)?)])
 }
 
-/// Parses the `EXPR [prefix TEXT]` arguments of the `*-headers-bin` actions.
+/// Parses the `EXPR [-m METHOD]` arguments of `del-headers-bin`.
+pub(crate) fn del_bin_headers(r: &mut Reader<'_, '_, '_>) -> Parsed {
+    let mut args = vec![ActionArg::Expr(r.expr()?)];
+    if r.eat("-m") {
+        let [method] = r.exactly("-m flag expects exactly 1 argument")?;
+        if !matches!(method, "str" | "beg" | "end" | "sub") {
+            return Err(format!("-m with unsupported matching method '{method}'"));
+        }
+        args.push(ActionArg::Keyed("-m", Some(Box::new(ActionArg::Str(method.into())))));
+    }
+    Ok(args)
+}
+
+/// Parses the `EXPR [prefix TEXT]` arguments of `add-headers-bin` and `set-headers-bin`.
 pub(crate) fn bin_headers(r: &mut Reader<'_, '_, '_>) -> Parsed {
     let mut args = vec![ActionArg::Expr(r.expr()?)];
     if r.eat("prefix") {

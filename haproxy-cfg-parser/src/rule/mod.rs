@@ -20,7 +20,7 @@ mod parsers {
     pub(crate) use super::counter::{
         add_or_set_counter, increment_counter, increment_counter_0, set_tag_0, track,
     };
-    pub(crate) use super::header::{add_header, bin_headers, del_header, replace_header};
+    pub(crate) use super::header::{add_header, bin_headers, del_bin_headers, del_header, replace_header};
     pub(crate) use super::message::{format, map_key, map_key_value, replace_message, set_status};
     pub(crate) use super::redirect::{redirect, redirect_line};
     pub(crate) use super::reply::{deny, return_reply};

@@ -18,7 +18,7 @@ use crate::filter::Chain;
 use crate::handle::{Caching, Traces};
 use crate::http::{Request, Response, h2};
 use crate::net::{Fault, Marking};
-use crate::proxy::{Backend, Frontend, Listener, ProxyCounters};
+use crate::proxy::{Backend, Frontend, Listener, Persist, ProxyCounters};
 use crate::proxy_protocol::Header;
 use crate::rule::Room;
 use crate::sample::{Sample, VarKey, Vars};
@@ -283,6 +283,9 @@ pub struct Exchange {
     pub log_level: Option<Option<u8>>,
     /// Set by `http-request disable-l7-retry`, which overrides `retry-on` for this request.
     pub retry_forbidden: bool,
+    /// Result of the backend's `force-persist` and `ignore-persist` lines.
+    #[doc(hidden)]
+    pub persist: Persist,
     /// Timeout and retry overrides set by rules.
     pub limits: Limits,
     /// Lazily generated unique ID (`unique-id-format`); see [`crate::log::unique_id`].
@@ -383,6 +386,7 @@ impl Exchange {
             server_queue: 0,
             log_level: None,
             retry_forbidden: false,
+            persist: Persist::Normal,
             limits: Limits::default(),
             unique_id: Default::default(),
             server_ends: (None, None),
@@ -435,7 +439,17 @@ impl Exchange {
             self.limits =
                 Limits { client: self.limits.client, tarpit: self.limits.tarpit, ..Limits::default() };
         }
+        let has_extras = backend.extras.is_some();
         self.backend = Some(backend);
+        if has_extras {
+            self.persist = self.backend_extras().map_or(Persist::Normal, |extras| extras.persist(self));
+        }
+    }
+
+    /// Returns the rarely used settings of the selected backend.
+    #[inline]
+    pub(crate) fn backend_extras(&self) -> Option<&crate::proxy::Extras> {
+        self.backend.as_ref()?.extras.as_deref()
     }
 
     /// Returns the HTTP status for logs and statistics. For an error that lb generated, this is the error's

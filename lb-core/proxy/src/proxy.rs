@@ -4,6 +4,7 @@ mod backends;
 mod captured;
 mod compression;
 mod counters;
+mod extras;
 #[doc(hidden)]
 pub mod latency;
 mod listener;
@@ -19,6 +20,8 @@ pub use compression::{Algorithm, Compression};
 #[doc(hidden)]
 pub use compression::{Coding, MessageSettings};
 pub use counters::{ProxyCounters, ProxyStats};
+#[doc(hidden)]
+pub use extras::{Extras, Persist};
 pub use latency::Latency;
 pub use listener::{Calls, Listener};
 pub use page::{DEFAULT_REALM, DEFAULT_URI, Page};
@@ -128,6 +131,9 @@ pub struct Frontend {
     pub compression: Option<Compression>,
     /// The proxy's filters, in the order in which they run.
     pub filters: Box<[Arc<FilterEntry>]>,
+    /// Rarely used settings. `None` if the proxy has none.
+    #[doc(hidden)]
+    pub extras: Option<Box<Extras>>,
     /// Status codes counted as errors (`http-err-codes`) and failures (`http-fail-codes`).
     pub status_codes: model::StatusCodes,
     /// Statistics counters.
@@ -191,6 +197,9 @@ pub struct Backend {
     pub compression: Option<Compression>,
     /// The proxy's filters, in the order in which they run.
     pub filters: Box<[Arc<FilterEntry>]>,
+    /// Rarely used settings. `None` if the proxy has none.
+    #[doc(hidden)]
+    pub extras: Option<Box<Extras>>,
     /// `stick` rules in order.
     pub stick: Vec<Stick>,
     /// Servers in configuration order, followed by those added through the runtime API.

@@ -207,7 +207,13 @@ fn bind_one(spec: &BindSpec, threads: usize, offered: &Offered) -> Result<Vec<So
             socket.bind(&address).map_err(|error| ("cannot bind UNIX socket", error))?;
             listen(spec, socket).map(|socket| vec![socket])
         }
-        Address::Fd(fd) => inherited(*fd).map(|socket| vec![socket]),
+        Address::Fd(fd) => {
+            let socket = inherited(*fd)?;
+            if socket.protocol().is_ok_and(|protocol| protocol == Some(Protocol::TCP)) {
+                prepare(spec, &socket)?;
+            }
+            Ok(vec![socket])
+        }
         // A reverse HTTP listener has no socket; lb opens its connections itself.
         Address::Other(..) if spec.listener.reverse_http.is_some() => Ok(Vec::new()),
         _ => Err(("unsupported address", io::ErrorKind::Unsupported.into())),
@@ -277,6 +283,11 @@ fn prepare(spec: &BindSpec, socket: &Socket) -> Result<(), Failure> {
     socket.set_tcp_nodelay(true).map_err(|error| ("cannot create receiving socket", error))?;
     if let Some(mss) = options.mss.and_then(|mss| u32::try_from(mss.abs()).ok()) {
         socket.set_tcp_mss(mss).map_err(|error| ("cannot set MSS", error))?;
+    }
+    if let Some((_, args)) = options.others.iter().rfind(|(name, _)| *name == "tcp-ss") {
+        let mode = args.first().and_then(|mode| mode.parse().ok()).unwrap_or(0);
+        crate::sys::set_tcp_option(socket, libc::TCP_SAVE_SYN, mode)
+            .map_err(|error| ("cannot enable TCP Save SYN", error))?;
     }
     if let Some(timeout) = options.tcp_user_timeout {
         socket

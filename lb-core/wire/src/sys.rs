@@ -108,6 +108,26 @@ pub fn tcp_info(socket: &impl AsFd) -> io::Result<libc::tcp_info> {
     if done == 0 { Ok(unsafe { info.assume_init() }) } else { Err(io::Error::last_os_error()) }
 }
 
+/// Returns the headers of a connection's SYN packet, if its listener has `TCP_SAVE_SYN`. The kernel frees them
+/// after the first call.
+#[doc(hidden)]
+pub fn take_saved_syn(socket: &impl AsFd) -> Option<Vec<u8>> {
+    let mut headers = [0_u8; 2048];
+    let mut size = headers.len() as libc::socklen_t;
+    // SAFETY: the pointer and the size are those of `headers`, which outlives the call; the descriptor is
+    // borrowed.
+    let done = unsafe {
+        libc::getsockopt(
+            socket.as_fd().as_raw_fd(),
+            libc::IPPROTO_TCP,
+            libc::TCP_SAVED_SYN,
+            headers.as_mut_ptr().cast::<libc::c_void>(),
+            &raw mut size,
+        )
+    };
+    headers.get(..size as usize).filter(|saved| done == 0 && !saved.is_empty()).map(<[u8]>::to_vec)
+}
+
 /// Borrows an inherited file descriptor after checking that it is open.
 #[doc(hidden)]
 pub fn inherited_fd(fd: i32) -> io::Result<BorrowedFd<'static>> {

@@ -14,7 +14,7 @@ pub(super) const ACTION_SPECS: &[ActionSpec] = &[
     action("cache-use", REQUEST, "NAME [no-early-hints]", crate::rule::simple::cache_use, "Serves the request from a cache if possible.", "cache-use c"),
     action("del-acl", HTTP, "(FILE) FORMAT", map_key, "Removes a pattern from an ACL loaded from a file.", "del-acl(f) x"),
     action("del-header", HTTP, "NAME [-m METHOD]", del_header, "Removes all headers with a matching name.", "del-header X-A"),
-    action("del-headers-bin", HTTP, "EXPR [prefix TEXT]", bin_headers, "Removes the headers whose names are given in binary form.", "del-headers-bin var(txn.h)"),
+    action("del-headers-bin", HTTP, "EXPR [-m METHOD]", del_bin_headers, "Removes the headers whose names are given in binary form.", "del-headers-bin var(txn.h)"),
     action("del-map", HTTP, "(FILE) FORMAT", map_key, "Removes an entry from a map.", "del-map(f) x"),
     action("deny", REQUEST | RESPONSE, "[status N] [REPLY]", deny, "Rejects the message with an error response.", "deny status 429"),
     action("disable-l7-retry", REQUEST, "", none, "Disables layer 7 retries for this request.", "disable-l7-retry"),

@@ -46,6 +46,9 @@ fn store_verbatim(
         let what = if matches!(name, "crt" | "default-crt") { "certificate location" } else { "value" };
         return Err(format!("'{name}' : missing {what}"));
     }
+    if name == "tcp-ss" && !matches!(value, "0" | "1" | "2") {
+        return Err(format!("'{name}' : expects 0, 1 or 2"));
+    }
     let value = takes_word.then(|| value.to_owned());
     bind.others.push((name, value.into_iter().collect()));
     Ok(())

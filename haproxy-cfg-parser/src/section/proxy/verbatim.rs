@@ -73,7 +73,21 @@ pub(crate) fn send_name_header(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'
     store_verbatim(cx, draft, args);
 }
 
-/// Parses `force-persist` and `ignore-persist`, which require a condition.
+/// Parses `hash-preserve-affinity always|maxconn|maxqueue`.
+pub(crate) fn hash_affinity(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
+    match args.get(1) {
+        "always" | "maxconn" | "maxqueue" => store_verbatim(cx, draft, args),
+        "" => cx.error(args, 0, "'hash-preserve-affinity' needs a keyword: always, maxconn, maxqueue"),
+        other => {
+            let text = format!(
+                "'hash-preserve-affinity': unknown keyword '{other}'; use always, maxconn or maxqueue"
+            );
+            cx.error(args, 1, text);
+        }
+    }
+}
+
+/// Parses `force-persist`, `ignore-persist` and `force-be-switch`, which require a condition.
 pub(crate) fn conditional(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     let word = args.get(0);
     if !matches!(args.get(1), "if" | "unless") {
@@ -81,7 +95,10 @@ pub(crate) fn conditional(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
         return;
     }
     match expr::condition(cx, &draft.acls, &args.rest(1), &[Stage::BackendRequest, Stage::FrontendRequest]) {
-        Ok(_) => store_verbatim(cx, draft, args),
+        Ok(condition) => {
+            cx.config.line_conditions.insert(cx.place.clone(), condition);
+            store_verbatim(cx, draft, args);
+        }
         Err(reason) => cx.error(args, 1, format!("error detected while parsing a '{word}' rule : {reason}.")),
     }
 }

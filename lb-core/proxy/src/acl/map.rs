@@ -46,6 +46,9 @@ impl From<Sample<'_>> for Value {
 }
 
 impl Map {
+    /// Output type that makes a lookup return the matching key instead of its value, as `map_str_key` does.
+    pub(crate) const KEY: Type = Type::Any;
+
     /// Creates an empty map for a match method: `str`, `beg`, `end`, `sub`, `dir`, `dom`, `reg`,
     /// `regm`, `int` or `ip`.
     ///
@@ -69,6 +72,7 @@ impl Map {
     /// Inserts a pattern list entry, or updates its value.
     pub(super) fn put(&mut self, entry: &Entry, output: Type) -> Result<(), String> {
         let value = match (&entry.value, output) {
+            (_, Self::KEY) => Value::Text(index::bytes(&entry.key)),
             (Some(text), Type::Str) => Value::Text(index::bytes(text)),
             (text, _) => Self::read(&raw::bytes(text.as_deref().unwrap_or_default()), output)?.into(),
         };

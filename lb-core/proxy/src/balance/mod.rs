@@ -238,7 +238,9 @@ impl Algorithm {
         if key.needs_http() && proxy.mode != model::Mode::Http {
             return Ok(Self::RoundRobin);
         }
-        Ok(Self::Hash { key, placement: Placement::new(proxy.hash_type.clone().unwrap_or_default())? })
+        let placement =
+            Placement::new(proxy.hash_type.clone().unwrap_or_default(), hash::Affinity::of(proxy))?;
+        Ok(Self::Hash { key, placement })
     }
 }
 

@@ -35,6 +35,12 @@ impl Change {
             }
             Self::GlobalMaxconn { .. } => fingerprint(&plan.maxconn),
             Self::Patterns { list, .. } => find_list(plan, list).map_or(0, |list| list.origin().2),
+            Self::Publish { backend, .. } => {
+                let found = plan.backends.find(backend);
+                found
+                    .is_some_and(|found| found.extras.as_ref().is_some_and(|one| one.starts_unpublished))
+                    .into()
+            }
             _ => 0,
         }
     }

@@ -13,7 +13,7 @@ use crate::forwarded::Forwarded;
 use crate::log::Format;
 use crate::net::Probes;
 
-use crate::proxy::{Backend, Compression, ProxyStats, RetryOn, Rules, Stick, UseServer};
+use crate::proxy::{Backend, Compression, Extras, ProxyStats, RetryOn, Rules, Stick, UseServer};
 use crate::resolve::{self, InitialAddress};
 use crate::rule::{Kind, Replies, Ruleset};
 use crate::sample::{Expr, Place};
@@ -65,9 +65,19 @@ pub(super) fn backend(
     let use_server: Vec<UseServer> =
         proxy.use_server.iter().filter_map(|rule| use_server(rule, &servers, context)).collect();
     let listen = proxy.kind.is_frontend();
-    let published = previous.map(|previous| Arc::clone(&previous.published));
+    let extras = super::extras::of_backend(proxy, context);
+    let starts_unpublished =
+        |extras: &Option<Box<Extras>>| extras.as_ref().is_some_and(|one| one.starts_unpublished);
+    // A reload keeps the effect of `publish backend`, unless it adds or removes `be-unpublished`.
+    let published = match previous {
+        Some(previous) if starts_unpublished(&previous.extras) == starts_unpublished(&extras) => {
+            Arc::clone(&previous.published)
+        }
+        _ => Arc::new(AtomicBool::new(!starts_unpublished(&extras))),
+    };
     Some(Backend {
-        published: published.unwrap_or_else(|| Arc::new(AtomicBool::new(true))),
+        extras,
+        published,
         name: proxy.name.clone(),
         description: proxy.description.clone(),
         id,

@@ -48,6 +48,7 @@ pub(super) fn frontend(
     });
     let rules = rules(proxy, context);
     Frontend {
+        extras: super::extras::of_frontend(proxy, context),
         name: proxy.name.clone(),
         description: proxy.description.clone(),
         id,
@@ -186,15 +187,16 @@ fn logging(proxy: &model::Proxy, context: &mut Context<'_>) -> Logging {
     let format = own.unwrap_or_else(|| builtin.format());
     let error_format =
         proxy.error_log_format.as_ref().and_then(|(format, _)| Format::compile(format, context, Place::Log));
+    let formats = || std::iter::once(&format).chain(proxy.log_format_sd.iter().map(|(format, _)| format));
     Logging {
         logger,
-        asks_near: uses_alias(&format, &["bi", "bp"]) || context.asks_any("bc_src"),
+        asks_near: formats().any(|format| uses_alias(format, &["bi", "bp"])) || context.asks_any("bc_src"),
         asks_far: context.asks_any("bc_dst"),
         asks_server_kernel: context.asks_any("bc_rtt"),
         asks_server_tls: context.asks_any("ssl_bc") || context.asks_any("ssl_s_"),
         early: !http
-            && !uses_alias(&format, &["B", "U", "Ta", "Td", "Tt", "Tu"])
-            && !has_expressions(&format),
+            && !formats()
+                .any(|one| uses_alias(one, &["B", "U", "Ta", "Td", "Tt", "Tu"]) || has_expressions(one)),
         refusal: Format::compile(&Builtin::Refusal.format(), context, Place::Log),
         format: Format::compile(&format, context, Place::Log),
         error_format,

@@ -46,7 +46,11 @@ impl PrivatePool {
         let all = self.lock();
         let entry = all.iter().rfind(|entry| {
             let server = &entry.connection.server;
-            (entry.has_connection_auth || wanted)
+            let may_queue = || {
+                let limit = backend.extras.as_ref().and_then(|extras| extras.max_keep_alive_queue);
+                limit.is_none_or(|limit| server.has_room() || server.queued.load(Ordering::Relaxed) < limit)
+            };
+            (entry.has_connection_auth || (wanted && may_queue()))
                 && server.backend == backend.name
                 && server.usable()
                 && !server.retired.load(Ordering::Relaxed)

@@ -62,6 +62,8 @@ pub struct Pump {
     after: &'static [u8],
     /// Received trailers, to be written at the end of a chunked body.
     trailers: Vec<u8>,
+    /// Whether received trailers are discarded instead of forwarded.
+    pub(super) drops_trailers: bool,
     /// Whether all output is dropped. Set if the receiver is gone but the sender's body must still
     /// be read to its end.
     discard: bool,
@@ -108,6 +110,7 @@ impl Pump {
             data: 0,
             after: b"",
             trailers: Vec::new(),
+            drops_trailers: false,
             discard: false,
             skips_data: false,
             counted_size: 0,
@@ -218,6 +221,7 @@ impl Pump {
                     if !self.trailers.is_empty() {
                         self.counted_size +=
                             write_trailers(&self.trailers, &mut Vec::new()).map_or(0, |length| length + 1);
+                        self.filter_trailers();
                     }
                     self.end();
                 }
@@ -323,6 +327,7 @@ impl Pump {
                     let trailers = buffer.slice(at..at + lines);
                     self.counted_size +=
                         write_trailers(trailers, &mut self.trailers).map_err(|_| PumpError::Malformed)? + 1;
+                    self.filter_trailers();
                     at += lines + blank;
                     self.finished = true;
                 }
@@ -368,6 +373,12 @@ impl Pump {
         self.finished = true;
         if self.chunked {
             self.finish_chunks(false);
+        }
+    }
+
+    fn filter_trailers(&mut self) {
+        if self.drops_trailers {
+            self.trailers.clear();
         }
     }
 

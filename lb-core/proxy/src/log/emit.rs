@@ -31,7 +31,19 @@ pub fn emit(exchange: &Exchange, now: Instant, buffer: &mut Vec<u8>) {
     buffer.clear();
     format.render(exchange, now, buffer);
     frontend.log.lines.fetch_add(1, Ordering::Relaxed);
-    logger.send(level, buffer);
+    send(logger, level, exchange, now, buffer);
+}
+
+/// Sends the message in `buffer`, together with the frontend's structured data (`log-format-sd`).
+#[inline]
+fn send(logger: &super::Logger, level: u8, exchange: &Exchange, now: Instant, buffer: &mut Vec<u8>) {
+    let length = buffer.len();
+    if let Some(format) = exchange.frontend.extras.as_ref().and_then(|extras| extras.structured_data.as_ref())
+    {
+        format.render(exchange, now, buffer);
+    }
+    let (message, structured_data) = buffer.split_at(length);
+    logger.send_structured(level, structured_data, message);
 }
 
 /// Logs a connection that failed before becoming a session, using `error-log-format` if set.
@@ -56,7 +68,7 @@ pub fn refused(exchange: &Exchange, reason: &str, now: Instant) {
     }
     let level = if frontend.options.log_separate_errors { LEVEL_ERR } else { LEVEL_INFO };
     frontend.log.lines.fetch_add(1, Ordering::Relaxed);
-    logger.send(level, &line);
+    send(logger, level, exchange, now, &mut line);
 }
 
 /// Returns whether the exchange ended abnormally (HAProxy manual 4.2, `option dontlog-normal`).

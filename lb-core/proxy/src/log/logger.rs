@@ -179,6 +179,12 @@ impl Logger {
     /// [`process::Live::dropped_logs`].
     #[inline]
     pub fn send(&self, level: u8, message: &[u8]) {
+        self.send_structured(level, b"", message);
+    }
+
+    /// Like [`Self::send`], but also passes `structured_data` to the targets that use RFC 5424.
+    #[inline]
+    pub(super) fn send_structured(&self, level: u8, structured_data: &[u8], message: &[u8]) {
         BUFFER.with_borrow_mut(|buffer| {
             for (index, output) in self.outputs.iter().enumerate() {
                 if level > output.level || output.sample.as_ref().is_some_and(|sample| !sample.takes_next()) {
@@ -187,6 +193,12 @@ impl Logger {
                 buffer.clear();
                 let level = level.max(output.min_level);
                 framing::header(output.framing, output.facility, level, &self.identity, buffer);
+                if !structured_data.is_empty() && output.framing == LogFraming::Rfc5424 {
+                    // Replace the header's last field, `- `, which stands for no structured data.
+                    buffer.truncate(buffer.len().saturating_sub(2));
+                    buffer.extend_from_slice(structured_data);
+                    buffer.push(b' ');
+                }
                 buffer.extend_from_slice(message);
                 // The length limit includes the newline.
                 buffer.truncate(output.length.saturating_sub(1));

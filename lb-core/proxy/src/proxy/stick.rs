@@ -114,7 +114,7 @@ impl Backend {
             if matches!(rule.kind, StickKind::Match | StickKind::On)
                 && let Some(entry) = rule.table.find(&key)
             {
-                direct = direct.or_else(|| self.stored_server(&rule.table, &entry));
+                direct = direct.or_else(|| self.stored_server(&rule.table, &entry, exchange));
                 rule.table.touch(&entry);
             }
             if rule.kind != StickKind::Match {
@@ -125,7 +125,7 @@ impl Backend {
     }
 
     /// Returns the server stored in an entry, if it is usable.
-    fn stored_server(&self, table: &Table, entry: &Entry) -> Option<Arc<Server>> {
+    fn stored_server(&self, table: &Table, entry: &Entry, exchange: &Exchange) -> Option<Arc<Server>> {
         let servers = self.servers.load();
         let named = table.server(entry).and_then(|name| {
             let found = servers.iter().find(|server| match table.spec.by_address {
@@ -138,7 +138,7 @@ impl Backend {
             let id = table.read(entry, Data::ServerId, 0)?;
             servers.iter().find(|server| u64::from(server.id) == id).cloned()
         };
-        named.or_else(by_id).filter(|server| server.usable() || self.options.persist)
+        named.or_else(by_id).filter(|server| server.usable() || self.uses_down_servers(exchange))
     }
 
     /// Returns whether the backend has a `stick store-response` rule.

@@ -29,21 +29,21 @@ impl Frontend {
             }
             match &switch.target {
                 SwitchTarget::Fixed(backend, _) => match backend.get() {
-                    Some(backend) if !backend.is_published() => continue,
+                    Some(backend) if !self.may_select(backend, exchange) => continue,
                     backend => return backend.cloned(),
                 },
                 SwitchTarget::Computed(format) => {
                     let name = format.text(exchange);
                     let name = String::from_utf8_lossy(&name);
                     match self.backends.get().and_then(|all| all.find(&name)) {
-                        Some(backend) if !backend.is_published() => continue,
+                        Some(backend) if !self.may_select(&backend, exchange) => continue,
                         Some(backend) => return Some(backend),
                         None => break,
                     }
                 }
             }
         }
-        self.default_backend.get().filter(|backend| backend.is_published()).cloned()
+        self.default_backend.get().filter(|backend| self.may_select(backend, exchange)).cloned()
     }
 }
 
@@ -66,7 +66,7 @@ impl Backend {
                     self.servers.load().iter().find(|server| server.name.as_bytes() == name).cloned()
                 }
             };
-            return server.filter(|server| server.up() || self.options.persist);
+            return server.filter(|server| server.up() || self.uses_down_servers(exchange));
         }
         None
     }

@@ -49,7 +49,8 @@ impl Exchange {
     /// Handles a header rewrite that did not fit in the buffer. Increments the `wrew` counters and responds
     /// with 500. With `strict-mode off`, processing continues instead.
     #[cold]
-    pub(crate) fn rewrite_failed(&mut self, kind: Kind) -> Verdict {
+    #[doc(hidden)]
+    pub fn rewrite_failed(&mut self, kind: Kind) -> Verdict {
         self.frontend.stats.counters.mine().wrew.inc();
         self.session.listener.count(|counters| counters.wrew.inc());
         if let Some(backend) = &self.backend {

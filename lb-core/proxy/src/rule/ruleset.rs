@@ -295,6 +295,7 @@ fn compile(rule: &model::Rule, kind: Kind, context: &mut Context<'_>) -> Option<
         context.error(&rule.place, format!("'{} {name}' is not supported yet", kind.keyword()));
         return None;
     };
+    context.here = rule.place.clone();
     let mut build = action::ActionBuilder { args: &rule.action.args, kind, place, context };
     match (row.build)(&mut build) {
         Ok(action) => {

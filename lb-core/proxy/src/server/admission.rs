@@ -5,7 +5,7 @@
 use super::{Priority, Server, Slot, Turn, Waiting};
 use crate::balance::{Balance, Choice};
 use crate::exchange::Exchange;
-use crate::proxy::Backend;
+use crate::proxy::{Backend, Persist};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use tokio::time::Instant;
@@ -58,7 +58,8 @@ pub fn admit(
     direct: Option<&Arc<Server>>,
     avoid: Option<&Server>,
 ) -> Admission {
-    let redispatch = backend.options.redispatch.is_some_and(|interval| interval != 0);
+    let redispatch = backend.options.redispatch.is_some_and(|interval| interval != 0)
+        && exchange.persist != Persist::Forced;
     let hash = || backend.balance.hash(exchange);
     let servers = backend.servers.load();
     let admission =

@@ -16,6 +16,8 @@ pub struct Attempts {
     pub redispatch: bool,
     /// Whether the server was chosen by a cookie or rule and no redispatch has happened yet.
     is_pinned: bool,
+    /// Whether `force-persist` applies, which disables redispatching.
+    pub(crate) is_forced: bool,
 }
 
 impl Attempts {
@@ -71,7 +73,7 @@ impl Attempts {
         self.left = self.left.saturating_sub(1);
         let spreads =
             || backend.balance.varies_on_retry() && backend.balance.in_use(&backend.servers.load()).0 > 1;
-        self.decide(retries, backend.options.redispatch, spreads);
+        self.decide(retries, backend.options.redispatch.filter(|_| !self.is_forced), spreads);
     }
 
     /// Decides whether the next retry is redispatched to another server.

@@ -8,7 +8,7 @@ use crate::connect::{ConnectError, ConnectFailure, ConnectParams, OpenError, Ups
 use crate::exchange::{Cause, Exchange, Phase};
 use crate::http::Link;
 use crate::net::{Deadline, Io};
-use crate::proxy::Backend;
+use crate::proxy::{Backend, Persist};
 use crate::sessions::{Entry, Stage};
 use std::future::{Future, pending};
 use std::pin::pin;
@@ -30,6 +30,8 @@ pub(crate) enum NoConnection {
     Resource,
     /// An operator killed the exchange.
     Killed,
+    /// The selected server has `redir`, so the client must be redirected instead.
+    Redirected,
 }
 
 impl NoConnection {
@@ -43,6 +45,7 @@ impl NoConnection {
             Self::Resource => (Cause::Resource, Phase::Connect),
             Self::Aborted(phase) => (Cause::Client, phase),
             Self::Killed => (Cause::Killed, Phase::Done),
+            Self::Redirected => (Cause::Local, Phase::Connect),
         }
     }
 
@@ -105,6 +108,11 @@ pub(crate) trait Waiter {
     /// Called when `server` is selected for the next attempt.
     fn on_server_selected(&mut self, _server: &Arc<Server>) {}
 
+    /// Returns whether the client must be redirected instead of being connected to `server` (`redir`).
+    fn is_redirected(&self, _server: &Server) -> bool {
+        false
+    }
+
     /// Returns an existing connection to the server that the exchange may reuse.
     fn reuse(&mut self, _backend: &Backend, _server: &Arc<Server>) -> Option<Self::ServerConnection> {
         None
@@ -138,6 +146,12 @@ pub(crate) async fn connect_to_server<W: Waiter>(
         };
         let now = clock::now();
         record_attempt(waiter, backend, &server, attempts, now);
+        if backend.extras.is_some() {
+            attempts.is_forced = waiter.exchange().persist == Persist::Forced;
+            if waiter.is_redirected(&server) {
+                return Err(NoConnection::Redirected);
+            }
+        }
         let in_use = pool::begin(&server);
         if let Some(io) = waiter.reuse(backend, &server) {
             waiter.exchange().times.connected = Some(now);
@@ -255,7 +269,10 @@ fn upstream<P: ServerConnection>(
     in_use: pool::InUse,
     slot: Slot,
 ) -> Box<Upstream<P>> {
-    let tie = io.tie(server);
+    // `on-marked-down` must not close a connection that deliberately goes to a server that is down.
+    let is_deliberate =
+        !server.up() && exchange.backend.as_ref().is_some_and(|backend| backend.uses_down_servers(exchange));
+    let tie = if is_deliberate { None } else { io.tie(server) };
     exchange.severed = tie.as_ref().map(|tie| Arc::clone(tie.severed()));
     Box::new(Upstream { tie, io, in_use, slot, reused })
 }
@@ -292,7 +309,8 @@ async fn acquire_slot<W: Waiter>(
         }
         match turn?.ok_or(NoConnection::Refused(Refusal::QueueTimeout))? {
             Turn::Slot(slot, _) => return Ok(slot),
-            Turn::Again(_) => direct = None,
+            // `force-persist` keeps the request on its server even after that has gone down.
+            Turn::Again(_) => direct = direct.filter(|_| exchange.persist == Persist::Forced),
         }
     }
 }

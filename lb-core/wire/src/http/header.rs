@@ -98,6 +98,13 @@ pub struct Headers {
     ids: u32,
 }
 
+/// Returns whether `name` is a valid header name (RFC 9110 5.6.2).
+#[doc(hidden)]
+pub fn is_token(name: &[u8]) -> bool {
+    !name.is_empty()
+        && name.iter().all(|byte| byte.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(byte))
+}
+
 impl Headers {
     /// Maximum arena size in bytes, for one message head and all its edits.
     pub const MAX_ARENA: usize = 1 << 20;

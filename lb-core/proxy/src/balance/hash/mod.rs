@@ -16,16 +16,49 @@ use std::sync::Arc;
 pub(super) struct Placement {
     pub(super) consistent: bool,
     pub(super) function: Function,
+    pub(super) affinity: Affinity,
+}
+
+/// `hash-preserve-affinity`: how long consistent hashing keeps sending requests to a saturated server.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Affinity {
+    Always,
+    /// Until the server reaches its `maxconn`.
+    Maxconn,
+    /// Until the server's queue also reaches its `maxqueue`.
+    Maxqueue,
+}
+
+impl Affinity {
+    pub(super) fn of(proxy: &model::Proxy) -> Self {
+        match proxy.setting("hash-preserve-affinity") {
+            Some(("maxconn", _)) => Self::Maxconn,
+            Some(("maxqueue", _)) => Self::Maxqueue,
+            _ => Self::Always,
+        }
+    }
+
+    /// Returns whether `server` may receive another request.
+    fn allows(self, server: &Server) -> bool {
+        match self {
+            Self::Always => true,
+            Self::Maxconn => server.has_room(),
+            Self::Maxqueue => {
+                let maxqueue = server.config.maxqueue.unwrap_or(0);
+                maxqueue == 0 || server.queued.load(std::sync::atomic::Ordering::Relaxed) < maxqueue
+            }
+        }
+    }
 }
 
 impl Placement {
     /// Creates the hashing method and function selected by a `hash-type` directive.
-    pub(super) fn new(line: model::HashType) -> Result<Self, String> {
+    pub(super) fn new(line: model::HashType, affinity: Affinity) -> Result<Self, String> {
         // Plain `hash-type consistent` means `consistent sdbm avalanche`. If a hash function is named,
         // `avalanche` applies only if it is written too.
         let avalanche = line.avalanche || (line.consistent && line.function.is_none());
         let function = Function::new(line.function.unwrap_or("sdbm"), avalanche)?;
-        Ok(Self { consistent: line.consistent, function })
+        Ok(Self { consistent: line.consistent, function, affinity })
     }
 
     /// Adds the hash ring to the table if hashing is consistent.
@@ -49,7 +82,7 @@ impl Placement {
             return servers.get(only.index as usize);
         }
         if self.consistent {
-            return ring::pick(table, servers, hash, avoid, balance_factor);
+            return ring::pick(table, servers, hash, avoid, balance_factor, self.affinity);
         }
         let place = hash as usize % table.slots.len().max(1);
         servers.get(*table.slots.get(place)? as usize)

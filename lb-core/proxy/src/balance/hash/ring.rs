@@ -65,6 +65,7 @@ pub(super) fn pick<'a>(
     hash: u32,
     avoid: Option<&Server>,
     balance_factor: u32,
+    affinity: super::Affinity,
 ) -> Option<&'a Arc<Server>> {
     let ring = &table.ring;
     let after = ring.partition_point(|(point, _)| *point < hash) % ring.len().max(1);
@@ -80,7 +81,10 @@ pub(super) fn pick<'a>(
         let Some(server) = servers.get(*index as usize) else { continue };
         fallback = fallback.or(Some(server));
         let avoided = avoid.is_some_and(|avoid| avoid.uid == server.uid);
-        if !avoided && bound.as_ref().is_none_or(|bound| bound.allows(*index, server)) {
+        if !avoided
+            && affinity.allows(server)
+            && bound.as_ref().is_none_or(|bound| bound.allows(*index, server))
+        {
             return Some(server);
         }
     }

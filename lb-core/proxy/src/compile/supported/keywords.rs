@@ -192,6 +192,17 @@ const PROXY: &[&str] = &[
     "errorloc",
     "errorloc302",
     "errorloc303",
+    "be-unpublished",
+    "force-be-switch",
+    "force-persist",
+    "hash-preserve-affinity",
+    "http-send-name-header",
+    "ignore-persist",
+    "log-format-sd",
+    "max-keep-alive-queue",
+    "option checkcache",
+    "option http-drop-request-trailers",
+    "option http-drop-response-trailers",
     "fullconn",
     "hash-balance-factor",
     "hash-type",
@@ -354,7 +365,13 @@ const RESOLVERS: &[&str] =
 
 /// The `global` directives that have no effect unless an unsupported feature is also used; part of
 /// [`INERT`].
-const INERT_GLOBAL: &[&str] = &["key-base", "limited-quic", "lua-prepend-path"];
+const INERT_GLOBAL: &[&str] = &[
+    "cluster-secret",
+    "harden.reject-privileged-ports.quic",
+    "key-base",
+    "limited-quic",
+    "lua-prepend-path",
+];
 
 /// The `global` directives that lb accepts but ignores; part of [`IGNORED`].
 const IGNORED_GLOBAL: &[&str] = &[
@@ -376,6 +393,10 @@ const IGNORED_GLOBAL: &[&str] = &[
     "thread-groups",
     "thread-group",
     "cpu-policy",
+    "cpu-affinity",
+    "expose-deprecated-directives",
+    "max-threads-per-group",
+    "warn-blocked-traffic-after",
 ];
 
 /// The proxy directives that lb accepts but ignores; part of [`IGNORED`].

@@ -23,6 +23,7 @@ pub(super) const BIND: &[&str] = &[
     "nbconn",
     "proto",
     "severity-output",
+    "tcp-ss",
     "tcp-ut",
     "tfo",
     "transparent",
@@ -73,8 +74,8 @@ pub(super) const BIND: &[&str] = &[
     "verify",
 ];
 
-/// `bind` options that are only scheduling hints and are ignored.
-pub(super) const IGNORED_BIND: &[&str] = &["nice", "process", "shards", "thread"];
+/// `bind` options that are only hints for tuning or debugging, and are ignored.
+pub(super) const IGNORED_BIND: &[&str] = &["ktls", "label", "nice", "process", "shards", "thread"];
 
 /// Implemented `server` options, except those for TLS.
 pub(super) const SERVER: &[&str] = &[
@@ -96,6 +97,7 @@ pub(super) const SERVER: &[&str] = &[
     "pool-low-conn",
     "pool-max-conn",
     "pool-purge-delay",
+    "redir",
     "resolve-net",
     "resolve-opts",
     "resolve-prefer",
@@ -232,4 +234,4 @@ pub(super) const IGNORED_PEER: &[&str] = &[
 ];
 
 /// `server` options that are only tuning hints and are ignored.
-pub(super) const IGNORED_SERVER: &[&str] = &["log-bufsize"];
+pub(super) const IGNORED_SERVER: &[&str] = &["ktls", "log-bufsize"];

@@ -30,15 +30,10 @@ impl Run<'_> {
                 let verdict = match routing {
                     Routing::Continue => break,
                     Routing::Respond(response) => return Some(self.serve_local(response).await),
-                    Routing::Inform => {
-                        // HTTP/1.0 has no 1xx responses. A write error can be ignored here, because sending
-                        // the final response will fail too.
-                        if self.exchange.request.version > Version::Http10 {
-                            let _ = self.send_interim().await;
-                        }
-                        self.exchange.response.clear();
-                        continue;
-                    }
+                    Routing::Inform => match self.send_hints().await {
+                        Ok(()) => continue,
+                        Err(after) => return Some(after),
+                    },
                     Routing::Apply(Verdict::Wait(wait)) => match self.wait(wait).await {
                         Ok(Verdict::Continue) => continue,
                         Ok(verdict) => verdict,

@@ -7,10 +7,10 @@ use crate::connect::reuse_key;
 use crate::connect::shared;
 use crate::exchange::{Cause, Exchange, Phase};
 use crate::http::h1::{ConnectionHeader, write_request};
-use crate::http::message::Version;
+use crate::http::message::{Method, Version};
 use crate::http::{Link, PeerState};
 use crate::net::Io;
-use crate::proxy::Backend;
+use crate::proxy::{Backend, Persist};
 use crate::server::{Attempts, NoConnection, Server, Waiter, connect_to_server, persistence};
 use crate::sessions::Entry;
 use haproxy_cfg_parser::model::{HttpReuse, KeepAlive};
@@ -68,14 +68,22 @@ impl Run<'_> {
         }
         let wanted = backend.retry_on.needs_request() && !self.exchange.retry_forbidden;
         let repeatable = wanted && self.is_body_buffered();
+        // A head that names the server must be serialised after the server is selected.
+        let name_header = backend.extras.as_ref().and_then(|extras| extras.name_header.as_ref());
         loop {
             let head = std::mem::take(&mut self.work.out);
-            let reached = connect_to_server(self, &backend, direct.as_ref(), &mut attempts, &head).await;
+            let early: &[u8] = if name_header.is_some() { b"" } else { &head };
+            let reached = connect_to_server(self, &backend, direct.as_ref(), &mut attempts, early).await;
             self.work.out = head;
             let (upstream, sent) = match reached {
                 Ok(reached) => reached,
                 Err(reason) => return self.no_connection(reason).await,
             };
+            let mut original = None;
+            if let Some(header) = name_header {
+                original = Some(super::extras::name_server(header, &mut self.exchange));
+                self.write_head(&backend);
+            }
             self.exchange.fire_server_connected();
             let log = &self.exchange.frontend.log;
             self.exchange.server_ends =
@@ -86,6 +94,9 @@ impl Run<'_> {
             match self.transfer(&backend, upstream, sent, may_retry).await {
                 Attempt::Done(after) => return after,
                 Attempt::Retry => {
+                    if let Some(original) = original {
+                        self.exchange.request = original;
+                    }
                     self.exchange.retries += 1;
                     if let Some(server) = self.exchange.server.clone() {
                         // Like HAProxy, count this retry twice: in `wretr` here, and as a retry or
@@ -105,12 +116,14 @@ impl Run<'_> {
     fn direct_server(&mut self, backend: &Backend) -> Option<Arc<Server>> {
         let ruled = backend.ruled_server(&self.exchange);
         let Some(cookie) = &backend.cookie else { return backend.sticky_server(ruled, &mut self.exchange) };
+        let is_decided = ruled.is_some() || self.exchange.persist == Persist::Ignored;
+        let uses_down_servers = backend.uses_down_servers(&self.exchange);
         let found = persistence::from_request(
             cookie,
             &backend.servers.load(),
             &mut self.exchange.request,
-            ruled.is_some(),
-            backend.options.persist,
+            is_decided,
+            uses_down_servers,
             unix_seconds(self.exchange.times.began_at + self.exchange.times.idle),
         );
         self.exchange.termination.request_cookie = found.flag;
@@ -151,6 +164,7 @@ impl Run<'_> {
         let (cause, phase) = match reason {
             NoConnection::Aborted(phase) => return self.finish_aborted(phase),
             NoConnection::Killed => return self.finish_killed(),
+            NoConnection::Redirected => return Box::pin(self.redirect_to_server()).await,
             reason => reason.termination(),
         };
         self.terminate(cause, phase);
@@ -179,6 +193,13 @@ impl Waiter for Run<'_> {
 
     fn wrap_connection(&mut self, backend: &Backend, server: &Arc<Server>, io: Io) -> Link {
         shared::into_link(server, io, &self.exchange, backend.http_reuse)
+    }
+
+    fn is_redirected(&self, server: &Server) -> bool {
+        let request = &self.exchange.request;
+        server.config.redir.is_some()
+            && matches!(request.method, Method::Get | Method::Head)
+            && request.path().starts_with(b"/")
     }
 
     fn exchange(&mut self) -> &mut Exchange {

@@ -7,6 +7,7 @@
 
 mod buffering;
 mod capture;
+mod extras;
 mod filters;
 mod finish;
 mod fork;

@@ -13,8 +13,8 @@ use crate::http::h1::{Body, Connection};
 use crate::http::message::{Framing, Method, Response, Version};
 use crate::http::relay::{FilteredBody, Pump, PumpError, Waiting};
 use crate::http::{Link, PeerState};
-use crate::proxy::Backend;
-use crate::rule::{Room, Verdict};
+use crate::proxy::{Backend, Persist};
+use crate::rule::{Kind, Reply, Room, Verdict, error_reply};
 use crate::server::persistence;
 use crate::sessions::Stage;
 use haproxy_cfg_parser::model::HttpReuse;
@@ -102,7 +102,13 @@ impl Run<'_> {
             _ => {}
         }
         self.capture_set_cookie();
+        let checks_cache = super::extras::needs_cache_check(backend, &self.exchange);
         self.set_cookie(backend);
+        if checks_cache && super::extras::leaks_cookie(backend, &self.exchange) {
+            self.discard_response(backend, *upstream, upload, connection);
+            let reply = Reply::denied(error_reply(&self.exchange, 502), Kind::HttpResponse);
+            return self.respond_with_reply(&reply).await;
+        }
         backend.rules.http_after_response.run(&mut self.exchange);
         frontend.rules.http_after_response.run(&mut self.exchange);
         self.exchange.fire(&[Event::HttpHeadersResponse]);
@@ -178,6 +184,11 @@ impl Run<'_> {
     fn set_cookie(&mut self, backend: &Backend) {
         let (Some(cookie), Some(persistence)) = (&backend.cookie, &self.persistence) else { return };
         let Some(server) = &self.exchange.server else { return };
+        if self.exchange.persist == Persist::Ignored {
+            let is_logged = cookie.mode.is_some() || cookie.indirect;
+            self.exchange.termination.response_cookie = if is_logged { b'N' } else { b'-' };
+            return;
+        }
         let direct = persistence.direct.as_ref().is_some_and(|direct| Arc::ptr_eq(direct, server));
         self.exchange.termination.response_cookie = persistence::on_response(
             cookie,
@@ -216,6 +227,8 @@ impl Run<'_> {
         if let Some(pipeline) = pipeline {
             download.set_filters(FilteredBody::new(framing, pipeline, self.client.plan.bufsize));
         }
+        download.drops_trailers =
+            self.exchange.frontend.extras.as_ref().is_some_and(|one| one.drops_trailers);
         if is_unexpected_body {
             download.skip_data();
         }

@@ -15,6 +15,13 @@ impl Run<'_> {
     pub(super) async fn wait(&mut self, mut wait: Wait) -> Result<Verdict, After> {
         loop {
             let verdict = match wait {
+                // An `early-hint` rule has prepared a 103 response.
+                Wait::Lookup
+                    if self.exchange.response.status == 103 && self.exchange.times.response.is_none() =>
+                {
+                    self.send_hints().await?;
+                    Verdict::Continue
+                }
                 Wait::Lookup => self.wait_watching(None).await?,
                 Wait::Pause(time) => self.wait_watching(Some(time)).await?,
                 Wait::Body { time, at_least } => match self.wait_for_body(Some(time), at_least).await {
@@ -27,6 +34,15 @@ impl Run<'_> {
                 verdict => return Ok(verdict),
             }
         }
+    }
+
+    /// Sends the 1xx response that a rule or filter has prepared, except to an HTTP/1.0 client, which does not
+    /// support it. Ends the exchange if the write fails, because a partial head may have been sent.
+    pub(super) async fn send_hints(&mut self) -> Result<(), After> {
+        let has_failed = self.exchange.request.version > crate::http::Version::Http10
+            && self.send_interim().await.is_err();
+        self.exchange.response.clear();
+        if has_failed { Err(self.finish_aborted(Phase::Request)) } else { Ok(()) }
     }
 
     /// Waits for `delay`. Without a delay, waits for the pending asynchronous action, such as a DNS lookup.

@@ -7,6 +7,7 @@ mod capture;
 mod connection;
 mod counter;
 mod deny;
+mod early_hint;
 mod flow;
 mod header;
 mod limit;
@@ -82,6 +83,7 @@ const FAMILIES: &[&[ActionSpec]] = &[
     connection::ROWS,
     counter::ROWS,
     deny::ROWS,
+    early_hint::ROWS,
     flow::ROWS,
     header::ROWS,
     limit::ROWS,
@@ -186,7 +188,8 @@ impl<'b> ActionBuilder<'b, '_> {
         Format::styled(format, self.context, self.place, Style::Plain).ok_or(Error::Reported)
     }
 
-    fn expr(&mut self, index: usize) -> Result<Expr, Error> {
+    #[doc(hidden)]
+    pub fn expr(&mut self, index: usize) -> Result<Expr, Error> {
         match self.args.get(index) {
             Some(ActionArg::Expr(expr)) => {
                 Expr::compile(expr, self.context, self.place).ok_or(Error::Reported)

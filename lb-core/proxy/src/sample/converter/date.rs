@@ -1,4 +1,5 @@
-//! Converters that format Unix timestamps given in seconds, milliseconds or microseconds.
+//! Converters that parse HTTP dates, and that format Unix timestamps given in seconds, milliseconds or
+//! microseconds.
 
 use super::{Args, Built, ConverterSpec, convert, with};
 use crate::log::date::zone;
@@ -8,6 +9,12 @@ use jiff::fmt::strtime;
 use jiff::tz::TimeZone;
 
 pub(super) const ROWS: &[ConverterSpec] = &[
+    convert("date", Type::Str, Type::Int, |_, _| {
+        super::plain(|input| {
+            let time = httpdate::parse_http_date(std::str::from_utf8(&input.into_bytes()).ok()?).ok()?;
+            Some(Sample::int(time.duration_since(std::time::UNIX_EPOCH).ok()?.as_secs()))
+        })
+    }),
     convert("http_date", Type::Int, Type::Str, http_date),
     convert("ltime", Type::Int, Type::Str, |args, _| formatted(args, 1, true)),
     convert("utime", Type::Int, Type::Str, |args, _| formatted(args, 1, false)),

@@ -47,6 +47,15 @@ pub(super) const ROWS: &[ConverterSpec] = &[
     map("map_ip", Type::Ip, Type::Str, |args, context| build(args, context, "ip", Type::Str)),
     map("map_ip_int", Type::Ip, Type::Int, |args, context| build(args, context, "ip", Type::Int)),
     map("map_ip_ip", Type::Ip, Type::Ip, |args, context| build(args, context, "ip", Type::Ip)),
+    map("map_str_key", Type::Str, Type::Str, |args, context| build(args, context, "str", Map::KEY)),
+    map("map_beg_key", Type::Str, Type::Str, |args, context| build(args, context, "beg", Map::KEY)),
+    map("map_end_key", Type::Str, Type::Str, |args, context| build(args, context, "end", Map::KEY)),
+    map("map_sub_key", Type::Str, Type::Str, |args, context| build(args, context, "sub", Map::KEY)),
+    map("map_dir_key", Type::Str, Type::Str, |args, context| build(args, context, "dir", Map::KEY)),
+    map("map_dom_key", Type::Str, Type::Str, |args, context| build(args, context, "dom", Map::KEY)),
+    map("map_reg_key", Type::Str, Type::Str, |args, context| build(args, context, "reg", Map::KEY)),
+    map("map_int_key", Type::Int, Type::Str, |args, context| build(args, context, "int", Map::KEY)),
+    map("map_ip_key", Type::Ip, Type::Str, |args, context| build(args, context, "ip", Map::KEY)),
 ];
 
 fn build(args: &Args<'_>, context: &mut Context<'_>, matcher: &'static str, output: Type) -> Built {

@@ -7,6 +7,14 @@ use haproxy_cfg_parser::raw;
 use std::borrow::Cow;
 
 pub(super) const ROWS: &[ConverterSpec] = &[
+    convert("reverse_dom", Type::Str, Type::Str, |_, _| {
+        plain(|input| {
+            let name = input.into_bytes();
+            let labels: Vec<&[u8]> =
+                name.strip_suffix(b".").unwrap_or(&name).rsplit(|byte| *byte == b'.').collect();
+            labels.iter().all(|label| !label.is_empty()).then(|| Sample::owned(labels.join(&b'.')))
+        })
+    }),
     convert("lower", Type::Str, Type::Str, |_, _| {
         plain(|input| {
             Some(Sample::Str(convert_case(

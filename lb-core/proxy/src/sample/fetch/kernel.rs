@@ -1,5 +1,4 @@
-//! Fetches for the kernel's `TCP_INFO` of the client connection, such as `fc_rtt` (HAProxy manual
-//! 7.3.3).
+//! Fetches that query the kernel about the client's TCP socket, such as `fc_rtt` (HAProxy manual 7.3.3).
 
 use super::{Args, Built, FetchSpec, fetch, with};
 use crate::exchange::Exchange;
@@ -16,11 +15,16 @@ pub(super) const ROWS: &[FetchSpec] = &[
     fetch("fc_fackets", Type::Int, Client, |_, _| count(|info| info.tcpi_fackets)),
     fetch("fc_lost", Type::Int, Client, |_, _| count(|info| info.tcpi_lost)),
     fetch("fc_reordering", Type::Int, Client, |_, _| count(|info| info.tcpi_reordering)),
+    fetch("fc_saved_syn", Type::Bin, Client, |_, _| {
+        super::plain(|exchange| {
+            Some(Sample::Bin(sys::take_saved_syn(&*exchange.session.socket.upgrade()?)?.into()))
+        })
+    }),
 ];
 
 type Field = fn(&libc::tcp_info) -> u32;
 
-/// Returns whether the named fetch needs `TCP_INFO`.
+/// Returns whether the named fetch needs access to the client socket.
 pub(crate) fn needs_tcp_info(name: &str) -> bool {
     ROWS.iter().any(|row| row.name == name)
 }

@@ -1,0 +1,170 @@
+//! HAProxy's binary header lists: `req.hdrs_bin`, `res.hdrs_bin` and the `*-headers-bin` actions.
+//!
+//! A list holds the name and value of each header as length-prefixed strings, and ends with two empty strings.
+//! Lengths use the variable-length integers of the SPOE protocol.
+
+use haproxy_cfg_parser::model::ActionArg;
+use lb_proxy::exchange::Exchange;
+use lb_proxy::module::{ActionBuilder, ActionSpec, BuildResult, act, action};
+use lb_proxy::rule::{Kind, Verdict};
+use lb_proxy::sample::fetch::{FetchSpec, fetch, plain};
+use lb_proxy::sample::{Expr, Needs, Sample, Type};
+use lb_wire::http::header::is_token;
+use lb_wire::http::{HeaderId, HeaderKey, Headers};
+
+pub(crate) const REQUEST: FetchSpec = fetch("req.hdrs_bin", Type::Bin, Needs::Request, |_, _| {
+    plain(|exchange| Some(Sample::Bin(encode(&exchange.request.headers).into())))
+});
+
+pub(crate) const RESPONSE: FetchSpec = fetch("res.hdrs_bin", Type::Bin, Needs::Response, |_, _| {
+    plain(|exchange| Some(Sample::Bin(encode(&exchange.response.headers).into())))
+});
+
+const KINDS: &[Kind] = &[Kind::HttpRequest, Kind::HttpResponse, Kind::HttpAfterResponse];
+
+pub(crate) const ACTIONS: &[ActionSpec] = &[
+    action("add-headers-bin", KINDS, |build| insert(build, Headers::append_key)),
+    action("set-headers-bin", KINDS, |build| insert(build, Headers::set)),
+    action("del-headers-bin", KINDS, delete),
+];
+
+/// Default of `tune.http.maxhdr`, which also limits the number of entries in a list.
+const DEFAULT_MAX_HEADERS: usize = 101;
+
+/// Headers that control the connection or the message's framing. The actions skip them in a list.
+const PROTECTED: [&[u8]; 10] = [
+    b"connection",
+    b"content-length",
+    b"expect",
+    b"keep-alive",
+    b"proxy-authenticate",
+    b"proxy-authorization",
+    b"proxy-connection",
+    b"trailer",
+    b"transfer-encoding",
+    b"upgrade",
+];
+
+fn is_protected(name: &[u8]) -> bool {
+    PROTECTED.iter().any(|protected| protected.eq_ignore_ascii_case(name))
+}
+
+fn encode(headers: &Headers) -> Vec<u8> {
+    let mut out = Vec::new();
+    headers.iter().flat_map(|(name, value)| [name, value]).for_each(|text| put_string(text, &mut out));
+    out.extend([0, 0]);
+    out
+}
+
+pub(crate) fn put_string(text: &[u8], out: &mut Vec<u8>) {
+    let mut length = text.len();
+    if length >= 240 {
+        out.push(length as u8 | 240);
+        length = (length - 240) >> 4;
+        while length >= 128 {
+            out.push(length as u8 | 128);
+            length = (length - 128) >> 7;
+        }
+    }
+    out.push(length as u8);
+    out.extend_from_slice(text);
+}
+
+/// Removes one length-prefixed string from the front of `rest`. Returns `None` if it is truncated.
+pub(crate) fn take_string<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let mut length = usize::from(*rest.split_off_first()?);
+    if length >= 240 {
+        // Three more bytes cover every length that a sample can have.
+        for shift in [4, 11, 18] {
+            let byte = *rest.split_off_first()?;
+            length += usize::from(byte) << shift;
+            if byte < 128 {
+                break;
+            }
+        }
+    }
+    rest.split_off(..length)
+}
+
+/// Decodes a list of names and values. Returns `None` if it is truncated or holds an invalid header, which could
+/// otherwise inject a line into the message.
+pub(crate) fn decode(mut rest: &[u8]) -> Option<Vec<(&[u8], &[u8])>> {
+    let mut headers = Vec::new();
+    loop {
+        match (take_string(&mut rest)?, take_string(&mut rest)?) {
+            (b"", b"") => return Some(headers),
+            (name, value)
+                if is_token(name) && !value.iter().any(|byte| matches!(byte, 0 | b'\r' | b'\n')) =>
+            {
+                headers.push((name, value));
+            }
+            _ => return None,
+        }
+    }
+}
+
+fn keyed_text<'b>(build: &ActionBuilder<'b, '_>, key: &str) -> &'b str {
+    match build.keyed(key) {
+        Some(ActionArg::Str(text)) => text,
+        _ => "",
+    }
+}
+
+fn evaluate(expr: &Expr, exchange: &Exchange) -> Option<Vec<u8>> {
+    Some(expr.eval(exchange)?.into_bin()?.into_owned())
+}
+
+fn headers(kind: Kind, exchange: &mut Exchange) -> &mut Headers {
+    if kind.is_response() { &mut exchange.response.headers } else { &mut exchange.request.headers }
+}
+
+/// Compiles `add-headers-bin` or `set-headers-bin`. `put` adds one header.
+fn insert(build: &mut ActionBuilder<'_, '_>, put: fn(&mut Headers, &HeaderKey, &[u8])) -> BuildResult {
+    let (prefix, kind) = (keyed_text(build, "prefix").as_bytes().to_vec(), build.kind);
+    let max_headers = build.context.config.global.tune.http_maxhdr.unwrap_or(DEFAULT_MAX_HEADERS);
+    act(build.expr(0)?, move |expr, exchange| {
+        let Some(bytes) = evaluate(expr, exchange) else { return Verdict::Continue };
+        let Some(mut list) = decode(&bytes).filter(|list| list.len() <= max_headers) else {
+            return exchange.rewrite_failed(kind);
+        };
+        list.retain(|(name, _)| name.starts_with(&prefix) && !is_protected(name));
+        let size = list.iter().map(|(name, value)| name.len() + value.len()).sum();
+        if !exchange.reserve_rewrite_space(kind, size) {
+            return exchange.rewrite_failed(kind);
+        }
+        for (name, value) in list {
+            let key = HeaderKey::new(name);
+            if key.id() == HeaderId::Host && !kind.is_response() {
+                // A request has one host, so that later rules and the server cannot read different ones.
+                exchange.request.headers.set(&key, value);
+                exchange.request.follow_host();
+            } else {
+                put(headers(kind, exchange), &key, value);
+            }
+        }
+        Verdict::Continue
+    })
+}
+
+/// Compiles `del-headers-bin`. Its list holds only names, and ends with an empty one.
+fn delete(build: &mut ActionBuilder<'_, '_>) -> BuildResult {
+    let matches: fn(&[u8], &[u8]) -> bool = match keyed_text(build, "-m") {
+        "beg" => <[u8]>::starts_with,
+        "end" => <[u8]>::ends_with,
+        "sub" => |name, part| name.windows(part.len()).any(|window| window == part),
+        _ => |name, wanted| name == wanted,
+    };
+    let kind = build.kind;
+    act(build.expr(0)?, move |expr, exchange| {
+        let Some(bytes) = evaluate(expr, exchange) else { return Verdict::Continue };
+        let mut rest = &bytes[..];
+        loop {
+            let pattern = match take_string(&mut rest) {
+                None => return exchange.rewrite_failed(kind),
+                Some(b"") => return Verdict::Continue,
+                Some(pattern) => pattern.to_ascii_lowercase(),
+            };
+            headers(kind, exchange).remove_if(|name, _| matches(name, &pattern) && !is_protected(name));
+        }
+    })
+}

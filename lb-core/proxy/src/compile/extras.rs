@@ -1,0 +1,87 @@
+//! Compiles the rarely used settings of a proxy into [`Extras`].
+
+use super::Context;
+use crate::acl::Condition;
+use crate::http::HeaderKey;
+use crate::log::Format;
+use crate::proxy::{Extras, Persist};
+use crate::sample::Place;
+use haproxy_cfg_parser::model::{self, Mode, Proxy};
+use haproxy_cfg_parser::raw;
+
+/// Compiles the frontend's settings. Returns `None` if it has none.
+pub(super) fn of_frontend(proxy: &Proxy, context: &mut Context<'_>) -> Option<Box<Extras>> {
+    let lines = proxy.others.iter().filter(|(keyword, ..)| *keyword == "force-be-switch");
+    let extras = Extras {
+        force_switch: lines
+            .filter_map(|(.., at)| condition(at, Place::HttpRequestFrontend, context))
+            .collect(),
+        structured_data: proxy
+            .log_format_sd
+            .as_ref()
+            .and_then(|(format, _)| Format::compile(format, context, Place::Log)),
+        drops_trailers: has_option(proxy, "option http-drop-response-trailers"),
+        ..Extras::default()
+    };
+    let is_used =
+        !extras.force_switch.is_empty() || extras.structured_data.is_some() || extras.drops_trailers;
+    is_used.then(|| Box::new(extras))
+}
+
+/// Compiles the backend's settings. Returns `None` if it has none.
+pub(super) fn of_backend(proxy: &Proxy, context: &mut Context<'_>) -> Option<Box<Extras>> {
+    let redirecting = proxy.servers.iter().find(|server| server.redir.is_some());
+    if let Some(server) = redirecting.filter(|_| proxy.mode != Mode::Http) {
+        let text = format!(
+            "proxy '{}' : server cannot have cookie or redirect prefix in non-HTTP mode.",
+            proxy.name
+        );
+        context.error(&server.place, text);
+    }
+    let persist_rules = proxy.others.iter().filter_map(|(keyword, _, at)| {
+        let persist = match *keyword {
+            "force-persist" => Persist::Forced,
+            "ignore-persist" => Persist::Ignored,
+            _ => return None,
+        };
+        Some((persist, condition(at, Place::HttpRequestBackend, context)?))
+    });
+    let extras = Extras {
+        persist_rules: persist_rules.collect(),
+        name_header: name_header(proxy, context),
+        // A negative value means no limit.
+        max_keep_alive_queue: proxy.setting("max-keep-alive-queue").and_then(|(text, _)| text.parse().ok()),
+        checks_cache: has_option(proxy, "option checkcache"),
+        drops_trailers: has_option(proxy, "option http-drop-request-trailers"),
+        starts_unpublished: proxy.setting("be-unpublished").is_some(),
+        ..Extras::default()
+    };
+    let is_used = !extras.persist_rules.is_empty()
+        || extras.name_header.is_some()
+        || extras.max_keep_alive_queue.is_some()
+        || extras.checks_cache
+        || extras.drops_trailers
+        || extras.starts_unpublished
+        || redirecting.is_some();
+    is_used.then(|| Box::new(extras))
+}
+
+fn name_header(proxy: &Proxy, context: &mut Context<'_>) -> Option<HeaderKey> {
+    let (name, place) = proxy.setting("http-send-name-header").filter(|_| proxy.mode == Mode::Http)?;
+    let name = raw::bytes(name);
+    if !crate::http::header::is_token(&name) {
+        context.error(place, "'http-send-name-header' : the header name contains an invalid character.");
+    }
+    Some(HeaderKey::new(&name))
+}
+
+fn has_option(proxy: &Proxy, name: &str) -> bool {
+    proxy.options.others.iter().any(|(option, _)| *option == name)
+}
+
+/// Compiles the condition of the configuration line at `line`.
+fn condition(line: &model::Place, place: Place, context: &mut Context<'_>) -> Option<Condition> {
+    let config = context.config;
+    context.here = line.clone();
+    Condition::compile(config.line_conditions.get(line)?, context, place)
+}
