@@ -1,7 +1,7 @@
 //! Clients that create notes and record which writes were acknowledged.
 
-use crate::stack::demo::Demo;
-use lb_harness::http_request;
+use crate::stack::demo::{Demo, TIMEOUT};
+use lb_harness::{eventually, http_request};
 use serde_json::Value;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
@@ -92,10 +92,18 @@ fn code(body: &[u8]) -> Option<String> {
     Some(body["error"]["code"].as_str()?.to_owned())
 }
 
-/// Asserts that every acknowledged note can be read back.
+/// Asserts that every acknowledged note can be read back. A lost note gives 404. A 503 only means that an
+/// application server has not recovered from a database failover yet, so the read waits for that.
 pub fn assert_all_present(site: SocketAddr, notes: &[(String, String)]) {
     for (place, title) in notes {
-        let answer = http_request(site, &format!("GET {place}"), &[], "").unwrap();
+        let read = || http_request(site, &format!("GET {place}"), &[], "").unwrap();
+        let mut answer = read();
+        if answer.status == 503 {
+            eventually(TIMEOUT, || {
+                answer = read();
+                answer.status != 503
+            });
+        }
         assert_eq!(answer.status, 200, "{title} is lost");
         let note: Value = serde_json::from_slice(&answer.body).unwrap();
         assert_eq!(note["title"], title.as_str());
