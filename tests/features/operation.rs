@@ -37,6 +37,9 @@ fn show_sess_applies_its_filters() {
 
 #[test]
 fn large_dumps_are_streamed() {
+    // lb inherits this setting. With huge pages, memory use grows in steps of 2 MB, which hides what the dumps
+    // really need.
+    nix::sys::prctl::set_thp_disable(true).unwrap();
     let backends: String = (0..1000).map(|n| format!("backend b{n}\n server s 127.0.0.1:1\n")).collect();
     let site = Site::running(&format!(
         "{backends}frontend f\n bind <0>\n http-request use-service prometheus-exporter"
