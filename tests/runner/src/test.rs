@@ -22,11 +22,15 @@ const CPU_BOUND: &[&str] = &[
 /// Name prefixes of the tests that run alone because they need an idle CPU:
 ///
 /// - Reload tests, because lb reloads at the lowest thread priority.
+/// - Two tests of the demo, because Chromium starts slowly, and because the demo's health checks time out after
+///   one second and would then mark the only remaining application server down.
 /// - VIP handover tests, because connections are dropped if the leadership transfer misses its deadline.
 /// - `wire` tests, because they replay dozens of recorded exchanges at once with sub-second timeouts.
 const ALONE: &[&str] = &[
     "process::reload::load::",
     "reloads::no_request_fails",
+    "stack::browser::",
+    "stack::stopped_tier",
     "vip::pair::survivor_serves_alone",
     "vip::takeover::connections_outlive",
     "vip::takeover::no_new_connection",
