@@ -21,12 +21,14 @@ const CPU_BOUND: &[&str] = &[
 
 /// Name prefixes of the tests that run alone because they need an idle CPU:
 ///
+/// - The count of shared health checks, because a node that is starved of CPU makes the others check more.
 /// - Reload tests, because lb reloads at the lowest thread priority.
 /// - Two tests of the demo, because Chromium starts slowly, and because the demo's health checks time out after
 ///   one second and would then mark the only remaining application server down.
 /// - VIP handover tests, because connections are dropped if the leadership transfer misses its deadline.
 /// - `wire` tests, because they replay dozens of recorded exchanges at once with sub-second timeouts.
 const ALONE: &[&str] = &[
+    "cluster::health::sharing_cuts",
     "process::reload::load::",
     "reloads::no_request_fails",
     "stack::browser::",
