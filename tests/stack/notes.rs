@@ -99,10 +99,11 @@ pub fn assert_all_present(site: SocketAddr, notes: &[(String, String)]) {
         let read = || http_request(site, &format!("GET {place}"), &[], "").unwrap();
         let mut answer = read();
         if answer.status == 503 {
-            eventually(TIMEOUT, || {
+            let has_recovered = eventually(TIMEOUT, || {
                 answer = read();
                 answer.status != 503
             });
+            assert!(has_recovered, "the site stays unavailable");
         }
         assert_eq!(answer.status, 200, "{title} is lost");
         let note: Value = serde_json::from_slice(&answer.body).unwrap();
