@@ -14,6 +14,7 @@ mod manual;
 mod message;
 mod modernise;
 mod objects;
+mod passphrase;
 mod process;
 mod report;
 mod sys;
@@ -130,6 +131,11 @@ fn load_and_run(options: &Arc<Options>, messages: &Arc<Messages>) -> u8 {
             return 1;
         }
     };
+    if let (Some(key), Ok(sources)) = (&options.dump_key, load::sources(options, &HostWorld::new(options))) {
+        // Any key but zero anonymises the output, even one that is not a number.
+        let key = Some(key.parse().unwrap_or(u32::from(!key.is_empty()))).filter(|key| *key != 0);
+        show(&haproxy_cfg_parser::dump(&sources, &HostWorld::new(options), key));
+    }
     if let Some(classes) = &options.keywords {
         show(&keywords::list(classes));
     }

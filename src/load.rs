@@ -3,8 +3,9 @@
 use crate::cli::{Action, Options};
 use crate::cluster::{self, Membership};
 use crate::message::Messages;
+use crate::passphrase::{self, Decrypting};
 use crate::process::limits::{self, Limits};
-use crate::process::{Identity, affinity};
+use crate::process::{Identity, affinity, scheduling};
 use crate::{sys, version};
 use haproxy_cfg_parser::model::{Address, Cluster, Config, Host};
 use haproxy_cfg_parser::{self as parser, Diagnostic, Severity, SystemWorld, World};
@@ -40,6 +41,7 @@ impl Loaded {
         let proxies = &self.config.proxies;
         self.is_witness
             || proxies.iter().any(|proxy| !proxy.disabled && !proxy.binds.is_empty())
+            || self.config.log_forwards.iter().any(|one| !one.binds.is_empty() || !one.datagrams.is_empty())
             || !self.config.global.stats_sockets.is_empty()
     }
 }
@@ -118,8 +120,14 @@ pub(crate) fn load_in(
     world: &dyn World,
     stage: Stage<'_>,
 ) -> Result<Loaded, Failure> {
-    let sources = sources(options, world)?;
+    let mut sources = sources(options, world)?;
+    if options.skips_verification {
+        sources.insert(0, parser::Source::new("-dV", "global\n ssl-server-verify none\n"));
+    }
     let (mut config, mut diagnostics) = parser::parse(&sources, world);
+    for (_, files) in config.environment.iter_mut().filter(|(name, _)| name == "HAPROXY_CFGFILES") {
+        *files = files.trim_start_matches("-dV;").to_owned();
+    }
     messages.set_quiet(config.global.quiet && !options.verbose && !options.debug);
 
     let identity = match stage {
@@ -130,6 +138,23 @@ pub(crate) fn load_in(
         Stage::Reload { .. } => Identity::default(),
     };
     apply_overrides(&mut config, options);
+    let program_error =
+        if !config.programs.is_empty() && !options.worker && config.global.master_worker.is_none() {
+            Some("config : Can't use a 'program' section without master worker mode.".to_owned())
+        } else {
+            matches!(stage, Stage::Start)
+                .then(|| crate::process::programs::check_identities(&config).err())
+                .flatten()
+        };
+    if let Some(message) = program_error {
+        diagnostics.push(Diagnostic {
+            severity: Severity::Alert,
+            place: None,
+            span: None,
+            message,
+            help: None,
+        });
+    }
     let membership = match stage {
         Stage::Start => Membership::read(&config, world, &mut diagnostics),
         Stage::Reload { .. } => None,
@@ -154,6 +179,7 @@ pub(crate) fn load_in(
     let is_witness = node.as_ref().is_some_and(|cluster| cluster::is_witness(cluster, &config));
     if is_witness {
         config.proxies.clear();
+        config.log_forwards.clear();
     }
     let mut held = node.as_ref().map(cluster::held_vips).unwrap_or_default();
     // A VIP added by a reload is not managed until the next restart. Count it as a VIP already, so that
@@ -166,7 +192,9 @@ pub(crate) fn load_in(
 
     let (threads, previous) = match stage {
         Stage::Start => {
-            (config.global.nbthread.map_or_else(affinity::usable_cpus, |count| count as usize), None)
+            scheduling::renice_for_startup(&config.global, messages);
+            affinity::restrict(&config.global).map_err(Failure::Fatal)?;
+            (scheduling::thread_count(&config.global, messages), None)
         }
         Stage::Reload { threads, previous, .. } => (threads, previous),
     };
@@ -176,6 +204,10 @@ pub(crate) fn load_in(
     let config = Arc::new(config);
     // `-c` compiles for one thread, to avoid allocating per-thread counters that it will not use.
     let threads = if matches!(options.action, Action::Check) { 1 } else { threads };
+    let world = &Decrypting::new(
+        world,
+        config.global.arguments("ssl-passphrase-cmd").next_back().unwrap_or_default(),
+    );
     let compiled =
         compile::compile(&config, &compile::Options { threads, maxconn, world, previous, held: &held });
     let (plan, warnings) = compiled.map_err(|errors| {
@@ -258,6 +290,12 @@ fn set_predefined_variables(options: &Options) -> io::Result<()> {
     if options.worker {
         added.push(("HAPROXY_MWORKER", "1".to_owned()));
     }
+    added.extend(
+        options
+            .master_socket
+            .iter()
+            .map(|socket| ("HAPROXY_MASTER_CLI", socket.split(',').next().unwrap_or_default().to_owned())),
+    );
     sys::add_environment(&added)
 }
 
@@ -286,6 +324,14 @@ fn apply_overrides(config: &mut Config, options: &Options) {
     if options.maxconn.is_some() {
         config.global.maxconn = options.maxconn;
     }
+    if options.is_ipv4_only {
+        config.global.dns_families = vec!["ipv4".to_owned()];
+    }
+    if options.disabled.contains(&"REUSEPORT") {
+        config.global.lines.push(("noreuseport", Vec::new()));
+    }
+    config.global.nosplice |= options.disabled.contains(&"SPLICE");
+    config.global.insecure_fork |= options.allows_fork;
     if let Some(name) = &options.local_peer {
         config.global.localpeer = Some(name.clone());
     }
@@ -371,7 +417,7 @@ impl World for HostWorld {
     }
 
     fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
-        self.system.read(path)
+        passphrase::run(path).unwrap_or_else(|| self.system.read(path))
     }
 
     fn list_dir(&self, path: &Path) -> io::Result<Vec<String>> {

@@ -181,6 +181,55 @@ pub(crate) struct Received {
     pub(crate) fds_truncated: bool,
 }
 
+/// Returns the nice value of the calling thread.
+pub(crate) fn nice() -> i32 {
+    // SAFETY: `getpriority` takes only integers, and cannot fail for the calling thread.
+    unsafe { libc::getpriority(libc::PRIO_PROCESS, 0) }
+}
+
+/// Sets the nice value of the calling thread.
+pub(crate) fn set_nice(nice: i32) -> io::Result<()> {
+    // SAFETY: `setpriority` takes only integers.
+    if unsafe { libc::setpriority(libc::PRIO_PROCESS, 0, nice) } == 0 {
+        Ok(())
+    } else {
+        Err(io::Error::last_os_error())
+    }
+}
+
+/// Reduces the calling thread's capabilities to those in `mask`, and makes them effective (capset(2)). Returns
+/// false if the thread lacks some of them.
+pub(crate) fn set_capabilities(mask: u32) -> io::Result<bool> {
+    const VERSION_3: u32 = 0x2008_0522;
+    let call = |number: libc::c_long, data: &mut [u32; 6]| {
+        let mut version_and_thread = [VERSION_3, 0];
+        // SAFETY: both arrays have the layout that version 3 of the calls specifies, and outlive the call.
+        let result = unsafe { libc::syscall(number, version_and_thread.as_mut_ptr(), data.as_mut_ptr()) };
+        if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
+    };
+    // The effective, permitted and inheritable bits 0-31, and then the same for 32-63.
+    let mut current = [0; 6];
+    call(libc::SYS_capget, &mut current)?;
+    let kept = mask & current[1];
+    call(libc::SYS_capset, &mut [kept, kept, 0, 0, 0, 0]).map(|()| kept == mask)
+}
+
+/// Makes the child of `command` start with no blocked signals and only the standard file descriptors, and receive
+/// SIGTERM if the calling thread dies.
+pub(crate) fn isolate_child(command: &mut std::process::Command) {
+    use nix::sys::signal::{SigSet, Signal};
+    let prepare = || {
+        // lb's own descriptors are close-on-exec, but those inherited for `fd@` addresses are not.
+        // SAFETY: the call takes only integers. It fails harmlessly before Linux 5.11.
+        unsafe { libc::syscall(libc::SYS_close_range, 3, libc::c_uint::MAX, libc::CLOSE_RANGE_CLOEXEC) };
+        Ok(SigSet::empty()
+            .thread_set_mask()
+            .and_then(|()| nix::sys::prctl::set_pdeathsig(Signal::SIGTERM))?)
+    };
+    // SAFETY: between `fork` and `exec` the closure only makes system calls, and neither allocates nor locks.
+    unsafe { std::os::unix::process::CommandExt::pre_exec(command, prepare) };
+}
+
 /// Irreversibly lowers the calling thread's priority (nice(2)) and shortens its time slice to 0.1
 /// ms, so that it yields quickly to waking threads.
 pub(crate) fn lower_priority(by: i32) {

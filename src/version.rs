@@ -53,7 +53,7 @@ const FEATURES: &[Feature] = &[
     yes("LINUX_TPROXY"),
     no("LUA"),
     no("NETFILTER"),
-    no("NS"),
+    yes("NS"),
     yes("OPENSSL"),
     no("OT"),
     no("PCRE"),

@@ -37,16 +37,25 @@ const CRATES: &[(&str, &[&str])] = &[
     ),
     (
         "lb-core/wire",
-        &["connect proxy_protocol", "http net", "sessions", "process thread", "clock rdp sys tls_hello"],
+        &[
+            "connect proxy_protocol",
+            "http net",
+            "protocol_counters",
+            "sessions",
+            "process thread",
+            "tuning",
+            "clock rdp sys tls_hello",
+        ],
     ),
     (
         "lb-core",
         &[
             "engine",
             "listen stats::page stats::prometheus",
+            "modules",
             "admin extension",
-            "compile modules",
-            "stats activity ocsp_update tasks",
+            "compile",
+            "stats activity ocsp_update syslog tasks",
             "sys",
         ],
     ),

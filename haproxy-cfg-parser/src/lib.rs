@@ -48,3 +48,5 @@ pub use print::print;
 pub use render::{errors_found, fatal_errors, render, render_caret, render_carets, warnings_found};
 pub use source::{LoadError, Source, load};
 pub use world::{SystemWorld, World};
+#[doc(hidden)]
+pub use {parse::parse_added_server, print::dump, value::parse_size, value::parse_time};

@@ -30,3 +30,28 @@ pub fn print(sources: &[Source], world: &dyn World) -> Vec<Source> {
         _ => out.extend_from_slice(line),
     })
 }
+
+/// Returns the directives of `sources` without comments, for `-dC`. Each is on its own line, indented unless it
+/// starts a section. With a `key`, every word after the keyword is replaced by a keyed hash.
+pub fn dump(sources: &[Source], world: &dyn World, key: Option<u32>) -> String {
+    const MAIN_SECTIONS: &str =
+        "global defaults frontend backend listen userlist http-errors mailers resolvers cluster healthcheck";
+    let mut out = String::new();
+    for (_, line) in parse_with_words(sources, world) {
+        let mut words = line.split_whitespace();
+        let Some(keyword) = words.next() else { continue };
+        let starts_section = MAIN_SECTIONS.split(' ').any(|name| name == keyword)
+            || crate::section::keywords::other::section(keyword).is_some();
+        out.push_str(if starts_section { "" } else { "\t" });
+        match key {
+            None => out.push_str(line.trim()),
+            Some(key) => {
+                out.push_str(keyword);
+                let hash = |word: &str| crate::fingerprint::fingerprint(&(key, word)) & 0xff_ffff;
+                out.extend(words.map(|word| format!(" ID({:06x})", hash(word))));
+            }
+        }
+        out.push('\n');
+    }
+    out
+}

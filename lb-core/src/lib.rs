@@ -20,6 +20,7 @@ mod modules;
 mod ocsp_update;
 pub mod stats;
 mod sys;
+mod syslog;
 mod tasks;
 
 #[doc(hidden)]

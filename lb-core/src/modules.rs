@@ -6,8 +6,11 @@ lb_proxy::register!(
     lb_binary::MODULE,
     lb_cache::MODULE,
     lb_compression::MODULE,
+    lb_diagnostics::MODULE,
     lb_discovery::MODULE,
     lb_otel::MODULE,
+    crate::admin::broadcast::MODULE,
+    crate::syslog::MODULE,
 );
 
 #[cfg(test)]

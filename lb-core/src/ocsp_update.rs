@@ -78,7 +78,10 @@ async fn run_updates(store: Weak<Store>, logger: Option<Logger>, install: Instal
 
 /// Fetches, verifies and installs an OCSP response. Fails with an outcome code and the reason.
 async fn update(store: &Store, due: &Update, install: &InstallResponse) -> Result<(), (u8, String)> {
-    let answer = Request::post(&due.url, "application/ocsp-request", &due.request).send(MAX_RESPONSE).await;
+    let proxy = store.defaults.ocsp_proxy.as_deref();
+    let answer = Request { proxy, ..Request::post(&due.url, "application/ocsp-request", &due.request) }
+        .send(MAX_RESPONSE)
+        .await;
     let answer = answer.map_err(|why| (2, why))?;
     if answer.status != 200 {
         return Err((2, format!("status {}", answer.status)));

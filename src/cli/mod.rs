@@ -51,6 +51,14 @@ pub(crate) struct Options {
     pub(crate) disabled: Vec<&'static str>,
     /// `-dr`: start even if server names do not resolve; those servers wait for an address.
     pub(crate) allow_unresolved: bool,
+    /// Whether DNS resolvers accept only IPv4 addresses (`-4`).
+    pub(crate) is_ipv4_only: bool,
+    /// Whether server certificates are not verified by default (`-dV`).
+    pub(crate) skips_verification: bool,
+    /// Whether external checks may fork (`-dI`).
+    pub(crate) allows_fork: bool,
+    /// The text after `-dC`, which prints the configuration. A nonzero number is the key for anonymising it.
+    pub(crate) dump_key: Option<String>,
     /// `-n`: global `maxconn`, overriding the configuration.
     pub(crate) maxconn: Option<u64>,
     /// `-N`: default `maxconn` for frontends that set none.
@@ -153,9 +161,6 @@ pub(crate) fn parse(words: impl IntoIterator<Item = String>) -> Result<Options, 
                 while let Some(list) = words.next_if(|word| !word.starts_with('-')) {
                     pids.pids.extend(table::pids(flag, &list)?);
                 }
-            }
-            table::FlagAction::Unsupported => {
-                return Err(CliError::Invalid(format!("option '-{}' is not supported yet.", row.name)));
             }
         }
         if matches!(options.action, Action::Version(_) | Action::MemoryHelp | Action::Print(_)) {

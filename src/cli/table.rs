@@ -31,8 +31,6 @@ pub(crate) enum FlagAction {
         /// `true` for `-sf` (graceful stop), `false` for `-st`.
         finish: bool,
     },
-    /// A HAProxy flag that lb does not implement yet.
-    Unsupported,
 }
 
 const fn switch(name: &'static str, doc: Option<&'static str>, set: fn(&mut Options, &str)) -> Flag {
@@ -136,11 +134,11 @@ pub(crate) const FLAGS: &[Flag] = &[
     }),
     switch("de", Some("accepted, no effect: the poller is always epoll"), ignore),
     switch("dp", None, ignore),
-    switch("dS", Some("accepted; to disable splicing, set 'nosplice' instead"), |o, _| {
+    switch("dS", Some("disable splicing, like 'nosplice'"), |o, _| {
         o.disabled.push("SPLICE");
     }),
     switch("dG", None, |o, _| o.disabled.push("GETADDRINFO")),
-    switch("dI", Some("accepted, no effect: see 'insecure-fork-wanted'"), ignore),
+    switch("dI", Some("allow external checks, like 'insecure-fork-wanted'"), |o, _| o.allows_fork = true),
     switch("dF", None, |o, _| o.disabled.push("FAST-FORWARD")),
     switch("dZ", None, ignore),
     Flag {
@@ -163,9 +161,17 @@ pub(crate) const FLAGS: &[Flag] = &[
         doc: Some("list the known keywords (-dKhelp lists the classes)"),
     },
     switch("dt", Some("trace to stderr"), |o, _| o.debug = true),
-    Flag { name: "dR", matches_prefix: true, action: FlagAction::Unsupported, argument: "", doc: None },
-    Flag { name: "dV", matches_prefix: true, action: FlagAction::Unsupported, argument: "", doc: None },
-    Flag { name: "dC", matches_prefix: true, action: FlagAction::Unsupported, argument: "", doc: None },
+    switch("dR", Some("disable SO_REUSEPORT, like 'noreuseport'"), |o, _| o.disabled.push("REUSEPORT")),
+    switch("dV", Some("do not verify server certificates, like 'ssl-server-verify none'"), |o, _| {
+        o.skips_verification = true;
+    }),
+    switch(
+        "dC",
+        Some("print the configuration without comments; -dC<key> hashes all arguments"),
+        |o, key| {
+            o.dump_key = Some(key.to_owned());
+        },
+    ),
     switch("d", Some("debug mode: stay in the foreground with verbose output"), |o, _| o.debug = true),
     switch("D", Some("run in the background as a daemon"), |o, _| o.daemon = true),
     switch("Ws", Some("like -W, with systemd notifications"), |o, _| (o.worker, o.notify) = (true, true)),
@@ -219,7 +225,9 @@ pub(crate) const FLAGS: &[Flag] = &[
         o.memory_mib = number(&v);
         Ok(())
     }),
-    Flag { name: "4", matches_prefix: true, action: FlagAction::Unsupported, argument: "", doc: None },
+    switch("4", Some("resolve names to IPv4 addresses only, like 'dns-accept-family ipv4'"), |o, _| {
+        o.is_ipv4_only = true;
+    }),
 ];
 
 /// Returns the table entry that matches `flag`, and the characters after its name.

@@ -57,10 +57,10 @@ fn x_takes_a_socket_path_or_dev_null() {
 }
 
 #[test]
-fn unsupported_flags_are_rejected() {
-    for flag in ["-4", "-dV", "-dR", "-dC"] {
-        assert!(matches!(read(&format!("{flag} -f a")).unwrap_err(), CliError::Invalid(_)), "{flag}");
-    }
+fn flags_that_override_global_settings_are_read() {
+    let options = read("-4 -dV -dR -dI -dC7 -f a").unwrap();
+    assert!(options.is_ipv4_only && options.skips_verification && options.allows_fork);
+    assert_eq!((options.disabled, options.dump_key), (vec!["REUSEPORT"], Some("7".to_owned())));
 }
 
 #[test]

@@ -18,7 +18,7 @@ enum ArgumentKind {
 impl ArgumentKind {
     fn of(flag: &Flag) -> Self {
         match flag.action {
-            FlagAction::Switch(_) | FlagAction::Unsupported => Self::Flag,
+            FlagAction::Switch(_) => Self::Flag,
             FlagAction::Pids { .. } => Self::Process,
             FlagAction::Value(_) if flag.argument == "<dir>" => Self::Directory,
             FlagAction::Value(_)

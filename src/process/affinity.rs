@@ -1,6 +1,6 @@
-//! CPU affinity of the traffic threads (`cpu-map`, HAProxy manual section 3.1).
+//! CPU affinity of the traffic threads (`cpu-set` and `cpu-map`, HAProxy manual section 3.1).
 
-use haproxy_cfg_parser::model::CpuMap;
+use haproxy_cfg_parser::model::{CpuMap, Global};
 use nix::sched::{CpuSet, sched_getaffinity, sched_setaffinity};
 use nix::unistd::Pid;
 
@@ -11,6 +11,67 @@ pub(crate) fn usable_cpus() -> usize {
         .map(|set| (0..CpuSet::count()).filter(|&cpu| set.is_set(cpu).unwrap_or(false)).count())
         .unwrap_or(1);
     count.clamp(1, lb_core::thread::MAX_THREADS)
+}
+
+/// Restricts the process to the CPUs that the `cpu-set` lines leave.
+pub(crate) fn restrict(global: &Global) -> Result<(), String> {
+    let mut words = global.arguments("cpu-set").flatten().peekable();
+    if words.peek().is_none() {
+        return Ok(());
+    }
+    let failed = |error: nix::Error| format!("config : 'cpu-set' leaves no usable CPU ({}).", error.desc());
+    let inherited = sched_getaffinity(Pid::from_raw(0)).map_err(failed)?;
+    let is_reset = global.arguments("cpu-set").flatten().any(|word| word == "reset");
+    let mut cpus: Vec<usize> =
+        (0..CpuSet::count()).filter(|cpu| is_reset || inherited.is_set(*cpu) == Ok(true)).collect();
+    while let Some(word) = words.next() {
+        let Some((verb, level)) = word.split_once('-') else { continue };
+        let listed = numbers(words.next().map_or("", String::as_str));
+        let ids = topology(level);
+        cpus.retain(|cpu| ids.get(*cpu).is_some_and(|id| listed.contains(id) == (verb == "only")));
+    }
+    let mut set = CpuSet::new();
+    cpus.into_iter().try_for_each(|cpu| set.set(cpu)).map_err(failed)?;
+    sched_setaffinity(Pid::from_raw(0), &set).map_err(failed)
+}
+
+/// Expands a list such as `0,2-3,8-`.
+fn numbers(list: &str) -> Vec<usize> {
+    let range = |text: &str| {
+        let (first, last) = text.split_once('-').unwrap_or((text, text));
+        Some(first.parse().ok()?..=last.parse().unwrap_or(usize::MAX).min(CpuSet::count()))
+    };
+    list.trim().split(',').filter_map(range).flatten().collect()
+}
+
+/// Returns, for each CPU, its number at a `level` of the topology: `node`, `cluster`, `core`, `thread` or `cpu`.
+fn topology(level: &str) -> Vec<usize> {
+    let directory = |cpu: usize| std::path::PathBuf::from(format!("/sys/devices/system/cpu/cpu{cpu}"));
+    let group = |cpu: usize, file: &str| {
+        numbers(&std::fs::read_to_string(directory(cpu).join(file)).unwrap_or_default())
+    };
+    // Cores and clusters are numbered in the order of their first CPU.
+    let mut groups: Vec<Vec<usize>> = Vec::new();
+    let mut rank = |group: Vec<usize>| {
+        groups.iter().position(|known| *known == group).unwrap_or_else(|| {
+            groups.push(group);
+            groups.len() - 1
+        })
+    };
+    let node = |cpu: usize| {
+        let mut entries = directory(cpu).read_dir().ok()?.flatten();
+        entries.find_map(|entry| entry.file_name().to_str()?.strip_prefix("node")?.parse().ok())
+    };
+    let id = |cpu: usize| match level {
+        "node" => node(cpu).unwrap_or(0),
+        "cluster" => rank(group(cpu, "cache/index3/shared_cpu_list")),
+        "core" => rank(group(cpu, "topology/thread_siblings_list")),
+        "thread" => {
+            group(cpu, "topology/thread_siblings_list").iter().position(|one| *one == cpu).unwrap_or(0)
+        }
+        _ => cpu,
+    };
+    (0..CpuSet::count()).map(id).collect()
 }
 
 /// Returns the CPUs that `cpu-map` assigns to `thread`. Threads are numbered from 1. Later lines override

@@ -20,6 +20,13 @@ pub(crate) enum Side {
 #[derive(Debug, Default)]
 pub(crate) struct Starter(Option<Channel>);
 
+impl Starter {
+    /// Returns whether the process that started the daemon is still waiting, and so shares its standard streams.
+    pub(super) fn is_waiting(&self) -> bool {
+        self.0.is_some()
+    }
+}
+
 /// Forks the daemon. In the parent, returns once the daemon is ready or has exited.
 ///
 /// # Errors

@@ -1,10 +1,23 @@
 //! Privilege dropping for the worker: `user`, `group`, `uid`, `gid` and `chroot` (HAProxy manual,
 //! section 3.1).
 
-use haproxy_cfg_parser::model::{Class, Config};
+use haproxy_cfg_parser::model::{Class, Config, Global};
 use haproxy_cfg_parser::{Diagnostic, Severity};
 use nix::sys::prctl;
+use nix::sys::resource::{RLIM_INFINITY, Resource, getrlimit, setrlimit};
 use nix::unistd::{Gid, Group, Uid, User, chdir, chroot, getgroups, setgid, setgroups, setuid};
+
+/// The capabilities that `setcap` accepts, with their bit numbers (capabilities(7)).
+const CAPABILITIES: [(&str, u32); 4] =
+    [("cap_net_bind_service", 10), ("cap_net_admin", 12), ("cap_net_raw", 13), ("cap_sys_admin", 21)];
+
+/// Raises the limits on core files as far as the process may. Returns whether that succeeded.
+fn allow_core_files() -> bool {
+    [Resource::RLIMIT_FSIZE, Resource::RLIMIT_CORE].into_iter().all(|resource| {
+        let to_hard_limit = |_| getrlimit(resource).and_then(|(_, hard)| setrlimit(resource, hard, hard));
+        setrlimit(resource, RLIM_INFINITY, RLIM_INFINITY).or_else(to_hard_limit).is_ok()
+    })
+}
 
 /// User, group and root directory of the worker. An ID of 0 means no change, as in HAProxy.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -47,12 +60,22 @@ impl Identity {
         *self == Self::default()
     }
 
-    /// Drops privileges permanently. Unless `may_gain` (`insecure-setuid-wanted`) is set, neither
-    /// this process nor its children can regain them.
+    /// Drops privileges permanently. Only the capabilities that `setcap` lists remain. Without
+    /// `insecure-setuid-wanted`, neither this process nor its children can regain the others.
     ///
     /// # Errors
     /// Returns HAProxy's message for the step that failed. The process must then exit.
-    pub(crate) fn assume(&self, may_gain: bool, warn: impl Fn(&str)) -> Result<(), String> {
+    pub(crate) fn assume(&self, global: &Global, warn: impl Fn(&str)) -> Result<(), String> {
+        let is_dumpable = global.setting("set-dumpable").is_some_and(|value| value != "off");
+        if is_dumpable && !allow_core_files() {
+            warn("Failed to raise the maximum size of core files.");
+        }
+        let kept = CAPABILITIES.iter().filter(|(name, _)| global.keeps_capability(name));
+        let capabilities = kept.fold(0, |mask, (_, bit)| mask | 1 << bit);
+        let cannot_keep =
+            |error: std::io::Error| format!("Cannot keep the capabilities of 'setcap': {error}.");
+        prctl::set_keepcaps(capabilities != 0)
+            .or_else(|error| if capabilities == 0 { Ok(()) } else { Err(cannot_keep(error.into())) })?;
         if let Some(root) = &self.root {
             chroot(root.as_str()).and_then(|()| chdir("/")).map_err(|_| format!("Cannot chroot({root})."))?;
         }
@@ -69,7 +92,17 @@ impl Identity {
         if let Some(user) = self.user {
             setuid(user).map_err(|_| format!("Cannot set uid {user}."))?;
         }
-        if !may_gain {
+        if capabilities != 0
+            && !Uid::effective().is_root()
+            && !crate::sys::set_capabilities(capabilities).map_err(cannot_keep)?
+        {
+            warn("lb was started without some of the capabilities in 'setcap'.");
+        }
+        // Changing the user has made the process non-dumpable.
+        if is_dumpable && prctl::set_dumpable(true).is_err() {
+            warn("Failed to set the dumpable flag, no core will be dumped.");
+        }
+        if global.setting("insecure-setuid-wanted").is_none() {
             prctl::set_no_new_privs().map_err(|error| format!("Cannot set no_new_privs: {error}."))?;
         }
         Ok(())

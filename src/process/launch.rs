@@ -129,6 +129,7 @@ impl Startup {
                 }
                 let notify = Notify { enabled: options.notify };
                 install_message_sink(messages);
+                super::scheduling::undo_startup_renice(messages);
                 let helpers = helpers.start_threads()?;
                 let monitor = Monitor {
                     messages,
@@ -142,6 +143,7 @@ impl Startup {
                     addresses,
                     helpers,
                     config_writer,
+                    programs: super::programs::Programs::default(),
                 };
                 let ready = || {
                     predecessors::stop(options.predecessors.as_ref());
@@ -184,8 +186,8 @@ impl Startup {
     }
 
     fn drop_privileges(&self, messages: &Messages) -> Result<(), String> {
-        let may_gain = self.config.uses.first(|word| word.name == "insecure-setuid-wanted").is_some();
-        self.identity.assume(may_gain, |text| messages.warning(&in_main(text)))
+        super::scheduling::renice_for_runtime(&self.config.global, messages);
+        self.identity.assume(&self.config.global, |text| messages.warning(&in_main(text)))
     }
 
     /// Builds the process information that the runtime API reports.

@@ -80,7 +80,8 @@ impl fmt::Display for FdLimitError {
 /// Returns the number of file descriptors needed for everything except proxied connections, such as
 /// listeners and health checks.
 pub(crate) fn reserved(config: &Config, threads: u64) -> u64 {
-    let addresses: u64 = config.proxies.iter().map(listening).sum();
+    let relays = config.log_forwards.iter().map(|section| listening(&section.to_frontend()));
+    let addresses: u64 = config.proxies.iter().map(listening).chain(relays).sum();
     let stats: u64 =
         config.global.stats_sockets.iter().map(|socket| socket.bind.addresses.len() as u64).sum();
     let checks = config.proxies.iter().flat_map(|proxy| &proxy.servers).filter(|server| server.check.enabled);

@@ -26,9 +26,11 @@ mod notify;
 mod pidfile;
 mod postponed_stop;
 mod predecessors;
+pub(crate) mod programs;
 mod reclaimer;
 mod reload;
 mod report;
+pub(crate) mod scheduling;
 mod signals;
 mod worker;
 
@@ -70,8 +72,6 @@ impl Layout {
         let foreground = options.foreground || options.debug || options.notify;
         let background = (options.daemon || config.global.daemon) && !foreground;
         let monitor = match &config.global.master_worker {
-            // The `no-exit-on-failure` argument of `master-worker` is ignored. It only matters with several
-            // workers, and lb has one.
             Some(_) => Some(MonitorMode::Master),
             None if options.worker => Some(MonitorMode::Master),
             None if !identity.is_unchanged() => Some(MonitorMode::Plain),

@@ -66,6 +66,7 @@ pub(crate) struct Monitor<'a> {
     /// Replaces the configuration file when another cluster node pushes a new one. Only set with
     /// `shared-config`.
     pub(crate) config_writer: Option<ConfigWriter>,
+    pub(super) programs: super::programs::Programs,
 }
 
 impl Monitor<'_> {
@@ -78,6 +79,10 @@ impl Monitor<'_> {
         let mut signals = Signals::install(SIGNALS)?;
         let mut ready = Some(ready);
         let mut stop_signal = None; // the last stop signal received
+        let mut program_failure = None;
+        if !self.programs.apply(&self.reloader.config, self.starter.is_waiting(), self.messages) {
+            program_failure = self.on_program_failure(1);
+        }
         loop {
             // Poll the channel to the worker only until the worker has sent `Ready`. All its later messages
             // are replies, and the code that sends a request reads the reply itself.
@@ -119,6 +124,7 @@ impl Monitor<'_> {
                         }
                         stop_signal = Some(signal);
                         self.notify.stopping();
+                        self.programs.signal(signal);
                         self.forward_signal(signal);
                     }
                     Signal::SIGUSR2 => self.reload_by_signal(ready.is_none()),
@@ -128,12 +134,16 @@ impl Monitor<'_> {
                     _ => self.forward_signal(signal),
                 }
             }
+            if let Some(code) = self.programs.reap(self.messages).filter(|_| stop_signal.is_none()) {
+                program_failure = program_failure.or_else(|| self.on_program_failure(code));
+            }
             if let Some(ending) = self.reap()? {
+                self.programs.stop(self.messages);
                 // Wait for the privileged helpers to remove the VIPs, so that the addresses are gone by the
                 // time the monitor exits.
                 std::mem::take(&mut self.helpers).wait();
                 match self.decide_exit(ending, stop_signal) {
-                    MonitorExit::End(code) => return Ok(code),
+                    MonitorExit::End(code) => return Ok(program_failure.unwrap_or(code)),
                     MonitorExit::DieBy(signal) => die_by(signal),
                 }
             }
@@ -149,6 +159,17 @@ impl Monitor<'_> {
         }
         self.notify.ready();
         self.starter.ready();
+    }
+
+    /// Stops the worker because a program has failed with `code`, unless `no-exit-on-failure` is set. Returns the
+    /// monitor's exit code if it stops.
+    fn on_program_failure(&self, code: u8) -> Option<u8> {
+        if self.reloader.config.global.master_worker.as_ref().is_some_and(|mode| mode.no_exit_on_failure) {
+            return None;
+        }
+        self.messages.alert("exit-on-failure: killing every processes with SIGTERM");
+        self.forward_signal(Signal::SIGTERM);
+        Some(code)
     }
 
     fn reload_by_signal(&mut self, is_ready: bool) {
@@ -180,6 +201,8 @@ impl Monitor<'_> {
             }
         });
         if success {
+            // A program that cannot be started is reported, but must not stop the running proxy.
+            self.programs.apply(&self.reloader.config, self.starter.is_waiting(), self.messages);
             self.config_writer.iter_mut().for_each(ConfigWriter::loaded);
             self.notify.ready();
         } else {
@@ -279,6 +302,10 @@ impl Master for MonitorHost<'_, '_> {
         self.monitor.reload(true, hard)
     }
 
+    fn programs(&self) -> Vec<(u32, String, std::time::Duration)> {
+        self.monitor.programs.list()
+    }
+
     fn pass(&mut self, socket: OwnedFd, level: Level, buffered: Vec<u8>) -> io::Result<()> {
         self.monitor.channel.send_session(Session { socket, level, buffered })
     }
@@ -331,6 +358,7 @@ mod tests {
             addresses: Vec::new(),
             helpers: HelperThreads::default(),
             config_writer: None,
+            programs: Default::default(),
         };
         monitor.decide_exit(ending, stop_signal)
     }

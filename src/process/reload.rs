@@ -118,6 +118,7 @@ impl Reloader {
                 );
             }
             load::check_restart(&loaded.config, &world)?;
+            super::programs::check_identities(&loaded.config)?;
             self.warn_restart_only(&loaded, &messages);
             Ok(())
         };
@@ -150,6 +151,7 @@ impl Reloader {
         let (loaded, bundle) = run_at_low_priority(|| {
             let recorder = Recorder::new(HostWorld::new(&self.options));
             let loaded = self.load(&recorder, None, true)?;
+            super::programs::check_identities(&loaded.config)?;
             Ok::<_, ReloadError>((loaded, recorder.finish().into_file().map_err(failed)?))
         })?;
         let sockets = self.bind(known, &loaded.plan)?;
@@ -260,6 +262,12 @@ fn restart_only_changes(before: &Global, now: &Global) -> Vec<&'static str> {
         differs("master-worker", |global| format!("{:?}", global.master_worker.is_some())),
         differs("pidfile", |global| format!("{:?}", global.pidfile)),
         differs("cpu-map", |global| format!("{:?}", global.cpu_map)),
+        differs("cpu-set", |global| format!("{:?}", global.arguments("cpu-set").collect::<Vec<_>>())),
+        differs("setcap", |global| format!("{:?}", global.arguments("setcap").collect::<Vec<_>>())),
+        differs("set-dumpable", |global| format!("{:?}", global.setting("set-dumpable"))),
+        differs("noreuseport", |global| format!("{:?}", global.setting("noreuseport"))),
+        differs("thread-hard-limit", |global| format!("{:?}", global.setting("thread-hard-limit"))),
+        differs("tune.renice.runtime", |global| format!("{:?}", global.setting("tune.renice.runtime"))),
         differs("ulimit-n", |global| format!("{:?}", global.ulimit_n)),
         differs("node", |global| format!("{:?}", global.node)),
         differs("stats timeout", |global| format!("{:?}", global.stats_timeout)),

@@ -72,6 +72,10 @@ fn sequences() -> TestResult {
 /// Names of the cases that lb does not pass yet, one per line. `#` starts a comment.
 const PENDING: &str = include_str!("pending.txt");
 
+/// Text that HAProxy sometimes appends to a SOCKS4 error. It describes whatever `errno` an earlier system call
+/// left behind, and has nothing to do with the check.
+const STALE_ERRNO: &str = " (Message too long)";
+
 /// Maximum attempts per test case on HAProxy. On a busy machine, even HAProxy sometimes fails to reproduce
 /// its own recorded results.
 const HAPROXY_ATTEMPTS: usize = 3;
@@ -157,6 +161,11 @@ fn run(program: &Path, cases: &[&Case]) -> Result<Vec<Observed>, Box<dyn Error>>
     }
     let lines = lines();
     drop(proxy);
-    let seen = |((case, peer), lines): ((&&Case, &Peer), Vec<String>)| case.observed(peer, lines, recording);
+    let seen = |((case, peer), mut lines): ((&&Case, &Peer), Vec<String>)| {
+        if program != Path::new(crate::lb()) {
+            lines.iter_mut().for_each(|line| *line = line.replace(STALE_ERRNO, ""));
+        }
+        case.observed(peer, lines, recording)
+    };
     Ok(cases.iter().zip(&peers).zip(lines).map(seen).collect())
 }

@@ -176,3 +176,49 @@ fn renewal_information_can_bring_an_order_forward() {
     // authority key identifier "key", and the serial number 0x87 with its leading DER zero byte.
     assert_eq!(server.requests("/ari")[0].target, "/ari/a2V5.AIc");
 }
+
+#[test]
+fn without_the_scheduler_only_commands_renew_and_the_key_can_be_reused() {
+    let mut site = Site::new();
+    let Some(pebble) = Pebble::start(&site) else { return };
+    let sections = pebble.sections("a.test").replace(" curves", " reuse-key on\n curves");
+    site.start(&format!("global\n acme.scheduler off\n{sections}{FRONTEND}"));
+    assert!(site.cli("acme status").contains("\tStopped\t"));
+    let certificate =
+        || Tls::new(None).handshake(site.at[0], |_| ()).unwrap().ssl().peer_certificate().unwrap();
+    let issued = [1, 2].map(|count| {
+        let before = certificate();
+        wait_until("the previous order's end", || site.cli("acme status").contains("\tStopped\t"));
+        site.cli("acme renew site.pem");
+        wait_until("the certificate", || certificate() != before);
+        assert_eq!(pebble.totals()[1], count);
+        certificate().public_key().unwrap()
+    });
+    assert!(issued[0].public_eq(&issued[1]));
+}
+
+#[test]
+fn dns_challenge_waits_for_the_record_and_the_order_names_its_profile() {
+    let mut site = Site::new();
+    let Some(pebble) = Pebble::start(&site) else { return };
+    let settings =
+        " challenge dns-01\n challenge-ready delay,dns\n dns-delay 100ms\n dns-timeout 1s\n curves";
+    site.start(&format!("{}{FRONTEND}", pebble.sections("a.test").replace(" curves", settings)));
+    wait_until("the timeout", || site.messages().contains("did not appear within 'dns-timeout'"));
+    assert!(!site.messages().contains("challenge_ready"), "no confirmation is needed");
+
+    // Pebble has no profiles, so a mock receives the order.
+    let at = site.at[2];
+    let ca = Origin::start_on(at, move |_| {
+        let directory = serde_json::json!({"newNonce": format!("http://{at}/n"), "newAccount": format!("http://{at}/a"), "newOrder": format!("http://{at}/order")});
+        response(200, "replay-nonce: n\nlocation: http://a/\n", &directory.to_string())
+    });
+    site.start(&format!("acme ca\n directory http://{at}/dir\n profile shortlived\n map virt@acme\ncrt-store\n load crt site.pem acme ca domains a.test\n{FRONTEND}"));
+    wait_until("the order", || !ca.requests("/order").is_empty());
+    let signed: serde_json::Value = serde_json::from_str(&ca.requests("/order")[0].text()).unwrap();
+    let payload = base64::Engine::decode(
+        &base64::engine::general_purpose::URL_SAFE_NO_PAD,
+        signed["payload"].as_str().unwrap(),
+    );
+    assert!(String::from_utf8(payload.unwrap()).unwrap().contains(r#""profile":"shortlived""#));
+}

@@ -113,3 +113,17 @@ fn otlp_responses_decide_between_retry_and_drop() {
     }
     assert_eq!(collector.requests("/").len(), 4);
 }
+
+#[test]
+fn ocsp_updates_can_use_an_http_proxy() {
+    crate::support::compare::on_both(|mut site| {
+        let ca = Ca::new(site.directory(), "ca.crt");
+        ca.issue_with_responder("a.test", 2, Some("http://responder.test/ocsp"));
+        let proxy = Origin::start(|_| response(500, "", ""));
+        site.start(&format!(
+            "global\n ocsp-update.mode on\n ocsp-update.httpproxy {}\nfrontend f\n bind <0> ssl crt a.test.pem",
+            proxy.address
+        ));
+        wait_until("the request", || !proxy.requests("http://responder.test/ocsp").is_empty());
+    });
+}

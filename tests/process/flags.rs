@@ -186,11 +186,6 @@ fn invalid_flag_values_are_reported() {
     assert_eq!(ended.exit, Exit::Code(1));
     assert!(ended.stderr.contains("Failed to connect to the old process socket '/nonexistent'"));
     assert!(ended.stderr.contains("Failed to get the sockets from the old process!"));
-    if is_lb() {
-        let ended = run(&sandbox, "-4 -f CFG");
-        assert_eq!(ended.exit, Exit::Code(1));
-        assert!(ended.stderr.contains("option '-4' is not supported yet."));
-    }
 }
 
 #[test]
@@ -239,7 +234,7 @@ fn check_ends_with_a_report_of_unsupported_features() {
     let sandbox = Sandbox::new();
     // An error on one line does not hide those on other lines.
     let front = format!("listen f\n mode http\n bind {}\n filter spoe\n nonsense\n", sandbox.front);
-    sandbox.write("mixed.cfg", &format!("{front} max-session-srv-conns 2\n max-session-srv-conns 1\n"));
+    sandbox.write("mixed.cfg", &format!("{front} bind :2 npn a\n bind :3 npn b\n"));
     if !needs_lb() {
         return;
     }
@@ -248,7 +243,7 @@ fn check_ends_with_a_report_of_unsupported_features() {
     let (messages, report) = ended.stderr.split_once("\n\n").unwrap();
     assert!(messages.ends_with("config : Fatal errors found in configuration."), "{messages}");
     assert!(report.contains("(configuration rejected): 3 lines\n"), "{report}");
-    assert!(report.contains("  Limits: 2 lines\n") && report.contains("  SPOE: 1 line\n"), "{report}");
+    assert!(report.contains("  TLS: 2 lines\n") && report.contains("  SPOE: 1 line\n"), "{report}");
 
     let json = run(&sandbox, "-c -q --json -f mixed.cfg");
     assert_eq!((json.exit, json.stderr.as_str()), (Exit::Code(1), ""));

@@ -62,7 +62,7 @@ impl Fixture {
              backend be\n option abortonclose\n http-request set-var(txn.no) bool(1) if {{ path /no-answer }}\n \
              http-response deny if {{ var(txn.no) -m bool }}\n\
              cookie SRV insert\n server s1 {server} cookie a\n server s2 {server} weight 3\n server s3 {server} disabled\n \
-             server s4 {closed} check inter 50ms fall 1 weight 0\n\
+             server s4 {closed} check inter 50ms downinter 1h fall 1 weight 0\n\
              backend gone\n server s1 {closed}\n\
              backend far\n option redispatch\n server s1 {closed}\n server s2 {server}\n\
              backend tcp\n mode tcp\n server s1 {server}\n",

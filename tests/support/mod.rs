@@ -3,6 +3,7 @@
 //! These live here instead of in `lb-harness` so that the harness does not depend on OpenSSL.
 
 pub(crate) mod client;
+pub(crate) mod compare;
 pub(crate) mod message;
 pub(crate) mod origin;
 pub(crate) mod pki;

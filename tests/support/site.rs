@@ -13,7 +13,7 @@ const PRELUDE: &str = "global\n nbthread 1\n stats socket unix@admin.sock level 
 pub(crate) struct Site {
     proxy: Option<Proxy>,
     directory: TempDir,
-    threads: usize,
+    pub(crate) threads: usize,
     pub(crate) program: PathBuf,
     /// Addresses that replace `<0>` to `<3>` in a configuration.
     pub(crate) at: [SocketAddr; 4],
@@ -54,7 +54,7 @@ impl Site {
         std::fs::write(path, content).unwrap();
     }
 
-    fn configure(&self, config: &str) {
+    pub(crate) fn configure(&self, config: &str) {
         let prelude = PRELUDE.replace("nbthread 1", &format!("nbthread {}", self.threads));
         let addresses = self.at.iter().enumerate();
         let config = addresses

@@ -2,6 +2,7 @@
 //! modes.
 
 mod hosts;
+mod logs;
 mod modes;
 mod names;
 mod proxies;
@@ -34,6 +35,7 @@ pub(crate) fn check(cx: &mut Cx<'_>) {
         users::check(cx),
         hosts::check(cx),
         log_forward::check(cx),
+        logs::check(cx),
         mailers::check(cx),
         ring::timeouts(cx),
         program::check(cx),
@@ -59,7 +61,8 @@ fn check_ports_and_error_pages(cx: &Cx<'_>) -> Vec<Diagnostic> {
     let mut diagnostics = Vec::new();
     for proxy in cx.config.proxies.iter().filter(|proxy| !proxy.disabled) {
         for server in proxy.servers.iter().filter(|_| proxy.kind.is_backend()) {
-            servers::ports(proxy, server, &mut diagnostics);
+            let checks = &cx.config.check_section(server, proxy).unwrap_or(proxy).checks;
+            servers::ports(proxy, checks, server, &mut diagnostics);
         }
         names::error_pages(cx, proxy, &mut diagnostics);
     }

@@ -27,7 +27,12 @@ fn is_unspecified(address: &Address) -> bool {
 
 /// Reports a server whose health check has no port to connect to. The port can come from the server's
 /// address, from its `port` or `addr` option, or from the check's `connect` rules.
-pub(super) fn ports(proxy: &Proxy, server: &ServerLine, diagnostics: &mut Vec<Diagnostic>) {
+pub(super) fn ports(
+    proxy: &Proxy,
+    checks: &crate::model::Checks,
+    server: &ServerLine,
+    diagnostics: &mut Vec<Diagnostic>,
+) {
     let check = &server.check;
     let own = check.port.is_some_and(|port| port != 0) || check.addr.as_ref().is_some_and(has_port);
     // A server named by an SRV record (`_service...`) needs no configured port, because the record supplies
@@ -42,9 +47,9 @@ pub(super) fn ports(proxy: &Proxy, server: &ServerLine, diagnostics: &mut Vec<Di
     {
         return;
     }
-    let steps = match proxy.checks.kind {
-        CheckKind::Tcp => &proxy.checks.tcp[..],
-        CheckKind::Http(_) => &proxy.checks.http[..],
+    let steps = match checks.kind {
+        CheckKind::Tcp => &checks.tcp[..],
+        CheckKind::Http(_) => &checks.http[..],
         _ => &[],
     };
     let starts = steps.iter().find(|step| !matches!(step.action, CheckAction::Comment(_)));
@@ -61,8 +66,8 @@ pub(super) fn ports(proxy: &Proxy, server: &ServerLine, diagnostics: &mut Vec<Di
     }
     // The error also mentions `connect` rules, unless the check uses no rules. Checks such as
     // `option httpchk` count as using rules, because they start with an implicit `connect`.
-    let plain = matches!(proxy.checks.kind, CheckKind::Connect | CheckKind::External);
-    let scripted = !plain && (!steps.is_empty() || !matches!(proxy.checks.kind, CheckKind::Tcp));
+    let plain = matches!(checks.kind, CheckKind::Connect | CheckKind::External);
+    let scripted = !plain && (!steps.is_empty() || !matches!(checks.kind, CheckKind::Tcp));
     let rule = if scripted { " nor tcp_check rule 'connect' with port information" } else { "" };
     let (title, name) = (format!("{} '{}'", proxy.kind.title(), proxy.name), &server.name);
     let text = format!("config: {title}: server '{name}' has neither service port nor check port{rule}.");

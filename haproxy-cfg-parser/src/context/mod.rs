@@ -35,6 +35,8 @@ pub(crate) struct Cx<'w> {
     pub(crate) world: &'w dyn World,
     pub(crate) env: Environment,
     pub(crate) config: Config,
+    /// The resolved origin of the `from` option of a server that is added at runtime.
+    pub(crate) runtime_origin: Option<crate::model::ServerLine>,
     /// Number of servers that `server-template` lines have declared so far.
     pub(crate) template_server_count: u32,
     /// Bytes that environment variables have added to lines so far.
@@ -120,6 +122,7 @@ impl<'w> Cx<'w> {
             world,
             env,
             config: Config::default(),
+            runtime_origin: None,
             place: Place { file: "".into(), line: 0 },
             after_global: false,
             template_server_count: 0,

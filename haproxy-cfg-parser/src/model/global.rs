@@ -108,9 +108,30 @@ pub struct Global {
     /// The options of `unix-bind`, as pairs of name and value.
     #[doc(hidden)]
     pub unix_bind: Vec<(String, String)>,
+    /// Every line of the section as its keyword and arguments, for the settings that have no field.
+    #[doc(hidden)]
+    pub lines: Vec<(&'static str, Vec<String>)>,
 }
 
 impl Global {
+    /// Returns the arguments of each `keyword` line, in order.
+    #[doc(hidden)]
+    pub fn arguments<'a>(&'a self, keyword: &str) -> impl DoubleEndedIterator<Item = &'a [String]> {
+        self.lines.iter().filter(move |(name, _)| *name == keyword).map(|(_, args)| &args[..])
+    }
+
+    /// Returns the first argument of the last `keyword` line, or `""` if that line has none.
+    #[doc(hidden)]
+    pub fn setting(&self, keyword: &str) -> Option<&str> {
+        Some(self.arguments(keyword).next_back()?.first().map_or("", String::as_str))
+    }
+
+    /// Returns whether a `setcap` line lists the capability `name`.
+    #[doc(hidden)]
+    pub fn keeps_capability(&self, name: &str) -> bool {
+        self.arguments("setcap").flatten().flat_map(|list| list.split(',')).any(|kept| kept == name)
+    }
+
     /// Returns the base directory for relative paths on the line at `place`.
     #[doc(hidden)]
     pub fn default_directory(&self, place: &Place) -> &std::path::Path {

@@ -20,6 +20,7 @@ mod resolvers;
 mod rule;
 mod section;
 mod server;
+pub(crate) mod server_origin;
 mod status;
 mod table;
 mod uses;
@@ -99,6 +100,12 @@ pub struct Config {
     pub modules: ModuleSettings,
     #[doc(hidden)]
     pub line_conditions: module_settings::LineConditions,
+    /// The `healthcheck` sections, each stored as a backend that has only a name and checks.
+    #[doc(hidden)]
+    pub healthchecks: Vec<Proxy>,
+    /// The final `default-server` settings of each backend that has any, by backend and then by name.
+    #[doc(hidden)]
+    pub default_servers: std::collections::BTreeMap<String, std::collections::BTreeMap<String, ServerLine>>,
     /// Environment variables after all `setenv`, `presetenv`, `unsetenv` and `resetenv` lines.
     pub environment: Vec<(String, String)>,
     /// Every keyword that the configuration uses, so that the engine can reject those it does not

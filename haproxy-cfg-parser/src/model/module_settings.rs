@@ -1,6 +1,6 @@
 //! Settings for bandwidth limits, optional cache features and process-wide compression limits.
 
-use super::{Condition, Expr, Place, Proxy};
+use super::{Condition, Expr, LogForward, Mode, Place, Proxy, ProxyKind, ServerLine};
 use std::collections::HashMap;
 use std::time::Duration;
 
@@ -94,5 +94,82 @@ impl Proxy {
             others.chain(self.otel.iter().map(|line| ("opentelemetry", &[][..], &line.place))).collect();
         lines.sort_by_key(|(.., place)| place.line);
         lines
+    }
+}
+
+impl Mode {
+    /// `mode log`, which is also the mode of `log-forward` sections.
+    #[doc(hidden)]
+    pub const LOG: Self = Self::Other("log");
+}
+
+impl ServerLine {
+    /// Returns the SNI if it is a constant, written as `sni str(<name>)`.
+    #[doc(hidden)]
+    pub fn constant_sni(&self) -> Option<String> {
+        let name = self.sni.as_ref()?;
+        match (name.fetch.name, &name.fetch.args[..], &name.converters[..]) {
+            ("str", [super::Arg::Str(name)], []) => Some(name.clone()),
+            _ => None,
+        }
+    }
+
+    /// Returns the first argument of the last `keyword` option in [`Self::others`], or `""` for a flag.
+    #[doc(hidden)]
+    pub fn setting(&self, keyword: &str) -> Option<&str> {
+        last_argument(&self.others, keyword)
+    }
+}
+
+impl super::BindOptions {
+    /// Returns the first argument of the last `keyword` option in [`Self::others`], or `""` for a flag.
+    #[doc(hidden)]
+    pub fn setting(&self, keyword: &str) -> Option<&str> {
+        last_argument(&self.others, keyword)
+    }
+}
+
+fn last_argument<'a>(options: &'a [(&'static str, Vec<String>)], keyword: &str) -> Option<&'a str> {
+    let (_, args) = options.iter().rfind(|(name, _)| *name == keyword)?;
+    Some(args.first().map_or("", String::as_str))
+}
+
+impl LogForward {
+    /// Default `maxconn` of a `log-forward` section.
+    const DEFAULT_MAXCONN: u64 = 10;
+
+    /// Returns the frontend that is equivalent to this section. Its `bind` lines include the `dgram-bind` lines,
+    /// which have the pseudo-option `dgram`.
+    #[doc(hidden)]
+    pub fn to_frontend(&self) -> Proxy {
+        let datagrams = self.datagrams.iter().cloned().map(|mut line| {
+            line.options.others.push(("dgram", Vec::new()));
+            line
+        });
+        let mut proxy = Proxy {
+            kind: ProxyKind::Frontend,
+            name: self.name.clone(),
+            place: self.place.clone(),
+            mode: Mode::LOG,
+            binds: self.binds.iter().cloned().chain(datagrams).collect(),
+            logs: self.logs.clone(),
+            maxconn: Some(self.maxconn.unwrap_or(Self::DEFAULT_MAXCONN)),
+            backlog: self.backlog,
+            ..Proxy::default()
+        };
+        proxy.timeouts.client = self.client;
+        proxy
+    }
+}
+
+impl super::Config {
+    /// Returns the section that defines the health check of `server`: its `healthcheck`, or else `backend`. Returns
+    /// `None` if the named section does not exist.
+    #[doc(hidden)]
+    pub fn check_section<'a>(&'a self, server: &ServerLine, backend: &'a Proxy) -> Option<&'a Proxy> {
+        match server.setting("healthcheck") {
+            Some(name) => self.healthchecks.iter().find(|section| section.name == name),
+            None => Some(backend),
+        }
     }
 }

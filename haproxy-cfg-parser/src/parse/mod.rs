@@ -23,6 +23,19 @@ pub fn parse(sources: &[Source], world: &dyn World) -> (Config, Vec<Diagnostic>)
     run(sources, world).finish()
 }
 
+/// Parses a configuration with one server, whose `from` option the caller has resolved to `origin`.
+pub fn parse_added_server(
+    source: Source,
+    world: &dyn World,
+    origin: Option<crate::model::ServerLine>,
+) -> (Config, Vec<Diagnostic>) {
+    let sources = [source];
+    let mut cx = Cx::new(&sources, world);
+    cx.runtime_origin = origin;
+    read(&mut cx, &sources);
+    cx.finish()
+}
+
 /// Parses `sources` and returns the diagnostics and the edits that replace obsolete syntax.
 pub(crate) fn parse_with_edits(
     sources: &[Source],

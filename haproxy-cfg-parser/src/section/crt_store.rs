@@ -7,7 +7,7 @@ use crate::model::{CrtLoad, CrtStore};
 use crate::suggest;
 
 /// Options of a `load` line; each takes one argument.
-const OPTIONS: [&str; 13] = [
+const OPTIONS: [&str; 15] = [
     "acme",
     "alias",
     "bits",
@@ -15,7 +15,9 @@ const OPTIONS: [&str; 13] = [
     "curves",
     "domains",
     "generate-dummy",
+    "ips",
     "issuer",
+    "jwt",
     "key",
     "keytype",
     "ocsp",
@@ -56,7 +58,7 @@ pub(crate) fn load(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
             }
             return;
         };
-        let switch = matches!(name, "generate-dummy" | "ocsp-update");
+        let switch = matches!(name, "generate-dummy" | "jwt" | "ocsp-update");
         if text.is_empty() || switch && !matches!(text, "on" | "off") {
             let what = if switch { "'on' or 'off'" } else { "an argument" };
             cx.error(args, index, format!("'load' : '{word}' expects {what}."));

@@ -16,6 +16,10 @@ pub(crate) struct Draft {
     pub(crate) proxy: Proxy,
     /// Current `default-server` options, from which each `server` line starts.
     pub(crate) default_server: ServerLine,
+    /// Whether this section, or one that it inherits from, has an unnamed `default-server` line.
+    pub(crate) has_default_server: bool,
+    /// Settings of the `default-server name NAME` lines.
+    pub(crate) named_default_servers: crate::model::server_origin::DefaultServers,
     /// ACLs declared so far.
     pub(crate) acls: Acls,
     /// Kinds of rules seen so far, used to warn about misordered rules.
@@ -59,12 +63,14 @@ impl Draft {
         scratch
     }
 
-    fn new(kind: ProxyKind, cx: &Cx<'_>) -> Self {
+    pub(super) fn new(kind: ProxyKind, cx: &Cx<'_>) -> Self {
         let proxy = Proxy { kind, place: cx.place.clone(), ..Proxy::default() };
         Self {
             is_defaults: false,
             proxy,
             default_server: ServerLine::blank(cx.place.clone()),
+            has_default_server: false,
+            named_default_servers: Default::default(),
             acls: Acls::default(),
             order: Default::default(),
             log_option: None,
@@ -217,5 +223,10 @@ pub(super) fn close(cx: &mut Cx<'_>, draft: Draft, defaults: &mut Defaults) {
         return defaults.push(draft);
     }
     super::proxy::check::end(cx, &draft);
+    let mut default_servers = draft.named_default_servers;
+    default_servers.extend(draft.has_default_server.then(|| (String::new(), draft.default_server)));
+    if draft.proxy.kind.is_backend() && !default_servers.is_empty() {
+        cx.config.default_servers.insert(draft.proxy.name.clone(), default_servers);
+    }
     cx.config.proxies.push(draft.proxy);
 }

@@ -1,9 +1,16 @@
 //! `log` lines (manual 4.2 "log").
 
 use crate::context::{Args, Cx};
-use crate::model::{Address, Host, LogFraming, LogTarget};
+use crate::model::{Address, Host, LogFraming, LogTarget, Ring, ServerLine};
 use crate::section::modifier::Modifier;
 use crate::value;
+use std::time::Duration;
+
+/// Default syslog port (RFC 5426).
+const SYSLOG_PORT: u16 = 514;
+
+/// Size of the buffer that holds the messages for a TCP log target until they are sent.
+const STREAM_BUFFER_SIZE: u64 = 1 << 20;
 
 const FACILITIES: [&str; 24] = [
     "kern", "user", "mail", "daemon", "auth", "syslog", "lpr", "news", "uucp", "cron", "auth2", "ftp", "ntp",
@@ -36,7 +43,12 @@ pub(crate) fn line_of(cx: &mut Cx<'_>, name: &str, logs: &mut Vec<LogTarget>, ar
 
 fn read(cx: &mut Cx<'_>, name: &str, logs: &mut Vec<LogTarget>, args: &Args<'_>, global: bool) {
     match target(cx, args, global) {
-        Ok(target) => logs.push(target),
+        Ok(mut target) => {
+            if value::is_stream(args.get(1)) {
+                target.address = target.address.map(|address| implicit_ring(cx, args.get(1), address));
+            }
+            logs.push(target);
+        }
         Err((index, text)) => cx.error(args, index, format!("{name} : {text}")),
     }
 }
@@ -107,6 +119,8 @@ fn target(cx: &Cx<'_>, args: &Args<'_>, global: bool) -> Result<LogTarget, (usiz
     }
     if text == "global" {
         return Err((1, "invalid address: 'global' in 'global'".into()));
+    } else if let Some(backend) = text.strip_prefix("backend@") {
+        target.address = Some(Address::Other("backend".into(), backend.into()));
     } else {
         target.address = match value::address(text, &cx.env).map_err(|error| (1, error.to_string()))? {
             Address::Inet { host: Host::Name(host), .. } if !cx.resolves(&host) => {
@@ -119,6 +133,28 @@ fn target(cx: &Cx<'_>, args: &Args<'_>, global: bool) -> Result<LogTarget, (usiz
         };
     }
     Ok(target)
+}
+
+/// Declares the ring that forwards messages to the stream socket `address`, and returns the ring's address.
+/// The ring is named `text`, which contains `@` or `+` and so cannot clash with a `ring` section.
+fn implicit_ring(cx: &mut Cx<'_>, text: &str, mut address: Address) -> Address {
+    if let Address::Inet { ports: ports @ (0, 0), .. } = &mut address {
+        *ports = (SYSLOG_PORT, SYSLOG_PORT);
+    }
+    if cx.config.rings.iter().all(|ring| ring.name != text) {
+        let blank = ServerLine::blank(cx.place.clone());
+        cx.config.rings.push(Ring {
+            name: text.to_owned(),
+            place: cx.place.clone(),
+            description: Some("created from a log directive".to_owned()),
+            size: Some(STREAM_BUFFER_SIZE),
+            connect: Some(Duration::from_secs(1)),
+            server: Some(Duration::from_secs(5)),
+            servers: vec![ServerLine { name: text.into(), address, address_text: text.into(), ..blank }],
+            ..Ring::default()
+        });
+    }
+    Address::Ring(text.to_owned())
 }
 
 /// Parses the argument of a `log` line's `format` option.

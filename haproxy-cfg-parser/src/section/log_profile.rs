@@ -8,7 +8,23 @@ use crate::model::{LogProfile, LogStep};
 use crate::suggest;
 
 /// Logging steps accepted by `on`; `any` is the fallback for all other steps.
-const STEPS: [&str; 8] = ["accept", "any", "close", "connect", "error", "quic-init", "request", "response"];
+pub(crate) const STEPS: [&str; 15] = [
+    "accept",
+    "request",
+    "connect",
+    "response",
+    "close",
+    "quic-init",
+    "http-req",
+    "http-res",
+    "http-after-res",
+    "tcp-req-conn",
+    "tcp-req-sess",
+    "tcp-req-cont",
+    "tcp-res-cont",
+    "error",
+    "any",
+];
 
 pub(crate) fn open(cx: &mut Cx<'_>, name: &str) {
     let place = cx.place.clone();

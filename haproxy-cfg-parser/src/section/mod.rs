@@ -9,6 +9,7 @@ pub(crate) mod defaults;
 pub(crate) mod draft;
 pub(crate) mod fcgi_app;
 pub(crate) mod global;
+mod healthcheck;
 mod http_errors;
 mod inherit;
 pub(crate) mod keywords;
@@ -41,6 +42,7 @@ enum Current {
     None,
     Global,
     Proxy(Box<Draft>),
+    Healthcheck(Box<Draft>),
     Userlist,
     HttpErrors,
     Cluster(Box<cluster::Draft>),
@@ -73,6 +75,7 @@ impl Sections {
             }
             Current::Global => global::line(cx, &args, modifier),
             Current::Proxy(draft) => proxy::line(cx, draft, &args, modifier),
+            Current::Healthcheck(draft) => healthcheck::line(cx, draft, &args),
             Current::Userlist => userlist::line(cx, &args),
             Current::HttpErrors => http_errors::line(cx, &args),
             Current::Cluster(draft) => cluster::line(cx, draft, &args),
@@ -99,6 +102,10 @@ impl Sections {
                     cx.config.global.place = Some(cx.place.clone());
                 }
                 self.current = Current::Global;
+            }
+            "healthcheck" => {
+                self.close(cx);
+                self.current = Current::Healthcheck(healthcheck::header(cx, args));
             }
             "userlist" => {
                 self.close(cx);
@@ -160,6 +167,7 @@ impl Sections {
         match std::mem::take(&mut self.current) {
             Current::Proxy(draft) => draft::close(cx, *draft, &mut self.defaults),
             Current::Cluster(draft) => cluster::close(cx, *draft),
+            Current::Healthcheck(draft) => healthcheck::close(cx, *draft),
             _ => {}
         }
         self.started = (cx.place.clone(), cx.errors());

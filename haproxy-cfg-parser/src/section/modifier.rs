@@ -22,6 +22,8 @@ const NEGATABLE_KEYWORDS: &[&str] = &[
     "strict-limits",
     "insecure-fork-wanted",
     "numa-cpu-mapping",
+    "insecure-setuid-wanted",
+    "h2-workaround-bogus-websocket-clients",
 ];
 
 /// Strips the `no` or `default` prefix from a line. Reports an error and returns `None` if the

@@ -51,9 +51,9 @@ pub(crate) fn address(text: &str, env: &Environment) -> Result<Address, AddressE
         "fd" => descriptor().map(Address::Fd),
         "sockpair" => descriptor().map(Address::Sockpair),
         "ring" => Ok(Address::Ring(rest.into())),
-        "ipv4" | "tcp4" => inet(rest, text, Family::V4),
-        "ipv6" | "tcp6" => inet(rest, text, Family::V6),
-        "ip" | "inet" | "tcp" => inet(rest, text, Family::Either),
+        "ipv4" | "tcp4" | "mptcp4" => inet(rest, text, Family::V4),
+        "ipv6" | "tcp6" | "mptcp6" => inet(rest, text, Family::V6),
+        "ip" | "inet" | "tcp" | "mptcp" => inet(rest, text, Family::Either),
         "udp" | "udp4" | "udp6" => inet(rest, text, Family::Either),
         _ if OTHER_STREAM_PREFIXES.contains(&prefix) => Ok(Address::Other(prefix.into(), rest.into())),
         // An unknown prefix is treated as part of a host name, which then fails to resolve.
@@ -61,9 +61,15 @@ pub(crate) fn address(text: &str, env: &Environment) -> Result<Address, AddressE
     }
 }
 
-/// Address prefixes for reverse HTTP, QUIC and MPTCP, as in `quic4@`. Such addresses are parsed as
+/// Address prefixes for reverse HTTP and QUIC, as in `quic4@`. Such addresses are parsed as
 /// `Address::Other`.
-const OTHER_STREAM_PREFIXES: [&str; 7] = ["rhttp", "rev", "quic4", "quic6", "mptcp", "mptcp4", "mptcp6"];
+const OTHER_STREAM_PREFIXES: [&str; 4] = ["rhttp", "rev", "quic4", "quic6"];
+
+/// Returns whether the address has a prefix that selects a stream socket, such as `tcp@`.
+pub(crate) fn is_stream(text: &str) -> bool {
+    let prefix = text.split_once('@').map_or("", |(prefix, _)| prefix);
+    matches!(prefix.trim_end_matches(['4', '6']), "tcp" | "mptcp" | "uxst") || text.starts_with("stream+")
+}
 
 /// Returns true for a datagram address, which connection-oriented listeners and servers cannot use.
 pub(crate) fn is_datagram(text: &str) -> bool {

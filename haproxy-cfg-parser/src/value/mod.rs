@@ -6,7 +6,7 @@ mod regex;
 mod size;
 mod time;
 
-pub(crate) use address::{address, is_datagram, network};
+pub(crate) use address::{address, is_datagram, is_stream, network};
 /// Returns an error unless `value`, the argument of option `name`, is a TLS version.
 pub(crate) fn check_tls_version(name: &str, value: &str) -> Result<(), String> {
     match value {
@@ -37,4 +37,45 @@ pub(crate) fn lenient_integer(text: &str) -> i64 {
         .find(|(_, c)| !c.is_ascii_digit())
         .map_or(digits.len(), |(index, _)| index);
     digits.get(..end).and_then(|digits| digits.parse().ok()).unwrap_or(0)
+}
+
+/// Parses a size, such as `64k`, that is stored as text.
+pub fn parse_size(text: &str) -> Option<u64> {
+    size(text).ok()
+}
+
+impl crate::model::Global {
+    /// Returns the argument of `keyword` as a size or count, unless it is zero.
+    #[doc(hidden)]
+    pub fn size(&self, keyword: &str) -> Option<u64> {
+        parse_size(self.setting(keyword)?).filter(|size| *size > 0)
+    }
+}
+
+impl crate::model::ServerLine {
+    /// Returns whether the address selects a datagram socket, as `udp@` does.
+    #[doc(hidden)]
+    pub fn is_datagram(&self) -> bool {
+        is_datagram(&self.address_text)
+    }
+}
+
+/// Parses a time that is stored as text. The default unit is milliseconds.
+pub fn parse_time(text: &str) -> Option<std::time::Duration> {
+    time(text, "ms").ok()
+}
+
+/// Validates the argument of a `bind` or `server` option that is stored as text.
+pub(crate) fn check_socket_option(name: &str, value: &str) -> Result<(), String> {
+    let expected = match name {
+        "idle-ping" if parse_time(value).is_none_or(|time| time.is_zero()) => "a time greater than zero",
+        "log-bufsize" if parse_size(value).is_none_or(|size| size == 0) => "a size greater than zero",
+        "log-proto" if !matches!(value, "legacy" | "octet-count") => "one of 'legacy' or 'octet-count'",
+        "namespace" if value.contains('/') => "the name of a network namespace",
+        "tcp-md5sig" if value.len() > 80 => {
+            return Err("'tcp-md5sig' : password too long (at most 80 characters expected)".into());
+        }
+        _ => return Ok(()),
+    };
+    Err(format!("'{name}' expects {expected} but got '{value}'"))
 }

@@ -3,6 +3,7 @@
 //! An [`Exchange`] holds no socket. The exchange loop in [`crate::http`] drives it, and rules and
 //! logs only read and modify it, so they can be tested without I/O.
 
+mod captures;
 mod meter;
 mod peeked;
 mod times;
@@ -80,6 +81,9 @@ pub struct Session {
     pub shared: Option<h2::Shared>,
     /// Reverse HTTP server that this connection will be attached to (`attach-srv`).
     pub attached: Option<Box<Attachment>>,
+    /// ID of the HTTP/2 stream that this copy of the session belongs to, or 0 for other protocols.
+    #[doc(hidden)]
+    pub stream_id: u32,
 }
 
 /// The headers that a client must send before its payload, as set by `tcp-request connection` rules.
@@ -218,6 +222,18 @@ pub struct ServerConnection {
     pub shared: Option<h2::Shared>,
     /// Reason why the last connection attempt failed.
     pub unopened: Option<Arc<ConnectFailure>>,
+    /// ID of the HTTP/2 stream that carries the request, or 0 for other protocols.
+    #[doc(hidden)]
+    pub stream_id: u32,
+    /// Status of the server's response before any rule changed it, or 0 without a response.
+    #[doc(hidden)]
+    pub status: u16,
+    /// Number of bytes that filters added to the request body; negative after compression.
+    #[doc(hidden)]
+    pub request_growth: i64,
+    /// Number of bytes that filters added to the response body; negative after compression.
+    #[doc(hidden)]
+    pub response_growth: i64,
 }
 
 /// A request and its response in flight.

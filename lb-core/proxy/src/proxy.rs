@@ -146,6 +146,9 @@ pub struct Frontend {
 /// A compiled backend.
 #[derive(Debug)]
 pub struct Backend {
+    /// The configured settings for dynamic cookies. The current ones are in [`Self::farm`].
+    #[doc(hidden)]
+    pub dynamic_cookie: Box<crate::server::persistence::DynamicCookie>,
     /// Whether rules may select this backend; they skip an unpublished one. Persists across
     /// reloads.
     pub published: Arc<AtomicBool>,

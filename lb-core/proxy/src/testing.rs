@@ -72,6 +72,7 @@ pub fn exchange(frontend: Arc<Frontend>, head: &[u8]) -> Exchange {
         tracked: None,
         shared: None,
         attached: None,
+        stream_id: 0,
     };
     Exchange {
         request: Box::new(request),

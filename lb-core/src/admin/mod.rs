@@ -4,6 +4,7 @@
 //! A command is a pure function of its arguments. It returns text, a [`Change`] to propose to the
 //! [`Authority`], or an action on its own session. Only [`serve`] performs I/O.
 
+pub(crate) mod broadcast;
 mod command;
 mod line;
 mod session;

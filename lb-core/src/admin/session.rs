@@ -191,6 +191,11 @@ impl Session<'_> {
         let said = line::payload(text.trim_end_matches('\r')).map_or("", |(said, _)| said);
         let words = line::commands(said).pop().map(line::words).unwrap_or_default();
         let text = match self.context.extension.command(&words).filter(|command| command.writes) {
+            None if !said.is_empty()
+                && buffer.len() <= text.len() + lb_wire::tuning::CLI_MAX_PAYLOAD.size_or(0) =>
+            {
+                return None;
+            }
             None => return Some(TOO_BIG.to_owned()),
             Some(command) if command.level > self.level => DENIED.to_owned(),
             Some(_) if !self.cluster_write => NEEDS_CLUSTER_WRITE.to_owned(),
@@ -286,7 +291,7 @@ impl Session<'_> {
                 Err(text) => self.message(3, &text, out),
             },
             // Nothing to do here: `run_command` has already applied these state changes.
-            Outcome::Change(_) | Outcome::ChangeWithMessage(..) => {}
+            Outcome::Change(_) | Outcome::ChangeWithMessage(..) | Outcome::Changes(..) => {}
         }
         Ok(false)
     }

@@ -102,7 +102,7 @@ impl Control {
         self.has_module_tasks.fetch_or(has_module_tasks, Ordering::Relaxed);
         let idle = plan.resolvers.is_empty()
             && plan.peers.is_empty()
-            && plan.outlets.is_empty()
+            && !Outlets::are_needed(plan)
             && plan.store.updates.is_empty()
             && !checks
             && !commands

@@ -105,6 +105,8 @@ impl Engine {
     pub fn start(plan: Arc<Plan>, sockets: Sockets, hooks: Hooks) -> io::Result<Self> {
         let threads = plan.threads;
         let Hooks { thread_start, authority, process, probes, admin_timeout: timeout, extension } = hooks;
+        lb_wire::tuning::apply(&plan.config.global);
+        crate::process::live().stopping.store(false, std::sync::atomic::Ordering::Relaxed);
         let bufsize = plan.bufsize;
         let plan = Arc::new(ArcSwap::new(plan));
         let stage = Arc::new(admin::ActivePlan::new(Arc::clone(&plan)));
@@ -221,6 +223,7 @@ impl Engine {
         for (slot, set) in shared.sockets.iter().zip(sets) {
             slot.lock().unwrap_or_else(PoisonError::into_inner).extend(set);
         }
+        lb_wire::tuning::apply(&plan.config.global);
         let previous = shared.stage.replace(&plan, compile::succeed);
         listen::hand_over(&previous, &plan);
         shared.retired_plans.lock().unwrap_or_else(PoisonError::into_inner).push(previous);

@@ -50,7 +50,8 @@ pub fn admin() -> Option<Arc<admin::Context>> {
 }
 
 fn set_phase(phase: Phase) {
-    process::live().stopping.store(phase >= Phase::Draining, Ordering::Relaxed);
+    // The flag is never cleared here, because it is already set during the `grace` period.
+    process::live().stopping.fetch_or(phase >= Phase::Draining, Ordering::Relaxed);
     thread::set_phase(phase);
 }
 

@@ -9,8 +9,8 @@ use crate::http::client;
 use crate::net::{Deadline, Io, TcpAcceptor};
 use crate::plan::{Plan, current};
 use crate::proxy::{Frontend, Listener};
-use crate::tcp;
 use crate::thread::{Phase, RateLimit, phase, watch_phase};
+use crate::{syslog, tcp};
 use haproxy_cfg_parser::model::Mode;
 use socket2::Socket;
 use std::cell::RefCell;
@@ -63,6 +63,12 @@ impl Acceptors {
             }
             for socket in sockets {
                 let listener = Arc::clone(&listener);
+                if listener.is_datagram {
+                    if let Err(error) = syslog::spawn_datagram(Arc::clone(&listener), socket) {
+                        tracing::error!(address = listener.address, %error, "cannot listen");
+                    }
+                    continue;
+                }
                 match Acceptor::new(socket) {
                     Ok(acceptor) if listener.level.is_some() => {
                         let task = crate::task::spawn(admin_loop(
@@ -101,10 +107,10 @@ impl Acceptor {
         })
     }
 
-    /// Adds the acceptor to this thread's [`LISTENING`] list, unless its listener is bound to a VIP.
+    /// Adds the acceptor to this thread's [`LISTENING`] list, unless its socket must stay in this process.
     pub(super) fn register(self, listener: &Listener) -> Arc<Self> {
         let acceptor = Arc::new(self);
-        if listener.permit.is_none() {
+        if listener.permit.is_none() && listener.is_transferable {
             LISTENING.with_borrow_mut(|listening| {
                 listening.retain(|known| known.strong_count() > 0);
                 listening.push(Arc::downgrade(&acceptor));
@@ -284,6 +290,11 @@ fn start_session(listener: &mut Arc<Listener>, io: Io, source: Option<SocketAddr
         io.abandon();
         return false;
     }
+    if source.is_some_and(|source| source.port() < 1024) && lb_wire::tuning::REJECTS_PRIVILEGED_PORTS.is_set()
+    {
+        io.abandon();
+        return false;
+    }
     let tenure = listener.permit_for(reached).map(LeaseTerm::of);
     if matches!(tenure, Some(None)) {
         // This node lost the VIP's lease while the connection was queued, so reset the connection.
@@ -298,7 +309,8 @@ fn start_session(listener: &mut Arc<Listener>, io: Io, source: Option<SocketAddr
     let arrival = Arrival::new(plan, Arc::clone(listener), frontend, io, (source, reached), tenure.flatten());
     match mode {
         Mode::Http => client::spawn(arrival),
-        _ => tcp::spawn(arrival),
+        Mode::Tcp => tcp::spawn(arrival),
+        Mode::Other(_) => syslog::spawn_stream(arrival),
     }
     is_rated
 }

@@ -6,7 +6,7 @@
 
 use super::{Offered, reload};
 use crate::compile::{BindSpec, Plan};
-use crate::net::abstract_name;
+use crate::net::{abstract_name, marked_name};
 use crate::proxy::Listener;
 use haproxy_cfg_parser::model::{Address, Host, Place};
 use nix::sys::stat::Mode;
@@ -181,20 +181,27 @@ fn bind_one(spec: &BindSpec, threads: usize, offered: &Offered) -> Result<Vec<So
             let addresses = inet_addresses(host, ports.0)?;
             let address =
                 addresses.first().copied().ok_or(("invalid address", io::ErrorKind::InvalidInput.into()))?;
-            if spec.listener.permit.is_none() {
+            let listener = &spec.listener;
+            if listener.permit.is_none() && listener.is_transferable && !listener.is_datagram {
                 let given = given(offered.inet(spec, address))?;
                 if !given.is_empty() {
                     return given.into_iter().map(|socket| adopt_inet(spec, socket)).collect();
                 }
             }
-            (0..threads).map(|_| inet(spec, address)).collect()
+            if spec.shares_port {
+                return (0..threads).map(|_| inet(spec, address)).collect();
+            }
+            let socket = inet(spec, address)?;
+            (0..threads)
+                .map(|_| socket.try_clone().map_err(|error| ("cannot duplicate socket", error)))
+                .collect()
         }
         Address::Unix(path) => match given(offered.unix(path))? {
             given if given.is_empty() => unix(spec, path).map(|socket| vec![socket]),
             given => given.into_iter().map(|socket| listen(spec, socket)).collect(),
         },
-        Address::Abstract(name, false) => {
-            let name = abstract_name(name);
+        Address::Abstract(name, is_exact) => {
+            let name = abstract_name(&marked_name(name, *is_exact));
             let given = given(offered.named(&name))?;
             if !given.is_empty() {
                 return given.into_iter().map(|socket| listen(spec, socket)).collect();
@@ -202,13 +209,13 @@ fn bind_one(spec: &BindSpec, threads: usize, offered: &Offered) -> Result<Vec<So
             let path = [b"\0", &*name].concat();
             let address =
                 SockAddr::unix(OsStr::from_bytes(&path)).map_err(|error| ("invalid address", error))?;
-            let socket = Socket::new(Domain::UNIX, Type::STREAM, None)
+            let socket = Socket::new(Domain::UNIX, socket_type(spec), None)
                 .map_err(|error| ("cannot create receiving socket", error))?;
             socket.bind(&address).map_err(|error| ("cannot bind UNIX socket", error))?;
             listen(spec, socket).map(|socket| vec![socket])
         }
         Address::Fd(fd) => {
-            let socket = inherited(*fd)?;
+            let socket = inherited(*fd, socket_type(spec))?;
             if socket.protocol().is_ok_and(|protocol| protocol == Some(Protocol::TCP)) {
                 prepare(spec, &socket)?;
             }
@@ -236,9 +243,16 @@ fn inet(spec: &BindSpec, address: SocketAddr) -> Result<Socket, Failure> {
     let create = |error| ("cannot create receiving socket", error);
     let options = &spec.options;
     let domain = Domain::for_address(address);
-    let socket = Socket::new(domain, Type::STREAM, Some(Protocol::TCP)).map_err(create)?;
-    socket.set_reuse_address(true).map_err(create)?;
-    socket.set_reuse_port(true).map_err(create)?;
+    let socket = spec.socket.open(domain, socket_type(spec)).map_err(create)?;
+    // On a datagram socket, `SO_REUSEADDR` would let any other user bind the same port.
+    socket.set_reuse_address(!spec.listener.is_datagram).map_err(create)?;
+    socket.set_reuse_port(spec.shares_port).map_err(create)?;
+    if let Some(name) = &spec.socket.congestion
+        && socket.tcp_congestion().is_ok_and(|used| !used.starts_with(name.as_bytes()))
+    {
+        let text = format!("[{}] : cannot set TCP congestion control algorithm '{name}'.", spec.place);
+        crate::process::report(crate::process::Severity::Warning, &text);
+    }
     if address.is_ipv6() {
         let only = options.v6only || !options.v4v6;
         socket.set_only_v6(only).map_err(|error| ("cannot set IPV6_V6ONLY", error))?;
@@ -259,7 +273,9 @@ fn inet(spec: &BindSpec, address: SocketAddr) -> Result<Socket, Failure> {
             if address.is_ipv4() { socket.set_freebind_v4(true) } else { socket.set_freebind_v6(true) };
         free.map_err(|error| ("cannot bind to the VIP with IP_FREEBIND", error))?;
     }
-    prepare(spec, &socket)?;
+    if !spec.listener.is_datagram {
+        prepare(spec, &socket)?;
+    }
     socket.bind(&address.into()).map_err(|error| ("cannot bind socket", error))?;
     if held {
         // Do not listen yet: the accepting thread calls `listen` once this node holds the VIP lease.
@@ -272,6 +288,7 @@ fn inet(spec: &BindSpec, address: SocketAddr) -> Result<Socket, Failure> {
 /// Applies the `bind` options to a socket inherited from another process. Also calls `listen` again,
 /// because that process may have paused the listener.
 fn adopt_inet(spec: &BindSpec, socket: Socket) -> Result<Socket, Failure> {
+    spec.socket.tune(&socket);
     prepare(spec, &socket)?;
     listen(spec, socket)
 }
@@ -282,17 +299,17 @@ fn prepare(spec: &BindSpec, socket: &Socket) -> Result<(), Failure> {
     // Set `TCP_NODELAY` on the listener, because accepted connections inherit it.
     socket.set_tcp_nodelay(true).map_err(|error| ("cannot create receiving socket", error))?;
     if let Some(mss) = options.mss.and_then(|mss| u32::try_from(mss.abs()).ok()) {
-        socket.set_tcp_mss(mss).map_err(|error| ("cannot set MSS", error))?;
+        socket.set_tcp_mss(mss).or_else(|error| tolerate_on_mptcp(spec, "cannot set MSS", error))?;
     }
     if let Some((_, args)) = options.others.iter().rfind(|(name, _)| *name == "tcp-ss") {
         let mode = args.first().and_then(|mode| mode.parse().ok()).unwrap_or(0);
         crate::sys::set_tcp_option(socket, libc::TCP_SAVE_SYN, mode)
-            .map_err(|error| ("cannot enable TCP Save SYN", error))?;
+            .or_else(|error| tolerate_on_mptcp(spec, "cannot enable TCP Save SYN", error))?;
     }
     if let Some(timeout) = options.tcp_user_timeout {
         socket
             .set_tcp_user_timeout(Some(std::time::Duration::from_millis(timeout)))
-            .map_err(|error| ("cannot set TCP User Timeout", error))?;
+            .or_else(|error| tolerate_on_mptcp(spec, "cannot set TCP User Timeout", error))?;
     }
     if options.defer_accept {
         crate::sys::set_tcp_option(socket, libc::TCP_DEFER_ACCEPT, 1)
@@ -305,8 +322,23 @@ fn prepare(spec: &BindSpec, socket: &Socket) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Turns the failure to set an option into a warning for MPTCP sockets, which lack some TCP options.
+fn tolerate_on_mptcp(spec: &BindSpec, action: &'static str, error: std::io::Error) -> Result<(), Failure> {
+    if !spec.socket.is_multipath {
+        return Err((action, error));
+    }
+    crate::process::report(crate::process::Severity::Warning, &format!("MPTCP listener: {action}: {error}."));
+    Ok(())
+}
+
+fn socket_type(spec: &BindSpec) -> Type {
+    if spec.listener.is_datagram { Type::DGRAM } else { Type::STREAM }
+}
+
 fn listen(spec: &BindSpec, socket: Socket) -> Result<Socket, Failure> {
-    socket.listen(spec.backlog).map_err(|error| ("cannot listen to socket", error))?;
+    if !spec.listener.is_datagram {
+        socket.listen(spec.backlog).map_err(|error| ("cannot listen to socket", error))?;
+    }
     socket.set_nonblocking(true).map_err(|error| ("cannot make socket non-blocking", error))?;
     Ok(socket)
 }
@@ -318,7 +350,7 @@ fn unix(spec: &BindSpec, path: &str) -> Result<Socket, Failure> {
     let temporary = format!("{path}.{}.tmp", std::process::id());
     let _ = std::fs::remove_file(&temporary);
     let address = SockAddr::unix(&temporary).map_err(|error| ("socket path too long", error))?;
-    let socket = Socket::new(Domain::UNIX, Type::STREAM, None)
+    let socket = Socket::new(Domain::UNIX, socket_type(spec), None)
         .map_err(|error| ("cannot create receiving socket", error))?;
     socket.bind(&address).map_err(|error| ("cannot bind UNIX socket", error))?;
     let finish = || -> io::Result<()> {
@@ -357,11 +389,14 @@ fn unix(spec: &BindSpec, path: &str) -> Result<Socket, Failure> {
 }
 
 /// Adopts a socket inherited from the parent process (`fd@N`).
-fn inherited(fd: i32) -> Result<Socket, Failure> {
+fn inherited(fd: i32, kind: Type) -> Result<Socket, Failure> {
     let borrow = || -> io::Result<Socket> {
         let fd: BorrowedFd<'_> = crate::sys::inherited_fd(fd)?;
         let socket = Socket::from(fd.try_clone_to_owned()?);
-        if !socket.is_listener()? {
+        if socket.r#type()? != kind {
+            return Err(nix::errno::Errno::EPROTOTYPE.into());
+        }
+        if kind == Type::STREAM && !socket.is_listener()? {
             socket.listen(1024)?;
         }
         socket.set_nonblocking(true)?;

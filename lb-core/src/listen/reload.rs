@@ -7,6 +7,7 @@ use super::admission::Admission;
 use crate::compile::{BindSpec, Plan};
 use crate::proxy::Listener;
 use std::collections::HashMap;
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -67,7 +68,14 @@ fn key(spec: &BindSpec) -> String {
     let options = &spec.options;
     let family = (options.v6only, options.v4v6);
     let (level, peers) = (spec.listener.level.is_some(), spec.listener.peers.is_some());
-    format!("{:?} {:?} {family:?} {level} {peers} {:?}", spec.address, options.interface, options.nbconn)
+    // The options in `socket` apply only when a socket is created, so changing one replaces the socket.
+    let mut socket = DefaultHasher::new();
+    (&spec.socket, spec.listener.is_datagram).hash(&mut socket);
+    let socket = socket.finish();
+    format!(
+        "{:?} {:?} {family:?} {level} {peers} {:?} {socket}",
+        spec.address, options.interface, options.nbconn
+    )
 }
 
 /// Links each listener of the `running` configuration to its replacement in the new configuration `plan`,

@@ -2,7 +2,6 @@
 //! requests that arrive on them. The remote proxy treats lb as one of its servers.
 
 use crate::arrival::Arrival;
-use crate::compile::constant_sni;
 use crate::connect::{ConnectParams, Header};
 use crate::http::client;
 use crate::log::{LEVEL_ERR, LEVEL_NOTICE};
@@ -84,7 +83,7 @@ async fn open(plan: &Plan, calls: &Calls) -> Option<(Io, Option<SocketAddr>)> {
     };
     let header = server.introduces.map_or(Header::None, Header::Own);
     let opening =
-        ConnectParams { header, ..server.way.internal_connection(to, constant_sni(&server.config).as_ref()) };
+        ConnectParams { header, ..server.way.internal_connection(to, server.config.constant_sni().as_ref()) };
     let mut deadline = Deadline::default();
     deadline.after(Instant::now(), backend.timeouts.connect);
     let (io, _) = opening.connect(b"", &mut deadline).await.ok()?;

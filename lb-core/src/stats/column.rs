@@ -10,6 +10,7 @@ use crate::proxy::{Backend, Frontend, Listener, ProxyCounters, ProxyStats};
 use crate::server::{Operational, Server, ServerAddress, admin};
 use crate::thread::PerThread;
 use haproxy_cfg_parser::model::Mode;
+use lb_wire::protocol_counters::{H2Event, ProtocolCounters};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 /// A column of `show stat`, with one reader for each row type to which it applies.
@@ -135,6 +136,44 @@ macro_rules! time {
     };
 }
 
+/// Defines a column of TLS or HTTP/2 statistics. Frontends and backends have it, and with `tls` also servers and
+/// listeners.
+macro_rules! protocol {
+    ($name:literal, $tags:literal, $doc:literal, $counters:ident => $read:expr $(, $tls:ident)?) => {{
+        fn read($counters: &ProtocolCounters) -> u64 {
+            $read
+        }
+        let column = column($name, $tags, $doc)
+            .f(|f| Value::U64(protocol_sum(&f.stats.counters, read)))
+            .b(|b| Value::U64(server_sum(b, read)));
+        $(let column = protocol!(@ $tls column, read);)?
+        column
+    }};
+    (@ tls $column:ident, $read:ident) => {
+        $column
+            .s(|_, s| Value::U64(protocol_sum(&s.counters, $read)))
+            .l(|_, l| l.stats.as_ref().map_or(Value::None, |stats| Value::U64(protocol_sum(&stats.counters, $read))))
+    };
+}
+
+fn protocol_sum(counters: &PerThread<ProxyCounters>, read: fn(&ProtocolCounters) -> u64) -> u64 {
+    // A gauge can be briefly negative while a connection moves between threads.
+    counters
+        .sum(|c| c.protocols.get().map_or(0, |protocols| read(protocols)))
+        .cast_signed()
+        .max(0)
+        .cast_unsigned()
+}
+
+fn server_sum(backend: &Backend, read: fn(&ProtocolCounters) -> u64) -> u64 {
+    backend.servers.load().iter().map(|server| protocol_sum(&server.counters, read)).sum()
+}
+
+/// Returns the part of `total` that is not HTTP/2, for a proxy in HTTP mode.
+fn http1(mode: Mode, total: u64, http2: u64) -> Value {
+    Value::U64(if mode == Mode::Http { total.saturating_sub(http2) } else { 0 })
+}
+
 fn http(mode: Mode, value: u64) -> Value {
     if mode == Mode::Http { Value::U64(value) } else { Value::None }
 }
@@ -223,6 +262,7 @@ fn mode(mode: Mode) -> Value {
     match mode {
         Mode::Http => Value::Str("http".into()),
         Mode::Tcp => Value::Str("tcp".into()),
+        Mode::LOG => Value::Str("syslog".into()),
         Mode::Other(name) => Value::Str(name.into()),
     }
 }
@@ -403,15 +443,17 @@ pub static COLUMNS: &[Column] = &[
     time!(max "rtime_max", "Maximum response time, in milliseconds", 2),
     time!(max "ttime_max", "Maximum total time, in milliseconds", 3),
     counter!("eint", "Internal errors", c => c.eint.get(), f b s l),
-    column("idle_conn_cur", b"MGP", "Idle connections not known to be safe to reuse"),
-    column("safe_conn_cur", b"MGP", "Idle connections known to be safe to reuse"),
-    column("used_conn_cur", b"MGP", "Connections in use"),
-    column("need_conn_est", b"MGP", "Estimated number of connections needed"),
+    column("idle_conn_cur", b"MGP", "Idle connections not known to be safe to reuse")
+        .s(|_, s| Value::U32(s.idle.load(Relaxed).saturating_sub(s.idle_connections.proven()))),
+    column("safe_conn_cur", b"MGP", "Idle connections known to be safe to reuse").s(|_, s| Value::U32(s.idle_connections.proven())),
+    column("used_conn_cur", b"MGP", "Connections in use").s(|_, s| Value::U32(s.served.load(Relaxed))),
+    column("need_conn_est", b"MGP", "Estimated number of connections needed")
+        .s(|_, s| Value::U32(s.served.load(Relaxed).saturating_add(s.idle.load(Relaxed)))),
     column("uweight", b"MaP", "Configured weight, before slow start is applied")
         .b(|b| Value::U32(b.balance.in_use(&b.servers.load()).2)).s(|_, s| Value::U32(s.weight.load(Relaxed))),
-    column("agg_server_status", b"MGP", "Servers by state, for Prometheus"),
-    column("agg_server_check_status", b"MGP", "Servers by state, for Prometheus; deprecated"),
-    column("agg_check_status", b"MGP", "Servers by result of the last health check, for Prometheus"),
+    column("agg_server_status", b"MGP", "Servers by state, for Prometheus").b(|_| Value::U32(0)),
+    column("agg_server_check_status", b"MGP", "Servers by state, for Prometheus; deprecated").b(|_| Value::U32(0)),
+    column("agg_check_status", b"MGP", "Servers by result of the last health check, for Prometheus").b(|_| Value::U32(0)),
     column("srid", b"MGP", "Revision of the server's configuration"),
     column("sess_other", b"MCP", "Sessions using any other protocol").f(|f| protocol_count(f, f.mode != Mode::Http, |c| c.sess_tot.get())),
     column("h1sess", b"MCP", "HTTP/1 sessions").f(|f| protocol_count(f, f.mode == Mode::Http, |c| c.sess_tot.get().saturating_sub(c.h2sess.get()))),
@@ -431,25 +473,38 @@ pub static COLUMNS: &[Column] = &[
     column("-", b"MGP", "Separator between the core columns and the module columns")
         .f(|_| Value::Str("-".into())).b(|_| Value::Str("-".into())).s(|_, _| Value::Str("-".into()))
         .l(|_, _| Value::Str("-".into())),
-    column("h2_headers_rcvd", b"MCP", "HTTP/2 HEADERS frames received"),
-    column("h2_data_rcvd", b"MCP", "HTTP/2 DATA frames received"),
-    column("h2_settings_rcvd", b"MCP", "HTTP/2 SETTINGS frames received"),
-    column("h2_rst_stream_rcvd", b"MCP", "HTTP/2 RST_STREAM frames received"),
-    column("h2_goaway_rcvd", b"MCP", "HTTP/2 GOAWAY frames received"),
-    column("h2_detected_conn_protocol_errors", b"MCP", "HTTP/2 connection protocol errors"),
-    column("h2_detected_strm_protocol_errors", b"MCP", "HTTP/2 stream protocol errors"),
-    column("h2_rst_stream_resp", b"MCP", "HTTP/2 RST_STREAM frames sent for errors"),
-    column("h2_goaway_resp", b"MCP", "HTTP/2 GOAWAY frames sent for errors"),
-    column("h2_open_connections", b"MGP", "Current number of HTTP/2 connections"),
-    column("h2_backend_open_streams", b"MGP", "Current number of HTTP/2 streams to servers"),
-    column("h2_total_connections", b"MCP", "Total number of HTTP/2 connections"),
-    column("h2_backend_total_streams", b"MCP", "Total number of HTTP/2 streams to servers"),
-    column("h1_open_connections", b"MGP", "Current number of HTTP/1 connections"),
-    column("h1_open_streams", b"MGP", "Current number of HTTP/1 streams"),
-    column("h1_total_connections", b"MCP", "Total number of HTTP/1 connections"),
-    column("h1_total_streams", b"MCP", "Total number of HTTP/1 streams"),
+    protocol!("h2_headers_rcvd", b"MCP", "HTTP/2 HEADERS frames received", c => c.h2(H2Event::HeadersReceived)),
+    protocol!("h2_data_rcvd", b"MCP", "HTTP/2 DATA frames received", c => c.h2(H2Event::DataReceived)),
+    protocol!("h2_settings_rcvd", b"MCP", "HTTP/2 SETTINGS frames received", c => c.h2(H2Event::SettingsReceived)),
+    protocol!("h2_rst_stream_rcvd", b"MCP", "HTTP/2 RST_STREAM frames received", c => c.h2(H2Event::ResetReceived)),
+    protocol!("h2_goaway_rcvd", b"MCP", "HTTP/2 GOAWAY frames received", c => c.h2(H2Event::GoawayReceived)),
+    protocol!("h2_detected_conn_protocol_errors", b"MCP", "HTTP/2 connection protocol errors", c => c.h2(H2Event::ConnectionError)),
+    protocol!("h2_detected_strm_protocol_errors", b"MCP", "HTTP/2 stream protocol errors", c => c.h2(H2Event::StreamError)),
+    protocol!("h2_rst_stream_resp", b"MCP", "HTTP/2 RST_STREAM frames sent", c => c.h2(H2Event::ResetSent)),
+    protocol!("h2_goaway_resp", b"MCP", "HTTP/2 GOAWAY frames sent", c => c.h2(H2Event::GoawaySent)),
+    protocol!("h2_open_connections", b"MGP", "Current number of HTTP/2 connections", c => c.h2_open_connections.get()),
+    protocol!("h2_backend_open_streams", b"MGP", "Current number of HTTP/2 streams", c => c.h2_open_streams.get()),
+    protocol!("h2_total_connections", b"MCP", "Total number of HTTP/2 connections", c => c.h2(H2Event::ConnectionOpened)),
+    protocol!("h2_backend_total_streams", b"MCP", "Total number of HTTP/2 streams", c => c.h2(H2Event::StreamOpened)),
+    // The HTTP/1 columns are derived from other counters, so that they cost nothing per request.
+    column("h1_open_connections", b"MGP", "Current number of HTTP/1 connections")
+        .f(|f| http1(f.mode, f.stats.current.load(Relaxed).into(), protocol_sum(&f.stats.counters, |c| c.h2_open_connections.get())))
+        .b(|b| http1(b.mode, b.servers.load().iter().map(|s| u64::from(s.served.load(Relaxed)) + s.idle_connections.count()).sum(), server_sum(b, |c| c.h2_open_streams.get()))),
+    column("h1_open_streams", b"MGP", "Current number of HTTP/1 streams")
+        .b(|b| http1(b.mode, b.servers.load().iter().map(|s| u64::from(s.served.load(Relaxed))).sum(), server_sum(b, |c| c.h2_open_streams.get()))),
+    column("h1_total_connections", b"MCP", "Total number of HTTP/1 connections")
+        .f(|f| http1(f.mode, f.stats.counters.sum(|c| c.sess_tot.get()), f.stats.counters.sum(|c| c.h2sess.get())))
+        .b(|b| http1(b.mode, b.stats.counters.sum(|c| c.connect.get()), server_sum(b, |c| c.h2(H2Event::ConnectionOpened)))),
+    column("h1_total_streams", b"MCP", "Total number of HTTP/1 streams")
+        .f(|f| http1(f.mode, f.stats.counters.sum(|c| c.req_tot.get()), f.stats.counters.sum(|c| c.h2req.get())))
+        .b(|b| http1(b.mode, b.stats.counters.sum(|c| c.connect.get() + c.reuse.get()), server_sum(b, |c| c.h2(H2Event::StreamOpened)))),
     column("h1_bytes_in", b"MCP", "Bytes received over HTTP/1"),
     column("h1_bytes_out", b"MCP", "Bytes sent over HTTP/1"),
     column("h1_spliced_bytes_in", b"MCP", "Bytes received over HTTP/1 by splicing"),
     column("h1_spliced_bytes_out", b"MCP", "Bytes sent over HTTP/1 by splicing"),
+    protocol!("ssl_sess", b"MCP", "TLS sessions established with a full handshake", c => c.ssl_sess.get(), tls),
+    protocol!("ssl_reused_sess", b"MCP", "TLS sessions resumed", c => c.ssl_reused_sess.get(), tls),
+    protocol!("ssl_failed_handshake", b"MCP", "Failed TLS handshakes", c => c.ssl_failed_handshake.get(), tls),
+    protocol!("ssl_ocsp_staple", b"MCP", "OCSP responses stapled", c => c.ssl_ocsp_staple.get(), tls),
+    protocol!("ssl_failed_ocsp_staple", b"MCP", "OCSP responses requested, but missing or expired", c => c.ssl_failed_ocsp_staple.get(), tls),
 ];

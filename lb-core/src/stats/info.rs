@@ -64,11 +64,12 @@ fn none(_: &Source<'_>) -> Value {
     Value::None
 }
 
-fn compression_limit(source: &Source<'_>) -> Value {
-    Value::U32(source.plan.config.modules.compression.rate.try_into().unwrap_or(u32::MAX))
+fn compression_limit(_: &Source<'_>) -> Value {
+    let kilobytes = lb_wire::tuning::COMPRESSION_RATE.get().unwrap_or(0);
+    Value::U32(kilobytes.saturating_mul(1024).try_into().unwrap_or(u32::MAX))
 }
 
-/// Reader for fields that are always 0 in lb, such as the number of forwarded logs.
+/// Reader for fields that are always 0 in lb.
 fn zero(_: &Source<'_>) -> Value {
     Value::U32(0)
 }
@@ -181,7 +182,7 @@ pub static FIELDS: &[Field] = &[
     field("TotalSplicedBytesOut", b"MGP", "Bytes sent by splicing", |_| large(&live().spliced)),
     field("BytesOutRate", b"MRP", "Bytes sent to clients over the last second", |_| large(&live().threads.sent)),
     field("DebugCommandsIssued", b"MGP", "Debug commands issued", |_| Value::U32(0)),
-    field("CumRecvLogs", b"MCP", "Log messages received for forwarding", zero),
+    field("CumRecvLogs", b"MCP", "Log messages received for forwarding", |_| sum(&live().received_logs)),
     field("Build info", b"POS", "Build version", |s| text(&s.process.version)),
     field("Memmax_bytes", b"CLP", "Memory limit in bytes, 0 for none", |_| Value::U64(live().memory.load(Ordering::Relaxed) << 20)),
     field("PoolAlloc_bytes", b"MGP", "Memory allocated to buffer pools, in bytes", |_| large(&live().threads.buffers)),

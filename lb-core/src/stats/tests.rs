@@ -92,6 +92,7 @@ fn backend(
     proxy.balance = Some(model::Balance { algorithm, args: vec![], expr: None, place: testing::place() });
     let balance = Balance::new(&proxy, &servers, None).unwrap();
     Arc::new(Backend {
+        dynamic_cookie: Default::default(),
         cases: None,
         compression: None,
         filters: Box::default(),
@@ -269,17 +270,6 @@ pub(crate) fn process() -> Arc<Process> {
     })
 }
 
-/// Columns that HAProxy 2.6 fills and lb leaves empty because it does not track them yet.
-const NOT_COUNTED: &[&str] = &[
-    "idle_conn_cur",
-    "safe_conn_cur",
-    "used_conn_cur",
-    "need_conn_est",
-    "agg_server_status",
-    "agg_server_check_status",
-    "agg_check_status",
-];
-
 /// Columns whose values depend on the current time.
 const TIMED: &[&str] = &["lastchg"];
 
@@ -309,7 +299,7 @@ fn values_match_haproxy() {
             }
         }
     }
-    assert_eq!(skipped, NOT_COUNTED.iter().map(ToString::to_string).collect());
+    assert!(skipped.is_empty(), "{skipped:?}");
 }
 
 /// Columns that later versions of HAProxy print and 2.6 does not.
@@ -329,6 +319,8 @@ fn typed_lines_match_haproxy() {
     let theirs: BTreeSet<String> = include_str!("testdata/stat-2.6.12.typed").lines().map(shape).collect();
     for line in ours.lines() {
         let newer = NEWER.iter().any(|end| line.ends_with(end));
+        // The recording lacks the columns of the protocol modules.
+        let newer = newer || [".h1_", ".h2_", ".ssl_"].iter().any(|prefix| line.contains(prefix));
         assert!(newer || theirs.contains(&shape(line)), "{line}");
     }
 }
@@ -350,7 +342,7 @@ fn shape(line: &str) -> String {
 #[test]
 fn columns_are_described_and_unique() {
     let names: BTreeSet<_> = COLUMNS.iter().map(|column| column.name).collect();
-    assert_eq!((names.len(), COLUMNS.len()), (COLUMNS.len(), 141));
+    assert_eq!((names.len(), COLUMNS.len()), (COLUMNS.len(), 146));
     let names: BTreeSet<_> = FIELDS.iter().map(|field| field.name).collect();
     assert_eq!(names.len(), FIELDS.len());
     assert!(COLUMNS.iter().all(|column| !column.doc.is_empty()) && FIELDS.iter().all(|f| !f.doc.is_empty()));

@@ -1,130 +1,219 @@
-//! Forwards the lines of ring buffers to their servers, reconnecting as needed.
+//! Forwards buffered log messages to the servers of rings and of `mode log` backends, reconnecting as needed.
 
-use crate::connect::ConnectError;
-use crate::log::Outlet;
+use crate::connect::{ConnectError, TransportOptions};
+use crate::log::{Outlet, Ring};
 use crate::net::{Buffer, Deadline, Fail, Io};
 use crate::plan::Plan;
+use crate::server::{Server, ServerAddress};
+use haproxy_cfg_parser::model::Timeouts;
+use std::collections::HashMap;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 use tokio::task::JoinHandle;
 
 /// Minimum interval between connection attempts.
 const RECONNECT_INTERVAL: Duration = Duration::from_secs(1);
-/// Maximum number of bytes of log lines sent to a ring's server in one write, unless a single line is
-/// longer. If a disconnect interrupts the write, the whole chunk is sent again.
+
+/// Maximum number of bytes of messages sent in one write, unless a single message is longer. If a disconnect
+/// interrupts the write, the whole chunk is sent again.
 const MAX_CHUNK_SIZE: usize = 16_384;
+
 /// Size of the buffer used to discard data received from the server.
 const DISCARD_BUFFER_SIZE: usize = 1024;
 
-/// Forwards lines forever, reconnecting whenever the connection ends.
-async fn run(outlet: Arc<Outlet>) {
-    let mut failure_logged = false;
-    loop {
-        let begun = Instant::now();
-        let mut deadline = Deadline::default();
-        deadline.after(begun, outlet.connect_timeout);
-        let opening = outlet.way.internal_connection(outlet.address.clone(), outlet.sni.as_ref());
-        let reason = match opening.connect(b"", &mut deadline).await {
-            Ok((io, _)) => {
-                if std::mem::take(&mut failure_logged) {
-                    tracing::info!(server = outlet.name, "ring server is reachable again");
-                }
-                let fail = serve(&outlet, io).await;
-                tracing::debug!(server = outlet.name, ?fail, "connection to ring server closed");
-                None
-            }
-            Err(reason) => Some(reason),
-        };
-        if let Some(reason) = reason.filter(|_| !std::mem::replace(&mut failure_logged, true)) {
-            let reason = ConnectError::from(reason);
-            tracing::warn!(server = outlet.name, %reason, "cannot connect to ring server");
+/// The byte that ends each message in a ring.
+const TERMINATOR: u8 = 0;
+
+/// A ring together with the server that receives its messages.
+struct Feed {
+    name: String,
+    destination: Destination,
+    ring: Arc<Ring>,
+    /// Ring offset of the first byte not yet sent.
+    offset: Arc<AtomicU64>,
+    sni: Option<String>,
+    is_octet_counted: bool,
+    connect_timeout: Option<Duration>,
+    server_timeout: Option<Duration>,
+}
+
+enum Destination {
+    Ring(Arc<Outlet>),
+    Backend(Arc<Server>),
+}
+
+impl Feed {
+    fn of_ring(outlet: &Arc<Outlet>) -> Self {
+        Self {
+            name: outlet.name.clone(),
+            destination: Destination::Ring(Arc::clone(outlet)),
+            ring: Arc::clone(&outlet.ring),
+            offset: Arc::clone(&outlet.offset),
+            sni: outlet.sni.clone(),
+            is_octet_counted: outlet.octet_count,
+            connect_timeout: outlet.connect_timeout,
+            server_timeout: outlet.server_timeout,
         }
-        tokio::time::sleep_until((begun + RECONNECT_INTERVAL).into()).await;
+    }
+
+    /// Returns `None` for a server that does not receive log messages over a stream.
+    fn of_backend(server: &Arc<Server>, timeouts: &Timeouts) -> Option<Self> {
+        let queue = server.log_queue.as_ref()?;
+        Some(Self {
+            name: format!("{}/{}", server.backend, server.name),
+            destination: Destination::Backend(Arc::clone(server)),
+            ring: Arc::clone(&queue.ring),
+            offset: Arc::clone(&queue.offset),
+            sni: server.config.constant_sni(),
+            is_octet_counted: server.config.setting("log-proto") == Some("octet-count"),
+            connect_timeout: timeouts.connect,
+            server_timeout: timeouts.server,
+        })
+    }
+
+    /// Identifies the feed across reloads. The task holds the destination, so its memory address is not reused.
+    fn key(&self) -> Key {
+        let destination = match &self.destination {
+            Destination::Ring(outlet) => Arc::as_ptr(outlet).addr(),
+            Destination::Backend(server) => Arc::as_ptr(server).addr(),
+        };
+        (destination, self.connect_timeout, self.server_timeout)
+    }
+
+    /// Returns the transport options and the current address of the server.
+    fn target(&self) -> (&TransportOptions, ServerAddress) {
+        match &self.destination {
+            Destination::Ring(outlet) => (&outlet.way, outlet.address.clone()),
+            Destination::Backend(server) => (&server.way, server.address()),
+        }
+    }
+
+    /// Forwards messages forever, reconnecting whenever the connection ends.
+    async fn run(self) {
+        let mut failure_logged = false;
+        loop {
+            let begun = Instant::now();
+            let mut deadline = Deadline::default();
+            deadline.after(begun, self.connect_timeout);
+            let (transport, address) = self.target();
+            let opening = transport.internal_connection(address.clone(), self.sni.as_ref());
+            match opening.connect(b"", &mut deadline).await {
+                Ok((io, _)) => {
+                    if std::mem::take(&mut failure_logged) {
+                        tracing::info!(server = self.name, "ring server is reachable again");
+                    }
+                    let fail = self.serve(io, &address).await;
+                    tracing::debug!(server = self.name, ?fail, "connection to ring server closed");
+                }
+                Err(reason) if !std::mem::replace(&mut failure_logged, true) => {
+                    let reason = ConnectError::from(reason);
+                    tracing::warn!(server = self.name, %reason, "cannot connect to ring server");
+                }
+                Err(_) => {}
+            }
+            tokio::time::sleep_until((begun + RECONNECT_INTERVAL).into()).await;
+        }
+    }
+
+    /// Forwards messages until the connection to `address` ends. Returns `None` if the server closed it or has a
+    /// new address.
+    async fn serve(&self, mut io: Io, address: &ServerAddress) -> Option<Fail> {
+        let mut discard = Buffer::new(DISCARD_BUFFER_SIZE);
+        let (mut never, mut deadline) = (Deadline::default(), Deadline::default());
+        loop {
+            tokio::select! {
+                // Notice a closed connection before writing messages to it.
+                biased;
+                read = io.read(&mut discard, &mut never) => match read {
+                    Ok(0) => return None,
+                    Ok(_) => discard.clear(),
+                    Err(fail) => return Some(fail),
+                },
+                () = self.ring.arrival(self.offset.load(Relaxed)) => {}
+            }
+            if self.target().1 != *address {
+                return None;
+            }
+            let (messages, end) = self.ring.messages(self.offset.load(Relaxed));
+            let mut offset = end - messages.len() as u64;
+            for chunk in chunks(&messages) {
+                deadline.after(Instant::now(), self.server_timeout);
+                if let Err(fail) = io.write_all(&framed(chunk, self.is_octet_counted), &mut deadline).await {
+                    return Some(fail);
+                }
+                offset += chunk.len() as u64;
+                self.offset.store(offset, Relaxed);
+            }
+            // A busy ring must not starve the health checks on this thread.
+            tokio::task::yield_now().await;
+        }
     }
 }
 
-/// Forwards lines until the connection ends. Returns `None` if the server closed it.
-async fn serve(outlet: &Outlet, mut io: Io) -> Option<Fail> {
-    let mut discard = Buffer::new(DISCARD_BUFFER_SIZE);
-    let (mut never, mut deadline) = (Deadline::default(), Deadline::default());
-    loop {
-        let (lines, end) = tokio::select! {
-            read = io.read(&mut discard, &mut never) => match read {
-                Ok(0) => return None,
-                Ok(_) => {
-                    discard.clear();
-                    continue;
-                }
-                Err(fail) => return Some(fail),
-            },
-            next = outlet.ring.next(outlet.offset.load(Relaxed)) => next,
-        };
-        let mut offset = end - lines.len() as u64;
-        for chunk in chunks(&lines) {
-            deadline.after(Instant::now(), outlet.server_timeout);
-            let sent = match outlet.octet_count {
-                true => io.write_all(&octet_counted(chunk), &mut deadline).await,
-                false => io.write_all(chunk, &mut deadline).await,
-            };
-            if let Err(fail) = sent {
-                return Some(fail);
-            }
-            offset += chunk.len() as u64;
-            outlet.offset.store(offset, Relaxed);
-        }
-    }
-}
-
-/// Splits the text into chunks of whole lines, each at most [`MAX_CHUNK_SIZE`] bytes or a single line.
-fn chunks(mut lines: &[u8]) -> impl Iterator<Item = &[u8]> {
+/// Splits `messages` into chunks of whole messages, each at most [`MAX_CHUNK_SIZE`] bytes or a single message.
+fn chunks(mut messages: &[u8]) -> impl Iterator<Item = &[u8]> {
     std::iter::from_fn(move || {
-        let ends = |part: &[u8]| part.iter().rposition(|byte| *byte == b'\n');
-        let first = || lines.iter().position(|byte| *byte == b'\n');
-        let end = ends(lines.get(..MAX_CHUNK_SIZE).unwrap_or(lines))
-            .or_else(first)
-            .map_or(lines.len(), |end| end + 1);
-        let (chunk, rest) = lines.split_at(end);
-        lines = rest;
+        let end = memchr::memrchr(TERMINATOR, messages.get(..MAX_CHUNK_SIZE).unwrap_or(messages))
+            .or_else(|| memchr::memchr(TERMINATOR, messages))
+            .map_or(messages.len(), |end| end + 1);
+        let (chunk, rest) = messages.split_at(end);
+        messages = rest;
         Some(chunk).filter(|chunk| !chunk.is_empty())
     })
 }
 
-/// Applies octet-counting framing: strips each line's newline and prepends its length.
-fn octet_counted(lines: &[u8]) -> Vec<u8> {
-    let mut out = Vec::with_capacity(lines.len() + lines.len() / 16);
-    for line in lines.split_inclusive(|byte| *byte == b'\n') {
-        let line = line.strip_suffix(b"\n").unwrap_or(line);
-        out.extend_from_slice(itoa::Buffer::new().format(line.len()).as_bytes());
-        out.push(b' ');
-        out.extend_from_slice(line);
+/// Converts messages from a ring to one of the framings of RFC 6587.
+fn framed(messages: &[u8], is_octet_counted: bool) -> Vec<u8> {
+    let mut out = Vec::with_capacity(messages.len() + messages.len() / 16);
+    for message in messages.split_inclusive(|byte| *byte == TERMINATOR) {
+        let message = message.strip_suffix(&[TERMINATOR]).unwrap_or(message);
+        if is_octet_counted {
+            out.extend_from_slice(itoa::Buffer::new().format(message.len()).as_bytes());
+            out.push(b' ');
+        }
+        out.extend_from_slice(message);
+        if !is_octet_counted {
+            out.push(b'\n');
+        }
     }
     out
 }
 
-/// The tasks that forward log lines to the servers of `ring` sections, one per server.
+/// The memory address of a feed's destination, and its timeouts.
+type Key = (usize, Option<Duration>, Option<Duration>);
+
+/// The tasks that forward log messages, one per server.
 #[derive(Debug, Default)]
-pub(crate) struct Outlets(Vec<(Arc<Outlet>, JoinHandle<()>)>);
+pub(crate) struct Outlets(HashMap<Key, JoinHandle<()>>);
 
 impl Outlets {
-    /// Spawns a log forwarding task on the calling thread's `LocalSet` for each new `server` of a `ring`
-    /// section, and aborts the tasks of removed servers.
-    pub(crate) fn serve(&mut self, plan: &Plan) {
-        let is = |one: &Arc<Outlet>, other: &Arc<Outlet>| Arc::ptr_eq(one, other);
-        self.0.retain(|(known, task)| {
-            let stays = plan.outlets.iter().any(|one| is(one, known));
-            if !stays {
-                task.abort();
-            }
-            stays
-        });
-        for outlet in &plan.outlets {
-            if !self.0.iter().any(|(known, _)| is(known, outlet)) {
-                let task = crate::task::spawn_local(run(Arc::clone(outlet)));
-                self.0.push((Arc::clone(outlet), task));
-            }
-        }
+    /// Returns whether `plan` has a server that needs a task.
+    pub(crate) fn are_needed(plan: &Plan) -> bool {
+        !feeds(plan).is_empty()
     }
+
+    /// Spawns a task on the calling thread's `LocalSet` for each new server, and aborts the tasks of removed
+    /// servers.
+    pub(crate) fn serve(&mut self, plan: &Plan) {
+        let mut previous = std::mem::take(&mut self.0);
+        for feed in feeds(plan) {
+            let key = feed.key();
+            self.0.insert(key, previous.remove(&key).unwrap_or_else(|| crate::task::spawn_local(feed.run())));
+        }
+        previous.values().for_each(JoinHandle::abort);
+    }
+}
+
+fn feeds(plan: &Plan) -> Vec<Feed> {
+    let mut feeds: Vec<Feed> = plan.outlets.iter().map(Feed::of_ring).collect();
+    for backend in plan.backends.load().iter().filter(|one| one.mode == haproxy_cfg_parser::model::Mode::LOG)
+    {
+        feeds.extend(
+            backend.servers.load().iter().filter_map(|server| Feed::of_backend(server, &backend.timeouts)),
+        );
+    }
+    feeds
 }
 
 #[cfg(test)]
@@ -132,18 +221,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_are_sent_whole() {
-        let collect = |lines: &[u8]| chunks(lines).map(<[u8]>::to_vec).collect::<Vec<_>>();
-        assert_eq!(collect(b"a\nbc\n"), [b"a\nbc\n".to_vec()]);
+    fn messages_are_sent_whole() {
+        let collect = |messages: &[u8]| chunks(messages).map(<[u8]>::to_vec).collect::<Vec<_>>();
+        assert_eq!(collect(b"a\0bc\0"), [b"a\0bc\0".to_vec()]);
         assert_eq!(collect(b""), <[Vec<u8>; 0]>::default());
-        let long = [vec![b'x'; MAX_CHUNK_SIZE], b"\n".to_vec()].concat();
-        let half = [vec![b'y'; MAX_CHUNK_SIZE / 2], b"\n".to_vec()].concat();
-        let all = [&long[..], &half, &half, b"z\n"].concat();
-        assert_eq!(collect(&all), [long, half.clone(), [&half[..], b"z\n"].concat()]);
+        let long = [vec![b'x'; MAX_CHUNK_SIZE], b"\0".to_vec()].concat();
+        let half = [vec![b'y'; MAX_CHUNK_SIZE / 2], b"\0".to_vec()].concat();
+        let all = [&long[..], &half, &half, b"z\0"].concat();
+        assert_eq!(collect(&all), [long, half.clone(), [&half[..], b"z\0"].concat()]);
     }
 
     #[test]
-    fn octet_counting_prefixes_each_line_with_its_length() {
-        assert_eq!(octet_counted(b"abc\n\n<1>de\n"), b"3 abc0 5 <1>de");
+    fn octet_counting_keeps_a_message_with_a_newline_in_one_frame() {
+        assert_eq!(framed(b"abc\0\0<1>d\ne\0", true), b"3 abc0 6 <1>d\ne");
+        assert_eq!(framed(b"abc\0<1>de\0", false), b"abc\n<1>de\n");
     }
 }

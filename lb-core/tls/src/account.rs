@@ -166,9 +166,13 @@ fn curve(key: &EcKey<Private>) -> (&'static str, &'static str, i32) {
 /// # Errors
 /// Fails if the TLS library runs out of memory.
 #[doc(hidden)]
-pub fn create_csr(names: &[String], kind: &KeyType) -> Result<(Vec<u8>, String), String> {
+pub fn create_csr(
+    names: &[String],
+    kind: &KeyType,
+    key: Option<PKey<Private>>,
+) -> Result<(Vec<u8>, String), String> {
     let made = || -> Result<_, ErrorStack> {
-        let key = generate_key(kind)?;
+        let key = key.map_or_else(|| generate_key(kind), Ok)?;
         let mut subject = X509NameBuilder::new()?;
         if let Some(first) = names.first().filter(|name| name.len() <= 64) {
             subject.append_entry_by_nid(Nid::COMMONNAME, first)?;
@@ -244,7 +248,7 @@ mod tests {
     #[test]
     fn requests_name_all_hosts() {
         let (request, key) =
-            create_csr(&["a.test".into(), "b.test".into()], &KeyType::Curve("P-256".into())).unwrap();
+            create_csr(&["a.test".into(), "b.test".into()], &KeyType::Curve("P-256".into()), None).unwrap();
         assert!(memchr::memmem::find(&request, b"b.test").is_some() && key.contains("PRIVATE KEY"));
         assert!(X509Req::from_der(&request).is_ok());
     }

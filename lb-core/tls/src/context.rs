@@ -10,11 +10,14 @@ use haproxy_cfg_parser::World;
 use openssl::bn::BigNum;
 use openssl::dh::{Dh, DhRef};
 use openssl::error::ErrorStack;
+use openssl::ex_data::Index;
 use openssl::pkey::Params;
 use openssl::ssl::{AlpnError, SslContext, SslContextBuilder, SslMethod, SslMode, SslOptions, SslVerifyMode};
+use openssl::ssl::{Ssl, SslRef};
 use openssl::x509::{X509, X509Crl, X509Ref};
 use sha2::{Digest, Sha256};
 use std::path::Path;
+use std::sync::LazyLock;
 use std::sync::{Arc, OnceLock};
 
 /// lb's role in a TLS connection.
@@ -220,6 +223,15 @@ pub(crate) fn add_certificates(
     Ok(())
 }
 
+/// The `ex_data` index under which a session records whether it stapled an OCSP response.
+static STAPLED: LazyLock<Option<Index<Ssl, bool>>> = LazyLock::new(|| Ssl::new_ex_index().ok());
+
+/// Returns whether a current OCSP response was stapled, or `None` if the client requested none or the certificate
+/// has no OCSP data.
+pub fn stapling_outcome(session: &SslRef) -> Option<bool> {
+    session.ex_data((*STAPLED)?).copied()
+}
+
 /// Enables OCSP stapling and signed certificate timestamps for clients that request them.
 pub(crate) fn enable_stapling(
     context: &mut SslContextBuilder,
@@ -228,7 +240,12 @@ pub(crate) fn enable_stapling(
     if pairs.iter().any(|pair| pair.ocsp_id.get().is_some()) {
         let shown = pairs.to_vec();
         context.set_status_callback(move |session| {
-            let response = find_presented(&shown, session.certificate()).and_then(|pair| pair.current_ocsp());
+            let pair =
+                find_presented(&shown, session.certificate()).filter(|pair| pair.ocsp_id.get().is_some());
+            let response = pair.and_then(|pair| pair.current_ocsp());
+            if let (Some(_), Some(index)) = (pair, *STAPLED) {
+                session.set_ex_data(index, response.is_some());
+            }
             match response {
                 Some(response) => library::staple(session, &response).map(|()| true),
                 None => Ok(false),

@@ -24,6 +24,7 @@ mod list;
 mod names;
 mod ocsp;
 mod pair;
+mod passphrase;
 mod protocols;
 mod provenance;
 mod session_info;
@@ -46,6 +47,8 @@ pub use connector::Connector;
 #[doc(hidden)]
 pub use connector::{HttpUse, SniExpression, SniSources, is_constant};
 #[doc(hidden)]
+pub use context::stapling_outcome;
+#[doc(hidden)]
 pub use endpoint::{Endpoint, EndpointError, EndpointUse};
 pub use failure::LibraryError;
 #[doc(hidden)]
@@ -56,6 +59,8 @@ pub use ocsp::hex;
 pub use ocsp::text as response_text;
 #[doc(hidden)]
 pub use pair::CertifiedKey;
+#[doc(hidden)]
+pub use passphrase::{decrypt_key, has_encrypted_key};
 #[doc(hidden)]
 pub use protocols::Protocols;
 #[doc(hidden)]

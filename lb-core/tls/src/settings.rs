@@ -162,6 +162,9 @@ impl Settings {
 #[derive(Clone, Debug, Default)]
 #[doc(hidden)]
 pub struct Defaults {
+    /// `ocsp-update.httpproxy`: the HTTP proxy through which OCSP responses are fetched.
+    #[doc(hidden)]
+    pub ocsp_proxy: Option<String>,
     /// Defaults for `bind` lines.
     pub(crate) bind: Settings,
     /// Defaults for `server` lines.
@@ -303,6 +306,7 @@ impl Defaults {
                     let level = value.parse().ok();
                     (all.bind.security_level, all.server.security_level) = (level, level);
                 }
+                "ocsp-update.httpproxy" => all.ocsp_proxy = Some(value.to_owned()),
                 "ssl-server-verify" => {
                     let _ = all.server.apply_keyword("verify", value);
                 }

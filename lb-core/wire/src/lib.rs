@@ -17,3 +17,7 @@ pub mod thread;
 pub mod tls_hello;
 #[doc(hidden)]
 pub use crate::compat::root::*;
+#[doc(hidden)]
+pub mod protocol_counters;
+#[doc(hidden)]
+pub mod tuning;

@@ -129,6 +129,9 @@ pub struct Live {
     pub connections: AtomicU32,
     /// Number of log messages that were dropped (`DroppedLogs`).
     pub dropped_logs: AtomicU64,
+    /// Number of messages that `log-forward` sections have received.
+    #[doc(hidden)]
+    pub received_logs: AtomicU64,
     /// Whether a soft stop has begun (`stopping`).
     pub stopping: AtomicBool,
     /// Whether the listening sockets were handed over to a successor process.
@@ -168,6 +171,7 @@ impl Live {
 static LIVE: Live = Live {
     connections: AtomicU32::new(0),
     dropped_logs: AtomicU64::new(0),
+    received_logs: AtomicU64::new(0),
     stopping: AtomicBool::new(false),
     handed_over: AtomicBool::new(false),
     threads: Load {

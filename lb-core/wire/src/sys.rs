@@ -16,15 +16,19 @@ use tokio::io::unix::AsyncFd;
 
 /// Sets an integer TCP socket option that the wrapper crates do not support.
 pub fn set_tcp_option(socket: &impl AsFd, name: libc::c_int, value: libc::c_int) -> io::Result<()> {
-    let size = std::mem::size_of::<libc::c_int>() as libc::socklen_t;
+    set_tcp_bytes(socket, name, &value.to_ne_bytes())
+}
+
+/// Sets a TCP socket option to the bytes of `value`.
+pub(crate) fn set_tcp_bytes(socket: &impl AsFd, name: libc::c_int, value: &[u8]) -> io::Result<()> {
     // SAFETY: the pointer and the size are those of `value`, which outlives the call; the descriptor is borrowed.
     let done = unsafe {
         libc::setsockopt(
             socket.as_fd().as_raw_fd(),
             libc::IPPROTO_TCP,
             name,
-            (&raw const value).cast::<libc::c_void>(),
-            size,
+            value.as_ptr().cast::<libc::c_void>(),
+            value.len() as libc::socklen_t,
         )
     };
     if done == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }

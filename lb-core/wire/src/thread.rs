@@ -13,6 +13,8 @@ mod rate_limit;
 pub use crate::compat::thread::*;
 pub use limit::Limit;
 pub use mailbox::{Mailboxes, ThreadJob};
+#[doc(hidden)]
+pub use phase::must_close;
 pub use phase::{Phase, PhaseWatch, phase, phase_watchers, set_phase, wake, wake_all, watch_phase};
 pub use rate::Rate;
 pub use rate_limit::RateLimit;

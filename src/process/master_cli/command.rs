@@ -11,7 +11,7 @@ pub(super) struct Command {
     pub(super) usage: &'static str,
     pub(super) level: Level,
     pub(super) doc: &'static str,
-    pub(super) run: fn(&mut Session, &mut CommandContext<'_>) -> CommandOutput,
+    pub(super) run: fn(&mut Session, &mut CommandContext<'_>, &[&str]) -> CommandOutput,
 }
 
 /// Result of a master CLI command.
@@ -27,13 +27,13 @@ const fn row(
     words: &'static [&'static str],
     level: Level,
     doc: &'static str,
-    run: fn(&mut Session, &mut CommandContext<'_>) -> CommandOutput,
+    run: fn(&mut Session, &mut CommandContext<'_>, &[&str]) -> CommandOutput,
 ) -> Command {
     Command { words, usage: "", level, doc, run }
 }
 
 const fn prefix(usage: &'static str, doc: &'static str) -> Command {
-    Command { words: &[], usage, level: Level::User, doc, run: |_, _| CommandOutput::Silent }
+    Command { words: &[], usage, level: Level::User, doc, run: |_, _, _| CommandOutput::Silent }
 }
 
 /// All commands, in the order that `help` lists them. The `@` entries only provide help text; the `@`
@@ -43,67 +43,79 @@ pub(super) const COMMANDS: &[Command] = &[
     prefix("@<relative pid>", "send a command to the <relative pid> process"),
     prefix("@@<pid>", "attach the session to the <pid> process"),
     prefix("@master", "send a command to the master process"),
+    row(&["echo"], Level::User, "print text to the output", |_, _, args| {
+        CommandOutput::Text(args.join(" ") + "\n")
+    }),
     row(
         &["hard-reload"],
         Level::Admin,
         "reload and immediately close the previous configuration's connections",
-        |_, view| reload(view, true),
+        |_, view, _| reload(view, true),
     ),
     row(
         &["operator"],
         Level::User,
         "lower the level of the current CLI session to operator",
-        |session, _| {
+        |session, _, _| {
             session.level = session.level.min(Level::Operator);
             CommandOutput::Text(String::new())
         },
     ),
-    row(&["reload"], Level::Admin, "reload haproxy", |_, view| reload(view, false)),
+    row(&["reload"], Level::Admin, "reload haproxy", |_, view, _| reload(view, false)),
     row(
         &["show", "cli", "level"],
         Level::User,
         "display the level of the current CLI session",
-        |session, _| {
-            let name = match session.level {
-                Level::User => "user",
-                Level::Operator => "operator",
-                Level::Admin => "admin",
-            };
-            CommandOutput::Text(format!("{name}\n"))
+        |session, _, _| CommandOutput::Text(format!("{}\n", level_name(session.level))),
+    ),
+    row(&["show", "cli", "sockets"], Level::Operator, "dump list of cli sockets", |_, view, _| {
+        CommandOutput::Text(format!("# socket lvl processes\n{} all\n", view.socket))
+    }),
+    row(
+        &["show", "env"],
+        Level::Operator,
+        "dump environment variables known to the process",
+        |_, _, args| {
+            let wanted =
+                std::env::vars_os().filter(|(name, _)| args.first().is_none_or(|wanted| name == wanted));
+            let text: String =
+                wanted.map(|(name, value)| format!("{}={}\n", name.display(), value.display())).collect();
+            CommandOutput::Text(if text.is_empty() { "Variable not found\n".to_owned() } else { text })
         },
     ),
-    row(&["show", "proc"], Level::Operator, "show processes status", |_, view| {
+    row(&["show", "proc"], Level::Operator, "show processes status", |_, view, _| {
         CommandOutput::Text(processes(view))
     }),
     row(
         &["show", "startup-logs"],
         Level::Operator,
         "report logs emitted during the last start or reload",
-        |_, view| CommandOutput::Text(view.reloads.logs.clone()),
+        |_, view, _| CommandOutput::Text(view.reloads.logs.clone()),
     ),
-    row(&["show", "version"], Level::User, "show version of the current process", |_, view| {
+    row(&["show", "version"], Level::User, "show version of the current process", |_, view, _| {
         CommandOutput::Text(format!("{}\n", view.version))
     }),
-    row(&["user"], Level::User, "lower the level of the current CLI session to user", |session, _| {
+    row(&["user"], Level::User, "lower the level of the current CLI session to user", |session, _, _| {
         session.level = Level::User;
         CommandOutput::Text(String::new())
     }),
-    row(&["help"], Level::User, "list matching or all commands", |session, _| {
-        CommandOutput::Text(format!(
-            "The following commands are valid at this level:\n{}",
-            list(session.level)
-        ))
+    row(&["help"], Level::User, "list matching or all commands", |session, _, args| {
+        let matching = list(session.level, &args.join(" "));
+        CommandOutput::Text(match args {
+            [_, ..] if !matching.is_empty() => format!("The following commands match:\n{matching}"),
+            _ => format!("The following commands are valid at this level:\n{}", list(session.level, "")),
+        })
     }),
-    row(&["prompt"], Level::User, "toggle interactive mode with prompt", |session, _| {
+    row(&["prompt"], Level::User, "toggle interactive mode with prompt", |session, _, _| {
         session.prompt = !session.prompt;
         CommandOutput::Silent
     }),
-    row(&["quit"], Level::User, "disconnect", |_, _| CommandOutput::Close),
+    row(&["quit"], Level::User, "disconnect", |_, _, _| CommandOutput::Close),
 ];
 
 /// Formats the commands available at `level`, as `help` prints them.
-pub(super) fn list(level: Level) -> String {
-    let rows = COMMANDS.iter().filter(|row| row.level <= level);
+pub(super) fn list(level: Level, prefix: &str) -> String {
+    let rows = COMMANDS.iter().filter(|row| row.level <= level && row.words.join(" ").starts_with(prefix));
     rows.map(|row| {
         let words = row.words.join(" ");
         format!("  {:<40}: {}\n", if row.usage.is_empty() { &words } else { row.usage }, row.doc)
@@ -118,12 +130,17 @@ fn reload(context: &mut CommandContext<'_>, hard: bool) -> CommandOutput {
 }
 
 fn processes(context: &CommandContext<'_>) -> String {
-    let uptime = context.uptime.as_secs();
-    let (days, hours, minutes, seconds) =
-        (uptime / 86_400, uptime / 3600 % 24, uptime / 60 % 60, uptime % 60);
-    let uptime = format!("{days}d{hours:02}h{minutes:02}m{seconds:02}s");
+    let format_uptime = |uptime: std::time::Duration| {
+        let all = uptime.as_secs();
+        format!("{}d{:02}h{:02}m{:02}s", all / 86_400, all / 3600 % 24, all / 60 % 60, all % 60)
+    };
+    let uptime = format_uptime(context.uptime);
     let row =
         |a: &str, b: &str, c: &str, d: &str, e: &str| format!("{a:<15} {b:<15} {c:<15} {d:<15} {e:<15}\n");
+    let program = |(pid, name, uptime): (u32, String, _)| {
+        row(&pid.to_string(), &name, "0", &format_uptime(uptime), "-")
+    };
+    let programs: String = context.master.programs().into_iter().map(program).collect();
     let reloads = format!("{} [failed: {}]", context.reloads.done, context.reloads.failed);
     [
         row("#<PID>", "<type>", "<reloads>", "<uptime>", "<version>"),
@@ -132,6 +149,15 @@ fn processes(context: &CommandContext<'_>) -> String {
         // lb reloads inside its single worker process, so `show proc` never lists old workers and the
         // worker's reload count is always 0.
         row(&context.master.worker().to_string(), "worker", "0", &uptime, context.version),
+        if programs.is_empty() { programs } else { format!("# programs\n{programs}") },
     ]
     .concat()
+}
+
+pub(super) fn level_name(level: Level) -> &'static str {
+    match level {
+        Level::User => "user",
+        Level::Operator => "operator",
+        Level::Admin => "admin",
+    }
 }

@@ -31,6 +31,7 @@ const MAX_OUTPUT: usize = 64 * 1024;
 /// The master CLI's listening socket and client connections.
 pub(crate) struct MasterSocket {
     listener: Socket,
+    description: String,
     level: Level,
     clients: Vec<Client>,
     started: Instant,
@@ -85,6 +86,10 @@ pub(crate) struct ReloadOutcome {
 pub(crate) trait Master {
     /// Returns the worker's PID.
     fn worker(&self) -> i32;
+    /// Returns the PID, name and uptime of each running `program`.
+    fn programs(&self) -> Vec<(u32, String, Duration)> {
+        Vec::new()
+    }
     /// Reloads the configuration. With `hard`, sessions on the previous configuration are closed
     /// immediately.
     fn reload(&mut self, hard: bool) -> ReloadOutcome;
@@ -98,6 +103,8 @@ pub(crate) trait Master {
 /// Gives a master CLI command access to the master process: its version, PID, uptime and reloads.
 struct CommandContext<'a> {
     version: &'static str,
+    /// The address and level of the master socket, as `show cli sockets` prints them.
+    socket: &'a str,
     monitor: i32,
     uptime: Duration,
     reloads: ReloadStats,
@@ -113,7 +120,10 @@ impl MasterSocket {
     pub(crate) fn open(words: &str) -> Result<Self, OpenError> {
         let (listener, level) = address::open(words)?;
         let (clients, started) = (Vec::new(), Instant::now());
-        Ok(Self { listener, level, clients, started, reloads: ReloadStats::default() })
+        let address = words.split(',').next().unwrap_or_default();
+        let family = if address.starts_with('/') { "unix@" } else { "" };
+        let description = format!("{family}{address} {}", command::level_name(level));
+        Ok(Self { listener, description, level, clients, started, reloads: ReloadStats::default() })
     }
 
     /// Records a reload that was not triggered through the master CLI.
@@ -140,6 +150,7 @@ impl MasterSocket {
         clients.retain_mut(|client| {
             let mut context = CommandContext {
                 version: VERSION,
+                socket: &self.description,
                 monitor: i32::try_from(std::process::id()).unwrap_or(0),
                 uptime: self.started.elapsed(),
                 reloads: std::mem::take(&mut self.reloads),

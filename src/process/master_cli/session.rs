@@ -172,7 +172,9 @@ impl Session {
             return if self.prompt || !line.is_empty() { CommandOutput::Silent } else { self.unknown("") };
         }
         match COMMANDS.iter().find(|row| !row.words.is_empty() && words.starts_with(row.words)) {
-            Some(row) if row.level <= self.level => (row.run)(self, context),
+            Some(row) if row.level <= self.level => {
+                (row.run)(self, context, words.get(row.words.len()..).unwrap_or_default())
+            }
             Some(_) => CommandOutput::Text("Permission denied\n".to_owned()),
             None => self.unknown(&words.join(" ")),
         }
@@ -181,7 +183,7 @@ impl Session {
     fn unknown(&self, what: &str) -> CommandOutput {
         let what =
             if what.is_empty() { "Unknown command".to_owned() } else { format!("Unknown command: '{what}'") };
-        let list = list(self.level);
+        let list = list(self.level, "");
         CommandOutput::Text(format!("{what}. Please enter one of the following commands only:\n{list}"))
     }
 }
@@ -264,6 +266,7 @@ mod tests {
             let uptime = Duration::from_secs(90_061);
             let mut context = CommandContext {
                 version: "3.5.0",
+                socket: "unix@/run/master admin",
                 monitor: 7,
                 uptime,
                 reloads: std::mem::take(&mut reloads),

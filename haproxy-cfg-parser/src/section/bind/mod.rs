@@ -142,7 +142,8 @@ pub(crate) fn options(cx: &mut Cx<'_>, args: &Args<'_>, at: usize, label: &str, 
         cx.record_use(Class::Bind, row.name);
         let done = match row.name {
             "process" => process::process(cx, args, index, label, options),
-            _ => (row.parse)(cx, options, row.name, args.get(index + 1)),
+            name => (row.parse)(cx, options, name, args.get(index + 1))
+                .and_then(|()| value::check_socket_option(name, args.get(index + 1))),
         };
         if let Err(reason) = done {
             let text = match bind {

@@ -8,6 +8,7 @@ pub(crate) mod limit;
 pub(crate) mod plain;
 pub(crate) mod process;
 pub(crate) mod report;
+pub(crate) mod runtime;
 pub(crate) mod tune;
 
 use super::modifier::Modifier;
@@ -67,8 +68,7 @@ pub(super) fn line(cx: &mut Cx<'_>, args: &Args<'_>, modifier: Modifier) {
         match row.name {
             "strict-limits" => cx.config.global.strict_limits = Some(false),
             "insecure-fork-wanted" => cx.config.global.insecure_fork = false,
-            // The other global keywords that accept `no` have no effect in lb.
-            _ => {}
+            name => cx.config.global.lines.retain(|(known, _)| *known != name),
         }
         return;
     }
@@ -76,6 +76,7 @@ pub(super) fn line(cx: &mut Cx<'_>, args: &Args<'_>, modifier: Modifier) {
     if is_repeated(cx, args) {
         return;
     }
+    cx.config.global.lines.push((row.name, args.owned(1)));
     (row.parse)(cx, &mut (), args);
 }
 

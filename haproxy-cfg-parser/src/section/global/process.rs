@@ -389,6 +389,19 @@ pub(crate) fn cpu_map(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
         cx.error(args, 1, text);
         return;
     }
+    if let Some((_, parity @ ("odd" | "even"))) = parts {
+        let threads = (1 + u32::from(parity == "even")..=MAX_THREADS).step_by(2);
+        let map = |thread| CpuMap {
+            auto,
+            first: thread,
+            last: thread,
+            cpus: cpus.clone(),
+            place: cx.place.clone(),
+        };
+        let maps: Vec<CpuMap> = threads.map(map).collect();
+        cx.config.global.cpu_map.extend(maps);
+        return;
+    }
     // Without a `/THREADS` part, as in `cpu-map 1 0-3`, the line applies to all threads.
     let (first, last) = if parts.is_some() { (first, last) } else { (1, MAX_THREADS) };
     let place = cx.place.clone();

@@ -79,6 +79,7 @@ pub(crate) const OPTIONS: &[BindOption] = &[
     one("curves", store_verbatim, "Elliptic curves allowed for key exchange.", "X25519"),
     one("default-crt", store_verbatim, "Certificate used when no other matches the SNI.", "f.pem"),
     flag("defer-accept", set::defer_accept, "Accepts a connection only once data has arrived."),
+    one("ech", store_verbatim, "Directory of the keys for Encrypted Client Hello.", "a"),
     one("ecdhe", store_verbatim, "Elliptic curve for ECDHE in TLS 1.2 and earlier.", "prime256v1"),
     one("expose-fd", set::expose_fd, "Allows a new process to take over the listening sockets through this socket.", "listeners"),
     flag("force-sslv3", store_verbatim, "Allows only SSLv3."),

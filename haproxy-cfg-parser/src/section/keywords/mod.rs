@@ -126,6 +126,10 @@ fn add<T>(rows: &mut Vec<Row>, section: &'static str, table: &[Keyword<T>]) {
 /// Names and descriptions of the sections that are not listed in `other::SECTIONS`.
 const SECTIONS: &[(&str, &str)] = &[
     ("cluster", "Nodes that elect a leader, fail over VIPs and share health check results."),
+    (
+        "healthcheck",
+        "A health check that servers select by name: `type`, with `http-check` or `tcp-check` lines.",
+    ),
     ("http-errors", "A named set of error pages."),
     ("mailers", "SMTP servers for email alerts."),
     ("resolvers", "DNS name servers and resolution settings."),

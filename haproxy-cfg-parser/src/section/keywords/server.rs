@@ -71,6 +71,7 @@ pub(crate) const OPTIONS: &[ServerOption] = &[
     flag("force-tlsv11", store_verbatim, "Allows only TLS 1.1."),
     flag("force-tlsv12", store_verbatim, "Allows only TLS 1.2."),
     flag("force-tlsv13", store_verbatim, "Allows only TLS 1.3."),
+    one("from", set::misplaced_from, "Server or `default-server` from which the settings are inherited.", "none"),
     one("guid", store_verbatim, "Globally unique ID of the server, which is stable across reloads.", "a"),
     one("hash-key", set::hash_key, "Server property that determines its position in consistent hashing.", "id"),
     one("healthcheck", store_verbatim, "Name of the health check definition to use.", "a"),

@@ -63,6 +63,15 @@ pub(crate) fn balance(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
             Some(Some(c)) => Err(format!("balance random : unexpected character '{c}' after argument.")),
             _ => Ok(()),
         },
+        "log-hash" if rest.is_empty() => Err("balance log-hash requires a converter list.".to_owned()),
+        // The log message takes the place of the constant when the expression is evaluated.
+        "log-hash" => match expr::sample(cx, &format!("str(message),{}", rest.join(","))) {
+            Ok(typed) => {
+                balance.expr = Some(typed.expr);
+                Ok(())
+            }
+            Err(error) => Err(format!("balance log-hash '{}' : {}.", rest.join(" "), error.into_text())),
+        },
         "hash" => match expr::sample(cx, &rest.join(",")) {
             Ok(typed) => {
                 balance.expr = Some(typed.expr);

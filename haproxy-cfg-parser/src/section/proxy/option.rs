@@ -13,7 +13,7 @@ use std::collections::HashMap;
 use std::sync::LazyLock;
 
 /// Parses an `option` line.
-pub(super) fn line(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>, modifier: Modifier) {
+pub(in crate::section) fn line(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>, modifier: Modifier) {
     static INDEX: LazyLock<HashMap<&str, &ProxyOption>> = LazyLock::new(|| {
         OPTIONS.iter().filter_map(|row| Some((row.name.strip_prefix("option ")?, row))).collect()
     });

@@ -39,9 +39,34 @@ pub(crate) fn balance_factor(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>
 pub(crate) fn keep_alive_queue(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     if args.get(1).is_empty() {
         cx.error(args, 0, "'max-keep-alive-queue' expects expects an integer value (or -1 to disable)");
-        return;
+    } else if args.get(1).parse::<i32>().is_err() {
+        cx.error(args, 1, "'max-keep-alive-queue' expects an integer value (or -1 to disable).");
+    } else {
+        store_verbatim(cx, draft, args);
     }
-    store_verbatim(cx, draft, args);
+}
+
+/// Parses `max-session-srv-conns COUNT`.
+pub(crate) fn session_connections(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
+    if args.get(1).parse::<u32>().is_err() {
+        cx.error(args, 0, "'max-session-srv-conns' expects a number. Got no argument");
+    } else if !cx.too_many(args, 1) {
+        store_verbatim(cx, draft, args);
+    }
+}
+
+/// Parses `log-steps STEP[,STEP...]`.
+pub(crate) fn log_steps(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
+    let steps =
+        || crate::section::log_profile::STEPS.into_iter().filter(|step| !matches!(*step, "error" | "any"));
+    match args.get(1).split(',').find(|name| *name != "all" && steps().all(|step| step != *name)) {
+        Some(name) => {
+            let expected = steps().collect::<Vec<_>>().join(", ");
+            cx.error(args, 1, format!("invalid log step name ({name}). Expected values are: {expected}"));
+        }
+        None if cx.too_many(args, 1) => {}
+        None => store_verbatim(cx, draft, args),
+    }
 }
 
 /// Parses `server-state-file-name [FILE]`.

@@ -4,6 +4,7 @@ pub(crate) mod protocol;
 pub(crate) mod set;
 
 use crate::context::{Args, Cx, ReportPhase};
+use crate::model::server_origin::Origins;
 use crate::model::{Address, Class, Host, Mode, Place, ServerLine, Source};
 use crate::section::draft::Draft;
 use crate::section::keywords::server as table;
@@ -102,12 +103,50 @@ pub(crate) fn template(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
 const MAX_TEMPLATE_SIZE: u32 = 100_000;
 const MAX_TOTAL_TEMPLATE_SERVERS: u32 = 1_000_000;
 
-/// Parses `default-server OPTIONS`.
+/// Parses `default-server [name NAME] OPTIONS`.
 pub(crate) fn default_server(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
-    let mut server = draft.default_server.clone();
     let label = Label { place: cx.place.clone(), names: None };
-    options(cx, args, 1, &label, &mut server, true);
-    draft.default_server = server;
+    let name = (args.get(1) == "name").then(|| args.get(2));
+    if name.is_some_and(|name| name.is_empty() || value::invalid_name_char(name).is_some()) {
+        return cx.alert_word(args, 1, format!("{label} 'name' expects a valid server name."));
+    }
+    let blank = ServerLine::blank(cx.place.clone());
+    let template =
+        name.map_or(&draft.default_server, |name| draft.named_default_servers.get(name).unwrap_or(&blank));
+    let owner = Owner { template, ..Owner::of(draft) };
+    let Some((mut server, at)) = inherit(cx, &owner, args, if name.is_some() { 3 } else { 1 }, &label) else {
+        return;
+    };
+    options(cx, args, at, &label, &mut server, true);
+    match name {
+        Some(name) => drop(draft.named_default_servers.insert(name.to_owned(), server)),
+        None => (draft.default_server, draft.has_default_server) = (server, true),
+    }
+}
+
+/// Returns the settings from which a line starts, given a possible `from ORIGIN` at word `at`, and the index of
+/// its next option.
+fn inherit(
+    cx: &mut Cx<'_>,
+    owner: &Owner<'_>,
+    args: &Args<'_>,
+    at: usize,
+    label: &Label<'_>,
+) -> Option<(ServerLine, usize)> {
+    if owner.origins.is_none() || args.get(at) != "from" {
+        return Some((owner.template.clone(), at));
+    }
+    cx.record_use(Class::Server, "from");
+    let resolved = cx.runtime_origin.take().map(Ok);
+    match resolved
+        .unwrap_or_else(|| cx.config.resolve_origin(args.get(at + 1), (owner.name, owner.origins), &cx.place))
+    {
+        Ok(line) => Some((line, at + 2)),
+        Err(reason) => {
+            cx.alert_word(args, at, format!("{label} {reason}."));
+            None
+        }
+    }
 }
 
 fn name_is_good(cx: &mut Cx<'_>, args: &Args<'_>, index: usize, kind: &str) -> bool {
@@ -128,7 +167,7 @@ pub(crate) fn non_proxy_server(
     template: &ServerLine,
 ) -> Option<ServerLine> {
     let (name, address) = (args.get(1), args.get(2));
-    let owner = Owner { name: owner, template, datagrams: false };
+    let owner = Owner { name: owner, template, datagrams: false, origins: None };
     let server = server(cx, &owner, args, name, address, 3)?;
     match &server.address {
         Address::Inet { host: Host::Name(host), .. } if !cx.resolves(host) => {
@@ -161,12 +200,20 @@ struct Owner<'a> {
     template: &'a ServerLine,
     /// Whether datagram addresses are allowed, as in `mode log`.
     datagrams: bool,
+    /// The lines that `from` can name, if the section is a proxy.
+    origins: Option<Origins<'a>>,
 }
 
 impl<'a> Owner<'a> {
     fn of(draft: &'a Draft) -> Self {
         let datagrams = draft.proxy.mode == Mode::Other("log");
-        Self { name: &draft.proxy.name, template: &draft.default_server, datagrams }
+        let template = &draft.default_server;
+        let origins = Origins {
+            unnamed: Some(template),
+            named: Some(&draft.named_default_servers),
+            servers: &draft.proxy.servers,
+        };
+        Self { name: &draft.proxy.name, template, datagrams, origins: Some(origins) }
     }
 }
 
@@ -183,7 +230,7 @@ fn server(
         cx.alert_word(args, at - 1, format!("{label} dgram-type address not acceptable in '{address}'"));
         return None;
     }
-    let mut server = owner.template.clone();
+    let (mut server, first_option) = inherit(cx, owner, args, at, &label)?;
     server.name = name.into();
     server.place = cx.place.clone();
     server.address_text = address.into();
@@ -202,7 +249,7 @@ fn server(
             return None;
         }
     };
-    let good = options(cx, args, at, &label, &mut server, false);
+    let good = options(cx, args, first_option, &label, &mut server, false);
     if server.check.track.is_some() && (server.check.enabled || server.check.agent.enabled) {
         cx.alert_word(args, 0, format!("{label} unable to enable checks and tracking at the same time!"));
     }
@@ -277,7 +324,9 @@ pub(crate) fn options(
         let parsed = match row.name {
             // `set-proxy-v2-tlv-fmt(ID)` without a format sends a TLV with an empty value.
             set::TLV => set::tlv(cx, server, word, value),
-            name => (row.parse)(cx, server, name, value),
+            name => {
+                (row.parse)(cx, server, name, value).and_then(|()| value::check_socket_option(name, value))
+            }
         };
         if let Err(reason) = parsed {
             cx.alert_word(args, index, format!("{label} {reason}."));

@@ -642,3 +642,13 @@ switches! {
     send_proxy_v2: send_proxy = Some(2);
     no_send_proxy: send_proxy = None;
 }
+
+/// Rejects `from` anywhere but as the first option of a backend's server, where it is parsed separately.
+pub(crate) fn misplaced_from(
+    _: &mut Cx<'_>,
+    _: &mut ServerLine,
+    _: &'static str,
+    _: &str,
+) -> Result<(), String> {
+    Err("'from' must be the first option, and is only valid in a backend".into())
+}

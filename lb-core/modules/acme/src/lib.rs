@@ -7,6 +7,7 @@ mod command;
 mod compile;
 mod dns_challenge;
 mod order;
+mod readiness;
 mod renewal_info;
 pub(crate) mod run;
 mod schedule;
@@ -30,24 +31,32 @@ use tokio::task::AbortHandle;
 pub static MODULE: Module = Module {
     name: "acme",
     sections: &["acme"],
-    keywords: &[(
-        "acme",
-        &[
-            "account-key",
-            "acme-vars",
-            "bits",
-            "challenge",
-            "contact",
-            "curves",
-            "directory",
-            "eab-key-id",
-            "eab-mac-alg",
-            "eab-mac-key",
-            "keytype",
-            "map",
-            "provider-name",
-        ],
-    )],
+    keywords: &[
+        ("global", &["acme.scheduler"]),
+        (
+            "acme",
+            &[
+                "account-key",
+                "acme-vars",
+                "bits",
+                "challenge",
+                "challenge-ready",
+                "contact",
+                "curves",
+                "directory",
+                "dns-delay",
+                "dns-timeout",
+                "eab-key-id",
+                "eab-mac-alg",
+                "eab-mac-key",
+                "keytype",
+                "map",
+                "profile",
+                "provider-name",
+                "reuse-key",
+            ],
+        ),
+    ],
     compile: Some(|context, setup| {
         let store = Arc::clone(&context.store);
         Arc::new(compile::sections(context.config, &store, setup, context))
@@ -102,6 +111,14 @@ pub(crate) struct Section {
     pub(crate) binding: Option<Binding>,
     /// Key type of the ordered certificates.
     pub(crate) key_type: KeyType,
+    /// `reuse-key`: whether a renewal keeps the certificate's private key.
+    pub(crate) reuses_key: bool,
+    /// `profile`: the certificate profile to request.
+    pub(crate) profile: Option<String>,
+    /// When a `dns-01` challenge may be validated.
+    pub(crate) readiness: readiness::Readiness,
+    /// Whether certificates are renewed without `acme renew`. `acme.scheduler off` clears it.
+    pub(crate) is_scheduled: bool,
     pub(crate) proof: ChallengeType,
     /// TLS settings for connections to the ACME server.
     pub(crate) connector: Option<Arc<Connector>>,
@@ -195,9 +212,10 @@ impl Section {
             let name = &certificate.name;
             let (_, end) = self.store.certificate(name)?.validity()?;
             let (due, now) = (self.due(certificate)?, unix_seconds());
-            let state = if running.contains(name) { "Running" } else { "Scheduled" };
+            let idle = if self.is_scheduled { "Scheduled" } else { "Stopped" };
+            let state = if running.contains(name) { "Running" } else { idle };
             let (section, expires) = (&self.name, date(end));
-            let next = match running.contains(name) {
+            let next = match running.contains(name) || !self.is_scheduled {
                 true => "-\t-".to_owned(),
                 false => format!("{}\t{}", date(due.max(now)), format_duration(due - now)),
             };

@@ -28,6 +28,10 @@ pub(super) struct OrderParams<'a> {
     pub(super) binding: Option<&'a Binding>,
     pub(super) names: &'a [String],
     pub(super) key_type: &'a KeyType,
+    /// The private key to certify. `None` generates one of `key_type`.
+    pub(super) key: Option<openssl::pkey::PKey<openssl::pkey::Private>>,
+    /// The certificate profile to request (draft-ietf-acme-profiles).
+    pub(super) profile: Option<&'a str>,
     pub(super) connector: Option<&'a Connector>,
     /// ACME challenge type: `http-01` or `dns-01`.
     pub(super) challenge: &'a str,
@@ -52,7 +56,7 @@ pub(super) trait ChallengeSolver {
     /// Deploys the response to one challenge. `thumbprint` is the account key's JWK thumbprint.
     async fn deploy(&self, challenge: &Challenge, thumbprint: &str) -> Result<(), String>;
     /// Waits until all challenge responses are deployed.
-    async fn wait_ready(&self);
+    async fn wait_ready(&self) -> Result<(), String>;
 }
 
 /// A pending challenge for one domain.
@@ -89,17 +93,23 @@ pub(super) async fn order(wanted: &OrderParams<'_>, prover: &impl ChallengeSolve
     client.account = Some(client.register().await?);
     let names: Vec<Value> = wanted.names.iter().map(|name| json!({ "type": "dns", "value": name })).collect();
     let url = client.directory_url("newOrder")?;
+    let mut payload = json!({ "identifiers": names });
+    if let Some(profile) = wanted.profile {
+        payload["profile"] = profile.into();
+    }
     let mut renewal = None;
     if let Some(id) = wanted.replaces.filter(|_| client.directory.get("renewalInfo").is_some()) {
         // Name the certificate being renewed in the order's `replaces` field (RFC 9773). The CA may reject
         // this, for example if the certificate belongs to another account or was already replaced. On
         // failure, order again without the field, unless the CA sent `Retry-After`.
-        let result = client.post(&url, &json!({ "identifiers": names, "replaces": id }).to_string()).await;
+        let mut replacing = payload.clone();
+        replacing["replaces"] = id.into();
+        let result = client.post(&url, &replacing.to_string()).await;
         renewal = Some(result).filter(|result| result.is_ok() || wanted.retry_after.get().is_some());
     }
     let response = match renewal {
         Some(result) => result?,
-        None => client.post(&url, &json!({ "identifiers": names }).to_string()).await?,
+        None => client.post(&url, &payload.to_string()).await?,
     };
     let order_url = response.header("location").ok_or("the ACME server returned no order URL")?.to_owned();
     let order = body(&response)?;
@@ -112,14 +122,14 @@ pub(super) async fn order(wanted: &OrderParams<'_>, prover: &impl ChallengeSolve
         prover.deploy(challenge, &thumbprint).await?;
     }
     if !open.is_empty() {
-        prover.wait_ready().await;
+        prover.wait_ready().await?;
     }
     for Challenge { urls: (challenge, authorization), .. } in open {
         client.post(&challenge, "{}").await?;
         client.poll_until(&authorization, &["valid"]).await?;
     }
     client.poll_until(&order_url, &["ready", "valid"]).await?;
-    let (request, key) = create_csr(wanted.names, wanted.key_type)?;
+    let (request, key) = create_csr(wanted.names, wanted.key_type, wanted.key.clone())?;
     let finalize = text(&order, "finalize")?;
     client.post(&finalize, &json!({ "csr": encode(&request) }).to_string()).await?;
     let order = client.poll_until(&order_url, &["valid"]).await?;

@@ -159,8 +159,8 @@ async fn run_renewals(
         let due = section.due(certificate).unwrap_or(i64::MAX);
         // In a cluster, only the leader orders certificates, and it replicates them to the other nodes. The
         // exception is `acme renew`, which orders on the node that receives the command.
-        let may_order =
-            is_leader() || section.with_schedule(&certificate.name, |schedule| schedule.is_forced());
+        let may_order = (section.is_scheduled && is_leader())
+            || section.with_schedule(&certificate.name, |schedule| schedule.is_forced());
         let mut wait = match due <= unix_seconds() {
             // An ACME order for this certificate is already running and wakes this task when it ends. There
             // is no need to poll, so sleep for the maximum interval.
@@ -297,6 +297,7 @@ async fn renew(
     let account = storage::account(section).await?;
     let replaces = renewal_id(section, certificate);
     let proofs = SectionSolver {
+        records: RefCell::default(),
         section,
         name,
         apply,
@@ -310,6 +311,14 @@ async fn renew(
         binding: section.binding.as_ref(),
         names: hosts,
         key_type: &section.key_type,
+        // The placeholder that serves until the first order does not have a key of the configured type.
+        key: (section.store.certificate(name))
+            .filter(|pair| {
+                section.reuses_key
+                    && (pair.parts.provenance.is_some() || lock(&certificate.on_disk).is_some())
+            })
+            .map(|pair| pair.key.clone()),
+        profile: section.profile.as_deref(),
         connector: section.connector.as_deref(),
         challenge: match section.proof {
             ChallengeType::Http { .. } => "http-01",
@@ -327,6 +336,8 @@ async fn renew(
 
 /// Deploys the challenge responses for one certificate.
 struct SectionSolver<'a> {
+    /// The domain and TXT value of each `dns-01` challenge.
+    records: RefCell<Vec<(String, String)>>,
     section: &'a Section,
     /// Name of the certificate.
     name: &'a str,
@@ -349,19 +360,26 @@ impl ChallengeSolver for SectionSolver<'_> {
                 Err("the 'acme' section has no 'map' to store challenge responses in".into())
             }
             ChallengeType::Dns { provider_settings: settings } => {
-                self.section.progress.pending_records.add(self.name, &challenge.name);
-                (self.apply)(AcmeAction::Event(announce(self.name, challenge, thumbprint, settings))).await
+                let needs_confirmation = self.section.readiness.needs_confirmation;
+                if needs_confirmation {
+                    self.section.progress.pending_records.add(self.name, &challenge.name);
+                }
+                self.records.borrow_mut().push((challenge.name.clone(), txt_record(challenge, thumbprint)));
+                let event = announce(self.name, challenge, thumbprint, settings, needs_confirmation);
+                (self.apply)(AcmeAction::Event(event)).await
             }
         }
     }
 
-    async fn wait_ready(&self) {
+    async fn wait_ready(&self) -> Result<(), String> {
         // Release the lock that serialises certificate orders, so that other orders can proceed. Deploying
         // this challenge's DNS record may have to wait for an operator.
         drop(self.server_lock.take());
         self.section.progress.pending_records.wait_all(self.name).await;
+        self.section.readiness.wait(&self.records.take()).await?;
         let next = self.section.progress.server_lock.lock().await;
         self.server_lock.replace(Some(next));
+        Ok(())
     }
 }
 
@@ -384,14 +402,17 @@ fn announce(
     challenge: &Challenge,
     thumbprint: &str,
     settings: &[(&str, String)],
+    needs_confirmation: bool,
 ) -> String {
-    let Challenge { name, token, authorization, .. } = challenge;
-    let record = encode(&Sha256::digest(format!("{token}.{thumbprint}")));
+    let Challenge { name, authorization, .. } = challenge;
+    let record = txt_record(challenge, thumbprint);
+    let command =
+        format!(" and use the \"acme challenge_ready {certificate} domain {name}\" command over the CLI");
+    let command = if needs_confirmation { &command } else { "" };
     process::report(
         Severity::Notice,
         &format!(
-            "acme: {certificate}: dns-01 requires to set the \"_acme-challenge.{name}\" TXT record to \"{record}\" and use the \
-             \"acme challenge_ready {certificate} domain {name}\" command over the CLI"
+            "acme: {certificate}: dns-01 requires to set the \"_acme-challenge.{name}\" TXT record to \"{record}\"{command}"
         ),
     );
     let settings = settings.iter().map(|(word, value)| {
@@ -402,4 +423,9 @@ fn announce(
         "acme deploy {certificate} thumbprint {thumbprint}\n{}dns-01-record \"{record}\"\n{authorization}\n",
         settings.collect::<String>()
     )
+}
+
+/// Returns the value of the TXT record that answers a `dns-01` challenge (RFC 8555 section 8.4).
+fn txt_record(challenge: &Challenge, thumbprint: &str) -> String {
+    encode(&Sha256::digest(format!("{}.{thumbprint}", challenge.token)))
 }

@@ -9,20 +9,28 @@ mod ethernet;
 mod fingerprint;
 mod header_list;
 mod ip;
+mod policies;
 mod tcp;
 #[cfg(test)]
 mod tests;
 
 use lb_proxy::module::Module;
-use lb_proxy::sample::Sample;
-use lb_proxy::sample::Type::{Bin, Bool, Int, Ip};
+use lb_proxy::sample::Type::{Bin, Bool, Int, Ip, Str};
 use lb_proxy::sample::converter::{Built, convert, plain};
+use lb_proxy::sample::fetch::fetch;
+use lb_proxy::sample::{Needs, Sample};
 
 /// The binary data module.
 pub static MODULE: Module = Module {
     name: "binary",
     actions: header_list::ACTIONS,
-    fetches: &[distcc::BODY, distcc::PARAM, header_list::REQUEST, header_list::RESPONSE],
+    fetches: &[
+        fetch("ssl_c_policies", Str, Needs::Client, policies::build),
+        distcc::BODY,
+        distcc::PARAM,
+        header_list::REQUEST,
+        header_list::RESPONSE,
+    ],
     converters: &[
         convert("has_ctl", Bin, Bool, |args, _| control::build(args.text(0).unwrap_or_default())),
         convert("eth.data", Bin, Bin, |_, _| part(|frame| frame.get(ethernet::header(frame)?.len()..))),

@@ -42,6 +42,7 @@ pub static MODULE: Module = Module {
             ],
         ),
     ],
+    commands: &[limits::SET_RATE],
     compile: Some(|context, setup| Arc::new(Limits::new(context.config.modules.compression, setup.threads))),
     filters: &[
         spec("comp-req", |line, context| build(line, context, Scope::Requests)),

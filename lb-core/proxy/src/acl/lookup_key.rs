@@ -28,9 +28,10 @@ const STABLE_FETCHES: &[&str] = &[
 /// Converters whose output depends only on their input.
 const PURE_CONVERTERS: &[&str] =
     &["field", "host_only", "lower", "ltrim", "port_only", "rtrim", "upper", "url_dec", "word"];
-/// A fetch or converter may have side effects if its name contains one of these strings. `acl` is listed
-/// because it evaluates other ACLs.
-const SIDE_EFFECT_NAMES: &[&str] = &["inc_gpc", "clr_gpc", "updt", "set-var", "acl"];
+/// A fetch or converter may have side effects if its name contains one of these strings. `acl` and
+/// `when` are listed because they evaluate other ACLs.
+const SIDE_EFFECT_NAMES: &[&str] =
+    &["inc_gpc", "clr_gpc", "updt", "set-var", "capture-re", "debug", "acl", "when"];
 /// Match methods for which one lookup can test many patterns.
 const INDEXABLE_MATCHERS: &[&str] = &["str", "beg", "end", "sub", "dir", "dom", "ip"];
 

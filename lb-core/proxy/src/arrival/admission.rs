@@ -15,7 +15,7 @@ use std::time::Instant;
 
 /// Runs all admission steps, including the TLS handshake. Returns `None` if the connection must be
 /// closed.
-pub(crate) async fn admit_boxed(arrival: Box<Arrival>) -> Option<Box<Arrival>> {
+pub async fn admit_boxed(arrival: Box<Arrival>) -> Option<Box<Arrival>> {
     let rules = &arrival.frontend.rules;
     let prelude = arrival.session.as_ref().is_some_and(|session| session.listener.has_prelude());
     if !prelude && rules.tcp_request_connection.is_empty() && rules.tcp_request_session.is_empty() {

@@ -51,6 +51,13 @@ pub(super) async fn handshake(arrival: &mut Arrival, frontend: &Frontend) -> Res
     if done.is_ok() && !tls.ssl().session_reused() {
         plan.tls_keys[0].count(clock::millis());
     }
+    let stapled = crate::tls::stapling_outcome(tls.ssl());
+    for stats in std::iter::once(&frontend.stats).chain(&session.listener.stats) {
+        let counters = stats.counters.mine().protocols();
+        counters.count_handshake(done.is_ok().then(|| tls.ssl().session_reused()));
+        counters.ssl_ocsp_staple.add((stapled == Some(true)).into());
+        counters.ssl_failed_ocsp_staple.add((stapled == Some(false)).into());
+    }
     let mut facts = SessionInfo::of(tls.ssl(), reason);
     facts.early = tls.has_early();
     session.tls = Some(Arc::new(facts));

@@ -4,7 +4,8 @@ mod admission;
 mod handshake;
 
 pub use admission::admit;
-pub(crate) use admission::admit_boxed;
+#[doc(hidden)]
+pub use admission::admit_boxed;
 
 use crate::exchange::Session;
 use crate::lease::LeaseTerm;
@@ -81,6 +82,7 @@ impl Arrival {
             tracked: None,
             shared: None,
             attached: None,
+            stream_id: 0,
         });
         Self { io, deadline: Deadline::default(), session: Some(session), plan, frontend, counted, tenure }
     }

@@ -11,8 +11,10 @@ mod leastconn;
 mod random;
 mod roundrobin;
 mod static_rr;
+mod sticky;
 mod table;
 
+pub(crate) use key::log_key_of;
 pub use key::{KeyFn, key_of};
 
 use crate::clock;
@@ -35,7 +37,7 @@ pub struct Balance {
     /// `hash-balance-factor`, in percent; 0 disables it.
     balance_factor: u32,
     table: ArcSwap<Table>,
-    /// Current position in the round-robin schedule.
+    /// Current position in the round-robin schedule, or the ID of the server that `balance sticky` uses.
     cursor: AtomicU32,
 }
 
@@ -57,6 +59,7 @@ enum Algorithm {
     StaticRoundRobin,
     LeastConnections,
     First,
+    Sticky,
     Random { draws: u32 },
     Hash { key: Key, placement: Placement },
 }
@@ -71,6 +74,7 @@ impl Balance {
     pub fn new(proxy: &model::Proxy, servers: &[Arc<Server>], expr: Option<KeyFn>) -> Result<Self, String> {
         let algorithm = match &proxy.balance {
             Some(line) => Algorithm::parse(line, proxy, expr)?,
+            None if proxy.mode == model::Mode::LOG => Algorithm::RoundRobin,
             None => Algorithm::Random { draws: random::DEFAULT_DRAWS },
         };
         let factor = proxy.others.iter().rev().find(|(keyword, ..)| *keyword == "hash-balance-factor");
@@ -143,7 +147,7 @@ impl Balance {
                 roundrobin::pick(&table, servers, &self.cursor, avoid)
             }
             Algorithm::LeastConnections => leastconn::pick(&table, servers, &self.cursor, avoid),
-            Algorithm::First => first::pick(&table, servers, avoid),
+            Algorithm::First | Algorithm::Sticky => first::pick(&table, servers, avoid),
             Algorithm::Random { draws } => random::pick(&table, servers, *draws, avoid),
             Algorithm::Hash { placement, .. } => match hash() {
                 Some(hash) => placement.pick(&table, servers, hash, avoid, self.balance_factor),
@@ -175,6 +179,7 @@ impl Balance {
             Algorithm::StaticRoundRobin => "static-rr",
             Algorithm::LeastConnections => "leastconn",
             Algorithm::First => "first",
+            Algorithm::Sticky => "sticky",
             Algorithm::Random { .. } => "random",
             Algorithm::Hash { key, .. } => key.name(),
         }
@@ -215,6 +220,7 @@ impl Balance {
                 static_rr::arrange(&mut table, servers, self)
             }
             Algorithm::First => first::arrange(&mut table, servers),
+            Algorithm::Sticky => sticky::arrange(&mut table, servers, &self.cursor),
             Algorithm::LeastConnections => {}
             Algorithm::Hash { placement, .. } => {
                 static_rr::arrange(&mut table, servers, self);
@@ -232,6 +238,8 @@ impl Algorithm {
             "static-rr" => return Ok(Self::StaticRoundRobin),
             "leastconn" => return Ok(Self::LeastConnections),
             "first" => return Ok(Self::First),
+            "sticky" => return Ok(Self::Sticky),
+            "log-hash" if proxy.mode != model::Mode::LOG => return Ok(Self::RoundRobin),
             "random" => return Ok(Self::Random { draws: random::draws(&line.args)? }),
             _ => Key::parse(line, expr)?,
         };

@@ -71,6 +71,7 @@ fn clear_counters(counters: &PerThread<ProxyCounters>, all: bool) {
         if !all {
             continue;
         }
+        c.protocols.get().inspect(|protocols| protocols.clear());
         let single = [
             &c.conn_tot,
             &c.sess_tot,

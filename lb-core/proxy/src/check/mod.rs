@@ -138,6 +138,7 @@ impl Settings {
             tracked: None,
             shared: None,
             attached: None,
+            stream_id: 0,
             expects: Default::default(),
             proxied: None,
             last_rule: None,

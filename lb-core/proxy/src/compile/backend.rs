@@ -7,17 +7,17 @@ use super::tls::connector;
 use super::transport::{pool_name, tlvs, transport_options};
 use super::{Context, Options, check, condition, fingerprint, registry, server_address};
 use crate::acl::Selector;
-use crate::balance::{Balance, KeyFn, key_of};
+use crate::balance::{Balance, KeyFn, key_of, log_key_of};
 use crate::connect::TransportOptions;
 use crate::forwarded::Forwarded;
-use crate::log::Format;
+use crate::log::{Format, ServerQueue};
 use crate::net::Probes;
 
 use crate::proxy::{Backend, Compression, Extras, ProxyStats, RetryOn, Rules, Stick, UseServer};
 use crate::resolve::{self, InitialAddress};
 use crate::rule::{Kind, Replies, Ruleset};
 use crate::sample::{Expr, Place};
-use crate::server::{Server, ServerAddress, ServerList, ServerPool, persistence};
+use crate::server::{Server, ServerAddress, ServerList, ServerPool, persistence::DynamicCookie};
 use crate::tls::Connector;
 use arc_swap::ArcSwap;
 use haproxy_cfg_parser::Severity;
@@ -49,6 +49,10 @@ pub(super) fn backend(
         Some(previous) => Arc::clone(&previous.farm),
         None => ServerPool::new(Arc::clone(&stats), fullconn, redispatch),
     };
+    let dynamic_cookie = DynamicCookie::of(proxy);
+    if previous.is_none() {
+        DynamicCookie::edit(&farm, |current| current.clone_from(&dynamic_cookie));
+    }
     let servers = servers(proxy, previous, &farm, options, context);
     let watches = check::watches(proxy, &servers, context);
     let expr = hash_key(proxy, context);
@@ -78,6 +82,7 @@ pub(super) fn backend(
     Some(Backend {
         extras,
         published,
+        dynamic_cookie: Box::new(dynamic_cookie),
         name: proxy.name.clone(),
         description: proxy.description.clone(),
         id,
@@ -163,10 +168,24 @@ fn servers(
     let mut ids = IdAllocator::new(proxy.servers.iter().filter_map(|line| line.id), 1);
     let lines = implicit_server(proxy, context).map_or_else(|| proxy.servers.clone(), |line| vec![line]);
     for line in &lines {
-        let line = with_proxy_settings(line, proxy);
-        if let Err(reason) = transport_options(&line, context) {
-            context.error(&line.place, format!("'server {}' : {reason}", line.name));
-            continue;
+        let mut line = with_proxy_settings(line, proxy);
+        if let (Some(_), Some(section)) =
+            (line.setting("healthcheck"), context.config.check_section(&line, proxy))
+        {
+            // Make the line differ after a change of its `healthcheck` section, so that a reload rebuilds the server.
+            Arc::make_mut(&mut line)
+                .others
+                .push(("healthcheck-hash", vec![fingerprint(&section.checks).to_string()]));
+        }
+        let socket = match transport_options(&line, context) {
+            Ok(transport) => transport.socket,
+            Err(reason) => {
+                context.error(&line.place, format!("'server {}' : {reason}", line.name));
+                continue;
+            }
+        };
+        if line.is_datagram() && line.ssl {
+            context.error(&line.place, format!("'server {}' : 'ssl' requires a TCP address.", line.name));
         }
         let tls = match connector(&line, proxy, context) {
             Ok(tls) => tls,
@@ -192,6 +211,8 @@ fn servers(
             let (known, kept) = (known.get(&*name), keeps(&name));
             if let Some(known) = known
                 && same_checks
+                && known.way.socket == socket
+                && previous.is_some_and(|previous| previous.mode == proxy.mode)
                 // A TLS server is always rebuilt on a reload, because its certificate files may have changed.
                 && tls.is_none()
                 && registry::is_unchanged(known, &config, id)
@@ -225,6 +246,10 @@ fn servers(
                 ..transport_options(&line, context).unwrap_or_default()
             };
             server.tlvs = tlvs(&line, context).unwrap_or_default();
+            if proxy.mode == model::Mode::LOG && !line.is_datagram() {
+                let previous = known.and_then(|known| known.log_queue.as_deref());
+                server.log_queue = Some(Box::new(ServerQueue::new(&line, previous)));
+            }
             if let Some(known) = known {
                 server.counters = Arc::clone(&known.counters);
             }
@@ -241,15 +266,11 @@ fn servers(
     servers
 }
 
-/// Returns `line` with the proxy's `source` and `dynamic-cookie-key` added, unless the `server` line has its
-/// own `source` or `cookie`. The line is only copied if something is added.
+/// Returns `line` with the proxy's `source` added, unless it has its own. The line is only copied in that case.
 fn with_proxy_settings(line: &Arc<model::ServerLine>, proxy: &model::Proxy) -> Arc<model::ServerLine> {
     let mut line = Arc::clone(line);
     if line.source.is_none() && proxy.source.is_some() {
         Arc::make_mut(&mut line).source.clone_from(&proxy.source);
-    }
-    if let Some(key) = dynamic_key(proxy).filter(|_| line.cookie.is_none()) {
-        Arc::make_mut(&mut line).others.push((persistence::KEY, key.clone()));
     }
     line
 }
@@ -338,16 +359,10 @@ fn address(
     }
 }
 
-/// Returns the `dynamic-cookie-key` from which `cookie ... dynamic` derives its values.
-fn dynamic_key(proxy: &model::Proxy) -> Option<&Vec<String>> {
-    proxy.cookie.as_ref().filter(|cookie| cookie.dynamic)?;
-    proxy.others.iter().rfind(|(name, ..)| *name == persistence::KEY).map(|(_, words, _)| words)
-}
-
 /// Returns the persistence cookie settings, warning if `dynamic` has no key.
 fn cookie(proxy: &model::Proxy, context: &mut Context<'_>) -> Option<model::Cookie> {
     let cookie = proxy.cookie.as_ref()?;
-    if cookie.dynamic && dynamic_key(proxy).is_none() {
+    if cookie.dynamic && DynamicCookie::of(proxy).key.is_none() {
         let text = format!("'{}' : dynamic-cookie-key is missing for 'cookie ... dynamic'.", proxy.name);
         context.warning(&cookie.place, text);
     }
@@ -356,9 +371,9 @@ fn cookie(proxy: &model::Proxy, context: &mut Context<'_>) -> Option<model::Cook
 
 /// Compiles the key expression of `balance hash <expr>`.
 fn hash_key(proxy: &model::Proxy, context: &mut Context<'_>) -> Option<KeyFn> {
-    let expr = proxy.balance.as_ref()?.expr.as_ref()?;
-    let expr = Expr::compile(expr, context, Place::HttpRequestBackend)?;
-    Some(key_of(expr))
+    let line = proxy.balance.as_ref()?;
+    let expr = Expr::compile(line.expr.as_ref()?, context, Place::HttpRequestBackend)?;
+    Some(if line.algorithm == "log-hash" { log_key_of(expr) } else { key_of(expr) })
 }
 
 fn use_server(

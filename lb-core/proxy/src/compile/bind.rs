@@ -3,6 +3,7 @@
 use super::ids::IdAllocator;
 use super::{BindSpec, Context, Options, Plan, Vip, guid, registry, tls};
 use crate::lease::{Covered, ListenLeases};
+use crate::net::SocketOptions;
 use crate::peers::Section;
 use crate::proxy::{Calls, Listener};
 use crate::tls::Endpoint;
@@ -41,6 +42,33 @@ pub(super) fn binds(
         line_specs(line, side, &mut ids, &mut specs);
     }
     specs
+}
+
+/// Completes `specs` with the socket options of their lines and of the `global` section.
+pub(super) fn set_socket_options(specs: &mut [BindSpec], config: &model::Config) -> Vec<Diagnostic> {
+    let mut context = Context::new(config, None);
+    for spec in specs {
+        let side = if spec.listener.is_datagram { "frontend" } else { "client" };
+        match super::socket::options(
+            &spec.address_text,
+            |name| spec.options.setting(name),
+            side,
+            &config.global,
+        ) {
+            Ok(socket) if socket.namespace.is_some() && !matches!(spec.address, Address::Inet { .. }) => {
+                context.error(&spec.place, "'bind' : 'namespace' requires an IP address.");
+            }
+            Ok(socket) if matches!(spec.address, Address::Inet { .. }) => spec.socket = socket,
+            Ok(socket) if socket.md5_key.is_some() => {
+                context.error(&spec.place, "'bind' : 'tcp-md5sig' requires an IP address.");
+            }
+            Ok(_) => {}
+            Err(reason) => context.error(&spec.place, format!("'bind {}' : {reason}", spec.address_text)),
+        }
+        // Each thread opens and closes its own socket for a VIP as the lease comes and goes.
+        spec.shares_port = config.global.setting("noreuseport").is_none() || spec.listener.permit.is_some();
+    }
+    context.diagnostics
 }
 
 /// Applies `unix-bind` to a line that has Unix socket paths.
@@ -119,7 +147,8 @@ pub(super) fn peers_listeners(
 /// Returns errors for two misplaced options: `cluster-write` on a `bind` line and `ssl` on a `stats socket`
 /// line.
 pub(super) fn check_misplaced_keywords(config: &model::Config) -> Vec<Diagnostic> {
-    let lines = config.proxies.iter().flat_map(|proxy| &proxy.binds);
+    let relays = config.log_forwards.iter().flat_map(|section| &section.binds);
+    let lines = config.proxies.iter().flat_map(|proxy| &proxy.binds).chain(relays);
     let wrong = lines.filter(|line| line.options.cluster_write);
     let finding = |line: &model::Bind| Diagnostic {
         severity: Severity::Alert,
@@ -148,7 +177,8 @@ pub(super) fn check_misplaced_keywords(config: &model::Config) -> Vec<Diagnostic
 /// Reports listening addresses of a type that HAProxy supports and lb does not.
 pub(super) fn check_address_families(config: &model::Config) -> Vec<Diagnostic> {
     let proxies = || config.proxies.iter().filter(|proxy| !proxy.disabled).flat_map(|proxy| &proxy.binds);
-    let lines = proxies().chain(config.global.stats_sockets.iter().map(|socket| &socket.bind));
+    let relays = config.log_forwards.iter().flat_map(|section| &section.binds);
+    let lines = proxies().chain(relays).chain(config.global.stats_sockets.iter().map(|socket| &socket.bind));
     let addresses =
         lines.flat_map(|line| line.addresses.iter().map(|(address, text)| (&line.place, address, text)));
     let finding = |(place, address, text): (&model::Place, &Address, &String)| {
@@ -162,10 +192,8 @@ pub(super) fn check_address_families(config: &model::Config) -> Vec<Diagnostic> 
                 "quic4" | "quic6" => {
                     "lb does not support QUIC yet; remove this address and clients will use TCP"
                 }
-                "mptcp" | "mptcp4" | "mptcp6" => "lb does not support MPTCP yet; remove the prefix",
                 _ => "lb cannot listen on this protocol",
             },
-            Address::Abstract(_, true) => "lb does not support 'abnsz@' addresses yet; use 'abns@'",
             Address::Sockpair(_) => "lb does not support listening on socket pairs yet",
             _ => return None,
         };
@@ -257,12 +285,16 @@ fn line_specs(line: &model::Bind, side: BindContext<'_>, ids: &mut IdAllocator, 
                 _ => (None, None),
             };
             // lb tests a VIP listener by connecting to it from this host. Choose the address to connect to. A
-            // listener with `interface` is not tested, because local connections cannot reach it.
+            // listener that ordinary local connections cannot reach is not tested.
+            let is_reachable = line.options.interface.is_none()
+                && ["dgram", "namespace", "tcp-md5sig"]
+                    .iter()
+                    .all(|name| line.options.setting(name).is_none());
             let probed = bound.filter(|_| held.is_some()).or_else(|| {
                 let held = side.vips.filter(|_| other.is_some()).map(|(held, _)| held)?;
                 wildcard_probe_address(&address, &line.options, held)
             });
-            let probed = probed.filter(|_| line.options.interface.is_none());
+            let probed = probed.filter(|_| is_reachable);
             let listener = Listener {
                 connections: registry::listener_connections(side.previous, &name, &shown, maxconn),
                 stats: side.stats_threads.map(|threads| {
@@ -278,6 +310,11 @@ fn line_specs(line: &model::Bind, side: BindContext<'_>, ids: &mut IdAllocator, 
                 accept_netscaler: line.options.accept_netscaler,
                 protocol: if calls.is_some() { Some(true) } else { protocol(&line.options) },
                 tcp_only: stays_tcp(&line.options),
+                is_transferable: ["namespace", "tcp-md5sig"]
+                    .iter()
+                    .all(|name| line.options.setting(name).is_none()),
+                is_datagram: line.options.setting("dgram").is_some(),
+                idle_ping: line.options.setting("idle-ping").and_then(haproxy_cfg_parser::parse_time),
                 reverse_http: calls,
                 tls: side.tls.clone(),
                 level: side.level,
@@ -300,6 +337,9 @@ fn line_specs(line: &model::Bind, side: BindContext<'_>, ids: &mut IdAllocator, 
                 address,
                 place: line.place.clone(),
                 options: line.options.clone(),
+                address_text: text.clone(),
+                socket: SocketOptions::default(),
+                shares_port: true,
                 backlog: i32::try_from(backlog).unwrap_or(i32::MAX),
                 listener: Arc::new(listener),
             });

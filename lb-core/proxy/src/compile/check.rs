@@ -21,15 +21,31 @@ pub(super) fn watches(
     servers: &[Arc<Server>],
     context: &mut Context<'_>,
 ) -> Vec<CheckSpec> {
-    let method =
-        servers.iter().any(|server| server.check.is_some()).then(|| method(proxy, context)).flatten();
+    let config = context.config;
+    // The method of the backend and of each `healthcheck` section, compiled on first use.
+    let mut methods: HashMap<&model::Place, (Option<Method>, u64)> = HashMap::new();
     let mut watches = Vec::new();
-    let backend_fingerprint =
-        crate::plan::fingerprint(&(&proxy.checks, proxy.timeouts.check, proxy.timeouts.connect));
+    let fingerprint_of = |section: &model::Proxy| {
+        crate::plan::fingerprint(&(&section.checks, proxy.timeouts.check, proxy.timeouts.connect))
+    };
+    let backend_fingerprint = fingerprint_of(proxy);
     for server in servers {
         let options = &server.config.check;
         let place = &server.config.place;
-        if let (Some(_), Some(method)) = (&server.check, &method) {
+        let Some(section) = config.check_section(&server.config, proxy) else {
+            let name = server.config.setting("healthcheck").unwrap_or_default();
+            context.error(
+                place,
+                format!("'server {}' : unable to find healthcheck section '{name}'.", server.name),
+            );
+            continue;
+        };
+        let compiled = server.check.as_ref().map(|_| {
+            &*methods
+                .entry(&section.place)
+                .or_insert_with(|| (method(section, context), fingerprint_of(section)))
+        });
+        if let Some(&(Some(ref method), backend_fingerprint)) = compiled {
             let address = target(options.addr.as_ref(), "addr", place, context);
             let method = method.clone();
             watches.push(CheckSpec {
@@ -63,7 +79,7 @@ pub(super) fn watches(
 }
 
 /// Returns the PROXY protocol settings for a server's health checks. `own` means that the check has no `addr`
-/// or `port` option. Such a check uses the same settings as normal traffic, except on a dynamic server. All
+/// or `port` option. Such a check uses the same settings as normal traffic, except on a dynamic server without `from`. All
 /// other checks send a PROXY header only with `check-send-proxy`.
 fn check_proxy_header(server: &Server, own: bool) -> Option<Style> {
     let words = server.config.others.iter().rev().map(|(name, _)| *name);
@@ -71,7 +87,9 @@ fn check_proxy_header(server: &Server, own: bool) -> Option<Style> {
     if explicit == Some("check-send-proxy") {
         return Some(server.introduces.unwrap_or(Style { version: 1, ..Style::default() }));
     }
-    server.introduces.filter(|_| own && !server.dynamic)
+    server
+        .introduces
+        .filter(|_| own && (!server.dynamic || super::dynamic::origin(&server.added_with).is_some()))
 }
 
 fn target(

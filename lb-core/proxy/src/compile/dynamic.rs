@@ -11,7 +11,7 @@ use crate::process;
 use crate::proxy::Backend;
 use crate::server::{Server, ServerAddress};
 use haproxy_cfg_parser::model::{Address, Config, Host, ServerLine};
-use haproxy_cfg_parser::{Diagnostic, Severity, Source, SystemWorld, parse};
+use haproxy_cfg_parser::{Diagnostic, Severity, Source, SystemWorld, parse_added_server};
 use std::collections::{HashMap, HashSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -33,6 +33,7 @@ const STATIC_ONLY_KEYWORDS: &[&str] = &[
     "resolvers",
     "socks4",
     "stick",
+    "tcp-md5sig",
     "tcp-ut",
 ];
 
@@ -88,18 +89,21 @@ fn build_server(
     if !backend.balance.is_dynamic() {
         return Err("Backend must use a dynamic load balancing to support dynamic servers.".into());
     }
+    if backend.mode == haproxy_cfg_parser::model::Mode::LOG {
+        return Err("Dynamic servers cannot be used with log backends.".into());
+    }
     if !taken.names.insert(name.to_owned()) {
         return Err(DUPLICATE_NAME.into());
     }
-    let mut line = parse_server_line(backend, name, words)?;
+    let mut line = parse_server_line(&plan.config, backend, name, words)?;
     let in_file = || plan.config.proxies.iter().find(|one| one.kind.is_backend() && one.name == backend.name);
     let section = backend.section.as_deref().or_else(in_file).ok_or("No such backend.")?;
     if line.source.is_none() {
         line.source = section.source.clone();
     }
-    if !discovered {
+    if !discovered && origin(words).is_none() {
         // On a dynamic server, only `check-ssl` enables TLS for checks; `ssl` does not (manual 5.2
-        // "check").
+        // "check"). A server that inherits its settings is checked like its origin.
         line.others.insert(0, ("no-check-ssl", Vec::new()));
     }
     let mut context = Context::new(&plan.config, Some(section));
@@ -122,6 +126,9 @@ fn build_server(
     let mut server = Server::new(line, &backend.name, id, address, Arc::clone(&backend.farm), threads);
     (server.way, server.tlvs) = (way, tlvs);
     server.dynamic = true;
+    if !discovered {
+        server.added_with = words.into();
+    }
     server.discovered = discovered;
     if !discovered {
         server.init_dynamic();
@@ -216,6 +223,8 @@ pub(super) fn carry_over_discovered(previous: &Plan, plan: &Plan) {
         for line in &new.discoveries {
             let same = before.checks == new.checks
                 && before.mode == new.mode
+                // These options refer to settings outside the line, which may have changed.
+                && !line.line.words.iter().any(|word| matches!(word.as_str(), "healthcheck" | "from"))
                 && before.discoveries.iter().any(|known| Arc::ptr_eq(known, line));
             line.commit_connector();
             let present = line.present();
@@ -369,14 +378,35 @@ fn retire(plan: &Plan, backend: &Backend, servers: &[Arc<Server>]) {
     plan.revised.send_replace(());
 }
 
+/// Returns the argument of `from`, which can only follow the address.
+pub(super) fn origin(words: &[String]) -> Option<&str> {
+    words.get(2).map(String::as_str).filter(|_| words.get(1).is_some_and(|word| word == "from"))
+}
+
 /// Parses the arguments of `add server` as a `server` line.
-fn parse_server_line(backend: &Backend, name: &str, words: &[String]) -> Result<ServerLine, String> {
+fn parse_server_line(
+    running: &Config,
+    backend: &Backend,
+    name: &str,
+    words: &[String],
+) -> Result<ServerLine, String> {
     if words.is_empty() {
         return Err("'server' expects <name> and <addr>[:<port>] as arguments.".into());
     }
     // Remove the `track` option before parsing. The `server` line is parsed on its own in a temporary
     // configuration, where the tracked server does not exist.
+    let inherited = origin(words).map(|origin| running.server_origin(&backend.name, origin));
+    let mut inherited = inherited.transpose().map_err(|reason| format!("{reason}."))?;
     let (track, words) = without_track(words);
+    if inherited.is_none() && origin(&words).is_some() {
+        return Err("'from' must be the first option.".into());
+    }
+    let inherited_track = inherited.as_mut().and_then(|line| {
+        // The address of a dynamic server is never resolved.
+        line.resolve = ServerLine::blank(line.place.clone()).resolve;
+        line.check.track.take()
+    });
+    let track = track.or(inherited_track);
     let words: Vec<String> =
         std::iter::once(name).chain(words.iter().map(String::as_str)).map(quoted).collect();
     let mode = backend.mode.name();
@@ -384,8 +414,13 @@ fn parse_server_line(backend: &Backend, name: &str, words: &[String]) -> Result<
     if mode == "tcp" && words.windows(2).any(muxed) {
         return Err("MUX protocol is not usable for server.".into());
     }
-    let text = format!("backend b\n mode {mode}\n server {}\n", words.join(" "));
-    let (config, found) = parse(&[Source::new("CLI", text)], &SystemWorld::default());
+    let verify = running.global.tls.iter().rfind(|(keyword, _)| keyword == "ssl-server-verify");
+    let verify = verify.and_then(|(_, args)| args.first()).map_or("required", String::as_str);
+    let text = format!(
+        "global\n ssl-server-verify {verify}\nbackend b\n mode {mode}\n server {}\n",
+        words.join(" ")
+    );
+    let (config, found) = parse_added_server(Source::new("CLI", text), &SystemWorld::default(), inherited);
     if let Some(used) = config.uses.first(|word| STATIC_ONLY_KEYWORDS.contains(&word.name)) {
         return Err(format!("'{}' option is not accepted for dynamic server", used.word.name));
     }
@@ -473,4 +508,15 @@ fn find_tracked(plan: &Plan, backend: &Backend, word: &str) -> Result<Arc<Server
         ));
     }
     Ok(tracked)
+}
+
+/// Returns the `server` options that `add server` accepts.
+pub fn dynamic_server_keywords() -> impl Iterator<Item = &'static str> {
+    let rows = haproxy_cfg_parser::tables::rows().into_iter();
+    let class = haproxy_cfg_parser::model::Class::Server;
+    let names = rows.filter(move |row| row.class == class).map(|row| row.name);
+    names.filter(move |name| {
+        !STATIC_ONLY_KEYWORDS.contains(name)
+            && supported::supports(class, "proxy", name) == supported::Support::Full
+    })
 }

@@ -3,11 +3,11 @@
 use super::Context;
 use crate::acl::Condition;
 use crate::http::HeaderKey;
-use crate::log::Format;
+use crate::log::{Format, Steps, resolve};
 use crate::proxy::{Extras, Persist};
 use crate::sample::Place;
 use haproxy_cfg_parser::model::{self, Mode, Proxy};
-use haproxy_cfg_parser::raw;
+use haproxy_cfg_parser::{Severity, raw};
 
 /// Compiles the frontend's settings. Returns `None` if it has none.
 pub(super) fn of_frontend(proxy: &Proxy, context: &mut Context<'_>) -> Option<Box<Extras>> {
@@ -21,10 +21,23 @@ pub(super) fn of_frontend(proxy: &Proxy, context: &mut Context<'_>) -> Option<Bo
             .as_ref()
             .and_then(|(format, _)| Format::compile(format, context, Place::Log)),
         drops_trailers: has_option(proxy, "option http-drop-response-trailers"),
+        log_steps: Steps::of(proxy),
+        log_forward: (context.config.log_forwards.iter())
+            .find(|section| proxy.mode == Mode::LOG && section.place == proxy.place)
+            .map(|section| Box::new(section.clone())),
+        max_private_connections: proxy
+            .setting("max-session-srv-conns")
+            .and_then(|(text, _)| text.parse().ok()),
         ..Extras::default()
     };
-    let is_used =
-        !extras.force_switch.is_empty() || extras.structured_data.is_some() || extras.drops_trailers;
+    let is_used = !extras.force_switch.is_empty()
+        || extras.structured_data.is_some()
+        || extras.drops_trailers
+        || extras.log_steps.is_some()
+        || extras.log_forward.is_some()
+        || extras.max_private_connections.is_some()
+        // `log::emit` applies log profiles only if the frontend has `Extras`.
+        || resolve(proxy, &context.config.global).iter().any(|target| target.profile.is_some());
     is_used.then(|| Box::new(extras))
 }
 
@@ -67,7 +80,18 @@ pub(super) fn of_backend(proxy: &Proxy, context: &mut Context<'_>) -> Option<Box
 }
 
 fn name_header(proxy: &Proxy, context: &mut Context<'_>) -> Option<HeaderKey> {
-    let (name, place) = proxy.setting("http-send-name-header").filter(|_| proxy.mode == Mode::Http)?;
+    let (name, place) = proxy.setting("http-send-name-header")?;
+    if proxy.mode != Mode::Http {
+        // A line that a TCP backend inherits from `defaults` is meant for the HTTP backends.
+        if place.file == proxy.place.file && place.line > proxy.place.line {
+            context.found(
+                Severity::Notice,
+                place,
+                "'http-send-name-header' has no effect without 'mode http'.",
+            );
+        }
+        return None;
+    }
     let name = raw::bytes(name);
     if !crate::http::header::is_token(&name) {
         context.error(place, "'http-send-name-header' : the header name contains an invalid character.");

@@ -4,8 +4,9 @@ use super::page::page;
 use super::registry;
 use super::{Context, Options, condition};
 use crate::acl::Selector;
+use crate::filter::FilterEntry;
 use crate::http::HeaderKey;
-use crate::log::{Builtin, Format, Identity, Logger, Style, resolve};
+use crate::log::{Builtin, Format, Identity, Logger, Steps, Style, resolve};
 use crate::net::Probes;
 use crate::proxy::{Compression, ForwardFor, Frontend, Listener, Logging, Rules, Switch, SwitchTarget};
 use crate::rule::{Kind, Replies, Ruleset};
@@ -14,6 +15,9 @@ use haproxy_cfg_parser::may_serve_http;
 use haproxy_cfg_parser::model::{self, FormatPart, Mode};
 use haproxy_cfg_parser::raw;
 use std::sync::{Arc, OnceLock, Weak};
+
+/// Default of `tune.http.cookielen`.
+const DEFAULT_COOKIE_LEN: usize = 63;
 
 /// Compiles the frontend side of a proxy. Its backends are linked after all proxies are compiled.
 pub(super) fn frontend(
@@ -47,6 +51,9 @@ pub(super) fn frontend(
         Some((Format::styled(format, context, place, Style::Id)?, header))
     });
     let rules = rules(proxy, context);
+    let max_cookie_len = context.config.global.tune.http_cookielen.unwrap_or(DEFAULT_COOKIE_LEN);
+    let log_steps = Steps::of(proxy);
+    let step_logger = log_steps.map(|steps| Arc::new(FilterEntry::new("log-steps", Box::new(steps))));
     Frontend {
         extras: super::extras::of_frontend(proxy, context),
         name: proxy.name.clone(),
@@ -66,13 +73,16 @@ pub(super) fn frontend(
         keeps_idle: proxy.options.others.iter().any(|(name, _)| *name == "option idle-close-on-response"),
         turns_to_h2: !proxy.options.others.iter().any(|(name, _)| *name == "option disable-h2-upgrade"),
         probes: proxy.options.tcpka.0.then(|| Probes::new(&proxy.client_probes)),
-        options: proxy.options.clone(),
+        options: model::Options {
+            logasap: proxy.options.logasap && log_steps.is_none(),
+            ..proxy.options.clone()
+        },
         forwardfor: proxy.options.forwardfor.as_ref().map(forward_for),
         originalto: proxy.options.originalto.as_ref().map(forward_for),
         rules,
         cases: context.cases.clone().filter(|_| proxy.options.h1_case_adjust.0),
         compression: Compression::of(proxy),
-        filters: context.filters.clone(),
+        filters: step_logger.into_iter().chain(context.filters.iter().cloned()).collect(),
         status_codes: context.config.global.status_codes,
         inspect_delay: proxy.tcp_inspect_delay,
         asks_kernel: context.asks_kernel(),
@@ -88,10 +98,9 @@ pub(super) fn frontend(
         page: page(proxy, context),
         request_captures: std::mem::take(&mut context.request_captures),
         response_captures: std::mem::take(&mut context.response_captures),
-        cookie_capture: proxy
-            .capture_cookie
-            .as_ref()
-            .map(|capture| (raw::bytes(&capture.name).into_owned(), capture.len as usize)),
+        cookie_capture: proxy.capture_cookie.as_ref().map(|capture| {
+            (raw::bytes(&capture.name).into_owned(), max_cookie_len.min(capture.len as usize))
+        }),
         unique_id,
         stats: registry::frontend_stats(options, &proxy.name),
         listeners,
@@ -187,7 +196,13 @@ fn logging(proxy: &model::Proxy, context: &mut Context<'_>) -> Logging {
     let format = own.unwrap_or_else(|| builtin.format());
     let error_format =
         proxy.error_log_format.as_ref().and_then(|(format, _)| Format::compile(format, context, Place::Log));
-    let formats = || std::iter::once(&format).chain(proxy.log_format_sd.iter().map(|(format, _)| format));
+    // `do-log` rules can use any profile.
+    let config = context.config;
+    let steps = || config.log_profiles.iter().flat_map(|profile| &profile.steps);
+    let formats = || {
+        let own = std::iter::once(&format).chain(proxy.log_format_sd.iter().map(|(format, _)| format));
+        own.chain(steps().flat_map(|step| step.format.iter().chain(&step.sd)))
+    };
     Logging {
         logger,
         asks_near: formats().any(|format| uses_alias(format, &["bi", "bp"])) || context.asks_any("bc_src"),
@@ -195,9 +210,12 @@ fn logging(proxy: &model::Proxy, context: &mut Context<'_>) -> Logging {
         asks_server_kernel: context.asks_any("bc_rtt"),
         asks_server_tls: context.asks_any("ssl_bc") || context.asks_any("ssl_s_"),
         early: !http
+            && Steps::of(proxy).is_none()
             && !formats()
                 .any(|one| uses_alias(one, &["B", "U", "Ta", "Td", "Tt", "Tu"]) || has_expressions(one)),
-        refusal: Format::compile(&Builtin::Refusal.format(), context, Place::Log),
+        // The targets of a `log-forward` section receive only relayed messages.
+        refusal: Format::compile(&Builtin::Refusal.format(), context, Place::Log)
+            .filter(|_| proxy.mode != Mode::LOG),
         format: Format::compile(&format, context, Place::Log),
         error_format,
         readable_only,

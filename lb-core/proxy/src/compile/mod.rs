@@ -20,6 +20,7 @@ mod page;
 mod peers;
 mod registry;
 mod sections;
+mod socket;
 mod state_file;
 mod supported;
 mod tls;
@@ -34,7 +35,7 @@ pub use check::settings as check_settings;
 #[doc(hidden)]
 pub use default_path::rebase;
 #[doc(hidden)]
-pub use dynamic::{DeleteBlocker, add_discovered, delete_servers, removable};
+pub use dynamic::{DeleteBlocker, add_discovered, delete_servers, dynamic_server_keywords, removable};
 pub(crate) use dynamic::{add_server, check_server, delete_server};
 #[doc(hidden)]
 pub use dynamic_backend::backend_removable;
@@ -44,8 +45,6 @@ pub use http_client::connector as http_connector;
 pub use registry::succeed;
 pub use sections::sections;
 pub use supported::{Gap, Kind, Support, gaps, supports};
-#[doc(hidden)]
-pub use transport::constant_sni;
 #[doc(hidden)]
 pub use variable::evaluate;
 pub use vip::Vip;
@@ -118,6 +117,7 @@ pub fn compile(
     compiler.cases = compiler.cases(config, options);
     compiler.proxies(config, original);
     compiler.findings.extend(tls::store_diagnostics(&compiler.store));
+    compiler.findings.extend(bind::set_socket_options(&mut compiler.binds, config));
     compiler.store.plan_updates();
     let http_client = compiler.http_client(config, options);
     let tracking = compiler.link(config);
@@ -325,7 +325,10 @@ impl Compiler {
     /// Compiles the settings of lb's internal HTTP client.
     fn http_client(&mut self, config: &Config, options: &Options<'_>) -> Arc<crate::http_client::Settings> {
         let mut context = self.context(config, None, options.world);
-        let settings = http_client::settings(&self.resolvers, self.store.updates.uses_https(), &mut context);
+        // After `chroot`, the `httpclient` command could no longer read the CA certificates.
+        let has_jailed_cli = config.global.chroot.is_some() && !config.global.stats_sockets.is_empty();
+        let needs_tls = has_jailed_cli || self.store.updates.uses_https();
+        let settings = http_client::settings(&self.resolvers, needs_tls, &mut context);
         self.findings.append(&mut context.diagnostics);
         Arc::new(settings)
     }
@@ -391,6 +394,9 @@ impl Compiler {
                 self.proxy(config, proxy, id, reach, options);
             }
         }
+        for section in &config.log_forwards {
+            self.proxy(config, &section.to_frontend(), 0, 0, options);
+        }
         if self.unresolved {
             let message = "Failed to initialize server(s) addr.".to_owned();
             self.findings.push(Diagnostic {
@@ -436,7 +442,9 @@ impl Compiler {
             );
             context.error(&proxy.place, text);
         }
-        if let model::Mode::Other(mode) = proxy.mode {
+        if let model::Mode::Other(mode) = proxy.mode
+            && proxy.mode != model::Mode::LOG
+        {
             context.error(
                 &proxy.place,
                 format!(
@@ -451,7 +459,13 @@ impl Compiler {
                 binds.iter().map(|spec| Arc::downgrade(&spec.listener)).collect();
             let frontend = frontend::frontend(proxy, id, listeners, options, &mut context);
             logger.clone_from(&frontend.log.logger);
-            self.frontends.push(Arc::new(frontend));
+            let frontend = Arc::new(frontend);
+            if proxy.mode == model::Mode::LOG {
+                // As in HAProxy, `log-forward` sections are absent from statistics and the runtime API.
+                binds.iter().for_each(|spec| spec.listener.frontend.store(Some(Arc::clone(&frontend))));
+            } else {
+                self.frontends.push(frontend);
+            }
             self.binds.extend(binds);
         }
         if proxy.kind.is_backend() {

@@ -96,9 +96,10 @@ pub fn connector(
     proxy: &Proxy,
     context: &mut Context<'_>,
 ) -> Result<Option<Arc<Connector>>, String> {
+    let defined = &context.config.check_section(line, proxy).unwrap_or(proxy).checks;
     let encrypted = |step: &CheckStep| matches!(&step.action, CheckAction::Connect(connect) if connect.ssl);
     let checks = line.others.iter().any(|(name, _)| *name == "check-ssl")
-        || proxy.checks.http.iter().chain(&proxy.checks.tcp).any(encrypted);
+        || defined.http.iter().chain(&defined.tcp).any(encrypted);
     if !line.ssl && !line.may_use_ssl && !checks {
         return Ok(None);
     }
@@ -108,7 +109,7 @@ pub fn connector(
     });
     let speaks_http = HttpUse {
         in_traffic: proxy.mode == Mode::Http,
-        in_checks: matches!(proxy.checks.kind, CheckKind::Http(_)),
+        in_checks: matches!(defined.kind, CheckKind::Http(_)),
     };
     let explicit_sni_auto = line.others.iter().any(|(name, _)| *name == "sni-auto");
     let sni_auto = explicit_sni_auto || context.store.defaults.server.asks_host == Some(true);
@@ -120,7 +121,7 @@ pub fn connector(
     let names = SniSources {
         explicit: name.transpose()?.map(boxed),
         host: if speaks_http.in_traffic && sni_auto { host(line, context).map(boxed) } else { None },
-        check_host: checked_host(&proxy.checks.kind),
+        check_host: checked_host(&defined.kind),
         omits_ip_sni: false,
     };
     build_connector(line, names, speaks_http, context).map(Some)

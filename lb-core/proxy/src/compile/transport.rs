@@ -8,7 +8,7 @@ use crate::connect::{Source, TransportOptions};
 use crate::log::{Format, Style};
 use crate::sample::{Expr, Place};
 use crate::tls::{HttpUse, SniSources};
-use haproxy_cfg_parser::model::{Arg, Global, ServerLine};
+use haproxy_cfg_parser::model::{Global, ServerLine};
 use std::time::Duration;
 
 /// Compiles the transport options of a server, except TLS and the pool name.
@@ -23,7 +23,22 @@ pub(super) fn transport_options(
         Some(source) => Source::new(source).map_err(|reason| format!("'source' : {reason}."))?,
         None => Source::default(),
     };
-    if source.is_privileged() && drops_privileges(&context.config.global) {
+    let global = &context.config.global;
+    let lacks =
+        |names: &[&str]| drops_privileges(global) && !names.iter().any(|name| global.keeps_capability(name));
+    let socket = super::socket::options(&line.address_text, |name| line.setting(name), "server", global)?;
+    let is_tcp =
+        !line.is_datagram() && matches!(line.address, haproxy_cfg_parser::model::Address::Inet { .. });
+    if !is_tcp && (socket.namespace.is_some() || socket.md5_key.is_some()) {
+        return Err("'namespace' and 'tcp-md5sig' require a TCP address.".into());
+    }
+    if socket.namespace.is_some() && lacks(&["cap_sys_admin"]) {
+        return Err(
+            "'namespace' requires full privileges; add 'setcap cap_sys_admin' or do not change global.uid."
+                .into(),
+        );
+    }
+    if source.is_privileged() && lacks(&["cap_net_raw", "cap_net_admin"]) {
         return Err(
             "'source' : 'usesrc' and 'interface' require full privileges, so global.uid cannot be changed."
                 .into(),
@@ -39,6 +54,9 @@ pub(super) fn transport_options(
         fast_open: line.tfo,
         tls: None,
         pool_name: None,
+        socket: (socket != crate::net::SocketOptions::default()).then(|| Box::new(socket)),
+        idle_ping: line.setting("idle-ping").and_then(haproxy_cfg_parser::parse_time),
+        has_strict_maxconn: line.setting("strict-maxconn").is_some(),
     })
 }
 
@@ -51,7 +69,7 @@ pub(super) fn static_transport(
     line: &ServerLine,
     context: &mut Context<'_>,
 ) -> Result<(TransportOptions, Option<String>), String> {
-    let name = constant_sni(line);
+    let name = line.constant_sni();
     if line.sni.is_some() && name.is_none() {
         return Err("the 'sni' of a ring server must be a constant: use 'str(NAME)'".into());
     }
@@ -59,16 +77,6 @@ pub(super) fn static_transport(
     let tls =
         if line.ssl { Some(build_connector(line, SniSources::default(), spoken, context)?) } else { None };
     Ok((TransportOptions { tls, ..transport_options(line, context)? }, name))
-}
-
-/// Returns the server's SNI if it is a constant, written as `sni str(<name>)`.
-#[doc(hidden)]
-pub fn constant_sni(line: &ServerLine) -> Option<String> {
-    let name = line.sni.as_ref()?;
-    match (name.fetch.name, &name.fetch.args[..], &name.converters[..]) {
-        ("str", [Arg::Str(name)], []) => Some(name.clone()),
-        _ => None,
-    }
 }
 
 /// Returns true if the process switches to a non-root user.

@@ -26,7 +26,8 @@ pub(super) fn check(config: &Config, options: &Options<'_>) -> Vec<Diagnostic> {
         return Vec::new();
     }
     let mut findings = Vec::new();
-    for proxy in config.proxies.iter().filter(|proxy| !proxy.disabled) {
+    let relays: Vec<_> = config.log_forwards.iter().map(|section| section.to_frontend()).collect();
+    for proxy in config.proxies.iter().chain(&relays).filter(|proxy| !proxy.disabled) {
         for bind in &proxy.binds {
             findings.extend(check_line(bind, "bind", options, |held| {
                 format!("use `bind {held}:PORT` for the VIP")

@@ -1,5 +1,7 @@
 //! Server connections: establishing new ones and pooling idle ones per thread.
 
+#[doc(hidden)]
+pub mod borrowed;
 mod failure;
 mod h2_io;
 mod http_version;

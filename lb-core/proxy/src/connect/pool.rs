@@ -86,6 +86,19 @@ impl ThreadPool {
         }
     }
 
+    /// Closes connections, the unproven and oldest ones first, as long as `is_needed` returns `true`.
+    fn close_while(&mut self, server: &Server, is_needed: impl Fn() -> bool) {
+        while self.len() > 0 && is_needed() {
+            match self.fresh.pop_front().or_else(|| self.proven.pop_front()) {
+                Some(idle) => {
+                    drop(idle);
+                    uncount(server, 1);
+                }
+                None => self.drop_named(server),
+            }
+        }
+    }
+
     /// Closes the connections for which `keep` returns `false`.
     fn retain(&mut self, server: &Server, mut keep: impl FnMut(&mut Idle) -> bool) {
         let before = self.len();
@@ -106,6 +119,19 @@ pub struct IdlePools(OnceLock<PerThread<Mutex<ThreadPool>>>);
 impl IdlePools {
     fn all(&self, server: &Server) -> &PerThread<Mutex<ThreadPool>> {
         self.0.get_or_init(|| PerThread::new(server.counters.iter().count()))
+    }
+
+    /// Returns the number of idle HTTP/1 connections.
+    #[doc(hidden)]
+    pub fn count(&self) -> u64 {
+        self.by_thread(0).into_iter().sum::<usize>() as u64
+    }
+
+    /// Returns the number of idle HTTP/1 connections without a reuse key that have been reused before.
+    #[doc(hidden)]
+    pub fn proven(&self) -> u32 {
+        let pools = self.0.get().into_iter().flat_map(PerThread::iter);
+        pools.map(|pool| pool.lock().unwrap_or_else(PoisonError::into_inner).proven.len() as u32).sum()
     }
 
     /// Returns the number of idle connections for each of `threads` threads.
@@ -338,6 +364,60 @@ pub fn purge(now: Instant) {
             need.drop_if_address_changed();
         }
     });
+}
+
+/// Closes idle connections of any thread until they and the connections in use fit in the server's `maxconn`
+/// (`strict-maxconn`). The caller already holds the slot of the connection that it is about to open.
+#[cold]
+pub(crate) fn close_excess(server: &Server) {
+    let limit = server.maxconn.load(Ordering::Relaxed);
+    let is_excessive = || server.served.load(Ordering::SeqCst) + server.idle.load(Ordering::SeqCst) > limit;
+    for pool in server.idle_connections.all(server).iter().filter(|_| limit > 0) {
+        pool.lock().unwrap_or_else(PoisonError::into_inner).close_while(server, is_excessive);
+    }
+}
+
+/// An idle connection that a health check has taken out of a traffic thread's pool. It stays registered with that
+/// thread's event loop.
+#[derive(Debug)]
+#[doc(hidden)]
+pub struct Loan {
+    thread: usize,
+    name: Option<Box<[u8]>>,
+    since: Instant,
+    address_changes: u32,
+    proven: bool,
+}
+
+/// Takes an idle connection with the reuse key `name` out of any thread's pool.
+pub(super) fn lend(server: &Server, wanted: Wanted, name: Option<&[u8]>) -> Option<(Io, Loan)> {
+    server.idle_connections.0.get()?.iter().enumerate().find_map(|(thread, pool)| {
+        let mut pool = pool.try_lock().ok()?;
+        let Idle { io, since, address_changes, proven } = match name {
+            Some(name) => pool.named.as_mut()?.take(server, wanted, name)?,
+            None => pool.take(server, wanted)?,
+        };
+        Some((io, Loan { thread, name: name.map(Box::from), since, address_changes, proven }))
+    })
+}
+
+impl Loan {
+    /// Puts the connection back. It keeps its idle time, so that checks do not prevent `pool-purge-delay`.
+    pub fn repay(self, server: &Server, io: Io) {
+        let Self { thread, name, since, address_changes, proven } = self;
+        let Some(pool) = server.idle_connections.all(server).iter().nth(thread) else { return };
+        let mut pool = pool.lock().unwrap_or_else(PoisonError::into_inner);
+        if server.retired.load(Ordering::Relaxed) || server.way.has_strict_maxconn {
+            return;
+        }
+        let idle = Idle { io, since, address_changes, proven };
+        match name {
+            Some(name) => pool.named.get_or_insert_default().put(name, idle),
+            None if proven => pool.proven.push_back(idle),
+            None => pool.fresh.push_back(idle),
+        }
+        server.idle.fetch_add(1, Ordering::Relaxed);
+    }
 }
 
 /// Drops all of this thread's idle connections.

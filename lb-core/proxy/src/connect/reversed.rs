@@ -2,7 +2,7 @@
 //! them (manual 4.3 "attach-srv").
 
 use super::H2Io;
-use crate::http::h2::{Shared, Stream};
+use crate::http::h2::{IdlePing, Liveness, Shared, Stream};
 use crate::lease::LeaseTerm;
 use crate::net::{Deadline, Io};
 use crate::server::Server;
@@ -63,6 +63,7 @@ struct Driver {
     tenure: Option<LeaseTerm>,
     /// Whether the connection has been added to its server's pool, so that requests can use it.
     is_listed: bool,
+    ping: Option<Box<IdlePing>>,
 }
 
 /// Runs reverse HTTP on an accepted connection: lb acts as the HTTP/2 client and sends requests over it.
@@ -79,7 +80,9 @@ pub(crate) async fn serve(
     let _woken = poll_fn(|cx| Poll::Ready(watch_phase(cx.waker()))).await;
     let connection = Shared::from_server(attachment.server.way.speech.limits, io);
     let deadline = Deadline::default();
-    let mut driver = Driver { wire: H2Io::new(connection), attachment, deadline, tenure, is_listed: false };
+    let ping = attachment.server.way.idle_ping.map(IdlePing::new);
+    let mut driver =
+        Driver { wire: H2Io::new(connection), attachment, deadline, tenure, is_listed: false, ping };
     driver.deadline.after(Instant::now(), timeout);
     driver.wire.process(received);
     poll_fn(|cx| driver.poll(cx)).await;
@@ -122,7 +125,11 @@ impl Driver {
                 Poll::Ready(true) => {}
                 Poll::Ready(false) => return Poll::Ready(()),
                 Poll::Pending if self.deadline.poll(cx) => return Poll::Ready(()),
-                Poll::Pending => return Poll::Pending,
+                Poll::Pending => match self.ping.as_mut().map(|ping| ping.poll(cx, &self.wire.connection)) {
+                    Some(Liveness::Pinged) => {}
+                    Some(Liveness::Dead) => return Poll::Ready(()),
+                    Some(Liveness::Waiting) | None => return Poll::Pending,
+                },
             }
         }
     }

@@ -9,7 +9,7 @@ use super::pool::PURGE_DELAY;
 use super::proxy_header::reuse_key;
 use crate::exchange::Exchange;
 use crate::http::Link;
-use crate::http::h2::{Shared, Stream};
+use crate::http::h2::{IdlePing, Liveness, Shared, Stream};
 use crate::net::{Deadline, Io, Marking, ServerAddress};
 use crate::server::Server;
 use haproxy_cfg_parser::model::HttpReuse;
@@ -63,6 +63,13 @@ struct Offer {
 pub struct Offers(Mutex<Vec<Offer>>);
 
 impl Offers {
+    /// Opens a stream on a connection to `to` whose reuse key is `key`, or on any of them without a key. The
+    /// connection stays with its thread.
+    pub(super) fn open(&self, to: &ServerAddress, key: Option<&[u8]>) -> Option<Stream> {
+        let suits = |offer: &&Offer| offer.to == *to && key.is_none_or(|key| *offer.reuse_key == *key);
+        self.all().iter().filter(suits).find_map(|offer| offer.connection.open())
+    }
+
     fn all(&self) -> MutexGuard<'_, Vec<Offer>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -219,6 +226,7 @@ struct Driver {
     deadline: Deadline,
     /// Time since which the connection has been idle.
     idle: Option<Instant>,
+    ping: Option<Box<IdlePing>>,
     /// Value of the connection's takeover counter when this task started. If the counter has increased since,
     /// another thread has taken the connection over.
     takeovers: u32,
@@ -227,11 +235,26 @@ struct Driver {
 impl Driver {
     fn new(connection: Shared, server: Arc<Server>) -> Self {
         let takeovers = connection.lock().moves();
-        Self { wire: H2Io::new(connection), server, deadline: Deadline::default(), idle: None, takeovers }
+        let ping = server.way.idle_ping.map(IdlePing::new);
+        Self {
+            wire: H2Io::new(connection),
+            server,
+            deadline: Deadline::default(),
+            idle: None,
+            ping,
+            takeovers,
+        }
     }
 
     async fn run(mut self) {
-        poll_fn(|cx| self.poll(cx)).await;
+        poll_fn(|cx| {
+            let polled = self.poll(cx);
+            if polled.is_pending() {
+                self.wire.connection.lock().report(self.server.counters.mine().protocols(), false);
+            }
+            polled
+        })
+        .await;
     }
 
     /// Drives the connection. Returns `Ready` when it must be closed.
@@ -287,6 +310,8 @@ impl Driver {
         // A `pool-purge-delay` of zero disables pooling.
         let is_wanted = connection.room() > 0
             && !delay.is_zero()
+            // Other threads could not close this connection to make room for a new one.
+            && !self.server.way.has_strict_maxconn
             && max_idle.is_none_or(|max_idle| others < max_idle)
             && !self.server.retired.load(Relaxed);
         if !is_wanted {
@@ -299,6 +324,12 @@ impl Driver {
     /// ended.
     fn poll_receive(&mut self, cx: &mut Context<'_>) -> Poll<bool> {
         let received = self.wire.poll_receive(cx);
+        if let (Poll::Pending, Some(ping)) = (received, &mut self.ping) {
+            match ping.poll(cx, &self.wire.connection) {
+                Liveness::Waiting => {}
+                liveness => return Poll::Ready(liveness == Liveness::Pinged),
+            }
+        }
         if received.is_pending() && self.idle.is_some() && self.deadline.poll(cx) {
             let mut connection = self.wire.connection.lock();
             // The idle timeout has expired, so queue a GOAWAY frame. If an earlier GOAWAY is still waiting to
@@ -323,6 +354,10 @@ impl Drop for Driver {
             // read waker may still point to the task that is ending here.
             connection.stir();
         } else {
+            // The first call counts a connection that ended before its task ever waited.
+            for is_closed in [false, true] {
+                connection.report(self.server.counters.mine().protocols(), is_closed);
+            }
             connection.lose();
         }
         drop(connection);

@@ -28,6 +28,15 @@ pub struct TransportOptions {
     pub pool_name: Option<Expr>,
     /// HTTP version settings.
     pub speech: HttpVersions,
+    /// Rarely used socket options.
+    #[doc(hidden)]
+    pub socket: Option<Box<crate::net::SocketOptions>>,
+    /// `idle-ping`: interval of the PING frames on idle HTTP/2 connections.
+    #[doc(hidden)]
+    pub idle_ping: Option<Duration>,
+    /// `strict-maxconn`: whether idle connections count against `maxconn`.
+    #[doc(hidden)]
+    pub has_strict_maxconn: bool,
 }
 
 impl TransportOptions {
@@ -89,6 +98,13 @@ impl TransportOptions {
 
     fn plain(&self, to: ServerAddress) -> Route<'_> {
         let from = self.source.of(None);
-        Route { to, from, via: None, user_timeout: self.user_timeout, fast_open: self.fast_open }
+        Route {
+            to,
+            from,
+            via: None,
+            user_timeout: self.user_timeout,
+            fast_open: self.fast_open,
+            socket: self.socket.as_deref(),
+        }
     }
 }

@@ -46,6 +46,8 @@ pub(crate) struct Client {
     pub(super) received: Option<Box<Received>>,
     /// Whether the connection was upgraded from a `mode tcp` frontend.
     pub(super) was_tcp: bool,
+    /// Number of protocol violations tolerated on this HTTP/1 connection. A larger type would enlarge every task.
+    pub(super) glitches: u16,
     /// Cached `option idle-close-on-response` of the frontend that handled the last request: whether an
     /// idle connection stays open during a soft stop. `None` if the option must be read again.
     pub(super) keeps_idle: Option<bool>,
@@ -184,6 +186,7 @@ impl Client {
             private: None,
             received: received.map(|bytes| Box::new(Received { bytes, prelude: None })),
             was_tcp,
+            glitches: 0,
             keeps_idle: None,
             woken,
             idle_since,
@@ -411,7 +414,8 @@ async fn wait_for_request(client: &mut Client, tenure: Option<&LeaseTerm>) -> Wa
             return Poll::Ready(Wake::TimedOut);
         }
         let is_closing = listener.is_closing();
-        let stops = ((is_closing || phase() >= Phase::Draining) && !keeps_idle) || phase() == Phase::Stopped;
+        let stops = ((is_closing || crate::thread::must_close(session.number)) && !keeps_idle)
+            || phase() == Phase::Stopped;
         // A soft stop closes idle keep-alive connections. A new connection may still send its first request
         // until `hard-stop-after`, because clients do not retry when a new connection is closed.
         if (!first && stops) || (is_closing && current::has_ended(generation)) {

@@ -5,7 +5,7 @@ use super::Link;
 use super::client::Client;
 use super::exchange::serve_stream;
 use super::h1;
-use super::h2::Shared;
+use super::h2::{IdlePing, Liveness, Shared};
 use super::private::PrivatePool;
 use super::work::{self, Work, give_large, take_large};
 use crate::exchange::{Cause, Exchange, Peeked, Phase, Session, Times};
@@ -14,7 +14,7 @@ use crate::log;
 use crate::net::{Buffer, Deadline, Io};
 use crate::plan::Plan;
 use crate::plan::current::{self, on_plan};
-use crate::proxy::Listener;
+use crate::proxy::{Listener, ProxyStats};
 use crate::table::Event;
 use crate::thread::{self, PhaseWatch, phase, watch_phase};
 use haproxy_cfg_parser::model::Timeouts;
@@ -46,6 +46,9 @@ struct H2Client {
     idle: Option<Instant>,
     /// Time since which the socket has accepted none of the pending output.
     stalled: Option<Instant>,
+    ping: Option<Box<IdlePing>>,
+    /// Statistics of the frontend that accepted the connection.
+    stats: Option<Arc<ProxyStats>>,
     /// Registration that wakes this connection's task when the process pauses, resumes, starts a soft stop
     /// or stops.
     _woken: PhaseWatch,
@@ -108,6 +111,8 @@ fn begin(client: Client, tenure: Option<LeaseTerm>) -> Option<H2Client> {
         last_request_at: session.accepted,
         idle: Some(Instant::now()),
         stalled: None,
+        ping: session.listener.idle_ping.map(IdlePing::new),
+        stats: None,
         session,
         plan,
         _woken: woken,
@@ -122,11 +127,23 @@ impl H2Client {
         async move {
             if let Some(frontend) = Listener::serving(&mut this.session.listener) {
                 frontend.stats.counters.mine().h2sess.inc();
+                this.stats = Some(Arc::clone(&frontend.stats));
             }
             // Process the frames that arrived with the preface, since no more data may follow for a
             // while.
             this.process_frames();
-            poll_fn(|cx| this.poll(cx)).await;
+            poll_fn(|cx| {
+                let polled = this.poll(cx);
+                if let Some(stats) = &this.stats {
+                    let (mut connection, counters) = (this.shared.lock(), stats.counters.mine().protocols());
+                    connection.report(counters, false);
+                    if polled.is_ready() {
+                        connection.report(counters, true);
+                    }
+                }
+                polled
+            })
+            .await;
             if this.input.capacity() > MAX_FRAME_LEN {
                 give_large(std::mem::replace(&mut this.input, Buffer::none()));
             }
@@ -174,7 +191,9 @@ impl H2Client {
             }
             let is_handing_over = || self.tenure.as_ref().is_some_and(|tenure| tenure.parts());
             let is_leaving = || {
-                phase() >= thread::Phase::Draining || self.session.listener.is_closing() || is_handing_over()
+                thread::must_close(self.session.number)
+                    || self.session.listener.is_closing()
+                    || is_handing_over()
             };
             if !connection.is_left() && is_leaving() {
                 connection.leave();
@@ -200,6 +219,11 @@ impl H2Client {
                         self.shared.lock().rest();
                     }
                     self.shrink_input();
+                    match self.ping.as_mut().map(|ping| ping.poll(cx, &self.shared)) {
+                        Some(Liveness::Pinged) => continue,
+                        Some(Liveness::Dead) => return Poll::Ready(()),
+                        Some(Liveness::Waiting) | None => {}
+                    }
                     ready!(self.poll_timeout(cx, is_written));
                     if !is_written {
                         return Poll::Ready(());
@@ -235,12 +259,14 @@ impl H2Client {
     fn poll_timeout(&mut self, cx: &mut Context<'_>, is_written: bool) -> Poll<()> {
         let timeouts = Listener::look(&mut self.session.listener, |frontend| frontend.timeouts);
         let Timeouts { client, http_keep_alive, http_request, .. } = timeouts.unwrap_or_default();
+        // On an idle connection, `idle-ping` takes the place of `timeout client`.
+        let idle = client.filter(|_| self.ping.is_none());
         match self.idle {
             _ if !is_written => self.deadline.after(*self.stalled.get_or_insert_with(Instant::now), client),
             // A reverse HTTP connection opened by lb has no idle timeout.
             Some(_) if self.session.listener.reverse_http.is_some() => self.deadline.set(None),
-            Some(since) if self.session.requests == 1 => self.deadline.after(since, http_request.or(client)),
-            Some(since) => self.deadline.after(since, http_keep_alive.or(client)),
+            Some(since) if self.session.requests == 1 => self.deadline.after(since, http_request.or(idle)),
+            Some(since) => self.deadline.after(since, http_keep_alive.or(idle)),
             // Active streams enforce their own timeouts.
             None => self.deadline.set(None),
         }
@@ -255,7 +281,7 @@ impl H2Client {
             if is_large {
                 give_large(input);
             }
-        } else if is_large {
+        } else if is_large && !self.shared.lock().has_large_frames() {
             let mut small = Buffer::new(MAX_FRAME_LEN);
             small.fill(self.input.filled());
             give_large(std::mem::replace(&mut self.input, small));
@@ -270,6 +296,7 @@ impl H2Client {
             let received =
                 connection.receive(self.input.filled(), &mut work.parts.get_or_insert_default().request);
             let (glitches, malformed) = (connection.glitches(), connection.take_malformed());
+            self.session.stream_id = connection.newest_stream_id();
             drop(connection);
             self.input.consume(received.taken);
             self.count_glitches(glitches);
@@ -341,6 +368,7 @@ impl NewStream {
             opened: Some(head),
             received: None,
             was_tcp: false,
+            glitches: 0,
             keeps_idle: None,
             woken,
             idle_since: since,

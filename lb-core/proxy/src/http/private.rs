@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// Maximum number of idle server connections reserved for one client. Equals the default of HAProxy's
 /// `max-session-srv-conns`.
-const MAX_PRIVATE_CONNECTIONS: usize = 5;
+const DEFAULT_MAX_CONNECTIONS: usize = 5;
 
 /// Idle server connections reserved for one client, most recently used last. The streams of an HTTP/2
 /// client connection share one list; they run on one thread, so the lock is never contended.
@@ -31,12 +31,17 @@ impl PrivatePool {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
     /// Stores a connection, closing the least recently used one if the list is full.
-    pub(super) fn put(&self, connection: Private, has_connection_auth: bool, name: Box<[u8]>) {
+    pub(super) fn put(
+        &self,
+        connection: Private,
+        has_connection_auth: bool,
+        name: Box<[u8]>,
+        limit: Option<usize>,
+    ) {
         let mut all = self.lock();
-        if all.len() >= MAX_PRIVATE_CONNECTIONS {
-            all.remove(0);
-        }
         all.push(PrivateEntry { connection, name, has_connection_auth });
+        let excess = all.len().saturating_sub(limit.unwrap_or(DEFAULT_MAX_CONNECTIONS));
+        all.drain(..excess);
     }
 
     /// Returns the server of `backend` to prefer for the next request, because of connection-level

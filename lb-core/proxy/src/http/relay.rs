@@ -97,6 +97,11 @@ pub struct Pump {
 }
 
 impl Pump {
+    /// Returns how many more bytes were forwarded than received.
+    pub(crate) fn growth(&self) -> i64 {
+        self.counted_size.wrapping_sub(self.taken).cast_signed()
+    }
+
     /// Creates a body transfer that sends `head` and the start of the body in one write. `chunked` selects
     /// chunked encoding for the receiver.
     #[inline(always)]

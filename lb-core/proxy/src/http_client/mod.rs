@@ -45,7 +45,7 @@ pub struct Settings {
     /// failed once.
     pub(crate) retries: u32,
     /// Default TLS configuration, for requests that specify none.
-    pub(crate) connector: Option<Arc<Connector>>,
+    pub connector: Option<Arc<Connector>>,
 }
 
 impl Default for Settings {
@@ -73,6 +73,18 @@ fn settings() -> Arc<Settings> {
     SETTINGS.with_borrow(Arc::clone)
 }
 
+/// Returns the addresses of the client's name servers.
+#[doc(hidden)]
+pub fn name_servers() -> Vec<std::net::SocketAddr> {
+    let settings = settings();
+    settings
+        .names
+        .resolvers
+        .iter()
+        .flat_map(|section| section.nameservers.iter().map(|one| one.address))
+        .collect()
+}
+
 /// Resolves a host name in the same way as for lb's own HTTP requests. Returns no addresses if the name is
 /// unknown.
 #[doc(hidden)]
@@ -96,11 +108,13 @@ pub struct Request<'a> {
     pub connector: Option<&'a Connector>,
     /// Unix socket to connect to instead of the URL's host.
     pub socket: Option<&'a str>,
+    /// The `host:port` of an HTTP proxy for `http` URLs.
+    pub proxy: Option<&'a str>,
 }
 
 impl<'a> Request<'a> {
     pub fn get(url: &'a str) -> Self {
-        Self { method: "GET", url, headers: &[], body: None, connector: None, socket: None }
+        Self { method: "GET", url, headers: &[], body: None, connector: None, socket: None, proxy: None }
     }
 
     pub fn post(url: &'a str, content_type: &'a str, content: &'a [u8]) -> Self {
@@ -161,7 +175,12 @@ impl<'a> Request<'a> {
     /// Sends the request to `url` and reads the final response head, skipping interim responses.
     async fn exchange(&self, url: &Url) -> Result<(Head, HttpSession), String> {
         let header = self.header(url).map_err(|error| describe(&error))?;
-        let io = connect::open(&settings(), url, self).await?;
+        let proxy =
+            self.proxy.map(|address| Url::parse(&format!("http://{address}/")).filter(|_| !url.is_https));
+        let proxy = proxy
+            .map(|url| url.ok_or("the proxy's address is invalid or the URL is not 'http'"))
+            .transpose()?;
+        let io = connect::open(&settings(), proxy.as_ref().unwrap_or(url), self).await?;
         let mut session = HttpSession::new(Box::new(stream::Stream(io)));
         let exchange = async {
             session.write_request_header(Box::new(header)).await?;
@@ -181,7 +200,9 @@ impl<'a> Request<'a> {
     }
 
     fn header(&self, url: &Url) -> pingora_core::Result<RequestHeader> {
-        let mut header = RequestHeader::build(self.method, url.target.as_bytes(), None)?;
+        // A proxy needs the absolute form of the target (RFC 9112 section 3.2.2).
+        let origin = self.proxy.map(|_| format!("http://{}", url.authority())).unwrap_or_default();
+        let mut header = RequestHeader::build(self.method, (origin + &url.target).as_bytes(), None)?;
         header.insert_header("Host", url.authority())?;
         header.insert_header("User-Agent", "lb")?;
         header.insert_header("Accept", "*/*")?;

@@ -19,6 +19,17 @@ impl Head {
         Self { status: header.status.as_u16(), header }
     }
 
+    /// Formats the status line and the headers as they appear on the wire.
+    pub fn to_text(&self) -> String {
+        let reason = self.header.get_reason_phrase().unwrap_or_default();
+        let fields = self
+            .header
+            .headers
+            .iter()
+            .map(|(name, value)| format!("{name}: {}\r\n", value.as_bytes().escape_ascii()));
+        format!("{:?} {} {reason}\r\n{}\r\n", self.header.version, self.status, fields.collect::<String>())
+    }
+
     /// Returns the first value of a header, if it is ASCII.
     pub fn header(&self, name: &str) -> Option<&str> {
         self.header.headers.get(name)?.to_str().ok()

@@ -3,6 +3,7 @@
 use super::captures::{to_strings, write_braced, write_list};
 use super::date::{self, DateFormat};
 use super::render::{REQUEST_LINE_ESCAPES, Render};
+use crate::filter::Side;
 use crate::process;
 use crate::sample::fetch::word;
 use crate::server::ServerAddress;
@@ -92,7 +93,7 @@ const TEXT_ALIASES: &[AliasSpec] = rows! { AliasType::Text;
         let facts = r.exchange.session.tls.as_ref();
         r.text(facts.map_or("", |facts| facts.version).as_bytes(), out);
     };
-    "OG" => |r, out| r.text(if is_unparsed(r) { b"sess_error" } else { b"txn_close" }, out);
+    "OG" => |r, out| r.text(super::Step::current(r.exchange).origin().as_bytes(), out);
 };
 
 /// Numeric aliases.
@@ -174,7 +175,7 @@ const CAPTURE_ALIASES: &[AliasSpec] = &[
             write_braced(
                 r,
                 slots(r, &r.exchange.frontend.request_captures),
-                &r.exchange.request_captures,
+                &r.exchange.captures(Side::Request),
                 out,
             )
         },
@@ -186,7 +187,7 @@ const CAPTURE_ALIASES: &[AliasSpec] = &[
             write_braced(
                 r,
                 slots(r, &r.exchange.frontend.response_captures),
-                &r.exchange.response_captures,
+                &r.exchange.captures(Side::Response),
                 out,
             )
         },
@@ -194,22 +195,27 @@ const CAPTURE_ALIASES: &[AliasSpec] = &[
     AliasSpec {
         name: "hrl",
         kind: AliasType::List(|r| {
-            to_strings(slots(r, &r.exchange.frontend.request_captures), &r.exchange.request_captures)
+            to_strings(slots(r, &r.exchange.frontend.request_captures), &r.exchange.captures(Side::Request))
         }),
         write: |r, out| {
-            write_list(r, slots(r, &r.exchange.frontend.request_captures), &r.exchange.request_captures, out)
+            write_list(
+                r,
+                slots(r, &r.exchange.frontend.request_captures),
+                &r.exchange.captures(Side::Request),
+                out,
+            )
         },
     },
     AliasSpec {
         name: "hsl",
         kind: AliasType::List(|r| {
-            to_strings(slots(r, &r.exchange.frontend.response_captures), &r.exchange.response_captures)
+            to_strings(slots(r, &r.exchange.frontend.response_captures), &r.exchange.captures(Side::Response))
         }),
         write: |r, out| {
             write_list(
                 r,
                 slots(r, &r.exchange.frontend.response_captures),
-                &r.exchange.response_captures,
+                &r.exchange.captures(Side::Response),
                 out,
             )
         },
@@ -294,8 +300,8 @@ fn cookie(render: &Render<'_>, value: Option<&[u8]>, out: &mut Vec<u8>) {
     render.text(value.unwrap_or_default(), out);
 }
 
-/// Maximum logged length of a request line (`tune.http.logurilen` minus the terminator).
-const MAX_REQUEST_LINE_LEN: usize = 1023;
+/// Maximum logged length of a request line without `tune.http.logurilen`.
+const DEFAULT_URI_LEN: usize = 1023;
 
 /// Writes part of the original request line, or `<BADREQ>` if none could be parsed.
 #[inline]
@@ -304,7 +310,8 @@ fn line(render: &Render<'_>, out: &mut Vec<u8>, part: fn(&[u8]) -> &[u8]) {
     if line.is_empty() {
         return render.text(b"<BADREQ>", out);
     }
-    render.encoded(part(line.get(..MAX_REQUEST_LINE_LEN).unwrap_or(line)), &REQUEST_LINE_ESCAPES, out);
+    let max_len = lb_wire::tuning::LOG_URI_LEN.size_or(DEFAULT_URI_LEN);
+    render.encoded(part(line.get(..max_len).unwrap_or(line)), &REQUEST_LINE_ESCAPES, out);
 }
 
 fn uri(line: &[u8]) -> &[u8] {

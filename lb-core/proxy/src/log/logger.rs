@@ -1,11 +1,12 @@
 //! Loggers, which send a proxy's messages to its log targets.
 
 use super::framing;
+use super::step::Profile;
 use super::target::Target;
 use crate::plan::{Context, Plan};
 use crate::process;
 use haproxy_cfg_parser::Severity;
-use haproxy_cfg_parser::model::{Address, Global, LogFraming, LogTarget, Proxy, StandardStream};
+use haproxy_cfg_parser::model::{Address, Global, LogFraming, LogTarget, Proxy};
 use std::cell::RefCell;
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
@@ -55,6 +56,7 @@ pub fn resolve(proxy: &Proxy, global: &Global) -> Vec<LogTarget> {
 pub fn process_logger(plan: &Plan) -> Option<Logger> {
     let mut context = Context::new(&plan.config, None);
     context.rings.clone_from(&plan.rings);
+    context.directory = std::sync::Arc::clone(&plan.directory);
     let identity = Identity::of(None, &plan.config.global);
     Logger::compile(&plan.config.global.logs, identity, &mut context)
 }
@@ -62,14 +64,29 @@ pub fn process_logger(plan: &Plan) -> Option<Logger> {
 /// A set of open log targets, each with its format and filters.
 #[derive(Debug)]
 pub struct Logger {
-    identity: Identity,
     outputs: Box<[Output]>,
 }
 
+/// The settings of a log target that determine the header of a message relayed by `log-forward`.
+#[derive(Clone, Copy, Debug)]
+pub struct RelayedHeader {
+    /// The configured `format`. With `None`, the message keeps its own.
+    pub framing: Option<LogFraming>,
+    /// The target's facility, for messages that have none.
+    pub facility: u8,
+    /// The level to write, after applying the target's minimum.
+    pub level: u8,
+}
+
+/// One `log` line.
 #[derive(Debug)]
-struct Output {
+pub(super) struct Output {
+    /// Position among the logger's targets, starting at 1.
+    number: usize,
     target: Target,
-    framing: LogFraming,
+    identity: Identity,
+    profile: Option<Profile>,
+    framing: Option<LogFraming>,
     facility: u8,
     level: u8,
     min_level: u8,
@@ -87,10 +104,52 @@ struct Output {
 static REPORTED: Mutex<Vec<Address>> = Mutex::new(Vec::new());
 
 impl Output {
+    pub(super) fn profile(&self) -> Option<&Profile> {
+        self.profile.as_ref()
+    }
+
+    /// Returns whether the target takes the next message at `level`. Advances the `sample` counter.
+    #[inline]
+    pub(super) fn accepts(&self, level: u8) -> bool {
+        level <= self.level && self.sample.as_ref().is_none_or(Sampling::takes_next)
+    }
+
+    /// Sends one of lb's own messages. `structured_data` only applies to the RFC 5424 format.
+    #[inline]
+    pub(super) fn send(&self, level: u8, structured_data: &[u8], message: &[u8]) {
+        self.write(message, |buffer| {
+            let framing = self.framing.unwrap_or(LogFraming::Local);
+            framing::header(framing, self.facility, level.max(self.min_level), &self.identity, buffer);
+            if !structured_data.is_empty() && framing == LogFraming::Rfc5424 {
+                // Replace the header's last field, `- `, which stands for no structured data.
+                buffer.truncate(buffer.len().saturating_sub(2));
+                buffer.extend_from_slice(structured_data);
+                buffer.push(b' ');
+            }
+        });
+    }
+
+    #[inline]
+    fn write(&self, message: &[u8], write_header: impl FnOnce(&mut Vec<u8>)) {
+        BUFFER.with_borrow_mut(|buffer| {
+            buffer.clear();
+            write_header(buffer);
+            buffer.extend_from_slice(message);
+            // The length limit includes the newline.
+            buffer.truncate(self.length.saturating_sub(1));
+            buffer.push(b'\n');
+            match self.target.send(buffer, message) {
+                Ok(()) if self.failing.load(Ordering::Relaxed) => self.recovered(),
+                Ok(()) => {}
+                Err(error) => self.record_drop(&error),
+            }
+        });
+    }
+
     /// Counts a dropped log message. If the log target is unreachable, also reports an alert, only once
     /// even if several proxies use that target. A target that is merely slow causes no alert.
     #[cold]
-    fn record_drop(&self, number: usize, error: &io::Error) {
+    fn record_drop(&self, error: &io::Error) {
         process::live().dropped_logs.fetch_add(1, Ordering::Relaxed);
         if error.kind() == io::ErrorKind::WouldBlock || self.failing.swap(true, Ordering::Relaxed) {
             return;
@@ -104,7 +163,7 @@ impl Output {
         }
         let reason = error.to_string();
         let reason = reason.split(" (os error").next().unwrap_or_default();
-        let code = error.raw_os_error().unwrap_or_default();
+        let (code, number) = (error.raw_os_error().unwrap_or_default(), self.number);
         let text = format!("sendmsg()/writev() failed in logger #{number}: {reason} (errno={code})");
         process::report(Severity::Alert, &text);
     }
@@ -145,15 +204,22 @@ impl Logger {
         let mut outputs = Vec::with_capacity(targets.len());
         for log in targets {
             let Some(address) = &log.address else { continue };
-            if log.profile.is_some() {
-                context.error(&log.place, "'log' : lb does not support log profiles yet; remove 'profile'");
-            }
+            let config = context.config;
+            let section =
+                config.log_profiles.iter().find(|profile| Some(&profile.name) == log.profile.as_ref());
+            let tag = section.and_then(|profile| profile.log_tag.as_ref()).unwrap_or(&identity.tag);
+            // Only frontends render log formats.
+            let renders = context.proxy.is_some_and(|proxy| proxy.kind.is_frontend());
+            let profile = section.filter(|_| renders).and_then(|one| Profile::compile(&one.name, context));
             match Target::open(address, context) {
                 Ok(target) => outputs.push(Output {
+                    number: outputs.len() + 1,
+                    identity: Identity { tag: tag.clone(), hostname: identity.hostname.clone() },
+                    profile,
                     // A ring's own `format` overrides that of the `log` directive.
                     framing: match &target {
-                        Target::Ring(ring) => ring.framing,
-                        _ => log.format.unwrap_or(default_framing(address)),
+                        Target::Ring(ring) => ring.framing.or(log.format),
+                        _ => log.format,
                     },
                     target,
                     facility: log.facility,
@@ -171,7 +237,7 @@ impl Logger {
                 Err(reason) => context.error(&log.place, format!("'log' : {reason}")),
             }
         }
-        (!outputs.is_empty()).then(|| Self { identity, outputs: outputs.into() })
+        (!outputs.is_empty()).then(|| Self { outputs: outputs.into() })
     }
 
     /// Sends a message at `level` (0 = emerg to 7 = debug) to every target whose filters accept it.
@@ -179,46 +245,23 @@ impl Logger {
     /// [`process::Live::dropped_logs`].
     #[inline]
     pub fn send(&self, level: u8, message: &[u8]) {
-        self.send_structured(level, b"", message);
+        self.outputs
+            .iter()
+            .filter(|output| output.accepts(level))
+            .for_each(|one| one.send(level, b"", message));
     }
 
-    /// Like [`Self::send`], but also passes `structured_data` to the targets that use RFC 5424.
-    #[inline]
-    pub(super) fn send_structured(&self, level: u8, structured_data: &[u8], message: &[u8]) {
-        BUFFER.with_borrow_mut(|buffer| {
-            for (index, output) in self.outputs.iter().enumerate() {
-                if level > output.level || output.sample.as_ref().is_some_and(|sample| !sample.takes_next()) {
-                    continue;
-                }
-                buffer.clear();
-                let level = level.max(output.min_level);
-                framing::header(output.framing, output.facility, level, &self.identity, buffer);
-                if !structured_data.is_empty() && output.framing == LogFraming::Rfc5424 {
-                    // Replace the header's last field, `- `, which stands for no structured data.
-                    buffer.truncate(buffer.len().saturating_sub(2));
-                    buffer.extend_from_slice(structured_data);
-                    buffer.push(b' ');
-                }
-                buffer.extend_from_slice(message);
-                // The length limit includes the newline.
-                buffer.truncate(output.length.saturating_sub(1));
-                buffer.push(b'\n');
-                match output.target.send(buffer) {
-                    Ok(()) if output.failing.load(Ordering::Relaxed) => output.recovered(),
-                    Ok(()) => {}
-                    Err(error) => output.record_drop(index + 1, &error),
-                }
-            }
-        });
-    }
-}
-
-/// Returns the default format: raw text for file descriptors, syslog for sockets.
-fn default_framing(address: &Address) -> LogFraming {
-    match address {
-        Address::Standard(StandardStream::Stdout | StandardStream::Stderr) | Address::Fd(_) => {
-            LogFraming::Raw
+    /// Sends a message that a `log-forward` section received. `write_header` writes its header for each target.
+    #[doc(hidden)]
+    pub fn relay(&self, level: u8, message: &[u8], write_header: impl Fn(RelayedHeader, &mut Vec<u8>)) {
+        for output in self.outputs.iter().filter(|output| output.accepts(level)) {
+            let level = level.max(output.min_level);
+            let header = RelayedHeader { framing: output.framing, facility: output.facility, level };
+            output.write(message, |buffer| write_header(header, buffer));
         }
-        _ => LogFraming::Local,
+    }
+
+    pub(super) fn outputs(&self) -> &[Output] {
+        &self.outputs
     }
 }

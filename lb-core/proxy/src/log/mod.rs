@@ -1,6 +1,7 @@
 //! Traffic logging: formats (HAProxy manual 8.2) and targets (manual 4.2, `log`).
 
 mod alias;
+mod backend;
 mod builtin;
 mod captures;
 pub mod date;
@@ -13,6 +14,7 @@ mod logger;
 mod outlet;
 mod render;
 mod ring;
+mod step;
 mod target;
 #[cfg(test)]
 mod tests;
@@ -20,6 +22,7 @@ mod timers;
 mod unique_id;
 
 pub use builtin::Builtin;
+pub(crate) use emit::on_demand;
 pub use emit::{emit, refused};
 pub use format::{Format, Style};
 #[doc(hidden)]
@@ -29,8 +32,11 @@ pub use outlet::Outlet;
 pub use ring::Ring;
 #[doc(hidden)]
 pub use ring::publish_event;
+pub(crate) use step::{Profile, Step, Steps};
 pub(crate) use timers::Timers;
 pub use unique_id::unique_id;
+#[doc(hidden)]
+pub use {backend::ServerQueue, emit::has_failed, logger::RelayedHeader};
 
 /// Returns whether a log-format alias, given without its `%`, is implemented.
 pub fn supports(alias: &str) -> bool {

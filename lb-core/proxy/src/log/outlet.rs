@@ -96,7 +96,7 @@ impl Outlet {
         let offset = known.map_or_else(|| Arc::new(ring.end().into()), |known| Arc::clone(&known.offset));
         let address = server_address(&line.address, context)?;
         let (connect_timeout, server_timeout) = (section.connect, section.server);
-        let settings = fingerprint(&(&line.source, &line.socks4, line.tcp_user_timeout));
+        let settings = fingerprint(&(&line.source, &line.socks4, line.tcp_user_timeout, &line.others));
         Ok(Self {
             name,
             ring: Arc::clone(ring),

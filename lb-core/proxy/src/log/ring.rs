@@ -29,8 +29,9 @@ pub struct Ring {
     /// Text of `description`, defaulting to the name.
     pub description: String,
     /// Message header format, set by `format`.
-    pub(super) framing: LogFraming,
-    size: usize,
+    /// `None` for the implicit ring of a `log tcp@...` line, whose messages keep the format of that line.
+    pub(super) framing: Option<LogFraming>,
+    pub(super) size: usize,
     max_message_len: usize,
     buffer: Mutex<RingBuffer>,
     /// Notifies readers of new messages.
@@ -81,13 +82,13 @@ impl Ring {
         wanted.map(known).collect()
     }
 
-    fn new(section: &model::Ring) -> Self {
+    pub(super) fn new(section: &model::Ring) -> Self {
         let bytes = |bytes: u64| usize::try_from(bytes.min(MAX_SIZE)).unwrap_or(usize::MAX);
         let size = section.size.unwrap_or(DEFAULT_SIZE);
         Self {
             name: section.name.clone(),
             description: section.description.clone().unwrap_or_else(|| section.name.clone()),
-            framing: section.format.unwrap_or(LogFraming::Raw),
+            framing: section.format.or((!section.name.contains(['@', '+'])).then_some(LogFraming::Raw)),
             size: bytes(size),
             max_message_len: bytes(section.maxlen.unwrap_or(DEFAULT_SIZE).min(size.saturating_sub(1))),
             buffer: Mutex::default(),
@@ -95,7 +96,7 @@ impl Ring {
         }
     }
 
-    fn has_same_settings(&self, other: &Self) -> bool {
+    pub(super) fn has_same_settings(&self, other: &Self) -> bool {
         let settings = |ring: &Self| (ring.framing, ring.size, ring.max_message_len);
         self.name == other.name && self.description == other.description && settings(self) == settings(other)
     }
@@ -106,7 +107,8 @@ impl Ring {
 
     /// Appends a newline-terminated message, truncated to `maxlen`. Evicts the oldest messages to
     /// make room.
-    pub(super) fn push(&self, message: &[u8]) {
+    #[doc(hidden)]
+    pub fn push(&self, message: &[u8]) {
         let text = message.strip_suffix(b"\n").unwrap_or(message);
         let text = text.get(..self.max_message_len).unwrap_or(text);
         let mut kept = self.buffer();

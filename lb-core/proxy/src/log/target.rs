@@ -1,7 +1,8 @@
 //! Log targets: sockets, file descriptors and rings. All sends are non-blocking.
 
 use super::Ring;
-use crate::net::abstract_name;
+use super::backend::BackendTarget;
+use crate::net::{abstract_name, marked_name};
 use crate::plan::Context;
 use haproxy_cfg_parser::model::{Address, Host, StandardStream};
 use nix::fcntl::{FcntlArg, OFlag, fcntl};
@@ -22,6 +23,7 @@ pub(super) enum Target {
     Unix(UnixDatagram, unix::SocketAddr),
     Descriptor(OwnedFd),
     Ring(Arc<Ring>),
+    Backend(Box<BackendTarget>),
 }
 
 impl Target {
@@ -36,8 +38,8 @@ impl Target {
                 let address = unix::SocketAddr::from_pathname(path).map_err(|error| format!("'{path}': {error}"))?;
                 datagram(address)
             }
-            Address::Abstract(name, _) => {
-                let address = unix::SocketAddr::from_abstract_name(abstract_name(name)).map_err(|error| format!("'{name}': {error}"))?;
+            Address::Abstract(name, is_exact) => {
+                let address = unix::SocketAddr::from_abstract_name(abstract_name(&marked_name(name, *is_exact))).map_err(|error| format!("'{name}': {error}"))?;
                 datagram(address)
             }
             Address::Standard(StandardStream::Stdout) => descriptor(io::stdout().as_fd().try_clone_to_owned()),
@@ -49,16 +51,18 @@ impl Target {
                     .map(Self::Ring)
                     .ok_or_else(|| format!("unknown ring '{name}'; add a 'ring {name}' section"))
             }
+            Address::Other(prefix, name) if prefix == "backend" => Ok(BackendTarget::open(name, &context.directory)),
             Address::Sockpair(_) | Address::Other(..) => {
-                Err("this kind of log address is not supported; use a udp or unix address, stdout, stderr or fd@N".into())
+                Err("this kind of log address is not supported; use a udp, tcp or unix address, stdout, stderr or fd@N".into())
             }
         }
     }
 
-    /// Sends one message. On error, the message is dropped.
+    /// Sends one message, whose text without the header is `text`. On error, the message is dropped.
     #[inline]
-    pub(super) fn send(&self, message: &[u8]) -> io::Result<()> {
+    pub(super) fn send(&self, message: &[u8], text: &[u8]) -> io::Result<()> {
         match self {
+            Self::Backend(backend) => backend.send(message, text),
             Self::Udp(socket, address) => socket.send_to(message, address).map(drop),
             Self::Unix(socket, address) => socket.send_to_addr(message, address).map(drop),
             Self::Ring(ring) => {

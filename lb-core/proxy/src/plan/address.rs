@@ -1,6 +1,7 @@
 //! Converts configured addresses into server addresses.
 
 use super::Context;
+use crate::net::marked_name;
 use crate::server::ServerAddress;
 use haproxy_cfg_parser::model::{Address, Host};
 use std::net::SocketAddr;
@@ -32,11 +33,10 @@ pub(crate) fn literal_address(address: &Address) -> Result<ServerAddress, String
             Ok(ServerAddress::Inet(SocketAddr::new(ip, ports.0)))
         }
         Address::Unix(path) => Ok(ServerAddress::Unix(path.as_str().into())),
-        Address::Abstract(name, false) => Ok(ServerAddress::Abstract(name.as_str().into())),
+        Address::Abstract(name, is_exact) => Ok(ServerAddress::Abstract(marked_name(name, *is_exact).into())),
         Address::Other(kind, place) if kind == "rhttp" && place.is_empty() => Ok(ServerAddress::Reversed),
         other => {
             let prefix = match other {
-                Address::Abstract(..) => "abnsz",
                 Address::Sockpair(_) => "sockpair",
                 Address::Ring(_) => "ring",
                 Address::Other(prefix, _) => prefix.as_str(),

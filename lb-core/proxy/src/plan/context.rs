@@ -119,9 +119,14 @@ impl<'a> Context<'a> {
         }
     }
 
-    /// Returns true if any expression uses `last_rule_file` or `last_rule_line`.
+    /// Returns true if any expression reports a rule's location, as `last_rule_file` and `last_entity` do.
     pub fn tells_rules(&mut self) -> bool {
-        let is_used = || self.config.uses.first(|word| word.name.starts_with("last_rule_")).is_some();
+        let is_used = || {
+            self.config
+                .uses
+                .first(|word| word.name.starts_with("last_rule_") || word.name.ends_with("_entity"))
+                .is_some()
+        };
         *self.tells_rules.get_or_insert_with(is_used)
     }
 

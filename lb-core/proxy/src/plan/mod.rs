@@ -168,4 +168,13 @@ pub struct BindSpec {
     pub backlog: i32,
     /// The listener that serves connections to this address.
     pub listener: Arc<Listener>,
+    /// The address as written on the line.
+    #[doc(hidden)]
+    pub address_text: String,
+    /// Rarely used socket options.
+    #[doc(hidden)]
+    pub socket: crate::net::SocketOptions,
+    /// Whether the sockets use `SO_REUSEPORT`, which `noreuseport` disables.
+    #[doc(hidden)]
+    pub shares_port: bool,
 }

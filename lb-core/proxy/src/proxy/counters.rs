@@ -2,6 +2,7 @@
 
 use super::{Captured, Latency};
 use crate::thread::{Counter, PerThread, Rate};
+use lb_wire::protocol_counters::ProtocolCounters;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU32, AtomicU64};
 
@@ -50,9 +51,18 @@ pub struct ProxyCounters {
     pub times_max: [Counter; 4],
     /// Latency histograms, allocated on first use.
     pub latency: OnceLock<Box<Latency>>,
+    /// Allocated on first use, because most servers use neither TLS nor HTTP/2.
+    #[doc(hidden)]
+    pub protocols: OnceLock<Box<ProtocolCounters>>,
     pub conn_rate: Rate,
     pub sess_rate: Rate,
     pub req_rate: Rate,
+}
+
+impl ProxyCounters {
+    pub(crate) fn protocols(&self) -> &ProtocolCounters {
+        self.protocols.get_or_init(Box::default)
+    }
 }
 
 /// Statistics of a frontend or backend, which persist across reloads.

@@ -5,7 +5,8 @@ use super::{Backend, Frontend};
 use crate::acl::Condition;
 use crate::exchange::Exchange;
 use crate::http::HeaderKey;
-use crate::log::Format;
+use crate::log::{Format, Steps};
+use haproxy_cfg_parser::model::LogForward;
 
 /// The rarely used settings of a frontend or backend.
 #[derive(Debug, Default)]
@@ -20,6 +21,12 @@ pub struct Extras {
     pub(crate) max_keep_alive_queue: Option<u32>,
     /// `log-format-sd`: format of the RFC 5424 structured data.
     pub(crate) structured_data: Option<Format>,
+    /// `log-steps`: the steps at which the frontend logs.
+    pub(crate) log_steps: Option<Steps>,
+    /// The `log-forward` section that this frontend stands for.
+    pub log_forward: Option<Box<LogForward>>,
+    /// `max-session-srv-conns`: number of idle server connections that one client connection may keep.
+    pub(crate) max_private_connections: Option<usize>,
     /// `option checkcache`: block cacheable responses that set a cookie.
     pub(crate) checks_cache: bool,
     /// `option http-drop-request-trailers` in a backend, `option http-drop-response-trailers` in a frontend.

@@ -49,6 +49,15 @@ pub struct Listener {
     pub(crate) protocol: Option<bool>,
     /// Whether connections are never upgraded to HTTP (`proto none`).
     pub(crate) tcp_only: bool,
+    /// Whether the socket receives datagrams instead of connections (`dgram-bind`).
+    #[doc(hidden)]
+    pub is_datagram: bool,
+    /// Whether the socket may be passed to another process (`-x`). The receiver could not tell that it has a
+    /// namespace or an MD5 key.
+    #[doc(hidden)]
+    pub is_transferable: bool,
+    /// Interval of the PING frames on idle HTTP/2 connections (`idle-ping`).
+    pub(crate) idle_ping: Option<std::time::Duration>,
     /// TLS settings for client sessions (`ssl`).
     #[doc(hidden)]
     pub tls: Option<Arc<Endpoint>>,
@@ -109,6 +118,9 @@ impl Listener {
             accept_netscaler: None,
             protocol: None,
             tcp_only: false,
+            is_datagram: false,
+            is_transferable: true,
+            idle_ping: None,
             tls: None,
             level: None,
             peers: None,
@@ -177,7 +189,8 @@ impl Listener {
 
     /// Returns true if connections accepted here must end after their current request.
     #[inline]
-    pub(crate) fn is_closing(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_closing(&self) -> bool {
         self.closing.load(Ordering::Relaxed)
     }
 
@@ -186,7 +199,8 @@ impl Listener {
     /// A reload may require the connection to close, for example because the TLS checks changed. This method
     /// then returns the old frontend to serve the last request, whereas [`Self::current`] returns the new
     /// one.
-    pub(crate) fn serving(listener: &mut Arc<Self>) -> Option<Arc<Frontend>> {
+    #[doc(hidden)]
+    pub fn serving(listener: &mut Arc<Self>) -> Option<Arc<Frontend>> {
         loop {
             if let Some(frontend) =
                 listener.frontend.load_full().or_else(|| listener.last_frontend.get().cloned())

@@ -185,6 +185,11 @@ impl fmt::Debug for Rule {
 }
 
 impl Ruleset {
+    /// Returns the location of the rule that has paused [`Self::resume`] at `next`, if locations are recorded.
+    pub(crate) fn waiting_rule(&self, next: usize) -> Option<String> {
+        self.rules.get(next.checked_sub(1)?)?.place.as_ref().map(ToString::to_string)
+    }
+
     /// Compiles rules. Invalid ones are reported in `context` and omitted.
     pub fn compile(rules: &[model::Rule], kind: Kind, context: &mut Context<'_>) -> Self {
         let rules: Box<[Rule]> = rules.iter().filter_map(|rule| compile(rule, kind, context)).collect();

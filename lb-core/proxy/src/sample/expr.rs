@@ -153,7 +153,11 @@ impl Expr {
     }
 
     #[inline]
-    fn convert<'a>(&'a self, mut sample: Sample<'a>, exchange: &'a Exchange) -> Option<Sample<'a>> {
+    pub(crate) fn convert<'a>(
+        &'a self,
+        mut sample: Sample<'a>,
+        exchange: &'a Exchange,
+    ) -> Option<Sample<'a>> {
         for step in &self.converters {
             sample = step.converter.apply(sample.cast(step.input)?, exchange)?;
         }

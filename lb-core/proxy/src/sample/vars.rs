@@ -2,6 +2,7 @@
 
 use super::{Place, Sample};
 use haproxy_cfg_parser::model::{Scope, VarName};
+use lb_wire::tuning;
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError, RwLock};
@@ -17,6 +18,20 @@ static NAMES: LazyLock<Mutex<HashMap<String, u32>>> = LazyLock::new(Mutex::defau
 const MAX_NAMES: usize = 100_000;
 
 impl VarKey {
+    /// The location of the rule that is waiting, for `waiting_entity`.
+    #[doc(hidden)]
+    pub const WAITING_RULE: Self = Self::reserved(0);
+
+    /// Returns a key in the `txn` scope that no name maps to, for lb's own use.
+    const fn reserved(index: u32) -> Self {
+        Self((1 << 28 | index) << 3 | scope_bits(Scope::Txn))
+    }
+
+    /// Returns the key under which converters store a capture.
+    pub(crate) fn of_capture(is_response: bool, slot: u16) -> Self {
+        Self::reserved(1 + 2 * u32::from(slot) + u32::from(is_response))
+    }
+
     /// Interns a variable name. Names keep their number for the life of the process, so session
     /// variables survive a reload.
     pub fn new(name: &VarName) -> Self {
@@ -82,7 +97,7 @@ impl VarKey {
     }
 }
 
-fn scope_bits(scope: Scope) -> u32 {
+const fn scope_bits(scope: Scope) -> u32 {
     match scope {
         Scope::Proc => 0,
         Scope::Sess => 1,
@@ -242,7 +257,62 @@ pub(super) fn process_set(key: VarKey, value: Option<Sample<'static>>) {
     };
 }
 
+/// Memory that a variable is charged for in addition to its value, in bytes.
+const VARIABLE_OVERHEAD: u64 = 64;
+
 impl crate::exchange::Exchange {
+    /// Returns the variables that are visible to this exchange.
+    fn all_vars(&self, with_process: bool) -> Vec<(VarKey, Sample<'_>)> {
+        let mut keys: Vec<VarKey> = Vec::new();
+        if with_process {
+            keys.extend(PROCESS.read().unwrap_or_else(PoisonError::into_inner).keys());
+        }
+        for vars in [&self.session.vars, &*self.vars] {
+            let mut add = |values: &Values| keys.extend(values.iter().map(|(key, _)| *key));
+            add(&vars.values);
+            lock(&vars.pending).as_deref().into_iter().for_each(&mut add);
+            vars.shared.iter().for_each(|shared| add(&lock(shared)));
+        }
+        keys.retain(|key| key.0 < VarKey::reserved(0).0);
+        keys.sort_unstable_by_key(|key| key.0);
+        keys.dedup();
+        keys.into_iter().filter_map(|key| Some((key, self.var(key)?))).collect()
+    }
+
+    /// Returns the name, without its scope, and the value of each variable in `scope`.
+    #[doc(hidden)]
+    pub fn vars_in(&self, scope: Scope) -> Vec<(String, Sample<'_>)> {
+        let vars: HashMap<u32, Sample<'_>> = self
+            .all_vars(scope == Scope::Proc)
+            .into_iter()
+            .filter(|(key, _)| key.is(scope))
+            .map(|(key, value)| (key.0 >> 3, value))
+            .collect();
+        let names = lock(&NAMES);
+        names.iter().filter_map(|(name, number)| Some((name.clone(), vars.get(number)?.clone()))).collect()
+    }
+
+    /// Returns whether setting `key` to `value` stays within the `tune.vars.*` limits. The limit of a scope also
+    /// covers the shorter-lived scopes.
+    #[cold]
+    fn has_room_for(&self, key: VarKey, value: &Sample<'_>) -> bool {
+        let cost = |value: &Sample<'_>| VARIABLE_OVERHEAD + value.borrow().into_bytes().len() as u64;
+        let others = self.all_vars(tuning::VARS_PROC_SIZE.is_set() || tuning::VARS_GLOBAL_SIZE.is_set());
+        let limits = [
+            (Scope::Req, &tuning::VARS_REQRES_SIZE),
+            (Scope::Txn, &tuning::VARS_TXN_SIZE),
+            (Scope::Sess, &tuning::VARS_SESS_SIZE),
+            (Scope::Proc, &tuning::VARS_PROC_SIZE),
+            (Scope::Proc, &tuning::VARS_GLOBAL_SIZE),
+        ];
+        limits.into_iter().all(|(scope, limit)| {
+            let is_covered = |key: VarKey| key.0 & 7 >= scope_bits(scope);
+            let covered = others.iter().filter(|(other, _)| *other != key && is_covered(*other));
+            let total = || cost(value) + covered.map(|(_, value)| cost(value)).sum::<u64>();
+            !is_covered(key) || limit.get().is_none_or(|limit| total() <= limit)
+        })
+    }
+
     /// Returns the value of a variable of any scope.
     pub fn var(&self, key: VarKey) -> Option<Sample<'_>> {
         if key.is_process() {
@@ -255,7 +325,10 @@ impl crate::exchange::Exchange {
     }
 
     /// Sets a variable of any scope, or removes it with `None`.
-    pub fn set_var(&mut self, key: VarKey, value: Option<Sample<'static>>) {
+    pub fn set_var(&mut self, key: VarKey, mut value: Option<Sample<'static>>) {
+        if tuning::VARS_ARE_LIMITED.is_set() {
+            value.take_if(|value| !self.has_room_for(key, value));
+        }
         if key.is_process() {
             process_set(key, value);
         } else if key.is_session() {
@@ -267,7 +340,10 @@ impl crate::exchange::Exchange {
 
     /// Sets a variable of any scope, or removes it with `None`. This takes `&self` because converters have no
     /// mutable access to the exchange.
-    pub fn set_var_later(&self, key: VarKey, value: Option<Sample<'static>>) {
+    pub fn set_var_later(&self, key: VarKey, mut value: Option<Sample<'static>>) {
+        if tuning::VARS_ARE_LIMITED.is_set() {
+            value.take_if(|value| !self.has_room_for(key, value));
+        }
         if key.is_process() {
             process_set(key, value);
         } else if key.is_session() {

@@ -166,6 +166,9 @@ pub(crate) async fn connect_to_server<W: Waiter>(
             backend.stats.counters.mine().econ.inc();
             return Err(NoConnection::Failed);
         }
+        if server.way.has_strict_maxconn {
+            pool::close_excess(&server);
+        }
         set_stage(waiter, Stage::Connect);
         server.counters.mine().connect.inc();
         backend.stats.counters.mine().connect.inc();
@@ -186,6 +189,9 @@ pub(crate) async fn connect_to_server<W: Waiter>(
         };
         let failure = match opened.unwrap_or(Err(OpenError::Connection(ConnectError::Timeout))) {
             Ok((io, sent)) => {
+                if let Io::Tls(tls) = &io {
+                    server.counters.mine().protocols().count_handshake(Some(tls.ssl().session_reused()));
+                }
                 if let Some(probes) = &backend.probes {
                     probes.apply(&io);
                 }
@@ -200,6 +206,9 @@ pub(crate) async fn connect_to_server<W: Waiter>(
                 return Ok((upstream(waiter.exchange(), &server, io, false, in_use, slot), sent));
             }
             Err(failure) => {
+                if matches!(failure, OpenError::Session(_)) {
+                    server.counters.mine().protocols().count_handshake(None);
+                }
                 waiter.exchange().server_connection.unopened = Some(Arc::new(ConnectFailure::of(&failure)));
                 ConnectError::from(failure)
             }

@@ -65,6 +65,9 @@ pub struct Server {
     _lease: uid::UidLease,
     /// Whether the server was added through the runtime API.
     pub dynamic: bool,
+    /// The arguments of the `add server` command that created the server, if one did.
+    #[doc(hidden)]
+    pub added_with: Box<[String]>,
     /// Whether the server was added by service discovery (`discover`).
     pub discovered: bool,
     /// The host name that the address is resolved from.
@@ -83,6 +86,9 @@ pub struct Server {
     pub tlvs: Vec<(u8, Format)>,
     /// Transport options for connections to this server.
     pub way: TransportOptions,
+    /// Unsent messages, for a stream server of a `mode log` backend.
+    #[doc(hidden)]
+    pub log_queue: Option<Box<crate::log::ServerQueue>>,
     /// The parsed `server` line.
     pub config: Arc<model::ServerLine>,
     /// State shared with the other servers of the backend.
@@ -184,6 +190,7 @@ impl Server {
             uid: uid_lease.number(),
             _lease: uid_lease,
             dynamic: false,
+            added_with: Box::default(),
             discovered: false,
             start: address.clone(),
             current_address: address::AddressCell::new(address),
@@ -192,6 +199,7 @@ impl Server {
             introduces: proxy_protocol::Style::of(&config),
             tlvs: Vec::new(),
             way: TransportOptions::default(),
+            log_queue: None,
             farm,
             weight: AtomicU32::new(config.weight),
             admin: AtomicU8::new(maintenance),

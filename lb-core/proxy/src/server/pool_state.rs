@@ -13,6 +13,8 @@ use tokio::sync::oneshot;
 /// State shared by the servers of one backend. Like the servers, it survives reloads.
 #[derive(Debug)]
 pub struct ServerPool {
+    /// Current settings for dynamic cookies.
+    pub(crate) dynamic_cookie: arc_swap::ArcSwap<super::persistence::DynamicCookie>,
     /// Incremented on each weight or state change, so that the balancer rebuilds its table.
     changes: AtomicU64,
     /// The backend's `fullconn`: the load at which a server's limit has grown from `minconn` to `maxconn`. If
@@ -32,6 +34,7 @@ impl ServerPool {
     /// Creates an empty server pool.
     pub fn new(stats: Arc<ProxyStats>, fullconn: u32, redispatch: bool) -> Arc<Self> {
         Arc::new(Self {
+            dynamic_cookie: Default::default(),
             changes: AtomicU64::new(1),
             fullconn: AtomicU32::new(fullconn),
             redispatch: AtomicBool::new(redispatch),

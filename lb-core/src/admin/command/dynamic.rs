@@ -27,6 +27,11 @@ fn names(call: &Call<'_>) -> Result<(String, String), String> {
 }
 
 fn add(call: &Call<'_>) -> Result<Outcome, String> {
+    if call.args == ["help"] {
+        let keywords: String =
+            crate::compile::dynamic_server_keywords().map(|name| format!("{name}\n")).collect();
+        return Ok(Outcome::Dump(format!("List of keywords supported for dynamic server:\n{keywords}")));
+    }
     let (backend, server) = names(call)?;
     let words = call.args.get(1..).unwrap_or_default().to_vec();
     Ok(Outcome::ChangeWithMessage(

@@ -30,9 +30,6 @@ fn rate(call: &Call<'_>) -> Outcome {
     let sessions = match (call.arg(0), call.arg(1)) {
         ("connections", "global") => false,
         ("sessions", "global") => true,
-        (setting @ ("ssl-sessions" | "http-compression"), "global") => {
-            return Outcome::Error(format!("'set rate-limit {setting}' is not supported by lb yet."));
-        }
         _ => {
             return Outcome::Error(
                 "'set rate-limit' only supports :\n\

@@ -9,9 +9,11 @@ mod debug;
 mod dump;
 mod dynamic;
 mod frontend;
+mod http_client;
 mod limits;
 mod pattern;
 mod publish;
+mod rename;
 mod replicated;
 mod server;
 mod session;
@@ -130,6 +132,8 @@ pub(super) enum Outcome {
     Change(Change),
     /// A state change to apply, on this node or cluster-wide, and the message to print once it is applied.
     ChangeWithMessage(Change, String),
+    /// State changes to apply in order until one fails, and the message to print once all are applied.
+    Changes(Vec<Change>, String),
     /// Verbatim output, or an error, that is produced asynchronously.
     Deferred(Deferred),
     /// An informational message, or an error, that is produced asynchronously.
@@ -320,7 +324,7 @@ pub(super) fn is_unsupported(command: &Command) -> bool {
 }
 
 /// Commands that require `expert-mode`. `help` omits them.
-static EXPERT: &[Command] = &[debug::LOG];
+static EXPERT: &[Command] = &[debug::LOG, http_client::REQUEST];
 
 /// Returns true if the command requires `expert-mode`.
 pub(super) fn is_expert(words: &[String]) -> bool {

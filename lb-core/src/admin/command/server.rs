@@ -50,7 +50,7 @@ pub(super) const SET_WEIGHT: Command = Command {
 pub(super) const SET: Command = Command {
     words: &["set", "server"],
     usage: "set server <bk>/<srv> [opts]",
-    doc: "change a server's state, weight, address, FQDN or ssl",
+    doc: "change a server's state, weight, address, FQDN, name or ssl",
     level: Level::Admin,
     run: |call| set(call).into(),
 };
@@ -132,6 +132,7 @@ fn set(call: &Call<'_>) -> Result<Outcome, String> {
             Ok(Outcome::Change(Change::State { backend, server, state }))
         }
         "addr" => set_addr(call, backend, server, &found),
+        "name" => super::rename::rename(call, &found),
         "fqdn" => set_fqdn(call, backend, server, &found),
         "ssl" if found.way.tls.is_none() => {
             Err("'set server <srv> ssl' cannot be set.  default-server should define ssl settings".into())
@@ -159,7 +160,7 @@ fn set(call: &Call<'_>) -> Result<Outcome, String> {
             check_target::set(call, backend, server, &found)
         }
         _ => Err(
-            "usage: set server <backend>/<server> addr | agent | agent-addr | agent-port | agent-send | check-addr | check-port | fqdn | health | ssl | state | weight".into(),
+            "usage: set server <backend>/<server> addr | agent | agent-addr | agent-port | agent-send | check-addr | check-port | fqdn | health | name | ssl | state | weight".into(),
         ),
     }
 }

@@ -50,24 +50,6 @@ pub(super) static UNSUPPORTED: &[Command] = &[
         "'filter opentelemetry' cannot be changed at runtime; edit its configuration files and reload."
     ),
     absent!(
-        Admin,
-        ["enable", "dynamic-cookie"],
-        "Dynamic cookies cannot be changed at runtime; edit 'dynamic-cookie-key' in the configuration and \
-         reload."
-    ),
-    absent!(
-        Admin,
-        ["disable", "dynamic-cookie"],
-        "Dynamic cookies cannot be changed at runtime; edit 'dynamic-cookie-key' in the configuration and \
-         reload."
-    ),
-    absent!(
-        Admin,
-        ["set", "dynamic-cookie-key"],
-        "Dynamic cookies cannot be changed at runtime; edit 'dynamic-cookie-key' in the configuration and \
-         reload."
-    ),
-    absent!(
         User,
         ["show", "default-server"],
         "lb does not keep 'default-server' settings after applying them to servers; see 'show servers state'."

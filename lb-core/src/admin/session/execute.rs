@@ -51,9 +51,13 @@ impl Session<'_> {
         let words = if local { words.get(1..).unwrap_or_default() } else { words };
         let extension = &self.context.extension;
         // A built-in command takes precedence over a module's command of the same name, unless it is only a
-        // stub that reports "not supported".
+        // stub that reports "not supported". A longer name wins over a shorter one.
         let of_module = CommandSpec::find(words).filter(|_| extension.command(words).is_none());
-        let is_hidden = |command: &command::Command| of_module.is_some() && command::is_unsupported(command);
+        let is_hidden = |command: &command::Command| {
+            of_module.is_some_and(|(spec, _)| {
+                command::is_unsupported(command) || spec.words.len() > command.words.len()
+            })
+        };
         let Some(command) = command::find(words).filter(|command| !is_hidden(command)) else {
             if let Some((spec, args)) = of_module {
                 let outcome = self.run_module_command(spec, args, words, local).await;
@@ -148,15 +152,18 @@ impl Session<'_> {
         let plan = self.context.stage.plan();
         let args = words.get(command.words.len()..).unwrap_or_default();
         let call = Call { context: self.context, plan: &plan, level: self.level, shared, args, payload };
-        let (change, said) = match (command.run)(&call) {
-            Outcome::Change(change) => (change, Outcome::Dump(String::new())),
-            Outcome::ChangeWithMessage(change, text) => (change, Outcome::Info(text)),
+        let (changes, output) = match (command.run)(&call) {
+            Outcome::Change(change) => (vec![change], Outcome::Dump(String::new())),
+            Outcome::ChangeWithMessage(change, text) => (vec![change], Outcome::Info(text)),
+            Outcome::Changes(changes, text) => (changes, Outcome::Info(text)),
             outcome => return outcome,
         };
-        match self.propose(&plan, change, options).await {
-            Ok(()) => said,
-            Err(text) => Outcome::Error(text),
+        for change in changes {
+            if let Err(text) = self.propose(&plan, change, options).await {
+                return Outcome::Error(text);
+            }
         }
+        output
     }
 
     /// Applies a change, either cluster-wide or on this node only.

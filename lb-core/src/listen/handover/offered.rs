@@ -41,7 +41,10 @@ impl Offered {
     /// Returns the sockets that match a TCP `bind` line's address and options.
     pub(in super::super) fn inet(&self, spec: &BindSpec, address: SocketAddr) -> io::Result<Vec<Socket>> {
         self.matching(|one| {
-            one.address.as_socket() == Some(address) && one.is_compatible(&spec.options, address)
+            let is_multipath = one.socket.protocol().is_ok_and(|used| used == Some(socket2::Protocol::MPTCP));
+            one.address.as_socket() == Some(address)
+                && is_multipath == spec.socket.is_multipath
+                && one.is_compatible(&spec.options, address)
         })
     }
 

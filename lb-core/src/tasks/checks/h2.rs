@@ -11,7 +11,10 @@ use std::task::{Context, Poll};
 
 /// An HTTP/2 connection used for a check.
 pub(super) struct H2Check {
-    wire: H2Io,
+    /// `None` for a borrowed connection, whose own task performs the I/O.
+    wire: Option<H2Io>,
+    /// The unused stream of a borrowed connection.
+    borrowed: Option<Stream>,
     stream: Option<Stream>,
     /// Unread part of the response head, serialised as HTTP/1.
     head: Vec<u8>,
@@ -21,12 +24,17 @@ pub(super) struct H2Check {
 impl H2Check {
     pub(super) fn new(io: Io, limits: Limits) -> Self {
         let wire = H2Io::new(Shared::to_server(Limits { total: 0, ..limits }, io));
-        Self { wire, stream: None, head: Vec::new(), has_response: false }
+        Self { wire: Some(wire), borrowed: None, stream: None, head: Vec::new(), has_response: false }
+    }
+
+    /// Uses a stream of a pooled connection (`check-reuse-pool`).
+    pub(super) fn borrowed(stream: Stream) -> Self {
+        Self { wire: None, borrowed: Some(stream), stream: None, head: Vec::new(), has_response: false }
     }
 
     /// Makes the connection close with a reset.
     pub(super) fn abandon(&self) {
-        if let Some(io) = self.wire.connection.io() {
+        if let Some(io) = self.wire.as_ref().and_then(|wire| wire.connection.io()) {
             io.reset_on_close();
         }
     }
@@ -46,7 +54,8 @@ impl H2Check {
             return Err(invalid());
         };
         let mut body = &text[head..];
-        let stream = self.wire.connection.open().ok_or(io::ErrorKind::ConnectionReset);
+        let stream = self.borrowed.take().or_else(|| self.wire.as_ref()?.connection.open());
+        let stream = stream.ok_or(io::ErrorKind::ConnectionReset);
         let stream = stream.map_err(|kind| Fail::Io(kind.into()))?;
         if request.framing == Framing::None {
             body = b"";
@@ -70,7 +79,7 @@ impl H2Check {
                         stream.finish(b"");
                     }
                 }
-                if wire.poll_flush(cx).is_ready() && body.is_empty() {
+                if poll_flush(wire, cx).is_ready() && body.is_empty() {
                     return Poll::Ready(Ok(()));
                 }
                 if !poll_receive(wire, cx) {
@@ -88,12 +97,12 @@ impl H2Check {
     /// # Errors
     /// Fails on timeout, or if the stream ends without a response.
     pub(super) async fn read(&mut self, input: &mut Buffer, deadline: &mut Deadline) -> Result<usize, Fail> {
-        let Self { wire, stream, head, has_response } = self;
+        let Self { wire, stream, head, has_response, .. } = self;
         let Some(stream) = stream else { return Ok(0) };
         poll_fn(|cx| {
             loop {
                 // Flush pending WINDOW_UPDATE frames and SETTINGS acknowledgements.
-                let _ = wire.poll_flush(cx);
+                let _ = poll_flush(wire, cx);
                 if !*has_response {
                     let mut response = Response::default();
                     match stream.poll_answer(cx, &mut response) {
@@ -140,8 +149,13 @@ pub(super) fn uses_h2(io: &Io, protocol: Option<bool>) -> bool {
     })
 }
 
+fn poll_flush(wire: &mut Option<H2Io>, cx: &mut Context<'_>) -> Poll<()> {
+    wire.as_mut().map_or(Poll::Ready(()), |wire| wire.poll_flush(cx))
+}
+
 /// Reads from the connection. Returns `false` if no data is available yet.
-fn poll_receive(wire: &mut H2Io, cx: &mut Context<'_>) -> bool {
+fn poll_receive(wire: &mut Option<H2Io>, cx: &mut Context<'_>) -> bool {
+    let Some(wire) = wire else { return false };
     match wire.poll_receive(cx) {
         Poll::Ready(true) => true,
         Poll::Ready(false) => {

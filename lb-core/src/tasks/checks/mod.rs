@@ -245,6 +245,7 @@ impl Driver<'_> {
             proxy_header: watch.introduces,
             health: !watch.agent,
             timeouts: &backend.timeouts,
+            reuse: backend.http_reuse,
             inter: self.probe.pace.inter,
             bufsize: plan.bufsize,
             max_headers: plan.max_headers,

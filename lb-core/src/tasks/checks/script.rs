@@ -2,9 +2,11 @@
 
 use super::h2::{H2Check, uses_h2};
 use crate::check::script::expect::{ExpectInput, Verdict};
-use crate::check::script::response::{Answer, ParseOutcome, read};
+use crate::check::script::response::{Answer, ParseOutcome, leaves_connection_reusable, read};
 use crate::check::script::{Action, Connect, Expect, Script, Send, Step, builtin};
 use crate::check::{Report, Status};
+use crate::connect::borrowed::{Borrowed, borrow};
+use crate::connect::pool::Loan;
 use crate::connect::{ConnectParams, Header, OpenError, TlsParams};
 use crate::exchange::Exchange;
 use crate::exchange::Peeked;
@@ -14,7 +16,7 @@ use crate::proxy_protocol::Style;
 use crate::sample::{Sample, Type, unhex};
 use crate::server::{Operational, Server, ServerAddress};
 use crate::tls::Connector;
-use haproxy_cfg_parser::model::Timeouts;
+use haproxy_cfg_parser::model::{HttpReuse, Timeouts};
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -31,6 +33,8 @@ pub(crate) struct CheckTarget<'a> {
     pub(crate) health: bool,
     /// The backend's timeouts.
     pub(crate) timeouts: &'a Timeouts,
+    /// The backend's `http-reuse` policy.
+    pub(crate) reuse: HttpReuse,
     /// The check interval, which also limits the connect time.
     pub(crate) inter: Duration,
     /// Maximum number of response bytes to buffer.
@@ -47,6 +51,10 @@ struct Run<'a> {
     subject: CheckTarget<'a>,
     deadline: Deadline,
     io: Option<Io>,
+    /// Set if `io` belongs to a connection pool.
+    loan: Option<Loan>,
+    /// Number of requests written completely to `io`.
+    requests_sent: usize,
     /// The connection, if it uses HTTP/2.
     h2: Option<Box<H2Check>>,
     /// Data that the next `send` step still has to write. Part of its payload may already have been sent
@@ -78,6 +86,8 @@ pub(crate) async fn run(
         subject,
         deadline: Deadline::default(),
         io: None,
+        loan: None,
+        requests_sent: 0,
         h2: None,
         unsent: None,
         linger: false,
@@ -188,6 +198,28 @@ impl Run<'_> {
         let now = Instant::now();
         let first = now + limit.map_or(self.subject.inter, |limit| limit.min(self.subject.inter));
         self.deadline.set(Some(first));
+        match self.may_borrow(connect).then(|| borrow(self.subject.server, self.subject.reuse)).flatten() {
+            Some(Borrowed::Http1(io, loan)) => (self.io, self.loan) = (Some(io), Some(loan)),
+            Some(Borrowed::Http2(stream)) => self.h2 = Some(Box::new(H2Check::borrowed(stream))),
+            None => self.dial(step, connect, quiet).await?,
+        }
+        // Keep the later of the connect deadline and the `timeout check` deadline, because HAProxy only
+        // ever extends a check's timer.
+        let until = timeouts.check.and_then(|limit| Instant::now().checked_add(limit));
+        self.deadline.set(until.max(Some(first)));
+        Ok(())
+    }
+
+    /// Returns whether the check would connect exactly as traffic does, so that a pooled connection is equivalent.
+    fn may_borrow(&self, connect: &Connect) -> bool {
+        let CheckTarget { server, address, port, health, proxy_header, .. } = &self.subject;
+        let has_own_target = address.is_some() || port.is_some() || proxy_header.is_some();
+        let has_same_tls = self.tls_connector(connect).is_some() == server.way.encryption().is_some();
+        *health && self.script.http && connect.implicit && !has_own_target && has_same_tls
+    }
+
+    /// Opens a dedicated connection.
+    async fn dial(&mut self, step: &Step, connect: &Connect, quiet: bool) -> Result<(), Report> {
         let address = self.address(connect);
         let way = &self.subject.server.way;
         let through = connect.via_socks4
@@ -219,10 +251,6 @@ impl Run<'_> {
             Err(OpenError::Connection(error)) => return Err(self.script.not_connected(step, error)),
             Err(OpenError::Session(failure)) => return Err(self.script.handshake_failed(step, &failure.why)),
         }
-        // Keep the later of the connect deadline and the `timeout check` deadline, because HAProxy only
-        // ever extends a check's timer.
-        let until = timeouts.check.and_then(|limit| Instant::now().checked_add(limit));
-        self.deadline.set(until.max(Some(first)));
         Ok(())
     }
 
@@ -309,11 +337,17 @@ impl Run<'_> {
         self.must_read = true;
         let sent = match (&mut self.h2, &mut self.io) {
             (Some(talk), _) => talk.send(bytes, &mut self.deadline).await,
+            (None, Some(io)) if self.loan.is_some() => {
+                io.write_all(&keep_alive(bytes), &mut self.deadline).await
+            }
             (None, Some(io)) => io.write_all(bytes, &mut self.deadline).await,
             (None, None) => return Ok(()),
         };
         match sent {
-            Ok(()) => Ok(()),
+            Ok(()) => {
+                self.requests_sent += 1;
+                Ok(())
+            }
             Err(Fail::Timeout) => Err(self.script.timed_out(step, None)),
             Err(Fail::Io(error)) => Err(self.script.io_failed(step, &error)),
         }
@@ -393,6 +427,14 @@ impl Run<'_> {
 
     /// Closes the connection, if there is one.
     fn close(&mut self) {
+        let is_single = std::mem::take(&mut self.requests_sent) == 1 && !self.ended;
+        if let Some(loan) = self.loan.take()
+            && is_single
+            && leaves_connection_reusable(self.received().filled(), self.method, self.subject.max_headers)
+            && let Some(io) = self.io.take()
+        {
+            loan.repay(self.subject.server, io);
+        }
         if let Some(talk) = self.h2.take()
             && !self.linger
         {
@@ -404,6 +446,13 @@ impl Run<'_> {
             io.abandon();
         }
     }
+}
+
+/// Removes the `Connection: close` that ends the head of a check's `request`.
+fn keep_alive(request: &[u8]) -> Vec<u8> {
+    let head_len = memchr::memmem::find(request, b"\r\n\r\n").unwrap_or(0);
+    let (head, rest) = request.split_at(head_len);
+    [head.strip_suffix(b"\r\nconnection: close").unwrap_or(head), rest].concat()
 }
 
 /// Returns the buffer for the server's response. This is normally `own`. A check with sample expressions uses

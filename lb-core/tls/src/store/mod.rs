@@ -128,7 +128,13 @@ struct Transactions {
 /// Returns the certificates named on `bind` lines, each with the location of its first use.
 fn used(config: &Config, defaults: &Defaults) -> HashMap<String, Place> {
     let mut used = HashMap::new();
-    for line in config.proxies.iter().flat_map(|proxy| &proxy.binds).filter(|_| !config.crt_stores.is_empty())
+    let relays = config.log_forwards.iter().flat_map(|section| &section.binds);
+    for line in config
+        .proxies
+        .iter()
+        .flat_map(|proxy| &proxy.binds)
+        .chain(relays)
+        .filter(|_| !config.crt_stores.is_empty())
     {
         let named = line.options.others.iter().filter(|(name, _)| matches!(*name, "crt" | "default-crt"));
         for word in named.flat_map(|(_, words)| words) {

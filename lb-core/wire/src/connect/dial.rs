@@ -202,8 +202,11 @@ fn start(to: SocketAddr, route: &Route<'_>, options: DialOptions<'_>) -> io::Res
 }
 
 fn attempt(to: SocketAddr, route: &Route<'_>, options: DialOptions<'_>) -> io::Result<(Socket, bool)> {
-    let socket =
-        Socket::new(Domain::for_address(to), Type::STREAM.nonblocking().cloexec(), Some(Protocol::TCP))?;
+    let (domain, kind) = (Domain::for_address(to), Type::STREAM.nonblocking().cloexec());
+    let socket = match route.socket {
+        None => Socket::new(domain, kind, Some(Protocol::TCP))?,
+        Some(options) => options.open(domain, kind)?,
+    };
     socket.set_tcp_nodelay(true)?;
     if options.delay_ack {
         // Piggyback the final handshake ACK on the request, which saves a packet and a server

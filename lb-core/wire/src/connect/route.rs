@@ -20,13 +20,16 @@ pub struct Route<'a> {
     pub user_timeout: Option<Duration>,
     /// Whether to use TCP Fast Open.
     pub fast_open: bool,
+    /// Rarely used socket options.
+    #[doc(hidden)]
+    pub socket: Option<&'a crate::net::SocketOptions>,
 }
 
 impl Route<'_> {
     /// Creates a direct route to `to` with default options.
     #[inline]
     pub fn straight(to: ServerAddress) -> Self {
-        Self { to, from: Origin::default(), via: None, user_timeout: None, fast_open: false }
+        Self { to, from: Origin::default(), via: None, user_timeout: None, fast_open: false, socket: None }
     }
 }
 

@@ -10,6 +10,8 @@ mod io;
 mod lazy;
 mod marking;
 mod probes;
+mod record_limit;
+mod socket_options;
 mod tls;
 
 pub use abstract_name::abstract_name;
@@ -23,3 +25,5 @@ pub use lazy::{Acceptor as TcpAcceptor, Lazy};
 pub use marking::Marking;
 pub use probes::Probes;
 pub use tls::Tls;
+#[doc(hidden)]
+pub use {abstract_name::marked_name, socket_options::Namespace, socket_options::SocketOptions};

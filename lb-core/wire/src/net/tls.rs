@@ -57,6 +57,7 @@ pub struct Tls {
     silent: AtomicBool,
     /// Early data state, present while early data may arrive or remains unread.
     early: Option<Box<Early>>,
+    record_limit: Option<Box<super::record_limit::RecordLimit>>,
 }
 
 impl Tls {
@@ -70,7 +71,13 @@ impl Tls {
         let stream = SslStream::new(ssl, io)?;
         live().tls_now.fetch_add(1, Relaxed);
         live().tls_total.fetch_add(1, Relaxed);
-        Ok(Self { stream, drained: false, silent: true.into(), early })
+        Ok(Self {
+            stream,
+            drained: false,
+            silent: true.into(),
+            early,
+            record_limit: super::record_limit::RecordLimit::configured(),
+        })
     }
 
     /// Advances the handshake. Early data (0-RTT) is held back until the handshake completes. This prevents
@@ -202,7 +209,11 @@ impl Tls {
 
     /// Encrypts and writes a prefix of `bytes`.
     pub fn poll_write(&mut self, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write(cx, bytes)
+        let stream = Pin::new(&mut self.stream);
+        match &mut self.record_limit {
+            None => stream.poll_write(cx, bytes),
+            Some(limit) => limit.write(bytes, |bytes| stream.poll_write(cx, bytes)),
+        }
     }
 
     /// Encrypts and writes data from `parts`, and returns the number of bytes written. Small parts are

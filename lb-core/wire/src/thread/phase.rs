@@ -29,6 +29,41 @@ pub fn phase() -> Phase {
     PHASE.get()
 }
 
+/// Number of batches in which `close-spread-time` closes the connections.
+const SPREAD_STEPS: u32 = 64;
+
+thread_local! {
+    /// Number of batches whose time to close has come during a soft stop.
+    static DUE_STEPS: Cell<u32> = const { Cell::new(SPREAD_STEPS) };
+}
+
+/// Returns whether a soft stop requires the client connection with the sequence number `connection` to close.
+#[inline]
+#[doc(hidden)]
+pub fn must_close(connection: u64) -> bool {
+    // Reversing the bits spreads consecutive connections evenly over the batches.
+    let batch = || connection.wrapping_add(1).reverse_bits() >> (u64::BITS - SPREAD_STEPS.ilog2());
+    phase() >= Phase::Draining && (phase() == Phase::Stopped || batch() < u64::from(DUE_STEPS.get()))
+}
+
+/// Starts the timer that releases one batch of connections after another.
+fn begin_spread() {
+    let window = crate::tuning::CLOSE_SPREAD_MILLIS.get();
+    let (Some(window), Ok(runtime)) = (window, tokio::runtime::Handle::try_current()) else { return };
+    DUE_STEPS.set(0);
+    if window < u64::MAX {
+        let (start, step) =
+            (tokio::time::Instant::now(), std::time::Duration::from_millis(window) / SPREAD_STEPS);
+        runtime.spawn(async move {
+            for due in 1..=SPREAD_STEPS {
+                tokio::time::sleep_until(start + step * due).await;
+                DUE_STEPS.set(due);
+                wake_all();
+            }
+        });
+    }
+}
+
 /// Registration of a task to be woken when its thread's lifecycle phase (running, paused, draining or
 /// stopped) changes. Dropping it deregisters the task.
 #[derive(Debug)]
@@ -76,7 +111,9 @@ impl Drop for PhaseWatch {
 
 /// Sets the calling thread's phase and wakes its registered tasks.
 pub fn set_phase(phase: Phase) {
-    PHASE.set(phase);
+    if PHASE.replace(phase) < Phase::Draining && phase >= Phase::Draining {
+        begin_spread();
+    }
     wake_all();
 }
 

@@ -7,6 +7,7 @@ mod uri;
 mod url_param;
 
 pub use expression::key_of;
+pub(crate) use expression::log_key_of;
 
 use super::hash::Function;
 use crate::exchange::Exchange;
@@ -57,7 +58,7 @@ impl Key {
                 let name = args.first().copied().filter(|name| !name.is_empty()).unwrap_or("mstshash");
                 Ok(Self::RdpCookie(name.as_bytes().to_vec()))
             }
-            "hash" => expr
+            "hash" | "log-hash" => expr
                 .map(Self::Expression)
                 .ok_or_else(|| "'balance hash' requires a sample expression.".to_owned()),
             other => Err(format!("'balance {other}' is not supported yet.")),

@@ -56,6 +56,31 @@ pub fn read(input: &[u8], last: bool, method: Method, max_headers: usize) -> Par
     ParseOutcome::Answer(answer)
 }
 
+/// Returns whether `input` is exactly one final response, after which the connection can serve any client.
+#[doc(hidden)]
+pub fn leaves_connection_reusable(input: &[u8], method: Method, max_headers: usize) -> bool {
+    let (mut response, mut connection) = (Response::default(), Connection::default());
+    let Parsed::Complete(mut taken) =
+        parse_response(input, max_headers, method, &mut response, &mut connection)
+    else {
+        return false;
+    };
+    let mut body = Body::new(response.framing);
+    while !body.is_done() {
+        match body.step(input.get(taken..).unwrap_or_default()) {
+            Ok(Progress::Skip(length) | Progress::Data(length)) => taken += length,
+            Ok(Progress::End(trailers, blank)) => {
+                taken += trailers + blank;
+                break;
+            }
+            Ok(Progress::More) | Err(_) => return false,
+        }
+    }
+    // A 401 or 407 may start authentication that is tied to the connection.
+    let is_final = response.status >= 200 && !matches!(response.status, 401 | 407);
+    is_final && taken == input.len() && !connection.close && !connection.doubtful && method != Method::Connect
+}
+
 /// Decodes body data into `out`. Returns whether the body is complete, or `None` if it is
 /// malformed.
 fn collect(mut rest: &[u8], response: &Response, out: &mut Vec<u8>) -> Option<bool> {
@@ -85,6 +110,27 @@ mod tests {
             ParseOutcome::More => (0, b"more".to_vec(), false),
             ParseOutcome::Invalid => (0, b"invalid".to_vec(), true),
             ParseOutcome::BadBody => (0, b"bad body".to_vec(), true),
+        }
+    }
+
+    #[test]
+    fn only_exact_persistent_responses_allow_reuse() {
+        let reusable =
+            |rest: &str| leaves_connection_reusable(format!("HTTP/1.{rest}").as_bytes(), Method::Get, 101);
+        assert!(reusable("1 200 OK\r\ncontent-length: 2\r\n\r\nab"));
+        assert!(reusable("1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n1\r\na\r\n0\r\n\r\n"));
+        for rest in [
+            "1 200 OK\r\ncontent-length: 2\r\n\r\na",
+            "1 200 OK\r\ncontent-length: 2\r\n\r\nabc",
+            "1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n0\r\n",
+            "1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n0\r\n\r\nx",
+            "1 200 OK\r\n\r\n",
+            "1 100 Continue\r\n\r\n",
+            "1 401 No\r\ncontent-length: 0\r\n\r\n",
+            "1 204 OK\r\nconnection: close\r\n\r\n",
+            "0 204 OK\r\n\r\n",
+        ] {
+            assert!(!reusable(rest), "{rest}");
         }
     }
 

@@ -235,6 +235,10 @@ pub fn succeed(previous: &Plan, plan: &Plan) {
     for new in plan.backends.load().iter() {
         let before = backend(Some(previous), &new.name);
         let known = servers(before.as_deref());
+        // A change made through the runtime API lasts until a reload changes the configured settings.
+        if before.as_ref().is_some_and(|before| before.dynamic_cookie != new.dynamic_cookie) {
+            new.farm.dynamic_cookie.store(Arc::new((*new.dynamic_cookie).clone()));
+        }
         let same_checks = before.as_ref().is_some_and(|before| before.checks == new.checks);
         for server in new.servers.load().iter() {
             if let Some(known) = known.get(&*server.name).filter(|known| known.uid != server.uid) {

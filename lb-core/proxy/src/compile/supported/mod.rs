@@ -50,8 +50,11 @@ pub fn supports(class: Class, section: &str, name: &str) -> Support {
                     name,
                     "cluster"
                         | "crt-store"
+                        | "healthcheck"
                         | "http-errors"
+                        | "log-profile"
                         | "mailers"
+                        | "program"
                         | "peers"
                         | "resolvers"
                         | "ring"

@@ -31,6 +31,10 @@ pub(super) const BIND: &[&str] = &[
     "user",
     "v4v6",
     "v6only",
+    "cc",
+    "idle-ping",
+    "namespace",
+    "tcp-md5sig",
     // TLS options.
     "allow-0rtt",
     "alpn",
@@ -118,6 +122,17 @@ pub(super) const SERVER: &[&str] = &[
     "hash-key",
     "weight",
     "ws",
+    "cc",
+    "idle-ping",
+    "log-bufsize",
+    "log-proto",
+    "namespace",
+    "strict-maxconn",
+    "from",
+    "check-reuse-pool",
+    "no-check-reuse-pool",
+    "check-pool-conn-name",
+    "tcp-md5sig",
     // Health checks.
     "addr",
     "agent-addr",
@@ -132,6 +147,7 @@ pub(super) const SERVER: &[&str] = &[
     "error-limit",
     "fall",
     "fastinter",
+    "healthcheck",
     "init-state",
     "inter",
     "no-agent-check",
@@ -198,7 +214,8 @@ pub(super) const SERVER_TLS: &[&str] = &[
 ];
 
 /// Implemented options of `server` lines in rings and peers, in addition to the TLS options.
-pub(super) const RING_SERVER: &[&str] = &["log-proto", "socks4", "source", "tcp-ut"];
+pub(super) const RING_SERVER: &[&str] =
+    &["cc", "log-proto", "namespace", "socks4", "source", "tcp-md5sig", "tcp-ut"];
 
 /// Health check and load-balancing options. HAProxy accepts them on a `server` line in a `peers` section, but
 /// ignores them.
@@ -234,4 +251,4 @@ pub(super) const IGNORED_PEER: &[&str] = &[
 ];
 
 /// `server` options that are only tuning hints and are ignored.
-pub(super) const IGNORED_SERVER: &[&str] = &["ktls", "log-bufsize"];
+pub(super) const IGNORED_SERVER: &[&str] = &["ktls"];

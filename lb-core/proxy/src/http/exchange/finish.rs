@@ -81,6 +81,7 @@ impl Run<'_> {
 
     /// Counts a server's response, before rules modify it.
     pub(super) fn count_response(&mut self) {
+        self.exchange.server_connection.status = self.exchange.response.status;
         if let Some(server) = &self.exchange.server {
             let counters = server.counters.mine();
             counters.req_tot.inc();

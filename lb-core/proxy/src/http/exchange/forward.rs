@@ -199,7 +199,7 @@ impl Waiter for Run<'_> {
         let request = &self.exchange.request;
         server.config.redir.is_some()
             && matches!(request.method, Method::Get | Method::Head)
-            && request.path().starts_with(b"/")
+            && request.path_and_query().starts_with(b"/")
     }
 
     fn exchange(&mut self) -> &mut Exchange {

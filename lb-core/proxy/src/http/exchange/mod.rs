@@ -291,7 +291,7 @@ impl Run<'_> {
     /// can start while a request waits.
     fn is_draining(&self) -> bool {
         let session = &self.exchange.session;
-        thread::phase() >= thread::Phase::Draining
+        thread::must_close(session.number)
             || session.listener.permit_for(session.ends.1).is_some_and(ListenLease::parts)
     }
 

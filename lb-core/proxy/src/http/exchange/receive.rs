@@ -155,6 +155,7 @@ impl Run<'_> {
                 if let Some(at) = lenience.seen() {
                     add_key(request);
                     self.capture_invalid_request(at);
+                    self.count_glitch()?;
                 }
                 let request = &mut self.exchange.request;
                 self.work.client.consume(n);
@@ -179,6 +180,18 @@ impl Run<'_> {
                 Err(Failure::Refused(status))
             }
         }
+    }
+
+    /// Counts a tolerated protocol violation against `tune.h1.fe.glitches-threshold`. The connection closes after
+    /// this exchange at three quarters of the threshold, and the request is rejected at the threshold itself.
+    #[cold]
+    fn count_glitch(&mut self) -> Result<(), Failure> {
+        let Some(threshold) = lb_wire::tuning::H1_CLIENT_GLITCHES.get() else { return Ok(()) };
+        let threshold = threshold.min(u16::MAX.into());
+        self.client.glitches = self.client.glitches.saturating_add(1);
+        let count = u64::from(self.client.glitches);
+        self.close |= count >= threshold - threshold / 4;
+        if count >= threshold { Err(Failure::Refused(400)) } else { Ok(()) }
     }
 
     /// Captures the invalid request for `show errors`, with `position` as the error offset.

@@ -235,6 +235,10 @@ impl Run<'_> {
         self.set_stage(Stage::Data);
         let ended = self.pump_both(backend, &mut upstream, upload, &mut download).await;
         self.exchange.bytes_out += self.exchange.response.weight + download.counted_size;
+        if self.exchange.filters.is_some() {
+            let connection = &mut self.exchange.server_connection;
+            (connection.request_growth, connection.response_growth) = (upload.growth(), download.growth());
+        }
         let whole = ended.is_ok() && download.is_done();
         // The client must be able to tell that the body is incomplete. A normal close could hide this if a
         // filter aborted the body, or rewrote it and so removed `Content-Length`.
@@ -356,7 +360,7 @@ impl Run<'_> {
         let Upstream { tie, io: Link::Own(io), in_use, slot, reused } = upstream else { return };
         drop(tie);
         let Some(server) = slot.server().cloned() else { return };
-        drop(slot);
+        // `slot` is released only after the connection is in the pool, so that `strict-maxconn` always counts it.
         if server.is_single_use() || self.exchange.server_marking.is_set() {
             return;
         }
@@ -370,9 +374,14 @@ impl Run<'_> {
             && !self.client.link.is_multiplexed();
         let name = self.reuse_key.take();
         if self.has_connection_auth || backend.http_reuse == HttpReuse::Never || is_private {
+            if server.way.has_strict_maxconn && !self.has_connection_auth {
+                return;
+            }
+            let limit =
+                self.exchange.frontend.extras.as_ref().and_then(|extras| extras.max_private_connections);
             let connection = Private { server, io, moves: in_use.moves() };
             let private = self.client.private.get_or_insert_default();
-            private.put(connection, self.has_connection_auth, name.unwrap_or_default());
+            private.put(connection, self.has_connection_auth, name.unwrap_or_default(), limit);
         } else {
             pool::release_named(&server, in_use, io, reused, clock::now(), name);
         }

@@ -6,7 +6,8 @@ use crate::clock;
 use crate::exchange::{Cause, Phase};
 use crate::filter;
 use crate::proxy::{Backend, ForwardFor, InBackend, Page, Rules};
-use crate::rule::{Kind, Reply, Room, Ruleset, Verdict, error_reply};
+use crate::rule::{Kind, Reply, Room, Ruleset, Verdict, Wait, error_reply};
+use crate::sample::{Sample, VarKey};
 use crate::service::Choice;
 use crate::table::Event;
 use haproxy_cfg_parser::model::{Mode, UnusualNames};
@@ -246,7 +247,7 @@ impl Run<'_> {
         loop {
             let verdict = match rules.resume(&mut next, &mut self.exchange) {
                 // Boxed so that waiting does not enlarge every exchange future.
-                Verdict::Wait(wait) => match Box::pin(self.wait(wait)).await? {
+                Verdict::Wait(wait) => match Box::pin(self.wait_in_rule(wait, rules, next)).await? {
                     Verdict::Continue => continue,
                     verdict => verdict,
                 },
@@ -255,6 +256,15 @@ impl Run<'_> {
             self.client.link.mark(std::mem::take(&mut self.exchange.marking));
             return Ok(verdict);
         }
+    }
+
+    /// Performs the wait of the rule before `next`. If the exchange ends meanwhile, `waiting_entity` reports it.
+    async fn wait_in_rule(&mut self, wait: Wait, rules: &Ruleset, next: usize) -> Result<Verdict, After> {
+        let rule = rules.waiting_rule(next).map(|place| Sample::owned(place.into_bytes()));
+        self.exchange.vars.set(VarKey::WAITING_RULE, rule);
+        let verdict = self.wait(wait).await?;
+        self.exchange.vars.set(VarKey::WAITING_RULE, None);
+        Ok(verdict)
     }
 
     /// Applies the verdict of request rules. Returns `None` if processing continues.

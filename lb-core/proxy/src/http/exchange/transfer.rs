@@ -207,6 +207,9 @@ impl Run<'_> {
                 work.ensure_buffers(bufsize);
                 if !is_head_sent && let Poll::Ready(is_valid) = server.poll_send_head(cx, &exchange.request) {
                     is_head_sent = true;
+                    if let Some(connection) = &exchange.server_connection.shared {
+                        exchange.server_connection.stream_id = connection.lock().newest_stream_id();
+                    }
                     if !is_valid {
                         return Poll::Ready(Err(NoResponse::Invalid));
                     }
@@ -296,6 +299,8 @@ impl Run<'_> {
                         add_accept(&self.exchange.request, response);
                     }
                     self.capture_invalid_response(at);
+                    // Pooled connections carry no count, so any threshold ends the connection's reuse.
+                    connection.close |= lb_wire::tuning::H1_SERVER_GLITCHES.is_set();
                 }
                 let response = &mut self.exchange.response;
                 self.work.server.consume(n);

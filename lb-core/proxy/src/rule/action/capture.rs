@@ -49,6 +49,7 @@ fn capture(build: &mut ActionBuilder<'_, '_>) -> BuildResult {
         if let Some(capture) = captures.get_mut(*slot) {
             *capture = Some(value);
         }
+        exchange.drop_converter_capture(*response, *slot);
         Verdict::Continue
     })
 }

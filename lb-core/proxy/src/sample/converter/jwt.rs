@@ -1,5 +1,6 @@
 //! The `jwt_*` converters for JSON Web Tokens (HAProxy manual 7.3.1; RFC 7515, RFC 7518).
 
+mod allowed;
 mod encrypted;
 mod key;
 
@@ -10,6 +11,7 @@ use super::{Args, Built, ConverterSpec, convert, with};
 use crate::exchange::Exchange;
 use crate::plan::Context;
 use crate::sample::{Sample, Type, VarKey};
+use allowed::Allowed;
 use base64::Engine as _;
 use encrypted::DecryptionKey;
 use key::{Algorithm, Key};
@@ -20,33 +22,41 @@ pub(super) const ROWS: &[ConverterSpec] = &[
     convert("jwt_payload_query", Type::Bin, Type::Any, |args, _| part(args, 1)),
     convert("jwt_verify", Type::Bin, Type::Int, verify),
     convert("jwt_verify_cert", Type::Bin, Type::Int, verify_by_certificate),
-    convert("jwt_decrypt_secret", Type::Bin, Type::Bin, |args, _| {
+    convert("jwt_decrypt_secret", Type::Bin, Type::Bin, |args, context| {
         let secret = Secret::read(args, 0, "secret")?;
-        with(secret, |secret, input, exchange| {
-            decrypt(&DecryptionKey::Secret(secret.bytes(exchange)?.into_owned()), input)
+        with((secret, Allowed::of(&context.config.global)?), |(secret, allowed), input, exchange| {
+            decrypt(&DecryptionKey::Secret(secret.bytes(exchange)?.into_owned()), input, allowed)
         })
     }),
-    convert("jwt_decrypt_jwk", Type::Bin, Type::Bin, |args, _| {
-        let text = args.required(0)?;
+    convert("jwt_decrypt_jwk", Type::Bin, Type::Bin, |args, context| {
+        let (text, allowed) = (args.required(0)?, Allowed::of(&context.config.global)?);
         if let Some(key) = VarKey::parse(text) {
-            return with(key, |key, input, exchange| {
-                decrypt(&DecryptionKey::from_jwk(&exchange.var(*key)?.into_bytes())?, input)
+            return with((key, allowed), |(key, allowed), input, exchange| {
+                decrypt(&DecryptionKey::from_jwk(&exchange.var(*key)?.into_bytes())?, input, allowed)
             });
         }
         let opener = DecryptionKey::from_jwk(text.as_bytes())
             .ok_or("expects a JSON Web Key of type 'oct', 'RSA' or 'EC'")?;
-        with(opener, |opener, input, _| decrypt(opener, input))
+        with((opener, allowed), |(opener, allowed), input, _| decrypt(opener, input, allowed))
     }),
     convert("jwt_decrypt_cert", Type::Bin, Type::Bin, |args, context| {
-        let name = CertificateName::read(args, 0)?;
-        with((name, Arc::clone(&context.store)), |(name, store), input, exchange| {
-            decrypt(&DecryptionKey::Private(store.for_jwt(&name.text(exchange)?)?.key.clone()), input)
+        let given = (
+            CertificateName::read(args, 0)?,
+            Arc::clone(&context.store),
+            Allowed::of(&context.config.global)?,
+        );
+        with(given, |(name, store, allowed), input, exchange| {
+            decrypt(
+                &DecryptionKey::Private(store.for_jwt(&name.text(exchange)?)?.key.clone()),
+                input,
+                allowed,
+            )
         })
     }),
 ];
 
-fn decrypt(opener: &DecryptionKey, token: Sample<'_>) -> Option<Sample<'static>> {
-    opener.decrypt(&token.into_bytes()).map(|content| Sample::Bin(content.into()))
+fn decrypt(opener: &DecryptionKey, token: Sample<'_>, allowed: &Allowed) -> Option<Sample<'static>> {
+    opener.decrypt(&token.into_bytes(), allowed).map(|content| Sample::Bin(content.into()))
 }
 
 /// A certificate name, or a variable that holds one.
@@ -69,6 +79,7 @@ impl CertificateName {
 /// Error codes that `jwt_verify` returns. Its normal results are 1 for a valid signature and 0 for an invalid
 /// one.
 const UNKNOWN_ALGORITHM: i64 = -1;
+const DISABLED_ALGORITHM: i64 = -2;
 const INVALID_TOKEN: i64 = -3;
 const UNKNOWN_KEY: i64 = -5;
 
@@ -151,8 +162,12 @@ fn verify(args: &Args<'_>, context: &mut Context<'_>) -> Built {
         // a public key file.
         (None, Operand::Variable(_)) => Operand::Fixed(Key::secret_or_file(text, context)),
     };
-    with((algorithm, key), |(algorithm, key), input, exchange| {
+    // An algorithm in a variable usually comes from the token itself, whose sender must not be able to choose `none`.
+    let allows_none = matches!(algorithm, Operand::Fixed(_))
+        || context.config.global.setting("jwt.allow_none_alg").is_some();
+    with((algorithm, key), move |(algorithm, key), input, exchange| {
         let algorithm = match algorithm.of(exchange)? {
+            Ok(Algorithm::None) if !allows_none => return Some(Sample::Int(DISABLED_ALGORITHM)),
             Ok(algorithm) => algorithm,
             Err(code) => return Some(Sample::Int(code)),
         };

@@ -2,16 +2,17 @@
 //! 7.3.6, 7.3.7).
 
 use super::{Args, FetchSpec, fetch, plain, with};
+use crate::filter::Side;
 use crate::http::message::path_start;
 use crate::sample::Needs::{Kept, RequestHistory, ResponseHistory};
 use crate::sample::{Sample, Type};
 
 pub(super) const ROWS: &[FetchSpec] = &[
     fetch("capture.req.hdr", Type::Str, RequestHistory, |args, _| {
-        with(slot(args)?, |slot, exchange| exchange.request_captures.get(*slot)?.as_deref().map(Sample::str))
+        with(slot(args)?, |slot, exchange| exchange.capture(Side::Request, *slot))
     }),
     fetch("capture.res.hdr", Type::Str, ResponseHistory, |args, _| {
-        with(slot(args)?, |slot, exchange| exchange.response_captures.get(*slot)?.as_deref().map(Sample::str))
+        with(slot(args)?, |slot, exchange| exchange.capture(Side::Response, *slot))
     }),
     fetch("capture.req.method", Type::Str, RequestHistory, |_, _| {
         plain(|exchange| word(exchange.request.original_line(), 0).map(Sample::str))

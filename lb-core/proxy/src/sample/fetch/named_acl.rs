@@ -34,13 +34,23 @@ fn is_shallow(named: &[Arg], context: &Context<'_>) -> bool {
     let mut layer: HashSet<&str> = names(named).map(|(_, name)| name).collect();
     for _ in 0..MAX_ACL_DEPTH {
         let lines = layer.iter().filter_map(|name| context.acls.get(name)).flatten();
-        let fetches = lines.map(|acl| &acl.test.expr.fetch).filter(|fetch| fetch.name == "acl");
-        layer = fetches.flat_map(|fetch| names(&fetch.args)).map(|(_, name)| name).collect();
+        layer = lines.flat_map(|acl| references(&acl.test.expr)).collect();
         if layer.is_empty() {
             return true;
         }
     }
     false
+}
+
+/// Iterates over the ACLs that `expr` evaluates, through the `acl` fetch or the `when` converter.
+fn references(expr: &model::Expr) -> impl Iterator<Item = &str> {
+    let calls = std::iter::once(&expr.fetch).chain(&expr.converters);
+    let lists = calls.filter_map(|call| match call.name {
+        "acl" => Some(&call.args[..]),
+        "when" => call.args.get(1..),
+        _ => None,
+    });
+    lists.flat_map(names).map(|(_, name)| name)
 }
 
 /// Iterates over the ACL names in the arguments, each with whether it is negated by `!`.

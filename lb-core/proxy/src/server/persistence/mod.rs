@@ -10,7 +10,8 @@ mod value;
 
 pub use request::from_request;
 pub use response::on_response;
-pub(crate) use value::KEY;
+#[doc(hidden)]
+pub use value::DynamicCookie;
 
 use super::Server;
 use std::sync::Arc;

@@ -1,23 +1,49 @@
 //! A server's cookie value: configured with `cookie`, or derived from its address (manual 4.2
 //! "dynamic-cookie-key").
 
-use crate::server::{Server, ServerAddress};
+use crate::server::{Server, ServerAddress, ServerPool};
+use haproxy_cfg_parser::model::Proxy;
 use std::borrow::Cow;
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 use xxhash_rust::xxh64::xxh64;
 
-/// Name of the directive that sets the secret for dynamic cookies. Its value is copied from the backend into
-/// each server's settings under this name.
-pub(crate) const KEY: &str = "dynamic-cookie-key";
+/// Name of the directive that sets the secret for dynamic cookies.
+const KEY: &str = "dynamic-cookie-key";
+
+/// A backend's settings for dynamic cookies, which the runtime API can change.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct DynamicCookie {
+    /// Whether servers without a `cookie` get a value.
+    pub is_enabled: bool,
+    /// The secret from which the values are derived.
+    pub key: Option<String>,
+}
+
+impl DynamicCookie {
+    /// Returns the settings in the configuration of `proxy`.
+    pub(crate) fn of(proxy: &Proxy) -> Self {
+        let is_enabled = proxy.cookie.as_ref().is_some_and(|cookie| cookie.dynamic);
+        Self { is_enabled, key: proxy.setting(KEY).map(|(key, _)| key.to_owned()) }
+    }
+
+    /// Changes the current settings of the backend that owns `pool`.
+    pub fn edit(pool: &ServerPool, edit: impl FnOnce(&mut Self)) {
+        let mut settings = Self::clone(&pool.dynamic_cookie.load());
+        edit(&mut settings);
+        pool.dynamic_cookie.store(Arc::new(settings));
+    }
+}
 
 /// Returns a server's cookie value, if it has one.
 pub(super) fn of(server: &Server) -> Option<Cow<'_, [u8]>> {
     if let Some(value) = &server.config.cookie {
         return Some(value.as_bytes().into());
     }
-    let (_, key) = server.config.others.iter().find(|(name, _)| *name == KEY)?;
+    let settings = server.farm.dynamic_cookie.load();
+    let key = settings.key.as_ref().filter(|_| settings.is_enabled)?;
     match server.address() {
-        ServerAddress::Inet(address) => Some(dynamic(key.first()?, address).into_bytes().into()),
+        ServerAddress::Inet(address) => Some(dynamic(key, address).into_bytes().into()),
         _ => None,
     }
 }

@@ -74,7 +74,7 @@ impl Connection {
         connection.preface_received.0 = true;
         connection.out.clear();
         connection.out.extend_from_slice(PREFACE);
-        limits.write_for_server(&mut connection.out);
+        limits.write_for_server(connection.max_payload, &mut connection.out);
         connection
     }
 
@@ -131,6 +131,7 @@ impl Connection {
             return None;
         }
         self.opened += 1;
+        self.events.add(crate::protocol_counters::H2Event::StreamOpened);
         let mut state = StreamState::new(0, 0, self.limits.window, None, false);
         state.sent_request = Some(Box::default());
         Some(self.streams.insert(state))

@@ -10,6 +10,7 @@ use super::stream::StreamState;
 use crate::http::h1;
 use crate::http::message::Response;
 use crate::net::Marking;
+use crate::protocol_counters::{H2Event, PendingEvents, ProtocolCounters};
 use slab::Slab;
 use std::collections::VecDeque;
 use std::task::Waker;
@@ -95,13 +96,50 @@ pub struct Connection {
     pub vanishes: Option<u8>,
     pub(super) failed: bool,
     pub(super) driver: Option<Waker>,
+    /// Whether a PING frame that lb sent is still unacknowledged.
+    pub(super) awaits_ping_ack: bool,
+    /// The IDs and error codes of the streams that the peer reset most recently.
+    peer_resets: VecDeque<(u32, u32)>,
+    /// Largest frame payload that the peer may send.
+    pub(super) max_payload: usize,
+    pub(super) events: PendingEvents,
 }
 
 impl Connection {
+    /// Adds the connection's events since the last call to `counters`. `is_closed` marks the final call.
+    #[doc(hidden)]
+    pub fn report(&mut self, counters: &ProtocolCounters, is_closed: bool) {
+        self.events.report(counters, (!is_closed).then_some(self.streams.len()));
+    }
+
+    /// Returns whether the peer may send frames above the protocol's default size.
+    #[doc(hidden)]
+    pub fn has_large_frames(&self) -> bool {
+        self.max_payload > MAX_PAYLOAD
+    }
+
+    /// Returns the ID of the stream that was opened last.
+    #[doc(hidden)]
+    pub fn newest_stream_id(&self) -> u32 {
+        self.last_stream_id
+    }
+
+    /// Returns the error code with which the peer recently reset the stream `id`.
+    #[doc(hidden)]
+    pub fn reset_code(&self, id: u32) -> Option<u32> {
+        self.peer_resets.iter().find(|(known, _)| *known == id).map(|(_, code)| *code)
+    }
+
+    pub(super) fn note_peer_reset(&mut self, id: u32, code: u32) {
+        self.peer_resets.truncate(MAX_RECENTLY_RESET - 1);
+        self.peer_resets.push_front((id, code));
+    }
+
     /// Creates a connection in the server role and queues its SETTINGS.
     pub fn new(limits: Limits) -> Self {
         let mut out = Vec::new();
-        limits.write(&mut out);
+        let max_payload = crate::tuning::H2_MAX_FRAME_SIZE.size_or(MAX_PAYLOAD);
+        limits.write(max_payload, &mut out);
         Self {
             limits,
             allowed: PeerSettings::default(),
@@ -133,6 +171,10 @@ impl Connection {
             vanishes: None,
             failed: false,
             driver: None,
+            awaits_ping_ack: false,
+            peer_resets: VecDeque::new(),
+            max_payload,
+            events: PendingEvents::default(),
         }
     }
 
@@ -295,6 +337,7 @@ impl Connection {
         // Count the error as a glitch (protocol anomaly). Skip ENHANCE_YOUR_CALM, which lb itself sends when,
         // for example, there are already too many glitches.
         self.glitches = self.glitches.saturating_add(u32::from(code != Code::EnhanceYourCalm));
+        self.events.add(H2Event::ConnectionError);
         self.send_goaway(self.last_stream_id, code);
         self.lose();
     }
@@ -302,6 +345,7 @@ impl Connection {
     /// Queues a GOAWAY frame. `last` is the highest stream ID that lb will process. Servers open no streams,
     /// so 0 is sent to a server instead.
     fn send_goaway(&mut self, last: u32, code: Code) {
+        self.events.add(H2Event::GoawaySent);
         let last = if self.is_client { 0 } else { last };
         write_u32_frame(GOAWAY, 0, &[last, code as u32], &mut self.out);
         self.last_data = None;
@@ -363,6 +407,10 @@ impl Connection {
     }
 
     pub(super) fn send_reset(&mut self, id: u32, code: Code) {
+        self.events.add(H2Event::ResetSent);
+        if matches!(code, Code::Protocol | Code::FlowControl) {
+            self.events.add(H2Event::StreamError);
+        }
         write_u32_frame(RST_STREAM, id, &[code as u32], &mut self.out);
         self.last_data = None;
     }

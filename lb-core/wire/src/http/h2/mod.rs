@@ -15,6 +15,7 @@ mod encode;
 mod encode_request;
 mod frame;
 mod huffman;
+mod ping;
 mod receive;
 mod request;
 mod response;
@@ -29,5 +30,7 @@ mod tests;
 pub use client::Unanswered;
 pub use connection::{Connection, Received};
 pub use frame::{Code, PREFACE};
+#[doc(hidden)]
+pub use ping::{IdlePing, Liveness};
 pub use settings::Limits;
 pub use stream::{Shared, Stream};

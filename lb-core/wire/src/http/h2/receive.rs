@@ -3,13 +3,14 @@
 use super::connection::{Connection, Opened, Received};
 use super::frame::{
     ACK, CONTINUATION, Code, DATA, DEFAULT_WINDOW, END_HEADERS, END_STREAM, FrameHeader, GOAWAY, HEADER_LEN,
-    HEADERS, MAX_PAYLOAD, MAX_WINDOW, PING, PREFACE, PRIORITIZED, PRIORITY, PUSH_PROMISE, RST_STREAM,
-    SETTINGS, WINDOW_UPDATE, unpadded,
+    HEADERS, MAX_WINDOW, PING, PREFACE, PRIORITIZED, PRIORITY, PUSH_PROMISE, RST_STREAM, SETTINGS,
+    WINDOW_UPDATE, unpadded,
 };
 use super::request::{RequestBuilder, RequestOutcome, trailer};
 use super::stream::StreamState;
 use crate::http::header::Headers;
 use crate::http::message::{Framing, Request};
+use crate::protocol_counters::H2Event;
 
 /// Number of frames above which a header block is checked for excessive fragmentation, which means frames of
 /// less than a kilobyte on average.
@@ -60,7 +61,7 @@ impl Connection {
         while !self.failed
             && let Some(frame) = input.get(taken..).and_then(FrameHeader::read)
         {
-            if frame.length > MAX_PAYLOAD {
+            if frame.length > self.max_payload {
                 self.fail(Code::FrameSize);
                 break;
             }
@@ -120,6 +121,14 @@ impl Connection {
             return Err(Code::Protocol);
         }
         match frame.kind {
+            DATA => self.events.add(H2Event::DataReceived),
+            HEADERS => self.events.add(H2Event::HeadersReceived),
+            RST_STREAM => self.events.add(H2Event::ResetReceived),
+            SETTINGS => self.events.add(H2Event::SettingsReceived),
+            GOAWAY => self.events.add(H2Event::GoawayReceived),
+            _ => {}
+        }
+        match frame.kind {
             DATA => self.on_data(frame, payload)?,
             HEADERS => return self.on_headers(frame, payload, request),
             CONTINUATION => return self.on_continuation(frame, payload, request),
@@ -128,6 +137,7 @@ impl Connection {
                 let [a, b, c, d] = *payload else { return Err(Code::FrameSize) };
                 let code = u32::from_be_bytes([a, b, c, d]);
                 let turn = self.poll_count;
+                self.note_peer_reset(id, code);
                 if let Some((_, state)) = self.find(id) {
                     // Defence against rapid reset attacks. If the client opens and resets a stream within one
                     // poll, the stream only generates load. Count that as a glitch (HAProxy's term for a
@@ -165,6 +175,7 @@ impl Connection {
                 FrameHeader { flags: ACK, ..frame }.write(&mut self.out);
                 self.out.extend_from_slice(payload);
             }
+            PING => self.awaits_ping_ack = false,
             PUSH_PROMISE => return Err(Code::Protocol),
             WINDOW_UPDATE => self.on_window_update(id, payload)?,
             _ => {}
@@ -329,6 +340,7 @@ impl Connection {
             return Ok(None);
         }
         self.opened += 1;
+        self.events.add(H2Event::StreamOpened);
         self.enforce_total_limit();
         if self.streams.len() >= self.limits.streams as usize {
             self.glitch()?;

@@ -26,17 +26,20 @@ pub struct Limits {
 
 impl Limits {
     /// Writes the SETTINGS frame that lb sends to a client, omitting default values.
-    pub(super) fn write(&self, out: &mut Vec<u8>) {
+    pub(super) fn write(&self, max_payload: usize, out: &mut Vec<u8>) {
         let standard = [
+            (MAX_FRAME_SIZE, MAX_PAYLOAD as u32),
             (HEADER_TABLE_SIZE, 4096),
             (INITIAL_WINDOW_SIZE, DEFAULT_WINDOW),
             (MAX_CONCURRENT_STREAMS, u32::MAX),
+            (ENABLE_CONNECT_PROTOCOL, 0),
         ];
         let own = [
             (HEADER_TABLE_SIZE, self.table),
             (MAX_CONCURRENT_STREAMS, self.streams),
             (INITIAL_WINDOW_SIZE, self.window),
-            (ENABLE_CONNECT_PROTOCOL, 1),
+            (MAX_FRAME_SIZE, max_payload as u32),
+            (ENABLE_CONNECT_PROTOCOL, u32::from(!crate::tuning::H2_HIDES_WEBSOCKET.is_set())),
         ];
         let non_default = || own.iter().filter(|setting| !standard.contains(setting));
         FrameHeader { length: non_default().count() * 6, kind: SETTINGS, flags: 0, stream: 0 }.write(out);
@@ -49,8 +52,12 @@ impl Limits {
 
 impl Limits {
     /// Writes the SETTINGS frame that lb sends to a server, with push disabled.
-    pub(super) fn write_for_server(&self, out: &mut Vec<u8>) {
-        let own = [(HEADER_TABLE_SIZE, self.table, 4096), (INITIAL_WINDOW_SIZE, self.window, DEFAULT_WINDOW)];
+    pub(super) fn write_for_server(&self, max_payload: usize, out: &mut Vec<u8>) {
+        let own = [
+            (HEADER_TABLE_SIZE, self.table, 4096),
+            (INITIAL_WINDOW_SIZE, self.window, DEFAULT_WINDOW),
+            (MAX_FRAME_SIZE, max_payload as u32, MAX_PAYLOAD as u32),
+        ];
         let non_default = || own.iter().filter(|(_, value, standard)| value != standard);
         FrameHeader { length: (1 + non_default().count()) * 6, kind: SETTINGS, flags: 0, stream: 0 }
             .write(out);

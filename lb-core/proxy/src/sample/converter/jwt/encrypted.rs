@@ -2,6 +2,7 @@
 //! sections 4 and 5.
 
 use super::super::codec::BASE64_URL;
+use super::allowed::Allowed;
 use base64::Engine as _;
 use openssl::bn::{BigNum, BigNumContext};
 use openssl::derive::Deriver;
@@ -53,13 +54,16 @@ impl DecryptionKey {
     }
 
     /// Decrypts a token. Returns `None` if it is malformed or was not encrypted for this key.
-    pub(super) fn decrypt(&self, token: &[u8]) -> Option<Vec<u8>> {
+    pub(super) fn decrypt(&self, token: &[u8], allowed: &Allowed) -> Option<Vec<u8>> {
         let parts: Vec<&[u8]> = token.splitn(6, |byte| *byte == b'.').collect();
         let &[head, key, nonce, content, tag] = &parts[..] else { return None };
         let part = |text: &[u8]| BASE64_URL.decode(text).ok();
         let header: Value = serde_json::from_slice(&part(head)?).ok()?;
         // Critical extensions (RFC 7516 4.1.13) and compressed content are unsupported.
         if header.get("crit").is_some() || header.get("zip").is_some() {
+            return None;
+        }
+        if !allowed.includes(header.get("alg")?.as_str()?, header.get("enc")?.as_str()?) {
             return None;
         }
         let wrapping = KeyManagement::of(header.get("alg")?.as_str()?)?;
@@ -325,19 +329,23 @@ mod tests {
         };
         for token in all["tokens"].as_array().unwrap() {
             let [name, algorithm, _, text] = [0, 1, 2, 3].map(|index| token[index].as_str().unwrap());
-            let opened = key(name).decrypt(text.as_bytes());
+            let opened = key(name).decrypt(text.as_bytes(), &Allowed::default());
             if algorithm == "RSA1_5" {
                 assert_eq!(opened, None);
                 continue;
             }
             assert_eq!(opened.as_deref(), Some(&br#"{"sub":"lb"}"#[..]), "{token}");
-            assert_eq!(DecryptionKey::Secret(vec![7; 32]).decrypt(text.as_bytes()), None, "{token}");
+            assert_eq!(
+                DecryptionKey::Secret(vec![7; 32]).decrypt(text.as_bytes(), &Allowed::default()),
+                None,
+                "{token}"
+            );
             // Changing one character of any part must make decryption fail.
             for (at, _) in text.match_indices('.').map(|(at, dot)| (at - 2, dot)).filter(|(at, _)| *at > 2) {
                 let mut other = text.as_bytes().to_vec();
                 if other[at] != b'.' {
                     other[at] = if other[at] == b'A' { b'B' } else { b'A' };
-                    assert_eq!(key(name).decrypt(&other), None, "{token} {at}");
+                    assert_eq!(key(name).decrypt(&other, &Allowed::default()), None, "{token} {at}");
                 }
             }
         }
@@ -347,7 +355,7 @@ mod tests {
     fn malformed_tokens_and_keys_are_rejected() {
         let decryption_key = DecryptionKey::Secret(vec![0; 16]);
         for text in ["", "....", "a.b.c.d.e", "e30.e30.e30.e30.e30", "e30....", "a.b.c"] {
-            assert_eq!(decryption_key.decrypt(text.as_bytes()), None, "{text}");
+            assert_eq!(decryption_key.decrypt(text.as_bytes(), &Allowed::default()), None, "{text}");
         }
         assert!(
             DecryptionKey::from_jwk(b"{}").is_none()

@@ -1,0 +1,50 @@
+//! The `when` converter, which passes its input on only if a condition holds.
+
+use haproxy_cfg_parser::model::{self, Arg, Call};
+use lb_proxy::compile::Context;
+use lb_proxy::exchange::Exchange;
+use lb_proxy::log::has_failed;
+use lb_proxy::sample::converter::{Built, with};
+use lb_proxy::sample::fetch::Args;
+use lb_proxy::sample::{Expr, Sample};
+use std::sync::atomic::Ordering::Relaxed;
+
+/// Compiles `when([!]CONDITION[,ACL])`.
+pub(crate) fn build(args: &Args<'_>, context: &mut Context<'_>) -> Built {
+    let text = args.required(0)?;
+    let (wanted, name) = text.strip_prefix('!').map_or((true, text), |name| (false, name));
+    let holds: fn(&Exchange) -> bool = match name {
+        "error" => has_failed,
+        "normal" => |exchange| !has_failed(exchange),
+        "forwarded" => |exchange| exchange.service.is_none() && exchange.times.connected.is_some(),
+        "toapplet" => |exchange| exchange.service.is_some(),
+        "processed" => |exchange| exchange.service.is_some() || exchange.times.connected.is_some(),
+        "stopping" => |_| lb_wire::process::live().stopping.load(Relaxed),
+        "acl" => return on_acl(args, wanted, context),
+        _ => {
+            return Err(format!(
+                "expects 'error', 'forwarded', 'normal', 'processed', 'stopping', 'toapplet' or 'acl', optionally \
+                 preceded by '!', but got '{text}'"
+            ));
+        }
+    };
+    if args.text(1).is_some() {
+        return Err(format!("'{name}' takes no argument"));
+    }
+    with((), move |(), input, exchange| (holds(exchange) == wanted).then_some(input))
+}
+
+fn on_acl(args: &Args<'_>, wanted: bool, context: &mut Context<'_>) -> Built {
+    let name = args.text(1).ok_or("'acl' requires the name of an ACL")?;
+    let call = model::Expr {
+        fetch: Call { name: "acl", args: vec![Arg::Str(name.to_owned())] },
+        converters: Vec::new(),
+        text: format!("acl({name})"),
+        place: context.here.clone(),
+    };
+    let acl =
+        Expr::compile(&call, context, args.place).ok_or_else(|| format!("cannot use the ACL '{name}'"))?;
+    with(acl, move |acl, input, exchange| {
+        (matches!(acl.eval(exchange), Some(Sample::Bool(true))) == wanted).then_some(input)
+    })
+}

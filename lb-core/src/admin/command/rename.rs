@@ -1,0 +1,96 @@
+//! `set server ... name`: replaces a server by one with the same settings and a new name.
+//!
+//! The replacement consists of changes that every cluster version can store and replay.
+
+use super::{Call, Change, Outcome};
+use crate::server::{Server, ServerAddress};
+use std::sync::atomic::Ordering::Relaxed;
+
+const RENAMED: &str = "Server name updated.";
+
+pub(super) fn rename(call: &Call<'_>, old: &Server) -> Result<Outcome, String> {
+    let name = call.arg(2);
+    if name.is_empty() {
+        return Err("set server <b>/<s> name requires a new name.".into());
+    }
+    if !old.in_maintenance() {
+        return Err("Server must be in maintenance mode to be renamed.".into());
+    }
+    if !name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_:.-".contains(&byte)) {
+        return Err("Server name contains invalid characters.".into());
+    }
+    if call.plan.pinned.contains(&old.uid) {
+        return Err("Cannot rename a server that is statically referenced by the configuration.".into());
+    }
+    if name == old.name {
+        return Ok(Outcome::Info(RENAMED.into()));
+    }
+    if super::super::change::find(call.plan, &old.backend, name).is_ok() {
+        return Err("A server with the same name already exists in this backend.".into());
+    }
+    let (backend, server) = (|| old.backend.clone(), || name.to_owned());
+    let add = |words: Vec<String>| Change::AddServer { backend: backend(), server: server(), words };
+    let mut words = settings(old)?;
+    // The old server is deleted first, so rule out a failure now, without the identifiers that it still holds.
+    add(words.clone()).check(call.plan)?;
+    // An automatic ID is not pinned, because a later file could give it to another server before the replay.
+    let has_identifier = old.config.id.is_some() || old.config.setting("guid").is_some();
+    if has_identifier && call.shared {
+        // A node that still has connections to the old server delays its deletion, and would reject the duplicate.
+        return Err("Cannot rename a server that has an 'id' or 'guid' in a cluster.".into());
+    }
+    words.extend(old.config.id.into_iter().flat_map(|id| ["id".to_owned(), id.to_string()]));
+    words.extend(old.config.setting("guid").into_iter().flat_map(|guid| ["guid", guid]).map(str::to_owned));
+
+    let mut changes = vec![Change::DeleteServer { backend: backend(), server: old.name.clone() }, add(words)];
+    for (agent, probe) in [(false, &old.check), (true, &old.agent)] {
+        if probe.as_ref().is_some_and(|probe| probe.enabled.load(Relaxed)) {
+            changes.push(Change::Checks { backend: backend(), server: server(), agent, enabled: true });
+        }
+    }
+    if let Some(ip) = old.address().ip().filter(|_| old.address() != old.start) {
+        changes.push(Change::Address { backend: backend(), server: server(), ip: Some(ip), port: None });
+    }
+    let (weight, maxconn) = (old.weight.load(Relaxed), old.maxconn.load(Relaxed));
+    if weight != old.config.weight {
+        changes.push(Change::Weight { backend: backend(), server: server(), weight });
+    }
+    if maxconn != old.config.maxconn.unwrap_or(0) {
+        changes.push(Change::ServerMaxconn { backend: backend(), server: server(), maxconn });
+    }
+    Ok(Outcome::Changes(changes, RENAMED.into()))
+}
+
+/// Returns the arguments of an `add server` command that recreates `server` without its `id` and `guid`.
+fn settings(server: &Server) -> Result<Vec<String>, String> {
+    if server.discovered || server.hostname().is_some() {
+        return Err("Cannot rename a server whose address comes from DNS or service discovery.".into());
+    }
+    if server.way.encryption().is_some() != server.config.ssl {
+        return Err("Cannot rename a server whose 'ssl' setting was changed at runtime.".into());
+    }
+    let address = match server.address() {
+        ServerAddress::Inet(address) if address.port() != 0 && server.port_offset().is_none() => {
+            let prefix =
+                server.config.address_text.split_inclusive('@').next().filter(|one| *one == "mptcp@");
+            format!("{}{address}", prefix.unwrap_or_default())
+        }
+        _ => server.config.address_text.clone(),
+    };
+    let Some((_, options)) = server.added_with.split_first() else {
+        return Ok(vec![address, "from".to_owned(), format!("srv:{}", server.name)]);
+    };
+    let (mut words, mut options) = (vec![address], options.iter());
+    let own = [
+        ("id", server.id.to_string()),
+        ("guid", server.config.setting("guid").unwrap_or_default().to_owned()),
+    ];
+    while let Some(word) = options.next() {
+        if own.iter().any(|(option, value)| word == option && options.as_slice().first() == Some(value)) {
+            options.next();
+        } else {
+            words.push(word.clone());
+        }
+    }
+    Ok(words)
+}

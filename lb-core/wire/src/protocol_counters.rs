@@ -1,0 +1,98 @@
+//! Statistics of TLS handshakes and HTTP/2 connections.
+
+use crate::thread::Counter;
+
+/// An event on an HTTP/2 connection that `show stat` counts.
+#[derive(Clone, Copy, Debug)]
+#[allow(missing_docs)] // the names follow the frame types and the statistics columns
+pub enum H2Event {
+    HeadersReceived,
+    DataReceived,
+    SettingsReceived,
+    ResetReceived,
+    GoawayReceived,
+    ConnectionError,
+    StreamError,
+    ResetSent,
+    GoawaySent,
+    ConnectionOpened,
+    StreamOpened,
+}
+
+const H2_EVENT_COUNT: usize = H2Event::StreamOpened as usize + 1;
+
+/// The events of one HTTP/2 connection that have not been added to [`ProtocolCounters`] yet.
+#[derive(Debug, Default)]
+pub(crate) struct PendingEvents {
+    counts: [u32; H2_EVENT_COUNT],
+    /// One bit for each element of `counts` that is not zero.
+    changed: u16,
+    /// The connection's current contributions to the gauges.
+    reported_streams: usize,
+    is_reported_open: bool,
+}
+
+impl PendingEvents {
+    #[inline]
+    pub(crate) fn add(&mut self, event: H2Event) {
+        self.counts[event as usize] = self.counts[event as usize].wrapping_add(1);
+        self.changed |= 1 << event as usize;
+    }
+
+    /// Moves the events to `counters`. `open_streams` is `None` once the connection has closed.
+    pub(crate) fn report(&mut self, counters: &ProtocolCounters, open_streams: Option<usize>) {
+        if self.is_reported_open != open_streams.is_some() {
+            self.is_reported_open = open_streams.is_some();
+            counters.h2_open_connections.add(if self.is_reported_open { 1 } else { u64::MAX });
+            if self.is_reported_open {
+                self.add(H2Event::ConnectionOpened);
+            }
+        }
+        let streams = open_streams.unwrap_or(0);
+        let before = std::mem::replace(&mut self.reported_streams, streams);
+        counters.h2_open_streams.add((streams as u64).wrapping_sub(before as u64));
+        while let Some(count) = self.counts.get_mut(self.changed.trailing_zeros() as usize) {
+            counters.h2_events[self.changed.trailing_zeros() as usize].add(std::mem::take(count).into());
+            self.changed &= self.changed - 1;
+        }
+    }
+}
+
+/// One thread's TLS and HTTP/2 counters for a frontend, listener or server.
+///
+/// A connection can move between threads, so the gauges wrap around and only their sum is meaningful.
+#[derive(Debug, Default)]
+#[allow(missing_docs)] // each field is named after its statistics column
+pub struct ProtocolCounters {
+    pub ssl_sess: Counter,
+    pub ssl_reused_sess: Counter,
+    pub ssl_failed_handshake: Counter,
+    pub ssl_ocsp_staple: Counter,
+    pub ssl_failed_ocsp_staple: Counter,
+    pub h2_open_connections: Counter,
+    pub h2_open_streams: Counter,
+    h2_events: [Counter; H2_EVENT_COUNT],
+}
+
+impl ProtocolCounters {
+    /// Returns how often `event` has occurred.
+    pub fn h2(&self, event: H2Event) -> u64 {
+        self.h2_events[event as usize].get()
+    }
+
+    /// Counts a TLS handshake. `was_resumed` is `None` if it failed.
+    pub fn count_handshake(&self, was_resumed: Option<bool>) {
+        match was_resumed {
+            Some(false) => self.ssl_sess.inc(),
+            Some(true) => self.ssl_reused_sess.inc(),
+            None => self.ssl_failed_handshake.inc(),
+        }
+    }
+
+    /// Resets everything except the gauges.
+    pub fn clear(&self) {
+        let handshakes = [&self.ssl_sess, &self.ssl_reused_sess, &self.ssl_failed_handshake];
+        let staples = [&self.ssl_ocsp_staple, &self.ssl_failed_ocsp_staple];
+        handshakes.into_iter().chain(staples).chain(&self.h2_events).for_each(|counter| counter.set(0));
+    }
+}

@@ -1,0 +1,243 @@
+//! Log forwarding, log backends, log profiles and logging steps.
+
+use crate::support::client::{Tls, get};
+use crate::support::compare::{Collector, connect, exchange, on_both, on_newer, read_until};
+use crate::support::{TIMEOUT, message::response, origin::Origin, pki::Ca, site::Site, wait_until};
+use std::io::Write;
+use std::net::{SocketAddr, TcpListener, TcpStream, UdpSocket};
+
+fn send_datagram(to: SocketAddr, message: &str) {
+    UdpSocket::bind("127.0.0.1:0").unwrap().send_to(message.as_bytes(), to).unwrap();
+}
+
+fn accept(listener: &TcpListener) -> TcpStream {
+    let (stream, _) = listener.accept().unwrap();
+    stream.set_read_timeout(Some(TIMEOUT)).unwrap();
+    stream
+}
+
+#[test]
+fn relayed_messages_are_converted_to_the_format_of_each_target() {
+    const OLD: &str = "<14>Jan  2 03:04:05 host app[7]: text";
+    const NEW: &str = "<165>1 2026-03-04T05:06:07.8Z host app 7 id [a b=\"\\]\"] text";
+    let cases = [
+        ("", OLD, OLD),
+        ("", NEW, NEW),
+        ("format raw", NEW, "text"),
+        ("format short", OLD, "<6>text"),
+        ("format priority", NEW, "<165>text"),
+        ("format priority", "plain", "<128>plain"),
+        ("format local", OLD, "<14>Jan  2 03:04:05 app[7]: text"),
+        ("format rfc3164", NEW, "<165>Mar  4 05:06:07 host app[7]: text"),
+        ("format rfc5424", "<14>1 - - - - - - text", "<14>1 - 127.0.0.1 - - - - text"),
+        ("format iso", NEW, "2026-03-04T05:06:07.8Z text"),
+        ("format timed", NEW, "<5>2026-03-04T05:06:07.8Z text"),
+        ("local0\n option dont-parse-log\n#", OLD, OLD),
+        ("format raw local0\n option dont-parse-log\n#", OLD, OLD),
+        ("local0\n option host replace\n#", OLD, "<14>Jan  2 03:04:05 127.0.0.1 app[7]: text"),
+        ("local0\n option host append\n#", OLD, "<14>Jan  2 03:04:05 host,127.0.0.1 app[7]: text"),
+        ("local0\n option host keep\n#", "<14>text", "<14>text"),
+        ("format short local0 debug notice\n#", "<8>text", "<5>text"),
+    ];
+    on_both(|mut site| {
+        let inputs = cases.map(|_| lb_harness::loopback::free_port().unwrap());
+        let section = |((format, ..), at): (&(&str, _, _), &SocketAddr)| {
+            format!("log-forward r{}\n dgram-bind {at}\n log <1> {format} local0\n", at.port())
+        };
+        let collector = Collector::on(site.at[1]);
+        site.start(&cases.iter().zip(&inputs).map(section).collect::<String>());
+        for ((format, received, sent), at) in cases.into_iter().zip(inputs) {
+            send_datagram(at, received);
+            assert_eq!(collector.next(), sent, "{format}");
+        }
+        assert!(site.cli("show info").contains(&format!("CumRecvLogs: {}\n", cases.len())));
+    });
+}
+
+#[test]
+fn tcp_and_tls_input_is_relayed_to_a_tcp_target() {
+    on_both(|mut site| {
+        let pem = Ca::new(site.directory(), "ca.crt").issue("a.test", 2);
+        let server = TcpListener::bind(site.at[2]).unwrap();
+        site.start(&format!(
+            "log-forward r\n timeout client 1m\n bind <0>\n bind <1> ssl crt {}\n log tcp@<2> format raw local0 notice",
+            pem.display()
+        ));
+        let mut plain = connect(site.at[0]);
+        plain.write_all(b"<13>one\n<14>filtered\n7 <13>two<13>thr").unwrap();
+        let mut received = accept(&server);
+        assert_eq!(read_until(&mut received, "two\n"), "one\ntwo\n");
+        plain.write_all(b"ee\n").unwrap();
+        assert_eq!(read_until(&mut received, "\n"), "three\n");
+        let mut encrypted = Tls::new(None).handshake(site.at[1], |_| ()).unwrap();
+        encrypted.write_all(b"<13>four\n").unwrap();
+        assert_eq!(read_until(&mut received, "\n"), "four\n");
+        plain.write_all(b"garbage\n").unwrap();
+        assert_eq!(read_until(&mut plain, "\n"), "");
+    });
+}
+
+#[test]
+fn relay_follows_a_reload_and_applies_new_certificate_checks() {
+    let mut site = Site::new();
+    let pem = Ca::new(site.directory(), "ca.crt").issue("a.test", 2);
+    let (first, second) = (Collector::on(site.at[2]), Collector::on(site.at[3]));
+    let config = |target: &str, verify: &str| {
+        let tls = format!("bind <1> ssl crt {} {verify}", pem.display());
+        format!("log-forward r\n bind <0>\n dgram-bind <0>\n {tls}\n log {target} format raw local0")
+    };
+    site.start(&config("<2>", ""));
+    let (mut plain, mut anonymous) =
+        (connect(site.at[0]), Tls::new(None).handshake(site.at[1], |_| ()).unwrap());
+    anonymous.write_all(b"<13>before\n").unwrap();
+    assert_eq!(first.next(), "before");
+    site.reload(&config("<3>", "verify required ca-file ca.crt"));
+    plain.write_all(b"<13>stream\n").unwrap();
+    assert_eq!(second.next(), "stream");
+    send_datagram(site.at[0], "<13>datagram");
+    assert_eq!(second.next(), "datagram");
+    assert_eq!(read_until(&mut anonymous, "\n"), "", "the client without a certificate is disconnected");
+    // A message that cannot fit in the buffer ends its connection.
+    let _ = plain.write_all(&[b'<'; 20_000]);
+    assert_eq!(read_until(&mut plain, "\n"), "");
+}
+
+#[test]
+fn log_backend_skips_servers_that_are_down_and_hashes_messages() {
+    on_both(|mut site| {
+        let servers = [Collector::on(site.at[2]), Collector::on(site.at[3])];
+        let backend = |name: &str, balance: &str| {
+            format!("backend {name}\n mode log\n {balance}\n server a udp@<2>\n server b udp@<3>\n")
+        };
+        site.start(&format!(
+            "log-forward r\n dgram-bind <0>\n log backend@sticky format raw local0\n\
+             log-forward h\n dgram-bind <1>\n log backend@hashed format raw local0\n{}{}",
+            backend("sticky", "balance sticky"),
+            backend("hashed", "balance log-hash field(1,-)\n hash-type map-based none"),
+        ));
+        for (command, server) in [("echo", 0), ("disable server sticky/a", 1), ("enable server sticky/a", 1)]
+        {
+            site.cli(command);
+            send_datagram(site.at[0], &format!("<13>{command}"));
+            assert_eq!(servers[server].next(), command);
+        }
+        for (message, server) in [("0-x", 0), ("0-y", 0), ("1-x", 1), ("1-y", 1)] {
+            send_datagram(site.at[1], &format!("<13>{message}"));
+            assert_eq!(servers[server].next(), message);
+        }
+    });
+}
+
+#[test]
+fn log_backend_buffers_messages_until_its_tcp_server_is_reachable() {
+    on_both(|mut site| {
+        let config = "frontend f\n bind <0>\n log backend@logs format raw local0\n log-format %HP\n http-request deny\n\
+                      backend logs\n mode log\n server a <1> log-proto octet-count log-bufsize 32768";
+        site.start(config);
+        assert_eq!(get(site.at[0], "/early", &[]).status, 403);
+        if site.is_lb() {
+            // The changed line replaces the server, which must keep its queue.
+            site.reload(&format!("{config} weight 2"));
+        }
+        let server = TcpListener::bind(site.at[1]).unwrap();
+        assert_eq!(read_until(&mut accept(&server), "early"), "6 /early");
+    });
+}
+
+#[test]
+fn steps_and_profiles_select_the_lines_of_each_target() {
+    on_both(|mut site| {
+        let (plain, profiled) = (Collector::on(site.at[2]), Collector::on(site.at[3]));
+        let origin = Origin::start(|_| response(200, "", ""));
+        site.start(&format!(
+            "log-profile p\n log-tag tag\n on error format failed\n on connect drop\n on http-req format \"rule %HP\"\n \
+             on any sd [x@1]\n\
+             frontend f\n bind <0>\n log <2> format raw local0\n log <3> format rfc5424 profile p local0\n log-format %OG\n \
+             log-steps accept,request,connect,response\n tcp-request connection do-log\n http-request deny if {{ path /no }}\n \
+             http-request do-log\n http-after-response do-log if {{ status 403 }}\n default_backend b\n\
+             backend b\n server s {}",
+            origin.address
+        ));
+        // Returns the tag, the structured data and the text of an RFC 5424 message.
+        let parts = || {
+            let line = profiled.next();
+            let fields: Vec<&str> = line.splitn(7, ' ').collect();
+            format!("{} {}", fields[3], fields[6])
+        };
+        get(site.at[0], "/a", &[]);
+        get(site.at[0], "/no", &[]);
+        exchange(&mut connect(site.at[0]), "bad\r\n\r\n");
+        let start = "tcp-req-conn txn_accept txn_request";
+        for step in format!(
+            "{start} http-req txn_connect txn_response {start} http-after-res tcp-req-conn sess_error"
+        )
+        .split(' ')
+        {
+            assert_eq!(plain.next(), step);
+            match step {
+                "txn_connect" => {}
+                "http-req" => assert_eq!(parts(), "tag - rule /a"),
+                "sess_error" => assert_eq!(parts(), "tag - failed"),
+                _ => assert_eq!(parts(), format!("tag [x@1] {step}")),
+            }
+        }
+    });
+}
+
+#[test]
+fn do_log_can_name_its_own_profile() {
+    on_newer(|mut site| {
+        let collector = Collector::on(site.at[1]);
+        site.start(
+            "log-profile p\n on any format own\nfrontend f\n bind <0>\n log <1> format raw local0\n log-format usual\n \
+             http-request do-log profile p\n http-request deny",
+        );
+        get(site.at[0], "/", &[]);
+        assert_eq!([collector.next(), collector.next()], ["own", "usual"]);
+    });
+}
+
+#[test]
+fn descriptors_get_a_syslog_header_by_default() {
+    on_both(|mut site| {
+        site.start("frontend f\n bind <0>\n log stderr local0\n log-format marker\n http-request deny");
+        get(site.at[0], "/", &[]);
+        wait_until("the line", || site.messages().contains("marker"));
+        assert!(site.messages().lines().any(|line| line.starts_with("<134>") && line.ends_with("]: marker")));
+    });
+}
+
+#[test]
+fn backing_file_keeps_the_ring_and_the_previous_run() {
+    let mut site = Site::new();
+    std::fs::create_dir(site.path("jail")).unwrap();
+    let jail = if nix::unistd::geteuid().is_root() { "global\n chroot jail\n user nobody\n" } else { "" };
+    let config = format!(
+        "{jail}ring r\n size 32k\n backing-file ring.log\n\
+         frontend f\n bind <0>\n log ring@r local0\n log-format %HP\n http-request deny"
+    );
+    let content = |site: &Site, name: &str| std::fs::read_to_string(site.path(name)).unwrap_or_default();
+    for path in ["/first", "/second"] {
+        site.start(&config);
+        get(site.at[0], path, &[]);
+        wait_until("the file", || content(&site, "ring.log") == format!("{path}\n"));
+    }
+    assert_eq!(content(&site, "ring.log.bak"), "/first\n");
+}
+
+#[test]
+fn wrong_references_are_reported() {
+    let site = Site::new();
+    for (config, error) in [
+        ("frontend f\n bind <0>\n log backend@b local0", "unknown log backend 'b'"),
+        ("listen f\n bind <0>\n log backend@f local0", "incompatible log backend 'f'"),
+        ("frontend f\n bind <0>\n log stdout profile p local0", "unknown log-profile 'p'"),
+        ("frontend f\n bind <0>\n http-request do-log profile p", "profile 'p' is invalid"),
+        ("frontend f\n bind <0>\n log-steps never", "invalid log step name (never)"),
+        ("frontend f\n mode log\n bind <0>", "only applicable on proxies with backend capability"),
+        ("backend b\n mode log\n balance leastconn", "only supports 'roundrobin'"),
+    ] {
+        let message = site.check(config).unwrap_err();
+        assert!(message.contains(error), "{message}");
+    }
+}

@@ -1,0 +1,217 @@
+//! Settings and flags that control the processes: programs, stopping, scheduling and private keys.
+
+use crate::support::client::{Tls, get};
+use crate::support::compare::{GET, connect, exchange, on_both, on_newer, read_until};
+use crate::support::{pki::Ca, site::Site, wait_until};
+use lb_harness::{DnsReply, NameServer, skip};
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use std::fs;
+use std::net::TcpStream;
+use std::os::unix::fs::PermissionsExt;
+
+const FRONTEND: &str = "frontend f\n bind <0>\n http-request return hdr stopping %[stopping]\n";
+
+fn script(site: &Site, name: &str, body: &str) -> String {
+    site.write(name, format!("#!/bin/sh\n{body}\n"));
+    fs::set_permissions(site.path(name), fs::Permissions::from_mode(0o755)).unwrap();
+    site.path(name).display().to_string()
+}
+
+fn is_alive(pid: i32) -> bool {
+    fs::read_to_string(format!("/proc/{pid}/stat")).is_ok_and(|stat| !stat.contains(") Z "))
+}
+
+fn status_field(pid: i32, name: &str) -> String {
+    let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
+    status.lines().find_map(|line| line.strip_prefix(name)).unwrap().trim().to_owned()
+}
+
+#[test]
+fn programs_follow_reloads_and_a_failure_stops_the_master() {
+    on_both(|mut site| {
+        let config = format!(
+            "global\n expose-deprecated-directives\n{FRONTEND}program renewed\n command sleep 600\n\
+             program kept\n command sleep 600\n no option start-on-reload"
+        );
+        site.start(&config);
+        let [master, renewed, kept] = ["master", "renewed", "kept"].map(|name| site.pid_of(name));
+        kill(Pid::from_raw(master), Signal::SIGUSR2).unwrap();
+        wait_until("the end of the former program", || !is_alive(renewed));
+        assert!(is_alive(kept));
+        // HAProxy 3.2.26 never reports the end of this reload.
+        if !site.is_lb() {
+            return;
+        }
+        assert_eq!(site.pid_of("kept"), kept);
+        kill(Pid::from_raw(site.pid_of("renewed")), Signal::SIGKILL).unwrap();
+        wait_until("the end of all processes", || !is_alive(master) && !is_alive(kept));
+    });
+}
+
+#[test]
+fn grace_keeps_listening_while_stopping() {
+    on_both(|mut site| {
+        site.start(&format!("global\n grace 1h\n{FRONTEND}"));
+        kill(Pid::from_raw(site.pid_of("worker")), Signal::SIGUSR1).unwrap();
+        wait_until("the stopping state", || get(site.at[0], "/", &[]).header("stopping") == Some("1"));
+        site.start(&format!("global\n grace 100ms\n{FRONTEND}"));
+        let worker = site.pid_of("worker");
+        kill(Pid::from_raw(worker), Signal::SIGUSR1).unwrap();
+        wait_until("the end of the worker", || !is_alive(worker));
+    });
+}
+
+#[test]
+fn close_spread_time_delays_the_closing_of_idle_connections() {
+    on_both(|mut site| {
+        for window in ["infinite", "200ms"] {
+            site.start(&format!("global\n close-spread-time {window}\n{FRONTEND}"));
+            let mut client = connect(site.at[0]);
+            exchange(&mut client, GET);
+            kill(Pid::from_raw(site.pid_of("worker")), Signal::SIGUSR1).unwrap();
+            if window == "infinite" {
+                wait_until("the stopping state", || exchange(&mut client, GET).contains("stopping: 1"));
+                let head = exchange(&mut client, GET);
+                assert!(head.starts_with("HTTP/1.1 200") && !head.contains("close"), "{head}");
+            } else {
+                assert_eq!(read_until(&mut client, "\n"), "");
+            }
+        }
+    });
+}
+
+#[test]
+fn scheduling_settings_reach_the_worker() {
+    on_both(|mut site| {
+        site.threads = 3;
+        let allowed = status_field(std::process::id().cast_signed(), "Cpus_allowed_list:");
+        let cpu = allowed.rsplit([',', '-']).next().unwrap();
+        site.start(&format!(
+            "global\n thread-hard-limit 1\n cpu-set only-cpu {cpu}\n tune.renice.startup 18\n tune.renice.runtime 19\n{FRONTEND}"
+        ));
+        assert!(site.cli("show info").contains("Nbthread: 1\n"));
+        let worker = site.pid_of("worker");
+        assert_eq!(status_field(worker, "Cpus_allowed_list:"), cpu);
+        let stat = fs::read_to_string(format!("/proc/{worker}/stat")).unwrap();
+        assert_eq!(stat.rsplit_once(") ").unwrap().1.split(' ').nth(16), Some("19"));
+    });
+}
+
+#[test]
+fn worker_keeps_only_the_listed_capabilities() {
+    if !skip::unless_root() {
+        return;
+    }
+    on_both(|mut site| {
+        site.start(&format!(
+            "global\n user nobody\n setcap cap_net_raw\n set-dumpable\n insecure-setuid-wanted\n{FRONTEND}"
+        ));
+        get(site.at[0], "/", &[]);
+        let worker = site.pid_of("worker");
+        assert_eq!(["CapEff:", "CapPrm:"].map(|set| status_field(worker, set)), ["0000000000002000"; 2]);
+        assert_eq!(status_field(worker, "NoNewPrivs:"), "0");
+        // The files of a process that is not dumpable belong to root.
+        assert_ne!(
+            std::os::unix::fs::MetadataExt::uid(&fs::metadata(format!("/proc/{worker}/status")).unwrap()),
+            0
+        );
+    });
+}
+
+#[test]
+fn passphrase_command_decrypts_keys_at_start_and_reload() {
+    on_newer(|mut site| {
+        let ca = Ca::new(site.directory(), "ca.crt");
+        for name in ["a.test", "b.test"] {
+            let (path, cipher) = (ca.issue(name, 2), openssl::symm::Cipher::aes_128_cbc());
+            let pem = fs::read_to_string(&path).unwrap();
+            let key = openssl::pkey::PKey::private_key_from_pem(pem.as_bytes()).unwrap();
+            let certificates = pem.split("-----BEGIN PRIVATE").next().unwrap().as_bytes();
+            fs::write(
+                path,
+                [certificates, &key.private_key_to_pem_pkcs8_passphrase(cipher, b"open sesame").unwrap()]
+                    .concat(),
+            )
+            .unwrap();
+        }
+        fs::create_dir(site.path("jail")).unwrap();
+        let jail = if nix::unistd::geteuid().is_root() { "chroot jail" } else { "" };
+        // HAProxy 3.4 takes a final newline as part of the passphrase.
+        let print = if site.is_lb() { "echo" } else { "printf" };
+        let command = script(&site, "ask", &format!("echo \"$1\" >> asked; {print} \"open $2\""));
+        let config = |word: &str| {
+            format!(
+                "global\n {jail}\n ssl-passphrase-cmd {command} {word}\n\
+                 frontend f\n bind <0> ssl crt a.test.pem crt b.test.pem\n http-request return"
+            )
+        };
+        site.start(&config("sesame"));
+        assert_eq!(
+            fs::read_to_string(site.path("asked")).unwrap(),
+            "a.test.pem\n",
+            "a known passphrase is reused"
+        );
+        site.reload(&config("sesame"));
+        assert!(
+            exchange(&mut Tls::new(None).handshake(site.at[0], |_| ()).unwrap(), GET)
+                .starts_with("HTTP/1.1 200")
+        );
+        assert!(site.check(&config("barley")).is_err());
+    });
+}
+
+#[test]
+fn flags_override_verification_and_address_families() {
+    on_both(|mut site| {
+        let (pem, dns) =
+            (Ca::new(site.directory(), "ca.crt").issue("a.test", 2), NameServer::start().unwrap());
+        dns.a("a.test", DnsReply::Addresses(vec![site.at[1].ip()]));
+        dns.aaaa("a.test", DnsReply::Addresses(vec!["::1".parse().unwrap()]));
+        let config = format!(
+            "resolvers r\n nameserver n {}\nlisten l\n bind <0>\n server s a.test:{} ssl resolvers r init-addr none resolve-prefer ipv6\n\
+             frontend o\n bind <1> ssl crt {}\n http-request return",
+            dns.address(),
+            site.at[1].port(),
+            pem.display()
+        );
+        site.start_with(&config, |launch| launch.arg("-dV").arg("-4").arg("-dR"));
+        wait_until("a response", || get(site.at[0], "/", &[]).status == 200);
+        assert!(site.check(&config).is_err() && TcpStream::connect(site.at[0]).is_ok());
+    });
+}
+
+#[test]
+fn configuration_dump_omits_comments_and_can_hide_arguments() {
+    on_both(|site| {
+        site.write("a.cfg", "frontend   private # comment\n    bind 127.0.0.1:1\n timeout client 1s\n");
+        let dump = |flag: &str| {
+            let output = std::process::Command::new(&site.program)
+                .args([flag, "-c", "-f"])
+                .arg(site.path("a.cfg"))
+                .output();
+            String::from_utf8(output.unwrap().stdout).unwrap().replace(" \n", "\n")
+        };
+        assert!(dump("-dC").starts_with("frontend private\n\tbind 127.0.0.1:1\n"), "{}", dump("-dC"));
+        assert!(dump("-dC7").contains("frontend") && !dump("-dC7").contains("private"));
+    });
+}
+
+#[test]
+fn programs_need_a_known_user_and_receive_the_current_environment() {
+    let mut site = Site::new();
+    let command = script(&site, "show", "echo \"$MARK $HAPROXY_MASTER_CLI\" >> seen; exec sleep 600");
+    let config = |mark: &str, more: &str| {
+        format!(
+            "global\n master-worker\n setenv MARK {mark}\n{FRONTEND}program p\n command {command}\n {more}"
+        )
+    };
+    assert!(site.check(&config("1", "user no-such-user")).unwrap_err().contains("no-such-user"));
+    site.start(&config("1", ""));
+    let seen = || fs::read_to_string(site.path("seen")).unwrap_or_default();
+    wait_until("the program", || seen() == "1 unix@master.sock\n");
+    site.reload(&config("2", ""));
+    wait_until("the new program", || seen().ends_with("2 unix@master.sock\n"));
+    site.configure(&config("3", "group no-such-group"));
+    assert!(site.master("reload").contains("Success=0"));
+}

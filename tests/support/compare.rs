@@ -1,0 +1,95 @@
+//! Runs one scenario on HAProxy and on lb, and helpers for such scenarios.
+
+use super::{TIMEOUT, site::Site};
+use lb_harness::{command, debian};
+use std::io::{Read, Write};
+use std::net::{SocketAddr, TcpStream, UdpSocket};
+use std::path::PathBuf;
+
+/// Runs `scenario` on HAProxy 3.2 and then on lb.
+pub(crate) fn on_both(scenario: impl Fn(Site)) {
+    run(debian::HAPROXY.require(), scenario);
+}
+
+/// Runs a `scenario` whose keywords HAProxy 3.2 lacks. `LB_NEWER_HAPROXY` can name a later HAProxy to run it on.
+pub(crate) fn on_newer(scenario: impl Fn(Site)) {
+    run(std::env::var_os("LB_NEWER_HAPROXY").map(PathBuf::from), scenario);
+}
+
+fn run(reference: Option<PathBuf>, scenario: impl Fn(Site)) {
+    for program in reference.into_iter().chain([crate::lb().into()]) {
+        println!("running on {}", program.display());
+        let mut site = Site::new();
+        site.program = program;
+        scenario(site);
+    }
+}
+
+impl Site {
+    pub(crate) fn is_lb(&self) -> bool {
+        self.program == std::path::Path::new(crate::lb())
+    }
+
+    /// Runs a command on the master socket.
+    pub(crate) fn master(&self, line: &str) -> String {
+        command(&self.path("master.sock"), line, TIMEOUT).unwrap()
+    }
+
+    /// Returns the PID of the first process of type `kind` in `show proc`.
+    pub(crate) fn pid_of(&self, kind: &str) -> i32 {
+        let list = self.master("show proc");
+        let line =
+            list.lines().find(|line| line.split_whitespace().nth(1) == Some(kind) && !line.starts_with('#'));
+        line.unwrap_or_else(|| panic!("{list}")).split_whitespace().next().unwrap().parse().unwrap()
+    }
+}
+
+/// A syslog server on UDP.
+pub(crate) struct Collector(UdpSocket);
+
+impl Collector {
+    pub(crate) fn on(address: SocketAddr) -> Self {
+        let socket = UdpSocket::bind(address).unwrap();
+        socket.set_read_timeout(Some(TIMEOUT)).unwrap();
+        Self(socket)
+    }
+
+    /// Waits for the next message.
+    #[track_caller]
+    pub(crate) fn next(&self) -> String {
+        let mut buffer = [0; 8192];
+        let length = self.0.recv(&mut buffer).expect("a log message");
+        String::from_utf8_lossy(&buffer[..length]).trim_end().to_owned()
+    }
+}
+
+pub(crate) fn connect(to: SocketAddr) -> TcpStream {
+    let stream = TcpStream::connect(to).unwrap();
+    stream.set_read_timeout(Some(TIMEOUT)).unwrap();
+    stream
+}
+
+/// Reads until the received text ends with `end` or the connection closes.
+#[track_caller]
+pub(crate) fn read_until(stream: &mut impl Read, end: &str) -> String {
+    let (mut received, mut byte) = (Vec::new(), [0]);
+    while !received.ends_with(end.as_bytes()) {
+        match stream.read(&mut byte) {
+            Ok(1) => received.push(byte[0]),
+            Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => {
+                panic!("timed out after {received:?}")
+            }
+            _ => break,
+        }
+    }
+    String::from_utf8_lossy(&received).into_owned()
+}
+
+/// Sends `request` and returns the response head, or an empty string if the connection closes.
+#[track_caller]
+pub(crate) fn exchange(stream: &mut (impl Read + Write), request: &str) -> String {
+    let _ = stream.write_all(request.as_bytes());
+    read_until(stream, "\r\n\r\n")
+}
+
+pub(crate) const GET: &str = "GET / HTTP/1.1\r\nhost: a\r\n\r\n";
