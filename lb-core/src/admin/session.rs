@@ -127,6 +127,14 @@ impl Session<'_> {
         loop {
             // Process every complete line in the buffer before reading again.
             while let Some(input) = self.next(&buffer) {
+                // One read can both exceed `tune.cli.max-payload-size` and complete the payload.
+                if lb_wire::tuning::CLI_MAX_PAYLOAD.is_set()
+                    && input.consumed > self.context.bufsize
+                    && let Some(text) = self.oversize_error(&buffer[..input.consumed])
+                {
+                    stream.write_all(text.as_bytes()).await?;
+                    return close_session(stream, true).await;
+                }
                 buffer.drain(..input.consumed);
                 if input.line.trim() == GET_SOCKETS {
                     return Ok(End::Sockets);
