@@ -147,3 +147,24 @@ fn without_quorum_writes_fail_and_reads_are_marked_stale() {
     trio.settle();
     assert_eq!(trio.command(others[0], "get weight b/s1"), "1 (initial 1)\n\n");
 }
+
+#[test]
+fn renamed_server_is_replicated_and_survives_restarts() {
+    let mut trio = Trio::start();
+    assert_eq!(trio.command(0, "set weight b/s2 7"), "\n");
+    assert_eq!(trio.command(0, "disable server b/s2"), "\n");
+    assert_eq!(trio.command(0, "set server b/s2 name first"), "Server name updated.\n\n");
+    assert_eq!(trio.command(1, "set server b/first name second"), "Server name updated.\n\n");
+    let assert_renamed = |trio: &Trio| {
+        send_to_all(trio, "get weight b/second", "7 (initial 1)\n\n");
+        send_to_all(trio, "get weight b/s2", "No such server.\n\n");
+        send_to_all(trio, "get weight b/first", "No such server.\n\n");
+    };
+    assert_renamed(&trio);
+    trio.reload(0);
+    assert_renamed(&trio);
+    ALL.iter().for_each(|index| trio.kill(*index));
+    ALL.iter().for_each(|index| trio.start_node(*index));
+    trio.settle();
+    assert_renamed(&trio);
+}
