@@ -222,3 +222,40 @@ fn dns_challenge_waits_for_the_record_and_the_order_names_its_profile() {
     );
     assert!(String::from_utf8(payload.unwrap()).unwrap().contains(r#""profile":"shortlived""#));
 }
+
+#[test]
+fn certificates_can_cover_ip_addresses() {
+    let mut site = Site::new();
+    let Some(pebble) = Pebble::start(&site) else { return };
+    let ip = site.at[1].ip();
+    site.start(&format!("{}{FRONTEND}", pebble.sections(&format!("a.test ips {ip}"))));
+    wait_until("the certificate", || served(site.at[0]).0 == ["a.test"]);
+    let certificate = Tls::new(None).handshake(site.at[0], |_| ()).unwrap().ssl().peer_certificate().unwrap();
+    let names = certificate.subject_alt_names().unwrap();
+    let octets: [u8; 4] = names.iter().find_map(|name| name.ipaddress()).unwrap().try_into().unwrap();
+    assert_eq!(std::net::IpAddr::from(octets), ip);
+}
+
+#[test]
+fn persistent_dns_challenge_names_its_record_and_needs_no_deployment() {
+    let mut site = Site::new();
+    // Pebble lacks this challenge type, so one mock response serves as every ACME object.
+    let at = site.at[2];
+    let ca = Origin::start_on(at, move |_| {
+        let url = |path: &str| format!("http://{at}/{path}");
+        let object = serde_json::json!({
+            "newNonce": url("n"), "newAccount": url("a"), "newOrder": url("o"), "authorizations": [url("z")],
+            "status": "pending", "identifier": {"type": "dns", "value": "a.test"}, "wildcard": true,
+            "challenges": [{"type": "dns-persist-01", "url": url("validate"), "issuer-domain-names": ["ca.test"]}],
+        });
+        response(200, "replay-nonce: n\nlocation: http://ca.test/1\n", &object.to_string())
+    });
+    site.start(&format!(
+        "acme ca\n directory http://{at}/dir\n challenge dns-persist-01\n\
+         crt-store\n load crt site.pem acme ca domains *.a.test\nfrontend f\n bind <0> ssl crt site.pem"
+    ));
+    wait_until("the validation request", || !ca.requests("/validate").is_empty());
+    let record =
+        r#""_validation-persist.a.test" to be "ca.test; accounturi=http://ca.test/1; policy=wildcard""#;
+    wait_until("the record in the log", || site.messages().contains(record));
+}

@@ -174,7 +174,8 @@ pub fn create_csr(
     let made = || -> Result<_, ErrorStack> {
         let key = key.map_or_else(|| generate_key(kind), Ok)?;
         let mut subject = X509NameBuilder::new()?;
-        if let Some(first) = names.first().filter(|name| name.len() <= 64) {
+        let is_ip = |name: &str| name.parse::<std::net::IpAddr>().is_ok();
+        if let Some(first) = names.first().filter(|name| name.len() <= 64 && !is_ip(name)) {
             subject.append_entry_by_nid(Nid::COMMONNAME, first)?;
         }
         let mut builder = X509Req::builder()?;
@@ -182,7 +183,11 @@ pub fn create_csr(
         builder.set_pubkey(&key)?;
         let mut alternatives = SubjectAlternativeName::new();
         for name in names {
-            alternatives.dns(name);
+            if is_ip(name) {
+                alternatives.ip(name);
+            } else {
+                alternatives.dns(name);
+            }
         }
         let mut extensions = Stack::new()?;
         extensions.push(alternatives.build(&builder.x509v3_context(None))?)?;

@@ -34,10 +34,18 @@ pub(super) fn sections(
         for (known, load) in of_section {
             let name = store.name_of(known, load);
             let mut domains = hosts(&option(load, "domains").unwrap_or_default().to_ascii_lowercase());
+            for text in hosts(&option(load, "ips").unwrap_or_default()) {
+                match text.parse::<std::net::IpAddr>() {
+                    Ok(ip) => domains.push(ip.to_string()),
+                    Err(_) => {
+                        context.error(&load.place, format!("'load' : 'ips' : invalid address '{text}'."))
+                    }
+                }
+            }
             let mut seen = std::collections::HashSet::new();
             domains.retain(|domain| seen.insert(domain.clone()));
             if domains.is_empty() {
-                context.error(&load.place, "'load' : 'acme' requires a 'domains' list.");
+                context.error(&load.place, "'load' : 'acme' requires a 'domains' list or an 'ips' list.");
             }
             let (written_path, key_path) = store.paths_of(known, load);
             let is_shared = |path: &String| {
@@ -91,7 +99,8 @@ fn section(
             });
             ChallengeType::Dns { provider_settings: told.collect() }
         }
-        Some(_) => return Err("lb supports only 'challenge http-01' and 'challenge dns-01'".into()),
+        Some("dns-persist-01") => ChallengeType::PersistentDns,
+        Some(other) => return Err(format!("lb does not support 'challenge {other}'")),
     };
     let connector = directory.starts_with("https:").then(|| http_connector(&acme.place, None, None, context));
     let (account_path, account_key) = account(acme, &certificates, store, options, context.config);

@@ -97,6 +97,8 @@ pub(crate) enum ChallengeType {
         /// Settings passed on to the external program: `provider-name` and `acme-vars`.
         provider_settings: Vec<(&'static str, String)>,
     },
+    /// `dns-persist-01` (draft-ietf-acme-dns-persist). One permanent TXT record authorises the account.
+    PersistentDns,
 }
 
 /// An `acme` section and the certificates that it manages.

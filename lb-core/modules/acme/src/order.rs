@@ -17,6 +17,9 @@ const MAX_NONCE_ATTEMPTS: usize = 10;
 /// Limit on the size of a response, in bytes.
 pub(super) const MAX_RESPONSE: usize = 1 << 20;
 
+/// The challenge type whose response is a permanent DNS record.
+pub(super) const PERSISTENT_DNS: &str = "dns-persist-01";
+
 /// Content type of JWS requests.
 const JOSE: &str = "application/jose+json";
 
@@ -33,7 +36,7 @@ pub(super) struct OrderParams<'a> {
     /// The certificate profile to request (draft-ietf-acme-profiles).
     pub(super) profile: Option<&'a str>,
     pub(super) connector: Option<&'a Connector>,
-    /// ACME challenge type: `http-01` or `dns-01`.
+    /// ACME challenge type: `http-01`, `dns-01` or `dns-persist-01`.
     pub(super) challenge: &'a str,
     /// Identifier of the certificate that this order renews (RFC 9773, 5).
     pub(super) replaces: Option<&'a str>,
@@ -62,6 +65,7 @@ pub(super) trait ChallengeSolver {
 /// A pending challenge for one domain.
 pub(super) struct Challenge {
     pub(super) name: String,
+    /// The challenge's token or, for `dns-persist-01`, the value of the TXT record.
     pub(super) token: String,
     /// The authorisation object, as raw JSON from the server.
     pub(super) authorization: String,
@@ -91,7 +95,10 @@ pub(super) async fn order(wanted: &OrderParams<'_>, prover: &impl ChallengeSolve
     }
     let mut client = AcmeClient { wanted, directory: body(&response)?, nonce: None, account: None };
     client.account = Some(client.register().await?);
-    let names: Vec<Value> = wanted.names.iter().map(|name| json!({ "type": "dns", "value": name })).collect();
+    // RFC 8738 defines the identifiers for IP addresses.
+    let kind = |name: &str| if name.parse::<std::net::IpAddr>().is_ok() { "ip" } else { "dns" };
+    let names: Vec<Value> =
+        wanted.names.iter().map(|name| json!({ "type": kind(name), "value": name })).collect();
     let url = client.directory_url("newOrder")?;
     let mut payload = json!({ "identifiers": names });
     if let Some(profile) = wanted.profile {
@@ -214,10 +221,18 @@ impl AcmeClient<'_> {
         let challenge = challenges
             .find(|one| one["type"] == kind)
             .ok_or_else(|| format!("the ACME server offers no {kind} challenge"))?;
-        let token = text(challenge, "token")?;
-        if !token.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_')) {
-            return Err("the challenge token contains invalid characters".into());
-        }
+        let token = if kind == PERSISTENT_DNS {
+            let issuer =
+                challenge["issuer-domain-names"][0].as_str().ok_or("the challenge names no issuer")?;
+            let policy = if authorization["wildcard"] == true { "; policy=wildcard" } else { "" };
+            format!("{issuer}; accounturi={}{policy}", self.account.as_deref().unwrap_or_default())
+        } else {
+            let token = text(challenge, "token")?;
+            if !token.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_')) {
+                return Err("the challenge token contains invalid characters".into());
+            }
+            token
+        };
         let name = text(&authorization["identifier"], "value")?;
         if !self.wanted.names.iter().any(|wanted| wanted.trim_start_matches("*.") == name) {
             return Err(

@@ -323,6 +323,7 @@ async fn renew(
         challenge: match section.proof {
             ChallengeType::Http { .. } => "http-01",
             ChallengeType::Dns { .. } => "dns-01",
+            ChallengeType::PersistentDns => super::order::PERSISTENT_DNS,
         },
         replaces: replaces.as_deref(),
         retry_after,
@@ -358,6 +359,15 @@ impl ChallengeSolver for SectionSolver<'_> {
             }
             ChallengeType::Http { map: None } => {
                 Err("the 'acme' section has no 'map' to store challenge responses in".into())
+            }
+            ChallengeType::PersistentDns => {
+                let Challenge { name, token, .. } = challenge;
+                let text = format!(
+                    "acme: {}: dns-persist-01 expects the TXT record \"_validation-persist.{name}\" to be {token:?}",
+                    self.name
+                );
+                process::report(Severity::Notice, &text);
+                Ok(())
             }
             ChallengeType::Dns { provider_settings: settings } => {
                 let needs_confirmation = self.section.readiness.needs_confirmation;

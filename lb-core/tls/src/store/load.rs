@@ -58,7 +58,8 @@ impl Store {
                         self.allow_jwt(&name);
                     }
                 }
-                (None, "acme" | "domains" | "generate-dummy" | "keytype" | "bits" | "curves", _) if acme => {}
+                (None, "acme" | "domains" | "ips" | "generate-dummy" | "keytype" | "bits" | "curves", _)
+                    if acme => {}
                 (None, option, _) => return Err(format!("'{option}' is not supported by lb in 'load' yet.")),
             }
         }
