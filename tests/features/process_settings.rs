@@ -38,12 +38,11 @@ fn programs_follow_reloads_and_a_failure_stops_the_master() {
         let [master, renewed, kept] = ["master", "renewed", "kept"].map(|name| site.pid_of(name));
         kill(Pid::from_raw(master), Signal::SIGUSR2).unwrap();
         wait_until("the end of the former program", || !is_alive(renewed));
-        assert!(is_alive(kept));
-        // HAProxy 3.2.26 never reports the end of this reload.
+        // HAProxy 3.2.26 sends SIGUSR1 to the kept program as well, which kills `sleep` and then the master.
         if !site.is_lb() {
             return;
         }
-        assert_eq!(site.pid_of("kept"), kept);
+        assert!(site.pid_of("kept") == kept && is_alive(kept));
         kill(Pid::from_raw(site.pid_of("renewed")), Signal::SIGKILL).unwrap();
         wait_until("the end of all processes", || !is_alive(master) && !is_alive(kept));
     });
