@@ -44,8 +44,10 @@ fn preferred_node_takes_over_after_a_delay_and_moves_are_notified() {
     site.stop_node(1, Signal::SIGTERM);
     let last = site.holder();
 
+    // The scripts of different nodes run concurrently, so only the terms give the order of their lines.
     let taken = || {
-        notifications(&site).iter().rfind(|(_, event, _)| event == "acquired").map(|(node, ..)| node.clone())
+        let acquired = notifications(&site).into_iter().filter(|(_, event, _)| event == "acquired");
+        acquired.max_by_key(|(.., term)| *term).map(|(node, ..)| node)
     };
     assert!(eventually(TIMEOUT, || taken() == Some(Site::name(last))), "{:?}", notifications(&site));
     let all = notifications(&site);
