@@ -266,11 +266,19 @@ fn servers(
     servers
 }
 
-/// Returns `line` with the proxy's `source` added, unless it has its own. The line is only copied in that case.
+/// Returns `line` with the proxy's `source` and `dynamic-cookie-key` added, unless the `server` line has its
+/// own `source` or `cookie`. The line is only copied if something is added.
 fn with_proxy_settings(line: &Arc<model::ServerLine>, proxy: &model::Proxy) -> Arc<model::ServerLine> {
     let mut line = Arc::clone(line);
     if line.source.is_none() && proxy.source.is_some() {
         Arc::make_mut(&mut line).source.clone_from(&proxy.source);
+    }
+    // Cookies use the backend's current key. This copy is part of the hash that a cluster stores with each
+    // `del server`, so removing it would bring deleted servers back after an upgrade.
+    if let DynamicCookie { is_enabled: true, key: Some(key) } = DynamicCookie::of(proxy)
+        && line.cookie.is_none()
+    {
+        Arc::make_mut(&mut line).others.push(("dynamic-cookie-key", vec![key]));
     }
     line
 }

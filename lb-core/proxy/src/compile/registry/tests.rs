@@ -254,3 +254,10 @@ fn fingerprints_ignore_source_locations() {
     assert_eq!(canonical_text(&(1, place(4), "x")), canonical_text(&(1, place(5), "x")));
     assert_ne!(canonical_text(&(1, place(4), "x")), canonical_text(&(1, place(4), "y")));
 }
+
+#[test]
+fn stored_hash_of_a_server_still_covers_the_dynamic_cookie_key() {
+    let plan =
+        compile("backend b\n cookie c insert dynamic\n dynamic-cookie-key k\n server s 127.0.0.1:1\n", None);
+    assert_eq!(find(&plan, "s").config.others, [("dynamic-cookie-key", vec!["k".to_owned()])]);
+}
