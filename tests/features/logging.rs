@@ -241,3 +241,16 @@ fn wrong_references_are_reported() {
         assert!(message.contains(error), "{message}");
     }
 }
+
+#[test]
+fn hash_of_a_log_backend_may_itself_log() {
+    let mut site = Site::new();
+    let collector = Collector::on(site.at[1]);
+    site.start(
+        "frontend f\n bind <0>\n log backend@b format raw local0\n log-format %HP\n http-request return\n\
+         backend b\n mode log\n balance log-hash debug(key)\n server s udp@<1>\n server t udp@<1>",
+    );
+    get(site.at[0], "/a", &[]);
+    assert_eq!(collector.next(), "/a");
+    assert!(site.cli("show events buf0").contains("[debug] key: type=str </a>"));
+}

@@ -131,7 +131,10 @@ impl Output {
 
     #[inline]
     fn write(&self, message: &[u8], write_header: impl FnOnce(&mut Vec<u8>)) {
-        BUFFER.with_borrow_mut(|buffer| {
+        BUFFER.with(|shared| {
+            // A `debug` converter in `balance log-hash` logs while the shared buffer is in use.
+            let (mut shared, mut spare) = (shared.try_borrow_mut(), Vec::new());
+            let buffer = shared.as_deref_mut().unwrap_or(&mut spare);
             buffer.clear();
             write_header(buffer);
             buffer.extend_from_slice(message);
