@@ -325,10 +325,7 @@ impl Compiler {
     /// Compiles the settings of lb's internal HTTP client.
     fn http_client(&mut self, config: &Config, options: &Options<'_>) -> Arc<crate::http_client::Settings> {
         let mut context = self.context(config, None, options.world);
-        // After `chroot`, the `httpclient` command could no longer read the CA certificates.
-        let has_jailed_cli = config.global.chroot.is_some() && !config.global.stats_sockets.is_empty();
-        let needs_tls = has_jailed_cli || self.store.updates.uses_https();
-        let settings = http_client::settings(&self.resolvers, needs_tls, &mut context);
+        let settings = http_client::settings(&self.resolvers, self.store.updates.uses_https(), &mut context);
         self.findings.append(&mut context.diagnostics);
         Arc::new(settings)
     }
