@@ -101,3 +101,16 @@ fn httpchk_accepts_version_http2() {
     ));
     wait_until("a successful check", || site.stat("b", "s", "check_status") == "L7OK");
 }
+
+#[test]
+fn curl_gets_responses_that_precede_its_upload() {
+    let Some(curl) = lb_harness::debian::CURL.require() else { return };
+    let site =
+        Site::running("frontend f\n bind <0>\n http-request return status 200 content-type a/b string ok");
+    for _ in 0..40 {
+        let url = format!("http://{}/", site.at[0]);
+        let mut command = std::process::Command::new(&curl);
+        let output = command.args(["-sS", "--http2-prior-knowledge", "-d", "x", &url]).output().unwrap();
+        assert!(output.status.success() && output.stdout == b"ok", "{output:?}");
+    }
+}

@@ -6,14 +6,13 @@ use crate::support::client::{Connection, get};
 use crate::support::message::{Message, response};
 use crate::support::origin::Origin;
 use crate::support::site::Site;
-use lb_harness::debian::{self, Tool};
+use lb_harness::debian::{self, CURL};
 use lb_harness::loopback;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpListener;
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
-const CURL: Tool = Tool { program: "curl", package: "curl" };
 const CODINGS: [&str; 4] = ["gzip", "deflate", "br", "zstd"];
 const SIZE: usize = 300_000;
 

@@ -26,6 +26,9 @@ const MAX_IDLE_OUTPUT_CAPACITY: usize = 512;
 /// treated as errors.
 const MAX_RECENTLY_RESET: usize = 128;
 
+/// Maximum number of answered streams whose request body may still arrive. Older ones are reset.
+pub(super) const MAX_DRAINING: usize = 32;
+
 /// A newly opened stream: its index in the stream table, and the options in its request headers, such as
 /// `Expect: 100-continue`. The options are `None` for an invalid request that needs a 400 response.
 pub type Opened = (usize, Option<h1::Connection>);
@@ -84,6 +87,8 @@ pub struct Connection {
     pub is_torn: bool,
     /// IDs of recently reset streams, for which the peer may still have frames in flight.
     recently_reset: VecDeque<u32>,
+    /// IDs of answered streams that were not reset, and whose remaining request body is discarded.
+    draining: Vec<u32>,
     /// Number of malformed requests not reported yet.
     pub(super) malformed: u32,
     /// Last stream ID of the GOAWAY that was sent or received.
@@ -165,6 +170,7 @@ impl Connection {
             moves: 0,
             is_torn: false,
             recently_reset: VecDeque::new(),
+            draining: Vec::new(),
             malformed: 0,
             goaway_stream_id: None,
             marking: Marking::default(),
@@ -394,6 +400,25 @@ impl Connection {
     /// in flight.
     pub(super) fn was_recently_reset(&self, id: u32) -> bool {
         self.recently_reset.contains(&id)
+    }
+
+    /// Lets the client finish the request body of the answered stream `id`.
+    pub(super) fn start_draining(&mut self, id: u32) {
+        self.draining.push(id);
+        if self.draining.len() > MAX_DRAINING {
+            let oldest = self.draining.remove(0);
+            self.reset(oldest, Code::NoError);
+        }
+    }
+
+    pub(super) fn is_draining(&self, id: u32) -> bool {
+        self.draining.contains(&id)
+    }
+
+    /// Forgets the stream `id` if it is draining. Returns whether it was.
+    pub(super) fn stop_draining(&mut self, id: u32) -> bool {
+        let position = self.draining.iter().position(|known| *known == id);
+        position.map(|position| self.draining.remove(position)).is_some()
     }
 
     /// Sends RST_STREAM for `id` and aborts the stream if it exists.

@@ -138,6 +138,7 @@ impl Connection {
                 let code = u32::from_be_bytes([a, b, c, d]);
                 let turn = self.poll_count;
                 self.note_peer_reset(id, code);
+                self.stop_draining(id);
                 if let Some((_, state)) = self.find(id) {
                     // Defence against rapid reset attacks. If the client opens and resets a stream within one
                     // poll, the stream only generates load. Count that as a glitch (HAProxy's term for a
@@ -215,7 +216,15 @@ impl Connection {
             Some((_, state)) if !state.is_aborted() => state.on_data(data, length, ends),
             _ => {
                 self.consumed(length);
-                if !self.was_recently_reset(frame.stream) {
+                if self.is_draining(frame.stream) {
+                    if ends {
+                        self.stop_draining(frame.stream);
+                    } else if data.len() < length {
+                        // Padding could use up the stream's window, which lb no longer extends.
+                        self.stop_draining(frame.stream);
+                        self.reset(frame.stream, Code::NoError);
+                    }
+                } else if !self.was_recently_reset(frame.stream) {
                     self.glitch()?;
                     self.send_reset(frame.stream, Code::StreamClosed);
                 }
@@ -305,7 +314,7 @@ impl Connection {
             return Err(Code::Protocol);
         }
         let is_known = self.find(id).is_some_and(|(_, state)| !state.is_aborted());
-        if !is_known && !self.is_client && !self.was_recently_reset(id) {
+        if !is_known && !self.is_client && !self.stop_draining(id) && !self.was_recently_reset(id) {
             return Err(Code::StreamClosed);
         }
         let Some((_, state)) = self.find(id).filter(|_| is_known) else { return Ok(()) };
@@ -366,6 +375,7 @@ impl Connection {
         };
         let mut state = StreamState::new(id, self.allowed.window, self.limits.window, length, ends);
         state.opened_at_poll = self.poll_count;
+        state.awaits_continue = connection.is_some_and(|options| options.expect_continue);
         if self.streams.capacity() == 0 {
             // Allocate room for just one stream at first, because most clients have only one open at a
             // time.

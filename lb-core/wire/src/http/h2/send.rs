@@ -196,8 +196,13 @@ impl Connection {
                 false if state.sent_request.is_none() && !state.is_response_started => Code::Refused,
                 _ => Code::Cancel,
             };
-            self.note_reset(state.id);
-            self.send_reset(state.id, code);
+            // A short body is discarded on arrival instead. Some clients, such as curl 7.88, drop a
+            // complete response if RST_STREAM arrives with it.
+            if code == Code::NoError && state.can_finish_unaided() {
+                self.start_draining(state.id);
+            } else {
+                self.reset(state.id, code);
+            }
         }
         self.stir();
     }

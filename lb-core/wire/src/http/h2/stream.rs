@@ -36,6 +36,8 @@ pub(super) struct StreamState {
     pub(super) unannounced: u32,
     /// Full size of the stream's receive window. `recv_window` is the part of it that the peer may still use.
     pub(super) window_size: u32,
+    /// Whether the client waits for `100 Continue` before it sends the body.
+    pub(super) awaits_continue: bool,
     /// Whether a response head has been sent.
     pub(super) is_response_started: bool,
     /// Whether lb has finished sending on this stream.
@@ -68,6 +70,7 @@ impl StreamState {
             recv_window: recv_window.into(),
             unannounced: 0,
             window_size: recv_window,
+            awaits_continue: false,
             is_response_started: false,
             local_ended: false,
             sent_request: None,
@@ -103,6 +106,12 @@ impl StreamState {
         }
         self.wake_reader();
         Ok(())
+    }
+
+    /// Returns whether the peer can send the rest of its body without any further frame from lb.
+    pub(super) fn can_finish_unaided(&self) -> bool {
+        let window = u64::try_from(self.recv_window).unwrap_or(0);
+        !self.awaits_continue && self.expected.is_some_and(|rest| rest <= window)
     }
 
     /// Sets the number of payload bytes still expected.

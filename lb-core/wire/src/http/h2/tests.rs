@@ -352,3 +352,50 @@ proptest! {
         prop_assert_eq!(whole.streams.len(), parts.streams.len());
     }
 }
+
+#[test]
+fn early_response_resets_only_an_upload_that_cannot_finish() {
+    let answer = |headers: &[(&str, &str)]| {
+        let mut client = Client::new();
+        client.send(&request(1, 0, headers));
+        client.streams.remove(0).send_head(&ok(), h1::FramingHeader::Chunked, true);
+        let is_reset = client.take_output().iter().any(|(kind, ..)| *kind == RST_STREAM);
+        client.send(&frame(DATA, END_STREAM, 1, b"abc"));
+        assert_eq!((client.take_output(), client.shared.lock().glitches()), (vec![], 0));
+        assert!(client.shared.lock().is_idle());
+        is_reset
+    };
+    assert!(!answer(&[("content-length", "3")]));
+    assert!(!answer(&[("content-length", "65536")]));
+    assert!(answer(&[("content-length", "65537")]));
+    assert!(answer(&[("content-length", "3"), ("expect", "100-continue")]));
+    assert!(answer(&[]));
+}
+
+#[test]
+fn unfinished_uploads_are_reset_before_they_are_forgotten() {
+    let mut client = Client::new();
+    let mut answer = |id: u32, rest: &[u8]| {
+        client.send(&request(id, 0, &[("content-length", "3")]));
+        client.streams.remove(0).send_head(&ok(), h1::FramingHeader::Chunked, true);
+        client.send(rest);
+        let resets = client.take_output().into_iter().filter(|(kind, ..)| *kind == RST_STREAM);
+        assert_eq!(client.shared.lock().glitches(), 0);
+        resets.map(|(_, _, stream, code)| (stream, code[3])).collect::<Vec<_>>()
+    };
+    let mut ids = (1..).step_by(2);
+    for id in ids.by_ref().take(super::connection::MAX_DRAINING - 1) {
+        assert_eq!(answer(id, &frame(DATA, 0, id, b"a")), []);
+    }
+    for id in ids.by_ref().take(300) {
+        let endings = [
+            frame(DATA, END_STREAM, id, b"abc"),
+            frame(RST_STREAM, 0, id, &[0; 4]),
+            frame(HEADERS, END_STREAM | END_HEADERS, id, &fields(&[("x", "1")])),
+        ];
+        assert_eq!(answer(id, &endings[id as usize % 3]), []);
+    }
+    assert_eq!(answer(1001, &frame(DATA, PADDED, 1001, &[1, b'a', 0])), [(1001, 0)]);
+    assert_eq!(answer(1003, &[]), []);
+    assert_eq!(answer(1005, &frame(DATA, 0, 1, b"b")), [(1, 0)]);
+}
