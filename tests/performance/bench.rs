@@ -8,6 +8,7 @@ mod figures;
 mod floor;
 mod h2;
 mod idle;
+mod interleave;
 mod latency;
 mod options;
 mod scenario;
@@ -18,12 +19,13 @@ mod wrk;
 use std::io;
 use std::path::PathBuf;
 use std::process::ExitCode;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use figures::{Round, Verdict};
-use lb_harness::debian;
+use interleave::Turns;
+use lb_harness::{cpu::Usage, debian};
 use options::{Action, Baseline, Options};
-use scenario::{Goal, LARGE, Scenario};
+use scenario::{Client, Goal, LARGE, Scenario};
 use stand::{Cpus, Running, Testbed};
 use wrk::LoadGenerators;
 
@@ -154,7 +156,20 @@ fn measure(
             let (mut rounds, mut labels) = (Vec::new(), Vec::new());
             for done in (0..options.rounds).step_by(ROUNDS_PER_START as usize) {
                 let proxies = start_all(scenario)?;
-                rounds.extend(take_turns(&proxies, ROUNDS_PER_START.min(options.rounds - done), saturate)?);
+                let count = ROUNDS_PER_START.min(options.rounds - done);
+                if let Client::Huge { .. } = scenario.client {
+                    rounds.extend(take_turns(&proxies, count, saturate)?);
+                } else {
+                    for _ in 0..count {
+                        rounds.push(load_all(
+                            &proxies,
+                            scenario,
+                            &testbed,
+                            &programs.loads,
+                            options.seconds,
+                        )?);
+                    }
+                }
                 labels = names(&proxies);
             }
             Ok(figures::print_cpu(scenario.name, &labels, &rounds, goal))
@@ -236,9 +251,35 @@ fn load(
 ) -> io::Result<Round> {
     let lines = testbed.sink.lines();
     let (before, begin) = (proxy.usage()?, Instant::now());
-    let load = wrk::run(loads, &testbed.dir, scenario, proxy.port, seconds)?;
-    let after = proxy.usage()?;
-    let logged = testbed.sink.lines() - lines;
+    let output = wrk::command(loads, &testbed.dir, scenario, proxy.port, seconds).output()?;
+    let turns = Turns { output, active: begin.elapsed(), counted: testbed.sink.lines() - lines };
+    evaluate(scenario, &turns, (before, proxy.usage()?))
+}
+
+/// Applies load to all proxies in alternating time slices, for about `seconds` each, and measures their CPU time.
+fn load_all(
+    proxies: &[Proxy],
+    scenario: &Scenario,
+    testbed: &Testbed,
+    loads: &LoadGenerators,
+    seconds: u32,
+) -> io::Result<Vec<Round>> {
+    let usages = || proxies.iter().map(|(_, proxy)| proxy.usage()).collect::<io::Result<Vec<Usage>>>();
+    let total = seconds * proxies.len() as u32;
+    let commands =
+        proxies.iter().map(|(_, proxy)| wrk::command(loads, &testbed.dir, scenario, proxy.port, total));
+    let before = usages()?;
+    let pause = Duration::from_micros(40) * scenario.connections;
+    let turns = interleave::run(commands.collect(), pause, || testbed.sink.lines())?;
+    let usages = before.into_iter().zip(usages()?);
+    turns.iter().zip(usages).map(|(turns, usage)| evaluate(scenario, turns, usage)).collect()
+}
+
+/// Validates the result of a load, given the proxy's resource usage before and after it.
+fn evaluate(scenario: &Scenario, turns: &Turns, (before, after): (Usage, Usage)) -> io::Result<Round> {
+    let mut load = wrk::report(scenario, &turns.output)?;
+    load.per_second = load.requests as f64 / turns.active.as_secs_f64();
+    let logged = turns.counted;
     // Require log lines for at least half of the requests, so that a proxy cannot look faster by skipping
     // them. Some loss is normal, because the kernel may drop syslog datagrams.
     if scenario.logged && logged < load.requests / 2 {
@@ -252,7 +293,7 @@ fn load(
     Ok(Round {
         cpu: (after.total() - before.total()).as_secs_f64() / load.requests as f64,
         user: after.user.saturating_sub(before.user).as_secs_f64() / load.requests as f64,
-        busy: (after.total() - before.total()).as_secs_f64() / begin.elapsed().as_secs_f64(),
+        busy: (after.total() - before.total()).as_secs_f64() / turns.active.as_secs_f64(),
         load,
     })
 }

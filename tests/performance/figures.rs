@@ -68,20 +68,18 @@ impl fmt::Display for Verdict {
 /// the order of `names`. The first proxy is lb; `goal` applies to its ratio to the second.
 pub(crate) fn print_cpu(scenario: &str, names: &[&str], rounds: &[Vec<Round>], goal: f64) -> Verdict {
     println!(
-        "  {:8} {:>10} {:>7} {:>11} {:>6} {:>9} {:>9} {:>8}",
-        "", "us/request", "user", "requests/s", "busy", "p50 ms", "p99 ms", "bytes"
+        "  {:8} {:>10} {:>7} {:>11} {:>6} {:>8}",
+        "", "us/request", "user", "requests/s", "busy", "bytes"
     );
     for (index, name) in names.iter().enumerate() {
         let of = |value: fn(&Round) -> f64| median(rounds.iter().map(|round| value(&round[index])).collect());
         println!(
-            "  {:8} {:10.2} {:7.2} {:11.0} {:6.2} {:9.2} {:9.2} {:8.0}",
+            "  {:8} {:10.2} {:7.2} {:11.0} {:6.2} {:8.0}",
             name,
             of(|round| round.cpu) * 1e6,
             of(|round| round.user) * 1e6,
             of(|round| round.load.per_second),
             of(|round| round.busy),
-            of(|round| round.load.p50.map_or(f64::NAN, |time| time.as_secs_f64())) * 1e3,
-            of(|round| round.load.p99.map_or(f64::NAN, |time| time.as_secs_f64())) * 1e3,
             of(|round| round.load.bytes.unwrap_or(f64::NAN)),
         );
     }

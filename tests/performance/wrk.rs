@@ -2,8 +2,7 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::process::Command;
-use std::time::Duration;
+use std::process::{Command, Output};
 
 use crate::scenario::{Client, Scenario};
 use crate::stand::{HUGE_FILE, OPENSSL_CONF};
@@ -25,10 +24,6 @@ pub(crate) struct LoadReport {
     pub(crate) per_second: f64,
     /// Bytes per response, including its head, or `None` if the load generator does not report them.
     pub(crate) bytes: Option<f64>,
-    /// Median latency, or `None` if the load generator does not report it.
-    pub(crate) p50: Option<Duration>,
-    /// 99th percentile latency, or `None` if the load generator does not report it.
-    pub(crate) p99: Option<Duration>,
 }
 
 /// Runs a scenario's load generator against the proxy on `port` for `seconds`. The large upload and
@@ -44,19 +39,23 @@ pub(crate) fn run(
     port: u16,
     seconds: u32,
 ) -> io::Result<LoadReport> {
+    report(scenario, &command(loads, folder, scenario, port, seconds).output()?)
+}
+
+/// Returns the command that [`run`] runs.
+pub(crate) fn command(
+    loads: &LoadGenerators,
+    folder: &Path,
+    scenario: &Scenario,
+    port: u16,
+    seconds: u32,
+) -> Command {
     let duration = format!("--duration={seconds}");
-    let (program, parse): (_, fn(&str) -> _) = match scenario.client {
-        Client::Wrk => (&loads.wrk, parse),
-        _ => (&loads.h2load, parse_h2load),
-    };
-    let mut command = Command::new(program);
+    let mut command = Command::new(if scenario.is_http2() { &loads.h2load } else { &loads.wrk });
     command.env(OPENSSL_CONF.0, OPENSSL_CONF.1);
     match scenario.client {
         Client::Wrk => {
-            command
-                .args(["--threads=1", "--latency"])
-                .arg(format!("--connections={}", scenario.connections))
-                .arg(duration);
+            command.arg("--threads=1").arg(format!("--connections={}", scenario.connections)).arg(duration);
         }
         Client::Streams { connections, each } => {
             command
@@ -76,9 +75,18 @@ pub(crate) fn run(
         command.args(["--header", header]);
     }
     let scheme = if scenario.tls { "https" } else { "http" };
-    let output = command.arg(format!("{scheme}://127.0.0.1:{port}{}", scenario.path)).output()?;
+    command.arg(format!("{scheme}://127.0.0.1:{port}{}", scenario.path));
+    command
+}
+
+/// Parses the output of a [`command`].
+///
+/// # Errors
+/// Fails if the load generator failed, or reports a failed connection or non-2xx response.
+pub(crate) fn report(scenario: &Scenario, output: &Output) -> io::Result<LoadReport> {
+    let (name, parse): (_, fn(&str) -> _) =
+        if scenario.is_http2() { ("h2load", parse_h2load) } else { ("wrk", parse) };
     let text = String::from_utf8_lossy(&output.stdout);
-    let name = program.display();
     if !output.status.success() {
         return Err(io::Error::other(format!(
             "{name} failed: {text}{}",
@@ -103,7 +111,7 @@ fn parse_h2load(report: &str) -> Result<LoadReport, &'static str> {
     }
     let rate =
         line("finished in ").and_then(|rest| rest.split(", ").nth(1)?.strip_suffix(" req/s")?.parse().ok());
-    Ok(LoadReport { requests, per_second: rate.ok_or("no request rate")?, bytes: None, p50: None, p99: None })
+    Ok(LoadReport { requests, per_second: rate.ok_or("no request rate")?, bytes: None })
 }
 
 fn parse(report: &str) -> Result<LoadReport, &'static str> {
@@ -122,8 +130,6 @@ fn parse(report: &str) -> Result<LoadReport, &'static str> {
             .ok_or("no request count")?,
         per_second,
         bytes: after("Transfer/sec:").and_then(size).map(|bytes| bytes / per_second),
-        p50: Some(after("50%").and_then(duration).ok_or("no median")?),
-        p99: Some(after("99%").and_then(duration).ok_or("no 99th percentile")?),
     })
 }
 
@@ -131,19 +137,4 @@ fn parse(report: &str) -> Result<LoadReport, &'static str> {
 fn size(text: &str) -> Option<f64> {
     let scaled = |(power, unit)| Some(text.strip_suffix(unit)?.parse::<f64>().ok()? * 1024_f64.powi(power));
     (0..).zip(["B", "KB", "MB", "GB"]).find_map(scaled)
-}
-
-/// Parses a duration as printed by wrk: `812.00us`, `1.25ms`, `2.00s` or `1.00m`.
-fn duration(text: &str) -> Option<Duration> {
-    let unit_at = text.find(|character: char| character.is_ascii_alphabetic())?;
-    let (number, unit) = text.split_at(unit_at);
-    let seconds = match unit {
-        "us" => 1e-6,
-        "ms" => 1e-3,
-        "s" => 1.0,
-        "m" => 60.0,
-        "h" => 3600.0,
-        _ => return None,
-    };
-    Duration::try_from_secs_f64(number.parse::<f64>().ok()? * seconds).ok()
 }
