@@ -13,7 +13,7 @@ static START: LazyLock<Instant> = LazyLock::new(Instant::now);
 thread_local! {
     /// Time cached for the current task step (one stretch of non-blocking work). `None` between steps.
     static STEP: Cell<Option<Instant>> = const { Cell::new(None) };
-    /// The last argument and result of [`at`]. Consecutive calls usually pass the same instant, so the result
+    /// The last argument and result of [`micros_at`]. Consecutive calls usually pass the same instant, so the result
     /// can be reused.
     static LAST: Cell<(Option<Instant>, u64)> = const { Cell::new((None, 0)) };
 }
@@ -74,12 +74,21 @@ pub fn ago(millis_ago: u64) -> u64 {
 /// "never".
 #[inline]
 pub fn at(instant: Instant) -> u64 {
+    (micros_at(instant) / 1000).max(1)
+}
+
+/// Converts `instant` to microseconds since process start.
+#[doc(hidden)]
+#[inline]
+pub fn micros_at(instant: Instant) -> u64 {
     match LAST.get() {
-        (Some(last), millis) if last == instant => millis,
+        (Some(last), micros) if last == instant => micros,
         _ => {
-            let millis = whole_millis(instant.saturating_duration_since(start())).max(1);
-            LAST.set((Some(instant), millis));
-            millis
+            let passed = instant.saturating_duration_since(start());
+            let micros =
+                passed.as_secs().saturating_mul(1_000_000).saturating_add(passed.subsec_micros().into());
+            LAST.set((Some(instant), micros));
+            micros
         }
     }
 }

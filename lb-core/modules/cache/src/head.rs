@@ -2,20 +2,15 @@
 
 use crate::store::allocated;
 use lb_proxy::http::Headers;
+use lb_wire::http::header::PackedHeaders;
 
-/// Headers in one allocation: each name and value is preceded by its length in four bytes.
+/// Headers in a form that a cache hit can copy without parsing.
 #[derive(Debug, Default)]
-pub(crate) struct StoredHeaders(Box<[u8]>);
+pub(crate) struct StoredHeaders(PackedHeaders);
 
 impl StoredHeaders {
     pub(crate) fn new<'a>(headers: impl Iterator<Item = (&'a [u8], &'a [u8])>) -> Self {
-        let mut bytes = Vec::new();
-        for text in headers.flat_map(|(name, value)| [name, value]) {
-            // A head is at most `Headers::MAX_ARENA` bytes long.
-            bytes.extend((text.len() as u32).to_ne_bytes());
-            bytes.extend_from_slice(text);
-        }
-        Self(bytes.as_slice().into())
+        Self(PackedHeaders::new(headers))
     }
 
     /// Copies the response headers to store in the cache. Omits `Age`, `Content-Length`, `Transfer-Encoding`,
@@ -30,14 +25,7 @@ impl StoredHeaders {
 
     #[inline]
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
-        let mut rest = &*self.0;
-        let mut next = move || {
-            let (length, tail) = rest.split_first_chunk()?;
-            let text;
-            (text, rest) = tail.split_at_checked(u32::from_ne_bytes(*length) as usize)?;
-            Some(text)
-        };
-        std::iter::from_fn(move || Some((next()?, next()?)))
+        self.0.iter()
     }
 
     /// Returns the value of the first header called `name`, which must be lowercase.
@@ -47,11 +35,11 @@ impl StoredHeaders {
 
     #[inline]
     pub(crate) fn append_to(&self, headers: &mut Headers) {
-        self.iter().for_each(|(name, value)| headers.append(name, value));
+        self.0.append_to(headers);
     }
 
     /// Returns the heap memory in use, in bytes.
     pub(crate) fn size(&self) -> usize {
-        allocated(self.0.len())
+        self.0.allocations().into_iter().map(allocated).sum()
     }
 }

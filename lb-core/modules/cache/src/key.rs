@@ -12,7 +12,13 @@ pub(crate) const SCHEMES: [&[u8]; 2] = [b"http", b"https"];
 
 impl Key {
     pub(crate) fn new(scheme: &[u8], host: &[u8], path: &[u8]) -> Self {
-        Self([scheme, b"\0", host, b"\0", path].concat().into())
+        let mut bytes = Vec::with_capacity(scheme.len() + host.len() + path.len() + 2);
+        for part in [scheme, host] {
+            bytes.extend_from_slice(part);
+            bytes.push(0);
+        }
+        bytes.extend_from_slice(path);
+        Self(bytes.into())
     }
 
     /// Returns the key of a request, or `None` if it has no host.

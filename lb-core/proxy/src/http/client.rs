@@ -2,7 +2,7 @@
 //! request is boxed and exists only while that request runs.
 
 use super::exchange::Skipped;
-use super::exchange::{After, Wake, serve};
+use super::exchange::{After, Served, Serving, Wake, serve};
 use super::h2::PREFACE;
 use super::private::PrivatePool;
 use super::work::{self, Work};
@@ -24,9 +24,8 @@ use crate::thread::{Phase, PhaseWatch, phase, watch_phase};
 use haproxy_cfg_parser::model::Mode;
 use std::future::{Future, poll_fn};
 use std::net::SocketAddr;
-use std::pin::Pin;
 use std::sync::Arc;
-use std::task::Poll;
+use std::task::{Poll, ready};
 use std::time::{Duration, Instant};
 
 /// State of a client connection, kept across exchanges.
@@ -364,8 +363,18 @@ fn boxed<'a>(
     client: &'a mut Client,
     work: &'a mut Work,
     wake: Wake,
-) -> Pin<Box<dyn Future<Output = After> + Send + 'a>> {
-    Box::pin(serve(client, work, wake))
+) -> impl Future<Output = After> + Send + Unpin + 'a {
+    // Allocating first lets the compiler build the large future in place.
+    let future = Box::write(Box::new_uninit(), serve(client, work, wake));
+    let mut serving: Serving<'a> = Box::into_pin(future);
+    poll_fn(move |cx| {
+        loop {
+            match ready!(serving.as_mut().poll(cx)) {
+                Served::Done(after) => return Poll::Ready(after),
+                Served::Continued(next) => serving = next,
+            }
+        }
+    })
 }
 
 /// Returns the timeout for the first byte of a request. `first` is true for the connection's first request,

@@ -141,8 +141,7 @@ struct Timestamp(u64);
 impl Timestamp {
     #[inline]
     fn now() -> Self {
-        let passed = clock::now().saturating_duration_since(clock::start());
-        Self(passed.as_secs() * 1_000_000 + u64::from(passed.subsec_micros()))
+        Self(clock::micros_at(clock::now()))
     }
 
     /// Returns the time as wrapping milliseconds, as used by rate counters.

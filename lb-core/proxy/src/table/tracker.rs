@@ -88,6 +88,9 @@ impl Tracker {
 
     /// Counts events in the tracked entry.
     pub fn count(&self, events: &[(Event, u64)]) {
+        if self.table.journal.is_none() && !events.iter().any(|(event, _)| self.table.layout.counts(*event)) {
+            return;
+        }
         let now = Timestamp::now();
         self.table.count(&self.entry, events, now);
         // Mark the entry as updated, so that peers receive the counts of a long-lived connection before it

@@ -5,9 +5,12 @@ mod arena;
 mod line;
 mod list;
 mod name;
+mod packed;
 
 pub use list::list_elements;
 pub use name::{HeaderId, HeaderKey};
+#[doc(hidden)]
+pub use packed::PackedHeaders;
 
 use super::scan;
 use arena::Arena;
@@ -396,7 +399,9 @@ impl Headers {
     /// Removes all occurrences of a well-known header.
     #[inline]
     pub fn remove_of(&mut self, id: HeaderId) {
-        self.slots.retain(|slot| slot.id != id);
+        if self.ids & id.bit() != 0 {
+            self.slots.retain(|slot| slot.id != id);
+        }
     }
 
     /// Removes any `close` and `keep-alive` tokens that rules added to `Connection`. Returns

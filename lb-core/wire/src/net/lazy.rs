@@ -2,6 +2,7 @@
 
 use crate::sys;
 use nix::sys::socket::MsgFlags;
+use socket2::SockRef;
 use std::io::{self, IoSlice, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
@@ -141,7 +142,10 @@ impl Lazy {
         parts: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let length: usize = parts.iter().map(|part| part.len()).sum();
-        self.poll_out(cx, |mut socket| socket.write_vectored(parts), |&wrote| wrote > 0 && wrote < length)
+        // `sendmsg` skips the file system layer's checks that `writev` passes.
+        let send =
+            |socket: &TcpStream| SockRef::from(socket).send_vectored_with_flags(parts, libc::MSG_NOSIGNAL);
+        self.poll_out(cx, send, |&wrote| wrote > 0 && wrote < length)
     }
 
     /// Polls for read readiness, which includes EOF and errors.

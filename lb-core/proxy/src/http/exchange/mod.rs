@@ -28,6 +28,7 @@ use super::h1::{Connection, ConnectionHeader};
 use super::message::{Method, Version};
 use super::work::{Parts, Work};
 use crate::clock;
+use crate::connect::Upstream;
 use crate::exchange::{Cause, Exchange, Meter, Phase, Session, Times};
 use crate::lease::ListenLease;
 use crate::process;
@@ -37,8 +38,10 @@ use crate::server::persistence::Found;
 use crate::sessions::{self, Entry, KillWatch};
 use crate::thread;
 use haproxy_cfg_parser::model::KeepAlive;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::SystemTime;
+use tunnel::Tunnel;
 
 /// Reason why an idle connection was woken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -100,6 +103,8 @@ struct Run<'a> {
     /// Set once the request head has been received completely.
     entry: Option<Entry>,
     meter: Meter,
+    /// The server connection, once it has switched protocols. The exchange then continues as a [`Tunnel`].
+    switched: Option<Box<Upstream>>,
 }
 
 /// Rules that a request skips because they have already run, and it inherits their results.
@@ -134,27 +139,50 @@ struct Persistence {
     direct: Option<Arc<Server>>,
 }
 
+/// The future that serves an active HTTP/1 connection.
+pub(super) type Serving<'a> = Pin<Box<dyn Future<Output = Served<'a>> + Send + 'a>>;
+
+/// Result of a [`Serving`] future.
+pub(super) enum Served<'a> {
+    Done(After),
+    /// The connection has become a tunnel, which this smaller future serves.
+    Continued(Serving<'a>),
+}
+
+/// Result of an exchange's request and response.
+enum Ended {
+    Done(After),
+    Switched(Box<Tunnel>),
+}
+
 /// Serves requests until the connection is idle or ends.
-pub(super) async fn serve(client: &mut Client, work: &mut Work, mut wake: Wake) -> After {
+pub(super) async fn serve<'a>(client: &'a mut Client, work: &'a mut Work, mut wake: Wake) -> Served<'a> {
     if wake == Wake::Stopping {
-        return After::Close;
+        return Served::Done(After::Close);
     }
     loop {
         match exchange(client, work, wake).await {
-            After::KeepAlive if !work.client.is_empty() => wake = Wake::Readable,
-            after => return after,
+            Ended::Done(After::KeepAlive) if !work.client.is_empty() => wake = Wake::Readable,
+            Ended::Done(after) => return Served::Done(after),
+            Ended::Switched(tunnel) => {
+                return Served::Continued(Box::pin(async move {
+                    tunnel.relay(client, work).await;
+                    Served::Done(After::Close)
+                }));
+            }
         }
     }
 }
 
 /// Serves the single request of an HTTP/2 stream.
 pub(super) async fn serve_stream(client: &mut Client, work: &mut Work) {
-    exchange(client, work, Wake::Readable).await;
+    let Ended::Switched(tunnel) = exchange(client, work, Wake::Readable).await else { return };
+    tunnel.relay(client, work).await;
 }
 
-async fn exchange(client: &mut Client, work: &mut Work, wake: Wake) -> After {
-    let Some(mut session) = client.session.take() else { return After::Close };
-    let Some(frontend) = Listener::serving(&mut session.listener) else { return After::Close };
+async fn exchange(client: &mut Client, work: &mut Work, wake: Wake) -> Ended {
+    let Some(mut session) = client.session.take() else { return Ended::Done(After::Close) };
+    let Some(frontend) = Listener::serving(&mut session.listener) else { return Ended::Done(After::Close) };
     session.requests += 1;
     let now = clock::now();
     let mut times = Times::begin(now, session.accepted_at);
@@ -170,6 +198,9 @@ async fn exchange(client: &mut Client, work: &mut Work, wake: Wake) -> After {
         run.skipped = prelude.apply_to(&mut run.exchange);
     }
     let after = run.run(wake).await;
+    if let Some(upstream) = run.switched.take() {
+        return Ended::Switched(Tunnel::of(run, upstream));
+    }
     // Notify the filters that the exchange has ended. `finish` normally does so, but some exit paths skip it.
     run.exchange.end_filters();
     // Extract the request, response and variables, so that the next request can reuse their allocations. This
@@ -194,7 +225,7 @@ async fn exchange(client: &mut Client, work: &mut Work, wake: Wake) -> After {
     client.deadline.watch(KillWatch::default());
     client.session = Some(session);
     client.start_keep_alive(&frontend);
-    if close { After::Close } else { after }
+    Ended::Done(if close { After::Close } else { after })
 }
 
 impl<'a> Run<'a> {
@@ -210,6 +241,11 @@ impl<'a> Run<'a> {
         let parts = work.parts.take().unwrap_or_default();
         let mut exchange = Exchange::with_parts(session, frontend, times, parts);
         exchange.number = process::live().next_exchange();
+        Self::new(client, work, exchange)
+    }
+
+    #[inline(always)]
+    fn new(client: &'a mut Client, work: &'a mut Work, exchange: Exchange) -> Self {
         Self {
             client,
             work,
@@ -229,6 +265,7 @@ impl<'a> Run<'a> {
             in_backend: None,
             entry: None,
             meter: Meter::default(),
+            switched: None,
         }
     }
 }

@@ -130,7 +130,8 @@ impl Run<'_> {
             let response = &mut self.exchange.response;
             let agreed = self.original_method == Method::Connect && (200..300).contains(&response.status);
             if response.status == 101 || agreed {
-                return self.tunnel(backend, upstream).await;
+                self.switched = Some(upstream);
+                return After::Close;
             }
             // The server switched protocols, but rules changed the response status, so forward the data
             // that follows as a close-delimited body.

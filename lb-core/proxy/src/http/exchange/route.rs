@@ -390,13 +390,32 @@ impl Run<'_> {
             return;
         }
         let mut text = [0_u8; 48];
-        let mut cursor = &mut text[..];
-        if write!(cursor, "{address}").is_ok() {
-            let left = cursor.len();
-            let length = text.len() - left;
-            self.exchange.request.headers.append_key(&chosen.header, &text[..length]);
+        self.exchange.request.headers.append_key(&chosen.header, format_address(address, &mut text));
+    }
+}
+
+/// Formats `address` into `text`. IPv4 avoids `core::fmt`, which would take 5 % of a request's instructions.
+fn format_address(address: IpAddr, text: &mut [u8; 48]) -> &[u8] {
+    let mut length = 0;
+    match address {
+        IpAddr::V4(address) => {
+            for octet in address.octets() {
+                let digits = [b'0' + octet / 100, b'0' + octet / 10 % 10, b'0' + octet % 10, b'.'];
+                for digit in &digits[usize::from(octet < 100) + usize::from(octet < 10)..] {
+                    text[length] = *digit;
+                    length += 1;
+                }
+            }
+            length -= 1;
+        }
+        IpAddr::V6(address) => {
+            let mut cursor = std::io::Cursor::new(&mut text[..]);
+            // The longest address has 45 characters.
+            _ = write!(cursor, "{address}");
+            length = cursor.position() as usize;
         }
     }
+    &text[..length]
 }
 
 /// Returns whether `address` is in the network `net`/`bits`.
@@ -415,6 +434,14 @@ fn contains(net: IpAddr, bits: u8, address: IpAddr) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn addresses_are_formatted_as_by_the_standard_library() {
+        let v4 = (0..=255).map(|octet| IpAddr::from([octet, 255 - octet, 255, octet]));
+        for address in v4.chain([IpAddr::from([0xffff_u16; 8]), IpAddr::from([0_u16; 8])]) {
+            assert_eq!(format_address(address, &mut [0; 48]), address.to_string().as_bytes());
+        }
+    }
 
     #[test]
     fn network_contains_addresses_by_prefix() {

@@ -1,23 +1,59 @@
 //! Tunnel after a protocol upgrade: relays bytes in both directions until both sides have closed
 //! (RFC 9110 7.8).
 
-use super::{After, Run};
+use super::Run;
 use crate::clock;
 use crate::connect::Upstream;
-use crate::exchange::{Cause, Phase};
+use crate::exchange::{Cause, Exchange, Meter, Phase};
 use crate::filter::Side;
+use crate::http::client::Client;
 use crate::http::h1::{ConnectionHeader, FramingHeader};
 use crate::http::message::Framing;
 use crate::http::relay::{FilteredBody, Pump, PumpError, Waiting};
-use crate::proxy::Backend;
+use crate::http::work::Work;
+use crate::proxy::{Backend, InBackend};
+use crate::sessions::Entry;
 use crate::sessions::Stage;
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::task::{Poll, ready};
 
+/// An exchange that has switched protocols. It continues in a future of its own, because that of a request is
+/// twice as large and a tunnel may stay open for hours.
+pub(super) struct Tunnel {
+    exchange: Exchange,
+    upstream: Box<Upstream>,
+    logged: bool,
+    in_backend: Option<InBackend>,
+    entry: Option<Entry>,
+    meter: Meter,
+}
+
+impl Tunnel {
+    #[cold]
+    pub(super) fn of(run: Run<'_>, upstream: Box<Upstream>) -> Box<Self> {
+        let Run { exchange, logged, in_backend, entry, meter, .. } = run;
+        Box::new(Self { exchange, upstream, logged, in_backend, entry, meter })
+    }
+
+    /// Relays data until the tunnel closes. The client connection cannot be used afterwards.
+    pub(super) async fn relay(self: Box<Self>, client: &mut Client, work: &mut Work) {
+        let (mut run, upstream) = self.resume(client, work);
+        if let Some(backend) = run.exchange.backend.clone() {
+            run.tunnel(&backend, upstream).await;
+        }
+    }
+
+    #[allow(clippy::boxed_local)] // frees the box before the tunnel starts to wait
+    fn resume<'a>(self: Box<Self>, client: &'a mut Client, work: &'a mut Work) -> (Run<'a>, Box<Upstream>) {
+        let Self { exchange, upstream, logged, in_backend, entry, meter } = *self;
+        (Run { logged, in_backend, entry, meter, ..Run::new(client, work, exchange) }, upstream)
+    }
+}
+
 impl Run<'_> {
     /// Sends the response head, then relays data until the tunnel closes.
-    pub(super) async fn tunnel(&mut self, backend: &Arc<Backend>, mut upstream: Box<Upstream>) -> After {
+    async fn tunnel(&mut self, backend: &Arc<Backend>, mut upstream: Box<Upstream>) {
         self.close = true;
         self.set_stage(Stage::Data);
         self.put_head(FramingHeader::Silent, ConnectionHeader::None, false);
@@ -114,6 +150,5 @@ impl Run<'_> {
         drop(upstream);
         self.work.out = down.into_head();
         self.finish();
-        After::Close
     }
 }

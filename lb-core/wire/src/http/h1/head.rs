@@ -223,6 +223,10 @@ impl HeadScan {
 
     /// Records and removes the hop-by-hop `close` and `keep-alive` tokens of `Connection`.
     fn on_connection(&mut self, headers: &mut Headers) {
+        if headers.last_value() == b"keep-alive" {
+            self.keep_alive = true;
+            return headers.pop();
+        }
         let mut others = 0;
         let mut own = 0;
         for token in list_elements(headers.last_value()) {
