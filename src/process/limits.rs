@@ -80,27 +80,27 @@ impl fmt::Display for FdLimitError {
 /// Returns the number of file descriptors needed for everything except proxied connections, such as
 /// listeners and health checks.
 pub(crate) fn reserved(config: &Config, threads: u64) -> u64 {
-    let relays = config.log_forwards.iter().map(|section| listening(&section.to_frontend()));
-    let addresses: u64 = config.proxies.iter().map(listening).chain(relays).sum();
+    let relays = config.log_forwards.iter().map(|section| listening(&section.to_frontend(), threads));
+    let sockets: u64 = config.proxies.iter().map(|proxy| listening(proxy, threads)).chain(relays).sum();
     let stats: u64 =
         config.global.stats_sockets.iter().map(|socket| socket.bind.addresses.len() as u64).sum();
     let checks = config.proxies.iter().flat_map(|proxy| &proxy.servers).filter(|server| server.check.enabled);
     // A UDP listener has an epoll instance per thread, and each session has a socket.
     let udp = config.proxies.iter().filter(|proxy| proxy.mode == Mode::UDP && !proxy.disabled);
     let udp = udp.fold(0, |sum: u64, proxy| {
-        sum.saturating_add(listening(proxy) * threads + proxy.maxconn.unwrap_or(0))
+        sum.saturating_add(listening(proxy, threads) + proxy.maxconn.unwrap_or(0))
     });
-    (BASE_FDS + FDS_PER_THREAD * threads + addresses * threads + stats + checks.count() as u64)
-        .saturating_add(udp)
+    (BASE_FDS + FDS_PER_THREAD * threads + sockets + stats + checks.count() as u64).saturating_add(udp)
 }
 
-fn listening(proxy: &Proxy) -> u64 {
-    use haproxy_cfg_parser::model::Address;
-    let addresses = proxy.binds.iter().flat_map(|bind| &bind.addresses);
+/// Returns the number of descriptors that the listeners of `proxy` need.
+fn listening(proxy: &Proxy, threads: u64) -> u64 {
+    let addresses =
+        proxy.binds.iter().flat_map(|bind| bind.addresses.iter().map(move |(one, _)| (bind, one)));
     addresses
-        .map(|(address, _)| match address {
-            Address::Inet { ports: (first, last), .. } => 1 + u64::from(last.saturating_sub(*first)),
-            _ => 1,
+        .map(|(bind, address)| {
+            let per_port = if bind.options.has_one_socket_per_port(address) { 1 } else { threads };
+            address.port_count() * per_port
         })
         .sum()
 }

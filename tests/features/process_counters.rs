@@ -1,8 +1,11 @@
-//! Tests process-wide statistics: the uptime, and the counters that `clear counters all` resets.
+//! Tests process-wide statistics: the uptime and the protocol counters.
 
+use crate::support::site::Site;
 use lb_harness::{Launch, command, eventually, http_request, loopback};
-use std::io::Write;
+use openssl::ssl::{SslConnector, SslMethod, SslVerifyMode, StatusType};
+use std::io::{Read, Write};
 use std::net::TcpStream;
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -33,4 +36,38 @@ fn clear_counters_all_resets_the_protocol_counters() {
     assert!(eventually(TIMEOUT, || shows(".h2sess.1:MCP:u64:1\n")));
     command(&socket, "clear counters all", TIMEOUT).unwrap();
     assert!(shows(".h2sess.1:MCP:u64:0\n") && shows(".h1sess.1:MCP:u64:0\n"));
+}
+
+#[test]
+fn ocsp_columns_count_stapled_and_missing_responses() {
+    let mut site = Site::new();
+    let recorded = Path::new(env!("CARGO_MANIFEST_DIR")).join("lb-core/tls/src/testdata");
+    let copy = |end: &str| {
+        let file = format!("vouched.pem{end}");
+        std::fs::copy(recorded.join(&file), site.path(&file)).unwrap()
+    };
+    _ = ["", ".issuer", ".ocsp"].map(copy);
+    let handshake = |site: &Site, requests_status: bool| {
+        let mut builder = SslConnector::builder(SslMethod::tls_client()).unwrap();
+        builder.set_verify(SslVerifyMode::NONE);
+        let mut session = builder.build().configure().unwrap().into_ssl("vouched.test").unwrap();
+        if requests_status {
+            session.set_status_type(StatusType::OCSP).unwrap();
+        }
+        let mut stream = session.connect(TcpStream::connect(site.at[0]).unwrap()).unwrap();
+        stream.write_all(b"GET / HTTP/1.1\r\nhost: a\r\n\r\n").unwrap();
+        stream.read_exact(&mut [0]).unwrap();
+    };
+    let counts = |site: &Site| {
+        ["ssl_ocsp_staple", "ssl_failed_ocsp_staple"].map(|name| site.stat("f", "FRONTEND", name))
+    };
+
+    site.start("frontend f\n bind <0> ssl crt vouched.pem\n http-request return");
+    _ = [true, false, true].map(|requests_status| handshake(&site, requests_status));
+    assert_eq!(counts(&site), ["2", "0"]);
+
+    site.write("vouched.pem.ocsp", "not a response");
+    site.start("frontend f\n bind <0> ssl crt vouched.pem\n http-request return");
+    _ = [true, false].map(|requests_status| handshake(&site, requests_status));
+    assert_eq!(counts(&site), ["0", "1"]);
 }

@@ -219,3 +219,37 @@ fn invalid_socket_options_are_reported() {
         assert!(site.check(&chain("<1>", &format!("<1> {option}"))).is_err(), "{option}");
     }
 }
+
+#[test]
+fn ipv6_wildcard_accepts_ipv4_by_default_and_applies_ipv4_rules() {
+    if std::fs::read_to_string("/proc/sys/net/ipv6/bindv6only").ok().as_deref() != Some("0\n") {
+        return skip::because("IPv6 sockets are not dual-stack by default");
+    }
+    on_both(|mut site| {
+        let (both, only) = (site.at[1].port(), site.at[2].port());
+        site.start(&format!(
+            "frontend f\n bind <0>\n bind :::{both}\n bind :::{only} v6only\n \
+             stick-table type string size 10 store http_req_cnt\n http-request track-sc0 src\n \
+             http-request deny if {{ path /private }} {{ src 127.0.0.0/8 }}\n \
+             http-request return hdr count %[src_http_req_cnt]"
+        ));
+        assert_eq!(get(site.at[1], "/", &[]).header("count"), Some("1"));
+        assert_eq!(get(site.at[1], "/private", &[]).status, 403);
+        assert!(TcpStream::connect(site.at[2]).is_err());
+    });
+}
+
+#[test]
+fn large_port_range_needs_one_descriptor_per_port() {
+    let ip = lb_harness::loopback::Network::reserve().unwrap().host(1);
+    let config = |ranges: &str| {
+        format!("frontend f\n bind <0>\n bind {ranges}\n http-request return hdr port %[dst_port]")
+    };
+    let site = Site::threaded(&config(&format!("{ip}:2000-2299")));
+    site.reload(&config(&format!("{ip}:2000-2299,{ip}:3000-3299")));
+    assert_eq!(sockets("-lt", &format!("src {ip} and sport lt 4000")).lines().count(), 600);
+    for port in (2000..2008).chain(3292..3300) {
+        let reply = get(SocketAddr::from((ip, port)), "/", &[]);
+        assert_eq!(reply.header("port"), Some(port.to_string().as_str()));
+    }
+}

@@ -4,6 +4,7 @@ mod bandwidth;
 mod cache;
 mod compression;
 mod request_body;
+mod sequence;
 mod waiting;
 
 use crate::support::TIMEOUT;

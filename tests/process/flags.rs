@@ -235,7 +235,7 @@ fn check_ends_with_a_report_of_unsupported_features() {
     let sandbox = Sandbox::new();
     // An error on one line does not hide those on other lines.
     let front =
-        format!("listen f\n mode http\n bind {}\n filter-sequence request a\n nonsense\n", sandbox.front);
+        format!("listen f\n mode http\n bind {}\n filter opentracing config a\n nonsense\n", sandbox.front);
     sandbox.write("mixed.cfg", &format!("{front} bind :2 npn a\n bind :3 npn b\n"));
     if !needs_lb() {
         return;
@@ -245,7 +245,7 @@ fn check_ends_with_a_report_of_unsupported_features() {
     let (messages, report) = ended.stderr.split_once("\n\n").unwrap();
     assert!(messages.ends_with("config : Fatal errors found in configuration."), "{messages}");
     assert!(report.contains("(configuration rejected): 3 lines\n"), "{report}");
-    assert!(report.contains("  TLS: 2 lines\n") && report.contains("filter-sequence"), "{report}");
+    assert!(report.contains("  TLS: 2 lines\n") && report.contains("filter opentracing"), "{report}");
 
     let json = run(&sandbox, "-c -q --json -f mixed.cfg");
     assert_eq!((json.exit, json.stderr.as_str()), (Exit::Code(1), ""));

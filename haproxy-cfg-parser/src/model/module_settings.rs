@@ -152,7 +152,26 @@ impl ServerLine {
     }
 }
 
+impl super::Address {
+    /// Returns the number of ports in the address's range, or 1 if it has no range.
+    #[doc(hidden)]
+    pub fn port_count(&self) -> u64 {
+        match self {
+            Self::Inet { ports: (first, last), .. } => 1 + u64::from(last.saturating_sub(*first)),
+            _ => 1,
+        }
+    }
+}
+
 impl super::BindOptions {
+    /// Returns whether `address` is a TCP port range so large that a socket per port and thread could exhaust the
+    /// file descriptors.
+    #[doc(hidden)]
+    pub fn has_one_socket_per_port(&self, address: &super::Address) -> bool {
+        const MAX_SHARED_PORTS: u64 = 256;
+        address.port_count() > MAX_SHARED_PORTS && self.setting("dgram").is_none()
+    }
+
     /// Returns whether the line's addresses are `quic4@` or `quic6@`.
     #[doc(hidden)]
     pub fn is_quic(&self) -> bool {

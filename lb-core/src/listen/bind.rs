@@ -2,13 +2,13 @@
 //!
 //! Each traffic thread gets its own socket per TCP address (`SO_REUSEPORT`), so that the kernel
 //! distributes connections. Unix sockets and inherited descriptors are shared: each thread gets a
-//! duplicate.
+//! duplicate. The ports of a large range have one socket each, and are divided among the threads.
 
 use super::{Offered, reload};
 use crate::compile::{BindSpec, Plan};
 use crate::net::{abstract_name, marked_name};
 use crate::proxy::Listener;
-use haproxy_cfg_parser::model::{Address, Host, Place};
+use haproxy_cfg_parser::model::{Address, BindOptions, Host, Place};
 use nix::sys::stat::Mode;
 use nix::unistd::{Group, User};
 use socket2::{Domain, Protocol, SockAddr, Socket, Type};
@@ -78,7 +78,7 @@ impl Sockets {
         let mut sockets = Self::default();
         for spec in reload::added_binds(known, plan) {
             let count = match spec.address {
-                Address::Inet { .. } => plan.threads,
+                Address::Inet { .. } => socket_count(spec, plan.threads),
                 _ if spec.listener.reverse_http.is_some() => 0,
                 _ => 1,
             };
@@ -97,8 +97,13 @@ impl Sockets {
     /// Splits the sockets into one set per thread, duplicating those that are shared.
     pub(crate) fn split(self, threads: usize) -> io::Result<Vec<Self>> {
         let mut sets: Vec<Self> = (0..threads).map(|_| Self::default()).collect();
+        let mut turns = (0..threads).cycle();
         for (listener, mut sockets) in self.all {
-            if sockets.len() == threads {
+            if listener.has_one_socket {
+                for (socket, turn) in sockets.into_iter().zip(&mut turns) {
+                    sets[turn].all.push((Arc::clone(&listener), vec![socket]));
+                }
+            } else if sockets.len() == threads {
                 for set in &mut sets {
                     set.all.push((Arc::clone(&listener), sockets.pop().into_iter().collect()));
                 }
@@ -139,7 +144,7 @@ fn bind_specs<'a>(
     let mut sockets = Sockets::default();
     let mut errors = Vec::new();
     for spec in specs {
-        match bind_one(spec, threads, offered) {
+        match bind_one(spec, socket_count(spec, threads), offered) {
             Ok(made) => sockets.all.push((Arc::clone(&spec.listener), made)),
             Err((what, error)) => errors.push(BindError {
                 kind: spec.kind,
@@ -174,7 +179,17 @@ fn plain(error: io::Error) -> io::Error {
 
 type Failure = (&'static str, io::Error);
 
-fn bind_one(spec: &BindSpec, threads: usize, offered: &Offered) -> Result<Vec<Socket>, Failure> {
+/// Returns the number of sockets for an IP address.
+fn socket_count(spec: &BindSpec, threads: usize) -> usize {
+    if spec.listener.has_one_socket { 1 } else { threads }
+}
+
+/// Returns the value for `IPV6_V6ONLY`, or `None` to keep the default of `net.ipv6.bindv6only`.
+pub(super) fn v6_only(options: &BindOptions) -> Option<bool> {
+    (options.v6only || options.v4v6).then_some(options.v6only)
+}
+
+fn bind_one(spec: &BindSpec, count: usize, offered: &Offered) -> Result<Vec<Socket>, Failure> {
     let given = |found: io::Result<Vec<Socket>>| found.map_err(|error| ("cannot take over socket", error));
     match &spec.address {
         Address::Inet { host, ports, .. } => {
@@ -189,10 +204,10 @@ fn bind_one(spec: &BindSpec, threads: usize, offered: &Offered) -> Result<Vec<So
                 }
             }
             if spec.shares_port {
-                return (0..threads).map(|_| inet(spec, address)).collect();
+                return (0..count).map(|_| inet(spec, address)).collect();
             }
             let socket = inet(spec, address)?;
-            (0..threads)
+            (0..count)
                 .map(|_| socket.try_clone().map_err(|error| ("cannot duplicate socket", error)))
                 .collect()
         }
@@ -253,8 +268,7 @@ fn inet(spec: &BindSpec, address: SocketAddr) -> Result<Socket, Failure> {
         let text = format!("[{}] : cannot set TCP congestion control algorithm '{name}'.", spec.place);
         crate::process::report(crate::process::Severity::Warning, &text);
     }
-    if address.is_ipv6() {
-        let only = options.v6only || !options.v4v6;
+    if let Some(only) = v6_only(options).filter(|_| address.is_ipv6()) {
         socket.set_only_v6(only).map_err(|error| ("cannot set IPV6_V6ONLY", error))?;
     }
     if let Some(interface) = &options.interface {

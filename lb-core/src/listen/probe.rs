@@ -237,6 +237,7 @@ mod tests {
             places(" bind *:81\n bind :::83 v4v6\n bind :::84 v6only"),
             ["127.0.0.1:81", "127.0.0.1:83"]
         );
+        assert_eq!(places(" bind :::85").len(), usize::from(crate::net::is_dual_stack_by_default()));
         assert!(places(" bind 127.0.0.1:82").is_empty());
         // A listener restricted to an interface is not probed, because the local test connection would not
         // arrive through that interface.

@@ -76,7 +76,7 @@ pub(crate) const KEYWORDS: &[Keyword<Draft>] = &[
     row("filter lua", BOTH, filter::lua, "Runs a filter registered by a Lua script.", "filter lua.a").not_in_defaults(),
     row("filter spoe", BOTH, filter::spoe, "Offloads stream processing to an external SPOE agent.", "filter spoe config f").not_in_defaults(),
     row("filter trace", BOTH, filter::trace, "Traces a stream for debugging.", "filter trace").not_in_defaults(),
-    row("filter-sequence", BOTH, verbatim::store_with_argument, "Order in which filters run.", "filter-sequence request comp-req"),
+    row("filter-sequence", BOTH, filter::sequence, "Order in which filters run.", "filter-sequence request comp-req").not_in_defaults(),
     row("force-be-switch", FE, verbatim::conditional, "Lets switching rules select an unpublished backend, if a condition matches.", "force-be-switch if TRUE").not_in_defaults(),
     row("force-persist", BE, verbatim::conditional, "Honours persistence to a server that is down, if a condition matches.", "force-persist if TRUE").not_in_defaults(),
     row("fullconn", BE, limit::fullconn, "Backend load, in connections, at which servers' dynamic limits reach their `maxconn`.", "fullconn 100").hint("Maybe you want 'maxconn' instead ?"),

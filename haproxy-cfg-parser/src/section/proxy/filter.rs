@@ -118,6 +118,17 @@ pub(crate) fn lua(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     draft.proxy.others.push(("filter lua", args.owned(1), cx.place.clone()));
 }
 
+/// Parses `filter-sequence request|response NAME[,NAME...]`.
+pub(crate) fn sequence(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
+    if !matches!(args.get(1), "request" | "response") {
+        cx.error(args, 1, "'filter-sequence' expects 'request' or 'response'.");
+    } else if args.get(2).split(',').any(str::is_empty) {
+        cx.error(args, 2, "'filter-sequence' expects a comma-separated list of filter names.");
+    } else if !cx.too_many(args, 2) {
+        draft.proxy.others.push(("filter-sequence", args.owned(1), cx.place.clone()));
+    }
+}
+
 pub(crate) fn trace(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     let known: FilterOptions = &[
         ("hexdump", false),

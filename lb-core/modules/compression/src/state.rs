@@ -16,6 +16,8 @@ pub(crate) struct Compressing {
     /// The coding negotiated for the response.
     coding: Option<Coding>,
     method: Method,
+    /// Whether `filter-sequence` omits the filter, indexed by [`Side`].
+    is_omitted: [bool; 2],
     /// Whether the response head has passed the filter.
     has_response: bool,
     request: Option<Box<Encoder>>,
@@ -44,6 +46,7 @@ impl Compressing {
             limits,
             coding: None,
             method: Method::Get,
+            is_omitted: [false; 2],
             has_response: false,
             request: None,
             response: None,
@@ -56,6 +59,7 @@ impl Compressing {
         let mut others = exchange.filter_states::<Self>();
         let mut directions = sections(exchange).map(Compression::direction);
         match (side, self.scope) {
+            _ if self.is_omitted[side as usize] => false,
             (Side::Request, _) if others.clone().any(|other| other.request.is_some()) => false,
             (Side::Response, _) if others.any(|other| other.coding.is_some()) => false,
             (Side::Request, Scope::Configured) => directions.any(|(requests, _)| requests),
@@ -110,6 +114,10 @@ impl Compressing {
 }
 
 impl FilterState for Compressing {
+    fn on_omitted(&mut self, side: Side) {
+        self.is_omitted[side as usize] = true;
+    }
+
     fn on_head(&mut self, side: Side, exchange: &mut Exchange) -> Access {
         let encoder = match side {
             Side::Request => {
@@ -122,6 +130,9 @@ impl FilterState for Compressing {
                 &self.request
             }
             Side::Response => {
+                if self.is_omitted[Side::Request as usize] && self.applies_to(Side::Response, exchange) {
+                    self.negotiate(exchange);
+                }
                 (self.response, self.has_response) = (self.start_response(exchange), true);
                 &self.response
             }

@@ -34,6 +34,7 @@ impl filter::Filter for Tracer {
         let mut state = Tracing {
             trace: Some(Trace::new(filter)),
             fired: 0,
+            sees_responses: true,
             last_idle: Instant::now(),
             idle: Deadline::default(),
         };
@@ -52,6 +53,8 @@ pub(crate) struct Tracing {
     trace: Option<Trace>,
     /// Bit set of the events fired so far.
     fired: u32,
+    /// False if `filter-sequence response` omits the filter.
+    sees_responses: bool,
     /// Time of the last idle timeout event.
     last_idle: Instant,
     idle: Deadline,
@@ -75,6 +78,10 @@ impl Tracing {
 impl FilterState for Tracing {
     fn observes_events(&self) -> bool {
         true
+    }
+
+    fn on_omitted(&mut self, side: lb_proxy::filter::Side) {
+        self.sees_responses &= side != lb_proxy::filter::Side::Response;
     }
 
     fn on_event(&mut self, event: Event, exchange: &mut Exchange) {
@@ -118,6 +125,7 @@ impl FilterState for Tracing {
         // Determine whether the request failed because no server was available. A request that lb denied or
         // answered itself does not count.
         let unserved = !answered
+            && (self.sees_responses || exchange.times.connected.is_none())
             && (self.has_fired(Event::ProcessServerRulesRequest)
                 || exchange.backend.is_none() && exchange.status() == 503);
         let last = [

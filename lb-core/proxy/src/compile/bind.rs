@@ -46,9 +46,18 @@ pub(super) fn binds(
 }
 
 /// Completes `specs` with the socket options of their lines and of the `global` section.
-pub(super) fn set_socket_options(specs: &mut [BindSpec], config: &model::Config) -> Vec<Diagnostic> {
+pub(super) fn set_socket_options(
+    specs: &mut [BindSpec],
+    config: &model::Config,
+    held: &[Vip],
+) -> Vec<Diagnostic> {
     let mut context = Context::new(config, None);
     for spec in specs {
+        let is_v6_wildcard = match &spec.address {
+            Address::Inet { host: Host::Ip(ip), .. } => ip.is_ipv6() && ip.is_unspecified(),
+            address => matches!(address, Address::Inet { host: Host::AnyV6, .. }),
+        };
+        spec.options.v6only |= is_v6_wildcard && !spec.options.v4v6 && has_unguarded_ipv4(held);
         let side = if spec.listener.is_datagram { "frontend" } else { "client" };
         match super::socket::options(
             &spec.address_text,
@@ -73,6 +82,11 @@ pub(super) fn set_socket_options(specs: &mut [BindSpec], config: &model::Config)
             config.global.setting("noreuseport").is_none() || spec.listener.permit.is_some() || has_sessions;
     }
     context.diagnostics
+}
+
+/// Returns whether a dual-stack wildcard would accept connections to an IPv4 VIP while another node holds it.
+fn has_unguarded_ipv4(held: &[Vip]) -> bool {
+    held.iter().any(|vip| vip.ip.is_ipv4() && !vip.guarded)
 }
 
 /// Applies `unix-bind` to a line that has Unix socket paths.
@@ -267,6 +281,7 @@ struct BindContext<'a> {
 fn line_specs(line: &model::Bind, side: BindContext<'_>, ids: &mut IdAllocator, specs: &mut Vec<BindSpec>) {
     let mut guids = guid::of_listeners(line).into_iter();
     for (address, text) in &line.addresses {
+        let has_one_socket = line.options.has_one_socket_per_port(address);
         for (address, port) in each_port(address) {
             let id = line.options.id.unwrap_or_else(|| ids.allocate());
             let (name, shown) = (
@@ -321,6 +336,7 @@ fn line_specs(line: &model::Bind, side: BindContext<'_>, ids: &mut IdAllocator, 
                 is_transferable: ["namespace", "tcp-md5sig"]
                     .iter()
                     .all(|name| line.options.setting(name).is_none()),
+                has_one_socket,
                 is_datagram: line.options.setting("dgram").is_some(),
                 idle_ping: line.options.setting("idle-ping").and_then(haproxy_cfg_parser::parse_time),
                 reverse_http: calls,
@@ -408,12 +424,12 @@ fn wildcard_probe_address(
     held: &[Vip],
 ) -> Option<SocketAddr> {
     let Address::Inet { host, ports, .. } = address else { return None };
+    let by_default = || !has_unguarded_ipv4(held) && crate::net::is_dual_stack_by_default();
+    let is_dual_stack = || !options.v6only && (options.v4v6 || by_default());
     let (v4, v6) = match host {
         Host::Any | Host::AnyV4 => (true, false),
-        Host::AnyV6 => (options.v4v6 && !options.v6only, true),
-        Host::Ip(ip) if ip.is_unspecified() => {
-            (ip.is_ipv4() || options.v4v6 && !options.v6only, ip.is_ipv6())
-        }
+        Host::AnyV6 => (is_dual_stack(), true),
+        Host::Ip(ip) if ip.is_unspecified() => (ip.is_ipv4() || is_dual_stack(), ip.is_ipv6()),
         Host::Ip(_) | Host::Name(_) => (false, false),
     };
     let found = held.iter().find(|held| if held.ip.is_ipv4() { v4 } else { v6 })?;

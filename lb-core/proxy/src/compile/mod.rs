@@ -8,6 +8,7 @@ mod default_path;
 mod dynamic;
 mod dynamic_backend;
 mod extras;
+mod filter_sequence;
 mod frontend;
 mod fullconn;
 mod grants;
@@ -110,7 +111,7 @@ pub fn compile(
     compiler.cases = compiler.cases(config, options);
     compiler.proxies(config, original);
     compiler.findings.extend(tls::store_diagnostics(&compiler.store));
-    compiler.findings.extend(bind::set_socket_options(&mut compiler.binds, config));
+    compiler.findings.extend(bind::set_socket_options(&mut compiler.binds, config, options.held));
     compiler.store.plan_updates();
     let http_client = compiler.http_client(config, options);
     let tracking = compiler.link(config);

@@ -1,5 +1,6 @@
 //! Compiles the configuration of extension modules, such as the cache, and the filters of each proxy.
 
+use super::filter_sequence::{Sequences, name_of};
 use super::{Context, Options, Plan};
 use crate::filter::FilterEntry;
 use crate::module::{self, FilterLine, FilterSpec, Setup, States};
@@ -17,23 +18,27 @@ pub(super) fn states(options: &Options<'_>, context: &mut Context<'_>) -> States
 /// `compression algo` enables without a `filter` line.
 pub(super) fn filters(proxy: &Proxy, context: &mut Context<'_>) -> Box<[Arc<FilterEntry>]> {
     let specs = || module::rows(|module| module.filters);
-    let mut filters = Vec::new();
-    let mut build = |spec: &FilterSpec, args: &[String], place: &Place| {
-        context.here = place.clone();
-        let filter = (spec.build)(&FilterLine { args, place }, context);
-        filters.extend(filter.map(|filter| Arc::new(FilterEntry::new(spec.name, filter))));
-    };
     let lines = proxy.filter_lines();
+    let implied: Vec<&FilterSpec> = specs()
+        .filter(|spec| lines.iter().all(|(name, ..)| *name != spec.name))
+        .filter(|spec| spec.is_implied.is_some_and(|is_implied| is_implied(proxy)))
+        .collect();
+    let sequences = Sequences::of(proxy, &implied.iter().map(|spec| spec.name).collect::<Vec<_>>(), context);
+    let mut filters = Vec::new();
+    let mut build = |spec: &FilterSpec, args: &[String], place: &Place, is_implied: bool| {
+        context.here = place.clone();
+        let Some(filter) = (spec.build)(&FilterLine { args, place }, context) else { return };
+        let positions = sequences.positions(name_of(spec.name, args), is_implied);
+        filters.push(Arc::new(FilterEntry::new(spec.name, filter).at(positions)));
+    };
     for (name, args, place) in &lines {
         // Skip a filter that no module implements. `supported::check` reports it as an error.
         if let Some(spec) = specs().find(|spec| spec.name == *name) {
-            build(spec, args, place);
+            build(spec, args, place, false);
         }
     }
-    for spec in specs().filter(|spec| lines.iter().all(|(name, ..)| *name != spec.name)) {
-        if spec.is_implied.is_some_and(|is_implied| is_implied(proxy)) {
-            build(spec, &[], &proxy.place);
-        }
+    for spec in implied {
+        build(spec, &[], &proxy.place, true);
     }
     filters.into()
 }

@@ -120,6 +120,18 @@ mod tests {
     }
 
     #[test]
+    fn ipv6_wildcards_leave_out_an_unguarded_ipv4_vip() {
+        let text = "global\n stats socket :::99\nfrontend f\n bind :::80\n";
+        let (config, _) = parse(&[Source::new("a.cfg", text)], &SystemWorld::default());
+        let config = Arc::new(config);
+        for guarded in [false, true] {
+            let held = [Vip { ip: [127, 0, 9, 9].into(), guarded }];
+            let (plan, _) = compile(&config, &Options { held: &held, ..options(None) }).unwrap();
+            assert_eq!(plan.binds.iter().map(|bind| bind.options.v6only).collect::<Vec<_>>(), [!guarded; 2]);
+        }
+    }
+
+    #[test]
     fn listeners_that_ignore_the_lease_are_rejected() {
         let wrong = |lines: &str| compiled(lines).map(drop).unwrap_err();
         for line in ["bind :80", "bind *:80", "bind 0.0.0.0:80", "bind :::80 v4v6"] {

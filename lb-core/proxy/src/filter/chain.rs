@@ -4,11 +4,12 @@
 
 use super::suspend::Pending;
 use super::{
-    Access, Checkpoint, Event, FilterEntry, FilterId, FilterState, Fork, LocalResponse, Pipeline, Routing,
-    ServerOutcome, Side,
+    Access, Checkpoint, Event, FilterEntry, FilterId, FilterState, Fork, LocalResponse, Pipeline, Positions,
+    Routing, ServerOutcome, Side,
 };
 use crate::exchange::Exchange;
 use crate::rule::Verdict;
+use haproxy_cfg_parser::model::OtelSide;
 use smallvec::SmallVec;
 use std::any::Any;
 use std::fmt;
@@ -20,6 +21,10 @@ use std::time::Instant;
 #[derive(Default)]
 pub struct Chain {
     slots: SmallVec<[Slot; 3]>,
+    /// Whether a `filter-sequence` line applies, so that the order of `slots` is not the order of the calls.
+    is_sequenced: bool,
+    /// Number of times that a proxy's filters have been attached.
+    groups: u8,
     /// Whether any filter in the chain needs `on_event` and `poll_idle` calls.
     has_observers: bool,
     /// Whether the filters have been notified of the server connection. A retry does not notify them again.
@@ -37,14 +42,22 @@ pub struct Chain {
     fork: Option<Box<Fork>>,
 }
 
+type FilterIds = SmallVec<[FilterId; 4]>;
+
 struct Slot {
     id: FilterId,
     /// Whether the state was set by an action, without a `filter` line.
     is_implicit: bool,
+    /// The value of `Chain::groups` after the proxy's filters were attached. Positions only order one group.
+    group: u8,
+    positions: Positions,
     /// The filter's state for this exchange. `None` if the filter does not apply to the exchange. Also `None`
     /// during a callback, which temporarily moves the state out.
     state: Option<Box<dyn FilterState>>,
 }
+
+/// The positions of a filter to which no `filter-sequence` applies.
+const UNSEQUENCED: Positions = [Some(0); 2];
 
 impl fmt::Debug for Chain {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -62,8 +75,23 @@ impl Chain {
         self.has_checkpoints |= state.uses_checkpoints();
         match self.slot(id) {
             Some(slot) => slot.state = Some(state),
-            None => self.slots.insert(0, Slot { id, is_implicit: true, state: Some(state) }),
+            None => {
+                let slot =
+                    Slot { id, is_implicit: true, group: 0, positions: UNSEQUENCED, state: Some(state) };
+                if self.slots.is_empty() { self.slots.push(slot) } else { self.slots.insert(0, slot) }
+            }
         }
+    }
+
+    /// Applies `filter-sequence` to `ids`: drops the filters that are disabled for `side` and sorts the rest.
+    #[cold]
+    fn apply_sequence(&self, side: Side, ids: &mut FilterIds, implicit_last: bool) {
+        let rank = |id: &FilterId| {
+            let slot = self.slots.iter().find(|slot| slot.id == *id)?;
+            Some((implicit_last && slot.is_implicit, slot.group, slot.positions[side as usize]?))
+        };
+        ids.retain(|id| rank(id).is_some());
+        ids.sort_by_key(rank);
     }
 
     /// Called when a TCP session switches to HTTP. Drops each filter state whose `survives_upgrade` returns
@@ -128,23 +156,47 @@ impl Exchange {
         Some(result)
     }
 
-    /// Returns the IDs of the filters that have a state.
-    pub(crate) fn active_filters(&self) -> SmallVec<[FilterId; 4]> {
-        let slots = self.filters.iter().flat_map(|chain| &chain.slots);
-        slots.filter(|slot| slot.state.is_some()).map(|slot| slot.id).collect()
+    /// Returns the IDs of the filters that have a state, in the order of their calls for `side`. Callbacks
+    /// without a direction go to all filters.
+    pub(crate) fn active_filters(&self, side: Option<Side>) -> FilterIds {
+        let Some(chain) = &self.filters else { return FilterIds::new() };
+        let mut ids = chain.slots.iter().filter(|slot| slot.state.is_some()).map(|slot| slot.id).collect();
+        if let Some(side) = side.filter(|_| chain.is_sequenced) {
+            chain.apply_sequence(side, &mut ids, false);
+        }
+        ids
     }
 
     /// Returns the IDs of the active filters in the order of their `on_request` calls. Filters with a
     /// `filter` line come first, then those added by an action.
-    pub(crate) fn deciding_filters(&self) -> SmallVec<[FilterId; 4]> {
-        let slots = self.filters.iter().flat_map(|chain| &chain.slots).filter(|slot| slot.state.is_some());
-        let declared = slots.clone().filter(|slot| !slot.is_implicit);
-        declared.chain(slots.filter(|slot| slot.is_implicit)).map(|slot| slot.id).collect()
+    pub(crate) fn deciding_filters(&self) -> FilterIds {
+        let Some(chain) = &self.filters else { return FilterIds::new() };
+        let mut ids = FilterIds::new();
+        for is_implicit in [false, true] {
+            let slots =
+                chain.slots.iter().filter(|slot| slot.is_implicit == is_implicit && slot.state.is_some());
+            slots.for_each(|slot| ids.push(slot.id));
+        }
+        if chain.is_sequenced {
+            chain.apply_sequence(Side::Request, &mut ids, true);
+        }
+        ids
     }
 
     #[inline(never)]
-    fn call_filters(&mut self, call: &mut dyn FnMut(FilterId, &mut dyn FilterState, &mut Self)) {
-        for id in self.active_filters() {
+    fn call_filters(
+        &mut self,
+        side: Option<Side>,
+        call: &mut dyn FnMut(FilterId, &mut dyn FilterState, &mut Self),
+    ) {
+        // A single filter, such as the cache, needs no list.
+        if let Some(chain) = self.filters.as_deref().filter(|chain| !chain.is_sequenced)
+            && let [Slot { id, .. }] = chain.slots[..]
+        {
+            self.call_filter(id, |state, exchange| call(id, state, exchange));
+            return;
+        }
+        for id in self.active_filters(side) {
             self.call_filter(id, |state, exchange| call(id, state, exchange));
         }
     }
@@ -154,14 +206,23 @@ impl Exchange {
     #[doc(hidden)]
     #[inline(never)]
     pub fn attach_filters(&mut self, filters: &[Arc<FilterEntry>]) {
-        for FilterEntry { id, filter, .. } in filters.iter().map(Arc::as_ref) {
+        let group = self.filters.as_ref().map_or(0, |chain| chain.groups).saturating_add(1);
+        for FilterEntry { id, filter, positions, .. } in filters.iter().map(Arc::as_ref) {
             let chain = self.filters.get_or_insert_default();
+            chain.groups = group;
+            chain.is_sequenced |= positions.is_some();
+            let positions = positions.unwrap_or(UNSEQUENCED);
             match chain.slot(*id) {
                 Some(Slot { state: Some(_), .. }) => continue,
                 Some(_) => {}
-                None => chain.slots.push(Slot { id: *id, is_implicit: false, state: None }),
+                None => chain.slots.push(Slot { id: *id, is_implicit: false, group, positions, state: None }),
             }
-            if let Some(state) = filter.attach(self) {
+            if let Some(mut state) = filter.attach(self) {
+                for side in [Side::Request, Side::Response] {
+                    if positions[side as usize].is_none() {
+                        state.on_omitted(side);
+                    }
+                }
                 self.set_filter_state(*id, state);
             }
         }
@@ -204,7 +265,8 @@ impl Exchange {
     pub(crate) fn pass_checkpoint(&mut self, checkpoint: Checkpoint) -> Verdict {
         let waiting = self.filters.as_mut().and_then(|chain| chain.waiting.take());
         let waiting = waiting.filter(|(at, _)| *at == checkpoint).map(|(_, id)| id);
-        for id in self.active_filters().into_iter().skip_while(|id| waiting.is_some_and(|one| one != *id)) {
+        let filters = self.active_filters(Some(checkpoint.side()));
+        for id in filters.into_iter().skip_while(|id| waiting.is_some_and(|one| one != *id)) {
             match self.call_filter(id, |state, exchange| state.on_checkpoint(checkpoint, exchange)) {
                 None | Some(Verdict::Continue) => {}
                 Some(verdict) => {
@@ -228,7 +290,12 @@ impl Exchange {
     #[inline(never)]
     fn fire_events(&mut self, events: &[Event]) {
         for event in events {
-            self.call_filters(&mut |_, state, exchange| {
+            let side = match event.side() {
+                OtelSide::Stream => None,
+                OtelSide::Request => Some(Side::Request),
+                OtelSide::Response => Some(Side::Response),
+            };
+            self.call_filters(side, &mut |_, state, exchange| {
                 if state.observes_events() {
                     state.on_event(*event, exchange);
                 }
@@ -262,7 +329,7 @@ impl Exchange {
     #[inline]
     pub(crate) fn poll_filters(&mut self, cx: &mut Context<'_>, last_activity: Instant) {
         if self.has_observers() {
-            self.call_filters(&mut |_, state, exchange| {
+            self.call_filters(None, &mut |_, state, exchange| {
                 if state.observes_events() {
                     state.poll_idle(cx, last_activity, exchange);
                 }
@@ -276,7 +343,7 @@ impl Exchange {
 
     /// Reports the outcome of forwarding. Returns the first response that a filter substitutes.
     pub(crate) fn filter_outcome(&mut self, outcome: ServerOutcome) -> Option<LocalResponse> {
-        let mut filters = self.active_filters().into_iter();
+        let mut filters = self.active_filters(Some(Side::Response)).into_iter();
         filters.find_map(|id| self.call_filter(id, |state, exchange| state.on_server(outcome, exchange))?)
     }
 
@@ -298,7 +365,7 @@ impl Exchange {
         request: &dyn Fn(&mut dyn FilterState, &mut Self) -> Access,
     ) -> Option<Pipeline> {
         let mut pipeline = None;
-        self.call_filters(&mut |id, state, exchange| match request(state, exchange) {
+        self.call_filters(Some(side), &mut |id, state, exchange| match request(state, exchange) {
             Access::None => {}
             access => pipeline.get_or_insert_with(|| Pipeline::new(side)).add(id, access),
         });
@@ -310,7 +377,7 @@ impl Exchange {
     #[inline]
     pub fn end_filters(&mut self) {
         if self.filters.as_mut().is_some_and(|chain| !std::mem::replace(&mut chain.has_ended, true)) {
-            self.call_filters(&mut |_, state, exchange| state.on_end(exchange));
+            self.call_filters(None, &mut |_, state, exchange| state.on_end(exchange));
         }
     }
 }

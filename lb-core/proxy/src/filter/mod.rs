@@ -3,6 +3,7 @@
 //! A [`Filter`] is compiled from a `filter` line and shared by all threads. For each request or TCP session
 //! it may create a [`FilterState`], whose callbacks run on the traffic thread and must not block. The
 //! frontend's filters run before the backend's, each in the order of their lines, in both directions.
+//! `filter-sequence` can reorder them for one direction, or omit the callbacks of that direction.
 //!
 //! The callbacks of an HTTP exchange run in this order:
 //!
@@ -53,6 +54,10 @@ pub trait FilterState: Any + Send + Sync {
     fn observes_events(&self) -> bool {
         false
     }
+
+    /// Reports that `filter-sequence` disables this filter's callbacks for `side`. Called once, after `attach`.
+    #[doc(hidden)]
+    fn on_omitted(&mut self, side: Side) {}
 
     /// Reports that the exchange has reached a processing stage.
     fn on_event(&mut self, event: Event, exchange: &mut Exchange) {}
@@ -151,6 +156,15 @@ pub enum Checkpoint {
     HttpResponse,
     /// After the `http-response` rules.
     ResponseHead,
+}
+
+impl Checkpoint {
+    fn side(self) -> Side {
+        match self {
+            Self::ContentRequest | Self::HttpRequest | Self::RequestHead => Side::Request,
+            Self::ContentResponse | Self::HttpResponse | Self::ResponseHead => Side::Response,
+        }
+    }
 }
 
 /// Result of [`FilterState::on_request`].
@@ -263,16 +277,26 @@ impl FilterId {
     }
 }
 
+/// A filter's position among its proxy's filters, indexed by [`Side`]. `None` disables the filter in that
+/// direction. Filters with equal positions run in the order of their lines.
+pub(crate) type Positions = [Option<u16>; 2];
+
 /// A filter of a proxy.
 pub struct FilterEntry {
     id: FilterId,
     name: &'static str,
     filter: Box<dyn Filter>,
+    /// Set if the proxy has a `filter-sequence` line.
+    positions: Option<Positions>,
 }
 
 impl FilterEntry {
     pub(crate) fn new(name: &'static str, filter: Box<dyn Filter>) -> Self {
-        Self { id: FilterId::unique(), name, filter }
+        Self { id: FilterId::unique(), name, filter, positions: None }
+    }
+
+    pub(crate) fn at(self, positions: Option<Positions>) -> Self {
+        Self { positions, ..self }
     }
 
     /// Returns the ID under which exchanges keep this filter's state.

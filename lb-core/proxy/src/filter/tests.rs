@@ -58,7 +58,7 @@ fn filtered(states: Vec<Box<dyn FilterState>>) -> (Exchange, Pipeline, Vec<Filte
     for state in states.into_iter().rev() {
         exchange.set_filter_state(FilterId::unique(), state);
     }
-    let (pipeline, ids) = (exchange.filter_stream(Side::Request).unwrap(), exchange.active_filters());
+    let (pipeline, ids) = (exchange.filter_stream(Side::Request).unwrap(), exchange.active_filters(None));
     (exchange, pipeline, ids.to_vec())
 }
 

@@ -56,6 +56,9 @@ pub struct Listener {
     /// namespace or an MD5 key.
     #[doc(hidden)]
     pub is_transferable: bool,
+    /// Whether only one thread accepts on this address, because it belongs to a large port range.
+    #[doc(hidden)]
+    pub has_one_socket: bool,
     /// Interval of the PING frames on idle HTTP/2 connections (`idle-ping`).
     pub(crate) idle_ping: Option<std::time::Duration>,
     /// TLS settings for client sessions (`ssl`).
@@ -120,6 +123,7 @@ impl Listener {
             tcp_only: false,
             is_datagram: false,
             is_transferable: true,
+            has_one_socket: false,
             idle_ping: None,
             tls: None,
             level: None,

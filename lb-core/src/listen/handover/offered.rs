@@ -75,8 +75,11 @@ impl OfferedSocket {
         let interface = options.interface.as_deref().unwrap_or_default().as_bytes();
         let transparent =
             address.is_ipv6() || self.socket.ip_transparent_v4().is_ok_and(|on| on == options.transparent);
-        let family = !address.is_ipv6()
-            || self.socket.only_v6().is_ok_and(|only| only == (options.v6only || !options.v4v6));
+        // The kernel sets `IPV6_V6ONLY` on a socket that is bound to a specific address.
+        let is_wildcard = address.is_ipv6() && address.ip().is_unspecified();
+        let by_default = || Some(!crate::net::is_dual_stack_by_default());
+        let family = !is_wildcard
+            || self.socket.only_v6().ok() == crate::listen::bind::v6_only(options).or_else(by_default);
         interface == self.interface && transparent && family
     }
 }

@@ -26,4 +26,7 @@ pub use marking::Marking;
 pub use probes::Probes;
 pub use tls::Tls;
 #[doc(hidden)]
-pub use {abstract_name::marked_name, socket_options::Namespace, socket_options::SocketOptions};
+pub use {
+    abstract_name::marked_name, socket_options::Namespace, socket_options::SocketOptions,
+    socket_options::is_dual_stack_by_default,
+};

@@ -144,3 +144,8 @@ impl Namespace {
         socket
     }
 }
+
+/// Returns whether a new IPv6 socket also accepts IPv4, which depends on `net.ipv6.bindv6only`.
+pub fn is_dual_stack_by_default() -> bool {
+    Socket::new(Domain::IPV6, Type::STREAM, None).and_then(|socket| socket.only_v6()).is_ok_and(|only| !only)
+}

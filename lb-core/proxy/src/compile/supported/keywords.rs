@@ -238,6 +238,7 @@ const PROXY: &[&str] = &[
     "errorloc302",
     "errorloc303",
     "be-unpublished",
+    "filter-sequence",
     "force-be-switch",
     "force-persist",
     "hash-preserve-affinity",

@@ -54,7 +54,6 @@ const REASONS: &[ReasonEntry] = &[
     (Any, &["renegotiate"], "TLS", "lb never allows renegotiation, which TLS 1.3 has removed"),
     (Any, &["*sslv3", "ech", "ssl-engine", "ssl-mode-async", "ssl-propquery", "ssl-provider*"], "TLS",
         "lb's TLS library does not support it"),
-    (Any, &["filter-sequence"], "HTTP", "filters always run in the order of their 'filter' lines"),
 ];
 
 /// Returns the reason for rejecting a keyword.

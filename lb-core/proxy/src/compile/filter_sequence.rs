@@ -1,0 +1,75 @@
+//! `filter-sequence`: selects and orders a proxy's filters for one direction.
+
+use super::Context;
+use crate::filter::{Positions, Side};
+use haproxy_cfg_parser::model::Proxy;
+
+/// Filters that lb cannot disable in the given direction, because rules or `use-fcgi-app` enable them.
+const REQUIRED: [(&str, Side); 3] =
+    [("cache", Side::Response), ("fcgi-app", Side::Request), ("fcgi-app", Side::Response)];
+
+/// The filter names that a proxy lists for requests and for responses. `None` keeps the order of the lines.
+pub(super) struct Sequences<'a>([Option<Vec<&'a str>>; 2]);
+
+impl<'a> Sequences<'a> {
+    /// Reads and validates the `filter-sequence` lines of `proxy`. Several lines for one direction add up.
+    /// `implied` has the names of the filters that are enabled without a `filter` line.
+    pub(super) fn of(proxy: &'a Proxy, implied: &[&str], context: &mut Context<'_>) -> Self {
+        let lines = proxy.filter_lines();
+        let declared = || lines.iter().map(|(kind, args, _)| name_of(kind, args));
+        Self([(Side::Request, "request"), (Side::Response, "response")].map(|(side, word)| {
+            let (mut names, mut last_place) = (Vec::new(), None);
+            for (keyword, args, place) in &proxy.others {
+                let ("filter-sequence", [direction, list]) = (*keyword, &args[..]) else { continue };
+                if direction != word {
+                    continue;
+                }
+                last_place = Some(place);
+                for name in list.split(',') {
+                    // A misspelt name would otherwise disable the filter that was meant.
+                    if !declared().chain(implied.iter().copied()).any(|filter| selects(name, filter)) {
+                        context.error(
+                            place,
+                            format!("'filter-sequence' : this section has no filter '{name}'."),
+                        );
+                    } else if names.contains(&name) {
+                        context.error(place, format!("'filter-sequence' : filter '{name}' is listed twice."));
+                    }
+                    names.push(name);
+                }
+            }
+            let place = last_place?;
+            for (name, _) in REQUIRED.into_iter().filter(|(_, required)| *required == side) {
+                if declared().any(|filter| filter == name) && !names.contains(&name) {
+                    context.error(place, format!("'filter-sequence {word}' must list the filter '{name}'."));
+                }
+            }
+            Some(names)
+        }))
+    }
+
+    /// Returns the positions of the filter `name`, or `None` if the proxy has no `filter-sequence`.
+    ///
+    /// An unlisted filter is disabled in that direction. If it has no `filter` line, it runs last instead.
+    pub(super) fn positions(&self, name: &str, is_implied: bool) -> Option<Positions> {
+        let position = |names: &Option<Vec<&str>>| {
+            let Some(names) = names else { return Some(0) };
+            let listed = names.iter().position(|listed| selects(listed, name));
+            listed.or(is_implied.then_some(names.len())).map(|at| u16::try_from(at).unwrap_or(u16::MAX))
+        };
+        self.0.iter().any(Option::is_some).then(|| self.0.each_ref().map(position))
+    }
+}
+
+/// Returns the name by which a sequence refers to a `filter` line.
+pub(super) fn name_of<'a>(kind: &'a str, args: &'a [String]) -> &'a str {
+    match (kind, args) {
+        ("lua", [name, ..]) => name,
+        _ => kind,
+    }
+}
+
+/// Returns whether `listed` refers to `filter`. `compression` stands for both `comp-req` and `comp-res`.
+fn selects(listed: &str, filter: &str) -> bool {
+    listed == filter || (filter == "compression" && matches!(listed, "comp-req" | "comp-res"))
+}
