@@ -245,10 +245,14 @@ fn large_port_range_needs_one_descriptor_per_port() {
     let config = |ranges: &str| {
         format!("frontend f\n bind <0>\n bind {ranges}\n http-request return hdr port %[dst_port]")
     };
-    let site = Site::threaded(&config(&format!("{ip}:2000-2299")));
-    site.reload(&config(&format!("{ip}:2000-2299,{ip}:3000-3299")));
-    assert_eq!(sockets("-lt", &format!("src {ip} and sport lt 4000")).lines().count(), 600);
-    for port in (2000..2008).chain(3292..3300) {
+    let ports = |first: u16| format!("sport ge {first} and sport lt {}", first + 600);
+    // Another program may listen on a wildcard address.
+    let first = (1100..9000).step_by(600).find(|first| sockets("-lt", &ports(*first)).is_empty()).unwrap();
+    let range = |first: u16| format!("{ip}:{first}-{}", first + 299);
+    let site = Site::threaded(&config(&range(first)));
+    site.reload(&config(&format!("{},{}", range(first), range(first + 300))));
+    assert_eq!(sockets("-lt", &format!("src {ip} and {}", ports(first))).lines().count(), 600);
+    for port in (first..first + 8).chain(first + 592..first + 600) {
         let reply = get(SocketAddr::from((ip, port)), "/", &[]);
         assert_eq!(reply.header("port"), Some(port.to_string().as_str()));
     }
