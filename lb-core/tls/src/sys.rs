@@ -1,4 +1,6 @@
 //! TLS library bindings. The only module of this crate that may use `unsafe`.
+//!
+//! Foreign functions are declared in `openssl`, not here: AWS-LC's symbols have a prefix, so they would not link.
 #![allow(unsafe_code)]
 
 #[cfg(feature = "aws-lc")]
@@ -20,21 +22,12 @@ use ::openssl::x509::store::X509StoreBuilderRef;
 use ::openssl::x509::{X509, X509CrlRef, X509Ref};
 use foreign_types::ForeignTypeRef;
 
-unsafe extern "C" {
-    fn d2i_X509_AUX(
-        out: *mut *mut openssl_sys::X509,
-        der: *mut *const u8,
-        length: libc::c_long,
-    ) -> *mut openssl_sys::X509;
-    fn i2d_X509_AUX(certificate: *const openssl_sys::X509, out: *mut *mut u8) -> libc::c_int;
-}
-
 /// Parses a DER certificate followed by OpenSSL trust settings (`TRUSTED CERTIFICATE`), which list the uses
 /// for which it is trusted or rejected. Verification enforces those settings.
 pub(crate) fn certificate_with_trust(der: &[u8]) -> Result<X509, ErrorStack> {
     let (mut start, length) = (der.as_ptr(), libc::c_long::try_from(der.len()).unwrap_or(0));
     // SAFETY: the library reads at most `length` bytes of `der` and returns a new certificate or null.
-    let certificate = unsafe { d2i_X509_AUX(std::ptr::null_mut(), &raw mut start, length) };
+    let certificate = unsafe { library::d2i_X509_AUX(std::ptr::null_mut(), &raw mut start, length) };
     if certificate.is_null() {
         return Err(ErrorStack::get());
     }
@@ -45,11 +38,11 @@ pub(crate) fn certificate_with_trust(der: &[u8]) -> Result<X509, ErrorStack> {
 /// Encodes a certificate together with its trust settings, if it has any.
 pub(crate) fn der_with_trust(certificate: &X509Ref) -> Result<Vec<u8>, ErrorStack> {
     // SAFETY: with a null buffer the library only computes the length.
-    let length = unsafe { i2d_X509_AUX(certificate.as_ptr(), std::ptr::null_mut()) };
+    let length = unsafe { library::i2d_X509_AUX(certificate.as_ptr(), std::ptr::null_mut()) };
     let mut der = vec![0; usize::try_from(length).map_err(|_| ErrorStack::get())?];
     let mut end = der.as_mut_ptr();
     // SAFETY: `der` has the length that the library has just computed for this immutable certificate.
-    if unsafe { i2d_X509_AUX(certificate.as_ptr(), &raw mut end) } == length {
+    if unsafe { library::i2d_X509_AUX(certificate.as_ptr(), &raw mut end) } == length {
         Ok(der)
     } else {
         Err(ErrorStack::get())

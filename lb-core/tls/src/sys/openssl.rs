@@ -45,6 +45,12 @@ unsafe extern "C" {
         store: *mut openssl_sys::X509_STORE,
         list: *mut openssl_sys::X509_CRL,
     ) -> libc::c_int;
+    pub(super) fn d2i_X509_AUX(
+        out: *mut *mut openssl_sys::X509,
+        der: *mut *const u8,
+        length: libc::c_long,
+    ) -> *mut openssl_sys::X509;
+    pub(super) fn i2d_X509_AUX(certificate: *const openssl_sys::X509, out: *mut *mut u8) -> libc::c_int;
     pub(super) fn X509_CRL_get_version(list: *const openssl_sys::X509_CRL) -> libc::c_long;
     pub(super) fn X509_CRL_get_signature_nid(list: *const openssl_sys::X509_CRL) -> libc::c_int;
     pub(super) fn i2d_OCSP_CERTID(id: *mut openssl_sys::OCSP_CERTID, out: *mut *mut u8) -> libc::c_int;
