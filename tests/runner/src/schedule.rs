@@ -21,7 +21,7 @@ impl<'a> Schedule<'a> {
 
     /// Returns a test that may start now, if any, and counts it as running.
     pub fn start(&mut self) -> Option<&'a Test> {
-        if self.running.len() >= self.jobs || self.running.contains(&Load::Alone) {
+        if self.running.len() >= self.jobs {
             return None;
         }
         // Limit CPU-bound tests to half of the cores while light tests are running or waiting. After that,
@@ -31,12 +31,14 @@ impl<'a> Schedule<'a> {
             self.running.contains(&Load::Light) || self.waiting.iter().any(|test| test.load() == Load::Light);
         let limit = if has_light { cores.div_ceil(2) } else { cores };
         let has_room = self.running.iter().filter(|load| **load == Load::CpuBound).count() < limit;
+        let has_idle_core =
+            self.running.len() < cores && self.running.iter().all(|load| *load == Load::Alone);
         let may_start = |test: &&Test| match test.load() {
             Load::Light => true,
             Load::CpuBound => has_room,
             Load::Alone => false,
         };
-        let last_resort = (self.running.is_empty() && !self.waiting.is_empty()).then_some(0);
+        let last_resort = (has_idle_core && !self.waiting.is_empty()).then_some(0);
         let test = self.waiting.remove(self.waiting.iter().position(may_start).or(last_resort)?);
         self.running.push(test.load());
         Some(test)
@@ -62,7 +64,8 @@ mod tests {
     #[test]
     fn tests_start_in_rounds_that_respect_their_load() {
         let (racy, heavy) = ("regression::ssl/ssl_reuse.vtc", "lb_cluster::sim::tests::a");
-        let tests = [racy, "a::b", heavy, heavy, heavy, "cluster::c"].map(|name| Test::shell(name, ""));
+        let tests =
+            [racy, racy, racy, "a::b", heavy, heavy, heavy, "cluster::c"].map(|name| Test::shell(name, ""));
         let mut schedule = Schedule::new(&tests, 2 * JOBS_PER_CORE);
         let mut round = || {
             let started: Vec<&Test> = std::iter::from_fn(|| schedule.start()).collect();
@@ -71,6 +74,7 @@ mod tests {
         };
         assert_eq!(round(), [heavy, "cluster::c", "a::b"]);
         assert_eq!(round(), [heavy, heavy]);
+        assert_eq!(round(), [racy, racy]);
         assert_eq!(round(), [racy]);
         assert!(round().is_empty());
     }

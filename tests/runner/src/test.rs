@@ -9,7 +9,7 @@ use std::process::{Command, Stdio};
 /// Name prefixes of the longest tests. They start first, in this order, so that no long test is left
 /// running alone at the end.
 const START_FIRST: &[&str] =
-    &["vip::outages", "stack::postgresql", "cluster::", "stack::", "vip::", "shared::"];
+    &["vip::outages", "stack::postgresql", "cluster::", "wire::", "stack::", "vip::", "shared::"];
 
 /// Name prefixes of the tests that compute for many seconds.
 const CPU_BOUND: &[&str] = &[
@@ -19,7 +19,7 @@ const CPU_BOUND: &[&str] = &[
     "lb_cluster::sim::tests::",
 ];
 
-/// Name prefixes of the tests that run alone because they need an idle CPU:
+/// Name prefixes of the tests that need a core to themselves:
 ///
 /// - The count of shared health checks, because a node that is starved of CPU makes the others check more.
 /// - Reload tests, because lb reloads at the lowest thread priority.
@@ -58,7 +58,7 @@ pub enum Load {
     /// The test keeps a core busy. Few of these run at a time, so that they do not starve tests
     /// with timeouts.
     CpuBound,
-    /// The test runs alone, after all others have finished.
+    /// The test has a core to itself. It starts after all tests of the other kinds have finished.
     Alone,
 }
 
