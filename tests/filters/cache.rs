@@ -378,6 +378,82 @@ fn response_that_became_private_ends_stale_serving() {
 }
 
 #[test]
+fn deleted_page_is_not_served_stale_when_a_rule_replaces_the_response() {
+    let origin = Counting::start(|number, _| match number {
+        1 => response(200, &format!("{SHORT}link: </a.css>; rel=preload\n"), "old"),
+        _ => response(404, "", ""),
+    });
+    let options = "stale-while-revalidate 10m\n early-hints on";
+    let site = Site::threaded(&origin.config(options, "http-response return status 410 if { status 404 }"));
+    get(site.at[0], "/", &[]);
+    wait_for_expiry(&site);
+    assert_eq!(get(site.at[0], "/", &[]).text(), "old");
+    wait_until("the removal of the page and its hints", || metric(&site, "used_bytes") == 0);
+    assert_eq!(get(site.at[0], "/", &[]).status, 410);
+}
+
+#[test]
+fn background_refresh_reads_stick_counters_without_counting() {
+    for track in ["http-request track-sc0", "tcp-request connection track-sc0"] {
+        let origin = Counting::with_headers(SHORT);
+        let site = Site::threaded(&format!(
+            "cache c\n total-max-size 8\n stale-while-revalidate 10m\nlisten l\n bind <0>\n {track} src\n \
+             stick-table type ip size 10 store gpc0,gpt0,conn_cur,http_req_cnt\n \
+             http-request sc-set-gpt0(0) 1 if {{ hdr(x-member) -m found }}\n http-request cache-use c\n \
+             http-response sc-inc-gpc0(0)\n http-response cache-store c unless {{ sc_get_gpt0(0) eq 1 }}\n server s {}",
+            origin.origin.address
+        ));
+        get(site.at[0], "/", &[]);
+        wait_for_expiry(&site);
+        assert_eq!(get(site.at[0], "/", &[("x-member", "1")]).text(), "1");
+        wait_until("the refresh", || site.cli("show table l").contains(" use=0 "));
+        let table = site.cli("show table l");
+        assert!(
+            [" gpc0=2", " conn_cur=0", " http_req_cnt=2"].iter().all(|part| table.contains(part)),
+            "{table}"
+        );
+        assert_eq!(get(site.at[0], "/", &[]).text(), "3", "{track}");
+    }
+}
+
+#[test]
+fn responses_on_an_authenticated_server_connection_are_not_stored() {
+    let origin = Counting::start(|number, request| match request.target.as_str() {
+        "/login" => response(401, "www-authenticate: NTLM\n", ""),
+        _ => response(200, FRESH, &number.to_string()),
+    });
+    let site = Site::threaded(&origin.config("", ""));
+    let mut client = connect(site.at[0]);
+    for target in ["/login", "/"] {
+        round_trip(&mut client, format!("GET {target} HTTP/1.1\r\nhost: site.test\r\n\r\n").as_bytes())
+            .unwrap();
+    }
+    assert_eq!([(); 2].map(|()| get(site.at[0], "/", &[]).text()), ["3", "3"]);
+}
+
+#[test]
+fn evicted_bodies_count_until_their_downloads_end() {
+    let origin = Counting::start(|_, _| response(200, FRESH, &"x".repeat(900_000)));
+    let site = Site::threaded(&format!(
+        "global\n tune.sndbuf.client 16384\ncache c\n total-max-size 2\n max-object-size 1000000\nlisten l\n bind <0>\n \
+         http-request cache-use c\n http-response cache-store c\n http-response set-header x-hit %[res.cache_hit]\n \
+         server s {}",
+        origin.origin.address
+    ));
+    let is_hit = |target: &str| get(site.at[0], target, &[]).header("x-hit") == Some("1");
+    let stalled = ["/1", "/2"].map(|target| {
+        wait_until("a hit", || is_hit(target));
+        let mut client = connect(site.at[0]).into_inner();
+        write!(client, "GET {target} HTTP/1.1\r\nhost: site.test\r\n\r\n").unwrap();
+        client.read_exact(&mut [0]).unwrap();
+        client
+    });
+    assert_eq!(["/3", "/3", "/3"].map(is_hit), [false; 3]);
+    drop(stalled);
+    wait_until("room in the cache", || is_hit("/3"));
+}
+
+#[test]
 fn stale_response_replaces_server_errors() {
     let origin = Counting::start(|number, request| match (number, request.target.as_str()) {
         (1, _) => response(200, "cache-control: max-age=1, must-revalidate\n", "strict"),

@@ -262,6 +262,9 @@ pub struct ServerConnection {
     /// Status of the server's response before any rule changed it, or 0 without a response.
     #[doc(hidden)]
     pub status: u16,
+    /// Whether NTLM or Negotiate may have authenticated the connection. Only set if the exchange has filters.
+    #[doc(hidden)]
+    pub is_authenticated: bool,
     /// Number of bytes that filters added to the request body; negative after compression.
     #[doc(hidden)]
     pub request_growth: i64,

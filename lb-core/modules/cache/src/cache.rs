@@ -3,10 +3,11 @@
 use crate::collapse::Collapser;
 use crate::hints::Hints;
 use crate::key::Key;
+use crate::memory::Memory;
 use crate::metrics::Counters;
 use crate::object::Object;
 use crate::purge::{PurgeLog, Version};
-use crate::store::Store;
+use crate::store::{Entry, Store};
 use haproxy_cfg_parser::model::{self, CacheOptions};
 use lb_proxy::compile::Context;
 use lb_proxy::filter::FilterId;
@@ -104,6 +105,8 @@ pub(crate) struct Cache {
     pub(crate) has_irregular_keys: AtomicBool,
     /// Bytes of the bodies that are being received.
     incoming: AtomicUsize,
+    /// Memory of the stored objects, and of removed ones that requests still use.
+    memory: Memory,
 }
 
 impl Cache {
@@ -118,6 +121,7 @@ impl Cache {
             counters: PerThread::new(threads),
             has_irregular_keys: AtomicBool::new(false),
             incoming: AtomicUsize::new(0),
+            memory: Memory::default(),
             settings,
         }
     }
@@ -134,7 +138,8 @@ impl Cache {
     /// Stores a response, replacing any stored copy of the same `Vary` variant. `version` is the purge
     /// counter from when the response was requested. Nothing is stored if the URL has been purged since then,
     /// or if it already has `max-secondary-entries` other variants.
-    pub(crate) fn store(&self, object: Object, version: Version) {
+    pub(crate) fn store(&self, mut object: Object, version: Version) {
+        object.charge = Some(self.memory.charge(object.size() - object.body.len()));
         self.record_key(&object.key);
         let (now, max) = (Instant::now(), self.settings.max_variants);
         self.objects.insert(object, |new, variants| {
@@ -147,7 +152,18 @@ impl Cache {
             }
             variants.len() < max
         });
-        self.objects.make_room(self.incoming.load(Relaxed));
+        self.make_room();
+    }
+
+    /// Evicts the oldest objects until the cache is within its size. Returns `false` if that is impossible,
+    /// because clients are still downloading the evicted bodies.
+    fn make_room(&self) -> bool {
+        while self.memory.used() + self.incoming.load(Relaxed) > self.objects.capacity() {
+            if !self.objects.evict_oldest() {
+                return false;
+            }
+        }
+        true
     }
 
     /// Replaces the early hints for `key` with those in a cacheable response.
@@ -206,19 +222,18 @@ impl IncomingBody {
         let Cache { settings, incoming, objects, .. } = &*self.cache;
         self.reserved += data.len();
         let total = incoming.fetch_add(data.len(), Relaxed) + data.len();
-        let fits =
-            self.reserved <= settings.max_object_size && total <= objects.capacity().min(settings.size / 2);
+        let fits = self.reserved <= settings.max_object_size
+            && total <= objects.capacity().min(settings.size / 2)
+            && self.cache.make_room();
         if fits {
-            objects.make_room(total);
             self.bytes.extend_from_slice(data);
         }
         fits
     }
 
-    /// Returns the body in a buffer of exactly its length. Spare capacity would use memory that is not
-    /// counted against the cache's size limit.
+    /// Returns the complete body, which keeps counting towards the cache's size.
     pub(crate) fn finish(self) -> bytes::Bytes {
-        bytes::Bytes::copy_from_slice(&self.bytes)
+        self.cache.memory.body(&self.bytes)
     }
 }
 

@@ -1,7 +1,7 @@
 //! In-memory caches for responses, shared by all threads (HAProxy manual 6.2).
 //!
 //! The pingora-cache crate supplies the `Cache-Control` parser, the rules for serving stale responses, the
-//! locks that collapse concurrent misses, the table of uncacheable URLs and the eviction list.
+//! locks that collapse concurrent misses and the table of uncacheable URLs. pingora-lru keeps the eviction order.
 //!
 //! lb implements the storage itself, because pingora-cache's storage is only meant for tests. lb also
 //! implements `Vary` matching. As in HAProxy, any client that accepts gzip gets the gzip variant, whereas
@@ -17,6 +17,7 @@ mod head;
 mod hints;
 mod key;
 mod lookup;
+mod memory;
 mod metrics;
 mod object;
 mod policy;

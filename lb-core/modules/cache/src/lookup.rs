@@ -87,6 +87,13 @@ enum Stage {
     Done,
 }
 
+impl Stage {
+    /// Returns whether the server's response decides what is cached for the URL from now on.
+    fn is_definitive(self) -> bool {
+        matches!(self, Self::Superseded | Self::Revalidated)
+    }
+}
+
 /// Marks an expired cached response as being refreshed in the background. Dropping this value clears the
 /// mark.
 struct Refresh(Arc<Object>);
@@ -210,6 +217,8 @@ impl Lookup {
             cache.objects.remove(&self.key, |_| true);
             cache.remove_hints(&self.key);
         }
+        // NTLM and Negotiate authenticate a connection, so its later requests are personal without `Authorization`.
+        self.permissions.store &= !exchange.server_connection.is_authenticated;
         if !self.permissions.store || miss.draft.is_some() {
             return;
         }
@@ -222,7 +231,7 @@ impl Lookup {
         });
         if storable.as_ref().is_some_and(|(_, vary)| !vary.depends_on_client()) {
             cache.store_hints(&self.key, &response.headers, miss.version);
-        } else if matches!(miss.stage, Stage::Superseded | Stage::Revalidated) {
+        } else if miss.stage.is_definitive() {
             cache.remove_hints(&self.key);
         }
         let Some((lifetime, vary)) = storable else { return };
@@ -383,7 +392,10 @@ impl Lookup {
     /// Stores the response with its complete `body`, or records that it cannot be stored.
     fn conclude(&mut self, body: Option<Bytes>) {
         let Some(miss) = &mut self.miss else { return };
-        let is_definitive = matches!(miss.stage, Stage::Superseded | Stage::Revalidated);
+        let is_definitive = miss.stage.is_definitive();
+        if is_definitive && self.permissions.store && miss.draft.is_none() {
+            self.cache.remove_hints(&self.key);
+        }
         let fill = match (miss.draft.take(), body) {
             (Some((draft, cache)), Some(body)) => {
                 cache.store(draft.finish(body), miss.version);
@@ -491,6 +503,10 @@ impl FilterState for Lookup {
     }
 
     fn on_end(&mut self, _: &mut Exchange) {
+        // If a rule replaced the server's response, the expired object is outdated nevertheless.
+        if self.miss.as_ref().is_some_and(|miss| miss.body.is_none() && miss.stage.is_definitive()) {
+            self.conclude(None);
+        }
         // Release the lock on this URL now, to wake the requests that wait for it. Draining the client's
         // connection may still take a while.
         self.miss = None;

@@ -3,6 +3,7 @@
 use crate::cache::BLOCK_SIZE;
 use crate::head::StoredHeaders;
 use crate::key::Key;
+use crate::memory::{BODY_OVERHEAD, Charge};
 use crate::policy::{Lifetime, parse_http_date};
 use crate::range::{self, Selected};
 use crate::store::{ENTRY_OVERHEAD, Entry, allocated};
@@ -43,13 +44,15 @@ pub(crate) struct Object {
     lifetime: Lifetime,
     /// Whether a background request is renewing the object.
     pub(crate) is_refreshing: AtomicBool,
+    /// The object's size apart from the body, which has its own charge. Set when the object is stored.
+    pub(crate) charge: Option<Charge>,
 }
 
 impl Draft {
     pub(crate) fn finish(self, body: Bytes) -> Object {
         let Self { key, vary, headers, original, lifetime } = self;
-        let is_refreshing = AtomicBool::new(false);
-        Object { key, vary, headers, original, body, stored_at: Instant::now(), lifetime, is_refreshing }
+        let (stored_at, is_refreshing) = (Instant::now(), AtomicBool::new(false));
+        Object { key, vary, headers, original, body, stored_at, lifetime, is_refreshing, charge: None }
     }
 }
 
@@ -61,7 +64,8 @@ impl Entry for Object {
     fn size(&self) -> usize {
         let headers = self.headers.size() + self.original.as_ref().map_or(0, StoredHeaders::size);
         let fixed = ENTRY_OVERHEAD + allocated(size_of::<Self>() + 16) + allocated(self.key.as_bytes().len());
-        (fixed + self.vary.size() + headers + allocated(self.body.len())).next_multiple_of(BLOCK_SIZE)
+        let body = BODY_OVERHEAD + allocated(self.body.len());
+        (fixed + self.vary.size() + headers + body).next_multiple_of(BLOCK_SIZE)
     }
 }
 

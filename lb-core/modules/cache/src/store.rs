@@ -114,16 +114,14 @@ impl<T: Entry> Store<T> {
             shard.insert_unique(hash, entry, |entry| self.hasher.hash_one(entry.key()));
         }
         drop(shard);
-        self.make_room(0);
+        while self.used() > self.capacity && self.evict_oldest() {}
     }
 
-    /// Evicts the oldest entries until `bytes` of the capacity are free.
-    pub(crate) fn make_room(&self, bytes: usize) {
-        while self.used() > self.capacity.saturating_sub(bytes)
-            && let Some((Some(oldest), _)) = self.order.evict_shard(0)
-        {
-            self.remove(oldest.key(), |entry| std::ptr::eq(entry, &*oldest));
-        }
+    /// Removes the entry that was stored first. Returns `false` if the store is empty.
+    pub(crate) fn evict_oldest(&self) -> bool {
+        let Some((Some(oldest), _)) = self.order.evict_shard(0) else { return false };
+        self.remove(oldest.key(), |entry| std::ptr::eq(entry, &*oldest));
+        true
     }
 
     /// Removes the entries for `key` that meet `condition`, and returns their number.

@@ -69,6 +69,9 @@ pub struct Tracker {
     pub table: Arc<Table>,
     /// The tracked entry.
     pub entry: Arc<Entry>,
+    /// Whether the entry is only read, as by a background copy of a request.
+    #[doc(hidden)]
+    pub is_passive: bool,
 }
 
 impl Tracker {
@@ -83,12 +86,13 @@ impl Tracker {
             table.count_in(&mut words, events, now);
         }
         table.queue_for_cluster(&entry);
-        Some(Self { table: Arc::clone(table), entry })
+        Some(Self { table: Arc::clone(table), entry, is_passive: false })
     }
 
     /// Counts events in the tracked entry.
     pub fn count(&self, events: &[(Event, u64)]) {
-        if self.table.journal.is_none() && !events.iter().any(|(event, _)| self.table.layout.counts(*event)) {
+        let is_counted = |(event, _): &(Event, u64)| self.table.layout.counts(*event);
+        if self.is_passive || (self.table.journal.is_none() && !events.iter().any(is_counted)) {
             return;
         }
         let now = Timestamp::now();
@@ -102,7 +106,7 @@ impl Tracker {
 impl Drop for Tracker {
     fn drop(&mut self) {
         let now = Timestamp::now();
-        if let Some(cell) = self.table.layout.cell(Data::ConnCur, 0) {
+        if let Some(cell) = self.table.layout.cell(Data::ConnCur, 0).filter(|_| !self.is_passive) {
             let mut words = self.entry.words();
             let open = cell.own(&words, 0).saturating_sub(1);
             cell.set(&mut words, 0, open);
@@ -153,6 +157,15 @@ impl Tracked {
         if let Some(slot) = self.0.get_mut(number) {
             slot.get_or_insert(tracker);
         }
+    }
+
+    /// Returns counters that read the same entries, but count nothing in them.
+    pub(crate) fn passive_copy(&self) -> Self {
+        let copy = |Tracker { table, entry, .. }: &Tracker| {
+            entry.trackers.fetch_add(1, Relaxed);
+            Tracker { table: Arc::clone(table), entry: Arc::clone(entry), is_passive: true }
+        };
+        Self(self.0.iter().map(|slot| slot.as_ref().map(copy)).collect())
     }
 
     /// Returns the highest sticky counter number in use, plus one.

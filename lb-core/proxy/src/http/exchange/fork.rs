@@ -43,10 +43,11 @@ impl Run<'_> {
         {
             request.headers.remove_of(name);
         }
-        // Detach the background request from the client's stick counters and HTTP/2 connection. It must not
-        // count against the client's rate limits or keep that connection open.
+        // The background request must not count against the client's rate limits or keep its HTTP/2 connection
+        // open. Its rules must still be able to read the client's stick counters.
         let mut session = self.exchange.session.clone();
-        (session.tracked, session.shared) = (None, None);
+        let tracked = session.tracked.as_ref().map(|tracked| Arc::new(tracked.passive_copy()));
+        (session.tracked, session.shared) = (tracked, None);
         (session.accepted, session.accepted_at) = (clock::now(), SystemTime::now());
         let resumption = Resumption { backend: self.exchange.backend.clone(), limits: self.exchange.limits };
         let inherited =

@@ -58,6 +58,7 @@ impl Run<'_> {
             connection.close |= matches!(verdict, Verdict::Close);
         }
         if self.exchange.filters.is_some() {
+            self.exchange.server_connection.is_authenticated = self.has_connection_auth;
             let (framing, is_final) = (self.exchange.response.framing, !connection.upgrade);
             if let Some(response) = self.exchange.filter_outcome(ServerOutcome::Response) {
                 if is_final {
