@@ -15,8 +15,13 @@ use zstd::stream::raw::CParameter;
 
 /// Amount by which an output buffer grows, in bytes.
 const CHUNK_SIZE: usize = 16_384;
-/// Base-2 logarithm of the window of Brotli and Zstandard. It bounds the memory of each stream.
+/// Base-2 logarithm of the window of Brotli and Zstandard. With the size of the hash tables, it bounds the
+/// memory of each stream.
 const WINDOW_LOG: u32 = 18;
+/// Highest Brotli quality that lb uses. Above it, the hash table grows to as much as 32 MiB per stream.
+const MAX_BROTLI_QUALITY: u32 = 5;
+/// Zstandard's hash and chain table sizes at level 3, as base-2 logarithms. Higher levels keep them.
+const ZSTD_TABLES: [CParameter; 2] = [CParameter::HashLog(17), CParameter::ChainLog(16)];
 /// Lowest Brotli quality that lb uses. At qualities 0 and 1, Brotli compresses each write separately, so a
 /// body that arrives in small pieces would not shrink.
 const MIN_BROTLI_QUALITY: u32 = 2;
@@ -54,12 +59,15 @@ impl Encoder {
             }
             Coding::Classic(algorithm) => Self::Deflate(Deflate::new(algorithm, level, gzip)),
             Coding::Brotli => {
-                let quality = level.max(MIN_BROTLI_QUALITY);
+                let quality = level.clamp(MIN_BROTLI_QUALITY, MAX_BROTLI_QUALITY);
                 Self::Brotli(Some(Box::new(CompressorWriter::new(Vec::new(), 4096, quality, WINDOW_LOG))))
             }
             Coding::Zstd => {
                 let mut encoder = zstd::stream::write::Encoder::new(Vec::new(), level.cast_signed())?;
                 encoder.set_parameter(CParameter::WindowLog(WINDOW_LOG))?;
+                if level > 3 {
+                    ZSTD_TABLES.into_iter().try_for_each(|size| encoder.set_parameter(size))?;
+                }
                 Self::Zstd(encoder.into())
             }
         })
@@ -311,6 +319,27 @@ mod tests {
                 assert!(decode(coding, &out) == (body(), true), "{name} at level {level}");
                 assert!(name == "identity" || out.len() < body().len() / 4, "{name}: {} bytes", out.len());
             }
+        }
+    }
+
+    #[test]
+    fn encoders_stay_small_at_the_highest_level() {
+        const STREAMS: usize = 32;
+        let data_kib = || -> usize {
+            let status = std::fs::read_to_string("/proc/self/status").unwrap();
+            let line = status.lines().find_map(|line| line.strip_prefix("VmData:")).unwrap();
+            line.trim().trim_end_matches(" kB").parse().unwrap()
+        };
+        let mut encoders = Vec::new();
+        for (name, coding) in Coding::ALL {
+            let before = data_kib();
+            for _ in 0..STREAMS {
+                let mut encoder = Encoder::new(coding, 9).unwrap();
+                encoder.encode(b"data: 1\n\n", Boundary::Flush, false, &mut Vec::new()).unwrap();
+                encoders.push(encoder);
+            }
+            let each = data_kib().saturating_sub(before) / STREAMS;
+            assert!(each < 4096, "{name}: {each} KiB");
         }
     }
 
