@@ -27,9 +27,16 @@ const CRATES: &[(&str, &[&str])] = &[
         &[
             "cluster",
             "status",
-            // These modules share a layer because they depend on each other. The services are built on
-            // `raft`, and `raft` passes them the requests that arrive from other nodes.
-            "raft control command_replication secret_replication table_replication files health vip",
+            // These start a node and pass the requests from other nodes to the services.
+            "raft::group raft::node::startup raft::prepared raft::service",
+            "command_replication",
+            "table_replication",
+            "files",
+            "secret_replication",
+            "health",
+            "control",
+            "raft",
+            "vip",
             "messages peer_tasks",
             "state store transport track notify counts events",
             "runtime urgency sys",

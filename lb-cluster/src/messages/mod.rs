@@ -5,5 +5,6 @@
 
 pub(crate) mod config;
 pub(crate) mod health;
+pub(crate) mod rank;
 pub(crate) mod secrets;
 pub(crate) mod tables;

@@ -9,7 +9,7 @@
 
 use super::listing;
 use super::network::{Request, Response, send_request};
-use super::service::LeaderContact;
+use super::node::LeaderContact;
 use super::{Role, Status, Types};
 use crate::events::Events;
 use crate::runtime::{self, since};

@@ -3,6 +3,7 @@
 
 use super::line::Line;
 use super::{Role, Status, Types};
+use crate::messages::rank::Rank;
 use crate::runtime::{self, now, since};
 use crate::state::NodeId;
 use crate::transport::{Caller, Link};
@@ -25,24 +26,6 @@ const URGENT_QUERY_INTERVAL: Duration = Duration::from_millis(50);
 const QUERY_TIMEOUT: Duration = Duration::from_millis(300);
 /// Age after which a peer's report on its ability to hold the VIPs is disregarded.
 const REPORT_TTL: Duration = Duration::from_millis(2500);
-
-/// Suitability of a node as the VIP holder, worst first. A node holds the VIPs in preference to any
-/// node of a lower rank. Variant order is part of the wire format.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) enum Rank {
-    /// The node cannot hold the VIPs: it is a witness (a node that only votes), it is stopping, or its
-    /// network interface has lost its link.
-    #[default]
-    Unable,
-    /// An operator has put the node into maintenance.
-    Maintenance,
-    /// The node's `notify` command keeps failing.
-    NotifyFailing,
-    /// The node could hold the VIPs, but a check of its own health fails, such as the self-test of its
-    /// listeners.
-    Degraded,
-    Healthy,
-}
 
 /// A node's report on its own ability to hold the VIPs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -5,6 +5,9 @@
 //! and its leader leases keep the VIPs on one node. lb uses a 0.10 pre-release because it needs two
 //! features that 0.9 lacks: pre-vote, so that a rejoining node does not depose a healthy leader, and the
 //! time of the last quorum acknowledgement, from which the VIP lease is computed.
+//!
+//! `prepared`, `group`, `node::startup` and `service` connect a node to health sharing and the replicators.
+//! The other submodules lie below those services and do not refer to them.
 
 mod admission;
 mod bootstrap;
@@ -29,7 +32,8 @@ mod replica;
 mod service;
 mod status;
 
-pub(crate) use eligibility::{PeerReport, Rank, SelfReport};
+pub(crate) use crate::messages::rank::Rank;
+pub(crate) use eligibility::{PeerReport, SelfReport};
 pub use group::Group;
 pub(crate) use group::PreparedGroup;
 pub use line::Line;

@@ -11,7 +11,6 @@ use super::membership;
 use super::network::{Request, Response, send_request};
 use super::proposals::{DISK_STALLED, LinkPool};
 use super::relay_inbox::RelayInbox;
-use super::service::LeaderContact;
 use super::{Machine, Raft, Rank, Replica, Role, SelfReport, Status, Types};
 use crate::runtime::{Tasks, timeout};
 use crate::state::{Decision, LeaseTerm, Member, NodeId, Outcome, State, Verdicts};
@@ -26,13 +25,16 @@ use openraft::metrics::{RaftDataMetrics, RaftServerMetrics};
 use std::io;
 use std::net::SocketAddr;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 /// Maximum encoded size of a log entry's payload, in bytes.
 const MAX_DECISION_SIZE: usize = 64 << 10;
 /// Time after which an uncommitted proposal is reported as failed.
 pub(super) const COMMIT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Shared time of the last `AppendEntries` request from a leader.
+pub(super) type LeaderContact = Arc<Mutex<Option<Instant>>>;
 
 /// Error starting a node or executing a request on it.
 #[derive(Debug, thiserror::Error)]

@@ -5,7 +5,7 @@ use super::encoding::{decode, encode};
 use super::handover::Handover;
 use super::heartbeat_ack::HeartbeatAck;
 use super::network::{Envelope, NodeInfo, Request, Response, SNAPSHOT_CHUNK_SIZE, SnapshotChunk};
-use super::node::fits_in_entry;
+use super::node::{LeaderContact, fits_in_entry};
 use super::proposals::{DISK_STALLED, handle_proposal, handle_read_index};
 use super::relay_inbox::RelayInbox;
 use super::{Raft, Rank, Status, Types, membership, recovery};
@@ -22,13 +22,10 @@ use openraft::async_runtime::WatchReceiver;
 use openraft::raft::VoteRequest;
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// Maximum accepted snapshot size in bytes, far above the largest size that the replicated state can reach.
 const MAX_SNAPSHOT: usize = 32 << 20;
-
-/// Shared time of the last `AppendEntries` request from a leader.
-pub(super) type LeaderContact = Arc<Mutex<Option<Instant>>>;
 
 /// Request handler of one Raft node.
 pub(crate) struct Service {

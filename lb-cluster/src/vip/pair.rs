@@ -11,7 +11,7 @@
 //! intends to take them, and the other node waits.
 
 use super::Moment;
-use crate::raft::Rank;
+use crate::messages::rank::Rank;
 use std::time::{Duration, Instant};
 
 const PROBE_INTERVAL: Duration = Duration::from_millis(50);

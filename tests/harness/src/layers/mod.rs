@@ -11,7 +11,7 @@ use std::path::Path;
 ///
 /// `library` is the path of the crate's `lib.rs`, which may refer to any module. `layers` runs from highest
 /// to lowest, and modules in one layer may refer to each other. A submodule such as `log::outlet` may be in a
-/// different layer from its parent.
+/// different layer from its parent, even if the parent re-exports its items.
 ///
 /// Every module in `layers` must exist. Every top-level module must have a layer, except for `compat`, which
 /// only holds aliases.
@@ -63,7 +63,7 @@ mod tests {
         write("lib.rs", "mod ground; mod hall; mod log; pub mod roof; pub use roof::{Tile, tiles::Slate};");
         write("ground.rs", ground);
         write("hall.rs", "use crate::{ground, log::{self, outlet}}; use super::log::Line;");
-        write("log/mod.rs", "pub mod outlet; pub struct Line;");
+        write("log/mod.rs", "pub mod outlet; pub struct Line; pub(crate) use outlet::Socket;");
         write("log/outlet.rs", "use super::Line; use crate::hall;");
         write("roof.rs", "use crate::hall;");
         let found = violations(&folder.path().join("lib.rs"), LAYERS).unwrap();
@@ -80,6 +80,7 @@ mod tests {
             ("\nuse crate::Slate;", "roof::tiles::Slate", 3),
             ("\nfn f() { print!(\"{}\", crate::roof::tile()) }", "roof::tile", 3),
             ("\nuse crate::log::outlet::Outlet;", "log::outlet::Outlet", 2),
+            ("\nuse crate::log::Socket;", "log::outlet::Socket", 2),
         ] {
             let line = if ground.contains("  ") { 3 } else { 2 };
             assert_eq!(

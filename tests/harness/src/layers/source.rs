@@ -6,6 +6,9 @@ use std::collections::{BTreeSet, HashMap};
 use std::path::{Path, PathBuf};
 use std::{fmt, fs, io};
 
+/// Maximum length of a chain of re-exports that is followed.
+const MAX_REEXPORTS: usize = 8;
+
 /// A place where the code in `module` uses `path`, such as `log::outlet`. Both names are relative to the
 /// crate root.
 pub(super) struct Reference {
@@ -21,11 +24,10 @@ pub(super) struct Reference {
 pub(super) struct Source {
     /// Paths of all modules, relative to the crate root.
     pub(super) modules: BTreeSet<String>,
-    /// Every use of one of the crate's own items, except for uses in `lib.rs`.
+    /// Every use of one of the crate's own items, except for uses in `lib.rs` and re-exports from a submodule.
     pub(super) references: Vec<Reference>,
     folder: PathBuf,
-    /// Re-exports of `lib.rs`, from name to full path. For example, `Severity` maps to
-    /// `diagnostic::Severity`.
+    /// Maps each re-exported path to the original one, such as `Severity` to `diagnostic::Severity`.
     exports: HashMap<String, String>,
 }
 
@@ -41,14 +43,39 @@ impl Source {
     pub(super) fn read(library: &Path) -> io::Result<Self> {
         let mut source = Self { folder: library.with_file_name(""), ..Self::default() };
         source.file(Location { file: library, module: "" })?;
-        for mention in &mut source.references {
-            let (first, rest) = mention.path.split_at(mention.path.find("::").unwrap_or(mention.path.len()));
-            // If a module and a re-exported function share a name, prefer the module.
-            if let Some(export) = source.exports.get(first).filter(|_| !source.modules.contains(first)) {
-                mention.path = format!("{export}{rest}");
+        let mut references = std::mem::take(&mut source.references);
+        for reference in &mut references {
+            let paths =
+                std::iter::successors(Some(reference.path.clone()), |path| source.follow_export(path));
+            reference.path = paths.take(MAX_REEXPORTS).last().unwrap_or_default();
+        }
+        Ok(Self { references, ..source })
+    }
+
+    /// Returns the original path if `path` goes through a re-export.
+    fn follow_export(&self, path: &str) -> Option<String> {
+        let ends = path.match_indices("::").map(|(at, _)| at).chain([path.len()]);
+        // If a module and a re-exported function share a name, prefer the module.
+        let (item, rest) =
+            ends.map(|end| path.split_at(end)).find(|(item, _)| !self.modules.contains(*item))?;
+        Some(format!("{}{rest}", self.exports.get(item)?))
+    }
+
+    /// Scans the `tokens` of a `pub use` declaration. Items from a submodule are recorded as re-exports, so that
+    /// they stay in the submodule's layer.
+    fn reexport(&mut self, tokens: &[TokenTree], place: Location<'_>) -> io::Result<()> {
+        let start = self.references.len();
+        self.tokens(tokens.iter().cloned().collect(), place, &[])?;
+        for reference in self.references.split_off(start) {
+            let below = reference.path.strip_prefix(&format!("{}::", place.module));
+            match below.and_then(|path| path.rsplit_once("::")) {
+                Some((_, name)) => {
+                    self.exports.insert(format!("{}::{name}", place.module), reference.path.clone());
+                }
+                None => self.references.push(reference),
             }
         }
-        Ok(source)
+        Ok(())
     }
 
     fn file(&mut self, place: Location<'_>) -> io::Result<()> {
@@ -69,6 +96,12 @@ impl Source {
                 (Ident(word), [Ident(name), body, after @ ..]) if word == "mod" => {
                     rest = after;
                     self.module(&name.to_string(), body, place)?;
+                }
+                (Ident(word), [Ident(next), item @ ..] | [Group(_), Ident(next), item @ ..])
+                    if word == "pub" && next == "use" =>
+                {
+                    rest = skip_item(item);
+                    self.reexport(&item[..item.len() - rest.len()], place)?;
                 }
                 (Ident(word), [Ident(_), after @ ..]) if word == "as" && !start.is_empty() => rest = after,
                 (Ident(word), _) => {
