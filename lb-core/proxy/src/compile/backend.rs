@@ -70,18 +70,9 @@ pub(super) fn backend(
         proxy.use_server.iter().filter_map(|rule| use_server(rule, &servers, context)).collect();
     let listen = proxy.kind.is_frontend();
     let extras = super::extras::of_backend(proxy, context);
-    let starts_unpublished =
-        |extras: &Option<Box<Extras>>| extras.as_ref().is_some_and(|one| one.starts_unpublished);
-    // A reload keeps the effect of `publish backend`, unless it adds or removes `be-unpublished`.
-    let published = match previous {
-        Some(previous) if starts_unpublished(&previous.extras) == starts_unpublished(&extras) => {
-            Arc::clone(&previous.published)
-        }
-        _ => Arc::new(AtomicBool::new(!starts_unpublished(&extras))),
-    };
     Some(Backend {
+        published: published(&extras, previous),
         extras,
-        published,
         dynamic_cookie: Box::new(dynamic_cookie),
         name: proxy.name.clone(),
         description: proxy.description.clone(),
@@ -135,6 +126,18 @@ pub(super) fn backend(
     })
 }
 
+/// Returns the flag that `publish backend` sets. A reload keeps it, unless it adds or removes `be-unpublished`.
+fn published(extras: &Option<Box<Extras>>, previous: Option<&Backend>) -> Arc<AtomicBool> {
+    let starts_unpublished =
+        |extras: &Option<Box<Extras>>| extras.as_ref().is_some_and(|one| one.starts_unpublished);
+    match previous {
+        Some(previous) if starts_unpublished(&previous.extras) == starts_unpublished(extras) => {
+            Arc::clone(&previous.published)
+        }
+        _ => Arc::new(AtomicBool::new(!starts_unpublished(extras))),
+    }
+}
+
 /// Compiles the TLS configuration of a `discover` line with an `https` URL.
 fn discovery_connector(line: &model::Discover, context: &mut Context<'_>) -> Option<Arc<Connector>> {
     let (kind, ca_file) = match &line.directory {
@@ -168,15 +171,7 @@ fn servers(
     let mut ids = IdAllocator::new(proxy.servers.iter().filter_map(|line| line.id), 1);
     let lines = implicit_server(proxy, context).map_or_else(|| proxy.servers.clone(), |line| vec![line]);
     for line in &lines {
-        let mut line = with_proxy_settings(line, proxy);
-        if let (Some(_), Some(section)) =
-            (line.setting("healthcheck"), context.config.check_section(&line, proxy))
-        {
-            // Make the line differ after a change of its `healthcheck` section, so that a reload rebuilds the server.
-            Arc::make_mut(&mut line)
-                .others
-                .push(("healthcheck-hash", vec![fingerprint(&section.checks).to_string()]));
-        }
+        let line = with_check_section(with_proxy_settings(line, proxy), proxy, context);
         let socket = match transport_options(&line, context) {
             Ok(transport) => transport.socket,
             Err(reason) => {
@@ -267,6 +262,21 @@ fn servers(
         }
     }
     servers
+}
+
+/// Adds a hash of the line's `healthcheck` section, so that a reload rebuilds the server if the section changes.
+fn with_check_section(
+    mut line: Arc<model::ServerLine>,
+    proxy: &model::Proxy,
+    context: &Context<'_>,
+) -> Arc<model::ServerLine> {
+    if let (Some(_), Some(section)) =
+        (line.setting("healthcheck"), context.config.check_section(&line, proxy))
+    {
+        let hash = fingerprint(&section.checks).to_string();
+        Arc::make_mut(&mut line).others.push(("healthcheck-hash", vec![hash]));
+    }
+    line
 }
 
 /// Returns `line` with the proxy's `source` and `dynamic-cookie-key` added, unless the `server` line has its
