@@ -40,7 +40,8 @@ fn holder_cut_off_from_its_servers_hands_over() {
     let (mut site, web) = (Site::new(), BackendServer::start());
     site.frontend_lines = " use_backend farm if { path /slow }\n".into();
     site.append_config(&format!(
-        "backend farm\n option httpchk\n source %SOURCE%\n server s {} check inter 200ms fall 2 rise 2\n",
+        "backend farm\n option httpchk\n timeout check 10s\n source %SOURCE%\n \
+         server s {} check inter 200ms fall 2 rise 2\n",
         web.at
     ));
     site.start_all();

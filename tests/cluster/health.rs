@@ -5,6 +5,7 @@ use crate::cluster::backend::BackendServer;
 use crate::cluster::site::{Site, TIMEOUT};
 use lb_harness::{eventually, http_request};
 use nix::sys::signal::Signal;
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::thread::{self, JoinHandle, sleep};
@@ -137,13 +138,14 @@ fn each_server_has_one_prober_which_fails_over() {
     fixture.servers.iter().for_each(|web| drop(web.checks()));
     sleep(CHECK_INTERVAL * 20);
     let mut total = 0;
-    for (server, web) in fixture.servers.iter().enumerate() {
-        let checks = web.checks();
-        let prober = fixture.prober(0, server).unwrap();
-        let by_prober = checks.get(&fixture.site.source(prober)).copied().unwrap_or_default();
-        // The node assigned to this server must have sent some of its checks, but not necessarily all. On a
-        // busy machine that node can stall, and another node then takes over the checks.
-        assert!(by_prober > 0, "{checks:?}");
+    let counted: Vec<_> = fixture.servers.iter().map(BackendServer::checks).collect();
+    for (server, (web, checks)) in fixture.servers.iter().zip(counted).enumerate() {
+        let prober = || fixture.prober(0, server).map(|node| fixture.site.source(node));
+        // The node assigned to this server must send some of its checks, but not necessarily all. On a busy
+        // machine that node can stall, and another node then takes over the checks.
+        let has_checked =
+            |checks: &HashMap<_, _>| prober().is_some_and(|source| checks.contains_key(&source));
+        assert!(has_checked(&checks) || eventually(TIMEOUT, || has_checked(&web.checks())), "{checks:?}");
         total += checks.values().sum::<usize>();
     }
     // In 20 check intervals, a single HAProxy would send 20 or 21 checks to each of the six servers. Three

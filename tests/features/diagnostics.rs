@@ -3,6 +3,7 @@
 use crate::support::client::{Connection, Tls, get};
 use crate::support::compare::{Collector, GET, connect, exchange, on_both, on_newer};
 use crate::support::{message::response, origin::Origin, site::Site, wait_until};
+use lb_harness::debian::Tool;
 use std::process::Command;
 
 #[test]
@@ -107,11 +108,12 @@ fn variables_are_dumped_by_scope_and_prefix() {
 
 #[test]
 fn certificate_policies_can_grant_access() {
+    let Some(openssl) = (Tool { program: "openssl", package: "openssl" }).require() else { return };
     let mut site = Site::new();
     let request = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=a -keyout k -out c \
                    -addext certificatePolicies=0.4.0.1862.1.4,2.999.1";
     assert!(
-        Command::new("openssl")
+        Command::new(openssl)
             .args(request.split_whitespace())
             .current_dir(site.directory())
             .output()
@@ -140,9 +142,9 @@ fn servers_use_their_own_healthcheck_section() {
         let config = |header: &str| {
             let at = origin.address;
             format!(
-                "backend b\n option httpchk\n default-server check inter 50ms fall 1 rise 1\n server usual {at}\n \
-                 server own {at} healthcheck h\nhealthcheck h\n type httpchk\n http-check send hdr {header} 1\n \
-                 http-check expect status 200"
+                "backend b\n option httpchk\n timeout check 20s\n default-server check inter 50ms fall 1 rise 1\n \
+                 server usual {at}\n server own {at} healthcheck h\nhealthcheck h\n type httpchk\n \
+                 http-check send hdr {header} 1\n http-check expect status 200"
             )
         };
         site.start(&config("x-good"));

@@ -177,7 +177,7 @@ fn runaway_scripts_are_stopped_and_waiting_ones_block_nobody() {
     start(
         &mut site,
         script,
-        " tune.lua.session-timeout 300ms\n tune.lua.maxmem 8\nfrontend f\n bind <0>\n http-request lua.run\n \
+        " tune.lua.session-timeout 900ms\n tune.lua.maxmem 8\nfrontend f\n bind <0>\n http-request lua.run\n \
         http-request deny unless { var(txn.ok) -m bool }\n http-request return hdr x %[req.fhdr(x)]",
     );
     let waiting = Connection::open(site.at[0], true, None).unwrap().start("GET", "/wait", &[]);

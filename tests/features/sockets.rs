@@ -10,6 +10,8 @@ use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{self as unix, UnixStream};
 use std::process::Command;
 
+pub(super) const SS: debian::Tool = debian::Tool { program: "ss", package: "iproute2" };
+
 /// Returns what `ss` reports, with `options`, about the sockets that match `filter`.
 pub(super) fn sockets(options: &str, filter: &str) -> String {
     let output = Command::new("ss").args(["-nH", options]).args(filter.split(' ')).output().unwrap();
@@ -37,6 +39,7 @@ fn abnsz_names_are_not_padded() {
 
 #[test]
 fn mptcp_is_used_on_both_sides() {
+    let Some(_) = SS.require() else { return };
     if std::fs::read_to_string("/proc/sys/net/mptcp/enabled").map_or(true, |text| text.trim() != "1") {
         return skip::because("the kernel has no MPTCP");
     }
@@ -52,6 +55,7 @@ fn mptcp_is_used_on_both_sides() {
 
 #[test]
 fn congestion_control_and_md5_signatures_apply() {
+    let Some(_) = SS.require() else { return };
     on_newer(|mut site| {
         site.at[1].set_ip(std::net::Ipv4Addr::LOCALHOST.into());
         let config =
@@ -123,6 +127,7 @@ fn established(server: SocketAddr) -> usize {
 
 #[test]
 fn strict_maxconn_counts_idle_connections() {
+    let Some(_) = SS.require() else { return };
     on_both(|mut site| {
         let origin = Origin::start(|_| response(200, "", ""));
         // Each name needs its own connection, so the pool would grow.
@@ -140,6 +145,7 @@ fn strict_maxconn_counts_idle_connections() {
 
 #[test]
 fn max_session_srv_conns_limits_a_clients_idle_connections() {
+    let Some(_) = SS.require() else { return };
     on_both(|mut site| {
         let origin = Origin::start(|_| response(200, "", ""));
         let servers =
@@ -241,6 +247,7 @@ fn ipv6_wildcard_accepts_ipv4_by_default_and_applies_ipv4_rules() {
 
 #[test]
 fn large_port_range_needs_one_descriptor_per_port() {
+    let Some(_) = SS.require() else { return };
     let ip = lb_harness::loopback::Network::reserve().unwrap().host(1);
     let config = |ranges: &str| {
         format!("frontend f\n bind <0>\n bind {ranges}\n http-request return hdr port %[dst_port]")

@@ -1,6 +1,6 @@
 //! `global` settings that change how connections and messages are handled.
 
-use super::sockets::{PREFACE, read_frame, sockets};
+use super::sockets::{PREFACE, SS, read_frame, sockets};
 use crate::support::client::{Tls, get};
 use crate::support::compare::{Collector, GET, connect, exchange, on_both, on_newer, read_until};
 use crate::support::{TIMEOUT, message::response, origin::Origin, pki::Ca, site::Site};
@@ -46,6 +46,7 @@ fn logged_uris_and_cookies_have_configurable_limits() {
 
 #[test]
 fn socket_buffers_have_the_configured_sizes() {
+    let Some(_) = SS.require() else { return };
     on_both(|mut site| {
         let origin = Origin::start(|_| response(200, "", ""));
         site.start(&format!(
@@ -70,6 +71,7 @@ fn socket_buffers_have_the_configured_sizes() {
 
 #[test]
 fn notsent_lowat_limits_the_unsent_data_of_a_slow_client() {
+    let Some(_) = SS.require() else { return };
     on_both(|mut site| {
         let origin = Origin::start(|_| response(200, "", &"x".repeat(8 << 20)));
         site.start(&format!(

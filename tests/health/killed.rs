@@ -61,7 +61,7 @@ fn run(program: &Path) -> Result<Outcome, Box<dyn Error>> {
     let config = format!(
         "global\n log {} local0 notice\n nbthread 1\n\
          defaults\n mode http\n balance roundrobin\n option redispatch\n retries 3\n option httpchk\n\
-         timeout connect 2s\n timeout client 10s\n timeout server 10s\n\
+         timeout connect 2s\n timeout client 10s\n timeout server 10s\n timeout check 10s\n\
          frontend f\n bind {front}\n default_backend b\n\
          backend b\n log global\n default-server inter 200ms fall 2 rise 2 slowstart 1h\n\
          server victim {at} check\n server other {} check\n",

@@ -40,8 +40,8 @@ fn check_sni_auto_sends_the_check_host() -> TestResult {
     let (at, behind) = (loopback::free_port()?, loopback::free_port()?);
     let backend = |name: &str, option: &str| {
         format!(
-            "backend {name}\n option httpchk GET / HTTP/1.1 site.test\n server s {behind} ssl verify required ca-file {}/ca.crt \
-             check inter 50ms init-state fully-down {option}\n",
+            "backend {name}\n option httpchk GET / HTTP/1.1 site.test\n timeout connect 20s\n timeout check 20s\n \
+             server s {behind} ssl verify required ca-file {}/ca.crt check inter 50ms init-state fully-down {option}\n",
             folder.path().display()
         )
     };

@@ -205,7 +205,7 @@ fn floods_and_unfinished_streams_are_bounded_and_counted() {
     });
     let config = |global: &str| {
         format!(
-            "global\n {global}\n{EXPORTER}listen l\n {BIND}\n timeout http-request 2s\n timeout http-keep-alive 500ms\n \
+            "global\n {global}\n{EXPORTER}listen l\n {BIND}\n timeout http-request 2s\n timeout http-keep-alive 3s\n \
              server s {}",
             origin.address
         )

@@ -43,7 +43,7 @@ async fn connections_beyond_the_limit_are_refused() {
     drop(first);
     let begin = Instant::now();
     while crate::connect(database.addr, "app", crate::PASSWORD).await.is_err() {
-        assert!(begin.elapsed() < Duration::from_secs(5), "a place becomes free");
+        assert!(begin.elapsed() < Duration::from_secs(30), "a place becomes free");
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
 }

@@ -233,9 +233,7 @@ impl Driver {
     /// predate this node's latest fault, because the same fault may have hit the peer too.
     pub(super) fn better_peer(&self, status: &Status) -> Option<NodeId> {
         let Standing { rank, lowered, .. } = self.standing;
-        let is_informed =
-            |peer: &PeerReport| rank == Rank::Maintenance || peer.queried >= lowered + FAULT_DETECTION_TIME;
-        self.best_peer(status, |peer| peer.report.rank > rank && is_informed(peer))
+        self.best_peer(status, |peer| is_better((peer.report.rank, peer.queried), (rank, lowered)))
     }
 
     /// Decides whether this node should hand over the VIPs, and returns the cause and the successor.
@@ -295,7 +293,28 @@ impl Driver {
     }
 }
 
+/// Returns whether a peer that reported a rank when it was `queried` is fitter than this node, whose rank was
+/// last `lowered` at the given time. Maintenance is not a fault that the peer could share.
+fn is_better((reported, queried): (Rank, Instant), (own, lowered): (Rank, Instant)) -> bool {
+    reported > own && (own == Rank::Maintenance || queried >= lowered + FAULT_DETECTION_TIME)
+}
+
 /// Returns whether `seat` is another node that may hold VIPs.
 pub(super) fn is_candidate(seat: &Seat, status: &Status) -> bool {
     seat.voter && !seat.member.witness && seat.node != status.node
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn peer_is_better_only_once_it_could_have_detected_the_same_fault() {
+        let lowered = Instant::now();
+        let (early, late) = (lowered + FAULT_DETECTION_TIME / 2, lowered + FAULT_DETECTION_TIME);
+        assert!(!is_better((Rank::Healthy, early), (Rank::Degraded, lowered)));
+        assert!(is_better((Rank::Healthy, late), (Rank::Degraded, lowered)));
+        assert!(!is_better((Rank::Degraded, late), (Rank::Degraded, lowered)));
+        assert!(is_better((Rank::Healthy, early), (Rank::Maintenance, lowered)));
+    }
 }

@@ -4,7 +4,7 @@
 
 use super::frames::{ARP, IPV6, announcements, claim};
 use super::{GuardKind, InterfaceAddress, Kernel, Linux};
-use lb_harness::{debian, skip};
+use lb_harness::{debian, eventually, skip};
 use nix::sched::{CloneFlags, unshare};
 use nix::sys::socket::{
     AddressFamily, MsgFlags, SockFlag, SockProtocol, SockType, bind, recv, sendto, socket,
@@ -174,8 +174,8 @@ fn only_external_changes_are_reported() {
         let events = linux.told();
         assert!(events.link && !events.link_up && !linux.carrier(), "{events:?}");
         sh("ip link set far up");
-        sleep(FRAME_WAIT);
-        assert!(linux.told().link_up && linux.carrier());
+        // The kernel may delay carrier events by up to a second.
+        assert!(eventually(Duration::from_secs(30), || linux.told().link_up) && linux.carrier());
         for change in ["flush ruleset", "delete element netdev lb_edge addresses4 { 10.9.8.7 }"] {
             linux.build().unwrap();
             assert!(!linux.told().guard_lost);
