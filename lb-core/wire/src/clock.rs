@@ -8,6 +8,9 @@ use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+/// Time after which [`wall_time`] notices that the system's clock was set.
+const ANCHOR_LIFETIME: Duration = Duration::from_millis(100);
+
 static START: LazyLock<Instant> = LazyLock::new(Instant::now);
 
 thread_local! {
@@ -16,6 +19,8 @@ thread_local! {
     /// The last argument and result of [`micros_at`]. Consecutive calls usually pass the same instant, so the result
     /// can be reused.
     static LAST: Cell<(Option<Instant>, u64)> = const { Cell::new((None, 0)) };
+    /// A monotonic time and the wall-clock time that corresponds to it, with the time until which [`wall_time`] uses them.
+    static ANCHOR: Cell<Option<(Instant, SystemTime, Instant)>> = const { Cell::new(None) };
 }
 
 /// Returns the current time. Inside a call to [`step`], returns the time cached when that call began.
@@ -93,6 +98,26 @@ pub fn micros_at(instant: Instant) -> u64 {
     }
 }
 
+/// Converts `instant` to wall-clock time. This is cheaper than reading the wall clock for every request.
+#[doc(hidden)]
+#[inline]
+pub fn wall_time(instant: Instant) -> SystemTime {
+    let (base, wall, _) = ANCHOR.get().filter(|(.., until)| now() < *until).unwrap_or_else(renew_anchor);
+    let shifted = match instant >= base {
+        true => wall.checked_add(instant - base),
+        false => wall.checked_sub(base - instant),
+    };
+    shifted.unwrap_or(wall)
+}
+
+#[cold]
+fn renew_anchor() -> (Instant, SystemTime, Instant) {
+    let (base, wall) = (Instant::now(), SystemTime::now());
+    let anchor = (base, wall, base + ANCHOR_LIFETIME);
+    ANCHOR.set(Some(anchor));
+    anchor
+}
+
 /// Returns whole seconds since the Unix epoch, for comparison with certificate times.
 pub fn unix_seconds() -> i64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
@@ -108,6 +133,17 @@ pub fn whole_millis(duration: Duration) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn wall_time_keeps_the_distance_between_instants() {
+        let (before, hour) = (SystemTime::now(), Duration::from_secs(3600));
+        step(|| {
+            let earlier = now();
+            let (first, second) = (wall_time(earlier), wall_time(earlier + hour));
+            assert_eq!(first + hour, second);
+            assert!(before <= first && first <= SystemTime::now());
+        });
+    }
 
     #[test]
     fn time_is_cached_within_a_step() {

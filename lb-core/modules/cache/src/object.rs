@@ -4,7 +4,7 @@ use crate::cache::BLOCK_SIZE;
 use crate::head::StoredHeaders;
 use crate::key::Key;
 use crate::memory::{BODY_OVERHEAD, Charge};
-use crate::policy::{Lifetime, parse_http_date};
+use crate::policy::{AGE, Lifetime, parse_http_date};
 use crate::range::{self, Selected};
 use crate::store::{ENTRY_OVERHEAD, Entry, allocated};
 use crate::vary::Vary;
@@ -41,6 +41,7 @@ pub(crate) struct Object {
     original: Option<StoredHeaders>,
     pub(crate) body: Bytes,
     pub(crate) stored_at: Instant,
+    expires_at: Instant,
     lifetime: Lifetime,
     /// Whether a background request is renewing the object.
     pub(crate) is_refreshing: AtomicBool,
@@ -52,7 +53,19 @@ impl Draft {
     pub(crate) fn finish(self, body: Bytes) -> Object {
         let Self { key, vary, headers, original, lifetime } = self;
         let (stored_at, is_refreshing) = (Instant::now(), AtomicBool::new(false));
-        Object { key, vary, headers, original, body, stored_at, lifetime, is_refreshing, charge: None }
+        let expires_at = stored_at + lifetime.ttl;
+        Object {
+            key,
+            vary,
+            headers,
+            original,
+            body,
+            stored_at,
+            expires_at,
+            lifetime,
+            is_refreshing,
+            charge: None,
+        }
     }
 }
 
@@ -90,7 +103,7 @@ impl Object {
 
     #[inline]
     pub(crate) fn is_fresh(&self, now: Instant) -> bool {
-        self.is_within(Duration::ZERO, now)
+        now < self.expires_at
     }
 
     /// Returns whether the object may be served while it is being refreshed (RFC 5861 3).
@@ -108,7 +121,7 @@ impl Object {
             size: self.size(),
             length: self.body.len(),
             generated_at: self.stored_at.checked_sub(self.lifetime.age).unwrap_or(self.stored_at),
-            expires: self.stored_at + self.lifetime.ttl,
+            expires: self.expires_at,
         }
     }
 
@@ -143,7 +156,7 @@ impl Object {
         let headers = &mut response.headers;
         self.headers.append_to(headers);
         let age = self.lifetime.age + now.saturating_duration_since(self.stored_at);
-        headers.append(b"age", itoa::Buffer::new().format(age.as_secs()).as_bytes());
+        headers.append_key(&AGE, itoa::Buffer::new().format(age.as_secs()).as_bytes());
         if let Some(Selected::Part(part)) = selected {
             headers.append(
                 b"content-range",

@@ -9,7 +9,7 @@ use pingora_http::HMap;
 use std::sync::LazyLock;
 use std::time::{Duration, UNIX_EPOCH};
 
-static AGE: LazyLock<HeaderKey> = LazyLock::new(|| HeaderKey::new(b"age"));
+pub(crate) static AGE: LazyLock<HeaderKey> = LazyLock::new(|| HeaderKey::new(b"age"));
 static DATE: LazyLock<HeaderKey> = LazyLock::new(|| HeaderKey::new(b"date"));
 static ETAG: LazyLock<HeaderKey> = LazyLock::new(|| HeaderKey::new(b"etag"));
 static EXPIRES: LazyLock<HeaderKey> = LazyLock::new(|| HeaderKey::new(b"expires"));

@@ -189,11 +189,14 @@ impl Run<'_> {
         if exchange.service.is_none() {
             exchange.fire(&[Event::HttpReply]);
         }
-        let frontend = Arc::clone(&exchange.frontend);
-        if let Some(backend) = exchange.backend.clone() {
-            backend.rules.http_after_response.run(exchange);
+        if let Some(backend) =
+            exchange.backend.as_ref().filter(|one| !one.rules.http_after_response.is_empty())
+        {
+            Arc::clone(backend).rules.http_after_response.run(exchange);
         }
-        frontend.rules.http_after_response.run(exchange);
+        if !exchange.frontend.rules.http_after_response.is_empty() {
+            Arc::clone(&exchange.frontend).rules.http_after_response.run(exchange);
+        }
         exchange.fire(&[Event::HttpHeadersResponse]);
         if self.request_framing() == Framing::None || self.body == RequestBody::Read {
             return;

@@ -40,7 +40,6 @@ use crate::thread;
 use haproxy_cfg_parser::model::KeepAlive;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::time::SystemTime;
 use tunnel::Tunnel;
 
 /// Reason why an idle connection was woken.
@@ -191,7 +190,7 @@ async fn exchange(client: &mut Client, work: &mut Work, wake: Wake) -> Ended {
     } else {
         times.began = client.idle_since;
         times.idle = now.saturating_duration_since(client.idle_since);
-        times.began_at = SystemTime::now() - times.idle;
+        times.began_at = clock::wall_time(client.idle_since);
     }
     let mut run = Run::begin(client, work, session, frontend, times);
     if let Some(prelude) = run.client.received.take().and_then(|received| Received::into_prelude(*received)) {

@@ -14,12 +14,14 @@ use crate::rule::Verdict;
 use crate::service::{self, Answer, Choice, PIECE, Pieces};
 use bytes::Bytes;
 use std::future::poll_fn;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, LazyLock};
 use std::task::Poll;
 
 /// Maximum number of bytes copied at a time from an in-memory response body, such as a cached one.
 const MAX_SLICE: usize = 128 * 1024;
+
+static CONTENT_LENGTH: LazyLock<HeaderKey> = LazyLock::new(|| HeaderKey::new(b"content-length"));
 
 /// Body of a local response.
 pub(super) enum Source {
@@ -99,7 +101,7 @@ impl Run<'_> {
         response.headers.remove_of(HeaderId::TransferEncoding);
         response.headers.remove_of(HeaderId::ContentLength);
         if !matches!(response.status, ..200 | 204 | 304) {
-            response.headers.append(b"content-length", itoa::Buffer::new().format(body.len()).as_bytes());
+            response.headers.append_key(&CONTENT_LENGTH, itoa::Buffer::new().format(body.len()).as_bytes());
         }
         response.framing = if body.is_empty() { Framing::None } else { Framing::Length(body.len() as u64) };
         self.send_source(Source::Whole(body), true).await
@@ -172,7 +174,8 @@ impl Run<'_> {
             let frontend = Arc::clone(self.frontend());
             let backend = self.exchange.backend.clone();
             let backend = backend.as_ref().map(|backend| &backend.rules.http_response);
-            for rules in backend.into_iter().chain([&frontend.rules.http_response]) {
+            for rules in [backend, Some(&frontend.rules.http_response)] {
+                let Some(rules) = rules.filter(|rules| !rules.is_empty()) else { continue };
                 let verdict = self.run_rules(rules).await;
                 if !matches!(verdict, Ok(Verdict::Continue))
                     && let Some(after) = Box::pin(self.replace_service_response(verdict)).await
