@@ -135,7 +135,8 @@ fn wall_clock_changes_do_not_affect_the_trace() {
 }
 
 /// Tests the simulator itself: with safety rule `rule` disabled, some seed must violate an
-/// invariant.
+/// invariant. The search starts at seed `first`. A change to the simulated code can move the first violation, so
+/// if a test becomes slow, pass the seed that it prints.
 fn assert_violation_without(rule: u8, first: u64) {
     let seeds = first..first + env_number("LB_SIM_COUNT").unwrap_or(1000);
     let (_, broken) = run_seeds(seeds, Some(rule));
@@ -161,7 +162,7 @@ fn rule_3_unnoticed_guard_loss_is_detected() {
 
 #[test]
 fn rule_4_single_announcement_is_detected() {
-    assert_violation_without(4, 0);
+    assert_violation_without(4, 34);
 }
 
 #[test]
@@ -176,7 +177,7 @@ fn rule_6_transfer_before_release_is_detected() {
 
 #[test]
 fn rule_7_mismatched_timeouts_are_detected() {
-    assert_violation_without(7, 0);
+    assert_violation_without(7, 171);
 }
 
 #[test]
@@ -186,5 +187,5 @@ fn rule_8_witness_holding_vips_is_detected() {
 
 #[test]
 fn rule_9_reused_node_id_is_detected() {
-    assert_violation_without(9, 0);
+    assert_violation_without(9, 62);
 }
