@@ -21,7 +21,7 @@ use lb_core::process::{self, Severity};
 use lb_core::tls::{FileCopy, Seeds};
 use records::Records;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
@@ -55,6 +55,10 @@ struct Inner {
     /// for a change that was just made. It is false for an earlier change that is replayed after a start or
     /// reload.
     due: Mutex<BTreeMap<String, (Body, bool)>>,
+    /// Number of records that were added to `due` by peers or by ticket rotation.
+    queued: AtomicU64,
+    /// Value of `queued` up to which the records have been applied to the proxy or have failed.
+    processed: AtomicU64,
     /// Wakes the thread that applies pending records.
     bell: Mutex<Option<mpsc::SyncSender<CompletionSender>>>,
     written: watch::Sender<()>,
@@ -119,6 +123,7 @@ impl SecretReplicator {
     /// Queues a replicated secret record to be applied to the running proxy.
     fn enqueue(&self, name: String, body: Body, is_new: bool) {
         lock(&self.0.due).insert(name, (body, is_new));
+        self.0.queued.fetch_add(1, Ordering::Release);
         self.wake(None);
     }
 
@@ -156,9 +161,10 @@ impl SecretReplicator {
     }
 
     /// Returns whether this node has received all of `peer`'s certificates and ticket secrets since this
-    /// node started.
+    /// node started, and has applied them to the proxy.
     pub(crate) fn is_synced_with(&self, peer: NodeId) -> bool {
         lock(&self.0.synced_peers).contains(&peer)
+            && self.0.processed.load(Ordering::Acquire) >= self.0.queued.load(Ordering::Acquire)
     }
 
     /// Merges a peer's sync message and returns the response.
@@ -220,6 +226,7 @@ fn unix_seconds() -> i64 {
 /// Applies the pending certificates, certificate lists and ticket secrets to the running proxy. Those that
 /// fail stay pending, because a certificate list may arrive before one of its certificates.
 fn apply_pending(inner: &Inner, stage: &ActivePlan) {
+    let queued = inner.queued.load(Ordering::Acquire);
     let mut left = std::mem::take(&mut *lock(&inner.due));
     loop {
         let before = left.len();
@@ -246,6 +253,7 @@ fn apply_pending(inner: &Inner, stage: &ActivePlan) {
     for (name, body) in left {
         pending.entry(name).or_insert(body);
     }
+    inner.processed.store(queued, Ordering::Release);
 }
 
 /// Synchronises TLS records with all peers until the future is dropped.
@@ -310,5 +318,30 @@ async fn sync_peer(mut line: Line, mirror: SecretReplicator) {
             Ok(()) = written.changed() => {}
             () = sleep_coarse(ANTI_ENTROPY_INTERVAL) => {}
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+    use arc_swap::ArcSwap;
+    use haproxy_cfg_parser::{Source, SystemWorld, parse};
+    use lb_core::compile::{Options, compile};
+
+    #[test]
+    fn received_record_counts_as_synced_only_once_applied() {
+        let world = SystemWorld::default();
+        let (config, _) =
+            parse(&[Source::new("test.cfg", "listen l\n bind 127.0.0.1:80\n".to_owned())], &world);
+        let options = Options { threads: 1, maxconn: 100, world: &world, previous: None, held: &[] };
+        let plan = compile(&Arc::new(config), &options).unwrap().0;
+        let (replicator, peer) = (SecretReplicator::default(), NodeId::default());
+        let record = Record { version: Default::default(), body: Body::Seeds([[0; 32]; 3], 0) };
+        replicator.merge(&SyncMessage { notes: vec![("seeds".into(), record)], ..SyncMessage::default() });
+        lock(&replicator.0.synced_peers).insert(peer);
+        assert!(!replicator.is_synced_with(peer));
+        apply_pending(&replicator.0, &ActivePlan::new(Arc::new(ArcSwap::from_pointee(plan))));
+        assert!(replicator.is_synced_with(peer));
     }
 }

@@ -61,10 +61,17 @@ impl Trio {
         }
     }
 
-    /// Waits until a node reports its Raft role, as a rolling restart does.
+    /// Waits until a node reports `follower` and a quorum, as a rolling restart does. A node that wins an election
+    /// reports `leader` even before it has caught up, so it must step down first.
     pub(crate) fn wait_until_ready(&self, index: usize) {
         let status = || self.command(index, "show cluster");
-        let is_ready = || [", follower, ", ", leader, "].iter().any(|role| status().contains(role));
+        let is_ready = || {
+            let status = status();
+            if status.contains(", leader, ") {
+                let _ = socket_command(&self.socket(index), "cluster step-down");
+            }
+            status.contains(", follower, ") && status.contains("quorum: yes")
+        };
         assert!(eventually(TIMEOUT, is_ready), "{}", status());
     }
 

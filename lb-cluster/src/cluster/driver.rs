@@ -81,6 +81,8 @@ pub(super) struct Driver {
     backend_counters: (u64, u64),
     /// Number of followers that acknowledged this leader within the election timeout.
     reachable_followers: usize,
+    /// Progress of the runtime API changes on this node. `None` for an additional VIP group.
+    commands: Option<Arc<command_replication::SharedState>>,
     /// Background tasks: replication, proposals and handover requests.
     tasks: Tasks,
     reported: ReportedState,
@@ -115,6 +117,7 @@ impl Driver {
     pub(super) fn new(node: Arc<Node>, mut config: DriverConfig) -> Self {
         let origin = now();
         Self {
+            commands: config.requests.as_ref().map(|requests| Arc::clone(&requests.common)),
             tasks: spawn_services(&node, &mut config),
             holder: Holder::new(Lease::new(config.election), config.succession),
             standing: Standing::new(

@@ -70,6 +70,11 @@ impl SharedState {
     fn set_live_after(&self, place: u64) {
         let _ = self.live_after_index.compare_exchange(u64::MAX, place, Ordering::AcqRel, Ordering::Acquire);
     }
+
+    /// Returns whether a running proxy still lacks changes up to the Raft log index `index`.
+    pub(crate) fn proxy_lags_behind(&self, index: u64) -> bool {
+        self.sections.borrow().is_some() && *self.applied_index.borrow() < index
+    }
 }
 
 /// Commits runtime API changes on a cluster node by replicating them through the Raft log. The proxy calls

@@ -40,3 +40,14 @@ async fn proposal_in_flight_at_shutdown_has_unknown_outcome() {
     let text = propose(&sharing).await.unwrap_err();
     assert!(text.starts_with("Not committed: ") && text.ends_with("Nothing was changed."), "{text}");
 }
+
+#[test]
+fn running_proxy_lags_until_the_applier_reaches_the_index() {
+    let (_, RequestQueue { common, .. }) =
+        CommandReplicator::new(Default::default(), Default::default(), Arc::default(), Default::default());
+    assert!(!common.proxy_lags_behind(5), "a witness has no proxy");
+    common.sections.send_replace(Some(Vec::new()));
+    assert!(common.proxy_lags_behind(5));
+    common.applied_index.send_replace(5);
+    assert!(!common.proxy_lags_behind(5));
+}

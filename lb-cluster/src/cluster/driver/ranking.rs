@@ -46,8 +46,8 @@ pub(super) struct Standing {
     is_stalled: bool,
     /// While this node is the leader: its Raft term and the time at which it became the leader.
     leadership: Option<(u64, Instant)>,
-    /// Time of the first contact with a leader.
-    joined: Option<Instant>,
+    /// Time of the first contact with a leader, and the index of the last committed entry at that time.
+    joined: Option<(Instant, u64)>,
     /// Local copy of the replicated state, from which the maintenance flags are read.
     replica: Arc<Replica>,
     in_maintenance: bool,
@@ -140,7 +140,7 @@ impl Driver {
     }
 
     /// Clears the `catching_up` flag once this newly started node has received the Raft log, the
-    /// certificates and the stick tables from its peers.
+    /// certificates and the stick tables from its peers, and its proxy uses them.
     fn check_catch_up(&mut self, status: &Status) {
         if self.config.parent.is_some()
             || !self.is_catching_up()
@@ -150,8 +150,11 @@ impl Driver {
             return;
         }
         let peers = status.seats.iter().filter(|seat| is_candidate(seat, status)).map(|seat| seat.node);
-        let joined = *self.standing.joined.get_or_insert_with(now);
-        if self.config.shares.is_synced_with(peers) || since(joined) > CATCH_UP_TIMEOUT {
+        let committed = self.standing.replica.look(|_, index| index);
+        let (joined, index) = *self.standing.joined.get_or_insert_with(|| (now(), committed));
+        let is_current = self.config.shares.is_synced_with(peers)
+            && !self.commands.as_ref().is_some_and(|commands| commands.proxy_lags_behind(index));
+        if is_current || since(joined) > CATCH_UP_TIMEOUT {
             self.config.flags.catching_up.store(false, Ordering::Relaxed);
         }
     }
