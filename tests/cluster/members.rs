@@ -16,7 +16,7 @@ fn nodes_can_be_added_and_removed() {
     site.wait_for_output(new, "show cluster", "\nnode: lb4, learner, ");
     let added = format!("cluster add-node {} {}", Site::name(new), site.link(new));
     assert_eq!(site.command(holder, &added), "\n");
-    site.wait_for_output(new, "show cluster", " follower, term ");
+    site.wait_until_follower(new);
     site.wait_for_output(holder, "show cluster", &format!("\n{} ", Site::name(new)));
 
     let gone = (0..3).find(|index| *index != holder).unwrap();
@@ -55,7 +55,7 @@ fn wiped_node_can_be_added_again() {
     site.wait_for_log(lost, "already belongs to a cluster; waiting for 'cluster add-node' to add this node.");
     let added = format!("cluster add-node {} {}", Site::name(lost), site.link(lost));
     assert_eq!(site.command(site.holder(), &added), "\n");
-    site.wait_for_output(lost, "show cluster", " follower, term ");
+    site.wait_until_follower(lost);
     // Check that the re-added node can vote. Stop the third node, so that the VIP holder needs the re-added
     // node for a quorum.
     let holder = site.holder();

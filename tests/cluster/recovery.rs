@@ -60,7 +60,7 @@ fn survivor_serves_and_former_members_cannot_form_a_second_cluster() {
         site.wait_for_output(former, "show cluster", ", learner, ");
         let add = format!("cluster add-node {} {}", Site::name(former), site.link(former));
         assert_eq!(site.command(0, &add), "\n");
-        site.wait_for_output(former, "show cluster", " follower, term ");
+        site.wait_until_follower(former);
     }
     let holder = site.holder();
     site.stop_node(holder, Signal::SIGKILL);

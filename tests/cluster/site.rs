@@ -121,6 +121,12 @@ impl Site {
         assert!(shown, "{text:?} is not in\n{}", self.command(index, line));
     }
 
+    /// Waits until a node is a follower in contact with a quorum. The role alone is restored from disk at start.
+    pub(crate) fn wait_until_follower(&self, index: usize) {
+        self.wait_for_output(index, "show cluster", " follower, term ");
+        self.wait_for_output(index, "show cluster", "quorum: yes");
+    }
+
     /// Appends lines to the `cluster` section of nodes started afterwards.
     pub(crate) fn append_config(&mut self, lines: &str) {
         self.cluster_lines += lines;

@@ -21,13 +21,13 @@ fn rolling_restart_moves_the_vip_once() {
     for index in (0..3).filter(|index| *index != holder) {
         site.stop_node(index, Signal::SIGTERM);
         site.start_node(index);
-        site.wait_for_output(index, "show cluster", " follower, term ");
+        site.wait_until_follower(index);
         site.wait_for_output(index, "show cluster", &format!("\nleader: {}\n", Site::name(holder)));
     }
     site.stop_node(holder, Signal::SIGTERM);
     let next = site.holder_among(|index| index != holder);
     site.start_node(holder);
-    site.wait_for_output(holder, "show cluster", " follower, term ");
+    site.wait_until_follower(holder);
     watch.wait_for_responses(&Site::name(next));
     assert_eq!(watch.stop().holders(), [Site::name(holder), Site::name(next)]);
 }
@@ -87,7 +87,7 @@ fn reload_renews_certificates_without_closing_links() {
     let other = (0..3).find(|index| *index != site.holder()).unwrap();
     site.stop_node(other, Signal::SIGKILL);
     site.start_node(other);
-    site.wait_for_output(other, "show cluster", " follower, term ");
+    site.wait_until_follower(other);
 }
 
 /// Waits until the temporary connections used to form the cluster have closed, and returns the remaining

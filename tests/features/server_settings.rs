@@ -4,6 +4,7 @@ use crate::support::client::{Connection, Tls, get};
 use crate::support::compare::{GET, connect, exchange, on_both};
 use crate::support::origin::Origin;
 use crate::support::{message::response, pki::Ca, site::Site, wait_until};
+use std::collections::HashMap;
 
 fn weight(site: &Site, server: &str) -> String {
     site.cli(&format!("get weight {server}")).split(' ').next().unwrap().to_owned()
@@ -108,6 +109,20 @@ fn checks_borrow_pooled_connections_and_return_them() {
             wait_until("a passed check", || site.stat("l", "s", "check_status").ends_with("L7OK"));
         });
     }
+}
+
+#[test]
+fn threads_share_idle_server_connections() {
+    let site = Site::threaded(
+        "listen l\n bind <0>\n http-reuse always\n http-response set-header thread %[thread]\n \
+         server s <1> pool-purge-delay 1h\nfrontend o\n bind <1>\n http-request return hdr port %[src_port]",
+    );
+    let mut first_users = HashMap::new();
+    wait_until("a connection that both threads have used", || {
+        let response = get(site.at[0], "/", &[]);
+        let [port, thread] = ["port", "thread"].map(|name| response.header(name).unwrap().to_owned());
+        *first_users.entry(port).or_insert_with(|| thread.clone()) != thread
+    });
 }
 
 #[test]

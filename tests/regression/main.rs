@@ -31,6 +31,12 @@ fn proxy_arguments(name: &str) -> &'static str {
     if TESTS_WITH_WARNINGS.lines().any(|line| line == name) { "-dM -dI" } else { "-dM -dI -dW" }
 }
 
+/// Returns whether the test expects a server connection to be idle as soon as the client has the response. With
+/// several threads, the next request can arrive before the connection is in the pool, in HAProxy as in lb.
+fn is_single_threaded(name: &str) -> bool {
+    name.starts_with("connection/http_reuse_")
+}
+
 fn main() -> ExitCode {
     let options = match Options::parse("regression") {
         Ok(options) => options,
@@ -66,6 +72,7 @@ fn run(options: &Options) -> io::Result<bool> {
         program,
         proxy: options.program.clone().unwrap_or(lb),
         proxy_arguments,
+        is_single_threaded,
         logs: Path::new(env!("CARGO_TARGET_TMPDIR")).join("regression-logs"),
         base_dir: oracle::regression_tests().map_err(io::Error::other)?,
         timeout: TIMEOUT,

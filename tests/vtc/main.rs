@@ -92,6 +92,7 @@ fn run_files(program: &Path, proxy: &Path, files: Vec<String>, jobs: usize) -> i
         proxy: proxy.into(),
         // Make warnings fatal, since these files should cause none.
         proxy_arguments: |_| "-dM -dI -dW",
+        is_single_threaded: |_| false,
         base_dir: DIRECTORY.into(),
         timeout: TIMEOUT,
     };

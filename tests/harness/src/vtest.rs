@@ -1,10 +1,12 @@
 //! Running `.vtc` files with `vtest` (vtc(7)).
 
 use crate::leftovers;
+use nix::sched::{CpuSet, sched_getaffinity, sched_getcpu, sched_setaffinity};
+use nix::unistd::Pid;
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::process::{Command, ExitStatus, Stdio};
+use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc;
 use std::thread;
@@ -34,6 +36,8 @@ pub struct Vtest {
     /// Returns extra command-line flags for the proxy under test, given the test's name. They are placed
     /// before the flags that vtest passes.
     pub proxy_arguments: fn(&str) -> &'static str,
+    /// Returns whether the named test is confined to one CPU, so that the proxy starts a single thread.
+    pub is_single_threaded: fn(&str) -> bool,
     /// Base directory for relative paths in the tests.
     pub base_dir: PathBuf,
     /// Directory for test logs, named `NAME.log` with slashes replaced by dots.
@@ -53,7 +57,8 @@ impl Vtest {
         let scratch = tempfile::Builder::new().prefix("vtc").tempdir_in("/tmp")?;
         let log_path = self.logs.join(format!("{}.log", name.replace('/', ".")));
         let log = File::create(&log_path)?;
-        let mut child = Command::new(&self.program)
+        let mut command = Command::new(&self.program);
+        command
             .args(["-b", "8m", "-t", &self.timeout.as_secs().max(1).to_string(), name])
             .current_dir(&self.base_dir)
             .env("TMPDIR", scratch.path())
@@ -61,8 +66,12 @@ impl Vtest {
             .env("HAPROXY_ARGS", (self.proxy_arguments)(name))
             .stdin(Stdio::null())
             .stdout(log.try_clone()?)
-            .stderr(log)
-            .spawn()?;
+            .stderr(log);
+        let mut child = if (self.is_single_threaded)(name) {
+            spawn_on_one_cpu(&mut command)?
+        } else {
+            command.spawn()?
+        };
         // vtest enforces the timeout itself. This deadline only applies if vtest hangs.
         let deadline = Instant::now() + self.timeout * 2 + Duration::from_secs(20);
         let status = loop {
@@ -135,6 +144,18 @@ pub fn files_below(folder: &Path) -> io::Result<Vec<String>> {
     }
     names.sort();
     Ok(names)
+}
+
+/// Starts `command` confined to the current CPU. A child inherits the affinity of the thread that starts it.
+fn spawn_on_one_cpu(command: &mut Command) -> io::Result<Child> {
+    let this_thread = Pid::from_raw(0);
+    let allowed = sched_getaffinity(this_thread)?;
+    let mut one = CpuSet::new();
+    one.set(sched_getcpu()?)?;
+    sched_setaffinity(this_thread, &one)?;
+    let child = command.spawn();
+    sched_setaffinity(this_thread, &allowed)?;
+    child
 }
 
 fn outcome(status: Option<ExitStatus>, log: &str) -> Outcome {
