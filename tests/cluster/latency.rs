@@ -2,11 +2,12 @@
 
 use crate::cluster::site::{Site, TIMEOUT};
 use lb_harness::eventually;
+use nix::sys::signal::Signal;
 use socket2::{Domain, Socket, Type};
 use std::io::{Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::thread::{sleep, spawn};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// One-way delay between nodes.
 const DELAY: Duration = Duration::from_millis(20);
@@ -17,7 +18,7 @@ fn high_latency_cluster_agrees_on_one_holder() {
     site.append_config(" bind %WORK%\n");
     for index in 0..3 {
         let (listener, to) = (TcpListener::bind(site.link(index)).unwrap(), site.work(index));
-        spawn(move || listener.incoming().flatten().for_each(|near| relay(&near, to)));
+        spawn(move || listener.incoming().flatten().for_each(|near| relay(&near, to, DELAY)));
     }
     (0..3).for_each(|index| site.start_node(index));
     let all_know = || {
@@ -27,8 +28,50 @@ fn high_latency_cluster_agrees_on_one_holder() {
     assert!(eventually(TIMEOUT, all_know), "{}", site.command(0, "show cluster"));
 }
 
+/// Starts a cluster whose node 2 is behind a slow link. Stops that node, and then adds `paths` to an ACL.
+fn with_changes_missed_by_node_2(paths: impl Iterator<Item = String>) -> Site {
+    let mut site = Site::new();
+    site.append_config(" bind %WORK%\n");
+    site.frontend_lines += " http-request deny if { path -f virt@blocked }\n";
+    for (index, delay) in [Duration::ZERO, Duration::ZERO, DELAY].into_iter().enumerate() {
+        let (listener, to) = (TcpListener::bind(site.link(index)).unwrap(), site.work(index));
+        spawn(move || listener.incoming().flatten().for_each(|near| relay(&near, to, delay)));
+    }
+    site.start_all();
+    site.wait_for_agreement();
+    site.stop_node(2, Signal::SIGTERM);
+    let holder = site.holder_among(|index| index != 2);
+    for path in paths {
+        assert_eq!(site.command(holder, &format!("add acl virt@blocked {path}")).trim(), "");
+    }
+    site
+}
+
+#[test]
+fn large_changes_cross_a_slow_link() {
+    let paths = (0..30).map(|number| format!("/{number:08000}"));
+    let mut site = with_changes_missed_by_node_2(paths.chain(["/last".to_owned()]));
+    site.start_node(2);
+    site.wait_for_output(2, "@local get acl virt@blocked /last", "match=yes");
+}
+
+#[test]
+fn restarted_node_reports_follower_only_with_all_runtime_changes() {
+    // These changes take the slow link longer than the node needs to start.
+    let mut site = with_changes_missed_by_node_2((1..=300).map(|number| format!("/{number}")));
+    let (start, mut output) = (Instant::now(), String::new());
+    site.start_node(2);
+    let is_ready = eventually(TIMEOUT, || {
+        output = site.command(2, "show cluster; @local get acl virt@blocked /300");
+        output.contains(" follower, term ") && output.contains("quorum: yes")
+    });
+    assert!(is_ready, "{output}");
+    // A node stops waiting for the changes after 3 s.
+    assert!(output.contains("match=yes") || start.elapsed().as_secs() >= 3, "{output}");
+}
+
 /// Relays a connection with added delay, preserving its source address.
-fn relay(near: &TcpStream, to: SocketAddr) {
+fn relay(near: &TcpStream, to: SocketAddr, delay: Duration) {
     let far = Socket::new(Domain::for_address(to), Type::STREAM, None).unwrap();
     far.bind(&SocketAddr::new(near.peer_addr().unwrap().ip(), 0).into()).unwrap();
     // The connection is refused if the node has not started yet.
@@ -40,7 +83,7 @@ fn relay(near: &TcpStream, to: SocketAddr) {
             spawn(move || {
                 let mut bytes = [0; 16 << 10];
                 while let Ok(length @ 1..) = from.read(&mut bytes) {
-                    sleep(DELAY);
+                    sleep(delay);
                     if to.write_all(&bytes[..length]).is_err() {
                         break;
                     }

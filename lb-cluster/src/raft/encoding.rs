@@ -12,6 +12,11 @@ pub(super) fn encode<T: Serialize>(value: &T) -> io::Result<Vec<u8>> {
     postcard::to_allocvec(value).map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))
 }
 
+/// Returns the length of the result of [`encode`], without allocating it.
+pub(super) fn encoded_size<T: Serialize>(value: &T) -> usize {
+    postcard::serialize_with_flavor(value, postcard::ser_flavors::Size::default()).unwrap_or(0)
+}
+
 /// Deserialises exactly one value.
 ///
 /// # Errors

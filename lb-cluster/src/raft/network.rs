@@ -2,7 +2,7 @@
 
 use super::Types;
 use super::eligibility::SelfReport;
-use super::encoding::{decode, encode};
+use super::encoding::{decode, encode, encoded_size};
 use super::heartbeat_schedule::HeartbeatSchedule;
 use super::recovery::Fence;
 use super::relay_inbox::HandoverMessage;
@@ -233,6 +233,14 @@ pub(super) async fn send_request(
 }
 
 impl Peer {
+    /// Returns the additional time for sending `size` bytes of log entries, at the rate that snapshots need.
+    /// openraft allows every request the same short time. On a slow link, large entries would never arrive.
+    fn transfer_time(&self, size: usize) -> Duration {
+        const BLOCK_SIZE: usize = 4 << 10;
+        let blocks = |bytes: usize| u32::try_from(bytes / BLOCK_SIZE).unwrap_or(u32::MAX);
+        (self.chunk_timeout / blocks(SNAPSHOT_CHUNK_SIZE)).saturating_mul(blocks(size))
+    }
+
     async fn raft(&mut self, request: Request, limit: Duration) -> Result<Response, RPCError<Types>> {
         let begun = now();
         let result = send_request(&mut self.link, Some(self.node), request, limit).await;
@@ -263,7 +271,8 @@ impl RaftNetworkV2<Types> for Peer {
         if self.schedule.as_ref().is_some_and(|rota| rota.should_skip(self.node)) {
             return Err(RPCError::Network(NetworkError::from_string("heartbeat skipped by the schedule")));
         }
-        let answer = self.raft(Request::Append(request), option.soft_ttl()).await;
+        let limit = option.soft_ttl() + self.transfer_time(encoded_size(&request.entries));
+        let answer = self.raft(Request::Append(request), limit).await;
         if let Some(rota) = &self.schedule {
             match &answer {
                 Ok(_) => rota.record_response(self.node),

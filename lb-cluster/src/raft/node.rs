@@ -24,7 +24,7 @@ use openraft::errors::{ClientWriteError, RaftError};
 use openraft::metrics::{RaftDataMetrics, RaftServerMetrics};
 use std::io;
 use std::net::SocketAddr;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -84,6 +84,7 @@ pub struct Node {
     counters: Arc<Counters>,
     handover: Arc<Handover>,
     last_leader_contact: LeaderContact,
+    leader_commit: Arc<AtomicU64>,
     eligibility: Eligibility,
     relay_inbox: RelayInbox,
     heartbeat_schedule: HeartbeatSchedule,
@@ -122,6 +123,11 @@ impl Node {
     /// Returns the time of the last `AppendEntries` request from a leader.
     pub fn leader_heard(&self) -> Option<Instant> {
         *self.last_leader_contact.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the highest commit index that a leader has sent. This node's own log may still be shorter.
+    pub(crate) fn leader_commit(&self) -> u64 {
+        self.leader_commit.load(Ordering::Relaxed)
     }
 
     /// Pauses (`true`) or resumes Raft's timer, which drives elections and heartbeats and wakes the

@@ -21,6 +21,7 @@ use openraft::Snapshot;
 use openraft::async_runtime::WatchReceiver;
 use openraft::raft::VoteRequest;
 use std::collections::HashMap;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -30,6 +31,7 @@ const MAX_SNAPSHOT: usize = 32 << 20;
 /// Request handler of one Raft node.
 pub(crate) struct Service {
     pub(super) last_leader_contact: LeaderContact,
+    pub(super) leader_commit: Arc<AtomicU64>,
     pub(super) eligibility: Eligibility,
     pub(super) health: Health,
     pub(super) shares: TableReplicator,
@@ -77,6 +79,8 @@ impl Service {
         let raft = &self.raft;
         match request {
             Request::Append(request) => {
+                let committed = request.leader_commit.map_or(0, |id| id.index);
+                self.leader_commit.fetch_max(committed, Ordering::Relaxed);
                 *self.last_leader_contact.lock().unwrap_or_else(PoisonError::into_inner) = Some(now());
                 let append = self.heartbeat_ack.append_entries(raft, &self.writer, request);
                 unless_stalled(append).await?.map(Response::Append).map_err(text)

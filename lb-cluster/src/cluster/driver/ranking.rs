@@ -150,9 +150,11 @@ impl Driver {
             return;
         }
         let peers = status.seats.iter().filter(|seat| is_candidate(seat, status)).map(|seat| seat.node);
-        let committed = self.standing.replica.look(|_, index| index);
+        let applied = self.standing.replica.look(|_, index| index);
+        let committed = applied.max(self.node.leader_commit());
         let (joined, index) = *self.standing.joined.get_or_insert_with(|| (now(), committed));
-        let is_current = self.config.shares.is_synced_with(peers)
+        let is_current = applied >= index
+            && self.config.shares.is_synced_with(peers)
             && !self.commands.as_ref().is_some_and(|commands| commands.proxy_lags_behind(index));
         if is_current || since(joined) > CATCH_UP_TIMEOUT {
             self.config.flags.catching_up.store(false, Ordering::Relaxed);
