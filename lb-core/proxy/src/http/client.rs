@@ -119,7 +119,7 @@ impl InheritedState {
         filters.set(id, state);
         Self {
             vars: exchange.vars.clone(),
-            tracked: exchange.tracked.passive_copy(),
+            tracked: exchange.tracked.detached_copy(),
             captures: exchange.request_captures.clone(),
             ends: (exchange.src_override, exchange.dst_override),
             log_level: exchange.log_level,

@@ -129,6 +129,20 @@ impl Entry {
         self.removed.load(Relaxed)
     }
 
+    /// Returns a copy that belongs to no table and is never replicated.
+    fn detached_copy(&self) -> Self {
+        Self {
+            key: self.key.clone(),
+            hash: self.hash,
+            expires_at: AtomicU64::new(self.expires_at.load(Relaxed)),
+            trackers: AtomicU32::new(self.trackers()),
+            removed: AtomicBool::new(true),
+            // The journal skips an entry that appears to be queued already.
+            is_journaled: AtomicBool::new(true),
+            words: Mutex::new(self.words().clone()),
+        }
+    }
+
     fn words(&self) -> MutexGuard<'_, Box<[u32]>> {
         self.words.lock().unwrap_or_else(PoisonError::into_inner)
     }

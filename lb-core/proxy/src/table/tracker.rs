@@ -69,9 +69,6 @@ pub struct Tracker {
     pub table: Arc<Table>,
     /// The tracked entry.
     pub entry: Arc<Entry>,
-    /// Whether the entry is only read, as by a background copy of a request.
-    #[doc(hidden)]
-    pub is_passive: bool,
 }
 
 impl Tracker {
@@ -86,13 +83,13 @@ impl Tracker {
             table.count_in(&mut words, events, now);
         }
         table.queue_for_cluster(&entry);
-        Some(Self { table: Arc::clone(table), entry, is_passive: false })
+        Some(Self { table: Arc::clone(table), entry })
     }
 
     /// Counts events in the tracked entry.
     pub fn count(&self, events: &[(Event, u64)]) {
         let is_counted = |(event, _): &(Event, u64)| self.table.layout.counts(*event);
-        if self.is_passive || (self.table.journal.is_none() && !events.iter().any(is_counted)) {
+        if self.table.journal.is_none() && !events.iter().any(is_counted) {
             return;
         }
         let now = Timestamp::now();
@@ -106,7 +103,7 @@ impl Tracker {
 impl Drop for Tracker {
     fn drop(&mut self) {
         let now = Timestamp::now();
-        if let Some(cell) = self.table.layout.cell(Data::ConnCur, 0).filter(|_| !self.is_passive) {
+        if let Some(cell) = self.table.layout.cell(Data::ConnCur, 0) {
             let mut words = self.entry.words();
             let open = cell.own(&words, 0).saturating_sub(1);
             cell.set(&mut words, 0, open);
@@ -159,11 +156,11 @@ impl Tracked {
         }
     }
 
-    /// Returns counters that read the same entries, but count nothing in them.
-    pub(crate) fn passive_copy(&self) -> Self {
-        let copy = |Tracker { table, entry, .. }: &Tracker| {
-            entry.trackers.fetch_add(1, Relaxed);
-            Tracker { table: Arc::clone(table), entry: Arc::clone(entry), is_passive: true }
+    /// Returns counters that track copies of the entries, so that changes do not reach the tables.
+    pub(crate) fn detached_copy(&self) -> Self {
+        let copy = |Tracker { table, entry }: &Tracker| Tracker {
+            table: Arc::clone(table),
+            entry: Arc::new(entry.detached_copy()),
         };
         Self(self.0.iter().map(|slot| slot.as_ref().map(copy)).collect())
     }

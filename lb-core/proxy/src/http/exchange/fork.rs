@@ -46,7 +46,7 @@ impl Run<'_> {
         // The background request must not count against the client's rate limits or keep its HTTP/2 connection
         // open. Its rules must still be able to read the client's stick counters.
         let mut session = self.exchange.session.clone();
-        let tracked = session.tracked.as_ref().map(|tracked| Arc::new(tracked.passive_copy()));
+        let tracked = session.tracked.as_ref().map(|tracked| Arc::new(tracked.detached_copy()));
         (session.tracked, session.shared) = (tracked, None);
         (session.accepted, session.accepted_at) = (clock::now(), SystemTime::now());
         let resumption = Resumption { backend: self.exchange.backend.clone(), limits: self.exchange.limits };

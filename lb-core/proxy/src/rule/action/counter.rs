@@ -56,7 +56,7 @@ fn cell(build: &ActionBuilder<'_, '_>, is_array: bool) -> Result<CounterElement,
 
 impl CounterElement {
     fn add(self, count: Data, rate: Data, amount: u64, exchange: &Exchange) {
-        if let Some(Tracker { table, entry, is_passive: false }) = exchange.tracker(self.counter) {
+        if let Some(Tracker { table, entry }) = exchange.tracker(self.counter) {
             table.add(entry, rate, self.index, amount);
             table.add(entry, count, self.index, amount);
             table.touch(entry);
@@ -76,7 +76,7 @@ fn set(build: &mut ActionBuilder<'_, '_>, data: Data, is_array: bool) -> BuildRe
     let data = (cell(build, is_array)?, Value::new(build, if is_array { 2 } else { 1 })?, data);
     act(data, |(cell, value, data): &(CounterElement, Value, Data), exchange: &mut Exchange| {
         if let Some(value) = value.get(exchange)
-            && let Some(Tracker { table, entry, is_passive: false }) = exchange.tracker(cell.counter)
+            && let Some(Tracker { table, entry }) = exchange.tracker(cell.counter)
         {
             table.set(entry, *data, cell.index, value);
             table.touch(entry);
