@@ -43,6 +43,24 @@ fn streams_reuse_their_clients_private_connection() {
 }
 
 #[test]
+fn credentials_sent_without_a_challenge_make_the_server_connection_private() {
+    for credentials in [("authorization", "Negotiate x"), ("proxy-authorization", "ntlm x")] {
+        for options in ["", "proto h2"] {
+            let origin = Origin::start(|_| response(200, "", ""));
+            let site = Site::running(&format!(
+                "listen l\n bind <0>\n http-reuse always\n server s {} {options}",
+                origin.address
+            ));
+            let mut clients = [0, 1].map(|_| Connection::open(site.at[0], true, None).unwrap());
+            clients[0].get("/login", &[credentials]).unwrap();
+            clients[1].get("/other", &[]).unwrap();
+            let requests: Vec<usize> = origin.connections().iter().map(Vec::len).collect();
+            assert_eq!(requests, [1, 1], "{credentials:?} {options}");
+        }
+    }
+}
+
+#[test]
 fn paused_downloads_do_not_block_a_shared_server_connection() {
     let origin = Origin::start(|request| {
         response(200, "", &"x".repeat(if request.target == "/large" { 4 << 20 } else { 65_536 }))

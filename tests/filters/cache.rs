@@ -406,7 +406,8 @@ fn background_refresh_reads_stick_counters_without_counting() {
         get(site.at[0], "/", &[]);
         wait_for_expiry(&site);
         assert_eq!(get(site.at[0], "/", &[("x-member", "1")]).text(), "1");
-        wait_until("the refresh", || site.cli("show table l").contains(" use=0 "));
+        wait_until("the refresh", || !site.cli("show cache").contains("expire:"));
+        wait_until("the end of the requests", || site.cli("show table l").contains(" use=0 "));
         let table = site.cli("show table l");
         assert!(
             [" gpc0=2", " conn_cur=0", " http_req_cnt=2"].iter().all(|part| table.contains(part)),
@@ -417,18 +418,49 @@ fn background_refresh_reads_stick_counters_without_counting() {
 }
 
 #[test]
-fn responses_on_an_authenticated_server_connection_are_not_stored() {
-    let origin = Counting::start(|number, request| match request.target.as_str() {
-        "/login" => response(401, "www-authenticate: NTLM\n", ""),
-        _ => response(200, FRESH, &number.to_string()),
-    });
-    let site = Site::threaded(&origin.config("", ""));
-    let mut client = connect(site.at[0]);
-    for target in ["/login", "/"] {
-        round_trip(&mut client, format!("GET {target} HTTP/1.1\r\nhost: site.test\r\n\r\n").as_bytes())
-            .unwrap();
+fn background_refresh_changes_only_its_own_copy_of_stick_counters() {
+    let marks = [
+        "sc-set-gpt0(0) 1 if { res.hdr(x-own) -m found }",
+        "sc-inc-gpc0(0) if { res.hdr(x-own) -m found }",
+        "set-var(txn.n) sc0_inc_gpc0 if { res.hdr(x-own) -m found }",
+    ];
+    for mark in marks {
+        let origin = Counting::start(|number, _| match number {
+            1 => response(200, SHORT, "public"),
+            _ => response(200, &format!("{FRESH}x-own: 1\n"), "personal"),
+        });
+        let site = Site::threaded(&format!(
+            "cache c\n total-max-size 8\n stale-while-revalidate 10m\nlisten l\n bind <0>\n \
+             stick-table type ip size 10 store gpc0,gpt0\n http-request track-sc0 src\n http-request cache-use c\n \
+             http-response {mark}\n \
+             http-response cache-store c unless {{ sc_get_gpt0(0) eq 1 }} || {{ sc_get_gpc0(0) eq 1 }}\n server s {}",
+            origin.origin.address
+        ));
+        get(site.at[0], "/", &[]);
+        wait_for_expiry(&site);
+        assert_eq!(get(site.at[0], "/", &[]).text(), "public");
+        wait_until("an empty cache", || !site.cli("show cache").contains("expire:"));
+        let table = site.cli("show table l");
+        assert!(table.contains(" gpt0=0") && table.contains(" gpc0=0"), "{mark}: {table}");
     }
-    assert_eq!([(); 2].map(|()| get(site.at[0], "/", &[]).text()), ["3", "3"]);
+}
+
+#[test]
+fn responses_on_an_authenticated_server_connection_are_not_stored() {
+    // A Kerberos client may send its credentials without a challenge.
+    let logins = ["/challenge HTTP/1.1", "/login HTTP/1.1\r\nauthorization: Negotiate x"];
+    for (login, protocol) in logins.into_iter().flat_map(|login| [(login, ""), (login, " proto h2")]) {
+        let origin = Counting::start(|number, request| match request.target.as_str() {
+            "/challenge" => response(401, "www-authenticate: NTLM\n", ""),
+            _ => response(200, FRESH, &number.to_string()),
+        });
+        let site = Site::threaded(&(origin.config("", "") + protocol));
+        let mut client = connect(site.at[0]);
+        for head in [login, "/ HTTP/1.1"] {
+            round_trip(&mut client, format!("GET {head}\r\nhost: site.test\r\n\r\n").as_bytes()).unwrap();
+        }
+        assert_eq!([(); 2].map(|()| get(site.at[0], "/", &[]).text()), ["3", "3"], "{login}{protocol}");
+    }
 }
 
 #[test]

@@ -25,6 +25,8 @@ use std::time::Instant;
 enum Sharing {
     /// Only exchanges from the client connection with this number may use the server connection.
     Private(u64),
+    /// Like `Private`, because NTLM or Negotiate may have authenticated the server connection.
+    Authenticated(u64),
     /// Reserved for the client connection with this number until the first response completes. After that,
     /// other clients may share the server connection.
     Unproven(u64),
@@ -112,7 +114,9 @@ pub(crate) fn take(server: &Arc<Server>, exchange: &Exchange, reuse: HttpReuse) 
         let own = exchange.session.number;
         pooled.iter().find_map(|pooled| {
             let may = match pooled.may_use {
-                Sharing::Private(number) | Sharing::Unproven(number) => number == own,
+                Sharing::Private(number) | Sharing::Authenticated(number) | Sharing::Unproven(number) => {
+                    number == own
+                }
                 // With `http-reuse safe`, a client's first request must not use an idle connection: the
                 // server may be closing it, and that request could not be retried.
                 Sharing::All => !first || reuse != HttpReuse::Safe || !pooled.connection.lock().is_idle(),
@@ -199,7 +203,7 @@ pub(crate) fn mark_proven(server: &Server, stream: &Stream, bound: bool) {
             return;
         };
         pooled.may_use = match pooled.may_use {
-            Sharing::Unproven(number) if bound => Sharing::Private(number),
+            Sharing::Unproven(number) | Sharing::Private(number) if bound => Sharing::Authenticated(number),
             Sharing::Unproven(_) => {
                 pooled.offer();
                 Sharing::All
@@ -211,6 +215,14 @@ pub(crate) fn mark_proven(server: &Server, stream: &Stream, bound: bool) {
             other => other,
         };
     });
+}
+
+/// Returns whether NTLM or Negotiate may have authenticated the connection of `stream` in an earlier exchange.
+pub(crate) fn is_authenticated(server: &Server, stream: &Stream) -> bool {
+    let is_match = |pooled: &Pooled| {
+        matches!(pooled.may_use, Sharing::Authenticated(_)) && pooled.connection.is(stream.shared())
+    };
+    stream.carrier().is_none() && with_pool(server, |pooled| pooled.iter().any(is_match))
 }
 
 /// Clears this thread's pool of HTTP/2 connections.

@@ -2,7 +2,7 @@
 
 use super::h1::{Body, Connection, ConnectionHeader, Parsed, Progress, parse_response, write_request};
 use super::message::Framing;
-use super::{End, Link};
+use super::{End, Link, connection_auth};
 use crate::clock;
 use crate::connect::pool::{self, Wanted};
 use crate::connect::{Upstream, reuse_key, shared};
@@ -81,7 +81,7 @@ impl Detached {
             }
             server.counters.mine().req_tot.inc();
             // A connection that NTLM or Negotiate may have authenticated must not serve another client.
-            let is_bound = uses_connection_auth(&self.exchange);
+            let is_bound = connection_auth::is_used(&self.exchange.request, &self.exchange.response);
             match link {
                 Link::Stream(stream) => shared::mark_proven(server, &stream, is_bound),
                 Link::Own(io)
@@ -95,15 +95,6 @@ impl Detached {
             return Ok(());
         }
     }
-}
-
-fn uses_connection_auth(exchange: &Exchange) -> bool {
-    let is_bound = |value: &[u8]| {
-        value.get(..4).is_some_and(|scheme| {
-            scheme.eq_ignore_ascii_case(b"ntlm") || scheme.eq_ignore_ascii_case(b"nego")
-        })
-    };
-    exchange.request.headers.iter().any(|(name, value)| name.ends_with(b"authorization") && is_bound(value))
 }
 
 fn take_idle(server: &Arc<Server>, exchange: &Exchange) -> Option<Link> {

@@ -365,6 +365,13 @@ impl Headers {
         self.slots_of(id).map(|slot| self.bytes(slot.value))
     }
 
+    /// Returns `false` if none of the well-known headers `ids` was ever added. Needs no search.
+    #[doc(hidden)]
+    #[inline]
+    pub fn may_have<const N: usize>(&self, ids: [HeaderId; N]) -> bool {
+        self.ids & ids.iter().fold(0, |bits, id| bits | id.bit()) != 0
+    }
+
     /// Returns the first value of a well-known header.
     #[inline]
     pub fn first_of(&self, id: HeaderId) -> Option<&[u8]> {

@@ -10,9 +10,9 @@ use crate::connect::{Private, Upstream, pool, shared};
 use crate::exchange::{Cause, Phase};
 use crate::filter::{Checkpoint, Event, Pipeline, ServerOutcome};
 use crate::http::h1::{Body, Connection};
-use crate::http::message::{Framing, Method, Response, Version};
+use crate::http::message::{Framing, Method, Version};
 use crate::http::relay::{FilteredBody, Pump, PumpError, Waiting};
-use crate::http::{Link, PeerState};
+use crate::http::{Link, PeerState, connection_auth};
 use crate::proxy::{Backend, Persist};
 use crate::rule::{Kind, Reply, Room, Ruleset, Verdict, error_reply};
 use crate::server::persistence;
@@ -36,7 +36,7 @@ impl Run<'_> {
         upstream.io.with_io(|io| frontend.log.record_server_info(io, connection_seen));
         self.count_response();
         backend.store_sticky_server(&mut self.exchange);
-        self.has_connection_auth |= requests_connection_auth(&self.exchange.response);
+        self.has_connection_auth |= connection_auth::is_used(&self.exchange.request, &self.exchange.response);
         self.exchange.vars.end_request();
         if self.client.plan.shows_answers {
             self.expose_response_body(&upstream);
@@ -58,7 +58,9 @@ impl Run<'_> {
             connection.close |= matches!(verdict, Verdict::Close);
         }
         if self.exchange.filters.is_some() {
-            self.exchange.server_connection.is_authenticated = self.has_connection_auth;
+            self.exchange.server_connection.is_authenticated = self.has_connection_auth
+                || matches!((&upstream.io, &self.exchange.server), (Link::Stream(stream), Some(server))
+                    if shared::is_authenticated(server, stream));
             let (framing, is_final) = (self.exchange.response.framing, !connection.upgrade);
             if let Some(response) = self.exchange.filter_outcome(ServerOutcome::Response) {
                 if is_final {
@@ -449,24 +451,6 @@ impl Run<'_> {
         }
         self.terminate(cause, phase);
     }
-}
-
-/// Returns whether the response requests NTLM or Negotiate authentication. These authenticate the
-/// connection, so another client that reused it would be treated as this one.
-fn requests_connection_auth(response: &Response) -> bool {
-    let name: &[u8] = match response.status {
-        401 => b"www-authenticate",
-        407 => b"proxy-authenticate",
-        _ => return false,
-    };
-    let is_bound = |value: &[u8]| {
-        let scheme = value.trim_ascii_start().get(..4).unwrap_or_default();
-        scheme.eq_ignore_ascii_case(b"ntlm") || scheme.eq_ignore_ascii_case(b"nego")
-    };
-    response
-        .headers
-        .iter()
-        .any(|(header, value)| header == name && value.split(|byte| *byte == b',').any(is_bound))
 }
 
 /// Reason why a body transfer ended early.
