@@ -61,6 +61,32 @@ fn credentials_sent_without_a_challenge_make_the_server_connection_private() {
 }
 
 #[test]
+fn http2_server_connection_is_private_as_soon_as_it_carries_credentials() {
+    let barrier = Arc::new(Barrier::new(2));
+    let at_origin = Arc::clone(&barrier);
+    let origin = Origin::start(move |request| {
+        if request.target == "/login" {
+            at_origin.wait();
+            at_origin.wait();
+        }
+        response(200, "", "")
+    });
+    let site = Site::running(&format!(
+        "listen l\n bind <0>\n http-reuse always\n server s {} proto h2",
+        origin.address
+    ));
+    let mut clients = [0, 1].map(|_| Connection::open(site.at[0], true, None).unwrap());
+    clients[1].get("/before", &[]).unwrap();
+    let login = clients[0].start("GET", "/login", &[("authorization", "Negotiate x")]);
+    barrier.wait();
+    clients[1].get("/during", &[]).unwrap();
+    barrier.wait();
+    login.wait().unwrap();
+    let requests: Vec<usize> = origin.connections().iter().map(Vec::len).collect();
+    assert_eq!(requests, [2, 1]);
+}
+
+#[test]
 fn paused_downloads_do_not_block_a_shared_server_connection() {
     let origin = Origin::start(|request| {
         response(200, "", &"x".repeat(if request.target == "/large" { 4 << 20 } else { 65_536 }))

@@ -8,8 +8,8 @@ use super::H2Io;
 use super::pool::PURGE_DELAY;
 use super::proxy_header::reuse_key;
 use crate::exchange::Exchange;
-use crate::http::Link;
 use crate::http::h2::{IdlePing, Liveness, Shared, Stream};
+use crate::http::{Link, connection_auth};
 use crate::net::{Deadline, Io, Marking, ServerAddress};
 use crate::server::Server;
 use haproxy_cfg_parser::model::HttpReuse;
@@ -106,17 +106,19 @@ pub(crate) fn take(server: &Arc<Server>, exchange: &Exchange, reuse: HttpReuse) 
         return server.arrivals.take(server.way.name(exchange).as_deref());
     }
     let first = exchange.session.requests == 1;
+    let authenticates = connection_auth::has_credentials(&exchange.request);
     let own = with_pool(server, |pooled| {
         if pooled.is_empty() {
             return None;
         }
         let (to, key) = (server.reach(exchange.dst()), reuse_key(server, exchange));
         let own = exchange.session.number;
-        pooled.iter().find_map(|pooled| {
+        pooled.iter_mut().find_map(|pooled| {
             let may = match pooled.may_use {
                 Sharing::Private(number) | Sharing::Authenticated(number) | Sharing::Unproven(number) => {
                     number == own
                 }
+                Sharing::All if authenticates => false,
                 // With `http-reuse safe`, a client's first request must not use an idle connection: the
                 // server may be closing it, and that request could not be retried.
                 Sharing::All => !first || reuse != HttpReuse::Safe || !pooled.connection.lock().is_idle(),
@@ -126,10 +128,14 @@ pub(crate) fn take(server: &Arc<Server>, exchange: &Exchange, reuse: HttpReuse) 
                 && pooled.to == to
                 && *pooled.reuse_key == *key
                 && pooled.marking == exchange.server_marking;
-            suits.then(|| pooled.connection.open()).flatten()
+            let stream = suits.then(|| pooled.connection.open()).flatten()?;
+            if authenticates {
+                pooled.may_use = Sharing::Authenticated(own);
+            }
+            Some(stream)
         })
     });
-    if own.is_some() || (first && reuse == HttpReuse::Safe) {
+    if own.is_some() || authenticates || (first && reuse == HttpReuse::Safe) {
         return own;
     }
     take_over(server, exchange)
@@ -172,6 +178,7 @@ pub(crate) fn begin(server: &Arc<Server>, io: Io, exchange: &Exchange, reuse: Ht
         reuse_key: reuse_key(server, exchange).into(),
         marking: exchange.server_marking,
         may_use: match reuse {
+            _ if connection_auth::has_credentials(&exchange.request) => Sharing::Authenticated(number),
             HttpReuse::Never => Sharing::Private(number),
             HttpReuse::Safe | HttpReuse::Aggressive => Sharing::Unproven(number),
             HttpReuse::Always => Sharing::All,

@@ -7,16 +7,19 @@ use super::message::{Request, Response};
 /// Returns whether `request` carries credentials for such a scheme, or `response` asks for them.
 #[inline]
 pub(super) fn is_used(request: &Request, response: &Response) -> bool {
-    let may_be_used = request.headers.may_have([HeaderId::Authorization, HeaderId::ProxyAuthorization])
-        || matches!(response.status, 401 | 407);
-    may_be_used && (has_credentials(request) || has_challenge(response))
+    has_credentials(request) || (matches!(response.status, 401 | 407) && has_challenge(response))
 }
 
-/// A Kerberos client may send its credentials without waiting for a challenge.
-#[inline(never)]
-fn has_credentials(request: &Request) -> bool {
+/// Returns whether `request` carries such credentials. A Kerberos client may send them without a challenge.
+#[inline]
+pub(crate) fn has_credentials(request: &Request) -> bool {
     let ids = [HeaderId::Authorization, HeaderId::ProxyAuthorization];
-    ids.into_iter().any(|id| request.headers.values_of(id).any(starts_with_scheme))
+    request.headers.may_have(ids) && ids.into_iter().any(|id| names_scheme(request, id))
+}
+
+#[inline(never)]
+fn names_scheme(request: &Request, id: HeaderId) -> bool {
+    request.headers.values_of(id).any(starts_with_scheme)
 }
 
 #[inline(never)]
@@ -26,8 +29,8 @@ fn has_challenge(response: &Response) -> bool {
         407 => b"proxy-authenticate",
         _ => return false,
     };
-    let names_scheme = |value: &[u8]| value.split(|byte| *byte == b',').any(starts_with_scheme);
-    response.headers.iter().any(|(header, value)| header == name && names_scheme(value))
+    let lists_scheme = |value: &[u8]| value.split(|byte| *byte == b',').any(starts_with_scheme);
+    response.headers.iter().any(|(header, value)| header == name && lists_scheme(value))
 }
 
 fn starts_with_scheme(value: &[u8]) -> bool {

@@ -4,7 +4,7 @@
 pub mod carried;
 mod case;
 pub mod client;
-mod connection_auth;
+pub(crate) mod connection_auth;
 mod exchange;
 mod multiplex;
 mod private;
