@@ -104,8 +104,7 @@ impl Launch {
         let program = self.program.clone();
         let mut proxy = self.spawn()?;
         let up = eventually(START_TIMEOUT, || {
-            let open = kernel_listeners();
-            waited.retain(|addr| !open.contains(addr));
+            waited.retain(|addr| !is_listening(*addr));
             waited.is_empty() || !proxy.is_running()
         });
         if up && waited.is_empty() && proxy.is_running() {
@@ -286,15 +285,15 @@ fn collect(pipe: Option<impl Read + Send + 'static>) -> io::Result<Output> {
     Ok(output)
 }
 
-/// Returns all listening TCP addresses from the kernel's socket tables.
-fn kernel_listeners() -> Vec<SocketAddr> {
-    // The kernel lists listening sockets first, so stop at the first other entry: reading thousands of
-    // TIME_WAIT entries is slow.
-    ["/proc/net/tcp", "/proc/net/tcp6"]
-        .iter()
-        .filter_map(|path| fs::File::open(path).ok())
-        .flat_map(|table| io::BufReader::new(table).lines().skip(1).map_while(|line| listener(&line.ok()?)))
-        .collect()
+/// Returns whether the kernel's socket table has a TCP listener at `addr`.
+fn is_listening(addr: SocketAddr) -> bool {
+    let Ok(table) = fs::File::open(if addr.is_ipv4() { "/proc/net/tcp" } else { "/proc/net/tcp6" }) else {
+        return false;
+    };
+    // The kernel lists listening sockets first. It is slow to find the others, so read few lines ahead and
+    // stop at the first of them.
+    let lines = io::BufReader::with_capacity(512, table).lines().skip(1);
+    lines.map_while(|line| listener(&line.ok()?)).any(|found| found == addr)
 }
 
 /// Returns the local address in a `/proc/net/tcp` line if the socket is listening (state 0A).
@@ -322,11 +321,11 @@ mod tests {
     fn listeners_are_found_in_the_kernels_table() {
         let socket = std::net::TcpListener::bind((crate::loopback::own_address(), 0)).unwrap();
         let addr = socket.local_addr().unwrap();
-        assert!(kernel_listeners().contains(&addr));
+        assert!(is_listening(addr));
         drop(socket);
         // The socket may keep listening briefly after the drop, because a child forked by another test
         // holds a copy of it until it calls exec.
-        assert!(eventually(START_TIMEOUT, || !kernel_listeners().contains(&addr)));
+        assert!(eventually(START_TIMEOUT, || !is_listening(addr)));
     }
 
     #[test]
