@@ -13,12 +13,15 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::process::Command;
 use std::thread::{self, sleep};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 const IP: Ipv4Addr = Ipv4Addr::new(10, 9, 8, 7);
 const IP6: &str = "fd00::9";
-/// Time to wait for a frame; longer than any response takes.
+/// Time for which a test watches for a frame that must not arrive.
 const FRAME_WAIT: Duration = Duration::from_millis(100);
+/// Timeout for an expected frame or event. The kernel reports carrier changes from a work queue that all network
+/// namespaces share.
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 fn sh(command: &str) {
     let status = Command::new("sh").args(["-ec", command]).status().unwrap();
@@ -41,6 +44,12 @@ fn in_a_namespace(test: impl FnOnce() + Send + 'static) {
         if !Command::new("sh").args(["-ec", wire]).status().is_ok_and(|status| status.success()) {
             return skip::missing_tool("cannot create a veth pair or a netdev table");
         }
+        // An interface drops outgoing frames until the kernel has processed its carrier change.
+        let is_up = |name| {
+            let link = Command::new("ip").args(["link", "show", name]).output().unwrap();
+            String::from_utf8_lossy(&link.stdout).contains(" state UP ")
+        };
+        assert!(eventually(TIMEOUT, || is_up("near") && is_up("far")));
         test();
     };
     thread::spawn(work).join().unwrap();
@@ -61,18 +70,17 @@ impl Far {
         Self { socket, index }
     }
 
-    /// Returns whether a frame matching `is` arrives within `FRAME_WAIT`.
-    fn receives(&self, is: impl Fn(&[u8]) -> bool) -> bool {
-        let begun = Instant::now();
+    /// Returns whether a frame matching `is` arrives within `limit`.
+    fn receives(&self, limit: Duration, is: impl Fn(&[u8]) -> bool) -> bool {
         let mut frame = [0; 128];
-        while begun.elapsed() < FRAME_WAIT {
-            match recv(self.socket.as_raw_fd(), &mut frame, MsgFlags::empty()) {
-                Ok(length) if is(&frame[..length]) => return true,
-                Ok(_) => {}
-                Err(_) => sleep(Duration::from_millis(1)),
+        eventually(limit, || {
+            while let Ok(length) = recv(self.socket.as_raw_fd(), &mut frame, MsgFlags::empty()) {
+                if is(&frame[..length]) {
+                    return true;
+                }
             }
-        }
-        false
+            false
+        })
     }
 
     fn drain(&self) {
@@ -80,20 +88,20 @@ impl Far {
     }
 
     /// Sends an ARP probe for the VIP and returns whether it is answered.
-    fn probe_is_answered(&self) -> bool {
+    fn probe_is_answered(&self, limit: Duration) -> bool {
         self.drain();
         let mut question = announcements([2, 0, 0, 0, 0, 1], IP.into()).remove(0).1;
         question[28..32].fill(0); // sender 0.0.0.0, as in an ARP probe
         let to = crate::sys::link_address(self.index, ARP).unwrap();
         sendto(self.socket.as_raw_fd(), &question, &to, MsgFlags::empty()).unwrap();
-        self.receives(|frame| claim(frame).is_some_and(|(_, ip)| ip == IpAddr::from(IP)))
+        self.receives(limit, |frame| claim(frame).is_some_and(|(_, ip)| ip == IpAddr::from(IP)))
     }
 
     /// Announces the VIPs and returns whether the announcement arrives.
-    fn announcement_arrives(&self, linux: &mut Linux) -> bool {
+    fn announcement_arrives(&self, linux: &mut Linux, limit: Duration) -> bool {
         self.drain();
         (0..linux.frames()).for_each(|frame| linux.announce(frame));
-        self.receives(|frame| claim(frame).is_some_and(|(_, ip)| ip == IpAddr::from(IP)))
+        self.receives(limit, |frame| claim(frame).is_some_and(|(_, ip)| ip == IpAddr::from(IP)))
     }
 }
 
@@ -110,25 +118,25 @@ fn guard_blocks_vip_traffic_without_a_lease() {
         linux.build().unwrap();
         linux.add().unwrap();
         assert!(linux.carrier() && linux.frames() == 3);
-        assert!(!far.probe_is_answered() && !far.announcement_arrives(&mut linux));
+        assert!(!far.probe_is_answered(FRAME_WAIT) && !far.announcement_arrives(&mut linux, FRAME_WAIT));
         let is_advertisement = |frame: &[u8]| frame.get(54) == Some(&136);
         far6.drain();
         linux.announce(2);
-        assert!(!far6.receives(is_advertisement));
+        assert!(!far6.receives(FRAME_WAIT, is_advertisement));
 
         linux.open(Duration::from_secs(60)).unwrap();
-        assert!(far.probe_is_answered() && far.announcement_arrives(&mut linux));
+        assert!(far.probe_is_answered(TIMEOUT) && far.announcement_arrives(&mut linux, TIMEOUT));
         linux.announce(2);
-        assert!(far6.receives(is_advertisement));
+        assert!(far6.receives(TIMEOUT, is_advertisement));
         // Each `open` call replaces the time for which the packet filter passes VIP traffic. This call
         // shortens it from 60 s to 100 ms, so the VIP must be blocked after the sleep.
         linux.open(Duration::from_millis(100)).unwrap();
         sleep(Duration::from_millis(150));
-        assert!(!far.probe_is_answered() && !far.announcement_arrives(&mut linux));
+        assert!(!far.probe_is_answered(FRAME_WAIT) && !far.announcement_arrives(&mut linux, FRAME_WAIT));
 
         linux.open(Duration::from_secs(60)).unwrap();
         linux.close();
-        assert!(!far.probe_is_answered());
+        assert!(!far.probe_is_answered(FRAME_WAIT));
         assert!(linux.remove() && linux.remove());
         linux.demolish();
     });
@@ -146,7 +154,12 @@ fn address_conflicts_are_detected_for_ipv4_and_ipv6() {
                 sendto(far.socket.as_raw_fd(), &frame, &to, MsgFlags::empty()).unwrap();
             }
             sleep(FRAME_WAIT);
-            assert_eq!(linux.told().claims, claims, "{ip}");
+            let mut reported = 0;
+            let _ = eventually(TIMEOUT, || {
+                reported += linux.told().claims;
+                reported >= claims
+            });
+            assert_eq!(reported, claims, "{ip}");
         }
         // The socket that detects address conflicts must receive only neighbour advertisements, so an IPv6
         // ping must not reach it.
@@ -171,11 +184,14 @@ fn only_external_changes_are_reported() {
         let events = linux.told();
         assert!(events.address_lost && !events.guard_lost, "{events:?}");
         sh("ip link set far down");
-        let events = linux.told();
-        assert!(events.link && !events.link_up && !linux.carrier(), "{events:?}");
+        let mut events = super::KernelEvents::default();
+        assert!(eventually(TIMEOUT, || {
+            events = linux.told();
+            events.link
+        }));
+        assert!(!events.link_up && !linux.carrier(), "{events:?}");
         sh("ip link set far up");
-        // The kernel may delay carrier events by up to a second.
-        assert!(eventually(Duration::from_secs(30), || linux.told().link_up) && linux.carrier());
+        assert!(eventually(TIMEOUT, || linux.told().link_up) && linux.carrier());
         for change in ["flush ruleset", "delete element netdev lb_edge addresses4 { 10.9.8.7 }"] {
             linux.build().unwrap();
             assert!(!linux.told().guard_lost);
