@@ -339,7 +339,8 @@ mod tests {
         let home = tempfile::tempdir().unwrap();
         let log = home.path().join("log");
         let script = format!("[ $1 = acquired ] && sleep 600; echo $1 >> {}", log.display());
-        tell(command(home.path(), &script, Duration::from_millis(300)), &[(true, 3)]);
+        // The timeout also applies to the second run, which must finish even on a busy machine.
+        tell(command(home.path(), &script, Duration::from_secs(2)), &[(true, 3)]);
         assert_eq!(fs::read_to_string(log).unwrap(), "released\n");
     }
 }

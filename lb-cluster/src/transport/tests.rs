@@ -55,7 +55,9 @@ fn named(authority: &Authority, name: &str) -> Identity {
 }
 
 async fn start_server(identity: Identity) -> TestServer {
-    let listener = TcpListener::bind((source(1), 0)).await.unwrap();
+    // Use a reserved port, so that a test can close the listener and bind the same address again.
+    let port = lb_harness::loopback::free_port().unwrap().port();
+    let listener = TcpListener::bind((source(1), port)).await.unwrap();
     let server = Member { address: listener.local_addr().unwrap(), ..member("lb1", 1) };
     let roster = Roster::new(vec![server.clone(), member("lb2", 2)]);
     let counters = Arc::new(Counters::default());
@@ -367,7 +369,7 @@ async fn incomplete_frame_times_out() {
         frame::read(&mut far, TEST_TIMEOUT).await,
         Err(Error::Malformed("not received in time"))
     ));
-    assert!(matches!(frame::read(&mut far, TEST_TIMEOUT).await, Err(Error::Late(_))));
+    assert!(matches!(frame::read(&mut far, Duration::from_millis(50)).await, Err(Error::Late(_))));
 }
 
 #[tokio::test]

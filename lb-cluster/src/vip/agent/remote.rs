@@ -287,7 +287,7 @@ mod tests {
         assert!(!remote.sense().guarded && !remote.sense().fit);
         remote.close();
         remote.rebuild();
-        remote.guard(Instant::now());
+        remote.guard(Instant::now() + Duration::from_secs(60));
         assert!(remote.sense().guarded);
         let send_report = |report: Report| {
             send(agent.as_raw_fd(), &encode(&report), MsgFlags::empty()).unwrap();
@@ -311,15 +311,15 @@ mod tests {
     #[test]
     fn dead_agent_is_settled_once_its_lease_expires() {
         let (mut remote, agent) = pair().unwrap();
-        remote.guard(Instant::now() + Duration::from_millis(60));
+        let until = Instant::now() + Duration::from_secs(1);
+        remote.guard(until);
         drop(agent);
         remote.close();
-        let begun = Instant::now();
         assert!(!remote.sense().settled && !remote.sense().fit);
         while !remote.sense().settled {
             std::thread::sleep(Duration::from_millis(1));
         }
-        assert!(begun.elapsed() >= Duration::from_millis(60));
+        assert!(Instant::now() >= until + MAX_GUARD_DELAY);
     }
 
     #[test]
