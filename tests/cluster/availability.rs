@@ -14,7 +14,7 @@ fn vip_fails_over_while_a_track_script_fails_on_all_nodes() {
     let mut site = Site::new();
     let flag = site.path("healthy");
     std::fs::write(&flag, "").unwrap();
-    site.append_config(&format!(" track-script \"test -e {}\" interval 100ms\n", flag.display()));
+    site.append_config(&format!(" track-script \"test -e {}\" interval 100ms timeout 20s\n", flag.display()));
     site.start_all();
     std::fs::remove_file(&flag).unwrap();
     (0..3).for_each(|index| site.wait_for_log(index, "track-script"));

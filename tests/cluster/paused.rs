@@ -2,6 +2,7 @@
 
 use crate::cluster::site::{Site, TIMEOUT};
 use crate::cluster::watch::Watch;
+use lb_harness::try_get;
 use nix::sys::signal::Signal;
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -10,7 +11,10 @@ const REQUEST: &[u8] = b"GET / HTTP/1.1\r\nHost: a\r\n\r\n";
 
 #[test]
 fn paused_holder_does_not_respond_after_its_lease_expires() {
-    let mut site = Site::start();
+    let mut site = Site::new();
+    // The idle connection must not time out before the lease expires.
+    site.frontend_lines = " timeout client 2m\n".into();
+    site.start_all();
     let first = site.holder();
     let mut kept = TcpStream::connect(site.front).unwrap();
     kept.set_read_timeout(Some(TIMEOUT)).unwrap();
@@ -26,7 +30,7 @@ fn paused_holder_does_not_respond_after_its_lease_expires() {
     let second = site.holder_among(|index| index != first);
     kept.write_all(REQUEST).unwrap();
     site.signal(first, Signal::SIGCONT);
-    assert_eq!(site.responder(site.own(first)), Some(first));
+    assert_eq!(try_get(site.own(first), TIMEOUT), Some(Site::name(first)));
     site.wait_for_log(first, "the lease expired.");
     watch.wait_for_responses(&Site::name(second));
 

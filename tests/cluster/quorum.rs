@@ -1,7 +1,7 @@
 //! Loss of quorum, and a restart of the whole cluster.
 
 use crate::cluster::site::{Site, TIMEOUT};
-use lb_harness::eventually;
+use lb_harness::{eventually, try_get};
 use nix::sys::signal::Signal;
 
 /// Returns the highest Raft term in a node's log output.
@@ -23,7 +23,7 @@ fn minority_releases_the_vip_and_cluster_survives_a_full_restart() {
     site.wait_for_log(holder, "the lease expired.");
     site.wait_for_log(holder, "quorum lost");
     assert_eq!(site.responder(site.front), None);
-    assert_eq!(site.responder(site.own(holder)), Some(holder));
+    assert_eq!(try_get(site.own(holder), TIMEOUT), Some(Site::name(holder)));
 
     // Restore the quorum, then kill all nodes and restart them together.
     site.start_node(others[0]);

@@ -79,7 +79,8 @@ fn lb(world: &World, host: usize) -> Program {
          defaults\n mode http\n timeout client 5s\n timeout connect 5s\n timeout server 5s\nfrontend site\n bind 10.77.0.100:80\n \
          http-request return status 200 content-type text/plain string {name}\n\
          cluster edge\n node lb1 10.78.0.1:7000\n node lb2 10.78.0.2:7000\n node w1 10.78.0.3:7000 witness\n \
-         virtual-ip 10.77.0.100 interface eth0\n data-dir {}\n crt {keys}/{name}.pem ca-file {keys}/ca.pem\n",
+         virtual-ip 10.77.0.100 interface eth0\n data-dir {}\n crt {keys}/{name}.pem ca-file {keys}/ca.pem\n \
+         election-timeout 500ms 1s\n heartbeat 100ms\n",
         path("sock"),
         path("data")
     );

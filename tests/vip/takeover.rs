@@ -79,7 +79,7 @@ fn address_conflict_is_logged() {
 
 #[test]
 fn losing_the_vip_closes_its_connections_on_wildcard_binds() {
-    let everywhere = "frontend all\n bind *:81\n bind :::81 v6only\n \
+    let everywhere = "frontend all\n timeout client 2m\n bind *:81\n bind :::81 v6only\n \
                       http-request return status 200 content-type text/plain string all\n";
     let Some(site) =
         Site::start("a", Failover::Lb { long_timeouts: true, arguments: &[], more: "", front: everywhere })
@@ -105,8 +105,9 @@ const SESSIONS: Failover = Failover::Lb {
     long_timeouts: true,
     arguments: &["-W"],
     more: "",
-    front: "frontend sessions\n mode tcp\n bind 10.77.0.100:82\n bind fd77::100:82\n default_backend inner\n\
-            backend inner\n mode tcp\n server inner 127.0.0.1:83\n",
+    front: "frontend sessions\n mode tcp\n timeout client 2m\n bind 10.77.0.100:82\n bind fd77::100:82\n \
+            default_backend inner\n\
+            backend inner\n mode tcp\n timeout server 2m\n server inner 127.0.0.1:83\n",
 };
 
 /// Starts a cluster with a TCP frontend on the VIPs.
