@@ -24,8 +24,9 @@ fn vip_moves_only_to_a_node_that_can_serve_it() {
     site.wait_for_output(first, "show cluster events", "this node is unhealthy");
 
     // If the frontend is disabled on every node, the VIP stays where it is until some node can serve it
-    // again.
-    for index in (0..3).filter(|index| *index != first) {
+    // again. Disable the holder last, or it could hand over to the third node between the two commands.
+    let third = 3 - first - second;
+    for index in [third, second] {
         assert_eq!(site.command(index, "@local disable frontend site"), "\n");
     }
     std::thread::sleep(std::time::Duration::from_secs(1));

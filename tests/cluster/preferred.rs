@@ -30,7 +30,7 @@ fn preferred_node_takes_over_after_a_delay_and_moves_are_notified() {
     let write = "cat > \"$0\" <<'E'\n".to_owned() + &text + "E\nchmod 700 \"$0\"";
     assert!(Command::new("sh").args(["-ec", &write]).arg(&script).status().unwrap().success());
     site.append_config(&format!(" prefer lb2\n notify {} timeout 20s\n", script.display()));
-    (0..3).for_each(|index| site.start_node(index));
+    site.start_all();
     site.holder_among(|index| index == 1);
 
     site.stop_node(1, Signal::SIGKILL);

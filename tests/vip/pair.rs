@@ -116,8 +116,13 @@ fn pair_fails_over_without_two_holders() {
 fn assert_holders_in_partitions(site: &Site, column: usize, settle: impl Fn(&Site)) {
     for (name, rules, counts) in PARTITIONS {
         settle(site);
-        assert!(eventually(TIMEOUT, || holders(site).len() == 1), "before: {name}\n{}", site.all_logs());
-        let holder = holders(site)[0];
+        let mut found = Vec::new();
+        let has_one_holder = eventually(TIMEOUT, || {
+            found = holders(site);
+            found.len() == 1
+        });
+        assert!(has_one_holder, "before: {name}\n{}", site.all_logs());
+        let holder = found[0];
         let rules = rules.replace('H', &holder.to_string()).replace('S', &(1 - holder).to_string());
         cut(site, &rules.replace('G', "client"));
         if column == 0 && name == "the holder is isolated" {

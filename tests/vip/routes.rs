@@ -193,10 +193,10 @@ fn anycast_flows_are_spread_over_the_healthy_nodes() {
 
     site.wait("maintenance", || site.command(1, "cluster maintenance on") == "\n");
     site.wait_for(ANYCAST, &[0, 2]);
-    assert!(
+    site.wait("the reason for the withdrawal", || {
         site.command(1, "show cluster routes")
             .contains("203.0.113.10: withdrawn, this node is in maintenance")
-    );
+    });
     site.wait("the end of maintenance", || site.command(1, "cluster maintenance off") == "\n");
     site.wait_for(ANYCAST, &[0, 1, 2]);
     fs::write(site.file("2.sick"), "").unwrap();
