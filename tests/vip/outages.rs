@@ -2,7 +2,7 @@
 
 use crate::vip::fault::{ALL, Fault};
 use crate::vip::site::{Failover, Site};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// Faults injected by the default test run.
 const DEFAULT_FAULTS: [Fault; 9] = [
@@ -95,17 +95,19 @@ fn measure(name: &str, shown: &str, mover: Failover, rounds: usize, faults: &[Fa
     Some(rows)
 }
 
-/// Asserts that no client got a response from the old holder after one from the new holder.
+/// Asserts that the old holder served no request that began after the new holder's first response. Start
+/// times alone do not give the order, because a probe thread can be descheduled before it connects.
 fn assert_order<'a>(
-    answers: impl Iterator<Item = &'a Vec<(std::time::Instant, String)>>,
+    answers: impl Iterator<Item = &'a Vec<(Instant, Instant, String)>>,
     first: usize,
     second: usize,
 ) {
     for answers in answers {
-        let names: Vec<_> = answers.iter().map(|(_, by)| by.as_str()).collect();
-        let last = names.iter().rposition(|name| *name == Site::name(first));
-        let begun = names.iter().position(|name| *name == Site::name(second));
-        assert!(last < begun, "{names:?}");
+        let names: Vec<_> = answers.iter().map(|(.., by)| by.as_str()).collect();
+        let served_by = |host: usize| answers.iter().filter(move |(.., by)| *by == Site::name(host));
+        let last_request = served_by(first).map(|(begun, ..)| *begun).max();
+        let first_response = served_by(second).map(|(_, ended, _)| *ended).min();
+        assert!(last_request < first_response, "{names:?}");
     }
 }
 

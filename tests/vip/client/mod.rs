@@ -21,8 +21,8 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 pub(crate) const PROBE_TIMEOUT: Duration = Duration::from_millis(300);
 const PROBE_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Start time and responding node of each successful request.
-type Answers = Vec<(Instant, String)>;
+/// Start time, end time and responding node of each successful request.
+type Answers = Vec<(Instant, Instant, String)>;
 
 /// Handle to the running probe threads.
 pub(crate) struct Client {
@@ -58,7 +58,8 @@ impl Client {
                     let begun = Instant::now();
                     let ip = if family == 0 { IpAddr::from(VIP) } else { VIP6.parse().unwrap() };
                     if let Some(by) = probe_http(ip) {
-                        answers.lock().unwrap()[family].push((begun, by));
+                        let ended = Instant::now();
+                        answers.lock().unwrap()[family].push((begun, ended, by));
                     }
                 }));
                 family = if six { 1 - family } else { 0 };
@@ -78,8 +79,8 @@ impl Client {
     /// before `since`.
     pub(crate) fn answered_since(&self, since: Instant) -> Option<String> {
         let answers = self.answers.lock().unwrap();
-        let all = answers.iter().flatten().filter(|(at, _)| *at >= since);
-        all.max_by_key(|(at, _)| *at).map(|(_, by)| by.clone())
+        let all = answers.iter().flatten().filter(|(at, ..)| *at >= since);
+        all.max_by_key(|(at, ..)| *at).map(|(.., by)| by.clone())
     }
 
     pub(crate) fn stop(self) -> Observations {
@@ -95,7 +96,7 @@ impl Client {
 impl Observations {
     /// Returns the longest gap between successful HTTP probes in the period `from..=to`.
     pub(crate) fn http_outage(&self, from: Instant, to: Instant) -> Duration {
-        let gaps = self.answers.iter().map(|answers| gap(answers.iter().map(|(at, _)| *at), from, to));
+        let gaps = self.answers.iter().map(|answers| gap(answers.iter().map(|(at, ..)| *at), from, to));
         gaps.max().unwrap_or_default()
     }
 
