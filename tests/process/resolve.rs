@@ -15,7 +15,7 @@ struct Fixture {
 }
 
 impl Fixture {
-    fn start(servers: &[&NameServer], hold: &str, frontend: &str, backend: &str) -> Self {
+    fn start(servers: &[&NameServer], settings: &str, frontend: &str, backend: &str) -> Self {
         let sandbox = Sandbox::new();
         let log = Syslog::start().unwrap();
         let mut names = String::new();
@@ -27,7 +27,7 @@ impl Fixture {
             &format!(
                 "global\n stats socket {0}/cli level admin\n log {1} local0\n\
                  defaults\n mode http\n log global\n timeout client 5s\n timeout connect 5s\n timeout server 5s\n\
-                 resolvers r\n{names} timeout resolve 200ms\n timeout retry 100ms\n resolve_retries 2\n{hold}\
+                 resolvers r\n{names} timeout resolve 200ms\n timeout retry 100ms\n resolve_retries 2\n{settings}\
                  frontend f\n bind {2}\n{frontend} default_backend b\nbackend b\n balance roundrobin\n{backend}",
                 sandbox.dir.path().display(),
                 log.addr(),
@@ -99,17 +99,18 @@ fn address_change_updates_the_server() {
 
 #[test]
 fn dns_failure_disables_the_server_after_the_hold_time() {
-    for (reply, cause) in [
-        (DnsReply::NxDomain, "DNS NX status"),
-        (DnsReply::Refused, "DNS refused status"),
-        (DnsReply::NoResponse, "DNS timeout status"),
-        (DnsReply::ServFail, "unspecified DNS error"),
+    for (reply, status, cause) in [
+        (DnsReply::NxDomain, "nx", "DNS NX status"),
+        (DnsReply::Refused, "refused", "DNS refused status"),
+        (DnsReply::NoResponse, "timeout", "DNS timeout status"),
+        (DnsReply::ServFail, "other", "unspecified DNS error"),
     ] {
         let server = NameServer::start().unwrap();
-        let hold = " hold nx 300ms\n hold refused 300ms\n hold timeout 300ms\n hold other 300ms\n";
+        // Shorten only this status's hold time, so that a late response cannot disable the server first.
+        let hold = format!(" hold {status} 300ms\n");
         server.a("a.test", addresses(&[1]));
         let fixture =
-            Fixture::start(&[&server], hold, "", " server s a.test:80 resolvers r init-addr 127.0.1.1\n");
+            Fixture::start(&[&server], &hold, "", " server s a.test:80 resolvers r init-addr 127.0.1.1\n");
         fixture.wait_for_servers(&["s 127.0.1.1 2 0 1 a.test 80"]);
         server.a("a.test", reply.clone());
         server.aaaa("a.test", reply);
@@ -209,7 +210,9 @@ fn do_resolve_action_resolves_a_name() {
     server.a("slow.test", DnsReply::Delayed(Duration::from_millis(30), Box::new(addresses(&[4]))));
     let rules = " http-request do-resolve(txn.ip,r,ipv4) hdr(host)\n \
                  http-request return status 200 content-type text/plain lf-string \"ip=%[var(txn.ip)]\"\n";
-    let fixture = Fixture::start(&[&server], "", rules, " server s 127.0.0.1:9\n");
+    // The action fails if its query times out. With a single try, a negative response ends it at once.
+    let settings = " timeout retry 20s\n resolve_retries 1\n";
+    let fixture = Fixture::start(&[&server], settings, rules, " server s 127.0.0.1:9\n");
     for (host, ip) in
         [("a.test", "127.0.1.1"), ("six.test", "fd00::1"), ("slow.test", "127.0.1.4"), ("none.test", "")]
     {
