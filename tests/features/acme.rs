@@ -61,10 +61,20 @@ impl Pebble {
         )
     }
 
-    /// Returns how many accounts and certificates have been created.
-    pub(crate) fn totals(&self) -> [usize; 2] {
-        ["accounts in memory", "Issued certificate serial"]
-            .map(|line| self.process.stdout().matches(line).count())
+    /// Asserts that Pebble has logged `text` exactly `expected` times. Waits first, because another thread
+    /// collects the output.
+    #[track_caller]
+    fn assert_logged(&self, text: &str, expected: usize) {
+        let count = || self.process.stdout().matches(text).count();
+        wait_until(text, || count() >= expected);
+        assert_eq!(count(), expected, "{text}");
+    }
+
+    /// Asserts that Pebble has created one account and issued `count` certificates.
+    #[track_caller]
+    pub(crate) fn assert_issued(&self, count: usize) {
+        self.assert_logged("Issued certificate serial", count);
+        self.assert_logged("accounts in memory", 1);
     }
 }
 
@@ -104,7 +114,7 @@ fn certificates_persist_and_follow_the_configuration() {
 
     site.reload(&config(&pebble, "a.test,b.test"));
     wait_until("the second name", || served(site.at[0]).0 == ["a.test", "b.test"]);
-    assert_eq!(pebble.totals(), [1, 2]);
+    pebble.assert_issued(2);
 
     let (issuer, other) = (served(site.at[0]).1, Pebble::start(&site).unwrap());
     wait_until("the second file", || {
@@ -124,7 +134,7 @@ fn reload_keeps_a_pending_order_and_loads_a_replaced_file() {
     wait_until("the challenge", || site.messages().contains("TXT record"));
     site.reload(&by_dns);
     assert!(site.cli("acme challenge_ready site.pem domain a.test").contains("challenge(s) ready"));
-    assert_eq!(pebble.process.stdout().matches("orders in the db").count(), 1);
+    pebble.assert_logged("orders in the db", 1);
 
     site.start(&config);
     wait_until("the file", || site.path("site.pem").exists());
@@ -191,7 +201,7 @@ fn without_the_scheduler_only_commands_renew_and_the_key_can_be_reused() {
         wait_until("the previous order's end", || site.cli("acme status").contains("\tStopped\t"));
         site.cli("acme renew site.pem");
         wait_until("the certificate", || certificate() != before);
-        assert_eq!(pebble.totals()[1], count);
+        pebble.assert_issued(count);
         certificate().public_key().unwrap()
     });
     assert!(issued[0].public_eq(&issued[1]));

@@ -83,9 +83,10 @@ fn files_and_dns_work_unprivileged_and_across_a_reload() {
     wait_until("OCSP", || site.messages().contains("secure.pem 1 \"Update successful\""));
     wait_until("traces", || !services.requests("/v1/traces").is_empty());
     wait_until("the log", || syslog.lines().iter().any(|line| line.contains("/blocked")));
+    wait_until("the Kubernetes request", || !services.requests("/apis").is_empty());
     assert_eq!(services.requests("/apis")[0].header("authorization"), Some("Bearer secret"));
     site.start(&config);
     assert_eq!(served(site.at[0]).0, ["a.test"]);
     assert!(site.path("ca.account.key").exists());
-    assert_eq!(pebble.totals(), [1, 1]);
+    pebble.assert_issued(1);
 }

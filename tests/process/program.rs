@@ -235,6 +235,12 @@ impl Running {
         assert!(eventually(TIMEOUT, said), "not logged {times} times: {text}\n{}", self.stderr.text());
     }
 
+    /// Waits until `text` has appeared on stdout.
+    pub(crate) fn wait_for_stdout(&self, text: &str) {
+        let is_logged = || self.stdout.text().contains(text);
+        assert!(eventually(TIMEOUT, is_logged), "not logged: {text}\n{}", self.stdout.text());
+    }
+
     /// Returns the complete output, once every process holding stdout or stderr has closed them.
     pub(crate) fn output(&self, exit: Exit) -> Finished {
         let is_whole = || self.stdout.reader.is_finished() && self.stderr.reader.is_finished();

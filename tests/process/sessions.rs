@@ -70,8 +70,12 @@ impl Fixture {
         (client, served)
     }
 
-    /// Stops the proxy and returns its log.
-    fn log(self) -> String {
+    /// Waits until the log contains each of `expected`, then stops the proxy and returns the log. SIGTERM does
+    /// not wait for sessions to write their log lines.
+    fn log(self, expected: &[&str]) -> String {
+        for text in expected {
+            self.running.wait_for_stdout(text);
+        }
         let ended = self.running.stop_with(Signal::SIGTERM);
         assert_eq!(ended.exit, Exit::Signal(Signal::SIGTERM as i32));
         ended.stdout
@@ -126,7 +130,9 @@ fn show_sess_lists_running_sessions() {
     ] {
         assert!(one.contains(part), "{part}: {one}");
     }
-    assert_eq!(fixture.cli("show sess all").matches(" source=").count(), 3);
+    // The session of the previous command may still be closing.
+    let all = || fixture.cli("show sess all");
+    assert!(eventually(TIMEOUT, || all().matches(" source=").count() == 3), "{}", all());
     served.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok").unwrap();
     assert!(eventually(TIMEOUT, || fixture.rows().len() == 1), "closed sessions are not listed");
     drop((idle, client));
@@ -144,14 +150,14 @@ fn shutdown_while_awaiting_a_response_returns_502_and_keeps_alive() {
         assert_eq!(fixture.cli(&format!("shutdown session {}", id(row))), "\n");
         assert!(read_some(&mut client).starts_with("HTTP/1.1 502 Bad Gateway\r\n"));
         assert!(is_open(&mut client) && is_open(&mut other));
-        assert_eq!(fixture.rows().len(), 1);
+        assert!(eventually(TIMEOUT, || fixture.rows().len() == 1), "{:?}", fixture.rows());
         if is_lb() {
             // Shutting down the same session again must fail. Skip this on HAProxy, which reuses session
             // IDs: the ID would now belong to the CLI session that sends this command.
             let again = fixture.cli(&format!("shutdown session {}", id(row)));
             assert_eq!(again, "No such session (use 'show sess').\n\n");
         }
-        let log = fixture.log();
+        let log = fixture.log(&["GET /a "]);
         let line = log.lines().find(|line| line.contains("\"GET /a HTTP/1.1\"")).unwrap();
         assert!(line.contains(" f b/s1 ") && line.contains(" 502 209 - - KH-- "), "{log}");
         assert!(!log.contains("GET /b"), "{log}");
@@ -181,7 +187,7 @@ fn shutdown_sessions_server_ends_sessions_in_every_phase() {
     assert_eq!(fixture.cli("shutdown sessions server t/s1"), "\n");
     assert_eq!(read_remaining(&mut tcp), "");
     assert!(eventually(TIMEOUT, || fixture.rows().is_empty()));
-    let log = fixture.log();
+    let log = fixture.log(&["/data", "/tunnel", "/body", " t t/s1 "]);
     for (request, end) in
         [("/data", " 200 54 - - KD-- "), ("/tunnel", " - - K--- "), ("/body", " -1 0 - - K--- ")]
     {
@@ -201,7 +207,7 @@ fn shutdown_ends_a_queued_session() {
     assert_eq!(fixture.cli(&format!("shutdown session {}", id(&queued().unwrap()))), "\n");
     if is_lb() {
         assert_eq!(read_remaining(&mut waiting), "");
-        let log = fixture.log();
+        let log = fixture.log(&["/q2"]);
         let line = log.lines().find(|line| line.contains("/q2")).unwrap_or_default();
         assert!(line.contains(" q/<NOSRV> ") && line.contains(" -1 0 - - K--- "), "{log}");
     }
