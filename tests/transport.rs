@@ -149,7 +149,8 @@ fn usesrc_hdr_ip_uses_the_address_in_a_header() -> TestResult {
 
 #[test]
 fn source_port_range_is_used_in_rotation() -> TestResult {
-    for_each_binary("http-reuse never", "source 127.77.1.8:20001-20004", |_, front, seen| {
+    // These ports lie between those of `loopback::free_port` and the ephemeral range.
+    for_each_binary("http-reuse never", "source 127.77.1.8:32001-32004", |_, front, seen| {
         let mut clients = Vec::new();
         for _ in 0..3 {
             let mut stream = connect(CLIENT, front)?;
@@ -158,7 +159,7 @@ fn source_port_range_is_used_in_rotation() -> TestResult {
         }
         let from: BTreeSet<u16> = seen.take().iter().map(|(from, _)| from.port()).collect();
         assert_eq!(from.len(), 3, "{from:?}");
-        assert!(from.iter().all(|port| (20001..=20004).contains(port)), "{from:?}");
+        assert!(from.iter().all(|port| (32001..=32004).contains(port)), "{from:?}");
         Ok(())
     })
 }

@@ -164,10 +164,7 @@ fn syslog_messages_are_spread_without_waiting_for_responses() {
 #[test]
 fn wildcard_listeners_respond_from_the_address_that_the_client_used() {
     let (echo, mut site) = (Echo::start("a"), Site::new());
-    // A wildcard socket needs a port that is free on all addresses.
-    let ports = [(); 2]
-        .map(|()| UdpSocket::bind("[::]:0").unwrap())
-        .map(|socket| socket.local_addr().unwrap().port());
+    let ports = [site.at[0].port(), site.at[1].port()];
     site.start(&format!(
         "udp-lb u\n dgram-bind *:{}\n dgram-bind :::{} v4v6\n tcp-request connection reject if {{ dst 127.0.0.9 }}\n \
          server a {}",
