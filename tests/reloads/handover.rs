@@ -2,10 +2,9 @@
 
 use crate::reloads::load::{Load, LoadProfile, Outcome};
 use crate::reloads::site::TIMEOUT;
-use lb_harness::{Launch, OkServer, Proxy, debian, loopback};
+use lb_harness::{Launch, OkServer, Proxy, debian, eventually, loopback};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 use tempfile::TempDir;
 
 /// The addresses and settings shared by the old and new process.
@@ -66,9 +65,14 @@ fn hand_over(
         let old = if master { launch.arg("-W") } else { launch }.start().unwrap();
         let load =
             Load::start(LoadProfile { to: fixture.front, keep_alive_clients: 8, one_shot_clients: 4, rate });
-        std::thread::sleep(Duration::from_millis(300));
+        // Waits for the number of responses that 300 ms of load produces.
+        let wait_for_responses = || {
+            let target = load.answered() + rate * 3 / 10;
+            assert!(eventually(TIMEOUT, || load.answered() >= target), "the clients receive no responses");
+        };
+        wait_for_responses();
         let _new = fixture.start_successor(programs[1], old, master);
-        std::thread::sleep(Duration::from_millis(300));
+        wait_for_responses();
         let outcome = load.finish();
         all.samples.extend(outcome.samples);
         all.failures.extend(outcome.failures);

@@ -238,9 +238,9 @@ fn serve_connection(mut stream: TcpStream, slow: &Barrier) -> io::Result<()> {
             if path == "/slow" {
                 slow.wait();
                 slow.wait();
-                // Give the proxy time to notice the client's FIN, since there is no event to wait
-                // for.
-                std::thread::sleep(Duration::from_millis(250));
+                // Wait until `option abortonclose` closes this connection. Otherwise a stalled proxy could
+                // process the response before the client's FIN.
+                stream.peek(&mut [0])?;
             }
             stream.write_all(answer)?;
             if ends || head.starts_with("get / http/1.0") {

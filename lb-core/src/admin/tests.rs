@@ -539,7 +539,8 @@ async fn show_events_dumps_ring_contents() {
         near.read_to_end(&mut rest).await.unwrap();
         (heard, rest)
     };
-    let (served, (heard, rest)) = tokio::join!(session, talk);
+    // Poll the session first, so that it follows the ring before "four" is logged even after a thread stall.
+    let (served, (heard, rest)) = tokio::join!(biased; session, talk);
     assert_eq!(served.unwrap(), End::Over);
     assert_eq!((&heard[..], &rest[..]), (&b"four\n"[..], &b""[..]));
 }
