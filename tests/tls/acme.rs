@@ -18,6 +18,13 @@ fn issuer(at: SocketAddr) -> Result<String, Box<dyn Error>> {
     Ok(issuer.data().to_string()?)
 }
 
+/// Waits for the order to end, which happens shortly after lb starts to serve the new certificate.
+#[track_caller]
+fn wait_until_scheduled(socket: &Path) {
+    let status = || command(socket, "acme status", TIMEOUT).unwrap_or_default();
+    assert!(eventually(TIMEOUT, || status().contains("site.pem\ttest\tScheduled\t")), "{}", status());
+}
+
 /// Returns a configuration that orders its certificate from the given ACME server and serves
 /// HTTP-01 challenges on `http`.
 fn acme_config(folder: &Path, authority: SocketAddr, http: SocketAddr, at: SocketAddr, more: &str) -> String {
@@ -48,6 +55,7 @@ fn external_account_binding_is_used_once() -> TestResult {
     // only if it reuses the existing account.
     let orders = || steps().iter().filter(|step| *step == "/certificate").count();
     assert_eq!(orders(), 1);
+    wait_until_scheduled(&socket);
     command(&socket, &format!("acme renew {dir}/site.pem"), TIMEOUT)?;
     assert!(eventually(TIMEOUT, || orders() == 2), "{:?}", steps());
     Ok(())
@@ -116,8 +124,7 @@ fn http_01_challenge_issues_a_certificate_at_startup() -> TestResult {
         "{:?}",
         server.state.lock().map(|state| state.steps.clone())
     );
-    let status = command(&socket, "acme status", TIMEOUT)?;
-    assert!(status.contains("site.pem\ttest\tScheduled\t"), "{status}");
+    wait_until_scheduled(&socket);
     // A reload keeps the certificate and does not order another.
     let steps = || server.state.lock().map(|state| state.steps.len()).unwrap_or_default();
     let before = steps();
