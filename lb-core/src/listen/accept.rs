@@ -368,7 +368,7 @@ fn poll_rates(
 ) -> Poll<()> {
     loop {
         let own = RateLimit::delay_at(frontend.rate_limit, || {
-            frontend.stats.counters.sum(|counters| counters.sess_rate.read(clock::millis()))
+            frontend.stats.counters.rate(clock::millis(), |counters| &counters.sess_rate)
         });
         let of_tls = if is_encrypted { plan.tls_rate.delay() } else { None };
         let Some(delay) = own.max(plan.connection_rate.delay()).max(plan.session_rate.delay()).max(of_tls)

@@ -213,7 +213,7 @@ fn average(counters: &PerThread<ProxyCounters>, index: usize) -> Value {
 macro_rules! rate {
     ($counters:expr, $field:ident) => {{
         let now = clock::millis();
-        Value::u32($counters.sum(|c| c.$field.read(now)))
+        Value::u32($counters.rate(now, |c| &c.$field))
     }};
     // Each thread tracks its own peak rate, and the peaks may have occurred at different times. Their sum
     // is therefore only an upper bound on the process-wide peak.

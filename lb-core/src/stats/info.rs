@@ -38,7 +38,7 @@ impl Source<'_> {
     /// Sums a per-second rate over all frontends.
     fn rate(&self, rate: impl Fn(&ProxyCounters) -> &Rate) -> Value {
         let now = crate::clock::millis();
-        Value::u32(self.sum(|counters| rate(counters).read(now)))
+        Value::u32(self.sum(|counters| rate(counters).thousandths(now)) / 1000)
     }
 
     fn uptime(&self) -> f64 {
@@ -76,10 +76,7 @@ fn zero(_: &Source<'_>) -> Value {
 
 /// Returns the percentage of client TLS connections in the last second that resumed a session.
 fn resumed(source: &Source<'_>) -> Value {
-    let rate = source.plan.tls_rate.read();
-    let keys = source.plan.tls_keys[0].read().min(rate);
-    let made = (100 * keys + rate.saturating_sub(1) / 2).checked_div(rate);
-    Value::u32(made.map_or(0, |made| 100 - made))
+    Value::u32(source.plan.tls_rate.percent_outside(&source.plan.tls_keys[0], crate::clock::millis()))
 }
 
 fn megabytes(of_threads: &AtomicU64) -> Value {

@@ -56,7 +56,7 @@ impl Limits {
             (COMPRESSION_RATE.get().unwrap_or(0).saturating_mul(1024), self.settings.cpu_usage);
         let is_busy =
             |max: u8| live().threads.idle.load(Relaxed) < u64::from(100 - max.min(100)) * self.threads;
-        (rate > 0 && self.rate.sum(|thread| thread.read(clock::millis())) > rate)
+        (rate > 0 && self.rate.rate(clock::millis(), |thread| thread) > rate)
             || cpu_usage.is_some_and(is_busy)
     }
 }

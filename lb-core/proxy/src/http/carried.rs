@@ -23,7 +23,7 @@ use std::time::{Instant, SystemTime};
 
 /// Returns whether the connection and rate limits allow another client of `listener`.
 pub fn has_room(plan: &Plan, frontend: &Frontend, listener: &Listener) -> bool {
-    let session_rate = || frontend.stats.counters.sum(|counters| counters.sess_rate.read(clock::millis()));
+    let session_rate = || frontend.stats.counters.rate(clock::millis(), |counters| &counters.sess_rate);
     [&plan.connections, &frontend.connections, &listener.connections].iter().all(|limit| !limit.is_full())
         && [&plan.connection_rate, &plan.session_rate, &plan.tls_rate]
             .iter()

@@ -156,7 +156,7 @@ impl<'a> Subject<'a> {
         Some(match source {
             Source::Counter(of) => self.counters().sum(|counters| of(counters).get()),
             Part(_) => 0,
-            Source::Rate(of) => self.counters().sum(|counters| of(counters).read(now)),
+            Source::Rate(of) => self.counters().rate(now, of),
             Number(of) => of(self).map_or(0, |number| number.load(Relaxed)),
             Age(of) => {
                 of(self).filter(|moment| moment.load(Relaxed) != 0).map(|at| clock::since(at) / 1000)?

@@ -1,6 +1,6 @@
 //! Per-thread counter of events per second.
 
-use super::Counter;
+use super::{Counter, PerThread};
 
 /// One thread's rate of events per second. As in HAProxy, the rate is estimated from two counts: one for
 /// the current second and one for the previous second.
@@ -31,13 +31,20 @@ impl Rate {
     /// Returns the number of events in the second before `millis`.
     #[inline]
     pub fn read(&self, millis: u64) -> u64 {
+        self.thousandths(millis) / 1000
+    }
+
+    /// Returns the rate at `millis` without rounding, in thousandths of an event per second.
+    #[inline]
+    #[doc(hidden)]
+    pub fn thousandths(&self, millis: u64) -> u64 {
         let (second, part) = (millis / 1000, millis % 1000);
         let (current, previous) = match second.wrapping_sub(self.second.get()) {
             0 => (self.current.get(), self.previous.get()),
             1 => (0, self.current.get()),
             _ => (0, 0),
         };
-        current + previous * (1000 - part) / 1000
+        current * 1000 + previous * (1000 - part)
     }
 
     /// Returns the highest number of events in one second.
@@ -55,5 +62,28 @@ impl Rate {
     /// Resets the maximum (`clear counters`).
     pub fn clear_max(&self) {
         self.max.set(0);
+    }
+}
+
+impl<T> PerThread<T> {
+    /// Returns the number of events that all threads counted in the second before `millis`. Rounds only the
+    /// total, because rounding each thread's rate would lose up to one event per thread.
+    #[doc(hidden)]
+    pub fn rate(&self, millis: u64, select: impl Fn(&T) -> &Rate) -> u64 {
+        self.sum(|value| select(value).thousandths(millis)) / 1000
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn total_rate_does_not_depend_on_the_number_of_threads() {
+        for threads in [1, 4, 16] {
+            let rates = PerThread::<Rate>::new(threads);
+            rates.iter().take(threads).for_each(|rate| rate.add(16 / threads as u64, 900));
+            assert_eq!([900, 1100, 1500, 2000].map(|millis| rates.rate(millis, |rate| rate)), [16, 14, 8, 0]);
+        }
     }
 }

@@ -49,7 +49,16 @@ impl RateLimit {
 
     /// Returns the number of events within the last second.
     pub fn read(&self) -> u64 {
-        self.rate.sum(|rate| rate.read(clock::millis()))
+        self.rate.rate(clock::millis(), |rate| rate)
+    }
+
+    /// Returns the percentage of the events in the second before `millis` that `subset` did not count, rounded
+    /// down. Returns 0 if there were no events.
+    #[doc(hidden)]
+    pub fn percent_outside(&self, subset: &Self, millis: u64) -> u64 {
+        // Rounding the two rates to whole events first would distort the ratio at low rates.
+        let [all, inside] = [self, subset].map(|events| events.rate.sum(|rate| rate.thousandths(millis)));
+        (100 * all.saturating_sub(inside)).checked_div(all).unwrap_or(0)
     }
 
     /// Returns an upper bound on the peak rate: the sum of each thread's maximum.
@@ -102,6 +111,19 @@ mod tests {
         assert_eq!(limit.highest(), 3);
         limit.clear_highest();
         assert_eq!(limit.highest(), 0);
+    }
+
+    #[test]
+    fn percentage_is_constant_while_the_rates_decay() {
+        for (events, in_subset, percent) in [(84, 4, 95), (3, 1, 66), (2, 2, 0), (1, 2, 0)] {
+            let (all, subset) = (RateLimit::new(1, 0), RateLimit::new(1, 0));
+            (0..events).for_each(|_| all.count(900));
+            (0..in_subset).for_each(|_| subset.count(900));
+            for millis in 900..2000 {
+                assert_eq!(all.percent_outside(&subset, millis), percent, "at {millis} ms");
+            }
+            assert_eq!(all.percent_outside(&subset, 2000), 0);
+        }
     }
 
     #[test]

@@ -23,7 +23,7 @@ pub(super) const ROWS: &[FetchSpec] = &[
     }),
     fetch("be_sess_rate", Type::Int, Nothing, |args, context| {
         backend(args, context, |backend| {
-            rate(backend.stats.counters.sum(|counters| counters.sess_rate.read(clock::millis())))
+            rate(backend.stats.counters.rate(clock::millis(), |counters| &counters.sess_rate))
         })
     }),
     fetch("queue", Type::Int, Nothing, |args, context| {
@@ -43,12 +43,12 @@ pub(super) const ROWS: &[FetchSpec] = &[
     }),
     fetch("fe_req_rate", Type::Int, Nothing, |args, context| {
         frontend(args, context, |frontend| {
-            rate(frontend.stats.counters.sum(|counters| counters.req_rate.read(clock::millis())))
+            rate(frontend.stats.counters.rate(clock::millis(), |counters| &counters.req_rate))
         })
     }),
     fetch("fe_sess_rate", Type::Int, Nothing, |args, context| {
         frontend(args, context, |frontend| {
-            rate(frontend.stats.counters.sum(|counters| counters.sess_rate.read(clock::millis())))
+            rate(frontend.stats.counters.rate(clock::millis(), |counters| &counters.sess_rate))
         })
     }),
     fetch("srv_conn", Type::Int, Nothing, |args, context| {
@@ -77,7 +77,7 @@ pub(super) const ROWS: &[FetchSpec] = &[
     }),
     fetch("srv_sess_rate", Type::Int, Nothing, |args, context| {
         server(args, context, |server| {
-            Sample::int(server.counters.sum(|counters| counters.sess_rate.read(clock::millis())))
+            Sample::int(server.counters.rate(clock::millis(), |counters| &counters.sess_rate))
         })
     }),
 ];
