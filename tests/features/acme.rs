@@ -61,8 +61,8 @@ impl Pebble {
         )
     }
 
-    /// Asserts that Pebble has logged `text` exactly `expected` times. Waits first, because another thread
-    /// collects the output.
+    /// Asserts that Pebble has logged `text` exactly `expected` times. Waits first, because Pebble can log an
+    /// operation after completing it.
     #[track_caller]
     fn assert_logged(&self, text: &str, expected: usize) {
         let count = || self.process.stdout().matches(text).count();

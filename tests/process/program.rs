@@ -1,17 +1,15 @@
 //! Runs the binary under test with arbitrary command lines and inspects its processes.
 
-use lb_harness::{eventually, loopback};
+use lb_harness::{Output, eventually, loopback};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use std::collections::BTreeMap;
 use std::fs;
-use std::io::Read;
 use std::net::{SocketAddr, TcpStream};
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::sync::{Arc, Mutex};
-use std::thread::JoinHandle;
+use std::sync::Arc;
 use std::time::Duration;
 use tempfile::TempDir;
 
@@ -146,8 +144,8 @@ impl Sandbox {
             .stderr(Stdio::piped())
             .spawn()
             .unwrap();
-        let stdout = collect(child.stdout.take());
-        let stderr = collect(child.stderr.take());
+        let stdout = Output::capture(child.stdout.take().unwrap()).unwrap();
+        let stderr = Output::capture(child.stderr.take().unwrap()).unwrap();
         Running { child, stdout, stderr, ended: false }
     }
 
@@ -184,8 +182,8 @@ impl Sandbox {
 /// A running process. Dropping it kills the process and its children.
 pub(crate) struct Running {
     child: Child,
-    stdout: Output,
-    stderr: Output,
+    stdout: Arc<Output>,
+    stderr: Arc<Output>,
     ended: bool,
 }
 
@@ -243,7 +241,7 @@ impl Running {
 
     /// Returns the complete output, once every process holding stdout or stderr has closed them.
     pub(crate) fn output(&self, exit: Exit) -> Finished {
-        let is_whole = || self.stdout.reader.is_finished() && self.stderr.reader.is_finished();
+        let is_whole = || self.stdout.is_complete() && self.stderr.is_complete();
         assert!(eventually(TIMEOUT, is_whole), "another process holds the output pipe open");
         Finished { exit, stdout: self.stdout.text(), stderr: self.stderr.text() }
     }
@@ -266,30 +264,6 @@ impl Drop for Running {
             let _ = self.child.wait();
         }
     }
-}
-
-/// The captured output of one stream, and the thread that reads it.
-struct Output {
-    bytes: Arc<Mutex<Vec<u8>>>,
-    reader: JoinHandle<()>,
-}
-
-impl Output {
-    fn text(&self) -> String {
-        String::from_utf8_lossy(&self.bytes.lock().unwrap()).into_owned()
-    }
-}
-
-fn collect(pipe: Option<impl Read + Send + 'static>) -> Output {
-    let (bytes, mut pipe) = (Arc::<Mutex<Vec<u8>>>::default(), pipe.unwrap());
-    let read = Arc::clone(&bytes);
-    let reader = std::thread::spawn(move || {
-        let mut piece = [0; 4096];
-        while let Ok(length @ 1..) = pipe.read(&mut piece) {
-            read.lock().unwrap().extend_from_slice(&piece[..length]);
-        }
-    });
-    Output { bytes, reader }
 }
 
 /// Returns the PIDs of a process's children.

@@ -1,6 +1,6 @@
 //! Starts and stops proxy and backend server processes.
 
-use crate::eventually;
+use crate::{Output, eventually};
 use nix::{
     sys::signal::{Signal, kill},
     unistd::Pid,
@@ -8,12 +8,11 @@ use nix::{
 use std::{
     ffi::{OsStr, OsString},
     fs, io,
-    io::{BufRead, Read},
+    io::BufRead,
     net::SocketAddr,
     path::{Path, PathBuf},
     process::{Child, Command, ExitStatus, Stdio},
-    sync::{Arc, Mutex, PoisonError},
-    thread,
+    sync::Arc,
     time::Duration,
 };
 use tempfile::TempDir;
@@ -22,10 +21,6 @@ use tempfile::TempDir;
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 /// Time allowed for a process to exit after SIGTERM, before it gets SIGKILL.
 const STOP_TIMEOUT: Duration = Duration::from_secs(3);
-/// Time allowed for reading the remaining output of a process that has exited.
-const OUTPUT_DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
-/// Maximum bytes captured from each of stdout and stderr.
-const MAX_OUTPUT_BYTES: usize = 4 << 20;
 
 /// Builder for a test process, usually a proxy that accepts HAProxy's command line.
 #[derive(Debug)]
@@ -149,8 +144,8 @@ impl Launch {
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
             .spawn()?;
-        let stdout = collect(child.stdout.take())?;
-        let stderr = collect(child.stderr.take())?;
+        let stdout = Output::capture(child.stdout.take().ok_or(io::ErrorKind::BrokenPipe)?)?;
+        let stderr = Output::capture(child.stderr.take().ok_or(io::ErrorKind::BrokenPipe)?)?;
         Ok(Proxy { child, dir, stdout, stderr, ended: None })
     }
 }
@@ -160,8 +155,8 @@ impl Launch {
 pub struct Proxy {
     child: Child,
     dir: TempDir,
-    stdout: Output,
-    stderr: Output,
+    stdout: Arc<Output>,
+    stderr: Arc<Output>,
     ended: Option<ExitStatus>,
 }
 
@@ -190,13 +185,8 @@ impl Proxy {
         self.stderr.text()
     }
 
-    /// Returns stdout followed by stderr. If the process has exited, first waits for both pipes to
-    /// drain.
+    /// Returns stdout followed by stderr.
     fn combined_output(&self) -> String {
-        if self.ended.is_some() {
-            let _ =
-                eventually(OUTPUT_DRAIN_TIMEOUT, || self.stdout.is_complete() && self.stderr.is_complete());
-        }
         self.stdout() + &self.stderr()
     }
 
@@ -254,35 +244,6 @@ pub fn wait_until_idle(pid: u32) {
         let mut states = threads.filter_map(|thread| fs::read_to_string(thread.path().join("stat")).ok());
         !states.any(|stat| stat.contains(") R "))
     });
-}
-
-/// Output of a process, collected by a background thread.
-#[derive(Debug, Clone, Default)]
-struct Output(Arc<Mutex<Vec<u8>>>);
-
-impl Output {
-    /// Returns whether all output has been read. The reader thread drops its clone of the `Arc` at EOF.
-    fn is_complete(&self) -> bool {
-        Arc::strong_count(&self.0) == 1
-    }
-
-    fn text(&self) -> String {
-        String::from_utf8_lossy(&self.0.lock().unwrap_or_else(PoisonError::into_inner)).into_owned()
-    }
-}
-
-fn collect(pipe: Option<impl Read + Send + 'static>) -> io::Result<Output> {
-    let output = Output::default();
-    let (Some(mut pipe), keep) = (pipe, output.clone()) else { return Ok(output) };
-    thread::Builder::new().name("output".into()).spawn(move || {
-        let mut buffer = [0; 4096];
-        while let Ok(n @ 1..) = pipe.read(&mut buffer) {
-            let mut kept = keep.0.lock().unwrap_or_else(PoisonError::into_inner);
-            let room = MAX_OUTPUT_BYTES.saturating_sub(kept.len());
-            kept.extend_from_slice(&buffer[..n.min(room)]);
-        }
-    })?;
-    Ok(output)
 }
 
 /// Returns whether the kernel's socket table has a TCP listener at `addr`.
