@@ -100,7 +100,8 @@ fn a_silent_or_malformed_agent_leaves_the_decision_to_the_configuration() {
     {
         let mut site = Site::new();
         let listener = TcpListener::bind(site.at[3]).unwrap();
-        site.start(&configure(&site, "200ms", &origin));
+        // Only the silent agent may be rejected by the timeout.
+        site.start(&configure(&site, if greeting.is_empty() { "1s" } else { "10m" }, &origin));
         let pending = Connection::open(site.at[0], true, None).unwrap().start("GET", "/", &[]);
         let (mut stream, _) = listener.accept().unwrap();
         stream.write_all(greeting).unwrap();

@@ -26,7 +26,8 @@ fn protocol_workarounds_relax_the_defaults() {
                 read_frame(&mut client, 4).unwrap().chunks(6).any(|one| one == [0, 8, 0, 0, 0, 1]);
             assert_eq!(announces_websocket, !is_on);
         }
-        assert!(origin.requests("POST").iter().all(|request| request.header("content-length").is_none()));
+        let posts = origin.requests("/").into_iter().filter(|request| request.method == "POST");
+        assert_eq!(posts.map(|post| post.header("content-length").is_some()).collect::<Vec<_>>(), [false; 2]);
     });
 }
 

@@ -74,7 +74,8 @@ fn stopped_tier_loses_no_requests_and_killed_tier_few() {
 
 #[test]
 fn vip_fails_over_when_its_holder_is_killed() {
-    let Some(demo) = Demo::start(&proxy()) else { return };
+    // A node that restarted during the election could win it.
+    let Some(demo) = Demo::start_with(&proxy(), &["--restart-after", "5"]) else { return };
     let mut holder = None;
     let mut all_say = || {
         assert!(eventually(TIMEOUT, || {

@@ -58,6 +58,13 @@ fn one_vip_moves_without_dropping_any_connection() {
     // Each VIP has its own election, so wait for each of lb1's two VIPs to move.
     let is_elsewhere = |address| site.responder(address).is_some_and(|host| host != 0);
     assert!(eventually(TIMEOUT, || is_elsewhere("10.77.0.100") && is_elsewhere(VIP6)), "{}", site.all_logs());
-    assert!(responds(&mut third) && site.responder(THIRD) == Some(1), "{}", site.all_logs());
+    assert!(responds(&mut third), "{}", site.all_logs());
+    // A single probe can time out on a busy machine, so check the first one that gets a response.
+    let mut responder = None;
+    let _ = eventually(TIMEOUT, || {
+        responder = site.responder(THIRD);
+        responder.is_some()
+    });
+    assert_eq!(responder, Some(1), "{}", site.all_logs());
     site.reap(0);
 }

@@ -7,8 +7,11 @@ use nix::sys::signal::{Signal, kill};
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::process::Command;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
+use tokio_util::sync::CancellationToken;
 
 /// Returns the `ip addr` output for a host's `eth0`.
 pub(crate) fn addresses(site: &Site, host: usize) -> String {
@@ -194,19 +197,20 @@ fn no_new_connection_is_refused_during_a_handover() {
     let Some(site) = site_with_sessions("n") else { return };
     for _ in 0..5 {
         let holder = site.holder();
-        let clients = site.world.on_client(|| {
-            let (begun, mut made) = (Instant::now(), 0);
-            while begun.elapsed() < Duration::from_millis(600) {
-                let at = "10.77.0.100:82".parse().unwrap();
-                TcpStream::connect_timeout(&at, TIMEOUT).unwrap();
-                made += 1;
+        let (made, stop) = (Arc::new(AtomicUsize::new(0)), CancellationToken::new());
+        let (counter, stopped, stop) = (Arc::clone(&made), stop.clone(), stop.drop_guard());
+        let clients = site.world.on_client(move || {
+            while !stopped.is_cancelled() {
+                TcpStream::connect_timeout(&"10.77.0.100:82".parse().unwrap(), TIMEOUT).unwrap();
+                counter.fetch_add(1, Relaxed);
             }
-            made
         });
-        sleep(Duration::from_millis(50));
+        eventually("the client does not connect", || made.load(Relaxed) > 10);
         site.step_down(holder);
-        let made = clients.join().unwrap();
-        assert!(made > 10, "{made} connections");
+        // The old holder stops accepting 400 ms after the move.
+        sleep(Duration::from_millis(550));
+        drop(stop);
+        clients.join().unwrap();
     }
 }
 

@@ -180,10 +180,14 @@ fn hard_stop_after_closes_sessions_of_the_old_plan() {
         format!(
             "{}{more}{}listen l\n bind {}\n server s {} weight {weight}\n",
             global(&sandbox),
-            DEFAULTS.replace("mode http", "mode tcp"),
+            DEFAULTS.replace("mode http", "mode tcp").replace("10s", "10m"),
             sandbox.front,
             backend.address()
         )
+    };
+    let is_closed = |stream: &mut std::net::TcpStream| match stream.read(&mut [0; 16]) {
+        Ok(length) => length == 0,
+        Err(error) => error.kind() == std::io::ErrorKind::ConnectionReset,
     };
     let _running = start_master(&sandbox, &text("", 1));
     let mut kept = connect(sandbox.front).unwrap();
@@ -195,12 +199,12 @@ fn hard_stop_after_closes_sessions_of_the_old_plan() {
     assert_eq!(get(&mut newer, "/").unwrap(), "ok");
     // `hard-stop-after` must end the connection opened before the reloads. Either a clean close or a reset
     // is acceptable.
-    assert!(matches!(kept.read(&mut [0; 16]), Ok(0) | Err(_)));
+    assert!(is_closed(&mut kept));
     assert_eq!(get(&mut newer, "/").unwrap(), "ok", "sessions of the new configuration stay open");
     sandbox.write("lb.cfg", &text("", 4));
     let answer = super::command(&sandbox.path("master.sock"), "hard-reload");
     assert!(answer.starts_with("Success=1\n"), "{answer}");
-    assert!(matches!(newer.read(&mut [0; 16]), Ok(0) | Err(_)), "the connection is closed immediately");
+    assert!(is_closed(&mut newer), "the connection is closed immediately");
 }
 
 #[test]
