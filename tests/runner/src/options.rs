@@ -14,7 +14,7 @@ Runs the tests whose names contain a FILTER, or all tests.
   --lib                 only unit tests of libraries; with -p, nothing else is built
   --skip FILTER         leave out the tests whose names contain FILTER
   --ignored             run the ignored tests (long campaigns) instead; --include-ignored: as well
-  -j, --jobs NUMBER     tests at a time (default: 3 per CPU core)
+  -j, --jobs NUMBER     tests at a time (default: 5 per CPU core)
   --nocapture           print the name, duration and output of every test
   --release             test an optimised build
   --list                print the names only
@@ -22,7 +22,7 @@ Runs the tests whose names contain a FILTER, or all tests.
   --locked, --offline, --timings    passed to Cargo";
 
 /// Default number of concurrent tests per CPU core. Most tests spend their time waiting.
-pub const JOBS_PER_CORE: usize = 3;
+pub const JOBS_PER_CORE: usize = 5;
 /// Upper bound on the default number of concurrent tests. More would not shorten a run, which lasts at
 /// least as long as its longest test.
 const MAX_DEFAULT_JOBS: usize = 32;

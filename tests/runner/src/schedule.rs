@@ -3,6 +3,9 @@
 use crate::options::JOBS_PER_CORE;
 use crate::test::{Load, Test};
 
+/// Number of timing-sensitive tests that run at a time per core. They use a quarter of a core on average.
+const SENSITIVE_PER_CORE: usize = 2;
+
 /// The queue of tests waiting to start, and the CPU demand of each running test.
 #[derive(Debug)]
 pub struct Schedule<'a> {
@@ -31,14 +34,14 @@ impl<'a> Schedule<'a> {
             self.running.contains(&Load::Light) || self.waiting.iter().any(|test| test.load() == Load::Light);
         let limit = if has_light { cores.div_ceil(2) } else { cores };
         let has_room = self.running.iter().filter(|load| **load == Load::CpuBound).count() < limit;
-        let has_idle_core =
-            self.running.len() < cores && self.running.iter().all(|load| *load == Load::Alone);
+        let is_quiet = self.running.len() < cores * SENSITIVE_PER_CORE
+            && self.running.iter().all(|load| *load == Load::TimingSensitive);
         let may_start = |test: &&Test| match test.load() {
             Load::Light => true,
             Load::CpuBound => has_room,
-            Load::Alone => false,
+            Load::TimingSensitive => false,
         };
-        let last_resort = (has_idle_core && !self.waiting.is_empty()).then_some(0);
+        let last_resort = (is_quiet && !self.waiting.is_empty()).then_some(0);
         let test = self.waiting.remove(self.waiting.iter().position(may_start).or(last_resort)?);
         self.running.push(test.load());
         Some(test)
@@ -64,8 +67,8 @@ mod tests {
     #[test]
     fn tests_start_in_rounds_that_respect_their_load() {
         let (racy, heavy) = ("regression::ssl/ssl_reuse.vtc", "lb_cluster::sim::tests::a");
-        let tests =
-            [racy, racy, racy, "a::b", heavy, heavy, heavy, "cluster::c"].map(|name| Test::shell(name, ""));
+        let tests = [racy, racy, racy, racy, racy, "a::b", heavy, heavy, heavy, "cluster::c"]
+            .map(|name| Test::shell(name, ""));
         let mut schedule = Schedule::new(&tests, 2 * JOBS_PER_CORE);
         let mut round = || {
             let started: Vec<&Test> = std::iter::from_fn(|| schedule.start()).collect();
@@ -74,7 +77,7 @@ mod tests {
         };
         assert_eq!(round(), [heavy, "cluster::c", "a::b"]);
         assert_eq!(round(), [heavy, heavy]);
-        assert_eq!(round(), [racy, racy]);
+        assert_eq!(round(), [racy; 4]);
         assert_eq!(round(), [racy]);
         assert!(round().is_empty());
     }

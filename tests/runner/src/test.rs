@@ -8,8 +8,16 @@ use std::process::{Command, Stdio};
 
 /// Name prefixes of the longest tests. They start first, in this order, so that no long test is left
 /// running alone at the end.
-const START_FIRST: &[&str] =
-    &["vip::outages", "stack::postgresql", "cluster::", "wire::", "stack::", "vip::", "shared::"];
+const START_FIRST: &[&str] = &[
+    "vip::outages",
+    "stack::postgresql",
+    "cluster::",
+    "wire::",
+    "stack::",
+    "vip::",
+    "shared::",
+    "documentation::",
+];
 
 /// Name prefixes of the tests that compute for many seconds.
 const CPU_BOUND: &[&str] = &[
@@ -19,7 +27,7 @@ const CPU_BOUND: &[&str] = &[
     "lb_cluster::sim::tests::",
 ];
 
-/// Name prefixes of the tests that need a core to themselves:
+/// Name prefixes of the tests that need a mostly idle machine:
 ///
 /// - The count of shared health checks, because a node that is starved of CPU makes the others check more.
 /// - Reload tests, because lb reloads at the lowest thread priority.
@@ -27,7 +35,7 @@ const CPU_BOUND: &[&str] = &[
 ///   one second and would then mark the only remaining application server down.
 /// - VIP handover tests, because connections are dropped if the leadership transfer misses its deadline.
 /// - `wire` tests, because they replay dozens of recorded exchanges at once with sub-second timeouts.
-const ALONE: &[&str] = &[
+const TIMING_SENSITIVE: &[&str] = &[
     "cluster::health::sharing_cuts",
     "process::reload::load::",
     "reloads::no_request_fails",
@@ -43,10 +51,10 @@ const ALONE: &[&str] = &[
 /// Third-party tests whose expectations depend on timing, one per line.
 const RACY: &str = include_str!("../../regression/racy.txt");
 
-/// Returns an entry of `START_FIRST`, `CPU_BOUND` or `ALONE` that matches none of `tests`, as happens after
+/// Returns an entry of `START_FIRST`, `CPU_BOUND` or `TIMING_SENSITIVE` that matches none of `tests`, as happens after
 /// a test is renamed.
 pub fn unused_prefix(tests: &[Test]) -> Option<&'static str> {
-    let mut prefixes = START_FIRST.iter().chain(CPU_BOUND).chain(ALONE).copied();
+    let mut prefixes = START_FIRST.iter().chain(CPU_BOUND).chain(TIMING_SENSITIVE).copied();
     prefixes.find(|prefix| !tests.iter().any(|test| test.name.starts_with(prefix)))
 }
 
@@ -58,8 +66,8 @@ pub enum Load {
     /// The test keeps a core busy. Few of these run at a time, so that they do not starve tests
     /// with timeouts.
     CpuBound,
-    /// The test has a core to itself. It starts after all tests of the other kinds have finished.
-    Alone,
+    /// The test needs a mostly idle machine. It starts after all tests of the other kinds have finished.
+    TimingSensitive,
 }
 
 /// A command line and its working directory.
@@ -143,10 +151,10 @@ impl Test {
 
     pub fn load(&self) -> Load {
         let is_racy = |file: &str| RACY.lines().any(|line| line == file);
-        if ALONE.iter().any(|prefix| self.name.starts_with(prefix))
+        if TIMING_SENSITIVE.iter().any(|prefix| self.name.starts_with(prefix))
             || self.name.strip_prefix("regression::").is_some_and(is_racy)
         {
-            Load::Alone
+            Load::TimingSensitive
         } else if CPU_BOUND.iter().any(|prefix| self.name.starts_with(prefix)) {
             Load::CpuBound
         } else {
