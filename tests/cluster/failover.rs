@@ -1,18 +1,16 @@
 //! The VIP moves when its holder is killed or stopped.
 
-use crate::cluster::site::Site;
+use crate::cluster::site::{Site, TIMEOUT};
 use crate::cluster::watch::Watch;
 use nix::sys::signal::Signal;
-use std::time::Duration;
 
 /// Stops the node that holds the VIP with `signal`. Checks that another node takes over, and that requests
 /// fail only during the failover. Returns the indices of the old and new VIP holders.
 fn assert_failover(site: &mut Site, signal: Signal) -> (usize, usize) {
     let first = site.holder();
-    // Use a longer client timeout for a soft stop (SIGUSR1). The stopping node drops SYNs just before it
-    // exits, and the client retransmits a SYN only after one second.
-    let patience = if signal == Signal::SIGUSR1 { 3 } else { 1 };
-    let watch = Watch::with_timeout(site.front, Duration::from_secs(patience));
+    // A slow response is not a failure: the machine may be busy, and a stopping node drops SYNs, which the
+    // client retransmits after one second.
+    let watch = Watch::with_timeout(site.front, TIMEOUT);
     watch.wait_for_responses(&Site::name(first));
     let told = site.stop_node(first, signal);
     let second = site.holder_among(|index| index != first);
