@@ -42,6 +42,8 @@ impl Rate {
         let (current, previous) = match second.wrapping_sub(self.second.get()) {
             0 => (self.current.get(), self.previous.get()),
             1 => (0, self.current.get()),
+            // The owning thread entered the next second after the caller read the clock.
+            u64::MAX => (self.current.get() + self.previous.get(), 0),
             _ => (0, 0),
         };
         current * 1000 + previous * (1000 - part)
@@ -56,7 +58,8 @@ impl Rate {
     /// Seeds the counter with `n` events in the second before `millis`.
     pub fn preload(&self, n: u64, millis: u64) {
         self.second.set(millis / 1000);
-        self.previous.set(n);
+        // `n` comes from a stats file, and must not overflow when it is scaled.
+        self.previous.set(n.min(u32::MAX.into()));
     }
 
     /// Resets the maximum (`clear counters`).
@@ -77,6 +80,21 @@ impl<T> PerThread<T> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn reader_with_an_older_clock_sees_all_events() {
+        let rate = Rate::default();
+        rate.add(50, 900);
+        rate.add(1, 1000);
+        assert_eq!(rate.read(999), 51);
+    }
+
+    #[test]
+    fn huge_preloaded_rate_is_clamped() {
+        let rate = Rate::default();
+        rate.preload(u64::MAX, 0);
+        assert_eq!(rate.read(0), u64::from(u32::MAX));
+    }
 
     #[test]
     fn total_rate_does_not_depend_on_the_number_of_threads() {
