@@ -210,8 +210,8 @@ fn do_resolve_action_resolves_a_name() {
     server.a("slow.test", DnsReply::Delayed(Duration::from_millis(30), Box::new(addresses(&[4]))));
     let rules = " http-request do-resolve(txn.ip,r,ipv4) hdr(host)\n \
                  http-request return status 200 content-type text/plain lf-string \"ip=%[var(txn.ip)]\"\n";
-    // The action fails if its query times out. With a single try, a negative response ends it at once.
-    let settings = " timeout retry 20s\n resolve_retries 1\n";
+    // The action fails if its query times out.
+    let settings = " timeout retry 1s\n";
     let fixture = Fixture::start(&[&server], settings, rules, " server s 127.0.0.1:9\n");
     for (host, ip) in
         [("a.test", "127.0.1.1"), ("six.test", "fd00::1"), ("slow.test", "127.0.1.4"), ("none.test", "")]

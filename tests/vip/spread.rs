@@ -59,12 +59,7 @@ fn one_vip_moves_without_dropping_any_connection() {
     let is_elsewhere = |address| site.responder(address).is_some_and(|host| host != 0);
     assert!(eventually(TIMEOUT, || is_elsewhere("10.77.0.100") && is_elsewhere(VIP6)), "{}", site.all_logs());
     assert!(responds(&mut third), "{}", site.all_logs());
-    // A single probe can time out on a busy machine, so check the first one that gets a response.
-    let mut responder = None;
-    let _ = eventually(TIMEOUT, || {
-        responder = site.responder(THIRD);
-        responder.is_some()
-    });
-    assert_eq!(responder, Some(1), "{}", site.all_logs());
+    let probe = site.world.on_client(|| lb_harness::try_get(format!("{THIRD}:80").parse().unwrap(), TIMEOUT));
+    assert_eq!(probe.join().unwrap(), Some(Site::name(1)), "{}", site.all_logs());
     site.reap(0);
 }
