@@ -185,7 +185,7 @@ fn anycast_flows_are_spread_over_the_healthy_nodes() {
         let spread = site.spread(address, 300);
         assert!(spread.iter().sum::<usize>() == 300 && spread.iter().all(|count| *count > 50), "{spread:?}");
     }
-    assert!(site.echoes(ANYCAST));
+    assert!(site.echoes(ANYCAST), "{}", fs::read_to_string(site.file("log")).unwrap());
     let address = SocketAddr::new(ANYCAST.parse().unwrap(), 80);
     let scrape = move || lb_harness::http_request(address, "GET /metrics", &[], "").unwrap().text();
     let metrics = World::within(&site.world.servers(), scrape).join().unwrap();
@@ -233,12 +233,12 @@ fn only_the_holder_announces_a_routed_address() {
     let others = |holder| (0..3).filter(|index| *index != holder).collect::<Vec<_>>();
     let first = site.holder_among(&[0, 1, 2]);
     assert!(site.command(first, "show cluster").contains("address: 203.0.113.20 (routed)"));
-    assert!(site.echoes(ROUTED));
+    assert!(site.echoes(ROUTED), "{}", fs::read_to_string(site.file("log")).unwrap());
     assert_eq!(site.command(first, "cluster step-down"), "\n");
     let second = site.holder_among(&others(first));
     let begun = Instant::now();
     killpg(site.pid(second), Signal::SIGKILL).unwrap();
     site.holder_among(&others(second));
     println!("moved after {:?}", begun.elapsed());
-    assert!(site.echoes(ROUTED));
+    assert!(site.echoes(ROUTED), "{}", fs::read_to_string(site.file("log")).unwrap());
 }
