@@ -26,7 +26,7 @@ use std::io;
 use std::net::IpAddr;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
-use std::thread::{self, JoinHandle};
+use std::thread::JoinHandle;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
@@ -145,7 +145,6 @@ impl Cluster {
             routes: Default::default(),
         };
         let work = move || {
-            urgency::raise_priority();
             // Spawn the work as tasks instead of awaiting it directly, because waking the `block_on` future
             // costs an extra poll of tokio's I/O driver.
             runtime.block_on(async {
@@ -154,7 +153,7 @@ impl Cluster {
                 while all.join_next().await.is_some() {}
             });
         };
-        let thread = thread::Builder::new().name("lb-cluster".into()).spawn(work)?;
+        let thread = urgency::spawn("lb-cluster", work)?;
         Ok(Self { observer, sharing: Arc::new(sharing), flags, thread: Some(thread), routes: None })
     }
 

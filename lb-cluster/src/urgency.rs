@@ -5,13 +5,22 @@
 //! -20 otherwise. The kernel prevents real-time threads from monopolising a CPU (`sched_rt_runtime_us`).
 
 use crate::sys;
-use nix::sys::resource::{Resource, setrlimit};
+use nix::sys::resource::{Resource, getrlimit, setrlimit};
+use std::io;
+use std::sync::OnceLock;
+use std::sync::mpsc::{SyncSender, sync_channel};
+use std::thread::{Builder, JoinHandle};
 
 /// Lowest real-time priority.
 pub(crate) const PRIORITY: i32 = 1;
 /// The [`Resource::RLIMIT_NICE`] value that permits a nice value of -20. The limit is expressed as 20 minus
 /// the nice value.
 const MAX_NICE_RLIMIT: u64 = 40;
+
+type Job = Box<dyn FnOnce() + Send>;
+
+/// Queue of a real-time thread whose children inherit its priority. See [`preserve_across`].
+static SPAWNER: OnceLock<SyncSender<Job>> = OnceLock::new();
 
 /// Raises the resource limits so that threads can call [`raise_priority`] after the process has dropped its
 /// privileges. Has no effect in an unprivileged process.
@@ -23,6 +32,46 @@ pub fn allow() {
             tracing::debug!("cluster: cannot raise {resource:?}: {error}");
         }
     }
+}
+
+/// Calls `drop_privileges` in such a way that the cluster's threads can still get real-time priority afterwards.
+///
+/// [`allow`] needs `CAP_SYS_RESOURCE`, which containers usually lack. With only `CAP_SYS_NICE`, the calling thread
+/// becomes real-time before the drop, and afterwards passes that priority to a thread that spawns the others.
+///
+/// # Errors
+/// Fails if that thread cannot be spawned, or if the calling thread cannot return to normal priority.
+#[doc(hidden)]
+pub fn preserve_across<T>(drop_privileges: impl FnOnce() -> T) -> io::Result<T> {
+    let is_allowed = getrlimit(Resource::RLIMIT_RTPRIO).is_ok_and(|(soft, _)| soft > 0);
+    // Leave a policy that the operator has chosen, as with chrt(1).
+    if is_allowed || !sys::has_default_policy() || sys::set_inheritable_realtime(PRIORITY).is_err() {
+        return Ok(drop_privileges());
+    }
+    let result = drop_privileges();
+    let (sender, jobs) = sync_channel::<Job>(0);
+    let spawned = Builder::new().name("lb-spawn".into()).spawn(move || jobs.iter().for_each(|job| job()));
+    sys::set_default_policy()?;
+    spawned?;
+    SPAWNER.get_or_init(|| sender);
+    Ok(result)
+}
+
+/// Spawns a thread with the highest priority that [`raise_priority`] or [`preserve_across`] can provide.
+pub(crate) fn spawn(name: &str, work: impl FnOnce() + Send + 'static) -> io::Result<JoinHandle<()>> {
+    let builder = Builder::new().name(name.into());
+    let start = move || {
+        builder.spawn(|| {
+            // If the priority was inherited, this still keeps it from passing on to further children.
+            raise_priority();
+            work();
+        })
+    };
+    let Some(spawner) = SPAWNER.get() else { return start() };
+    let (sender, started) = sync_channel(1);
+    // A job that cannot be sent is dropped together with `sender`, so `recv` reports the failure.
+    let _ = spawner.send(Box::new(move || drop(sender.send(start()))));
+    started.recv().map_err(io::Error::other)?
 }
 
 /// Raises the calling thread's priority as far as permitted. Child threads and processes do not

@@ -187,7 +187,11 @@ impl Startup {
 
     fn drop_privileges(&self, messages: &Messages) -> Result<(), String> {
         super::scheduling::renice_for_runtime(&self.config.global, messages);
-        self.identity.assume(&self.config.global, |text| messages.warning(&in_main(text)))
+        let assume = || self.identity.assume(&self.config.global, |text| messages.warning(&in_main(text)));
+        if self.config.cluster.is_none() || self.identity.is_unchanged() {
+            return assume();
+        }
+        urgency::preserve_across(assume).map_err(|error| cannot("set the cluster's priority", &error))?
     }
 
     /// Builds the process information that the runtime API reports.

@@ -18,6 +18,7 @@ mod modules;
 mod monitoring;
 mod paused;
 mod preferred;
+mod priority;
 mod push;
 mod quorum;
 mod recovery;

@@ -54,7 +54,6 @@ impl Writer {
         let (writer, mut work) = Self::new();
         let tight = Arc::clone(&writer.low_on_space);
         let write = move || {
-            urgency::raise_priority();
             let mut store = store;
             while let Some(batch) = work.next_blocking() {
                 let (left, result) = persist(store, &batch, &events);
@@ -70,7 +69,7 @@ impl Writer {
                 }
             }
         };
-        thread::Builder::new().name("lb-cluster-log".into()).spawn(write)?;
+        urgency::spawn("lb-cluster-log", write)?;
         Ok(writer)
     }
 

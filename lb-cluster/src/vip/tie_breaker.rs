@@ -146,10 +146,9 @@ impl ProbeService {
     /// Fails if the thread cannot be spawned.
     pub fn start(mut self) -> io::Result<()> {
         let run = move || {
-            urgency::raise_priority();
             while self.serve().is_ok() {}
         };
-        std::thread::Builder::new().name("lb-pair".into()).spawn(run).map(drop)
+        urgency::spawn("lb-pair", run).map(drop)
     }
 
     /// Waits for network packets and probe requests, and handles them. Fails once the node has closed the

@@ -41,7 +41,12 @@ impl HttpResponse {
 /// timeout.
 #[must_use]
 pub fn try_get(at: SocketAddr, timeout: Duration) -> Option<String> {
-    let mut stream = TcpStream::connect_timeout(&at, timeout).ok()?;
+    try_get_on(TcpStream::connect_timeout(&at, timeout).ok()?, timeout)
+}
+
+/// Like [`try_get`], on an established connection.
+#[must_use]
+pub fn try_get_on(mut stream: TcpStream, timeout: Duration) -> Option<String> {
     stream.set_read_timeout(Some(timeout)).ok()?;
     stream.write_all(b"GET / HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n").ok()?;
     let mut answer = String::new();

@@ -50,6 +50,7 @@ pub mod layers;
 pub mod leftovers;
 pub mod loopback;
 pub mod oracle;
+pub mod priority;
 pub mod regtest;
 pub mod skip;
 pub mod suite;
@@ -72,7 +73,7 @@ mod wait;
 
 pub use client::Client;
 pub use command::command;
-pub use http_client::{HttpResponse, http_request, try_get};
+pub use http_client::{HttpResponse, http_request, try_get, try_get_on};
 pub use httplog::HttpLog;
 pub use launch::{Launch, Proxy, program_under_test, wait_until_idle};
 pub use nameserver::{DnsReply, NameServer};

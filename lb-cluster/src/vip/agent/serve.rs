@@ -10,7 +10,7 @@ use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::socket::{AddressFamily, MsgFlags, SockFlag, SockType, recv, send, socketpair};
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
-use std::thread::{self, JoinHandle};
+use std::thread::JoinHandle;
 use std::time::Duration;
 
 /// Creates the channel between the cluster thread and the VIP agent. Its two ends may be used in
@@ -36,14 +36,13 @@ impl Service {
     /// Fails if the thread cannot be spawned.
     pub fn start(orders: OwnedFd, linux: Linux, lease: Duration) -> io::Result<Self> {
         let work = move || {
-            urgency::raise_priority();
             let mut agent = VipAgent::new(linux, lease);
             if let Err(error) = serve(&orders, &mut agent) {
                 tracing::debug!("cluster: the VIP agent stopped: {error}");
             }
             agent.end();
         };
-        Ok(Self(thread::Builder::new().name("lb-address".into()).spawn(work)?))
+        Ok(Self(urgency::spawn("lb-address", work)?))
     }
 
     /// Waits for the agent's thread to exit.

@@ -31,11 +31,7 @@ impl RouteAgent {
     /// # Errors
     /// Fails if the thread cannot be spawned.
     pub fn start(mut self) -> io::Result<()> {
-        let work = move || {
-            urgency::raise_priority();
-            self.serve();
-        };
-        std::thread::Builder::new().name("lb-route".into()).spawn(work).map(drop)
+        urgency::spawn("lb-route", move || self.serve()).map(drop)
     }
 
     fn serve(&mut self) {

@@ -13,7 +13,7 @@ use std::net::IpAddr;
 use std::os::fd::AsRawFd;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::thread::{self, JoinHandle};
+use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -73,8 +73,7 @@ impl RouteAnnouncer {
         announcer.anycast_lease().inspect(|lease| lease.grant_anycast(started + ANYCAST_LEASE));
         let (is_stopping, is_dropped) = (Arc::<AtomicBool>::default(), Arc::<AtomicBool>::default());
         let (flags, runtime) = ([Arc::clone(&is_stopping), Arc::clone(&is_dropped)], runtime::build()?);
-        let thread = thread::Builder::new().name("lb-announce".into()).spawn(move || {
-            urgency::raise_priority();
+        let thread = urgency::spawn("lb-announce", move || {
             runtime.block_on(announcer.run(&flags[0], &flags[1]));
         })?;
         Ok(Self { is_stopping, is_dropped, thread: Some(thread) })

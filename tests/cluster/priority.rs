@@ -1,0 +1,56 @@
+//! Scheduling priority of a node's threads.
+
+use crate::cluster::site::{Site, TIMEOUT};
+use lb_harness::debian::Tool;
+use lb_harness::{Launch, eventually, priority, skip};
+use nix::sys::signal::Signal;
+use std::fs;
+
+/// Returns the sorted names of the real-time threads of a process, after checking that no thread is privileged.
+fn realtime_threads(pid: &str) -> Vec<String> {
+    let realtime_name = |task: fs::DirEntry| {
+        let read = |file| fs::read_to_string(task.path().join(file)).ok();
+        let (status, stat) = (read("status")?, read("stat")?);
+        assert!(
+            status.contains("CapPrm:\t0000000000000000") && status.contains("NoNewPrivs:\t1"),
+            "{status}"
+        );
+        let (name, fields) = stat.split_once('(')?.1.rsplit_once(") ")?;
+        // The policy is field 41 in proc(5).
+        (fields.split(' ').nth(38)? != "0").then(|| name.to_owned())
+    };
+    let tasks = fs::read_dir(format!("/proc/{pid}/task")).unwrap().flatten();
+    let mut names: Vec<_> = tasks.filter_map(realtime_name).collect();
+    names.sort();
+    names
+}
+
+#[test]
+fn raft_threads_stay_realtime_under_user_without_cap_sys_resource() {
+    let Some(setpriv) = (Tool { program: "setpriv", package: "util-linux" }).require() else { return };
+    if !skip::unless_root() {
+        return;
+    }
+    if !priority::is_realtime_permitted() {
+        return skip::because("real-time scheduling is not permitted");
+    }
+    let mut site = Site::new();
+    (1..3).for_each(|index| site.start_node(index));
+    fs::create_dir(site.path("jail")).unwrap();
+    let confined = format!("global\n user nobody\n chroot {}\n", site.path("jail").display());
+    fs::write(site.path("lb.cfg"), site.config(0).replace("global\n", &confined)).unwrap();
+    for mode in ["-db", "-W"] {
+        let words = ["--bounding-set=-sys_resource", "prlimit", "--rtprio=0", crate::lb(), mode, "-f"];
+        let launch = words.iter().fold(Launch::server(&setpriv), Launch::arg).arg(site.path("lb.cfg"));
+        let mut node = launch.listening_on(site.own(0)).start().unwrap();
+        site.wait_for_agreement();
+        node.signal(Signal::SIGUSR2).unwrap();
+        let loads = if mode == "-W" { 2 } else { 1 };
+        assert!(eventually(TIMEOUT, || node.stderr().matches("Loading success.").count() == loads));
+        let info = site.command(0, "show info");
+        let worker = info.lines().find_map(|line| line.strip_prefix("Pid: ")).unwrap();
+        assert_eq!(realtime_threads(worker), ["lb-cluster", "lb-cluster-log", "lb-spawn"]);
+        node.signal(Signal::SIGTERM).unwrap();
+        node.wait(TIMEOUT).expect("the process does not exit");
+    }
+}
