@@ -59,11 +59,11 @@ impl Startup {
     ) -> Result<u8, String> {
         let reloader = self.reloader(options, messages);
         let (ours, clerk) = self.config_writer.take().unzip();
-        let node = self.prepare_node(ours)?;
+        let node = self.prepare_node(ours, messages)?;
         self.drop_privileges(messages)?;
         let mut pidfile = self.pidfile.take();
         let ends = std::mem::take(&mut self.helpers).start_in_process()?;
-        let cluster = self.start_node(node, ends, messages)?;
+        let cluster = self.start_node(node, ends)?;
         let engine = self.start_engine(cluster.as_ref(), messages)?;
         let ready = || {
             if let Some(Err(error)) = pidfile.as_mut().map(PidFile::write) {
@@ -97,7 +97,7 @@ impl Startup {
                 // sockets for sending requests to them.
                 let ends = std::mem::take(&mut self.helpers).into_handles();
                 let (ours, _) = self.config_writer.take().unzip();
-                let node = self.prepare_node(ours)?;
+                let node = self.prepare_node(ours, messages)?;
                 self.drop_privileges(messages)?;
                 // Have the kernel kill this worker if its parent, the monitor, dies. This must come after
                 // dropping privileges, which clears the setting. Then check that the parent is still alive.
@@ -105,7 +105,7 @@ impl Startup {
                 if tied.is_err() || getppid() != monitor {
                     return Ok(1);
                 }
-                let cluster = self.start_node(node, ends, messages)?;
+                let cluster = self.start_node(node, ends)?;
                 let engine = self.start_engine(cluster.as_ref(), messages)?;
                 worker::serve(engine, cluster, reloader, Some(theirs), None, || starter.detach_worker())
                     .map_err(|error| cannot("serve", &error))
@@ -173,7 +173,10 @@ impl Startup {
     fn prepare_node(
         &mut self,
         clerk: Option<files::writer::ConfigWriter>,
+        messages: &Arc<Messages>,
     ) -> Result<Option<Prepared>, String> {
+        // Messages from the library crates are discarded until now, and binding the cluster port can log one.
+        install_message_sink(messages);
         if self.membership.is_some() {
             urgency::allow();
         }
@@ -224,13 +227,7 @@ impl Startup {
     }
 
     /// Starts the cluster node, which controls when the proxy may accept connections on the VIPs.
-    fn start_node(
-        &self,
-        node: Option<Prepared>,
-        ends: HelperHandles,
-        messages: &Arc<Messages>,
-    ) -> Result<Option<Cluster>, String> {
-        install_message_sink(messages);
+    fn start_node(&self, node: Option<Prepared>, ends: HelperHandles) -> Result<Option<Cluster>, String> {
         let guards = |section| cluster::vip_guards(section, &self.config.cluster_options);
         let addresses = self.config.cluster.as_ref().map(guards).unwrap_or_default();
         let watch = ends.watch.map(|watch| Arc::new(Mutex::new(watch)));

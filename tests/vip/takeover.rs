@@ -278,6 +278,7 @@ fn node_that_starts_before_its_address_exists_joins_later() {
     site.world.sh(&format!("ip -n {} addr del {address}", site.world.host(late)));
     site.restart(late);
     eventually("the node does not start", || site.command(late, "show cluster").contains("\nquorum: no\n"));
+    eventually("no warning is logged", || site.log(late).contains("is not an address of this machine"));
     site.world.sh(&format!("ip -n {} addr add {address}", site.world.host(late)));
     site.wait_until_following(late);
 }
