@@ -53,7 +53,7 @@ fn each_node_holds_one_vip_and_a_crash_moves_only_that_one() {
     assert!(scraped.contains(&metric), "{metric} is not in\n{scraped}");
 
     // Killing lb1 must not interrupt traffic to the VIPs on lb2 and lb3, even if lb1 was the Raft leader.
-    let others = [second, third].map(Watch::without_failover);
+    let others = [second, third].map(Watch::start);
     spread.site.stop_node(0, Signal::SIGKILL);
     spread.wait_for_holders([Some(1), Some(1), Some(2)]);
     for (watch, name) in others.into_iter().zip(["lb2", "lb3"]) {
@@ -64,7 +64,7 @@ fn each_node_holds_one_vip_and_a_crash_moves_only_that_one() {
     spread.wait_for_holders([Some(0), Some(1), Some(2)]);
 
     // When lb3 steps down, its VIP moves to lb1 and later returns to lb3.
-    let watch = Watch::without_failover(first);
+    let watch = Watch::start(first);
     let given = format!("cluster step-down {}", third.ip());
     assert!(spread.site.command(1, &given).contains("This node does not hold"));
     assert_eq!(spread.site.command(2, &given), "\n");
@@ -83,9 +83,13 @@ fn wiped_node_regains_its_vote_for_every_vip() {
     spread
         .site
         .wait_for_log(2, "already belongs to a cluster; waiting for 'cluster add-node' to add this node.");
-    // Wait until lb1 has a quorum before sending it `cluster add-node`. It need not be the leader, because a
-    // follower forwards the command.
-    spread.site.wait_for_output(0, "show cluster", "\nquorum: yes\n");
+    // If lb3 was the leader, lb1 still reports a quorum for a moment, but cannot forward a command.
+    let has_leader = || {
+        let status = spread.site.command(0, "show cluster");
+        status.contains("\nquorum: yes\n")
+            && ["lb1", "lb2"].iter().any(|name| status.contains(&format!("\nleader: {name}\n")))
+    };
+    assert!(eventually(TIMEOUT, has_leader), "{}", spread.site.all_stderr());
     let added = format!("cluster add-node lb3 {}", spread.site.link(2));
     assert_eq!(spread.site.command(0, &added), "\n");
     spread.wait_for_holders([Some(0), Some(1), Some(2)]);

@@ -6,8 +6,9 @@ use super::{Error, Raft, Role, Seat, Status};
 use crate::runtime::{since, sleep, timeout};
 use crate::state::{Member, NodeId};
 use crate::transport::{self, Caller, Link};
-use openraft::ChangeMembers;
 use openraft::async_runtime::WatchReceiver;
+use openraft::errors::{ClientWriteError, RaftError};
+use openraft::{ChangeMembers, RaftTypeConfig};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -39,8 +40,8 @@ pub(super) async fn admit(raft: &Raft, caller: &Caller, member: Member) -> Resul
     let voters = seats.iter().filter(|seat| seat.voter && !is_replaced(seat)).map(|seat| seat.node);
     let voters = voters.chain([census.node]).collect();
     let change = async {
-        raft.add_learner(census.node, member, true).await.map_err(failed)?;
-        raft.change_membership(ChangeMembers::ReplaceAllVoters(voters), false).await.map_err(failed)
+        raft.add_learner(census.node, member, true).await.map_err(rejected)?;
+        raft.change_membership(ChangeMembers::ReplaceAllVoters(voters), false).await.map_err(rejected)
     };
     match timeout(CATCH_UP_TIMEOUT, change).await {
         Ok(result) => result.map(|_| census.node),
@@ -76,7 +77,7 @@ pub(super) async fn remove(raft: &Raft, node: NodeId, election: Duration) -> Res
     }
     let change = ChangeMembers::RemoveVoters(BTreeSet::from([node]));
     match timeout(COMMIT_TIMEOUT, raft.change_membership(change, false)).await {
-        Ok(result) => result.map(drop).map_err(failed),
+        Ok(result) => result.map(drop).map_err(rejected),
         Err(_) => Err(failed(format!("no quorum within {} s", COMMIT_TIMEOUT.as_secs()))),
     }
 }
@@ -133,6 +134,16 @@ pub(super) fn response(result: Result<NodeId, Error>) -> Response {
         Ok(node) => Response::MembershipChanged(node),
         Err(Error::NotCommitted(why)) => Response::Vain(why),
         Err(error) => Response::Vain(error.to_string()),
+    }
+}
+
+/// Converts openraft's error, whose text for a missing leader means nothing to an operator.
+fn rejected<C: RaftTypeConfig>(error: RaftError<C, ClientWriteError<C>>) -> Error {
+    match error {
+        RaftError::APIError(ClientWriteError::ForwardToLeader(to)) => {
+            failed(if to.leader_id.is_some() { "the leader has changed" } else { "there is no leader" })
+        }
+        error => failed(error),
     }
 }
 

@@ -121,6 +121,17 @@ impl Cluster {
         tokio::time::timeout(TEST_TIMEOUT, decided).await.unwrap();
     }
 
+    /// Like `decide`, but the first attempt must succeed unless there has been an election since `term`.
+    async fn decide_in_term(&self, index: usize, decision: &Decision, term: u64) {
+        match self.node(index).propose(decision.clone()).await {
+            Ok(outcome) => assert_eq!(outcome, Outcome::Done),
+            Err(error) => {
+                assert!(self.node(self.leader().await).status().term > term, "{error}");
+                self.decide(index, decision).await;
+            }
+        }
+    }
+
     /// Waits until all running nodes agree on a leader that has committed an entry in its term, and
     /// returns its index.
     async fn leader(&self) -> usize {
@@ -161,6 +172,8 @@ async fn three_nodes_reelect_after_losing_the_leader() {
     // bootstrap a cluster without the third.
     tokio::time::sleep(Duration::from_millis(600)).await;
     assert!(cluster.running().all(|(_, node)| node.status().seats.is_empty()));
+    let refused = cluster.node(0).remove(cluster.node(1).status().node).await.unwrap_err();
+    assert_eq!(refused.to_string(), "not committed: there is no leader");
     cluster.start(2).await;
     let first = cluster.leader().await;
     let term = cluster.node(first).status().term;
@@ -168,7 +181,7 @@ async fn three_nodes_reelect_after_losing_the_leader() {
 
     // A change proposed on a follower reaches all nodes.
     let follower = (first + 1) % 3;
-    cluster.decide(follower, &weight(1)).await;
+    cluster.decide_in_term(follower, &weight(1), term).await;
     cluster.until(|cluster| cluster.running().all(|(_, node)| has(node, &weight(1))).then_some(())).await;
     let leader = cluster.leader().await;
     cluster.node(leader).read_barrier().await.unwrap();
@@ -179,7 +192,7 @@ async fn three_nodes_reelect_after_losing_the_leader() {
     let second = cluster.leader().await;
     assert_ne!(second, first);
     assert!(cluster.node(second).status().term > term);
-    cluster.decide(second, &weight(2)).await;
+    cluster.decide_in_term(second, &weight(2), cluster.node(second).status().term).await;
 
     // The old leader restarts from its disk and catches up.
     cluster.start(first).await;
