@@ -4,7 +4,7 @@
 use crate::cluster::backend::BackendServer;
 use crate::cluster::site::TIMEOUT;
 use crate::cluster::watch::{Watch, probe_once};
-use lb_harness::{Launch, Proxy, command, eventually, loopback};
+use lb_harness::{Launch, Proxy, command, eventually, loopback, priority};
 use nix::sys::signal::Signal;
 use std::fs;
 use std::net::{SocketAddr, TcpListener};
@@ -158,8 +158,12 @@ impl Fleet {
 
 #[test]
 fn push_applies_to_all_nodes_or_none() {
+    // Raft threads that are not real-time would be slowed down too.
+    if priority::is_realtime_permitted() {
+        priority::match_reload_thread();
+    }
     let fleet = Fleet::start(&[]);
-    let watch: Vec<_> = fleet.own.iter().map(|own| Watch::with_timeout(*own, TIMEOUT)).collect();
+    let watch: Vec<_> = fleet.own.iter().map(|own| Watch::start(*own)).collect();
     let two = fleet.config("two", "");
     let output = fleet.push_ok(0, &two, "--watch 1");
     assert!(output.contains("Version 1 runs on lb1, lb2 and lb3."), "{output}");

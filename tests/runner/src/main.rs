@@ -84,7 +84,7 @@ fn run() -> Result<bool> {
 fn run_all(tests: &[Test], options: &Options, report: &mut Report) -> Result<()> {
     let scratch = execute::scratch_directory()?;
     execute::catch_interrupts()?;
-    let mut schedule = Schedule::new(tests, options.jobs);
+    let mut schedule = Schedule::new(tests, options.jobs, lb_harness::priority::is_realtime_permitted());
     let (sender, results) = mpsc::channel();
     thread::scope(|scope| {
         loop {

@@ -9,17 +9,19 @@ const SENSITIVE_PER_CORE: usize = 2;
 /// The queue of tests waiting to start, and the CPU demand of each running test.
 #[derive(Debug)]
 pub struct Schedule<'a> {
-    waiting: Vec<&'a Test>,
+    waiting: Vec<(&'a Test, Load)>,
     running: Vec<Load>,
     jobs: usize,
+    /// Whether lb may use real-time scheduling.
+    has_realtime: bool,
 }
 
 impl<'a> Schedule<'a> {
     /// Schedules `tests`, at most `jobs` at a time.
-    pub fn new(tests: &'a [Test], jobs: usize) -> Self {
-        let mut waiting: Vec<&Test> = tests.iter().collect();
-        waiting.sort_by_key(|test| (test.load() != Load::CpuBound, test.start_order()));
-        Self { waiting, running: Vec::new(), jobs }
+    pub fn new(tests: &'a [Test], jobs: usize, has_realtime: bool) -> Self {
+        let mut waiting: Vec<_> = tests.iter().map(|test| (test, test.load(has_realtime))).collect();
+        waiting.sort_by_key(|(test, load)| (*load != Load::CpuBound, test.start_order()));
+        Self { waiting, running: Vec::new(), jobs, has_realtime }
     }
 
     /// Returns a test that may start now, if any, and counts it as running.
@@ -31,25 +33,25 @@ impl<'a> Schedule<'a> {
         // they may use all cores.
         let cores = self.jobs.div_ceil(JOBS_PER_CORE);
         let has_light =
-            self.running.contains(&Load::Light) || self.waiting.iter().any(|test| test.load() == Load::Light);
+            self.running.contains(&Load::Light) || self.waiting.iter().any(|(_, load)| *load == Load::Light);
         let limit = if has_light { cores.div_ceil(2) } else { cores };
         let has_room = self.running.iter().filter(|load| **load == Load::CpuBound).count() < limit;
         let is_quiet = self.running.len() < cores * SENSITIVE_PER_CORE
             && self.running.iter().all(|load| *load == Load::TimingSensitive);
-        let may_start = |test: &&Test| match test.load() {
+        let may_start = |(_, load): &(&Test, Load)| match load {
             Load::Light => true,
             Load::CpuBound => has_room,
             Load::TimingSensitive => false,
         };
         let last_resort = (is_quiet && !self.waiting.is_empty()).then_some(0);
-        let test = self.waiting.remove(self.waiting.iter().position(may_start).or(last_resort)?);
-        self.running.push(test.load());
+        let (test, load) = self.waiting.remove(self.waiting.iter().position(may_start).or(last_resort)?);
+        self.running.push(load);
         Some(test)
     }
 
     /// Records the end of a test that [`Self::start`] returned.
     pub fn finish(&mut self, test: &Test) {
-        if let Some(index) = self.running.iter().position(|load| *load == test.load()) {
+        if let Some(index) = self.running.iter().position(|load| *load == test.load(self.has_realtime)) {
             self.running.swap_remove(index);
         }
     }
@@ -69,7 +71,7 @@ mod tests {
         let (racy, heavy) = ("regression::ssl/ssl_reuse.vtc", "lb_cluster::sim::tests::a");
         let tests = [racy, racy, racy, racy, racy, "a::b", heavy, heavy, heavy, "cluster::c"]
             .map(|name| Test::shell(name, ""));
-        let mut schedule = Schedule::new(&tests, 2 * JOBS_PER_CORE);
+        let mut schedule = Schedule::new(&tests, 2 * JOBS_PER_CORE, true);
         let mut round = || {
             let started: Vec<&Test> = std::iter::from_fn(|| schedule.start()).collect();
             started.iter().for_each(|test| schedule.finish(test));
@@ -80,5 +82,14 @@ mod tests {
         assert_eq!(round(), [racy; 4]);
         assert_eq!(round(), [racy]);
         assert!(round().is_empty());
+    }
+
+    #[test]
+    fn fewer_clusters_run_at_a_time_without_realtime_priority() {
+        let tests = ["cluster::c"; 9].map(|name| Test::shell(name, ""));
+        for (has_realtime, expected) in [(true, JOBS_PER_CORE), (false, SENSITIVE_PER_CORE)] {
+            let mut schedule = Schedule::new(&tests, JOBS_PER_CORE, has_realtime);
+            assert_eq!(std::iter::from_fn(|| schedule.start()).count(), expected);
+        }
     }
 }

@@ -30,13 +30,15 @@ const CPU_BOUND: &[&str] = &[
 /// Name prefixes of the tests that need a mostly idle machine:
 ///
 /// - The count of shared health checks, because a node that is starved of CPU makes the others check more.
-/// - Reload tests, because lb reloads at the lowest thread priority.
+/// - The even spread of health checks, because a stall makes them arrive in a burst.
+/// - Reload tests, because lb reloads at a low thread priority.
 /// - Two tests of the demo, because Chromium starts slowly, and because the demo's health checks time out after
 ///   one second and would then mark the only remaining application server down.
 /// - VIP handover tests, because connections are dropped if the leadership transfer misses its deadline.
 /// - `wire` tests, because they replay dozens of recorded exchanges at once with sub-second timeouts.
 const TIMING_SENSITIVE: &[&str] = &[
     "cluster::health::sharing_cuts",
+    "health::many::checking_300",
     "process::reload::load::",
     "reloads::no_request_fails",
     "stack::browser::",
@@ -48,13 +50,17 @@ const TIMING_SENSITIVE: &[&str] = &[
     "wire::lb_matches_the_recording",
 ];
 
+/// Name prefixes of the tests in which lb must renew leases on time. These are timing-sensitive unless its Raft
+/// threads get real-time priority.
+const LEASE_BOUND: &[&str] = &["cluster::", "shared::", "stack::", "vip::"];
+
 /// Third-party tests whose expectations depend on timing, one per line.
 const RACY: &str = include_str!("../../regression/racy.txt");
 
-/// Returns an entry of `START_FIRST`, `CPU_BOUND` or `TIMING_SENSITIVE` that matches none of `tests`, as happens after
-/// a test is renamed.
+/// Returns a name prefix of this module that matches none of `tests`, as happens after a test is renamed.
 pub fn unused_prefix(tests: &[Test]) -> Option<&'static str> {
-    let mut prefixes = START_FIRST.iter().chain(CPU_BOUND).chain(TIMING_SENSITIVE).copied();
+    let mut prefixes =
+        START_FIRST.iter().chain(CPU_BOUND).chain(TIMING_SENSITIVE).chain(LEASE_BOUND).copied();
     prefixes.find(|prefix| !tests.iter().any(|test| test.name.starts_with(prefix)))
 }
 
@@ -149,9 +155,11 @@ impl Test {
         self.name.split("::").next().unwrap_or_default()
     }
 
-    pub fn load(&self) -> Load {
+    /// Returns the CPU demand. `has_realtime` is whether lb may use real-time scheduling.
+    pub fn load(&self, has_realtime: bool) -> Load {
         let is_racy = |file: &str| RACY.lines().any(|line| line == file);
         if TIMING_SENSITIVE.iter().any(|prefix| self.name.starts_with(prefix))
+            || !has_realtime && LEASE_BOUND.iter().any(|prefix| self.name.starts_with(prefix))
             || self.name.strip_prefix("regression::").is_some_and(is_racy)
         {
             Load::TimingSensitive
