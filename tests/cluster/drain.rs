@@ -50,8 +50,7 @@ fn drain_finishes_running_requests_and_serves_new_ones() {
     let mut running = send(&site, "/slow");
     let mut request = receive(&server);
 
-    // A slow response on a busy machine is not a failure, unlike a refused or reset connection.
-    let watch = Watch::with_timeout(site.front, TIMEOUT);
+    let watch = Watch::start(site.front);
     site.signal(first, Signal::SIGUSR1);
     assert_eq!(idle.read(&mut buffer).unwrap_or(0), 0, "an idle connection is closed");
     // The node keeps serving new requests while it drains the slow one.

@@ -1,16 +1,16 @@
 //! The VIP moves when its holder is killed or stopped.
 
 use crate::cluster::site::{Site, TIMEOUT};
-use crate::cluster::watch::Watch;
+use crate::cluster::watch::{CONNECT_TIMEOUT, Watch};
 use nix::sys::signal::Signal;
 
 /// Stops the node that holds the VIP with `signal`. Checks that another node takes over, and that requests
 /// fail only during the failover. Returns the indices of the old and new VIP holders.
 fn assert_failover(site: &mut Site, signal: Signal) -> (usize, usize) {
     let first = site.holder();
-    // A slow response is not a failure: the machine may be busy, and a stopping node drops SYNs, which the
-    // client retransmits after one second.
-    let watch = Watch::with_timeout(site.front, TIMEOUT);
+    // A node drops SYNs at the end of a soft stop, so allow for their retransmission.
+    let connect = CONNECT_TIMEOUT * if signal == Signal::SIGUSR1 { 3 } else { 1 };
+    let watch = Watch::with_timeouts(site.front, connect, TIMEOUT);
     watch.wait_for_responses(&Site::name(first));
     let told = site.stop_node(first, signal);
     let second = site.holder_among(|index| index != first);
@@ -26,7 +26,7 @@ fn vip_fails_over_on_sigkill_and_is_handed_over_on_sigterm() {
     let mut site = Site::start();
     let (killed, _) = assert_failover(&mut site, Signal::SIGKILL);
     // Restarting the killed node does not move the VIP.
-    let watch = Watch::without_failover(site.front);
+    let watch = Watch::start(site.front);
     site.start_node(killed);
     site.wait_for_log(killed, " is the leader, term ");
     let holder = site.holder();

@@ -151,7 +151,7 @@ fn each_server_has_one_prober_which_fails_over() {
     // In 20 check intervals, a single HAProxy would send 20 or 21 checks to each of the six servers. Three
     // nodes that checked independently would send three times that many. With shared checks, the cluster
     // must send fewer than twice as many as a single HAProxy.
-    assert!(total < 6 * 21 * 2, "{total}");
+    assert!((1..6 * 21 * 2).contains(&total), "{total}");
     // Pick a node that is not assigned to check server 0. It skips those checks, so its
     // `lb_cluster_probes_saved_total` must be above zero.
     let other = (0..3).find(|index| fixture.prober(0, 0) != Some(*index)).unwrap();

@@ -1,10 +1,10 @@
 //! Tests a VIP holder that is suspended with SIGSTOP for longer than its lease and then resumed.
 
 use crate::cluster::site::{Site, TIMEOUT};
-use crate::cluster::watch::Watch;
+use crate::cluster::watch::{CONNECT_TIMEOUT, RESPONSE_TIMEOUT, Watch};
 use lb_harness::try_get;
 use nix::sys::signal::Signal;
-use std::io::{Read, Write};
+use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
 
 const REQUEST: &[u8] = b"GET / HTTP/1.1\r\nHost: a\r\n\r\n";
@@ -22,7 +22,7 @@ fn paused_holder_does_not_respond_after_its_lease_expires() {
     let mut buffer = [0; 1024];
     assert_ne!(kept.read(&mut buffer).unwrap(), 0);
 
-    let watch = Watch::start(site.front);
+    let watch = Watch::with_timeouts(site.front, CONNECT_TIMEOUT, RESPONSE_TIMEOUT);
     watch.wait_for_responses(&Site::name(first));
     site.signal(first, Signal::SIGSTOP);
     // Wait for an HTTP response from another node. A successful connect would not show that the VIP has
@@ -36,8 +36,8 @@ fn paused_holder_does_not_respond_after_its_lease_expires() {
 
     // The resumed node has lost the VIP, so it must reset the connection opened before the suspension, with
     // neither a response nor a clean close.
-    let end = kept.read(&mut buffer);
-    assert!(end.is_err(), "{end:?} {}", String::from_utf8_lossy(&buffer));
+    let end = kept.read(&mut buffer).map_err(|error| error.kind());
+    assert_eq!(end, Err(ErrorKind::ConnectionReset), "{}", String::from_utf8_lossy(&buffer));
     let seen = watch.stop();
     assert_eq!(seen.holders_by_completion(), [Site::name(first), Site::name(second)], "{seen:?}");
 }

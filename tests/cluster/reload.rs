@@ -9,7 +9,7 @@ use std::fs;
 fn reload_keeps_the_vip_and_reports_settings_that_need_a_restart() {
     let mut site = Site::start();
     let holder = site.holder();
-    let watch = Watch::without_failover(site.front);
+    let watch = Watch::start(site.front);
     let file = site.node(holder).dir().join("haproxy.cfg");
     let config = site.config(holder).replace("data-dir ", "data-dir /elsewhere/than").replace(
         "frontend own\n",

@@ -1,9 +1,9 @@
 //! Clients that continuously send requests to the VIP, one per connection, and record the results.
 
 use crate::cluster::site::TIMEOUT;
-use lb_harness::{eventually, try_get};
+use lb_harness::{eventually, try_get, try_get_on};
 use std::fmt;
-use std::net::SocketAddr;
+use std::net::{SocketAddr, TcpStream};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
@@ -11,8 +11,11 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 /// Number of concurrent clients.
 const CLIENTS: usize = 3;
-/// Default response timeout.
-const RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
+/// Expires before the first retransmission of a SYN. The kernel completes a handshake on loopback by itself, so a
+/// process that is short of CPU time does not delay it.
+pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_millis(900);
+/// Response timeout for clients that must give up on a suspended node.
+pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Number of responses that [`Watch::wait_for_responses`] waits for. On an idle machine they take about 300
 /// ms.
@@ -35,25 +38,22 @@ pub(crate) struct Watch {
 }
 
 impl Watch {
+    /// Starts clients that count a refusal, a reset or a dropped SYN as a failure, but wait for a slow response.
     pub(crate) fn start(at: SocketAddr) -> Self {
-        Self::with_timeout(at, RESPONSE_TIMEOUT)
+        Self::with_timeouts(at, CONNECT_TIMEOUT, TIMEOUT)
     }
 
-    /// Starts clients for a period in which the VIP must stay on its node. They wait as long as a busy machine
-    /// needs. A node that loses the VIP resets or refuses connections, which still counts as a failure.
-    pub(crate) fn without_failover(at: SocketAddr) -> Self {
-        Self::with_timeout(at, TIMEOUT)
-    }
-
-    /// Starts clients with a custom response timeout.
-    pub(crate) fn with_timeout(at: SocketAddr, timeout: Duration) -> Self {
+    /// Starts clients with custom timeouts for the TCP handshake and the response.
+    pub(crate) fn with_timeouts(at: SocketAddr, connect: Duration, response: Duration) -> Self {
         let (stop, seen) = (CancellationToken::new(), Arc::new(Mutex::new(Vec::new())));
         let client = |_| {
             let (stop, seen) = (stop.clone(), Arc::clone(&seen));
             thread::spawn(move || {
                 while !stop.is_cancelled() {
                     let begun = Instant::now();
-                    let by = try_get(at, timeout);
+                    let by = TcpStream::connect_timeout(&at, connect)
+                        .ok()
+                        .and_then(|stream| try_get_on(stream, response));
                     let probe = Probe { begun, ended: Instant::now(), by };
                     seen.lock().unwrap_or_else(PoisonError::into_inner).push(probe);
                     thread::sleep(Duration::from_millis(2));

@@ -1,7 +1,12 @@
 //! Service discovery with responses that real registries only send in rare conditions.
 
-use crate::support::{message::response, origin::Origin, site::Site, wait_until};
+use crate::support::message::{Message, response};
+use crate::support::{origin::Origin, site::Site, wait_until};
+use lb_harness::loopback;
 use serde_json::{Value, json};
+use std::io::{BufReader, Write};
+use std::iter::{once, repeat};
+use std::net::TcpListener;
 
 const CHUNKED: &str = "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n";
 
@@ -55,6 +60,33 @@ fn consul_results_that_acls_filter_keep_the_servers() {
     let site = Site::running(&format!("backend b\n discover consul http://{} web", consul.address));
     wait_until("the warning", || site.messages().contains("is not allowed to read"));
     assert_eq!(site.servers("b"), ["n.a"]);
+}
+
+#[test]
+fn malformed_consul_responses_keep_the_servers() {
+    const HEAD: &str = "HTTP/1.1 200 OK\r\nX-Consul-Index: 1\r\n";
+    const INSTANCES: &str = r#"[{"Node":{"Node":"n","Address":"127.0.0.1"},"Service":{"ID":"a","Port":1}}]"#;
+    for malformed in [
+        format!("{HEAD}Content-Length: 9\r\n\r\nrpc error"),
+        format!("{HEAD}Content-Length: 3\r\n\r\n[]"),
+        format!("{HEAD}Transfer-Encoding: chunked\r\n\r\nzz\r\n[]\r\n0\r\n\r\n"),
+        format!("{HEAD}Transfer-Encoding: chunked\r\n\r\n2\r\n[]\r\n"),
+        "SSH-2.0\r\n\r\n[]".to_owned(),
+    ] {
+        let consul = TcpListener::bind(loopback::free_port().unwrap()).unwrap();
+        let config = format!("backend b\n discover consul http://{} web", consul.local_addr().unwrap());
+        // The first response is valid. Its body ends when the connection closes.
+        let responses = once(format!("{HEAD}\r\n{INSTANCES}")).chain(repeat(malformed.clone()));
+        std::thread::spawn(move || {
+            for (mut stream, response) in consul.incoming().flatten().zip(responses) {
+                Message::read(&mut BufReader::new(&stream), false);
+                let _ = stream.write_all(response.as_bytes());
+            }
+        });
+        let site = Site::running(&config);
+        wait_until(&malformed, || site.messages().contains("The servers are left unchanged."));
+        assert_eq!(site.servers("b"), ["n.a"], "{malformed}");
+    }
 }
 
 #[test]

@@ -92,19 +92,17 @@ fn code(body: &[u8]) -> Option<String> {
     Some(body["error"]["code"].as_str()?.to_owned())
 }
 
-/// Asserts that every acknowledged note can be read back. A lost note gives 404. A 503 only means that an
-/// application server has not recovered from a database failover yet, so the read waits for that.
+/// Waits until the application has recovered from a database failover: it answers a series of requests that is long
+/// enough to use every pooled connection.
+pub fn wait_for_recovery(site: SocketAddr) {
+    let works = |_| http_request(site, "GET /api/notes", &[], "").is_ok_and(|answer| answer.status == 200);
+    assert!(eventually(TIMEOUT, || (0..20).all(works)), "the site stays unavailable");
+}
+
+/// Asserts that every acknowledged note can be read back.
 pub fn assert_all_present(site: SocketAddr, notes: &[(String, String)]) {
     for (place, title) in notes {
-        let read = || http_request(site, &format!("GET {place}"), &[], "").unwrap();
-        let mut answer = read();
-        if answer.status == 503 {
-            let has_recovered = eventually(TIMEOUT, || {
-                answer = read();
-                answer.status != 503
-            });
-            assert!(has_recovered, "the site stays unavailable");
-        }
+        let answer = http_request(site, &format!("GET {place}"), &[], "").unwrap();
         assert_eq!(answer.status, 200, "{title} is lost");
         let note: Value = serde_json::from_slice(&answer.body).unwrap();
         assert_eq!(note["title"], title.as_str());

@@ -33,6 +33,7 @@ fn nothing_acknowledged_is_lost_when_the_primary_is_killed() {
             let is_answer = |wrong: &&String| !wrong.starts_with("Err(");
             assert_eq!(ended.unexpected.iter().filter(is_answer).collect::<Vec<_>>(), [""; 0]);
             written.extend(ended.acknowledged);
+            notes::wait_for_recovery(site);
             notes::assert_all_present(site, &written);
         }
         notes::assert_backup_restores(&demo, &written);

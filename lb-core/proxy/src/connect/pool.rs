@@ -494,6 +494,8 @@ mod tests {
             thread::set_index(1);
             let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build().unwrap();
             runtime.block_on(async {
+                assert!(take(&other, Wanted::Proven).is_none());
+                assert!(take_named(&other, Wanted::Any, b"a").is_none());
                 let mut io = take(&other, Wanted::Any).unwrap();
                 assert!(io.is_quiet());
                 let mut byte = [0];
