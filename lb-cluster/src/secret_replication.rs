@@ -60,7 +60,7 @@ struct Inner {
     /// Value of `queued` up to which the records have been applied to the proxy or have failed.
     processed: AtomicU64,
     /// Wakes the thread that applies pending records.
-    bell: Mutex<Option<mpsc::SyncSender<CompletionSender>>>,
+    bell: Mutex<Option<tokio::sync::mpsc::Sender<CompletionSender>>>,
     written: watch::Sender<()>,
     is_leader: AtomicBool,
     /// Whether this node has fetched the existing certificates and ticket secrets from a peer since
@@ -85,10 +85,11 @@ impl SecretReplicator {
     /// Starts the thread that applies replicated secret records, both existing and future ones, to the
     /// running proxy.
     pub(crate) fn attach_engine(&self, stage: &Arc<ActivePlan>) {
-        let (wake_tx, wake_rx) = mpsc::sync_channel::<CompletionSender>(WAKE_CHANNEL_CAPACITY);
+        // A real-time sender could spin on a full `std` channel, waiting for the receiver that it has preempted.
+        let (wake_tx, mut wake_rx) = tokio::sync::mpsc::channel::<CompletionSender>(WAKE_CHANNEL_CAPACITY);
         let (inner, stage) = (Arc::downgrade(&self.0), Arc::clone(stage));
         let work = move || {
-            while let Ok(done) = wake_rx.recv()
+            while let Some(done) = wake_rx.blocking_recv()
                 && let Some(inner) = inner.upgrade()
             {
                 apply_pending(&inner, &stage);

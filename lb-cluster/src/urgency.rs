@@ -7,8 +7,7 @@
 use crate::sys;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use std::io;
-use std::sync::OnceLock;
-use std::sync::mpsc::{SyncSender, sync_channel};
+use std::sync::{Arc, Condvar, Mutex, OnceLock, PoisonError};
 use std::thread::{Builder, JoinHandle};
 
 /// Lowest real-time priority.
@@ -20,10 +19,45 @@ const MAX_NICE_RLIMIT: u64 = 40;
 type Job = Box<dyn FnOnce() + Send>;
 
 /// Queue of a real-time thread whose children inherit its priority. See [`preserve_across`].
-static SPAWNER: OnceLock<SyncSender<Job>> = OnceLock::new();
+static SPAWNER: OnceLock<Arc<Slot<Job>>> = OnceLock::new();
+
+/// A blocking channel for one value at a time.
+///
+/// `std::sync::mpsc` spins while the other side is in the middle of an operation. A real-time thread that has
+/// preempted that side would then occupy the CPU for up to a second.
+struct Slot<T> {
+    value: Mutex<Option<T>>,
+    changed: Condvar,
+}
+
+impl<T> Slot<T> {
+    /// Returns two handles to an empty slot.
+    fn pair() -> (Arc<Self>, Arc<Self>) {
+        let slot = Arc::new(Self { value: Mutex::new(None), changed: Condvar::new() });
+        (Arc::clone(&slot), slot)
+    }
+
+    fn put(&self, value: T) {
+        let slot = self.value.lock().unwrap_or_else(PoisonError::into_inner);
+        *self.changed.wait_while(slot, |slot| slot.is_some()).unwrap_or_else(PoisonError::into_inner) =
+            Some(value);
+        self.changed.notify_all();
+    }
+
+    fn take(&self) -> T {
+        let mut slot = self.value.lock().unwrap_or_else(PoisonError::into_inner);
+        loop {
+            if let Some(value) = slot.take() {
+                self.changed.notify_all();
+                return value;
+            }
+            slot = self.changed.wait(slot).unwrap_or_else(PoisonError::into_inner);
+        }
+    }
+}
 
 /// Raises the resource limits so that threads can call [`raise_priority`] after the process has dropped its
-/// privileges. Has no effect in an unprivileged process.
+/// privileges. Has no effect without `CAP_SYS_RESOURCE`.
 pub fn allow() {
     let limits =
         [(Resource::RLIMIT_RTPRIO, PRIORITY.unsigned_abs().into()), (Resource::RLIMIT_NICE, MAX_NICE_RLIMIT)];
@@ -38,19 +72,25 @@ pub fn allow() {
 ///
 /// [`allow`] needs `CAP_SYS_RESOURCE`, which containers usually lack. With only `CAP_SYS_NICE`, the calling thread
 /// becomes real-time before the drop, and afterwards passes that priority to a thread that spawns the others.
+/// `drop_privileges` must not spawn threads, because they would inherit it too.
 ///
 /// # Errors
 /// Fails if that thread cannot be spawned, or if the calling thread cannot return to normal priority.
 #[doc(hidden)]
 pub fn preserve_across<T>(drop_privileges: impl FnOnce() -> T) -> io::Result<T> {
     let is_allowed = getrlimit(Resource::RLIMIT_RTPRIO).is_ok_and(|(soft, _)| soft > 0);
-    // Leave a policy that the operator has chosen, as with chrt(1).
+    // Only the default policy is restored below.
     if is_allowed || !sys::has_default_policy() || sys::set_inheritable_realtime(PRIORITY).is_err() {
         return Ok(drop_privileges());
     }
     let result = drop_privileges();
-    let (sender, jobs) = sync_channel::<Job>(0);
-    let spawned = Builder::new().name("lb-spawn".into()).spawn(move || jobs.iter().for_each(|job| job()));
+    // Spawn only now, because capabilities and `no_new_privs` are per thread.
+    let (sender, jobs) = Slot::<Job>::pair();
+    let spawned = Builder::new().name("lb-spawn".into()).spawn(move || {
+        loop {
+            jobs.take()();
+        }
+    });
     sys::set_default_policy()?;
     spawned?;
     SPAWNER.get_or_init(|| sender);
@@ -62,16 +102,15 @@ pub(crate) fn spawn(name: &str, work: impl FnOnce() + Send + 'static) -> io::Res
     let builder = Builder::new().name(name.into());
     let start = move || {
         builder.spawn(|| {
-            // If the priority was inherited, this still keeps it from passing on to further children.
+            // This also sets `SCHED_RESET_ON_FORK` on an inherited policy.
             raise_priority();
             work();
         })
     };
     let Some(spawner) = SPAWNER.get() else { return start() };
-    let (sender, started) = sync_channel(1);
-    // A job that cannot be sent is dropped together with `sender`, so `recv` reports the failure.
-    let _ = spawner.send(Box::new(move || drop(sender.send(start()))));
-    started.recv().map_err(io::Error::other)?
+    let (sender, started) = Slot::pair();
+    spawner.put(Box::new(move || sender.put(start())));
+    started.take()
 }
 
 /// Raises the calling thread's priority as far as permitted. Child threads and processes do not

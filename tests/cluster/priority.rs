@@ -5,6 +5,7 @@ use lb_harness::debian::Tool;
 use lb_harness::{Launch, eventually, priority, skip};
 use nix::sys::signal::Signal;
 use std::fs;
+use std::process::Command;
 
 /// Returns the sorted names of the real-time threads of a process, after checking that no thread is privileged.
 fn realtime_threads(pid: &str) -> Vec<String> {
@@ -17,7 +18,11 @@ fn realtime_threads(pid: &str) -> Vec<String> {
         );
         let (name, fields) = stat.split_once('(')?.1.rsplit_once(") ")?;
         // The policy is field 41 in proc(5).
-        (fields.split(' ').nth(38)? != "0").then(|| name.to_owned())
+        fields.split(' ').nth(38).filter(|policy| *policy != "0")?;
+        let policy = Command::new("chrt").arg("-p").arg(task.file_name()).output().unwrap().stdout;
+        let is_inheritable = !String::from_utf8_lossy(&policy).contains("SCHED_RESET_ON_FORK");
+        assert_eq!(is_inheritable, name == "lb-spawn", "{name}");
+        Some(name.to_owned())
     };
     let tasks = fs::read_dir(format!("/proc/{pid}/task")).unwrap().flatten();
     let mut names: Vec<_> = tasks.filter_map(realtime_name).collect();
@@ -46,7 +51,11 @@ fn raft_threads_stay_realtime_under_user_without_cap_sys_resource() {
         site.wait_for_agreement();
         node.signal(Signal::SIGUSR2).unwrap();
         let loads = if mode == "-W" { 2 } else { 1 };
-        assert!(eventually(TIMEOUT, || node.stderr().matches("Loading success.").count() == loads));
+        assert!(
+            eventually(TIMEOUT, || node.stderr().matches("Loading success.").count() == loads),
+            "{}",
+            node.stderr()
+        );
         let info = site.command(0, "show info");
         let worker = info.lines().find_map(|line| line.strip_prefix("Pid: ")).unwrap();
         assert_eq!(realtime_threads(worker), ["lb-cluster", "lb-cluster-log", "lb-spawn"]);
