@@ -50,11 +50,16 @@ impl Messages {
 
     /// Prints a message with the given severity.
     pub(crate) fn emit(&self, severity: Severity, text: &str) {
-        if severity == Severity::Diag && !self.show_diag {
-            return;
-        }
         if severity == Severity::Warning {
             self.warnings.fetch_add(1, Ordering::Relaxed);
+        }
+        self.emit_uncounted(severity, text);
+    }
+
+    /// Like [`Self::emit`], but does not add to [`Self::warnings`].
+    pub(crate) fn emit_uncounted(&self, severity: Severity, text: &str) {
+        if severity == Severity::Diag && !self.show_diag {
+            return;
         }
         let formatted = line(severity, text);
         if let Ok(mut record) = self.record.lock()

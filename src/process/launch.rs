@@ -59,7 +59,7 @@ impl Startup {
     ) -> Result<u8, String> {
         let reloader = self.reloader(options, messages);
         let (ours, clerk) = self.config_writer.take().unzip();
-        let node = self.prepare_node(ours, messages)?;
+        let node = self.prepare_node(ours)?;
         self.drop_privileges(messages)?;
         let mut pidfile = self.pidfile.take();
         let ends = std::mem::take(&mut self.helpers).start_in_process()?;
@@ -97,7 +97,7 @@ impl Startup {
                 // sockets for sending requests to them.
                 let ends = std::mem::take(&mut self.helpers).into_handles();
                 let (ours, _) = self.config_writer.take().unzip();
-                let node = self.prepare_node(ours, messages)?;
+                let node = self.prepare_node(ours)?;
                 self.drop_privileges(messages)?;
                 // Have the kernel kill this worker if its parent, the monitor, dies. This must come after
                 // dropping privileges, which clears the setting. Then check that the parent is still alive.
@@ -128,7 +128,6 @@ impl Startup {
                     messages.notice(&format!("Initializing new worker ({child})"));
                 }
                 let notify = Notify { enabled: options.notify };
-                install_message_sink(messages);
                 super::scheduling::undo_startup_renice(messages);
                 let helpers = helpers.start_threads()?;
                 let monitor = Monitor {
@@ -173,10 +172,7 @@ impl Startup {
     fn prepare_node(
         &mut self,
         clerk: Option<files::writer::ConfigWriter>,
-        messages: &Arc<Messages>,
     ) -> Result<Option<Prepared>, String> {
-        // Messages from the library crates are discarded until now, and binding the cluster port can log one.
-        install_message_sink(messages);
         if self.membership.is_some() {
             urgency::allow();
         }
@@ -279,12 +275,6 @@ impl Startup {
         let engine = Engine::start(self.plan, self.sockets, hooks);
         engine.map(Arc::new).map_err(|error| cannot("start the traffic threads", &error))
     }
-}
-
-/// Routes operator messages from the library crates to `messages`.
-fn install_message_sink(messages: &Arc<Messages>) {
-    let operator = Arc::clone(messages);
-    process::set_reporter(move |severity, text| operator.emit(severity, text));
 }
 
 /// Formats an address with its family prefix, as `show cli sockets` does.

@@ -26,6 +26,19 @@ fn chain(server: &str, bind: &str) -> String {
 }
 
 #[test]
+fn unknown_congestion_control_is_reported_once_at_startup() {
+    let site = Site::running("frontend f\n bind <0> cc nosuch");
+    let info = site.cli("show info");
+    let messages = site.messages();
+    assert_eq!(
+        messages.matches("cannot set TCP congestion control algorithm 'nosuch'").count(),
+        1,
+        "{messages}"
+    );
+    assert!(info.contains(&format!("TotalWarnings: {}\n", messages.matches("[WARNING]").count())), "{info}");
+}
+
+#[test]
 fn abnsz_names_are_not_padded() {
     on_both(|mut site| {
         let name = format!("lb-test-{}", site.at[1]).replace(':', "-");

@@ -17,7 +17,7 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::fd::{BorrowedFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 /// A failure to create the socket of a `bind` line.
 #[derive(Debug, thiserror::Error)]
@@ -266,7 +266,7 @@ fn inet(spec: &BindSpec, address: SocketAddr) -> Result<Socket, Failure> {
         && socket.tcp_congestion().is_ok_and(|used| !used.starts_with(name.as_bytes()))
     {
         let text = format!("[{}] : cannot set TCP congestion control algorithm '{name}'.", spec.place);
-        crate::process::report(crate::process::Severity::Warning, &text);
+        warn_once(spec, text);
     }
     if let Some(only) = v6_only(options).filter(|_| address.is_ipv6()) {
         socket.set_only_v6(only).map_err(|error| ("cannot set IPV6_V6ONLY", error))?;
@@ -341,8 +341,20 @@ fn tolerate_on_mptcp(spec: &BindSpec, action: &'static str, error: std::io::Erro
     if !spec.socket.is_multipath {
         return Err((action, error));
     }
-    crate::process::report(crate::process::Severity::Warning, &format!("MPTCP listener: {action}: {error}."));
+    warn_once(spec, format!("MPTCP listener: {action}: {error}."));
     Ok(())
+}
+
+/// Logs a warning only once, although each thread has its own socket and binding may be retried.
+fn warn_once(spec: &BindSpec, text: String) {
+    static LOGGED: Mutex<Vec<(Weak<Listener>, String)>> = Mutex::new(Vec::new());
+    let mut logged = LOGGED.lock().unwrap_or_else(PoisonError::into_inner);
+    // Forget the listeners of earlier configurations.
+    logged.retain(|(listener, _)| listener.strong_count() > 0);
+    if logged.iter().all(|(_, known)| *known != text) {
+        crate::process::report(crate::process::Severity::Warning, &text);
+        logged.push((Arc::downgrade(&spec.listener), text));
+    }
 }
 
 fn socket_type(spec: &BindSpec) -> Type {
