@@ -158,7 +158,7 @@ impl Fleet {
 
 #[test]
 fn push_applies_to_all_nodes_or_none() {
-    // Raft threads that are not real-time would be slowed down too.
+    // A lower priority would starve Raft threads that are not real-time.
     if priority::is_realtime_permitted() {
         priority::match_reload_thread();
     }

@@ -92,8 +92,7 @@ fn code(body: &[u8]) -> Option<String> {
     Some(body["error"]["code"].as_str()?.to_owned())
 }
 
-/// Waits until the application has recovered from a database failover: it answers a series of requests that is long
-/// enough to use every pooled connection.
+/// Waits until the application has recovered from a database failover and answers a series of reads.
 pub fn wait_for_recovery(site: SocketAddr) {
     let works = |_| http_request(site, "GET /api/notes", &[], "").is_ok_and(|answer| answer.status == 200);
     assert!(eventually(TIMEOUT, || (0..20).all(works)), "the site stays unavailable");

@@ -142,15 +142,21 @@ impl Site {
         [b'0', b'1', b'2'].map(|name| names.iter().filter(|one| **one == name).count())
     }
 
-    /// Returns whether a datagram to `address` is echoed from that address.
-    fn echoes(&self, address: &str) -> bool {
+    /// Asserts that a datagram to `address` is echoed from that address.
+    #[track_caller]
+    fn assert_echoes(&self, address: &str) {
         let server = self.world.on_client(|| UdpSocket::bind("10.77.0.99:7").unwrap()).join().unwrap();
         let client =
             World::within(&self.world.servers(), || UdpSocket::bind("10.80.0.2:0").unwrap()).join().unwrap();
         [&server, &client].iter().for_each(|socket| socket.set_read_timeout(Some(TIMEOUT / 10)).unwrap());
-        client.connect((address, 7)).and_then(|()| client.send(b"a")).is_ok()
-            && server.recv_from(&mut [0]).and_then(|(_, from)| server.send_to(b"b", from)).is_ok()
-            && client.recv(&mut [0]).is_ok()
+        client.connect((address, 7)).and_then(|()| client.send(b"a")).unwrap();
+        let forwarded = server.recv_from(&mut [0]).and_then(|(_, from)| server.send_to(b"b", from));
+        let echoed = client.recv(&mut [0]);
+        assert!(
+            echoed.is_ok(),
+            "{forwarded:?} {echoed:?}\n{}",
+            fs::read_to_string(self.file("log")).unwrap()
+        );
     }
 
     /// Returns the node that serves the routed address, once it is the only one and is among `nodes`.
@@ -185,7 +191,7 @@ fn anycast_flows_are_spread_over_the_healthy_nodes() {
         let spread = site.spread(address, 300);
         assert!(spread.iter().sum::<usize>() == 300 && spread.iter().all(|count| *count > 50), "{spread:?}");
     }
-    assert!(site.echoes(ANYCAST), "{}", fs::read_to_string(site.file("log")).unwrap());
+    site.assert_echoes(ANYCAST);
     let address = SocketAddr::new(ANYCAST.parse().unwrap(), 80);
     let scrape = move || lb_harness::http_request(address, "GET /metrics", &[], "").unwrap().text();
     let metrics = World::within(&site.world.servers(), scrape).join().unwrap();
@@ -233,12 +239,12 @@ fn only_the_holder_announces_a_routed_address() {
     let others = |holder| (0..3).filter(|index| *index != holder).collect::<Vec<_>>();
     let first = site.holder_among(&[0, 1, 2]);
     assert!(site.command(first, "show cluster").contains("address: 203.0.113.20 (routed)"));
-    assert!(site.echoes(ROUTED), "{}", fs::read_to_string(site.file("log")).unwrap());
+    site.assert_echoes(ROUTED);
     assert_eq!(site.command(first, "cluster step-down"), "\n");
     let second = site.holder_among(&others(first));
     let begun = Instant::now();
     killpg(site.pid(second), Signal::SIGKILL).unwrap();
     site.holder_among(&others(second));
     println!("moved after {:?}", begun.elapsed());
-    assert!(site.echoes(ROUTED), "{}", fs::read_to_string(site.file("log")).unwrap());
+    site.assert_echoes(ROUTED);
 }

@@ -11,6 +11,6 @@ pub fn is_realtime_permitted() -> bool {
 /// Lowers the calling thread, and the threads and processes that it starts later, to the priority of lb's reload
 /// thread. Otherwise a test's own traffic starves its reloads on a busy machine.
 pub fn match_reload_thread() {
-    // A failure only makes the test slower.
+    // 10 is `NICENESS` in src/process/reload.rs. A failure only makes the test slower.
     let _ = Command::new("renice").args(["10", "-p", &nix::unistd::gettid().to_string()]).output();
 }

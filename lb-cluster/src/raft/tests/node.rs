@@ -126,7 +126,9 @@ impl Cluster {
         match self.node(index).propose(decision.clone()).await {
             Ok(outcome) => assert_eq!(outcome, Outcome::Done),
             Err(error) => {
-                assert!(self.node(self.leader().await).status().term > term, "{error}");
+                assert!(matches!(error, Error::NotCommitted(_)), "{error}");
+                println!("expecting an election after: {error}");
+                self.until(|cluster| (cluster.node(index).status().term > term).then_some(())).await;
                 self.decide(index, decision).await;
             }
         }
