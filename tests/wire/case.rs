@@ -64,6 +64,8 @@ pub(crate) enum ClientAction {
     Pause,
     /// Waits until these bytes have been received, searching only after the match of the previous `Await`.
     Await(String),
+    /// Waits until the server has performed all actions for the first request.
+    AwaitServer,
     /// Shuts down the write side.
     HalfClose,
     /// Closes the connection.
@@ -83,8 +85,8 @@ pub(crate) struct ServerAction {
 
 impl ServerAction {
     /// Keywords of all server actions.
-    pub(crate) const KEYWORDS: [&'static str; 8] =
-        ["head", "request", "end", "send", "pause", "half-close", "close", "reset"];
+    pub(crate) const KEYWORDS: [&'static str; 9] =
+        ["head", "request", "end", "send", "pause", "await-client", "half-close", "close", "reset"];
 
     /// Converts the action to a step of the scripted server.
     pub(crate) fn step(&self) -> Step {
@@ -94,6 +96,7 @@ impl ServerAction {
             "end" => Step::End,
             "send" => Step::Send(self.block.bytes.clone()),
             "pause" => Step::Pause(PAUSE),
+            "await-client" => Step::Suspend,
             "half-close" => Step::HalfClose,
             "close" => Step::Close,
             _ => Step::Reset,

@@ -32,6 +32,9 @@
 //! server actions, each request gets the default response ([`DEFAULT_RESPONSE`]). A line that starts with
 //! `|` holds bytes, escaped as in [`lb_harness::escape`]; its own line ending is not part of them.
 //!
+//! Pauses cannot order the two sides on a busy machine. `server await-client` waits for the client's last action, and
+//! `client await-server` for the server's last action on the first request.
+//!
 //! `--` starts the recorded outcome: the state of the client's connection once idle (`open`,
 //! `closed` or `reset`) and the data it received, then the same for each server connection, then
 //! one `log` line per logged request with the server, status, bytes, termination state and request
@@ -94,6 +97,7 @@ fn render_act(act: &ClientAction, lines: &mut Vec<String>) {
         ClientAction::Send(block) => ("send", Some(block)),
         ClientAction::Drip(block) => ("drip", Some(block)),
         ClientAction::Await(text) => return lines.push(format!("client await {text}")),
+        ClientAction::AwaitServer => ("await-server", None),
         ClientAction::Pause => ("pause", None),
         ClientAction::HalfClose => ("half-close", None),
         ClientAction::Close => ("close", None),
@@ -194,6 +198,7 @@ fn parse_act(text: &str, lines: &mut Lines<'_>) -> Result<ClientAction, String> 
     Ok(match text {
         "send" => ClientAction::Send(lines.block()?),
         "drip" => ClientAction::Drip(lines.block()?),
+        "await-server" => ClientAction::AwaitServer,
         "pause" => ClientAction::Pause,
         "half-close" => ClientAction::HalfClose,
         "close" => ClientAction::Close,

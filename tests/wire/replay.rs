@@ -30,7 +30,7 @@ pub(crate) type Results = BTreeMap<String, Result<Outcome, String>>;
 /// Number of cases that run concurrently.
 const CONCURRENCY: usize = 24;
 /// Timeout for a case to reach its recorded outcome.
-const TIMEOUT: Duration = Duration::from_secs(4);
+const TIMEOUT: Duration = Duration::from_secs(10);
 /// Shorter timeout for a test case marked as pending, whose outcome is known to differ from the recorded
 /// one.
 const PENDING_TIMEOUT: Duration = Duration::from_millis(1200);
@@ -113,6 +113,9 @@ impl<'a> Stage<'a> {
         let launch =
             fronts.iter().fold(Launch::new(program.path).config(&text), |l, front| l.listening_on(*front));
         let proxy = launch.start()?;
+        if matches!(program.side, Side::Lb) {
+            servers.iter().for_each(|server| server.pause_for(proxy.pid()));
+        }
         let servers = servers.into_iter().map(|server| Mutex::new(Some(server))).collect();
         Ok(Self { program, cases, limits, servers, fronts, syslog, proxy })
     }
@@ -151,8 +154,9 @@ impl<'a> Stage<'a> {
             if matches!((act, self.program.side), (ClientAction::Pause, Side::Lb)) {
                 lb_harness::wait_until_idle(self.proxy.pid());
             }
-            player.act(act, self.limits[index]);
+            player.act(act, &server, self.limits[index]);
         }
+        server.resume();
         let now = || {
             (
                 join_chunks(player.now()),
@@ -258,7 +262,7 @@ struct ScriptedClient {
 impl ScriptedClient {
     /// Performs one action. Write errors are ignored, because the proxy may have closed the
     /// connection.
-    fn act(&mut self, act: &ClientAction, limit: Duration) {
+    fn act(&mut self, act: &ClientAction, server: &Server, limit: Duration) {
         let Some(client) = &self.client else { return };
         match act {
             ClientAction::Send(block) => drop(client.send(&block.bytes)),
@@ -268,6 +272,7 @@ impl ScriptedClient {
                 let bytes = escape::decode(text).unwrap_or_default();
                 self.awaited = client.wait_bytes(self.awaited, &bytes, limit).unwrap_or(self.awaited);
             }
+            ClientAction::AwaitServer => drop(eventually(limit, || server.has_finished_exchange())),
             ClientAction::HalfClose => drop(client.half_close()),
             ClientAction::Close => {
                 self.heard = client.received();

@@ -242,7 +242,7 @@ pub fn wait_until_idle(pid: u32) {
     let _ = eventually(Duration::from_secs(10), || {
         let threads = fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
         let mut states = threads.filter_map(|thread| fs::read_to_string(thread.path().join("stat")).ok());
-        !states.any(|stat| stat.contains(") R "))
+        !states.any(|stat| stat.contains(") R ") || stat.contains(") D "))
     });
 }
 

@@ -5,7 +5,7 @@ use std::{
     io,
     net::{Shutdown, SocketAddr, TcpListener, TcpStream},
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError, Weak,
+        Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak,
         atomic::{AtomicBool, AtomicUsize, Ordering},
     },
     thread,
@@ -31,6 +31,8 @@ pub enum Step {
     Send(Vec<u8>),
     /// Sleeps, so that the following data is sent in a separate segment.
     Pause(Duration),
+    /// Waits until the test has called [`Server::resume`].
+    Suspend,
     /// Shuts down the write side and continues reading.
     HalfClose,
     /// Closes the connection.
@@ -95,6 +97,11 @@ struct Shared {
     script: Script,
     next: AtomicUsize,
     stopped: AtomicBool,
+    resumed: AtomicBool,
+    /// Whether an exchange has run to its end.
+    has_finished: AtomicBool,
+    /// PID of the proxy that must become idle before a pause begins.
+    proxy: OnceLock<u32>,
     /// Accepted connections, in order.
     connections: Mutex<Vec<Accepted>>,
 }
@@ -127,11 +134,31 @@ impl Server {
             script,
             next: AtomicUsize::new(0),
             stopped: AtomicBool::new(false),
+            resumed: AtomicBool::new(false),
+            has_finished: AtomicBool::new(false),
+            proxy: OnceLock::new(),
             connections: Mutex::new(Vec::new()),
         });
         let serve = Arc::clone(&shared);
         thread::Builder::new().name("server".into()).spawn(move || serve.accept_loop(&listener))?;
         Ok(Self { addr, shared })
+    }
+
+    /// Makes every [`Step::Pause`] first wait until the process `pid` has handled its pending input. On a busy machine,
+    /// a sleep alone does not guarantee that.
+    pub fn pause_for(&self, pid: u32) {
+        self.shared.proxy.get_or_init(|| pid);
+    }
+
+    /// Lets the script continue past [`Step::Suspend`], now and in later exchanges.
+    pub fn resume(&self) {
+        self.shared.resumed.store(true, Ordering::SeqCst);
+    }
+
+    /// Returns whether an exchange has run to its end.
+    #[must_use]
+    pub fn has_finished_exchange(&self) -> bool {
+        self.shared.has_finished.load(Ordering::SeqCst)
     }
 
     /// Returns the listening address.
@@ -187,10 +214,10 @@ impl Shared {
             recorder: connection.recorder.clone(),
             stream: Arc::downgrade(&connection.stream),
         });
-        thread::Builder::new()
-            .name("serve".into())
-            .stack_size(256 << 10)
-            .spawn(move || self.serve(connection))?;
+        thread::Builder::new().name("serve".into()).stack_size(256 << 10).spawn(move || {
+            self.serve(connection);
+            self.has_finished.store(true, Ordering::SeqCst);
+        })?;
         Ok(())
     }
 
@@ -201,7 +228,7 @@ impl Shared {
             let Some(exchange) = self.next_exchange(&connection, at) else { return };
             let mut end = at;
             for step in &exchange.steps {
-                match run_step(step, &connection, at) {
+                match run_step(self, step, &connection, at) {
                     StepResult::Continue(len) => end = end.max(len),
                     StepResult::Closed => return,
                     StepResult::Reset => {
@@ -210,6 +237,7 @@ impl Shared {
                     }
                 }
             }
+            self.has_finished.store(true, Ordering::SeqCst);
             if connection.recorder.snapshot().end != End::Open {
                 return;
             }
@@ -244,7 +272,7 @@ enum StepResult {
 }
 
 /// Runs one step for the request that starts at offset `at`.
-fn run_step(step: &Step, connection: &Connection, at: usize) -> StepResult {
+fn run_step(shared: &Shared, step: &Step, connection: &Connection, at: usize) -> StepResult {
     let wait = |len: fn(&[u8]) -> Option<usize>| {
         let there = |h: &Received| len(h.bytes.get(at..).unwrap_or_default());
         connection.recorder.wait_for(|h| there(h).is_some() || h.end != End::Open, STEP_TIMEOUT);
@@ -261,7 +289,14 @@ fn run_step(step: &Step, connection: &Connection, at: usize) -> StepResult {
             StepResult::Continue(0)
         }
         Step::Send(bytes) => closed(connection.send(bytes)),
+        Step::Suspend => {
+            let is_resumed = eventually(STEP_TIMEOUT, || shared.resumed.load(Ordering::SeqCst));
+            if is_resumed { StepResult::Continue(0) } else { StepResult::Closed }
+        }
         Step::Pause(time) => {
+            if let Some(pid) = shared.proxy.get() {
+                crate::wait_until_idle(*pid);
+            }
             thread::sleep(*time);
             StepResult::Continue(0)
         }
