@@ -341,7 +341,7 @@ fn tolerate_on_mptcp(spec: &BindSpec, action: &'static str, error: std::io::Erro
     if !spec.socket.is_multipath {
         return Err((action, error));
     }
-    warn_once(spec, format!("MPTCP listener: {action}: {error}."));
+    warn_once(spec, format!("[{}] : MPTCP listener: {action}: {error}.", spec.place));
     Ok(())
 }
 
