@@ -30,7 +30,7 @@ pub(crate) type Results = BTreeMap<String, Result<Outcome, String>>;
 /// Number of cases that run concurrently.
 const CONCURRENCY: usize = 24;
 /// Timeout for a case to reach its recorded outcome.
-const TIMEOUT: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(4);
 /// Shorter timeout for a test case marked as pending, whose outcome is known to differ from the recorded
 /// one.
 const PENDING_TIMEOUT: Duration = Duration::from_millis(1200);

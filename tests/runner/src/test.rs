@@ -31,6 +31,7 @@ const CPU_BOUND: &[&str] = &[
 ///
 /// - The count of shared health checks, because a node that is starved of CPU makes the others check more.
 /// - The even spread of health checks, because a stall makes them arrive in a burst.
+/// - An election among in-process nodes, because their threads do not have real-time priority.
 /// - Reload tests, because lb reloads at a low thread priority.
 /// - Two tests of the demo, because Chromium starts slowly, and because the demo's health checks time out after
 ///   one second and would then mark the only remaining application server down.
@@ -39,6 +40,7 @@ const CPU_BOUND: &[&str] = &[
 const TIMING_SENSITIVE: &[&str] = &[
     "cluster::health::sharing_cuts",
     "health::many::checking_300",
+    "lb_cluster::raft::tests::node::three_nodes",
     "process::reload::load::",
     "reloads::no_request_fails",
     "stack::browser::",
