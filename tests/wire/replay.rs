@@ -8,7 +8,7 @@ use crate::wire::{
     records::Records,
 };
 use lb_harness::{
-    Client, Exchange, HttpLog, Launch, Script, Server, Syslog, escape, eventually, framing, loopback,
+    Client, Exchange, HttpLog, Launch, Script, Server, Step, Syslog, escape, eventually, framing, loopback,
 };
 use std::{
     collections::BTreeMap,
@@ -157,6 +157,10 @@ impl<'a> Stage<'a> {
             player.act(act, &server, self.limits[index]);
         }
         server.resume();
+        // A client that has closed cannot see the response, but the log line depends on it.
+        if case.server.iter().flatten().any(|action| action.keyword == "await-client") {
+            let _ = eventually(self.limits[index], || server.has_finished_exchange());
+        }
         let now = || {
             (
                 join_chunks(player.now()),
@@ -232,8 +236,16 @@ fn script(case: &Case) -> Script {
     if case.server.is_empty() {
         return Script::answer(DEFAULT_RESPONSE);
     }
-    let exchange = |plays: &Vec<crate::wire::case::ServerAction>| Exchange {
-        steps: plays.iter().map(|p| p.step()).collect(),
+    let exchange = |plays: &Vec<crate::wire::case::ServerAction>| {
+        let mut steps: Vec<Step> = Vec::new();
+        for play in plays {
+            match (steps.last_mut(), play.step()) {
+                // Merge consecutive pauses, because each one waits for a busy proxy to become idle.
+                (Some(Step::Pause(total)), Step::Pause(more)) => *total += more,
+                (_, step) => steps.push(step),
+            }
+        }
+        Exchange { steps }
     };
     Script { exchanges: case.server.iter().map(exchange).collect() }
 }
