@@ -19,6 +19,8 @@ use tempfile::TempDir;
 
 /// Time allowed for a process to start listening.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
+/// Time allowed for the stats sockets to appear once the frontends listen.
+const SOCKET_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time allowed for a process to exit after SIGTERM, before it gets SIGKILL.
 const STOP_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -97,12 +99,15 @@ impl Launch {
     pub fn start(mut self) -> io::Result<Proxy> {
         let mut waited = std::mem::take(&mut self.listening);
         let program = self.program.clone();
+        let sockets = stats_sockets(self.config.as_deref().unwrap_or_default());
         let mut proxy = self.spawn()?;
         let up = eventually(START_TIMEOUT, || {
             waited.retain(|addr| !is_listening(*addr));
             waited.is_empty() || !proxy.is_running()
         });
         if up && waited.is_empty() && proxy.is_running() {
+            // The stats sockets may be bound after the frontends.
+            let _ = eventually(SOCKET_TIMEOUT, || sockets.iter().all(|path| path.exists()));
             return Ok(proxy);
         }
         let why = match proxy.wait(Duration::ZERO) {
@@ -244,6 +249,13 @@ pub fn wait_until_idle(pid: u32) {
         let mut states = threads.filter_map(|thread| fs::read_to_string(thread.path().join("stat")).ok());
         !states.any(|stat| stat.contains(") R ") || stat.contains(") D "))
     });
+}
+
+/// Returns the absolute paths on the `stats socket` lines of a configuration.
+fn stats_sockets(config: &str) -> Vec<PathBuf> {
+    let lines = config.lines().filter_map(|line| line.trim_start().strip_prefix("stats socket "));
+    let paths = lines.filter_map(|line| line.split_whitespace().next()).map(PathBuf::from);
+    paths.filter(|path| path.is_absolute()).collect()
 }
 
 /// Returns whether the kernel's socket table has a TCP listener at `addr`.
