@@ -173,7 +173,7 @@ impl Consul {
         thread::spawn(move || {
             for stream in listener.incoming().flatten() {
                 let own = Arc::clone(&own);
-                thread::spawn(move || own.answer(stream));
+                lb_harness::spawn_detached(move || own.answer(stream));
             }
         });
         (at, consul)
@@ -332,7 +332,7 @@ impl Kubernetes {
         thread::spawn(move || {
             for stream in listener.incoming().flatten() {
                 let (own, acceptor) = (Arc::clone(&own), Arc::clone(&acceptor));
-                thread::spawn(move || own.answer(acceptor.accept(stream).ok()?));
+                lb_harness::spawn_detached(move || own.answer(acceptor.accept(stream).ok()?));
             }
         });
         (at, api)

@@ -32,7 +32,7 @@ impl RecordingServer {
         thread::spawn(move || {
             for mut stream in listener.incoming().flatten() {
                 let notes = Arc::clone(&notes);
-                thread::spawn(move || {
+                lb_harness::spawn_detached(move || {
                     let from = stream.peer_addr()?;
                     let mut data = Vec::new();
                     let mut noted = false;

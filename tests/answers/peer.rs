@@ -58,7 +58,7 @@ impl Peer {
                 let steps = connections.get(number).or(connections.last()).cloned().unwrap_or_default();
                 let seen = (number == 0).then(|| Arc::clone(&seen));
                 let proxy = Arc::clone(&proxy);
-                thread::spawn(move || serve(stream, &steps, seen, &proxy));
+                lb_harness::spawn_detached(move || serve(stream, &steps, seen, &proxy));
             }
         });
         Ok(Self { addr, first, _reserved: None })

@@ -56,7 +56,7 @@ impl BackendServer {
                 known.open.extend(stream.try_clone());
                 drop(known);
                 let state = Arc::clone(&state);
-                thread::spawn(move || serve(stream, from.ip(), &state));
+                lb_harness::spawn_detached(move || serve(stream, from.ip(), &state));
             }
         });
     }

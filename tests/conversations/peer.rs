@@ -44,7 +44,7 @@ impl Peer {
                     answered: 0,
                 };
                 let answers = Arc::clone(&answers);
-                thread::spawn(move || connection.serve(&answers));
+                lb_harness::spawn_detached(move || connection.serve(&answers));
             }
         });
         Ok(this)

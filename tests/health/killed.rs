@@ -155,7 +155,7 @@ impl KillableServer {
                     shared.open.lock().unwrap_or_else(PoisonError::into_inner).insert(number, copy);
                 }
                 let shared = Arc::clone(&shared);
-                thread::spawn(move || {
+                lb_harness::spawn_detached(move || {
                     serve(stream, &shared);
                     shared.open.lock().unwrap_or_else(PoisonError::into_inner).remove(&number);
                 });

@@ -15,7 +15,7 @@ pub(crate) fn start() -> io::Result<u16> {
     let port = listener.local_addr()?.port();
     thread::Builder::new().name("drain".into()).spawn(move || {
         for stream in listener.incoming().flatten() {
-            thread::spawn(move || serve(stream));
+            lb_harness::spawn_detached(move || serve(stream));
         }
     })?;
     Ok(port)

@@ -198,7 +198,7 @@ fn serve(slow: Arc<Barrier>) -> SocketAddr {
     std::thread::spawn(move || {
         for stream in listener.incoming().flatten() {
             let slow = Arc::clone(&slow);
-            std::thread::spawn(move || serve_connection(stream, &slow));
+            lb_harness::spawn_detached(move || serve_connection(stream, &slow));
         }
     });
     address

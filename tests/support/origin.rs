@@ -42,7 +42,7 @@ impl Origin {
                     connections.lock().unwrap()[number].push(request.clone());
                     handler(request)
                 });
-                thread::spawn(move || serve(stream, recording));
+                lb_harness::spawn_detached(move || serve(stream, recording));
             }
         });
         origin

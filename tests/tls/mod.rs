@@ -198,7 +198,7 @@ fn large_transfer_passes_through_tls_on_both_sides() -> TestResult {
     let listener = std::net::TcpListener::bind(echo)?;
     std::thread::spawn(move || {
         for stream in listener.incoming().flatten() {
-            std::thread::spawn(move || {
+            lb_harness::spawn_detached(move || {
                 let mut writer = stream.try_clone()?;
                 std::io::copy(&mut &stream, &mut writer)?;
                 writer.shutdown(std::net::Shutdown::Write)

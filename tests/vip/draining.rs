@@ -29,7 +29,7 @@ fn site_with_downloads(name: &str) -> Option<Site> {
         let listener = bind.join().unwrap();
         std::thread::spawn(move || {
             for mut stream in listener.incoming().flatten() {
-                std::thread::spawn(move || {
+                lb_harness::spawn_detached(move || {
                     stream.write_all(b">")?;
                     stream.read_exact(&mut [0])?;
                     stream.write_all(&[b'x'; RESPONSE_SIZE])

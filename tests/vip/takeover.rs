@@ -130,7 +130,7 @@ pub(crate) fn site_with_local_servers_in(world: World, mover: Failover) -> Site 
         World::within(&world.host(host), || {
             let listener = TcpListener::bind("127.0.0.1:83").unwrap();
             for stream in listener.incoming() {
-                std::thread::spawn(move || serve(&mut stream.unwrap()));
+                lb_harness::spawn_detached(move || serve(&mut stream.unwrap()));
             }
         });
     }

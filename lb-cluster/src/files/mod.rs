@@ -139,11 +139,15 @@ impl Files {
             return Err(push::PUSH_DISABLED_MESSAGE.to_owned());
         };
         let (done, response) = oneshot::channel();
+        let (detached, gate) = oneshot::channel::<()>();
         let work = move || {
             let _ = done.send(writer.ask(&order));
+            // `pthread_detach` reads freed memory if the thread exits during the call (glibc bug 19951).
+            let _ = gate.blocking_recv();
         };
         let started = std::thread::Builder::new().name("lb-file".into()).spawn(work);
-        started.map_err(|error| format!("cannot start a thread: {error}"))?;
+        drop(started.map_err(|error| format!("cannot start a thread: {error}"))?);
+        drop(detached);
         response.await.unwrap_or_else(|_| Err("this node is stopping".to_owned()))
     }
 

@@ -56,8 +56,10 @@ impl Drop for Connection {
     fn drop(&mut self) {
         // Shut the socket down to wake the reader thread. After `reset`, the thread is already gone, and a
         // shutdown would send an unwanted FIN.
-        if self.reader_thread.is_some() {
+        if let Some(reader) = self.reader_thread.take() {
             let _ = self.stream.shutdown(Shutdown::Both);
+            // Detaching a thread that is exiting can crash: see `spawn_detached`.
+            let _ = reader.join();
         }
     }
 }

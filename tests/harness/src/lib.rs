@@ -59,6 +59,7 @@ pub mod vtest;
 mod client;
 mod command;
 mod connection;
+mod detach;
 mod http_client;
 mod httplog;
 mod launch;
@@ -73,6 +74,7 @@ mod wait;
 
 pub use client::Client;
 pub use command::command;
+pub use detach::spawn_detached;
 pub use http_client::{HttpResponse, http_request, try_get, try_get_on};
 pub use httplog::HttpLog;
 pub use launch::{Launch, Proxy, program_under_test, wait_until_idle};

@@ -240,7 +240,7 @@ fn answer(socket: &UdpSocket, to: SocketAddr, question: &Query, reply: DnsReply)
         DnsReply::Delayed(wait, reply) => {
             if let Ok(socket) = socket.try_clone() {
                 let question = question.clone();
-                thread::spawn(move || {
+                crate::spawn_detached(move || {
                     thread::sleep(wait);
                     answer(&socket, to, &question, *reply);
                 });

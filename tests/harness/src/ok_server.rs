@@ -27,7 +27,7 @@ impl OkServer {
         thread::spawn(move || {
             for stream in listener.incoming().flatten() {
                 count.fetch_add(1, Ordering::Relaxed);
-                thread::spawn(move || serve(stream));
+                crate::spawn_detached(move || serve(stream));
             }
         });
         Ok(Self { address, accepted })

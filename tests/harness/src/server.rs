@@ -214,11 +214,11 @@ impl Shared {
             recorder: connection.recorder.clone(),
             stream: Arc::downgrade(&connection.stream),
         });
-        thread::Builder::new().name("serve".into()).stack_size(256 << 10).spawn(move || {
+        let builder = thread::Builder::new().name("serve".into()).stack_size(256 << 10);
+        crate::detach::spawn_detached_with(builder, move || {
             self.serve(connection);
             self.has_finished.store(true, Ordering::SeqCst);
-        })?;
-        Ok(())
+        })
     }
 
     /// Runs exchanges on one connection until it ends.

@@ -87,6 +87,8 @@ fn run_all(tests: &[Test], options: &Options, report: &mut Report) -> Result<()>
     let mut schedule = Schedule::new(tests, options.jobs, lb_harness::priority::is_realtime_permitted());
     let (sender, results) = mpsc::channel();
     thread::scope(|scope| {
+        // Detaching a thread that is exiting can crash: see `lb_harness::spawn_detached`.
+        let mut threads: Vec<thread::ScopedJoinHandle<'_, ()>> = Vec::new();
         loop {
             while let Some(test) = if execute::is_interrupted() { None } else { schedule.start() } {
                 // Apply no time limit when `#[ignore]` tests are included, because they can run for a long
@@ -94,7 +96,8 @@ fn run_all(tests: &[Test], options: &Options, report: &mut Report) -> Result<()>
                 let limit =
                     if options.ignored == Ignored::Exclude { execute::TIME_LIMIT } else { Duration::MAX };
                 let (sender, scratch) = (sender.clone(), scratch.path());
-                scope.spawn(move || drop(sender.send((test, execute::run(test, scratch, limit)))));
+                let run = move || drop(sender.send((test, execute::run(test, scratch, limit))));
+                threads.push(scope.spawn(run));
             }
             if schedule.is_idle() {
                 break;
@@ -102,7 +105,14 @@ fn run_all(tests: &[Test], options: &Options, report: &mut Report) -> Result<()>
             let Ok((test, run)) = results.recv() else { break };
             schedule.finish(test);
             print!("{}", report.record(test, &run, options.verbose));
+            threads.extract_if(.., |thread| thread.is_finished()).for_each(join);
         }
+        threads.into_iter().for_each(join);
     });
     Ok(())
+}
+
+/// Waits for `thread` and propagates its panic, if any.
+fn join(thread: thread::ScopedJoinHandle<'_, ()>) {
+    thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
 }

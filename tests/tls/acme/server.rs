@@ -70,7 +70,7 @@ impl Server {
     fn serve(self: Arc<Self>, listener: TcpListener) {
         for stream in listener.incoming().flatten() {
             let server = Arc::clone(&self);
-            std::thread::spawn(move || server.answer(stream).map_err(|error| error.to_string()));
+            lb_harness::spawn_detached(move || server.answer(stream).map_err(|error| error.to_string()));
         }
     }
 

@@ -53,7 +53,7 @@ impl Client {
             let mut family = 0;
             while !stop.is_cancelled() {
                 let answers = Arc::clone(&kept);
-                asking.retain(|one| !one.is_finished());
+                asking.extract_if(.., |one| one.is_finished()).for_each(|one| one.join().unwrap());
                 asking.push(thread::spawn(move || {
                     let begun = Instant::now();
                     let ip = if family == 0 { IpAddr::from(VIP) } else { VIP6.parse().unwrap() };

@@ -1,0 +1,32 @@
+//! Starts threads that nobody joins.
+
+use std::io;
+use std::sync::{Arc, OnceLock};
+use std::thread::Builder;
+
+/// Runs `work` on a detached thread and discards its result.
+///
+/// Use this for short-lived threads instead of dropping a `JoinHandle`. glibc's `pthread_detach` reads freed
+/// memory if the thread exits during the call (glibc bug 19951), which crashes the test process.
+///
+/// # Panics
+/// Panics if the thread cannot be created.
+#[expect(clippy::expect_used, reason = "replaces `thread::spawn`, which panics too")]
+pub fn spawn_detached<T>(work: impl FnOnce() -> T + Send + 'static) {
+    spawn_detached_with(Builder::new(), work).expect("cannot start a thread");
+}
+
+/// Like [`spawn_detached`], with the name and stack size of `builder`.
+pub(crate) fn spawn_detached_with<T>(
+    builder: Builder,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> io::Result<()> {
+    let detached: Arc<OnceLock<()>> = Arc::default();
+    let gate = Arc::clone(&detached);
+    drop(builder.spawn(move || {
+        gate.wait();
+        work();
+    })?);
+    let _ = detached.set(());
+    Ok(())
+}
