@@ -98,9 +98,6 @@ impl Fleet {
 
     /// Pushes the configuration `text` through node `index`. Returns the exit code and output.
     fn push(&self, index: usize, text: &str, options: &str) -> (i32, String) {
-        // If the previous push went through another node, this node may not have applied its outcome yet.
-        let status = || self.cli(index, "show cluster config");
-        assert!(eventually(TIMEOUT, || !status().contains("\ntried: ")), "{}", status());
         let file = self.dir.path().join(format!("new{index}"));
         fs::write(&file, text).unwrap();
         let pushed = Command::new(crate::lb())

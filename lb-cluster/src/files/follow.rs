@@ -189,7 +189,7 @@ async fn install(
 
 /// Waits until this node has applied everything committed before the call. Returns false on timeout
 /// or without a quorum.
-async fn catch_up(node: &Node, replica: &Replica) -> bool {
+pub(super) async fn catch_up(node: &Node, replica: &Replica) -> bool {
     let deadline = now() + REQUEST_TIMEOUT;
     let Ok(place) = node.read_place(deadline).await else { return false };
     while replica.look(|_, at| at) < place {

@@ -104,6 +104,11 @@ async fn push(
         return Err("The file is not valid UTF-8.".to_owned());
     }
     let (digest, length) = (Digest::of(text.as_bytes()), text.len());
+    // A follower may not have applied the outcome of the previous push yet. Failure is ignored here, because
+    // the commit reports a missing quorum and has no effect if it is based on stale state.
+    if let Some((replica, _)) = files.0.place.get() {
+        super::follow::catch_up(node, replica).await;
+    }
     let register = files.register();
     if let Some(running) = &register.trial {
         let number = running.version.number;
