@@ -315,3 +315,16 @@ fn bad_version_is_rolled_back_after_all_nodes_crash_during_its_trial() {
     (0..3).for_each(|index| fleet.start_node(index));
     fleet.assert_runs("two", &two);
 }
+
+#[test]
+fn node_without_a_quorum_does_not_confirm_its_own_version() {
+    let mut fleet = Fleet::start(&[]);
+    let two = fleet.config("two", "");
+    fleet.push_ok(0, &two, "--watch 1");
+    fleet.assert_runs("two", &two);
+    fleet.kill(1);
+    fleet.kill(2);
+    // This node cannot tell whether the other two have moved on to a newer version.
+    let (code, output) = fleet.push(0, &two, "");
+    assert!(code == 1 && output.contains("Not committed: "), "{output}");
+}

@@ -98,7 +98,7 @@ async fn reconcile(
     }
     // A restarted node replays old Raft log entries, which may name an outdated configuration version.
     // Apply all committed entries before changing the configuration file.
-    if !catch_up(node, replica).await {
+    if catch_up(node, replica).await.is_err() {
         return Progress::RetryLater;
     }
     if files.register() != *register {
@@ -187,18 +187,18 @@ async fn install(
     Progress::More
 }
 
-/// Waits until this node has applied everything committed before the call. Returns false on timeout
-/// or without a quorum.
-pub(super) async fn catch_up(node: &Node, replica: &Replica) -> bool {
+/// Waits until this node has applied everything committed before the call. Fails on timeout or without a
+/// quorum.
+pub(super) async fn catch_up(node: &Node, replica: &Replica) -> Result<(), String> {
     let deadline = now() + REQUEST_TIMEOUT;
-    let Ok(place) = node.read_place(deadline).await else { return false };
+    let place = node.read_place(deadline).await?;
     while replica.look(|_, at| at) < place {
         if now() >= deadline {
-            return false;
+            return Err("this node lags behind the leader".to_owned());
         }
         sleep(DEBOUNCE_DELAY).await;
     }
-    true
+    Ok(())
 }
 
 async fn inspect_file(files: &Files) -> Result<Standing, String> {

@@ -142,7 +142,8 @@ impl Files {
         let (detached, gate) = oneshot::channel::<()>();
         let work = move || {
             let _ = done.send(writer.ask(&order));
-            // `pthread_detach` reads freed memory if the thread exits during the call (glibc bug 19951).
+            // Stay alive until the handle is dropped, because `pthread_detach` reads freed memory if the
+            // thread exits during the call (glibc bug 19951).
             let _ = gate.blocking_recv();
         };
         let started = std::thread::Builder::new().name("lb-file".into()).spawn(work);

@@ -104,11 +104,9 @@ async fn push(
         return Err("The file is not valid UTF-8.".to_owned());
     }
     let (digest, length) = (Digest::of(text.as_bytes()), text.len());
-    // A follower may not have applied the outcome of the previous push yet. Failure is ignored here, because
-    // the commit reports a missing quorum and has no effect if it is based on stale state.
-    if let Some((replica, _)) = files.0.place.get() {
-        super::follow::catch_up(node, replica).await;
-    }
+    // A follower may not have applied the outcome of the previous push yet.
+    let (replica, _) = files.0.place.get().ok_or(NOT_JOINED_MESSAGE)?;
+    let caught_up = super::follow::catch_up(node, replica).await;
     let register = files.register();
     if let Some(running) = &register.trial {
         let number = running.version.number;
@@ -134,7 +132,14 @@ async fn push(
     );
     let validations = validations.await;
     let version = Version { number: 0, digest, length, at: wall_millis(), asked: me.to_owned(), force };
-    let begun = start_trial(node, files, &register, Trial { version, ..trial }, &validations).await;
+    // Report objections first: they name a leader whose lb version is too old to catch up with.
+    let begun = match (check_objections(&validations, force), caught_up) {
+        (Err(objections), _) => Err(objections),
+        (Ok(()), Err(why)) => Err(format!("Not committed: {why}. Nothing was changed.")),
+        (Ok(()), Ok(())) => {
+            start_trial(node, files, &register, Trial { version, ..trial }, &validations).await
+        }
+    };
     let withdraw = endpoints
         .iter_mut()
         .map(async |(_, endpoint)| send_request(files, me, endpoint, ConfigRequest::Withdraw(id)).await);
@@ -154,8 +159,7 @@ enum PushStart {
     Unchanged(String),
 }
 
-/// Starts the trial period of a pushed configuration by committing it to the Raft log. Fails if
-/// `validations` shows that a node objects to the configuration.
+/// Starts the trial period of a pushed configuration by committing it to the Raft log.
 async fn start_trial(
     node: &Node,
     files: &Files,
@@ -163,7 +167,6 @@ async fn start_trial(
     mut trial: Trial,
     validations: &[(String, Validation)],
 ) -> Result<PushStart, String> {
-    check_objections(validations, trial.version.force)?;
     let checked = validations.iter().filter_map(|(name, validation)| match validation {
         Validation::Checked(checked) => Some((name.clone(), checked)),
         _ => None,

@@ -11,6 +11,8 @@ use std::time::Duration;
 
 /// Maximum time for a node to validate a configuration.
 const VALIDATION_TIMEOUT: Duration = Duration::from_secs(120);
+/// Time that a busy node is given to apply the outcome of the previous push.
+const BUSY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Result of requesting validation from one node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -32,11 +34,14 @@ pub(super) async fn validate_on(
     ask: &ConfigRequest,
 ) -> Validation {
     let deadline = now() + VALIDATION_TIMEOUT;
+    let (busy_deadline, revision) = (now() + BUSY_TIMEOUT, files.register().turn());
+    // A new revision means that a concurrent push has won, so waiting longer cannot help.
+    let may_be_lagging = || now() < busy_deadline && files.register().turn() == revision;
     let mut silent = None;
     loop {
         match send_request(files, me, endpoint, ask.clone()).await {
             Ok(ConfigResponse::Checked(checked)) => return Validation::Checked(checked),
-            Ok(ConfigResponse::Busy) => return Validation::Busy,
+            Ok(ConfigResponse::Busy) if !may_be_lagging() => return Validation::Busy,
             Ok(ConfigResponse::Closed) => return Validation::Disabled,
             Ok(_) => silent = None,
             Err(transport::Error::Refused(_)) => return classify_refusal(endpoint).await,
