@@ -83,20 +83,15 @@ pub(crate) fn play(program: &Path, conversations: &[Conversation]) -> io::Result
     let mut proxy = launch.config(&config).start()?;
 
     let (next, heard) = (AtomicUsize::new(0), Mutex::new(BTreeMap::new()));
-    thread::scope(|scope| {
-        for _ in 0..CONCURRENCY {
-            scope.spawn(|| {
-                loop {
-                    let number = next.fetch_add(1, Ordering::Relaxed);
-                    let Some(conversation) = conversations.get(number) else { return };
-                    let Some((name, addr)) = fronts.get(conversation.rules.as_slice()) else { return };
-                    let client = Client::converse(*addr, number, conversation);
-                    let (port, entries) =
-                        client.unwrap_or_else(|error| (0, vec![format!("client: {error}")]));
-                    let mut heard = heard.lock().unwrap_or_else(PoisonError::into_inner);
-                    heard.insert(number, (format!("{name} {port} "), entries));
-                }
-            });
+    lb_harness::in_threads(0..CONCURRENCY, |_| {
+        loop {
+            let number = next.fetch_add(1, Ordering::Relaxed);
+            let Some(conversation) = conversations.get(number) else { return };
+            let Some((name, addr)) = fronts.get(conversation.rules.as_slice()) else { return };
+            let client = Client::converse(*addr, number, conversation);
+            let (port, entries) = client.unwrap_or_else(|error| (0, vec![format!("client: {error}")]));
+            let mut heard = heard.lock().unwrap_or_else(PoisonError::into_inner);
+            heard.insert(number, (format!("{name} {port} "), entries));
         }
     });
     if !proxy.is_running() {

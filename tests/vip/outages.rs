@@ -73,7 +73,7 @@ fn measure(name: &str, shown: &str, mover: Failover, rounds: usize, faults: &[Fa
                 let least = if fault.observation_time().is_some() { 1 } else { 2 };
                 assert!(claimants.iter().all(|count| *count >= least), "{fault:?}: {claimants:?} responded");
                 if let Some(second) = episode.second.filter(|_| fault.observation_time().is_none()) {
-                    assert_order(seen.answers.iter(), first, second);
+                    assert_order(&site, seen.answers.iter(), first, second);
                     let late = seen.claims.late_claims();
                     assert_eq!(
                         late,
@@ -98,6 +98,7 @@ fn measure(name: &str, shown: &str, mover: Failover, rounds: usize, faults: &[Fa
 /// Asserts that the old holder served no request that began after the new holder's first response. Start
 /// times alone do not give the order, because a probe thread can be descheduled before it connects.
 fn assert_order<'a>(
+    site: &Site,
     answers: impl Iterator<Item = &'a Vec<(Instant, Instant, String)>>,
     first: usize,
     second: usize,
@@ -107,7 +108,7 @@ fn assert_order<'a>(
         let served_by = |host: usize| answers.iter().filter(move |(.., by)| *by == Site::name(host));
         let last_request = served_by(first).map(|(begun, ..)| *begun).max();
         let first_response = served_by(second).map(|(_, ended, _)| *ended).min();
-        assert!(last_request < first_response, "{names:?}");
+        assert!(last_request < first_response, "{names:?}\n{}", site.all_logs());
     }
 }
 

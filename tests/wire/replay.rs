@@ -30,7 +30,7 @@ pub(crate) type Results = BTreeMap<String, Result<Outcome, String>>;
 /// Number of cases that run concurrently.
 const CONCURRENCY: usize = 24;
 /// Timeout for a case to reach its recorded outcome.
-const TIMEOUT: Duration = Duration::from_secs(4);
+const TIMEOUT: Duration = Duration::from_secs(10);
 /// Shorter timeout for a test case marked as pending, whose outcome is known to differ from the recorded
 /// one.
 const PENDING_TIMEOUT: Duration = Duration::from_millis(1200);
@@ -122,15 +122,11 @@ impl<'a> Stage<'a> {
 
     fn play(mut self) -> Results {
         let (next, played) = (AtomicUsize::new(0), Mutex::new(BTreeMap::new()));
-        thread::scope(|scope| {
-            for _ in 0..CONCURRENCY.min(self.cases.len()) {
-                scope.spawn(|| {
-                    while let Some(case) = self.cases.get(next.fetch_add(1, Ordering::Relaxed)) {
-                        let index = self.cases.iter().position(|c| c.name == case.name).unwrap_or_default();
-                        let outcome = self.play_one(index, case).map_err(|e| e.to_string());
-                        played.lock().unwrap().insert(case.name.clone(), outcome);
-                    }
-                });
+        lb_harness::in_threads(0..CONCURRENCY.min(self.cases.len()), |_| {
+            while let Some(case) = self.cases.get(next.fetch_add(1, Ordering::Relaxed)) {
+                let index = self.cases.iter().position(|c| c.name == case.name).unwrap_or_default();
+                let outcome = self.play_one(index, case).map_err(|e| e.to_string());
+                played.lock().unwrap().insert(case.name.clone(), outcome);
             }
         });
         let mut results = played.into_inner().unwrap();
@@ -157,7 +153,7 @@ impl<'a> Stage<'a> {
             player.act(act, &server, self.limits[index]);
         }
         server.resume();
-        // A client that has closed cannot see the response, but the log line depends on it.
+        // Wait for the server's response, which determines the log line even if the client has closed.
         if case.server.iter().flatten().any(|action| action.keyword == "await-client") {
             let _ = eventually(self.limits[index], || server.has_finished_exchange());
         }

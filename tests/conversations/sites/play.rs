@@ -108,11 +108,7 @@ impl Stage {
 
 fn in_parallel(conversations: &mut [Conversation<'_>], action: impl Fn(&mut Conversation<'_>) + Sync) {
     let share = conversations.len().div_ceil(THREADS);
-    std::thread::scope(|scope| {
-        for part in conversations.chunks_mut(share) {
-            scope.spawn(|| part.iter_mut().for_each(&action));
-        }
-    });
+    lb_harness::in_threads(conversations.chunks_mut(share), |part| part.iter_mut().for_each(&action));
 }
 
 struct Conversation<'a> {

@@ -107,7 +107,7 @@ impl Launch {
         });
         if up && waited.is_empty() && proxy.is_running() {
             // The stats sockets may be bound after the frontends.
-            let _ = eventually(SOCKET_TIMEOUT, || sockets.iter().all(|path| path.exists()));
+            let _ = eventually(SOCKET_TIMEOUT, || sockets.iter().all(|path| proxy.dir().join(path).exists()));
             return Ok(proxy);
         }
         let why = match proxy.wait(Duration::ZERO) {
@@ -251,11 +251,12 @@ pub fn wait_until_idle(pid: u32) {
     });
 }
 
-/// Returns the absolute paths on the `stats socket` lines of a configuration.
+/// Returns the literal paths on the `stats socket` lines of a configuration.
 fn stats_sockets(config: &str) -> Vec<PathBuf> {
     let lines = config.lines().filter_map(|line| line.trim_start().strip_prefix("stats socket "));
-    let paths = lines.filter_map(|line| line.split_whitespace().next()).map(PathBuf::from);
-    paths.filter(|path| path.is_absolute()).collect()
+    let addresses = lines.filter_map(|line| line.split_whitespace().next());
+    let paths = addresses.filter_map(|at| at.strip_prefix("unix@").or(at.starts_with('/').then_some(at)));
+    paths.map(PathBuf::from).collect()
 }
 
 /// Returns whether the kernel's socket table has a TCP listener at `addr`.

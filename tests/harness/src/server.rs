@@ -215,7 +215,7 @@ impl Shared {
             stream: Arc::downgrade(&connection.stream),
         });
         let builder = thread::Builder::new().name("serve".into()).stack_size(256 << 10);
-        crate::detach::spawn_detached_with(builder, move || {
+        crate::threads::spawn_detached_with(builder, move || {
             self.serve(connection);
             self.has_finished.store(true, Ordering::SeqCst);
         })

@@ -121,16 +121,17 @@ impl Cluster {
         tokio::time::timeout(TEST_TIMEOUT, decided).await.unwrap();
     }
 
-    /// Like `decide`, but the first attempt must succeed unless the leader of `term` has lost its lease or its role.
+    /// Like `decide`, but the first attempt must succeed unless the leader of `term` has lost its lease or
+    /// its role.
     async fn decide_in_term(&self, index: usize, decision: &Decision, term: u64) {
         // A follower learns the leader's ID from a heartbeat, but its address only from the membership entry.
         self.until(|cluster| (!cluster.node(index).status().seats.is_empty()).then_some(())).await;
         let is_leader = self.node(index).status().role == Role::Leader;
-        let lease_expired = if is_leader { "there is no leader" } else { "has to forward request to: None" };
+        let expiry_message = if is_leader { "there is no leader" } else { "has to forward request to: None" };
         match self.node(index).propose(decision.clone()).await {
             Ok(outcome) => assert_eq!(outcome, Outcome::Done),
             // A stall can let the leader's lease expire without an election.
-            Err(Error::NotCommitted(why)) if why.contains(lease_expired) => {
+            Err(Error::NotCommitted(why)) if why.contains(expiry_message) => {
                 self.decide(index, decision).await
             }
             Err(error) => {

@@ -1,4 +1,4 @@
-//! Starts threads that nobody joins.
+//! Starts short-lived threads without detaching them while they exit.
 
 use std::io;
 use std::sync::{Arc, OnceLock};
@@ -29,4 +29,15 @@ pub(crate) fn spawn_detached_with<T>(
     })?);
     let _ = detached.set(());
     Ok(())
+}
+
+/// Calls `work` for each item on a thread of its own, and waits for all of them. Unlike a bare
+/// `thread::scope`, which detaches its threads, this joins them.
+pub fn in_threads<T: Send>(items: impl IntoIterator<Item = T>, work: impl Fn(T) + Sync) {
+    std::thread::scope(|scope| {
+        let threads: Vec<_> = items.into_iter().map(|item| scope.spawn(|| work(item))).collect();
+        for thread in threads {
+            thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+        }
+    });
 }
