@@ -10,6 +10,7 @@ mod options;
 mod report;
 mod schedule;
 mod test;
+mod throttle;
 
 use options::{Ignored, Options};
 use report::Report;
@@ -72,7 +73,7 @@ fn run() -> Result<bool> {
         return Ok(true);
     }
 
-    println!("running {} tests, {} at a time", tests.len(), options.jobs);
+    println!("running {} tests, up to {} at a time", tests.len(), options.jobs);
     let mut report = Report::new(&tests, left_out.iter().filter(|test| test.is_ignored).count());
     let build_time = start.elapsed();
     run_all(&tests, &options, &mut report)?;
@@ -85,12 +86,16 @@ fn run_all(tests: &[Test], options: &Options, report: &mut Report) -> Result<()>
     let scratch = execute::scratch_directory()?;
     execute::catch_interrupts()?;
     let mut schedule = Schedule::new(tests, options.jobs, lb_harness::priority::is_realtime_permitted());
+    let mut throttle = throttle::Throttle::new(options.jobs);
     let (sender, results) = mpsc::channel();
     thread::scope(|scope| {
         // Detaching a thread that is exiting can crash: see `lb_harness::spawn_detached`.
         let mut threads: Vec<thread::ScopedJoinHandle<'_, ()>> = Vec::new();
         loop {
-            while let Some(test) = if execute::is_interrupted() { None } else { schedule.start() } {
+            while !execute::is_interrupted()
+                && schedule.running() < throttle.poll()
+                && let Some(test) = schedule.start()
+            {
                 // Apply no time limit when `#[ignore]` tests are included, because they can run for a long
                 // time.
                 let limit =
@@ -102,7 +107,7 @@ fn run_all(tests: &[Test], options: &Options, report: &mut Report) -> Result<()>
             if schedule.is_idle() {
                 break;
             }
-            let Ok((test, run)) = results.recv() else { break };
+            let Ok((test, run)) = results.recv_timeout(throttle::SAMPLE_INTERVAL) else { continue };
             schedule.finish(test);
             print!("{}", report.record(test, &run, options.verbose));
             threads.extract_if(.., |thread| thread.is_finished()).for_each(join);

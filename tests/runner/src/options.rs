@@ -14,7 +14,7 @@ Runs the tests whose names contain a FILTER, or all tests.
   --lib                 only unit tests of libraries; with -p, nothing else is built
   --skip FILTER         leave out the tests whose names contain FILTER
   --ignored             run the ignored tests (long campaigns) instead; --include-ignored: as well
-  -j, --jobs NUMBER     tests at a time (default: 5 per CPU core)
+  -j, --jobs NUMBER     tests at a time (default: 5 per CPU core); down to half on overloaded CPUs
   --nocapture           print the name, duration and output of every test
   --release             test an optimised build
   --list                print the names only

@@ -56,6 +56,11 @@ impl<'a> Schedule<'a> {
         }
     }
 
+    /// Returns the number of running tests.
+    pub fn running(&self) -> usize {
+        self.running.len()
+    }
+
     /// Returns whether no test is running.
     pub fn is_idle(&self) -> bool {
         self.running.is_empty()

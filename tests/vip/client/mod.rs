@@ -63,7 +63,8 @@ impl Client {
                     }
                 }));
                 family = if six { 1 - family } else { 0 };
-                next += PROBE_INTERVAL;
+                // Do not make up for a stall with a burst of threads, which would starve the nodes.
+                next = (next + PROBE_INTERVAL).max(Instant::now());
                 sleep(next.saturating_duration_since(Instant::now()));
             }
             asking.into_iter().for_each(|one| one.join().unwrap());
