@@ -37,6 +37,15 @@ fn is_single_threaded(name: &str) -> bool {
     name.starts_with("connection/http_reuse_")
 }
 
+/// Returns whether the optional programs that the text of a test looks for are installed. If not, marks the
+/// test as skipped.
+fn require_tools(text: &str) -> bool {
+    ["socat", "openssl"]
+        .into_iter()
+        .filter(|program| text.contains(&format!("command -v {program}")))
+        .all(|program| debian::Tool { program, package: program }.require().is_some())
+}
+
 fn main() -> ExitCode {
     let options = match Options::parse("regression") {
         Ok(options) => options,
@@ -82,6 +91,8 @@ fn run(options: &Options) -> io::Result<bool> {
 
     let mut outcomes = Outcomes::new();
     let mut applicable = Vec::new();
+    // These get no outcome, so that `--update` keeps them in `passing.txt`.
+    let mut lacking_tools: Vec<String> = Vec::new();
     let is_wanted = |name: &String| options.wants(name) && (options.run || ratchet.contains(name));
     for name in vtest::files_below(&runner.base_dir)?.into_iter().filter(is_wanted) {
         let text = String::from_utf8_lossy(&fs::read(runner.base_dir.join(&name))?).into_owned();
@@ -89,6 +100,7 @@ fn run(options: &Options) -> io::Result<bool> {
             Some(reason) => {
                 outcomes.insert(name, Outcome::Skipped(reason));
             }
+            None if !require_tools(&text) => lacking_tools.push(name),
             None => applicable.push(name),
         }
     }
@@ -126,7 +138,8 @@ fn run(options: &Options) -> io::Result<bool> {
         ratchet.write(&outcomes)?;
         return Ok(true);
     }
-    let lost = ratchet.regressions(&outcomes, |name| options.wants(name));
+    let mut lost = ratchet.regressions(&outcomes, |name| options.wants(name));
+    lost.retain(|name| !lacking_tools.contains(name));
     lost.iter().for_each(|name| println!("REGRESSED: {name}"));
     if lost.is_empty() {
         outcomes.retain(|name, _| ratchet.contains(name));
