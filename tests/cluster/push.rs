@@ -328,3 +328,31 @@ fn node_without_a_quorum_does_not_confirm_its_own_version() {
     let (code, output) = fleet.push(0, &two, "");
     assert!(code == 1 && output.contains("Not committed: "), "{output}");
 }
+
+#[test]
+fn concurrent_pushes_never_get_the_same_version() {
+    let fleet = Fleet::start(&[]);
+    let mut newest = ("two", 1);
+    fleet.push_ok(0, &fleet.config(newest.0, ""), "--watch 1");
+    let words = ["red", "green", "blue"];
+    let results = thread::scope(|scope| {
+        let fleet = &fleet;
+        let push = |index: usize| {
+            scope.spawn(move || fleet.push(index, &fleet.config(words[index], ""), "--watch 1"))
+        };
+        [0, 1, 2].map(push).map(|thread| thread.join().unwrap())
+    });
+    let mut accepted = 0;
+    for number in 2..=4 {
+        let confirmation = format!("Version {number} runs on");
+        if let Some(index) = results.iter().position(|(_, output)| output.contains(&confirmation)) {
+            newest = (words[index], number);
+            accepted += 1;
+        }
+    }
+    assert_eq!(results.iter().filter(|(code, _)| *code == 0).count(), accepted, "{results:?}");
+    assert_eq!(newest.1, 1 + accepted, "{results:?}");
+    fleet.assert_runs(newest.0, &fleet.config(newest.0, ""));
+    // The rejected pushes must have released their reservations.
+    fleet.push_ok(1, &fleet.config("last", ""), "--watch 1");
+}

@@ -33,6 +33,7 @@ pub(super) const PUSH_DISABLED_MESSAGE: &str = "Configuration pushes are disable
 /// Error message of a node that has not joined a cluster yet.
 pub(super) const NOT_JOINED_MESSAGE: &str =
     "Not committed: this node has not joined a cluster yet. Nothing was changed.";
+const SUPERSEDED_MESSAGE: &str = "Another push was committed first. This push changed nothing.";
 
 /// Timeout for committing the start or the outcome of a configuration push to the Raft log.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -104,9 +105,9 @@ async fn push(
         return Err("The file is not valid UTF-8.".to_owned());
     }
     let (digest, length) = (Digest::of(text.as_bytes()), text.len());
-    // A follower may not have applied the outcome of the previous push yet.
-    let (replica, _) = files.0.place.get().ok_or(NOT_JOINED_MESSAGE)?;
-    let caught_up = super::follow::catch_up(node, replica).await;
+    // A follower may not have applied the outcome of the previous push yet. `start_trial` reports a failure
+    // to catch up, after the nodes' objections: those name a leader whose lb version is too old.
+    let _ = catch_up(node, files).await;
     let register = files.register();
     if let Some(running) = &register.trial {
         let number = running.version.number;
@@ -132,14 +133,7 @@ async fn push(
     );
     let validations = validations.await;
     let version = Version { number: 0, digest, length, at: wall_millis(), asked: me.to_owned(), force };
-    // Report objections first: they name a leader whose lb version is too old to catch up with.
-    let begun = match (check_objections(&validations, force), caught_up) {
-        (Err(objections), _) => Err(objections),
-        (Ok(()), Err(why)) => Err(format!("Not committed: {why}. Nothing was changed.")),
-        (Ok(()), Ok(())) => {
-            start_trial(node, files, &register, Trial { version, ..trial }, &validations).await
-        }
-    };
+    let begun = start_trial(node, files, &register, Trial { version, ..trial }, &validations).await;
     let withdraw = endpoints
         .iter_mut()
         .map(async |(_, endpoint)| send_request(files, me, endpoint, ConfigRequest::Withdraw(id)).await);
@@ -151,6 +145,13 @@ async fn push(
     }
 }
 
+/// Waits until this node has applied all committed entries. The error is a message for the operator.
+async fn catch_up(node: &Node, files: &Files) -> Result<(), String> {
+    let (replica, _) = files.0.place.get().ok_or(NOT_JOINED_MESSAGE)?;
+    let result = super::follow::catch_up(node, replica).await;
+    result.map_err(|why| format!("Not committed: {why}. Nothing was changed."))
+}
+
 /// Outcome of validating a pushed configuration on the nodes, before any of them loads it.
 enum PushStart {
     /// The configuration is valid on all reachable nodes, and its trial period has started.
@@ -159,7 +160,8 @@ enum PushStart {
     Unchanged(String),
 }
 
-/// Starts the trial period of a pushed configuration by committing it to the Raft log.
+/// Starts the trial period of a pushed configuration by committing it to the Raft log. Fails if
+/// `validations` shows that a node objects to the configuration, or if `register` may be outdated.
 async fn start_trial(
     node: &Node,
     files: &Files,
@@ -167,6 +169,12 @@ async fn start_trial(
     mut trial: Trial,
     validations: &[(String, Validation)],
 ) -> Result<PushStart, String> {
+    check_objections(validations, trial.version.force)?;
+    // The commit is unconditional, so check for a concurrent push now that the nodes are reserved for this one.
+    catch_up(node, files).await?;
+    if files.register().turn() != register.turn() {
+        return Err(SUPERSEDED_MESSAGE.to_owned());
+    }
     let checked = validations.iter().filter_map(|(name, validation)| match validation {
         Validation::Checked(checked) => Some((name.clone(), checked)),
         _ => None,
@@ -231,7 +239,7 @@ async fn outcome(node: &Node, files: &Files, me: &str, trial: &Trial) -> Result<
             return Ok(format!("{DONE} {number} runs on {}.\n", list(&trial.nodes)));
         }
         let Some(undone) = register.undone.filter(|undone| undone.number == number) else {
-            return Err("Another push was committed first. This push changed nothing.".to_owned());
+            return Err(SUPERSEDED_MESSAGE.to_owned());
         };
         let end = await_rollback(node, files, me, trial).await;
         return Err(format!("Rolled back version {number}: {}\n{end}", undone.why));
