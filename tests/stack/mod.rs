@@ -119,7 +119,7 @@ fn nothing_acknowledged_is_lost_when_the_database_is_killed() {
     assert!(eventually(TIMEOUT, || writers.acknowledged() >= before + 50), "writes resume automatically");
     let ended = writers.end();
     assert!(ended.refused > 0, "requests get 503 during the outage");
-    assert_eq!(ended.unexpected, [""; 0]);
+    assert_eq!(ended.unexpected, [""; 0], "{}", demo.output());
     notes::wait_for_recovery(site);
     notes::assert_all_present(site, &ended.acknowledged);
     notes::assert_backup_restores(&demo, &ended.acknowledged);

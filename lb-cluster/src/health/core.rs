@@ -138,13 +138,11 @@ impl Core {
         self.targets.get(&id)
     }
 
-    /// Returns whether a reachable peer's own checks report the server as up.
+    /// Returns whether this node is cut off from a server that a reachable peer's checks report as up.
     pub fn is_up_elsewhere(&self, id: TargetId, now: Duration) -> bool {
         let is_heard = |node: &NodeId| self.peers.get(node).is_some_and(|peer| peer.is_present(now));
         let target = self.targets.get(&id);
-        target.is_some_and(|target| {
-            target.views(self.me).any(|(node, view)| view.is_sure() == Some(true) && is_heard(&node))
-        })
+        target.is_some_and(|target| target.reached_only_by().any(|node| is_heard(&node)))
     }
 
     /// Returns this node's copy of the server health states committed through Raft.

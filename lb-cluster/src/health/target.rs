@@ -3,6 +3,7 @@
 //! requests for peers to recheck the server, and proposals of new rulings to Raft. No I/O.
 
 mod confirmation;
+mod reachability;
 
 use super::assignment::ProbeGroup;
 use super::flapping::FlapDetector;
@@ -31,6 +32,10 @@ pub struct Outputs {
 struct LocalResult {
     view: View,
     round: u32,
+    /// Start of the current run of failed checks.
+    failing_since: Option<Duration>,
+    /// Whether this check failed although it started after a peer had contradicted the earlier failures.
+    fails_despite_peer: bool,
 }
 
 /// Latest check result reported by a peer.
@@ -39,6 +44,8 @@ struct PeerResult {
     view: View,
     round: u32,
     at: Duration,
+    /// Start of the current run of results that report the server as up.
+    up_since: Option<Duration>,
 }
 
 /// Tracks this node's requests for peers to confirm that a server has failed. Exists while local checks fail
@@ -76,6 +83,8 @@ pub struct Target {
     /// Value of `round` when the current local check started. It is sent with the result, so that a peer can
     /// tell whether the check started after its request to recheck the server.
     check_round: u32,
+    /// Whether a peer had contradicted the local failures when the current local check started.
+    was_contradicted: bool,
     local: Option<LocalResult>,
     peer_results: BTreeMap<NodeId, PeerResult>,
     /// This node checks the server until this time, even if another node is assigned to check it.
@@ -119,6 +128,7 @@ impl Target {
             state,
             round: 0,
             check_round: 0,
+            was_contradicted: false,
             local: None,
             peer_results: BTreeMap::new(),
             check_until: Duration::ZERO,
@@ -212,6 +222,7 @@ impl Target {
     /// check is too old to answer that request.
     pub fn start_check(&mut self) {
         self.check_round = self.round;
+        self.was_contradicted = self.is_failure_contradicted();
     }
 
     /// Copies two values from the running proxy, where a runtime API command may have changed them: the
@@ -255,7 +266,13 @@ impl Target {
             && self.local.as_ref().is_none_or(|own| own.view.good);
         self.passing_since = if view.good { self.passing_since.or(Some(now)) } else { None };
         self.dissents &= view.good;
-        self.local = Some(LocalResult { view, round: self.check_round });
+        let first_failure = self.local.as_ref().and_then(|own| own.failing_since).unwrap_or(now);
+        self.local = Some(LocalResult {
+            failing_since: (!view.good).then_some(first_failure),
+            fails_despite_peer: !view.good && self.was_contradicted,
+            view,
+            round: self.check_round,
+        });
         if group.quorum && self.ruling.is_up() == Some(true) {
             self.suspect(group, now, out);
         } else {
@@ -268,7 +285,7 @@ impl Target {
     /// Sends the local check result to all peers in three cases: the result has changed, it answers a new
     /// request to recheck the server, or it contradicts the cluster's decision on the server's health.
     fn broadcast_result(&mut self, out: &mut Outputs) {
-        let Some(LocalResult { view, round }) = &self.local else { return };
+        let Some(LocalResult { view, round, .. }) = &self.local else { return };
         let known = self.last_sent.as_ref().is_some_and(|(told, at)| view.repeats(told) && at >= round);
         // Do not resend an unchanged check result that agrees with the cluster's decision on the server's
         // health.
@@ -333,7 +350,9 @@ impl Target {
     /// Records a peer's check result.
     pub fn on_peer_result(&mut self, from: NodeId, round: u32, view: View, now: Duration) {
         self.round = self.round.max(round);
-        self.peer_results.insert(from, PeerResult { view, round, at: now });
+        let first_success = self.peer_results.get(&from).and_then(|peer| peer.up_since).unwrap_or(now);
+        let up_since = (view.is_sure() == Some(true)).then_some(first_success);
+        self.peer_results.insert(from, PeerResult { view, round, at: now, up_since });
     }
 
     /// Discards the result of an unreachable peer. Returns true if that result was a failure.

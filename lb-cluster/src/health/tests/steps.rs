@@ -344,3 +344,44 @@ fn raft_contact_extends_peer_liveness_up_to_a_limit() {
     core.record_raft_contact(NodeId(2), at(9000));
     assert!(is_there(&core, 3999) && !is_there(&core, 4000));
 }
+
+/// Plays one check per interval under `ruling`, and returns whether the first node ends up cut off from the
+/// server. `P` and `F` pass and fail on that node, and `p` and `f` on a peer.
+fn is_cut_off_after(ruling: Ruling, checks: &str) -> bool {
+    let (mut nodes, mut state, mut now) = (nodes(3), State::default(), at(0));
+    let first = prober(&nodes, now);
+    nodes.swap(first, usize::from(!checks.contains('F')));
+    state.apply(0, &Decision::Health(vec![Finding { target: ID, verdict: verdict(ruling) }]));
+    nodes.iter_mut().for_each(|core| core.apply_verdicts(state.health(), now));
+    for check in checks.chars() {
+        now += INTER;
+        exchange(&mut nodes, now);
+        let core = &mut nodes[usize::from(check.is_lowercase())];
+        core.should_check(ID, Standing::Down, now);
+        core.on_check_result(ID, view("Pp".contains(check)), Standing::Down, now);
+        exchange(&mut nodes, now);
+    }
+    nodes[0].is_up_elsewhere(ID, now)
+}
+
+#[test]
+fn only_lasting_disagreement_means_that_a_node_is_cut_off() {
+    for (ruling, checks, expected) in [
+        (Ruling::Disputed, "FpF", true),
+        (Ruling::Disputed, "FpFp", true),
+        (Ruling::Down, "FpF", true),
+        (Ruling::Down, "pppp", true),
+        // The server stops or restarts, and one node notices first.
+        (Ruling::Disputed, "pFF", false),
+        (Ruling::Disputed, "pFFp", false),
+        (Ruling::Disputed, "FpFP", false),
+        (Ruling::Disputed, "FpFf", false),
+        (Ruling::Down, "ffffpp", false),
+        // The server is unusable for a reason other than this node's checks.
+        (Ruling::Held, "pppp", false),
+        (Ruling::Held, "FpF", false),
+        (Ruling::Up, "p", false),
+    ] {
+        assert_eq!(is_cut_off_after(ruling, checks), expected, "{ruling:?} {checks}");
+    }
+}
