@@ -350,6 +350,11 @@ impl Target {
     /// Records a peer's check result.
     pub fn on_peer_result(&mut self, from: NodeId, round: u32, view: View, now: Duration) {
         self.round = self.round.max(round);
+        // A peer that checks independently requests no confirmation, but needs a newer result to tell whether it
+        // is cut off.
+        if !view.good && self.ruling.is_up() == Some(true) {
+            self.force_resend();
+        }
         let first_success = self.peer_results.get(&from).and_then(|peer| peer.up_since).unwrap_or(now);
         let up_since = (view.is_sure() == Some(true)).then_some(first_success);
         self.peer_results.insert(from, PeerResult { view, round, at: now, up_since });

@@ -385,3 +385,15 @@ fn only_lasting_disagreement_means_that_a_node_is_cut_off() {
         assert_eq!(is_cut_off_after(ruling, checks), expected, "{ruling:?} {checks}");
     }
 }
+
+#[test]
+fn node_that_checks_independently_learns_that_it_is_cut_off() {
+    let mut nodes = nodes(2);
+    nodes[0].update_membership(NodeId(1), std::iter::once(NodeId(2)), false, false);
+    for (millis, index) in [(10, 1), (20, 0), (30, 1), (40, 0)] {
+        nodes[index].should_check(ID, Standing::Up, at(millis));
+        nodes[index].on_check_result(ID, view(index == 1), Standing::Up, at(millis));
+        exchange(&mut nodes, at(millis));
+    }
+    assert!(nodes[0].is_up_elsewhere(ID, at(40)));
+}
