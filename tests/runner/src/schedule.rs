@@ -20,7 +20,9 @@ impl<'a> Schedule<'a> {
     /// Schedules `tests`, at most `jobs` at a time.
     pub fn new(tests: &'a [Test], jobs: usize, has_realtime: bool) -> Self {
         let mut waiting: Vec<_> = tests.iter().map(|test| (test, test.load(has_realtime))).collect();
-        waiting.sort_by_key(|(test, load)| (*load != Load::CpuBound, test.start_order()));
+        waiting.sort_by_key(|(test, load)| {
+            (*load == Load::Exclusive, *load != Load::CpuBound, test.start_order())
+        });
         Self { waiting, running: Vec::new(), jobs, has_realtime }
     }
 
@@ -41,9 +43,10 @@ impl<'a> Schedule<'a> {
         let may_start = |(_, load): &(&Test, Load)| match load {
             Load::Light => true,
             Load::CpuBound => has_room,
-            Load::TimingSensitive => false,
+            Load::TimingSensitive | Load::Exclusive => false,
         };
-        let last_resort = (is_quiet && !self.waiting.is_empty()).then_some(0);
+        let is_exclusive = self.waiting.first()?.1 == Load::Exclusive;
+        let last_resort = (if is_exclusive { self.is_idle() } else { is_quiet }).then_some(0);
         let (test, load) = self.waiting.remove(self.waiting.iter().position(may_start).or(last_resort)?);
         self.running.push(load);
         Some(test)
@@ -72,8 +75,20 @@ mod tests {
     use super::*;
 
     #[test]
+    fn exclusive_tests_run_alone_and_last() {
+        let alone = "regression::ssl/ssl_reuse.vtc";
+        let tests = [alone, alone, "reloads::no_request_fails", "a::b"].map(|name| Test::shell(name, ""));
+        let mut schedule = Schedule::new(&tests, 2 * JOBS_PER_CORE, true);
+        for expected in tests.iter().rev() {
+            assert_eq!(schedule.start().map(|test| &test.name), Some(&expected.name));
+            assert!(schedule.start().is_none());
+            schedule.finish(expected);
+        }
+    }
+
+    #[test]
     fn tests_start_in_rounds_that_respect_their_load() {
-        let (racy, heavy) = ("regression::ssl/ssl_reuse.vtc", "lb_cluster::sim::tests::a");
+        let (racy, heavy) = ("reloads::no_request_fails", "lb_cluster::sim::tests::a");
         let tests = [racy, racy, racy, racy, racy, "a::b", heavy, heavy, heavy, "cluster::c"]
             .map(|name| Test::shell(name, ""));
         let mut schedule = Schedule::new(&tests, 2 * JOBS_PER_CORE, true);

@@ -56,13 +56,21 @@ const TIMING_SENSITIVE: &[&str] = &[
 /// threads get real-time priority.
 const LEASE_BOUND: &[&str] = &["cluster::", "shared::", "stack::", "vip::"];
 
-/// Third-party tests whose expectations depend on timing, one per line.
+/// Name prefixes of the tests that run alone, because they count preemptions, which other tests also cause.
+const EXCLUSIVE: &[&str] = &["lb::process::reload::tests::low_priority_work_progresses"];
+
+/// Third-party tests whose expectations depend on timing, one per line. They run alone.
 const RACY: &str = include_str!("../../regression/racy.txt");
 
 /// Returns a name prefix of this module that matches none of `tests`, as happens after a test is renamed.
 pub fn unused_prefix(tests: &[Test]) -> Option<&'static str> {
-    let mut prefixes =
-        START_FIRST.iter().chain(CPU_BOUND).chain(TIMING_SENSITIVE).chain(LEASE_BOUND).copied();
+    let mut prefixes = START_FIRST
+        .iter()
+        .chain(CPU_BOUND)
+        .chain(TIMING_SENSITIVE)
+        .chain(LEASE_BOUND)
+        .chain(EXCLUSIVE)
+        .copied();
     prefixes.find(|prefix| !tests.iter().any(|test| test.name.starts_with(prefix)))
 }
 
@@ -74,8 +82,10 @@ pub enum Load {
     /// The test keeps a core busy. Few of these run at a time, so that they do not starve tests
     /// with timeouts.
     CpuBound,
-    /// The test needs a mostly idle machine. It starts after all tests of the other kinds have finished.
+    /// The test needs a mostly idle machine. It starts after all light and CPU-bound tests have finished.
     TimingSensitive,
+    /// The test runs alone, after all others.
+    Exclusive,
 }
 
 /// A command line and its working directory.
@@ -160,9 +170,12 @@ impl Test {
     /// Returns the CPU demand. `has_realtime` is whether lb may use real-time scheduling.
     pub fn load(&self, has_realtime: bool) -> Load {
         let is_racy = |file: &str| RACY.lines().any(|line| line == file);
-        if TIMING_SENSITIVE.iter().any(|prefix| self.name.starts_with(prefix))
-            || !has_realtime && LEASE_BOUND.iter().any(|prefix| self.name.starts_with(prefix))
+        if EXCLUSIVE.iter().any(|prefix| self.name.starts_with(prefix))
             || self.name.strip_prefix("regression::").is_some_and(is_racy)
+        {
+            Load::Exclusive
+        } else if TIMING_SENSITIVE.iter().any(|prefix| self.name.starts_with(prefix))
+            || !has_realtime && LEASE_BOUND.iter().any(|prefix| self.name.starts_with(prefix))
         {
             Load::TimingSensitive
         } else if CPU_BOUND.iter().any(|prefix| self.name.starts_with(prefix)) {
