@@ -5,17 +5,18 @@ use crate::vip::client::probe_http;
 use crate::vip::load::Load;
 use crate::vip::site::{OBSERVATION_TIME, TIMEOUT};
 use crate::vip::world::{VIP, World};
-use lb_harness::{command, debian};
+use lb_harness::{command, debian, try_get_on};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use std::fs::{self, File};
+use std::net::{SocketAddr, TcpStream};
 use std::process::{Child, Command, Stdio};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 /// Timeout of the test clients. It must outlast the migration from keepalived, during which the VIP is
-/// unreachable for about a second and TCP has to retransmit the lost packets.
-const CLIENT_TIMEOUT: Duration = Duration::from_secs(15);
+/// unreachable for a second or two and TCP has to retransmit the lost packets.
+const CLIENT_TIMEOUT: Duration = TIMEOUT;
 /// Node names: two that serve traffic and a witness.
 const NAMES: [&str; 3] = ["lb1", "lb2", "w1"];
 
@@ -61,7 +62,7 @@ fn keepalived(world: &World, host: usize) -> Program {
 
 fn haproxy(world: &World, host: usize, program: &str) -> Program {
     let config = format!(
-        "defaults\n mode http\n timeout client 5s\n timeout connect 5s\n timeout server 5s\nfrontend site\n bind *:80\n \
+        "defaults\n mode http\n timeout client 30s\n timeout connect 5s\n timeout server 5s\nfrontend site\n bind *:80\n \
          http-request return status 200 content-type text/plain string haproxy{}\n",
         host + 1
     );
@@ -107,6 +108,21 @@ fn cli(world: &World, host: usize, line: &str) -> String {
     command(&world.path(&format!("{}.sock", NAMES[host])), line, TIMEOUT).unwrap_or_default()
 }
 
+/// Drops new connection attempts on host 0, and waits until the handshakes in progress have completed.
+///
+/// A starting lb blocks the VIP. The kernel discards a half-open connection whose SYN-ACK it cannot retransmit,
+/// and then resets the client.
+fn pause_handshakes(world: &World) {
+    let host = world.host(0);
+    world.sh(&format!(
+        "ip netns exec {host} nft 'add table inet migration\n\
+         add chain inet migration input {{ type filter hook input priority 0; }}\n\
+         add rule inet migration input iif eth0 ip daddr 10.77.0.100 tcp flags syn drop'"
+    ));
+    let is_done = format!("list=$(ss -N {host} -Htn state syn-recv src 10.77.0.100); [ -z \"$list\" ]");
+    wait_until(world, "handshakes do not complete", || world.try_sh(&is_done));
+}
+
 #[test]
 fn migration_from_keepalived_fails_no_request() {
     let Some([haproxy_program, _]) = debian::require_all([debian::HAPROXY, debian::KEEPALIVED]) else {
@@ -136,9 +152,13 @@ fn migration_from_keepalived_fails_no_request() {
 
     // Start lb next to HAProxy on the VIP holder, then stop keepalived and HAProxy.
     let (vrrp, proxy) = before.pop().unwrap();
+    let open = world.on_client(|| TcpStream::connect(SocketAddr::from((VIP, 80))).unwrap()).join().unwrap();
+    pause_handshakes(&world);
     let _first = lb(&world, 0);
     wait_until(&world, "lb1 does not hold", || cli(&world, 0, "show cluster").contains("\nholder: lb1\n"));
+    world.sh(&format!("ip netns exec {} nft delete table inet migration", world.host(0)));
     wait_for_responder(&world, "lb1");
+    assert_eq!(try_get_on(open, CLIENT_TIMEOUT).as_deref(), Some("haproxy1"));
     vrrp.end(Signal::SIGTERM);
     proxy.end(Signal::SIGUSR1);
     assert_eq!(cli(&world, 1, "@local enable frontend site"), "\n");
