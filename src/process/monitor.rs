@@ -80,6 +80,7 @@ impl Monitor<'_> {
         let mut ready = Some(ready);
         let mut stop_signal = None; // the last stop signal received
         let mut program_failure = None;
+        let mut is_reload_requested = false;
         if !self.programs.apply(&self.reloader.config, self.starter.is_waiting(), self.messages) {
             program_failure = self.on_program_failure(1);
         }
@@ -127,12 +128,14 @@ impl Monitor<'_> {
                         self.programs.signal(signal);
                         self.forward_signal(signal);
                     }
-                    Signal::SIGUSR2 => self.reload_by_signal(ready.is_none()),
-                    Signal::SIGHUP if self.mode != MonitorMode::Plain => {
-                        self.reload_by_signal(ready.is_none())
-                    }
+                    Signal::SIGUSR2 => is_reload_requested = true,
+                    Signal::SIGHUP if self.mode != MonitorMode::Plain => is_reload_requested = true,
                     _ => self.forward_signal(signal),
                 }
+            }
+            // A reload that is requested during start-up waits until the worker is ready.
+            if ready.is_none() && std::mem::take(&mut is_reload_requested) {
+                self.reload_and_record();
             }
             if let Some(code) = self.programs.reap(self.messages).filter(|_| stop_signal.is_none()) {
                 program_failure = program_failure.or_else(|| self.on_program_failure(code));
@@ -172,19 +175,17 @@ impl Monitor<'_> {
         Some(code)
     }
 
-    fn reload_by_signal(&mut self, is_ready: bool) {
-        let outcome = self.reload(is_ready, false);
+    /// Reloads the configuration, and records the outcome for the master CLI.
+    fn reload_and_record(&mut self) -> ReloadOutcome {
+        let outcome = self.reload(false);
         if let Some(master) = &mut self.master {
             master.record_reload(&outcome);
         }
+        outcome
     }
 
     /// Reloads the configuration. Returns whether the worker applied it, and the messages logged.
-    fn reload(&mut self, is_ready: bool, hard: bool) -> ReloadOutcome {
-        if !is_ready {
-            let logs = "The worker is not ready yet.\n".to_owned();
-            return ReloadOutcome { success: false, logs };
-        }
+    fn reload(&mut self, hard: bool) -> ReloadOutcome {
         self.notify.reloading();
         self.messages.notice("Reloading HAProxy");
         let (success, logs) = self.messages.record(|| {
@@ -299,7 +300,7 @@ impl Master for MonitorHost<'_, '_> {
     }
 
     fn reload(&mut self, hard: bool) -> ReloadOutcome {
-        self.monitor.reload(true, hard)
+        self.monitor.reload(hard)
     }
 
     fn programs(&self) -> Vec<(u32, String, std::time::Duration)> {
@@ -317,11 +318,7 @@ impl ConfigHost for MonitorHost<'_, '_> {
     }
 
     fn reload(&mut self) -> ReloadOutcome {
-        let outcome = self.monitor.reload(true, false);
-        if let Some(master) = &mut self.monitor.master {
-            master.record_reload(&outcome);
-        }
-        outcome
+        self.monitor.reload_and_record()
     }
 }
 

@@ -49,6 +49,19 @@ fn programs_follow_reloads_and_a_failure_stops_the_master() {
 }
 
 #[test]
+fn reload_signal_during_start_up_is_not_lost() {
+    for signal in ["USR2", "HUP"] {
+        let mut site = Site::new();
+        // The master starts its programs without waiting for the worker.
+        let early = script(&site, "early", &format!("kill -{signal} $PPID\nexec sleep 600"));
+        site.start(&format!(
+            "global\n expose-deprecated-directives\n{FRONTEND}program early\n command {early}\n no option start-on-reload"
+        ));
+        wait_until("the reload", || site.messages().matches("Loading success").count() == 2);
+    }
+}
+
+#[test]
 fn grace_keeps_listening_while_stopping() {
     on_both(|mut site| {
         site.start(&format!("global\n grace 1h\n{FRONTEND}"));
