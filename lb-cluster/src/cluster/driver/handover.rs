@@ -51,6 +51,8 @@ struct Release {
     /// Latest list of the connections that are still draining on this node after a VIP handover, watched by
     /// the tasks that send the list to other nodes. Dropping the sender ends those tasks.
     list: Option<watch::Sender<ConnectionList>>,
+    /// This node's MAC address for each VIP, to which other nodes relay the draining connections.
+    places: Vec<VipLocation>,
     /// Nodes that receive the list of draining connections.
     subscribers: BTreeSet<NodeId>,
 }
@@ -188,7 +190,7 @@ impl Driver {
         let Some(local) = listing.and_then(|listing| listing.try_recv().ok()) else { return };
         let list: HashSet<Connection> =
             local.into_iter().chain(self.passed_on()).take(MAX_RELAYED_CONNECTIONS).collect();
-        let (places, running) = (self.config.backend.relay_places(), self.config.backend.open_connections());
+        let running = self.config.backend.open_connections();
         let Some(release) = &mut self.outgoing.release else { return };
         release.listing = None;
         if release.list.is_none() && running > 0 {
@@ -201,6 +203,12 @@ impl Driver {
         if !list.is_empty() || running == 0 {
             sender.send_replace(Arc::new(list));
         }
+        // Query the interfaces only once per drain. The query blocks this thread while another process holds the
+        // kernel's routing lock.
+        if release.places.is_empty() {
+            release.places = self.config.backend.relay_places();
+        }
+        let places = &release.places;
         for seat in status.seats.iter().filter(|seat| is_candidate(seat, status) && !places.is_empty()) {
             if release.subscribers.insert(seat.node) {
                 let line = self.node.line(seat.node, seat.member.clone());
