@@ -60,7 +60,10 @@ async function refresh() {
   const page = await ask(`/api/notes?${query}`);
   if (turn !== asked) return;
   const known = new Map([...list.children].map((item) => [item.dataset.id, item]));
-  list.replaceChildren(...page.notes.map((note) => known.get(note.id) ?? element(note)));
+  const items = page.notes.map((note) => known.get(note.id) ?? element(note));
+  // Reinserting an element cancels a click on it that is in progress, so leave an unchanged list alone.
+  const isUnchanged = items.length === known.size && items.every((item, index) => item === list.children[index]);
+  if (!isUnchanged) list.replaceChildren(...items);
   more.hidden = page.next === null || shown >= 100;
 }
 
