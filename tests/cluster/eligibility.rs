@@ -7,7 +7,7 @@ use lb_harness::{eventually, http_request};
 
 #[test]
 fn vip_moves_only_to_a_node_that_can_serve_it() {
-    let site = Site::start();
+    let mut site = Site::start();
     let first = site.holder();
     // The node checks its own frontend by connecting to it. Wait for a few of these checks, which must not
     // appear in the frontend's connection counter.
@@ -28,6 +28,7 @@ fn vip_moves_only_to_a_node_that_can_serve_it() {
     let third = 3 - first - second;
     for index in [third, second] {
         assert_eq!(site.command(index, "@local disable frontend site"), "\n");
+        site.wait_for_log(index, "clients cannot be served");
     }
     std::thread::sleep(std::time::Duration::from_secs(1));
     site.wait_for_output(second, "show cluster", &format!("\nholder: {}\n", Site::name(second)));

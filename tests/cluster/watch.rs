@@ -5,7 +5,7 @@ use lb_harness::{eventually, try_get, try_get_on};
 use std::fmt;
 use std::net::{SocketAddr, TcpStream};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::thread::{self, JoinHandle};
+use std::thread::{self, JoinHandle, ThreadId};
 use std::time::{Duration, Instant};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -24,6 +24,7 @@ const SAMPLE: usize = 400;
 /// Timing and outcome of one request.
 #[derive(Clone, Debug)]
 pub(crate) struct Probe {
+    client: ThreadId,
     pub(crate) begun: Instant,
     pub(crate) ended: Instant,
     /// Name of the responding node, or `None` if the request failed.
@@ -54,7 +55,7 @@ impl Watch {
                     let by = TcpStream::connect_timeout(&at, connect)
                         .ok()
                         .and_then(|stream| try_get_on(stream, response));
-                    let probe = Probe { begun, ended: Instant::now(), by };
+                    let probe = Probe { client: thread::current().id(), begun, ended: Instant::now(), by };
                     seen.lock().unwrap_or_else(PoisonError::into_inner).push(probe);
                     thread::sleep(Duration::from_millis(2));
                 }
@@ -75,6 +76,16 @@ impl Watch {
             "{name}: {:?}",
             History(self.seen.lock().unwrap().clone())
         );
+    }
+
+    /// Waits until the requests that are in flight now have ended.
+    pub(crate) fn wait_for_pending_requests(&self) {
+        let now = Instant::now();
+        let has_moved_on = |client: &JoinHandle<()>| {
+            let seen = self.seen.lock().unwrap();
+            seen.iter().rev().any(|probe| probe.client == client.thread().id() && probe.ended > now)
+        };
+        assert!(eventually(TIMEOUT, || self.clients.iter().all(has_moved_on)));
     }
 
     /// Stops the clients and returns their requests in order of completion.

@@ -164,11 +164,11 @@ fn channels_and_filters_edit_the_payload() {
 fn runaway_scripts_are_stopped_and_waiting_ones_block_nobody() {
     let mut site = Site::new();
     let script = r#"
-        local gate = core.queue()
+        local gate, chunk = core.queue(), ("x"):rep(100000)
         local actions = {
           spin = function() while true do pcall(function() while true do end end) end end,
           nested = function() coroutine.wrap(function() while true do end end)() end,
-          grow = function() local all = {} while true do all[#all + 1] = ("x"):rep(100000) .. #all end end,
+          grow = function() local all = {} while true do all[#all + 1] = chunk .. #all end end,
           wait = function() core.Alert("waiting") gate:pop_wait() end,
           open = function() gate:push(true) end,
           split = function(txn) txn.http:req_set_header("x", "a\r\nb: c") end,

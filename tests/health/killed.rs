@@ -130,6 +130,7 @@ fn normalise(line: &str) -> String {
 /// An HTTP server that can be killed, which closes its connections and listener.
 struct KillableServer {
     addr: SocketAddr,
+    listener: TcpListener,
     state: Arc<State>,
 }
 
@@ -145,12 +146,10 @@ impl KillableServer {
     fn start(addr: SocketAddr) -> io::Result<Self> {
         let listener = TcpListener::bind(addr)?;
         let state = Arc::new(State::default());
-        let shared = Arc::clone(&state);
+        let (shared, acceptor) = (Arc::clone(&state), listener.try_clone()?);
         thread::spawn(move || {
-            for (number, stream) in listener.incoming().flatten().enumerate() {
-                if shared.stopped.load(SeqCst) {
-                    return;
-                }
+            let streams = acceptor.incoming().take_while(|_| !shared.stopped.load(SeqCst));
+            for (number, stream) in streams.flatten().enumerate() {
                 if let Ok(copy) = stream.try_clone() {
                     shared.open.lock().unwrap_or_else(PoisonError::into_inner).insert(number, copy);
                 }
@@ -161,7 +160,7 @@ impl KillableServer {
                 });
             }
         });
-        Ok(Self { addr, state })
+        Ok(Self { addr, listener, state })
     }
 
     /// Returns the number of client requests served, excluding health checks.
@@ -170,9 +169,9 @@ impl KillableServer {
     }
 
     fn kill(&self) {
+        // Stop listening first, so that a client whose request fails cannot queue a second one here.
+        let _ = socket2::SockRef::from(&self.listener).shutdown(std::net::Shutdown::Read);
         self.state.stopped.store(true, SeqCst);
-        // Wake the accept thread so that it notices the stop flag.
-        let _ = TcpStream::connect(self.addr);
         for (_, stream) in self.state.open.lock().unwrap_or_else(PoisonError::into_inner).drain() {
             let _ = stream.shutdown(std::net::Shutdown::Both);
         }

@@ -200,8 +200,9 @@ impl Running {
     /// Waits until the signal handlers are installed, which may happen after the process starts
     /// listening.
     fn wait_for_signal_handlers(&self) {
-        let of = self.worker().unwrap_or(self.pid());
-        assert!(eventually(TIMEOUT, || handles_usr1(of) && handles_usr1(self.pid())), "no signal handlers");
+        // A master forks before it installs its handlers, so look for the worker afterwards.
+        let is_ready = || handles_usr1(self.pid()) && self.worker().is_none_or(handles_usr1);
+        assert!(eventually(TIMEOUT, is_ready), "no signal handlers");
         if !is_lb() {
             std::thread::sleep(Duration::from_millis(500)); // Allow time for HAProxy's master to re-execute itself.
         }

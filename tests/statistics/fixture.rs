@@ -93,9 +93,14 @@ impl Fixture {
             let mut broken = TcpStream::connect(self.front).unwrap();
             broken.write_all(b"GET / HTTP/1.1\r\nbad header\r\n\r\n").unwrap();
             drain(&mut broken);
-            let mut refused = TcpStream::connect(self.refusing).unwrap();
-            let _ = refused.write_all(b"GET / HTTP/1.1\r\nhost: a\r\n\r\n");
-            drain(&mut refused);
+            match TcpStream::connect(self.refusing) {
+                Ok(mut refused) => {
+                    let _ = refused.write_all(b"GET / HTTP/1.1\r\nhost: a\r\n\r\n");
+                    drain(&mut refused);
+                }
+                // The reset may arrive before `connect` returns.
+                Err(error) => assert_eq!(error.kind(), std::io::ErrorKind::ConnectionReset),
+            }
             let mut passed = TcpStream::connect(self.tcp).unwrap();
             passed.write_all(b"GET / HTTP/1.0\r\nhost: a\r\n\r\n").unwrap();
             passed.shutdown(Shutdown::Write).unwrap();

@@ -10,6 +10,7 @@ use nix::unistd::Pid;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::sync::Mutex;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
@@ -39,6 +40,8 @@ pub(crate) struct Site {
     pub(crate) program: PathBuf,
     running: Vec<Vec<Child>>,
     frozen: Option<Freezer>,
+    /// Processes that were sent SIGKILL and may not have exited yet.
+    killed: Mutex<Vec<Pid>>,
     _echo: Echo,
 }
 
@@ -82,7 +85,8 @@ impl Site {
         assert!(keygen.status().unwrap().success());
         let (running, echo) = ((0..hosts).map(|_| Vec::new()).collect(), Echo::start(&world));
         let program = program.to_owned();
-        let mut site = Self { world, failover, program, running, frozen: None, _echo: echo };
+        let mut site =
+            Self { world, failover, program, running, frozen: None, killed: Mutex::default(), _echo: echo };
         (0..hosts).for_each(|index| site.start_host(index));
         site.holder();
         site
@@ -184,6 +188,9 @@ impl Site {
         let asked = if signal == Signal::SIGTERM { self.running[index].len() } else { usize::MAX };
         for process in self.processes(index).into_iter().take(asked) {
             let _ = kill(process, signal);
+            if signal == Signal::SIGKILL {
+                self.killed.lock().unwrap().push(process);
+            }
         }
     }
 
@@ -192,6 +199,9 @@ impl Site {
         for mut child in std::mem::take(&mut self.running[index]) {
             child.wait().unwrap();
         }
+        // A killed worker can outlive its master, and holds its ports and the data directory until then.
+        let killed = std::mem::take(self.killed.get_mut().unwrap());
+        assert!(eventually(TIMEOUT, || killed.iter().all(has_exited)) || std::thread::panicking());
     }
 
     /// Freezes all processes of a host.
@@ -328,6 +338,12 @@ impl Drop for Site {
             self.reap(index);
         }
     }
+}
+
+/// Returns whether all threads of a process have exited. The main thread can be a zombie before the others.
+fn has_exited(pid: &Pid) -> bool {
+    let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
+    status.is_empty() || status.contains("State:\tZ") && status.contains("Threads:\t1\n")
 }
 
 fn children(pid: u32) -> Vec<u32> {

@@ -195,6 +195,9 @@ fn connections_outlive_a_step_down() {
 #[test]
 fn no_new_connection_is_refused_during_a_handover() {
     let Some(site) = site_with_sessions("n") else { return };
+    // The client closes first. Without this, its sockets in TIME-WAIT could use up all ephemeral ports.
+    let client = site.world.client();
+    site.world.sh(&format!("ip netns exec {client} sh -c 'echo 1 >/proc/sys/net/ipv4/tcp_tw_reuse'"));
     for _ in 0..5 {
         let holder = site.holder();
         let (made, stop) = (Arc::new(AtomicUsize::new(0)), CancellationToken::new());

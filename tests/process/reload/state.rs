@@ -78,12 +78,12 @@ fn state_file_applies_only_to_new_servers() {
     assert_eq!((server(&sandbox, "t").1, server(&sandbox, "u").1), ("7".to_owned(), "1".to_owned()));
 }
 
-/// Waits until the server `clock` has received 20 health checks. Returns how many `backend` received in
-/// that time. Both servers have the same check interval.
-fn count_checks(backend: &OkServer, clock: &OkServer) -> usize {
-    let (before, end) = (backend.accepted(), clock.accepted() + 20);
-    assert!(eventually(TIMEOUT, || clock.accepted() >= end));
-    backend.accepted() - before
+/// Waits until the server `clock` has received at least 20 health checks. Returns how many `backend` and
+/// `clock` received in that time. Both servers have the same check interval.
+fn count_checks(backend: &OkServer, clock: &OkServer) -> (usize, usize) {
+    let (clock_before, before) = (clock.accepted(), backend.accepted());
+    assert!(eventually(TIMEOUT, || clock.accepted() >= clock_before + 20));
+    (backend.accepted() - before, clock.accepted() - clock_before)
 }
 
 #[test]
@@ -112,9 +112,9 @@ fn reloads_neither_duplicate_checks_nor_keep_removed_ones() {
     // Add a new server and compare the check rates of the two.
     let clock = OkServer::start().unwrap();
     reload_with(&sandbox, &text(&format!(" server c {} check inter 30ms\n", clock.address())));
-    let checks = count_checks(&stays, &clock);
-    assert!((1..=30).contains(&checks), "{checks} checks while a new server had 20");
-    assert_eq!(count_checks(&goes, &clock), 0, "a removed server is no longer checked");
+    let (checks, expected) = count_checks(&stays, &clock);
+    assert!((1..=expected * 3 / 2).contains(&checks), "{checks} checks while a new server had {expected}");
+    assert_eq!(count_checks(&goes, &clock).0, 0, "a removed server is no longer checked");
     // A server that is added back is checked again.
     reload_with(&sandbox, &with);
     let before = goes.accepted();
