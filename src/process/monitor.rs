@@ -80,7 +80,7 @@ impl Monitor<'_> {
         let mut ready = Some(ready);
         let mut stop_signal = None; // the last stop signal received
         let mut program_failure = None;
-        let mut is_reload_requested = false;
+        let (mut is_worker_ready, mut is_reload_requested) = (false, false);
         if !self.programs.apply(&self.reloader.config, self.starter.is_waiting(), self.messages) {
             program_failure = self.on_program_failure(1);
         }
@@ -109,6 +109,7 @@ impl Monitor<'_> {
                 && let Ok(Some(ChannelMessage::Ready)) = self.channel.receive()
             {
                 self.on_worker_ready(ready);
+                is_worker_ready = true;
             }
             if ready.is_none()
                 && let Some(mut master) = self.master.take()
@@ -133,8 +134,10 @@ impl Monitor<'_> {
                     _ => self.forward_signal(signal),
                 }
             }
-            // A reload that is requested during start-up waits until the worker is ready.
-            if ready.is_none() && std::mem::take(&mut is_reload_requested) {
+            // A reload that is requested during start-up waits until the worker is ready. One during a stop is
+            // dropped, because it would restart the programs and report the service as ready.
+            let is_stopping = stop_signal.is_some() || program_failure.is_some();
+            if is_worker_ready && std::mem::take(&mut is_reload_requested) && !is_stopping {
                 self.reload_and_record();
             }
             if let Some(code) = self.programs.reap(self.messages).filter(|_| stop_signal.is_none()) {

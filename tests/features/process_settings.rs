@@ -62,6 +62,18 @@ fn reload_signal_during_start_up_is_not_lost() {
 }
 
 #[test]
+fn reload_signal_during_a_stop_is_ignored() {
+    let site = Site::running(&format!("global\n grace 1h\n{FRONTEND}"));
+    let master = site.pid_of("master");
+    kill(Pid::from_raw(master), Signal::SIGUSR1).unwrap();
+    wait_until("the soft stop", || site.messages().contains("Exiting Master process"));
+    kill(Pid::from_raw(master), Signal::SIGUSR2).unwrap();
+    kill(Pid::from_raw(master), Signal::SIGTERM).unwrap();
+    wait_until("the end of the master", || !is_alive(master));
+    assert!(!site.messages().contains("Reloading"));
+}
+
+#[test]
 fn grace_keeps_listening_while_stopping() {
     on_both(|mut site| {
         site.start(&format!("global\n grace 1h\n{FRONTEND}"));
