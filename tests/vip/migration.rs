@@ -10,13 +10,14 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use std::fs::{self, File};
 use std::net::{SocketAddr, TcpStream};
+use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 /// Timeout of the test clients. It must outlast the migration from keepalived, during which the VIP is
 /// unreachable for a second or two and TCP has to retransmit the lost packets.
-const CLIENT_TIMEOUT: Duration = TIMEOUT;
+const CLIENT_TIMEOUT: Duration = Duration::from_secs(15);
 /// Node names: two that serve traffic and a witness.
 const NAMES: [&str; 3] = ["lb1", "lb2", "w1"];
 
@@ -41,6 +42,17 @@ impl Drop for Program {
     fn drop(&mut self) {
         let _ = self.0.kill();
         let _ = self.0.wait();
+    }
+}
+
+/// The pidfile of a daemon, which is killed on drop.
+struct Daemon(PathBuf);
+
+impl Drop for Daemon {
+    fn drop(&mut self) {
+        if let Ok(pid) = fs::read_to_string(&self.0).unwrap_or_default().trim().parse() {
+            let _ = kill(Pid::from_raw(pid), Signal::SIGKILL);
+        }
     }
 }
 
@@ -71,7 +83,8 @@ fn haproxy(world: &World, host: usize, program: &str) -> Program {
     Program::start(world, host, &[program, "-db", "-f", &path])
 }
 
-fn lb(world: &World, host: usize) -> Program {
+/// Writes the configuration of an lb node and returns its path.
+fn write_config(world: &World, host: usize) -> String {
     let name = NAMES[host];
     let path = |end: &str| world.path(&format!("{name}.{end}")).display().to_string();
     let keys = world.path("keys").display().to_string();
@@ -86,7 +99,11 @@ fn lb(world: &World, host: usize) -> Program {
         path("data")
     );
     fs::write(path("cfg"), config).unwrap();
-    Program::start(world, host, &[crate::lb(), "-f", &path("cfg")])
+    path("cfg")
+}
+
+fn lb(world: &World, host: usize) -> Program {
+    Program::start(world, host, &[crate::lb(), "-f", &write_config(world, host)])
 }
 
 fn wait_until(world: &World, what: &str, mut is: impl FnMut() -> bool) {
@@ -108,24 +125,29 @@ fn cli(world: &World, host: usize, line: &str) -> String {
     command(&world.path(&format!("{}.sock", NAMES[host])), line, TIMEOUT).unwrap_or_default()
 }
 
-/// Drops new connection attempts on host 0, and waits until the handshakes in progress have completed.
-///
-/// A starting lb blocks the VIP. The kernel discards a half-open connection whose SYN-ACK it cannot retransmit,
-/// and then resets the client.
-fn pause_handshakes(world: &World) {
-    let host = world.host(0);
-    world.sh(&format!(
-        "ip netns exec {host} nft 'add table inet migration\n\
-         add chain inet migration input {{ type filter hook input priority 0; }}\n\
-         add rule inet migration input iif eth0 ip daddr 10.77.0.100 tcp flags syn drop'"
-    ));
-    let is_done = format!("list=$(ss -N {host} -Htn state syn-recv src 10.77.0.100); [ -z \"$list\" ]");
-    wait_until(world, "handshakes do not complete", || world.try_sh(&is_done));
+/// Runs the manual's script, which starts lb on host 0 beside HAProxy and waits until it holds the VIP.
+fn run_documented_script(world: &World) -> Daemon {
+    let page = include_str!("../../docs/migration-from-keepalived.md");
+    let (_, rest) = page.split_once("#!/bin/sh -e\n").unwrap();
+    let (script, _) = rest.split_once("```").unwrap();
+    let path = |name: &str| world.path(name).display().to_string();
+    let script = script
+        .replace("10.0.0.100", "10.77.0.100")
+        .replace(" lb -W", &format!(" {} -W", crate::lb()))
+        .replace("/run/lb.pid", &path("lb1.pid"))
+        .replace("/run/haproxy/admin.sock", &path("lb1.sock"))
+        .replace("haproxy.cfg", &write_config(world, 0));
+    let daemon = Daemon(world.path("lb1.pid"));
+    let status = Program::start(world, 0, &["sh", "-ec", &script]).0.wait().unwrap();
+    assert!(status.success(), "{}", fs::read_to_string(world.path("log")).unwrap());
+    daemon
 }
 
 #[test]
 fn migration_from_keepalived_fails_no_request() {
-    let Some([haproxy_program, _]) = debian::require_all([debian::HAPROXY, debian::KEEPALIVED]) else {
+    let socat = debian::Tool { program: "socat", package: "socat" };
+    let Some([haproxy_program, ..]) = debian::require_all([debian::HAPROXY, debian::KEEPALIVED, socat])
+    else {
         return;
     };
     let Some(world) = World::new("swap", 3) else { return };
@@ -153,10 +175,7 @@ fn migration_from_keepalived_fails_no_request() {
     // Start lb next to HAProxy on the VIP holder, then stop keepalived and HAProxy.
     let (vrrp, proxy) = before.pop().unwrap();
     let open = world.on_client(|| TcpStream::connect(SocketAddr::from((VIP, 80))).unwrap()).join().unwrap();
-    pause_handshakes(&world);
-    let _first = lb(&world, 0);
-    wait_until(&world, "lb1 does not hold", || cli(&world, 0, "show cluster").contains("\nholder: lb1\n"));
-    world.sh(&format!("ip netns exec {} nft delete table inet migration", world.host(0)));
+    let _first = run_documented_script(&world);
     wait_for_responder(&world, "lb1");
     assert_eq!(try_get_on(open, CLIENT_TIMEOUT).as_deref(), Some("haproxy1"));
     vrrp.end(Signal::SIGTERM);
