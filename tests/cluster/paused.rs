@@ -28,7 +28,8 @@ fn paused_holder_does_not_respond_after_its_lease_expires() {
     // Wait for an HTTP response from another node. A successful connect would not show that the VIP has
     // moved, because the kernel still accepts some connections for the suspended node.
     let second = site.holder_among(|index| index != first);
-    // A request that passed the lease check just before the suspension is still answered afterwards.
+    // A request that passed the lease check just before the suspension would still be answered afterwards,
+    // so let those requests time out first.
     watch.wait_for_pending_requests();
     kept.write_all(REQUEST).unwrap();
     site.signal(first, Signal::SIGCONT);

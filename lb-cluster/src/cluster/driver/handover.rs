@@ -203,8 +203,8 @@ impl Driver {
         if !list.is_empty() || running == 0 {
             sender.send_replace(Arc::new(list));
         }
-        // Query the interfaces only once per drain. The query blocks this thread while another process holds the
-        // kernel's routing lock.
+        // Keep the first successful result, because the query blocks this thread while another process holds
+        // the kernel's routing lock.
         if release.places.is_empty() {
             release.places = self.config.backend.relay_places();
         }
