@@ -31,10 +31,10 @@ fn proxy_arguments(name: &str) -> &'static str {
     if TESTS_WITH_WARNINGS.lines().any(|line| line == name) { "-dM -dI" } else { "-dM -dI -dW" }
 }
 
-/// Returns whether the test expects a server connection to be idle as soon as the client has the response. With
-/// several threads, the next request can arrive before the connection is in the pool, in HAProxy as in lb.
+/// Returns whether the test expects a server connection or a stick table entry to be released as soon as the
+/// client has the response. With several threads, the test's next step can overtake the release.
 fn is_single_threaded(name: &str) -> bool {
-    name.starts_with("connection/http_reuse_")
+    name.starts_with("connection/http_reuse_") || name == "stick-table/converteers_ref_cnt_never_dec.vtc"
 }
 
 /// Returns whether the optional programs that the text of a test looks for are installed. If not, marks the
