@@ -136,9 +136,12 @@ impl Monitor<'_> {
             }
             // A reload that is requested during start-up waits until the worker is ready. One during a stop is
             // dropped, because it would restart the programs and report the service as ready.
-            let is_stopping = stop_signal.is_some() || program_failure.is_some();
-            if is_worker_ready && std::mem::take(&mut is_reload_requested) && !is_stopping {
-                self.reload_and_record();
+            if is_worker_ready && std::mem::take(&mut is_reload_requested) {
+                if stop_signal.is_some() || program_failure.is_some() {
+                    self.messages.warning("Ignoring the reload signal, because the process is stopping.");
+                } else {
+                    self.reload_and_record();
+                }
             }
             if let Some(code) = self.programs.reap(self.messages).filter(|_| stop_signal.is_none()) {
                 program_failure = program_failure.or_else(|| self.on_program_failure(code));

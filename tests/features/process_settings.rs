@@ -71,6 +71,7 @@ fn reload_signal_during_a_stop_is_ignored() {
     kill(Pid::from_raw(master), Signal::SIGTERM).unwrap();
     wait_until("the end of the master", || !is_alive(master));
     assert!(!site.messages().contains("Reloading"));
+    assert!(site.messages().contains("Ignoring the reload signal"));
 }
 
 #[test]
