@@ -128,7 +128,7 @@ fn cli(world: &World, host: usize, line: &str) -> String {
 /// Runs the manual's script, which starts lb on host 0 beside HAProxy and waits until it holds the VIP.
 fn run_documented_script(world: &World) -> Daemon {
     let page = include_str!("../../docs/migration-from-keepalived.md");
-    let (_, rest) = page.split_once("#!/bin/sh -e\n").unwrap();
+    let (_, rest) = page.split_once("#!/bin/sh\n").unwrap();
     let (script, _) = rest.split_once("```").unwrap();
     let path = |name: &str| world.path(name).display().to_string();
     let script = script
@@ -138,7 +138,7 @@ fn run_documented_script(world: &World) -> Daemon {
         .replace("/run/haproxy/admin.sock", &path("lb1.sock"))
         .replace("haproxy.cfg", &write_config(world, 0));
     let daemon = Daemon(world.path("lb1.pid"));
-    let status = Program::start(world, 0, &["sh", "-ec", &script]).0.wait().unwrap();
+    let status = Program::start(world, 0, &["sh", "-c", &script]).0.wait().unwrap();
     assert!(status.success(), "{}", fs::read_to_string(world.path("log")).unwrap());
     daemon
 }
