@@ -37,6 +37,20 @@ fn slow_and_failing_servers_get_few_requests() {
 }
 
 #[test]
+fn fast_errors_attract_no_requests() {
+    let good = server("good", 200, Duration::from_millis(60));
+    lb_harness::in_threads([403, 404, 429, 501], |status| {
+        let bad = server("bad", status, Duration::ZERO);
+        let config = format!(
+            "listen l\n bind <0>\n balance ewma\n server a {}\n server b {}",
+            good.address, bad.address
+        );
+        let count = share(&Site::running(&config), false, 100, "bad");
+        assert!(count < 80, "{count} of 100 got {status}; round robin would give 50");
+    });
+}
+
+#[test]
 fn weights_and_maxconn_are_respected() {
     let gate = Arc::new(Mutex::new(()));
     let held = |name: &'static str| {

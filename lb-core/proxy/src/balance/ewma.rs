@@ -1,14 +1,15 @@
 //! `balance ewma`: selects the better of two random servers by latency times outstanding requests.
 //!
 //! The latency is a peak-sensitive moving average: a slower sample replaces it at once, while faster samples and
-//! the passage of time lower it gradually. A server that was slow is therefore tried again eventually.
+//! the passage of time lower it gradually. A server that was slow is therefore tried again eventually. Short
+//! latencies are tracked in small steps instead, because a busy CPU causes peaks of that size on any server.
 
 use super::random::draw;
 use super::table::Table;
 use crate::clock;
 use crate::server::Server;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicU8, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 /// Time constant of the average, in milliseconds.
@@ -24,19 +25,38 @@ const MAX_PENALTY: f32 = 1e6;
 /// Ratio up to which two latencies count as equal, so that the weights decide between similar servers.
 const TOLERANCE: f32 = 2.0;
 
-/// A server's average latency: microseconds as an `f32` in the upper half, and the time of the last sample in
-/// wrapping milliseconds in the lower half. Concurrent updates may lose a sample.
+/// Latency, in microseconds, below which a single sample may be due to scheduling.
+const NOISY_LATENCY: f32 = 50e3;
+
+/// Factors by which one sample below [`NOISY_LATENCY`] can raise and lower the average.
+const NOISY_RISE: f32 = 1.15;
+const NOISY_FALL: f32 = 0.5;
+
+/// Number of errors, among the last eight responses, by which a server must exceed another to count as failing.
+const ERROR_MARGIN: u32 = 2;
+
+/// A server's recent performance. Concurrent updates may lose a sample.
 #[derive(Debug, Default)]
-pub(crate) struct PeakEwma(AtomicU64);
+pub(crate) struct PeakEwma {
+    /// The average latency: microseconds as an `f32` in the upper half, and the time of the last sample in wrapping
+    /// milliseconds in the lower half.
+    average: AtomicU64,
+    /// One bit for each of the last responses, set if its status was an error.
+    errors: AtomicU8,
+}
 
 impl PeakEwma {
     /// Returns the stored average and the factor by which it has decayed at `now`.
     fn load(&self, now: u64) -> (f32, f32) {
-        let bits = self.0.load(Relaxed);
+        let bits = self.average.load(Relaxed);
         // Another thread's clock may be slightly ahead, which gives a negative age.
         let age = (now as u32).wrapping_sub(bits as u32).cast_signed();
         let age = if age < -60_000 { i32::MAX } else { age.max(0) };
         (f32::from_bits((bits >> 32) as u32), (-(age as f32) / DECAY_TIME).exp())
+    }
+
+    pub(super) fn record_status(&self, status: u16) {
+        self.errors.store(self.errors.load(Relaxed) << 1 | u8::from(status >= 400), Relaxed);
     }
 
     /// Adds a sample. A failure counts as at least twice the average, so that a server cannot attract requests
@@ -46,8 +66,11 @@ impl PeakEwma {
         let floor =
             if has_failed { (2.0 * (stored * decay).max(MIN_LATENCY)).min(MAX_PENALTY) } else { MIN_LATENCY };
         let sample = (latency.as_secs_f32() * 1e6).max(floor).min(MAX_LATENCY);
-        let average = sample.max(stored * decay + sample * (1.0 - decay));
-        self.0.store(u64::from(average.to_bits()) << 32 | u64::from(now as u32), Relaxed);
+        let average = match !has_failed && sample.max(stored) < NOISY_LATENCY {
+            true => sample.max(stored * decay * NOISY_FALL).min(stored.max(MIN_LATENCY) * NOISY_RISE),
+            false => sample.max(stored * decay + sample * (1.0 - decay)),
+        };
+        self.average.store(u64::from(average.to_bits()) << 32 | u64::from(now as u32), Relaxed);
     }
 }
 
@@ -60,6 +83,7 @@ struct Candidate {
     decayed: f32,
     outstanding: f32,
     weight: f32,
+    errors: u32,
 }
 
 impl Candidate {
@@ -67,6 +91,7 @@ impl Candidate {
         let (stored, decay) = server.latency.load(now);
         Self {
             stored,
+            errors: server.latency.errors.load(Relaxed).count_ones(),
             decayed: (stored * decay).max(MIN_LATENCY),
             outstanding: server.served.load(Relaxed) as f32,
             weight: (server.weight.load(Relaxed) * server.warmth()).max(1) as f32,
@@ -85,6 +110,10 @@ impl Candidate {
 
     /// Returns whether a request is expected to finish sooner here than on `rival`.
     fn beats(self, rival: Self) -> bool {
+        // Errors such as 404 are fast, and may be the client's fault. They cost a server only its advantage.
+        if self.errors >= rival.errors + ERROR_MARGIN {
+            return false;
+        }
         let ratio = self.latency(rival) / rival.latency(self);
         let ratio = if (1.0 / TOLERANCE..=TOLERANCE).contains(&ratio) { 1.0 } else { ratio };
         let scale = self.weight.max(rival.weight);
@@ -117,7 +146,7 @@ mod tests {
     use super::*;
 
     fn candidate(millis: f32, outstanding: f32) -> Candidate {
-        Candidate { stored: millis * 1000.0, decayed: millis * 1000.0, outstanding, weight: 1.0 }
+        Candidate { stored: millis * 1000.0, decayed: millis * 1000.0, outstanding, weight: 1.0, errors: 0 }
     }
 
     #[test]
@@ -137,6 +166,17 @@ mod tests {
         }
         (0..100).for_each(|_| average.record(Duration::ZERO, true, start + 60_000));
         assert_eq!(read(start + 60_000), 1000.0);
+    }
+
+    #[test]
+    fn short_peaks_count_only_if_they_persist() {
+        let average = PeakEwma::default();
+        for millis in [9, 0, 0, 20, 30, 0, 0, 8].repeat(10) {
+            average.record(Duration::from_millis(millis), false, 1);
+            assert!(average.load(1).0 < TOLERANCE * MIN_LATENCY);
+        }
+        (0..30).for_each(|_| average.record(Duration::from_millis(20), false, 1));
+        assert_eq!(average.load(1).0.round(), 20e3);
     }
 
     #[test]

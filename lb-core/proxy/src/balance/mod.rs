@@ -177,6 +177,14 @@ impl Balance {
         }
     }
 
+    /// Like [`Self::record_latency`], for an HTTP response with `status`.
+    pub(crate) fn record_response(&self, server: &Server, since: Instant, status: u16) {
+        if self.uses_latency() {
+            server.latency.record_status(status);
+            self.record_latency(server, since, matches!(status, 429 | 500 | 502..=504 | 506..));
+        }
+    }
+
     /// Returns whether weights may change at run time. Static algorithms allow only 0% and 100% of
     /// the configured weight.
     pub fn is_dynamic(&self) -> bool {
