@@ -4,11 +4,13 @@
 //! logs only read and modify it, so they can be tested without I/O.
 
 mod captures;
+mod inspection;
 mod meter;
 mod peeked;
 mod times;
 mod tracking;
 
+pub(crate) use inspection::Inspection;
 pub(crate) use meter::Meter;
 pub use peeked::Peeked;
 pub(crate) use times::StageTimes;
@@ -359,6 +361,8 @@ pub struct Exchange {
     /// Buffered payload that content rules may inspect before it is forwarded. `None` in
     /// `mode http`.
     pub peeked: Option<Box<Peeked>>,
+    #[doc(hidden)]
+    pub inspection: Inspection,
     /// Records whether `on-marked-down` or `on-marked-up` shut down this exchange's server connection.
     pub severed: Option<Arc<KillStatus>>,
     /// Packet mark and TOS from `set-fc-mark` and `set-fc-tos` rules, waiting to be applied to the client
@@ -452,6 +456,7 @@ impl Exchange {
             src_override: None,
             dst_override: None,
             peeked: None,
+            inspection: Inspection::default(),
             severed: None,
             request_room: Room::default(),
             response_room: Room::default(),

@@ -115,7 +115,7 @@ impl Term {
         let mut best = Outcome::Fails;
         for acl in &self.any_of {
             let holds = acl.holds(exchange);
-            let open = exchange.peeked.as_ref().is_some_and(|peeked| peeked.take_unsettled());
+            let open = exchange.take_unsettled();
             best = best.max(match (holds, open) {
                 (true, _) => Outcome::Holds,
                 (false, true) => Outcome::Open,

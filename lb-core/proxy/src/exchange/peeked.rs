@@ -22,6 +22,15 @@ pub struct Peeked {
     /// Bytes that a script has written to the client, which precede the server's.
     #[doc(hidden)]
     pub injected: Vec<u8>,
+    /// Bytes that a script has written or forwarded to the server, which precede those in `request`.
+    #[doc(hidden)]
+    pub forwarded: Vec<u8>,
+    /// Whether the peer whose bytes are being inspected will send no more.
+    #[doc(hidden)]
+    pub has_ended: bool,
+    /// The end of the inspect delay of the running ruleset, if it has one.
+    #[doc(hidden)]
+    pub deadline: Option<std::time::Instant>,
     /// Result of parsing the client's bytes as HTTP.
     http: Http,
     unsettled: AtomicBool,
@@ -45,6 +54,9 @@ impl Peeked {
             response: Buffer::none(),
             last: false,
             injected: Vec::new(),
+            forwarded: Vec::new(),
+            has_ended: false,
+            deadline: None,
             http: Http::Undecided,
             unsettled: AtomicBool::new(false),
         }

@@ -39,6 +39,8 @@ pub struct Chain {
     pub(crate) tolerates_half_close: bool,
     /// Set by `Exchange::drop_request_trailers`.
     pub(crate) drops_trailers: bool,
+    /// Set by `Exchange::abort_with`.
+    pub(super) abort_verdict: Option<Box<Verdict>>,
     fork: Option<Box<Fork>>,
 }
 
@@ -349,7 +351,11 @@ impl Exchange {
 
     /// Passes a message head to the filters. Returns the pipeline of those that requested the body.
     pub(crate) fn filter_head(&mut self, side: Side) -> Option<Pipeline> {
-        self.pipeline(side, &|state, exchange| state.on_head(side, exchange))
+        // A filter cannot move the boundary of a message.
+        let framings = (self.request.framing, self.response.framing);
+        let pipeline = self.pipeline(side, &|state, exchange| state.on_head(side, exchange));
+        (self.request.framing, self.response.framing) = framings;
+        pipeline
     }
 
     /// Returns the pipeline of the filters that process one direction of a TCP session or tunnel.

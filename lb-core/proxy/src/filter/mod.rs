@@ -82,14 +82,15 @@ pub trait FilterState: Any + Send + Sync {
         Routing::Continue
     }
 
-    /// Inspects the outcome of forwarding, before the `http-response` rules. The filter can return a
+    /// Inspects the outcome of forwarding, before the response rules. The filter can return a
     /// response to send instead.
     fn on_server(&mut self, outcome: ServerOutcome, exchange: &mut Exchange) -> Option<LocalResponse> {
         None
     }
 
     /// Inspects or modifies a message head just before it is forwarded, and requests access to the body.
-    /// If `exchange.service` is set, the request goes to no server and its body is not filtered.
+    /// If `exchange.service` is set, the request goes to no server, and its body is only filtered if the service
+    /// streams it, as Lua services do.
     fn on_head(&mut self, side: Side, exchange: &mut Exchange) -> Access {
         Access::None
     }

@@ -48,6 +48,17 @@ impl Exchange {
         self.filters.get_or_insert_default().tolerates_half_close = true;
     }
 
+    /// Sets the reply or rejection with which the exchange ends when the calling filter aborts a body. It has no
+    /// effect once the client has received a response head.
+    #[doc(hidden)]
+    pub fn abort_with(&mut self, verdict: Verdict) {
+        self.filters.get_or_insert_default().abort_verdict = Some(Box::new(verdict));
+    }
+
+    pub(crate) fn take_abort_verdict(&mut self) -> Option<Verdict> {
+        self.filters.as_mut()?.abort_verdict.take().map(|verdict| *verdict)
+    }
+
     /// Discards the request's trailers, in which a client could repeat a header that a rule has removed.
     #[doc(hidden)]
     pub fn drop_request_trailers(&mut self) {

@@ -9,7 +9,7 @@ mod rewind;
 #[cfg(test)]
 mod tests;
 
-pub(super) use filtered::FilteredBody;
+pub(super) use filtered::{FilteredBody, use_chunks};
 
 use super::End;
 use super::h1::{Body, Progress, chunk_header, write_trailers};
@@ -86,6 +86,10 @@ pub struct Pump {
     pub last_progress: Instant,
     /// Bytes taken from the sender's buffer.
     pub taken: u64,
+    /// The part of `taken` that [`Self::take_uncounted`] has reported.
+    reported: u64,
+    /// The error that ended [`Self::poll_upload`].
+    error: Option<PumpError>,
     /// Bytes written to the receiver.
     pub written: u64,
     /// Number of bytes consumed from the sender when a read last blocked. It prevents sending another
@@ -100,6 +104,12 @@ impl Pump {
     /// Returns how many more bytes were forwarded than received.
     pub(crate) fn growth(&self) -> i64 {
         self.counted_size.wrapping_sub(self.taken).cast_signed()
+    }
+
+    /// Returns the number of bytes taken from the sender since the last call.
+    #[inline]
+    pub(crate) fn take_uncounted(&mut self) -> u64 {
+        self.taken - std::mem::replace(&mut self.reported, self.taken)
     }
 
     /// Creates a body transfer that sends `head` and the start of the body in one write. `chunked` selects
@@ -127,6 +137,8 @@ impl Pump {
             waiting: Waiting::Read,
             last_progress: now,
             taken: 0,
+            reported: 0,
+            error: None,
             written: 0,
             acknowledged: u64::MAX,
         }
@@ -248,6 +260,21 @@ impl Pump {
                     }
                     return Poll::Pending;
                 }
+            }
+        }
+    }
+
+    /// Fills `buffer` before the first [`Self::poll`], so that one write sends the head and a short body. `from`
+    /// must end the body with EOF, and must repeat its errors and trailers when it is read again.
+    pub(crate) fn read_ahead(&mut self, cx: &mut Context<'_>, from: &mut impl End, buffer: &mut Buffer) {
+        while !buffer.is_full() {
+            match from.poll_read(cx, buffer.space()) {
+                Poll::Ready(Ok(0)) if !buffer.is_empty() && from.take_trailers().is_empty() => {
+                    self.body = Body::new(Framing::Length(buffer.len() as u64));
+                    return;
+                }
+                Poll::Ready(Ok(length @ 1..)) => buffer.advance(length),
+                _ => return,
             }
         }
     }

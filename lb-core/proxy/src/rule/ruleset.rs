@@ -190,6 +190,13 @@ impl Ruleset {
         self.rules.get(next.checked_sub(1)?)?.place.as_ref().map(ToString::to_string)
     }
 
+    /// Records the rule that waited at `next` as the last rule, if its `verdict` ends the ruleset.
+    pub(crate) fn record_waited(&self, next: usize, verdict: &Verdict, exchange: &mut Exchange) {
+        if !matches!(verdict, Verdict::Continue) {
+            exchange.ended_by(self.rules.get(next.wrapping_sub(1)).and_then(|rule| rule.place.as_ref()));
+        }
+    }
+
     /// Compiles rules. Invalid ones are reported in `context` and omitted.
     pub fn compile(rules: &[model::Rule], kind: Kind, context: &mut Context<'_>) -> Self {
         let rules: Box<[Rule]> = rules.iter().filter_map(|rule| compile(rule, kind, context)).collect();
@@ -264,8 +271,7 @@ impl Ruleset {
             let verdict = rule.action.run(exchange);
             // `capture` and `track-sc` rules wait for more data if their sample is incomplete. Other
             // actions use whatever data has arrived.
-            if take_needs_more_data(exchange) && (rule.name == "capture" || rule.name.starts_with("track-sc"))
-            {
+            if exchange.take_unsettled() && (rule.name == "capture" || rule.name.starts_with("track-sc")) {
                 return None;
             }
             match verdict {
@@ -282,11 +288,6 @@ impl Ruleset {
         }
         Some(Verdict::Continue)
     }
-}
-
-/// Returns and clears the flag that a fetch sets when it needs more data.
-fn take_needs_more_data(exchange: &Exchange) -> bool {
-    exchange.peeked.as_ref().is_some_and(|peeked| peeked.take_unsettled())
 }
 
 fn compile(rule: &model::Rule, kind: Kind, context: &mut Context<'_>) -> Option<Rule> {

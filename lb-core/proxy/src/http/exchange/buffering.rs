@@ -1,13 +1,8 @@
-//! Buffered bodies: waiting for the request body (`option http-buffer-request`), and measuring or
-//! discarding buffered data.
+//! Measuring, decoding and discarding the part of a body that is in a read buffer.
 
-use super::Run;
-use crate::clock;
-use crate::http::HeaderId;
-use crate::http::h1::{Body, BodyError, Progress, chunk_header, message_weight, write_trailers};
+use crate::http::h1::{Body, BodyError, Progress, chunk_header, write_trailers};
 use crate::http::message::Framing;
-use crate::net::{Buffer, Fail};
-use std::time::Duration;
+use crate::net::Buffer;
 
 /// Outcome of buffering a body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -18,71 +13,22 @@ pub(super) enum Buffered {
     Part,
     /// The sender closed before the end of the body.
     Ended,
+    /// The transport failed before the end of the body.
+    Failed,
     /// The timeout expired before the end of the body.
     TimedOut,
     /// The chunked encoding is invalid.
     Broken,
 }
 
-impl Run<'_> {
-    /// Buffers the request body until it is complete, `at_least` bytes have arrived (unless 0), the
-    /// buffer is full, or `time` expires. `time` defaults to the request timeout.
-    pub(super) async fn buffer_body(&mut self, time: Option<Duration>, at_least: usize) -> Buffered {
-        let framing = self.exchange.request.framing;
-        if framing == Framing::None {
-            return Buffered::Whole;
-        }
-        if self.connection.expect_continue && self.send_continue().await.is_err() {
-            return Buffered::Ended;
-        }
-        let timeouts = &self.exchange.frontend.timeouts;
-        let time = time.or(timeouts.http_request).or(timeouts.client);
-        self.client.deadline.after(clock::now(), time);
-        loop {
-            if let Some(state) = buffering_outcome(framing, at_least, &mut self.work.client) {
-                return state;
-            }
-            match self.client.link.read(&mut self.work.client, &mut self.client.deadline).await {
-                Ok(n) if n > 0 => {}
-                // An HTTP/2 request body without `Content-Length` has ended, so its length is now known.
-                Ok(_) if framing == Framing::UntilClose => {
-                    self.exchange.request.framing = Framing::Length(self.work.client.len() as u64);
-                    return Buffered::Whole;
-                }
-                Err(Fail::Timeout) => return Buffered::TimedOut,
-                _ => return Buffered::Ended,
-            }
-        }
-    }
-
-    /// Sends `100 Continue` and removes `Expect`, so that the server does not send another.
-    pub(super) async fn send_continue(&mut self) -> Result<(), Fail> {
-        self.connection.expect_continue = false;
-        self.exchange.request.headers.remove_of(HeaderId::Expect);
-        self.work.out.clear();
-        self.client.link.put_continue(&mut self.work.out);
-        self.exchange.bytes_out += message_weight(3, "Continue".len());
-        self.send_out().await
-    }
-
-    /// Returns whether the whole request body is buffered.
-    pub(super) fn is_body_buffered(&self) -> bool {
-        let framing = self.request_framing();
-        framing == Framing::None
-            || matches!(scan_body(&mut Body::new(framing), &self.work.client), Ok(Some(_)))
-    }
-
-    /// Copies the buffered request payload into the exchange for rules to inspect.
-    pub(super) fn expose_request_body(&mut self) {
-        copy_data(self.exchange.request.framing, &self.work.client, &mut self.exchange.request_body);
-    }
-}
-
 /// Returns the outcome of buffering a body, or `None` if more data should be read.
-pub(super) fn buffering_outcome(framing: Framing, at_least: usize, buffer: &mut Buffer) -> Option<Buffered> {
-    match scan_body(&mut Body::new(framing), buffer) {
+pub(super) fn buffering_outcome(framing: Framing, buffer: &mut Buffer) -> Option<Buffered> {
+    let mut body = Body::new(framing);
+    if body.is_done() {
+        return Some(Buffered::Whole);
+    }
+    match scan_body(&mut body, buffer) {
         Ok(Some(_)) => Some(Buffered::Whole),
-        Ok(None) if at_least > 0 && payload_len(framing, buffer) >= at_least => Some(Buffered::Part),
         Ok(None) if !buffer.is_full() => None,
         Ok(None) if framing == Framing::Chunked && join_chunks(buffer) => None,
         Ok(None) => Some(Buffered::Part),
@@ -127,18 +73,6 @@ pub(super) fn scan_body(body: &mut Body, buffer: &Buffer) -> Result<Option<usize
                 return Ok(Some(at + lines + blank));
             }
             Progress::More => return Ok(None),
-        }
-    }
-}
-
-/// Returns the number of payload bytes in the buffered body.
-fn payload_len(framing: Framing, buffer: &Buffer) -> usize {
-    let (mut body, mut at, mut data) = (Body::new(framing), 0, 0);
-    loop {
-        match body.step(buffer.slice(at..buffer.len())) {
-            Ok(Progress::Skip(n)) => at += n,
-            Ok(Progress::Data(n)) => (at, data) = (at + n, data + n),
-            Ok(Progress::End(..) | Progress::More) | Err(_) => return data,
         }
     }
 }

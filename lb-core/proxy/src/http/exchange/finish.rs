@@ -1,8 +1,8 @@
 //! End of an exchange: statistics and the log line.
 
-use super::Run;
+use super::{Run, Stop};
 use crate::clock;
-use crate::exchange::Phase;
+use crate::exchange::{Cause, Phase};
 use crate::proxy::ProxyCounters;
 use crate::table::Event;
 use std::time::Instant;
@@ -80,6 +80,33 @@ impl Run<'_> {
         // exclude this exchange.
         self.in_backend = None;
         self.log_at(now);
+    }
+
+    /// Ends an exchange that was killed, for example by `shutdown session`. Closes the connection without a
+    /// response.
+    pub(super) fn finish_killed(&mut self) -> Stop {
+        self.terminate(Cause::Killed, Phase::Done);
+        self.exchange.response.clear();
+        self.exchange.bytes_out = 0;
+        self.close = true;
+        self.finish();
+        Stop::Closed
+    }
+
+    /// Ends an exchange whose client disconnected.
+    pub(super) fn finish_aborted(&mut self, phase: Phase) -> Stop {
+        self.count_client_abort();
+        self.close = true;
+        self.terminate(Cause::Client, phase);
+        self.finish();
+        Stop::Closed
+    }
+
+    pub(super) fn count_client_abort(&mut self) {
+        self.exchange.frontend.stats.counters.mine().cli_abrt.inc();
+        if let Some(backend) = &self.exchange.backend {
+            backend.stats.counters.mine().cli_abrt.inc();
+        }
     }
 
     /// Counts a server's response, before rules modify it.

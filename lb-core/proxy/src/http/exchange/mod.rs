@@ -1,46 +1,46 @@
 //! The exchange loop: one request and its response, from the first byte to the log line.
 //!
-//! `receive` reads the request head, `route` runs the rules and selects a backend, `forward`
-//! connects to a server, `local_response` sends error pages and the replies of rules, `service` sends the
-//! responses of services and filters, and `finish` updates counters and logs. `filters` holds the calls into
-//! the exchange's filters; the loop has no code for any particular one.
+//! Every exchange takes the same three steps, whatever the client's protocol:
+//!
+//! 1. `request` receives the head and runs the request rules, which select a target.
+//! 2. `origin` obtains a response head and a body source from that target.
+//! 3. `response` runs the response rules and sends the message.
+//!
+//! `stage` calls the filters between the rulesets, `wait` suspends rules, and `arrived` shows them the body bytes
+//! received so far. The loop has no code for any particular filter.
 
-mod applet;
+mod arrived;
 mod buffering;
 mod capture;
-mod extras;
-mod filters;
 mod finish;
-mod fork;
-mod forward;
-mod local_response;
-mod receive;
-mod respond;
-mod route;
-mod service;
-mod transfer;
-mod tunnel;
+mod origin;
+mod request;
+mod response;
+mod stage;
 mod wait;
-mod wait_for_body;
 
 use super::client::{Client, Received};
-use super::h1::{Connection, ConnectionHeader};
-use super::message::{Method, Version};
+use super::h1::Connection;
+use super::message::Method;
 use super::work::{Parts, Work};
 use crate::clock;
 use crate::connect::Upstream;
 use crate::exchange::{Cause, Exchange, Meter, Phase, Session, Times};
+use crate::filter::Checkpoint;
 use crate::lease::ListenLease;
 use crate::process;
 use crate::proxy::{Frontend, InBackend, Listener};
+use crate::rule::Message;
 use crate::server::Server;
 use crate::server::persistence::Found;
 use crate::sessions::{self, Entry, KillWatch};
 use crate::thread;
 use haproxy_cfg_parser::model::KeepAlive;
+use origin::Source;
+use request::Target;
+use response::Tunnel;
 use std::pin::Pin;
 use std::sync::Arc;
-use tunnel::Tunnel;
 
 /// Reason why an idle connection was woken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,6 +62,14 @@ pub(super) enum After {
     Close,
     /// Switch to HTTP/2, whose preface was received.
     Multiplexed,
+}
+
+/// Reason why an exchange skips its remaining steps.
+enum Stop {
+    /// The client gets this local reply, such as an error page.
+    Reply(Arc<Message>),
+    /// The exchange has ended without a response, and its connection must close.
+    Closed,
 }
 
 /// State of one HTTP request and response in progress, with its client connection and buffers.
@@ -93,7 +101,7 @@ struct Run<'a> {
     /// Progress of reading the request body.
     body: RequestBody,
     /// The filters that process the request body. `None` if no filter does.
-    upload: Option<Box<filters::Upload>>,
+    upload: Option<Box<request::FilteredUpload>>,
     /// Result of the persistence cookie lookup.
     persistence: Option<Persistence>,
     /// Guard that counts the exchange in its backend's current sessions.
@@ -112,7 +120,7 @@ pub(super) enum Skipped {
     /// The frontend's content rules, which ran in the TCP session before the upgrade to HTTP.
     ContentRules,
     /// This request is a background copy, so it skips the rules that already ran for the original.
-    Fork(Box<fork::Resumption>),
+    Fork(Box<request::Resumption>),
 }
 
 /// Progress of reading a request body.
@@ -278,11 +286,30 @@ impl Run<'_> {
         let entry = Entry::of(self.exchange.row(self.client.plan.generation), &self.client.woken);
         self.client.deadline.watch(entry.mark());
         self.entry = Some(entry);
-        let backend = match self.route().await {
-            route::Route::Backend(backend) => backend,
-            route::Route::Done(after) => return after,
+        let mut target = self.route().await.map_or_else(|target| target, Target::Backend);
+        if self.exchange.has_checkpoints() && !matches!(target, Target::Stop(_)) {
+            target = Box::pin(self.request_checkpoint(Checkpoint::RequestHead)).await.err().unwrap_or(target);
+        }
+        let mut source = Source::default();
+        let origin = match target {
+            Target::Backend(backend) => self.forward(backend, &mut source).await,
+            Target::Service(choice) => self.open_service(&choice, &mut source).await,
+            Target::Filter(response) => Ok(self.open_filter_response(response, &mut source)),
+            Target::Stop(stop) => Err(stop),
         };
-        self.forward(backend).await
+        let processed = match origin {
+            Ok(origin) => self.process_head(origin, &mut source).await,
+            Err(stop) => Err(stop),
+        };
+        match (processed, &mut source) {
+            (Ok(filters), Source::Server(_)) => self.send_forwarded(&mut source, filters).await,
+            (Ok(filters), Source::Local(local)) => self.send_local(local, filters).await,
+            (Err(Stop::Reply(message)), _) => {
+                self.discard_response(&mut source);
+                self.send_reply(&message).await
+            }
+            (Err(Stop::Closed), _) => After::Close,
+        }
     }
 
     fn frontend(&self) -> &Arc<Frontend> {
@@ -300,17 +327,6 @@ impl Run<'_> {
     /// Returns whether the exchange was killed from outside its task, for example by `shutdown session`.
     fn was_killed(&self) -> bool {
         self.client.deadline.was_cut()
-    }
-
-    /// Ends an exchange that was killed, for example by `shutdown session`. Closes the connection without a
-    /// response.
-    fn finish_killed(&mut self) -> After {
-        self.terminate(Cause::Killed, Phase::Done);
-        self.exchange.response.clear();
-        self.exchange.bytes_out = 0;
-        self.close = true;
-        self.finish();
-        After::Close
     }
 
     /// Sets the termination state unless it is already set.
@@ -338,20 +354,5 @@ impl Run<'_> {
             || self.frontend().options.keep_alive == KeepAlive::Close
             || self.is_draining()
             || self.exchange.session.listener.is_closing();
-    }
-
-    /// Selects the response's `Connection` header from the request and response versions.
-    fn client_header(&self) -> ConnectionHeader {
-        if self.exchange.response.headers.upgrades() {
-            return ConnectionHeader::None;
-        }
-        let old_client = self.exchange.request.version == Version::Http10;
-        match (self.exchange.response.version, self.close) {
-            (Version::Http10, true) => ConnectionHeader::None,
-            (Version::Http10, false) => ConnectionHeader::KeepAlive,
-            (Version::Http11 | Version::Http2, true) => ConnectionHeader::Close,
-            (Version::Http11 | Version::Http2, false) if old_client => ConnectionHeader::KeepAlive,
-            (Version::Http11 | Version::Http2, false) => ConnectionHeader::None,
-        }
     }
 }

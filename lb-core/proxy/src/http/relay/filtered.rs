@@ -7,7 +7,7 @@ use crate::exchange::Exchange;
 use crate::filter::Pipeline;
 use crate::http::h1::{Body, Progress, write_trailers};
 use crate::http::message::Framing;
-use crate::http::{End, Link};
+use crate::http::{End, HeaderId, Headers};
 use crate::net::Buffer;
 use std::io::{self, IoSlice};
 use std::task::{Context, Poll};
@@ -58,6 +58,26 @@ impl FilteredBody {
             error: None,
         };
         Box::new(Self { decoder, buffer: Buffer::new(bufsize) })
+    }
+
+    /// Passes the bytes that have arrived through the filters, and keeps their output or error for the transfer.
+    pub(crate) fn primed(
+        mut self: Box<Self>,
+        cx: &mut Context<'_>,
+        exchange: &mut Exchange,
+        link: &mut impl End,
+        buffer: &mut Buffer,
+    ) -> Box<Self> {
+        let mut source = Source { decoder: &mut self.decoder, link, buffer, exchange };
+        if let Poll::Ready(Ok(length)) = source.poll_read(cx, self.buffer.space()) {
+            self.buffer.advance(length);
+        }
+        self
+    }
+
+    /// Returns whether the output may differ from the input in length.
+    pub(crate) fn rewrites(&self) -> bool {
+        self.decoder.pipeline.rewrites()
     }
 
     /// Starts keeping up to `max_len` bytes of output for [`Self::rewind`].
@@ -131,17 +151,20 @@ impl Decoder {
 
 /// Adapter that reads a body from the sender, passes it through the filters and yields their output like a
 /// socket.
-struct Source<'a> {
+struct Source<'a, E> {
     decoder: &'a mut Decoder,
-    link: &'a mut Link,
+    link: &'a mut E,
     /// Bytes from the sender that are not decoded yet.
     buffer: &'a mut Buffer,
     exchange: &'a mut Exchange,
 }
 
-impl Source<'_> {
+impl<E: End> Source<'_, E> {
     fn poll_output(&mut self, cx: &mut Context<'_>, space: &mut [u8]) -> Poll<Result<usize, PumpError>> {
         let Self { decoder, link, buffer, exchange } = self;
+        if let Some(error) = decoder.error {
+            return Poll::Ready(Err(error));
+        }
         loop {
             decoder.pipeline.advance(cx, exchange, false).map_err(|_| PumpError::Aborted)?;
             // Return output only once enough has accumulated or the body has ended. A smaller amount is
@@ -177,7 +200,7 @@ impl Source<'_> {
     }
 }
 
-impl End for Source<'_> {
+impl<E: End> End for Source<'_, E> {
     fn poll_read(&mut self, cx: &mut Context<'_>, space: &mut [u8]) -> Poll<io::Result<usize>> {
         self.poll_output(cx, space).map_err(|error| {
             self.decoder.error = Some(error);
@@ -229,9 +252,9 @@ impl Pump {
         &mut self,
         cx: &mut Context<'_>,
         exchange: &mut Exchange,
-        from: &mut Link,
+        from: &mut impl End,
         buffer: &mut Buffer,
-        to: &mut Link,
+        to: &mut impl End,
     ) -> Poll<Result<(), PumpError>> {
         match self.filters {
             None => self.poll(cx, from, buffer, to),
@@ -239,23 +262,43 @@ impl Pump {
         }
     }
 
+    /// Like [`Self::relay`], for a request body whose origin may stop reading. The rest is then discarded, so that
+    /// the client can finish sending. Once `Ready`, it keeps returning the same result.
+    pub(crate) fn poll_upload(
+        &mut self,
+        cx: &mut Context<'_>,
+        exchange: &mut Exchange,
+        from: &mut impl End,
+        buffer: &mut Buffer,
+        to: &mut impl End,
+    ) -> Poll<Result<(), PumpError>> {
+        while self.error.is_none() && !self.is_done() {
+            match std::task::ready!(self.relay(cx, exchange, from, buffer, to)) {
+                Err(PumpError::WriteFailed) => self.discard(),
+                result => self.error = result.err(),
+            }
+        }
+        Poll::Ready(self.error.map_or(Ok(()), Err))
+    }
+
     #[inline(never)]
     fn poll_filtered(
         &mut self,
         cx: &mut Context<'_>,
         exchange: &mut Exchange,
-        link: &mut Link,
+        link: &mut impl End,
         buffer: &mut Buffer,
-        to: &mut Link,
+        to: &mut impl End,
     ) -> Poll<Result<(), PumpError>> {
         let was_throttled = self.is_throttled();
         let Some(mut filters) = self.filters.take() else { return Poll::Pending };
         let FilteredBody { decoder, buffer: output } = &mut *filters;
         let before = decoder.taken;
-        let polled = match decoder.error {
-            Some(error) => Poll::Ready(Err(error)),
-            None => self.poll(cx, &mut Source { decoder, link, buffer, exchange }, output, to),
-        };
+        let mut source = Source { decoder, link, buffer, exchange };
+        if self.written == 0 && self.counted_size == 0 && !self.finished && self.has_output() {
+            self.read_ahead(cx, &mut source, output);
+        }
+        let polled = self.poll(cx, &mut source, output, to);
         if was_throttled || decoder.taken > before {
             self.last_progress = clock::now();
         }
@@ -264,4 +307,13 @@ impl Pump {
         self.filters = Some(filters);
         polled
     }
+}
+
+/// Replaces the framing headers of a message with chunked encoding.
+pub(crate) fn use_chunks(headers: &mut Headers) -> Framing {
+    headers.remove_of(HeaderId::ContentLength);
+    if headers.first_of(HeaderId::TransferEncoding).is_none() {
+        headers.append(b"transfer-encoding", b"chunked");
+    }
+    Framing::Chunked
 }

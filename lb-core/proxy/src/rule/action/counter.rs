@@ -147,11 +147,7 @@ fn start_tracking(counter: usize, expr: &Expr, table: &Arc<Table>, kind: Kind, e
         return;
     }
     let key = expr.eval(exchange).map(Sample::into_owned).and_then(|sample| of_sample(&table.spec, sample));
-    if exchange
-        .peeked
-        .as_ref()
-        .is_some_and(|peeked| peeked.take_unsettled().then(|| peeked.unsettle()).is_some())
-    {
+    if exchange.take_unsettled() && exchange.unsettle() {
         // Part of the tracking key has not been received yet, so do not track it. The rule runs again when
         // more request data arrives.
         return;

@@ -2,7 +2,8 @@
 
 use super::{ActionSpec, REQUEST, act, action, with_text};
 use crate::http::{HeaderKey, Version, header};
-use crate::rule::{Verdict, Wait};
+use crate::plan::MessageLimits;
+use crate::rule::{Kind, Verdict, Wait};
 use haproxy_cfg_parser::raw;
 
 pub(super) const ROWS: &[ActionSpec] = &[action("early-hint", REQUEST, |build| {
@@ -14,6 +15,7 @@ pub(super) const ROWS: &[ActionSpec] = &[action("early-hint", REQUEST, |build| {
     let rules = build.context.proxy.iter().flat_map(|proxy| &proxy.http_request);
     let next = rules.skip_while(|rule| rule.place != build.context.here).nth(1);
     let is_last = !next.is_some_and(|rule| rule.action.name == "early-hint" && rule.condition.is_none());
+    let max_size = MessageLimits::of(&build.context.config.global.tune).bufsize as u64;
     act((HeaderKey::new(&name), build.format(1)?), move |(name, format), exchange| {
         with_text(format, exchange, |value, exchange| {
             let response = &mut exchange.response;
@@ -23,6 +25,10 @@ pub(super) const ROWS: &[ActionSpec] = &[action("early-hint", REQUEST, |build| {
             }
             response.headers.append_key(name, value);
         });
+        if exchange.response.counted_size() > max_size {
+            exchange.response.clear();
+            return exchange.rewrite_failed(Kind::HttpRequest);
+        }
         // The wait makes the exchange loop send the response.
         if is_last { Verdict::Wait(Wait::Lookup) } else { Verdict::Continue }
     })

@@ -14,7 +14,10 @@ pub(super) const ROWS: &[FetchSpec] = &[
     fetch("res.len", Type::Int, ResponseBytes, |_, _| {
         plain(|exchange| match &exchange.peeked {
             Some(peeked) => Some(length(peeked, &peeked.response)),
-            None => Some(Sample::int(exchange.response.weight)),
+            None => {
+                exchange.unsettle_body();
+                Some(Sample::int(exchange.response.weight + exchange.response_body.len() as u64))
+            }
         })
     }),
     fetch("payload", Type::Bin, Bytes, |args, _| slice(args, args.place.is_response())),
@@ -39,6 +42,7 @@ fn request_length(exchange: &Exchange) -> Option<Sample<'_>> {
         // same number. It is the head, a one-byte end marker and the body received so far. A non-empty
         // chunked body adds a second marker.
         None => {
+            exchange.unsettle_body();
             let body = exchange.request_body.len() as u64;
             let end = u64::from(exchange.request.framing == Framing::Chunked && body > 0);
             Some(Sample::int(exchange.request.counted_size() + 1 + body + end))

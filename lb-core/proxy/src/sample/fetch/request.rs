@@ -20,16 +20,9 @@ pub(super) const ROWS: &[FetchSpec] = &[
         plain(|exchange| crate::log::unique_id(exchange).map(Sample::str))
     }),
     fetch("txn.id32", Type::Int, Client, |_, _| plain(|exchange| Some(Sample::int(exchange.number)))),
-    // `wait_end` is true once content inspection has stopped waiting for data, and always for a parsed HTTP
-    // request.
+    // `wait_end` is true once content inspection has stopped waiting for data.
     fetch("wait_end", Type::Bool, Nothing, |_, _| {
-        plain(|exchange| match &exchange.peeked {
-            Some(peeked) if !peeked.last => {
-                peeked.unsettle();
-                None
-            }
-            _ => Some(Sample::Bool(true)),
-        })
+        plain(|exchange| (!exchange.unsettle()).then_some(Sample::Bool(true)))
     }),
 ];
 

@@ -7,7 +7,10 @@ use crate::sample::{Sample, Type};
 
 pub(super) const ROWS: &[FetchSpec] = &[
     fetch("res.body", Type::Bin, Response, |_, _| {
-        plain(|exchange| Some(Sample::Bin(exchange.response_body.as_slice().into())))
+        plain(|exchange| {
+            exchange.unsettle_body();
+            Some(Sample::Bin(exchange.response_body.as_slice().into()))
+        })
     }),
     fetch("res.body_len", Type::Int, Response, |_, _| {
         plain(|exchange| Some(Sample::int(exchange.response_body.len())))

@@ -109,6 +109,7 @@ struct Param {
     delimiter: u8,
     ignore_case: bool,
     integer: bool,
+    is_in_body: bool,
 }
 
 fn param(args: &super::Args<'_>, integer: bool) -> Built {
@@ -119,14 +120,30 @@ fn param(args: &super::Args<'_>, integer: bool) -> Built {
         Some("i") => true,
         Some(other) => return Err(format!("unknown flag '{other}'; use 'i'")),
     };
-    Ok(Box::new(Param { name, delimiter, ignore_case, integer }))
+    Ok(Box::new(Param { name, delimiter, ignore_case, integer, is_in_body: false }))
+}
+
+/// Compiles `req.body_param([NAME[,i]])`. As in a query, an ACL tests every parameter of that name.
+pub(super) fn body_param(args: &super::Args<'_>, integer: bool) -> Built {
+    let name = args.text(0).filter(|name| !name.is_empty()).map(|name| (&*raw::bytes(name)).into());
+    Ok(Box::new(Param {
+        name,
+        delimiter: b'&',
+        ignore_case: args.text(1) == Some("i"),
+        integer,
+        is_in_body: true,
+    }))
 }
 
 impl Param {
     fn values<'a>(&'a self, exchange: &'a Exchange) -> impl Iterator<Item = &'a [u8]> {
         let target = exchange.request.target();
-        let text =
-            memchr::memchr(self.delimiter, target).and_then(|at| target.get(at + 1..)).unwrap_or_default();
+        let text = match self.is_in_body {
+            true => &exchange.request_body,
+            false => {
+                memchr::memchr(self.delimiter, target).and_then(|at| target.get(at + 1..)).unwrap_or_default()
+            }
+        };
         params(text, self.delimiter).filter(|(name, _)| self.is_wanted(name)).map(|(_, value)| value)
     }
 
@@ -161,7 +178,7 @@ impl Fetch for Param {
 }
 
 /// Iterates over the `name=value` pairs of a query or form, skipping items without `=`.
-pub(super) fn params(text: &[u8], delimiter: u8) -> impl Iterator<Item = (&[u8], &[u8])> {
+fn params(text: &[u8], delimiter: u8) -> impl Iterator<Item = (&[u8], &[u8])> {
     text.split(move |byte| matches!(byte, b'&' | b';') || *byte == delimiter).filter_map(|pair| {
         let equals = memchr::memchr(b'=', pair)?;
         Some((pair.get(..equals)?, pair.get(equals + 1..)?))

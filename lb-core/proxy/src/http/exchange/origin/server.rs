@@ -1,15 +1,16 @@
 //! Forwarding a request: server selection, connecting and retries.
 
-use super::{After, Client, Persistence, RequestBody, Run};
+use super::{Origin, Source};
 use crate::clock;
 use crate::connect::pool::{self, Wanted};
-use crate::connect::{Gateway, reuse_key, shared};
+use crate::connect::{Gateway, Upstream, reuse_key, shared};
 use crate::exchange::{Cause, Exchange, Phase};
-use crate::filter::Checkpoint;
-use crate::http::h1::{ConnectionHeader, write_request};
+use crate::http::exchange::{Client, Persistence, Run, Stop};
+use crate::http::h1::{Connection, ConnectionHeader, write_request};
 use crate::http::h2::Stream;
-use crate::http::message::{Method, Version};
-use crate::http::{Link, PeerState};
+use crate::http::message::{Framing, Method, Version};
+use crate::http::relay::Pump;
+use crate::http::{HeaderId, HeaderKey, Link, PeerState, Request};
 use crate::net::Io;
 use crate::proxy::{Backend, Persist};
 use crate::server::{Attempts, NoConnection, Server, Waiter, connect_to_server, persistence};
@@ -23,40 +24,53 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// Conditions for retrying a request.
 #[derive(Clone, Copy)]
-pub(super) struct Retry {
+pub(crate) struct Retry {
     /// Whether any retries remain.
-    pub(super) left: bool,
+    pub(crate) left: bool,
     /// Whether the request can be resent after a server has received it. This requires a fully buffered
     /// request and a `retry-on` condition such as `empty-response` or `503`.
-    pub(super) repeatable: bool,
+    pub(crate) repeatable: bool,
+}
+
+/// A request whose server has sent a response head.
+pub(crate) struct Forwarded {
+    pub(crate) backend: Arc<Backend>,
+    pub(crate) upstream: Box<Upstream>,
+    /// The transfer of the request body, which can outlast the response.
+    pub(crate) upload: Pump,
+    /// Connection options from the response head.
+    pub(crate) connection: Connection,
+    /// Framing of the response body as it is read from `upstream`.
+    pub(crate) framing: Framing,
+}
+
+impl Forwarded {
+    /// Records that reading the body has failed. A socket reports an error once and EOF afterwards, which must not
+    /// pass for the end of a close-delimited body.
+    pub(crate) fn mark_truncated(&mut self) {
+        if self.framing == Framing::UntilClose {
+            self.framing = Framing::Length(u64::MAX);
+        }
+    }
 }
 
 /// Outcome of one attempt to get a response from a server.
-pub(super) enum Attempt {
-    /// The exchange is finished, with or without a response.
-    Done(After),
-    /// The request can be retried, because no response was forwarded.
-    Retry,
+pub(crate) enum Attempt {
+    /// The source holds a response.
+    Done(Origin),
+    /// The request can be sent to this backend again.
+    Retry(Arc<Backend>),
 }
 
 impl Run<'_> {
-    /// Forwards the request to a server of `backend`, with retries, and relays the response.
-    pub(super) async fn forward(&mut self, backend: Arc<Backend>) -> After {
-        if self.body == RequestBody::Aborted {
-            self.count_client_abort();
-            self.close = true;
-            self.terminate(Cause::Client, Phase::Request);
-            return self.respond_with_status(400).await;
-        }
+    /// Forwards the request to a server of `backend`, with retries, until a response head arrives.
+    pub(crate) async fn forward(
+        &mut self,
+        mut backend: Arc<Backend>,
+        source: &mut Source,
+    ) -> Result<Origin, Stop> {
         if self.exchange.filters.is_some() {
-            if self.exchange.has_checkpoints()
-                && let Some(after) = Box::pin(self.request_checkpoint(Checkpoint::RequestHead)).await
-            {
-                return after;
-            }
-            if !self.filter_request_head() {
-                return Box::pin(self.reject_unfilterable()).await;
-            }
+            self.filter_request()?;
         }
         self.capture_cookie();
         let mut direct = self.direct_server(&backend);
@@ -71,25 +85,24 @@ impl Run<'_> {
         self.write_head(&backend);
         if self.work.out.len() > self.client.plan.bufsize {
             // Rules made the request head larger than `tune.bufsize`.
-            self.terminate(Cause::Proxy, Phase::Request);
-            return self.respond_with_status(500).await;
+            return Err(self.fail(Cause::Proxy, Phase::Request, 500));
         }
         let wanted = backend.retry_on.needs_request() && !self.exchange.retry_forbidden;
         let repeatable = wanted && self.is_body_buffered();
-        // A head that names the server must be serialised after the server is selected.
-        let name_header = backend.extras.as_ref().and_then(|extras| extras.name_header.as_ref());
         loop {
+            // A head that names the server must be serialised after the server is selected.
+            let name_header = backend.extras.as_ref().and_then(|extras| extras.name_header.as_ref());
             let head = std::mem::take(&mut self.work.out);
             let early: &[u8] = if name_header.is_some() { b"" } else { &head };
             let reached = connect_to_server(self, &backend, direct.as_ref(), &mut attempts, early).await;
             self.work.out = head;
             let (upstream, sent) = match reached {
                 Ok(reached) => reached,
-                Err(reason) => return self.no_connection(reason).await,
+                Err(reason) => return self.no_connection(reason, source),
             };
             let mut original = None;
             if let Some(header) = name_header {
-                original = Some(super::extras::name_server(header, &mut self.exchange));
+                original = Some(name_server(header, &mut self.exchange));
                 self.write_head(&backend);
             }
             self.exchange.fire_server_connected();
@@ -99,9 +112,10 @@ impl Run<'_> {
             self.exchange.server_connection.reused = upstream.reused;
             self.exchange.server_connection.shared = upstream.io.shared_connection();
             let may_retry = Retry { left: attempts.left > 0, repeatable };
-            match self.transfer(&backend, upstream, sent, may_retry).await {
-                Attempt::Done(after) => return after,
-                Attempt::Retry => {
+            match self.transfer(backend, upstream, sent, may_retry, source).await? {
+                Attempt::Done(origin) => return Ok(origin),
+                Attempt::Retry(same) => {
+                    backend = same;
                     if let Some(original) = original {
                         self.exchange.request = original;
                     }
@@ -165,34 +179,17 @@ impl Run<'_> {
     }
 
     /// Ends an exchange that could not get a server connection, normally with a 503.
-    async fn no_connection(&mut self, reason: NoConnection) -> After {
+    fn no_connection(&mut self, reason: NoConnection, source: &mut Source) -> Result<Origin, Stop> {
         if reason.is_from_queue() {
             self.exchange.times.dequeued = Some(clock::now());
         }
         let (cause, phase) = match reason {
-            NoConnection::Aborted(phase) => return self.finish_aborted(phase),
-            NoConnection::Killed => return self.finish_killed(),
-            NoConnection::Redirected => return Box::pin(self.redirect_to_server()).await,
+            NoConnection::Aborted(phase) => return Err(self.finish_aborted(phase)),
+            NoConnection::Killed => return Err(self.finish_killed()),
+            NoConnection::Redirected => return Err(self.redirect_to_server()),
             reason => reason.termination(),
         };
-        self.terminate(cause, phase);
-        self.respond_to_failure(503).await
-    }
-
-    /// Ends an exchange whose client disconnected.
-    pub(super) fn finish_aborted(&mut self, phase: Phase) -> After {
-        self.count_client_abort();
-        self.close = true;
-        self.terminate(Cause::Client, phase);
-        self.finish();
-        After::Close
-    }
-
-    fn count_client_abort(&mut self) {
-        self.exchange.frontend.stats.counters.mine().cli_abrt.inc();
-        if let Some(backend) = &self.exchange.backend {
-            backend.stats.counters.mine().cli_abrt.inc();
-        }
+        self.server_failed(cause, phase, 503, source)
     }
 }
 
@@ -323,12 +320,26 @@ impl Run<'_> {
 }
 
 /// Converts `time` to whole seconds since the Unix epoch.
-pub(super) fn unix_seconds(time: SystemTime) -> u64 {
+pub(crate) fn unix_seconds(time: SystemTime) -> u64 {
     time.duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs())
 }
 
 /// Returns whether a client's half-close aborts the request (`option abortonclose`, on by default
 /// in HTTP mode).
-pub(super) fn aborts_on_close(backend: &Backend) -> bool {
+pub(crate) fn aborts_on_close(backend: &Backend) -> bool {
     backend.options.abortonclose.unwrap_or(true)
+}
+
+/// Sets the request's `header` to the name of the selected server. Returns the previous request head, which a
+/// retry needs for balancing and SNI.
+#[cold]
+fn name_server(header: &HeaderKey, exchange: &mut Exchange) -> Box<Request> {
+    let original = exchange.request.clone();
+    if let Some(server) = &exchange.server {
+        exchange.request.headers.set(header, server.name.as_bytes());
+    }
+    if header.id() == HeaderId::Host {
+        exchange.request.follow_host();
+    }
+    original
 }

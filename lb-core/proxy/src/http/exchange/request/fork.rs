@@ -3,11 +3,11 @@
 //! A copy runs like an ordinary request, with a local socket pair in place of the client connection. It
 //! therefore needs no special code for queueing, retries, timeouts, response rules, logging or soft stops.
 
-use super::{Run, Skipped, serve_stream};
 use crate::clock;
 use crate::exchange::Limits;
 use crate::filter::Fork;
 use crate::http::client::{Client, InheritedState};
+use crate::http::exchange::{Run, Skipped, serve_stream};
 use crate::http::h1::Connection;
 use crate::http::message::Framing;
 use crate::http::{HeaderId, work};
@@ -28,15 +28,15 @@ use tokio::net::UnixStream;
 pub(crate) struct Resumption {
     /// The backend of the original request, or `None` if none had been selected yet. A background copy skips
     /// the backend's rules, so it must use the same backend as the original.
-    pub(super) backend: Option<Arc<Backend>>,
-    pub(super) limits: Limits,
+    pub(crate) backend: Option<Arc<Backend>>,
+    pub(crate) limits: Limits,
 }
 
 impl Run<'_> {
     /// Sends a copy of the request in the background, for example to refresh a cache entry. Does nothing if
     /// no file descriptors are available.
     #[cold]
-    pub(super) fn start_fork(&self, Fork { mut request, state: (id, state), max_bytes, timeout }: Fork) {
+    pub(crate) fn start_fork(&self, Fork { mut request, state: (id, state), max_bytes, timeout }: Fork) {
         let Ok((near, far)) = UnixStream::pair() else { return };
         request.framing = Framing::None;
         for name in [HeaderId::ContentLength, HeaderId::TransferEncoding, HeaderId::Expect, HeaderId::Upgrade]

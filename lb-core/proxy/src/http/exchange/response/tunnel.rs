@@ -1,12 +1,12 @@
 //! Tunnel after a protocol upgrade: relays bytes in both directions until both sides have closed
 //! (RFC 9110 7.8).
 
-use super::Run;
 use crate::clock;
 use crate::connect::Upstream;
 use crate::exchange::{Cause, Exchange, Meter, Phase};
 use crate::filter::Side;
 use crate::http::client::Client;
+use crate::http::exchange::Run;
 use crate::http::h1::{ConnectionHeader, FramingHeader};
 use crate::http::message::Framing;
 use crate::http::relay::{FilteredBody, Pump, PumpError, Waiting};
@@ -20,7 +20,7 @@ use std::task::{Poll, ready};
 
 /// An exchange that has switched protocols. It continues in a future of its own, because that of a request is
 /// twice as large and a tunnel may stay open for hours.
-pub(super) struct Tunnel {
+pub(crate) struct Tunnel {
     exchange: Exchange,
     upstream: Box<Upstream>,
     logged: bool,
@@ -31,13 +31,13 @@ pub(super) struct Tunnel {
 
 impl Tunnel {
     #[cold]
-    pub(super) fn of(run: Run<'_>, upstream: Box<Upstream>) -> Box<Self> {
+    pub(crate) fn of(run: Run<'_>, upstream: Box<Upstream>) -> Box<Self> {
         let Run { exchange, logged, in_backend, entry, meter, .. } = run;
         Box::new(Self { exchange, upstream, logged, in_backend, entry, meter })
     }
 
     /// Relays data until the tunnel closes. The client connection cannot be used afterwards.
-    pub(super) async fn relay(self: Box<Self>, client: &mut Client, work: &mut Work) {
+    pub(crate) async fn relay(self: Box<Self>, client: &mut Client, work: &mut Work) {
         let (mut run, upstream) = self.resume(client, work);
         if let Some(backend) = run.exchange.backend.clone() {
             run.tunnel(&backend, upstream).await;

@@ -1,21 +1,18 @@
 //! Sends the request to the server and receives the response head.
 
-use super::buffering::scan_body;
-use super::forward::{Attempt, Retry, aborts_on_close};
-use super::{After, RequestBody, Run};
+use super::server::{Attempt, Forwarded, Retry, aborts_on_close};
+use super::{Origin, Source};
 use crate::check::Event;
 use crate::clock;
 use crate::connect::Upstream;
 use crate::exchange::{Cause, Exchange, Phase};
-use crate::http::PeerState;
-use crate::http::h1::{
-    Body, Connection, ConnectionHeader, FramingHeader, Lenience, Parsed, add_accept, is_accepted,
-    parse_response_with,
-};
+use crate::http::exchange::buffering::scan_body;
+use crate::http::exchange::{RequestBody, Run, Stop};
+use crate::http::h1::{Body, Connection, Lenience, Parsed, add_accept, is_accepted, parse_response_with};
 use crate::http::h2::Unanswered;
 use crate::http::message::Framing;
 use crate::http::relay::{Pump, PumpError, Waiting};
-use crate::net::Fail;
+use crate::http::{PeerState, connection_auth};
 use crate::proxy::{Backend, Capture};
 use crate::sessions::Stage;
 use std::future::poll_fn;
@@ -54,15 +51,16 @@ impl NoResponse {
 }
 
 impl Run<'_> {
-    /// Sends the request and relays its response to the client. The head is in `out`, and its first
+    /// Sends the request and receives the response head. The head is in `out`, and its first
     /// `sent` bytes were already sent.
-    pub(super) async fn transfer(
+    pub(crate) async fn transfer(
         &mut self,
-        backend: &Arc<Backend>,
+        backend: Arc<Backend>,
         mut upstream: Box<Upstream>,
         sent: usize,
         retry: Retry,
-    ) -> Attempt {
+        source: &mut Source,
+    ) -> Result<Attempt, Stop> {
         let mut head = std::mem::take(&mut self.work.out);
         let framing = self.exchange.request.framing;
         let may_retry = retry.left && retry.repeatable;
@@ -88,16 +86,15 @@ impl Run<'_> {
             || self.exchange.filters.as_ref().is_some_and(|chain| chain.drops_trailers);
         self.work.server.clear();
         self.set_stage(Stage::Answer);
-        let got = self.response_head(backend, &mut upstream, &mut upload).await;
-        self.exchange.bytes_in += upload.taken;
-        self.record_upload(&upload);
+        let got = self.response_head(&backend, &mut upstream, &mut upload).await;
+        self.record_upload(&mut upload);
         // A failure on a reused connection may only mean that the server closed it while it was idle, so
         // the failure does not count against the server's health.
         if got.is_ok() || !upstream.reused {
             self.observe(&got);
         }
         if backend.balance.uses_latency() {
-            self.record_latency(backend, &got, upload.last_progress, upstream.reused);
+            self.record_latency(&backend, &got, upload.last_progress, upstream.reused);
         }
         let retry_on = &backend.retry_on;
         let refused = matches!(got, Err(NoResponse::Refused)) && retry.left;
@@ -116,36 +113,39 @@ impl Run<'_> {
                 None => self.body = RequestBody::Unread,
             }
             self.work.out = upload.into_head();
-            return Attempt::Retry;
+            return Ok(Attempt::Retry(backend));
         }
         self.work.out = upload.reclaim();
         match got {
             Ok(connection) => {
                 self.exchange.times.response = Some(clock::now());
-                Attempt::Done(self.respond(backend, upstream, &mut upload, connection).await)
+                let exchange = &mut self.exchange;
+                upstream.io.with_io(|io| {
+                    exchange.frontend.log.record_server_info(io, &mut exchange.server_connection)
+                });
+                self.has_connection_auth |= connection_auth::is_used(&exchange.request, &exchange.response);
+                let framing = if connection.upgrade {
+                    Framing::None
+                } else {
+                    upstream.io.read_framing(exchange.response.framing)
+                };
+                self.count_response();
+                backend.store_sticky_server(&mut self.exchange);
+                *source = Source::Server(Forwarded { backend, upstream, upload, connection, framing });
+                Ok(Attempt::Done(if self.exchange.filters.is_some() {
+                    self.offer_response(source)
+                } else {
+                    Origin::Server
+                }))
             }
             Err(reason) => {
                 let reused = upstream.reused;
                 // Release the server connection before logging, so that the logged connection counts
                 // exclude this exchange.
                 drop(upstream);
-                Attempt::Done(self.no_response(reason, reused).await)
+                self.no_response(reason, reused, source).map(Attempt::Done)
             }
         }
-    }
-
-    /// Records whether `upload` has consumed none, part or all of the request body.
-    #[inline]
-    pub(super) fn record_upload(&mut self, upload: &Pump) {
-        let (has_started, is_complete) = match &upload.filters {
-            Some(filters) => filters.progress(),
-            None => (upload.taken > 0, upload.is_done()),
-        };
-        self.body = match (has_started, is_complete) {
-            (_, true) => RequestBody::Read,
-            (true, false) => RequestBody::Partial,
-            (false, false) => RequestBody::Unread,
-        };
     }
 
     /// Reports the server's response time to the balancing algorithm. It starts at `sent_at`, the last progress of
@@ -160,15 +160,12 @@ impl Run<'_> {
     ) {
         let exchange = &self.exchange;
         let Some(server) = &exchange.server else { return };
-        let has_failed = match got {
-            Ok(_) => matches!(exchange.response.status, 500 | 502..=504),
-            Err(NoResponse::Empty) if is_reused => return,
-            Err(NoResponse::Empty | NoResponse::Truncated | NoResponse::Invalid | NoResponse::TimedOut) => {
-                true
-            }
-            Err(_) => return,
-        };
-        backend.balance.record_latency(server, sent_at, has_failed);
+        match got {
+            Ok(_) => backend.balance.record_response(server, sent_at, exchange.response.status),
+            Err(NoResponse::Empty) if is_reused => {}
+            Err(reason) if reason.is_client_error() || matches!(reason, NoResponse::Killed) => {}
+            Err(_) => backend.balance.record_latency(server, sent_at, true),
+        }
     }
 
     /// Reports the outcome to the server's passive health check (`observe layer7`).
@@ -370,16 +367,10 @@ impl Run<'_> {
         backend.stats.unread.put(capture);
     }
 
-    /// Sends the 1xx response stored in `exchange.response` to the client.
-    pub(super) async fn send_interim(&mut self) -> Result<(), Fail> {
-        self.put_head(FramingHeader::Silent, ConnectionHeader::None, false);
-        self.exchange.bytes_out += self.exchange.response.weight;
-        self.send_out().await
-    }
-
     /// Ends an exchange that got no response, usually with an error page. `reused` means that the
     /// server connection had carried an earlier exchange.
-    async fn no_response(&mut self, reason: NoResponse, reused: bool) -> After {
+    fn no_response(&mut self, reason: NoResponse, reused: bool, source: &mut Source) -> Result<Origin, Stop> {
+        self.apply_abort_verdict()?;
         let backend = self.exchange.backend.clone();
         if let Some(backend) = &backend {
             let counters = backend.stats.counters.mine();
@@ -393,13 +384,13 @@ impl Run<'_> {
         let (cause, phase, status) = match reason {
             // The exchange was killed before the request body was fully read, so close the connection
             // without a response.
-            NoResponse::Killed if has_unread_body => return self.finish_killed(),
+            NoResponse::Killed if has_unread_body => return Err(self.finish_killed()),
             NoResponse::Empty | NoResponse::Killed if reused => {
                 // The server may have closed the reused connection just as the request was sent. Close the
                 // client connection without a response, so that the client can retry if that is safe. As in
                 // HAProxy, nothing is logged.
                 self.close = true;
-                return After::Close;
+                return Err(Stop::Closed);
             }
             NoResponse::Client(PumpError::Malformed | PumpError::Aborted) => {
                 (Cause::Proxy, Phase::Headers, 400)
@@ -417,11 +408,9 @@ impl Run<'_> {
             self.exchange.count_tracked(&[(crate::table::Event::Failure, 1)]);
         }
         self.close |= reason.is_client_error();
-        self.terminate(cause, phase);
-        if is_server_failure {
-            self.respond_to_failure(status).await
-        } else {
-            self.respond_with_status(status).await
+        match is_server_failure {
+            true => self.server_failed(cause, phase, status, source),
+            false => Err(self.fail(cause, phase, status)),
         }
     }
 }

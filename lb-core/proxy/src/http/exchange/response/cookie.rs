@@ -1,48 +1,61 @@
-//! Rarely used HTTP settings of a backend: `redir`, `http-send-name-header` and `option checkcache`.
+//! The cookies of a response: captures, persistence and `option checkcache`.
 
-use super::{After, Run};
 use crate::exchange::Exchange;
+use crate::http::Method;
+use crate::http::exchange::origin::{Source, unix_seconds};
+use crate::http::exchange::{Run, Stop};
 use crate::http::header::list_elements;
-use crate::http::{HeaderId, HeaderKey, Method, Request};
 use crate::log::LEVEL_ALERT;
 use crate::process;
-use crate::proxy::Backend;
-use crate::rule::Message;
-use crate::server::NoConnection;
-use haproxy_cfg_parser::{Severity, raw};
-
-/// Sets the request's `header` to the name of the selected server. Returns the previous request head, which a
-/// retry needs for balancing and SNI.
-#[cold]
-pub(super) fn name_server(header: &HeaderKey, exchange: &mut Exchange) -> Box<Request> {
-    let original = exchange.request.clone();
-    if let Some(server) = &exchange.server {
-        exchange.request.headers.set(header, server.name.as_bytes());
-    }
-    if header.id() == HeaderId::Host {
-        exchange.request.follow_host();
-    }
-    original
-}
+use crate::proxy::{Backend, Persist};
+use crate::rule::{Kind, Reply, error_reply};
+use crate::server::persistence;
+use haproxy_cfg_parser::Severity;
+use std::sync::Arc;
 
 impl Run<'_> {
-    /// Redirects the client to the selected server's `redir` prefix.
-    pub(super) async fn redirect_to_server(&mut self) -> After {
-        let prefix = self.exchange.server.as_ref().and_then(|server| server.config.redir.as_deref());
-        let prefix = raw::bytes(prefix.filter(|prefix| *prefix != "/").unwrap_or_default());
-        let message = Message::new(302)
-            .header("cache-control", "no-cache")
-            .body("")
-            .header("location", [&prefix, self.exchange.request.path_and_query()].concat());
-        let (cause, phase) = NoConnection::Redirected.termination();
-        self.terminate(cause, phase);
-        self.send_message(&message).await
+    /// Processes the cookies that the response has after the `http-response` rules.
+    #[inline]
+    pub(crate) fn process_cookies(&mut self, source: &Source) -> Result<(), Stop> {
+        self.capture_set_cookie();
+        let checks_cache =
+            self.responding_backend().is_some_and(|backend| needs_cache_check(backend, &self.exchange));
+        if let Source::Server(server) = source {
+            self.set_cookie(&server.backend);
+        }
+        if checks_cache
+            && self.responding_backend().is_some_and(|backend| leaks_cookie(backend, &self.exchange))
+        {
+            return Err(self.reply(Reply::denied(error_reply(&self.exchange, 502), Kind::HttpResponse)));
+        }
+        Ok(())
+    }
+
+    /// Applies the persistence cookie to the response.
+    fn set_cookie(&mut self, backend: &Backend) {
+        let (Some(cookie), Some(persistence)) = (&backend.cookie, &self.persistence) else { return };
+        let Some(server) = &self.exchange.server else { return };
+        if self.exchange.persist == Persist::Ignored {
+            let is_logged = cookie.mode.is_some() || cookie.indirect;
+            self.exchange.termination.response_cookie = if is_logged { b'N' } else { b'-' };
+            return;
+        }
+        let direct = persistence.direct.as_ref().is_some_and(|direct| Arc::ptr_eq(direct, server));
+        self.exchange.termination.response_cookie = persistence::on_response(
+            cookie,
+            &persistence.found,
+            server,
+            direct,
+            self.exchange.request.method,
+            &mut self.exchange.response,
+            unix_seconds(std::time::SystemTime::now()),
+        );
     }
 }
 
 /// Returns whether `option checkcache` applies and the response sets a cookie.
 #[inline]
-pub(super) fn needs_cache_check(backend: &Backend, exchange: &Exchange) -> bool {
+fn needs_cache_check(backend: &Backend, exchange: &Exchange) -> bool {
     backend.extras.as_ref().is_some_and(|extras| {
         extras.checks_cache && exchange.response.headers.iter().any(|(name, _)| name == b"set-cookie")
     })
@@ -50,7 +63,7 @@ pub(super) fn needs_cache_check(backend: &Backend, exchange: &Exchange) -> bool 
 
 /// Returns whether a shared cache could store the response together with its cookies, and logs an alert if so.
 #[cold]
-pub(super) fn leaks_cookie(backend: &Backend, exchange: &Exchange) -> bool {
+fn leaks_cookie(backend: &Backend, exchange: &Exchange) -> bool {
     if !is_cacheable(exchange) {
         return false;
     }

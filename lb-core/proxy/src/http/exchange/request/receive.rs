@@ -1,10 +1,10 @@
 //! Reads and parses the request head, or rejects it.
 
-use super::buffering::scan_body;
-use super::{Run, Wake};
 use crate::clock;
 use crate::exchange::{Cause, Phase};
 use crate::http::End;
+use crate::http::exchange::buffering::scan_body;
+use crate::http::exchange::{Run, Wake};
 use crate::http::h1::{Body, Connection, Lenience, Parsed, add_key, parse_request_with};
 use crate::http::message::Framing;
 use crate::net::Fail;
@@ -29,7 +29,7 @@ const EAGER_PARSES: u32 = 32;
 impl Run<'_> {
     /// Reads the request head. Returns `false` if that failed, in which case the error has been
     /// handled and the connection must close.
-    pub(super) async fn receive(&mut self, wake: Wake) -> bool {
+    pub(crate) async fn receive(&mut self, wake: Wake) -> bool {
         if let Some(opened) = self.client.opened.take() {
             return self.receive_from_stream(opened).await;
         }
@@ -38,9 +38,6 @@ impl Run<'_> {
             Wake::Readable | Wake::Stopping => match self.receive_head().await {
                 Ok(()) => {
                     self.exchange.times.request = Some(clock::now());
-                    if self.client.plan.shows_bodies && self.exchange.request.framing != Framing::None {
-                        self.expose_request_body();
-                    }
                     return true;
                 }
                 Err(failure) => failure,

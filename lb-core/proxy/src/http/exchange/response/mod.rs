@@ -1,0 +1,10 @@
+//! Processes a response and sends it to the client.
+
+mod body;
+mod cookie;
+mod head;
+mod send;
+mod tunnel;
+mod write;
+
+pub(super) use tunnel::Tunnel;
