@@ -16,6 +16,7 @@ mod http2;
 mod http_edge_cases;
 mod layers;
 mod manual;
+mod message_path;
 mod names;
 mod process;
 mod prometheus;

@@ -1,7 +1,7 @@
 //! A blocking client for HTTP/1.1 and HTTP/2, with or without TLS.
 
-use super::message::Message;
-use super::{RUNTIME, TIMEOUT};
+use super::message::{self, Message};
+use super::{LATE, LATE_DELAY, RUNTIME, TIMEOUT};
 use bytes::Bytes;
 use openssl::ssl::{Ssl, SslContext, SslFiletype, SslMethod, SslSession, SslSessionCacheMode, SslStream};
 use std::io::{BufReader, Read, Write};
@@ -126,30 +126,56 @@ impl Connection {
         target: &str,
         headers: &[(&str, &str)],
     ) -> Option<Message> {
-        let Self::Http1(stream) = self else { return self.start(method, target, headers).wait() };
+        self.send(method, target, headers, "")
+    }
+
+    /// Like [`Self::request`], with a body unless `body` is empty.
+    pub(crate) fn send(
+        &mut self,
+        method: &str,
+        target: &str,
+        headers: &[(&str, &str)],
+        body: &str,
+    ) -> Option<Message> {
+        let (length, mut headers) = (body.len().to_string(), headers.to_vec());
+        headers.extend((!body.is_empty()).then_some(("content-length", length.as_str())));
+        let Self::Http1(stream) = self else {
+            return self.open_stream(method, target, &headers, body).wait();
+        };
         let headers: String = headers.iter().map(|(name, value)| format!("{name}: {value}\r\n")).collect();
-        let request = format!("{method} {target} HTTP/1.1\r\nhost: site.test\r\n{headers}\r\n");
-        stream.get_mut().write_all(request.as_bytes()).ok()?;
+        let request = format!("{method} {target} HTTP/1.1\r\nhost: site.test\r\n{headers}\r\n{body}");
+        // The response may arrive, and the connection close, before a late body is written.
+        message::write(stream.get_mut(), request.as_bytes());
         Message::read(stream, method == "HEAD")
     }
 
     /// Opens an HTTP/2 stream without waiting for the response.
     pub(crate) fn start(&mut self, method: &str, target: &str, headers: &[(&str, &str)]) -> Pending {
+        self.open_stream(method, target, headers, "")
+    }
+
+    fn open_stream(&mut self, method: &str, target: &str, headers: &[(&str, &str)], body: &str) -> Pending {
+        let (body, is_late) = (Bytes::from(body.to_owned()), headers.contains(&LATE));
         let Self::Http2(sender, scheme) = self else { panic!("HTTP/1 has no concurrent requests") };
         let request = http::Request::builder().method(method).uri(format!("{scheme}://site.test{target}"));
         let request = headers.iter().fold(request, |request, (name, value)| request.header(*name, *value));
         let (sender, request) = (sender.clone(), request.body(()).unwrap());
-        let exchange = async {
-            let (response, _) = sender.ready().await.ok()?.send_request(request, true).ok()?;
-            let (head, mut body) = response.await.ok()?.into_parts();
-            let mut message =
-                Message { status: head.status.as_u16(), ..Message::default() }.with_headers(&head.headers);
-            while let Some(data) = body.data().await {
-                let data = data.ok()?;
-                body.flow_control().release_capacity(data.len()).ok()?;
-                message.body.extend(data);
+        let exchange = async move {
+            let (response, mut upload) =
+                sender.ready().await.ok()?.send_request(request, body.is_empty()).ok()?;
+            if !body.is_empty() {
+                if is_late {
+                    tokio::time::sleep(LATE_DELAY).await;
+                }
+                // The stream may have ended with an early response.
+                _ = upload.send_data(body, true);
             }
-            Some(message)
+            let (head, body) = response.await.ok()?.into_parts();
+            let body = message::collect(body).await?;
+            Some(
+                Message { status: head.status.as_u16(), body, ..Message::default() }
+                    .with_headers(&head.headers),
+            )
         };
         Pending(RUNTIME.spawn(async { tokio::time::timeout(TIMEOUT, exchange).await.ok()? }))
     }

@@ -1,6 +1,6 @@
 //! HTTP messages, independent of the protocol version.
 
-use std::io::{BufRead, Read};
+use std::io::{BufRead, Read, Write};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Message {
@@ -56,6 +56,28 @@ impl Message {
         }
         Some(Self { body, ..message })
     }
+}
+
+/// Writes an HTTP/1 message, with a pause after its head if it has the [`LATE`](super::LATE) header.
+pub(super) fn write(stream: &mut impl Write, mut message: &[u8]) -> Option<()> {
+    let length = message.windows(4).position(|end| end == b"\r\n\r\n").map_or(0, |at| at + 4);
+    if String::from_utf8_lossy(&message[..length]).contains(super::LATE.0) {
+        stream.write_all(&message[..length]).ok()?;
+        std::thread::sleep(super::LATE_DELAY);
+        message = &message[length..];
+    }
+    stream.write_all(message).ok()
+}
+
+/// Reads an HTTP/2 body.
+pub(super) async fn collect(mut stream: h2::RecvStream) -> Option<Vec<u8>> {
+    let mut body = Vec::new();
+    while let Some(data) = stream.data().await {
+        let data = data.ok()?;
+        stream.flow_control().release_capacity(data.len()).ok()?;
+        body.extend(data);
+    }
+    Some(body)
 }
 
 fn line(reader: &mut impl BufRead) -> Option<String> {

@@ -18,8 +18,13 @@ use tokio::runtime::Runtime;
 /// Timeout for every wait.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(90);
 
+/// A message with this header sends its body [`LATE_DELAY`] after its head. Others send both in one write.
+pub(crate) const LATE: (&str, &str) = ("x-late", "1");
+const LATE_DELAY: Duration = Duration::from_millis(40);
+
+/// Has one thread, so that the frames that a task queues without waiting are written together.
 static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| {
-    tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap()
+    tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap()
 });
 
 /// Polls `condition` and fails the test if it does not come true.

@@ -1,9 +1,9 @@
 //! An HTTP/1.1 and cleartext HTTP/2 server whose responses come from a closure.
 
-use super::RUNTIME;
-use super::message::Message;
+use super::message::{self, Message};
+use super::{LATE, LATE_DELAY, RUNTIME};
 use lb_harness::loopback;
-use std::io::{BufReader, Write};
+use std::io::BufReader;
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
@@ -82,7 +82,7 @@ fn serve(stream: TcpStream, handler: Handler) -> Option<()> {
         if request.method == "HEAD" {
             response.truncate(response.windows(4).position(|end| end == b"\r\n\r\n")? + 4);
         }
-        stream.get_mut().write_all(&response).ok()?;
+        message::write(stream.get_mut(), &response)?;
     }
 }
 
@@ -91,13 +91,18 @@ async fn serve_http2(stream: TcpStream, handler: Handler) -> Option<()> {
     loop {
         let (request, mut respond) = connection.accept().await?.ok()?;
         let (method, target) = (request.method().to_string(), request.uri().path_and_query()?.to_string());
-        let request = Message { method, target, ..Message::default() }.with_headers(request.headers());
+        let head = Message { method, target, ..Message::default() }.with_headers(request.headers());
         let handler = Arc::clone(&handler);
-        tokio::task::spawn_blocking(move || {
-            let response = Message::read(&mut &handler(&request)[..], request.method == "HEAD")?;
+        tokio::spawn(async move {
+            let request = Message { body: message::collect(request.into_body()).await?, ..head };
+            let handle = move || Message::read(&mut &handler(&request)[..], request.method == "HEAD");
+            let response = tokio::task::spawn_blocking(handle).await.ok()??;
             let head = http::Response::builder().status(response.status);
             let head = response.headers.iter().fold(head, |head, (name, value)| head.header(name, value));
             let mut body = respond.send_response(head.body(()).ok()?, response.body.is_empty()).ok()?;
+            if response.header(LATE.0).is_some() {
+                tokio::time::sleep(LATE_DELAY).await;
+            }
             body.send_data(response.body.into(), true).ok()
         });
     }

@@ -1,7 +1,7 @@
 //! The backend web application behind all the randomly generated proxy configurations.
 
-use crate::support::TIMEOUT;
 use crate::support::message::{Message, response};
+use crate::support::{LATE, TIMEOUT};
 use std::collections::{HashMap, HashSet};
 use std::sync::{Condvar, Mutex};
 
@@ -55,7 +55,12 @@ impl Application {
                 format!("note:{} ", request.header("x-note").unwrap_or_default()),
             ),
         };
-        response(200, &format!("Content-Type: text/plain\nX-Serial: {serial}\n{headers}"), &body.repeat(40))
+        let late = if request.header(LATE.0).is_some() { "x-late: 1\n" } else { "" };
+        response(
+            200,
+            &format!("Content-Type: text/plain\nX-Serial: {serial}\n{late}{headers}"),
+            &body.repeat(40),
+        )
     }
 
     pub(super) fn holds(&self, target: &str) -> bool {

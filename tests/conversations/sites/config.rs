@@ -32,6 +32,12 @@ const RULES: &[&str] = &[
     "http-response set-header x-script %[var(txn.user),upper,lua.reverse]",
     "http-response set-header x-agent %[var(txn.waf.seen)]",
     "http-response deny if { res.hdr(etag) -m found } { var(txn.user) -m str bob }",
+    // Without a wait, only a body that arrives with its head gives a defined result.
+    "http-request deny if { req.body -m sub evil } !{ req.hdr(x-late) -m found }",
+    "http-request wait-for-body time 60s\n http-request deny deny_status 422 if { req.body_param(a) -m str evil }",
+    "http-request set-var(txn.user) req.cook(user)\n http-response wait-for-body time 60s\n \
+     http-response deny if { res.body -m sub public } { var(txn.user) -m str bob }",
+    "http-response wait-for-body time 60s\n http-response set-header x-length %[res.body_len]",
 ];
 
 pub(super) struct SiteConfig {
@@ -128,7 +134,7 @@ fn rules(rng: &mut Rng, member: &str, has_certificates: bool) -> [Vec<String>; 2
     };
     let refusal = rng.choose(&["deny", "auth realm members", "redirect location /login"]);
     let guard = format!("http-request {refusal} if {{ path /members }} !{{ {proof} }}");
-    let others: Vec<String> = (0..rng.below(6)).map(|_| rng.choose(RULES).to_owned()).collect();
+    let others: Vec<String> = (0..rng.below(7)).map(|_| rng.choose(RULES).to_owned()).collect();
     for line in others.into_iter().chain([guard]) {
         let section = rng.below(2);
         insert(rng, section, line);
@@ -147,6 +153,8 @@ fn rules(rng: &mut Rng, member: &str, has_certificates: bool) -> [Vec<String>; 2
     }
     if rng.one_in(4) {
         sections[0].insert(0, "filter spoe engine waf config spoe.conf".to_owned());
+        sections[0]
+            .insert(1, "http-request deny deny_status 413 if { var(txn.waf.size) -m int gt 0 }".to_owned());
     }
     if rng.one_in(4) {
         sections[0].push("use_backend php if { path_beg /public/b }".to_owned());

@@ -23,8 +23,9 @@ core.register_service("page", "http", function(applet)
 end)
 "#;
 
-const ENGINE: &str = "[waf]\nspoe-agent a\n messages request\n option var-prefix waf\n timeout processing 20s\n use-backend agents\n\
-    spoe-message request\n args path=path port=src_port\n event on-frontend-http-request\n";
+const ENGINE: &str = "[waf]\nspoe-agent a\n messages request body\n option var-prefix waf\n timeout processing 20s\n use-backend agents\n\
+    spoe-message request\n args path=path port=src_port\n event on-frontend-http-request\n\
+    spoe-message body\n args data=req.body\n event on-frontend-http-request if METH_POST !{ req.hdr(x-late) -m found }\n";
 
 /// Writes the files and starts the servers. Returns `None` if one is not installed.
 pub(super) fn start(site: &Site) -> Option<[Program; 2]> {

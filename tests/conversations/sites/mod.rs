@@ -42,6 +42,7 @@ fn behave_as_on_haproxy_and_leak_nothing(part: usize) {
     let mut stages = [Some(oracle), None].map(|program| {
         let mut site = Site::new();
         site.program = program.unwrap_or_else(|| site.program.clone());
+        site.threads = if part.is_multiple_of(2) { 1 } else { 4 };
         let ca = Ca::new(site.directory(), "ca.crt");
         for (name, serial) in ["site.test", "alice", "bob"].into_iter().zip(2..) {
             ca.issue(name, serial);

@@ -4,7 +4,7 @@ use super::application::Application;
 use super::config::{SiteConfig, USERS};
 use super::script::{Script, Step};
 use crate::support::client::{Connection, Tls, get};
-use crate::support::{TIMEOUT, message::Message, origin::Origin, site::Site, wait_until};
+use crate::support::{LATE, TIMEOUT, message::Message, origin::Origin, site::Site, wait_until};
 use base64::Engine;
 use lb_harness::eventually;
 use std::net::SocketAddr;
@@ -180,6 +180,7 @@ impl Conversation<'_> {
         headers.extend(cookie.as_deref().map(|value| ("cookie", value)));
         headers.extend(password.as_deref().map(|value| ("authorization", value)));
         headers.extend(step.extra_header);
+        headers.extend(step.is_late.then_some(LATE));
 
         let (version, slot) = (self.version(step.visitor), &mut self.connections[step.visitor]);
         let certificate = self.certificates.get(step.visitor).cloned().flatten().unwrap_or_default();
@@ -195,7 +196,8 @@ impl Conversation<'_> {
         if let Some(poll) = &poll {
             assert!(eventually(TIMEOUT, || poll.is_finished() || self.application.holds(&poll_target)));
         }
-        let response = connection.request(step.method, &format!("{}?{scope}", step.path), &headers);
+        let body = if step.method == "POST" { step.form } else { "" };
+        let response = connection.send(step.method, &format!("{}?{scope}", step.path), &headers, body);
         if response.is_none() {
             return vec![None];
         }

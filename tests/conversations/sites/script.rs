@@ -12,6 +12,10 @@ pub(super) struct Step {
     pub(super) visitor: usize,
     pub(super) method: &'static str,
     pub(super) path: String,
+    /// The body, if the method is POST.
+    pub(super) form: &'static str,
+    /// Whether the bodies of the request and the response arrive after their heads.
+    pub(super) is_late: bool,
     pub(super) sends_password: bool,
     pub(super) extra_header: Option<(&'static str, &'static str)>,
     /// Whether a long poll is open on the same HTTP/2 connection during this request.
@@ -45,7 +49,9 @@ impl Script {
         ];
         let mut step = || Step {
             visitor: rng.choose(&[0, 0, 1, 1, ANONYMOUS]),
-            method: rng.choose(&["GET", "GET", "GET", "GET", "GET", "GET", "HEAD"]),
+            method: rng.choose(&["GET", "GET", "GET", "GET", "GET", "GET", "HEAD", "POST"]),
+            form: rng.choose(&["", "a=fine", "a=evil", "a=fine&a=evil"]),
+            is_late: rng.one_in(12),
             path: rng.choose(&paths).to_owned(),
             sends_password: rng.one_in(4),
             extra_header: rng.choose(&[

@@ -1,10 +1,10 @@
 """Forwards the HTTP/1 requests of each TCP connection over one HTTP/3 connection.
 
-The header `x-bridge: ADDRESS [CERTIFICATE]` names the server. Requests have no body.
+The header `x-bridge: ADDRESS [CERTIFICATE]` names the server. With `x-late`, the body follows the head after a pause.
 """
-import socketserver, sys
+import socketserver, sys, time
 
-from client import TIMEOUT, Client, headers, target
+from client import DATA, TIMEOUT, Client, frame, headers, target
 
 
 class Handler(socketserver.BaseRequestHandler):
@@ -12,14 +12,26 @@ class Handler(socketserver.BaseRequestHandler):
 
     def read_head(self):
         head = b""
-        while not head.endswith(b"\r\n\r\n"):
+        while b"\r\n\r\n" not in head:
             # Hundreds of connections are idle at a time, so they must sleep rather than poll.
             while self.client and self.client.closed is None and not self.client.step([self.request], TIMEOUT):
                 pass
             if not (more := self.request.recv(65536)):
                 return None
             head += more
-        return head.decode().split("\r\n")[:-2]
+        head, self.body = head.split(b"\r\n\r\n", 1)
+        return head.decode().split("\r\n")
+
+    def send(self, head: bytes, length: int, is_late: bool) -> int:
+        while len(self.body) < length and (more := self.request.recv(65536)):
+            self.body += more
+        stream = self.client.open(head, not length)
+        if length:
+            if is_late:
+                self.client.flush()
+                time.sleep(0.04)
+            self.client.quic.send_stream_data(stream, frame(DATA, self.body), True)
+        return stream
 
     def handle(self):
         while lines := self.read_head():
@@ -27,7 +39,8 @@ class Handler(socketserver.BaseRequestHandler):
             server, authority = pairs.pop("x-bridge").split(), pairs.pop("host")
             self.client = client = self.client or Client(*server)
             pseudo = [(name, authority if name == ":authority" else value) for name, value in target(path, method)]
-            response = client.closed is None and client.response(client.open(headers(pseudo + list(pairs.items())), True))
+            head, length = headers(pseudo + list(pairs.items())), int(pairs.get("content-length", 0))
+            response = client.closed is None and client.response(self.send(head, length, "x-late" in pairs))
             if not response:
                 break
             ((_, status), *pairs), body = response[0][0], response[1]

@@ -1,0 +1,4 @@
+//! Rules and filters treat a message alike, whatever its protocol, its origin and the timing of its body.
+
+mod matrix;
+mod waits;

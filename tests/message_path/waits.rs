@@ -1,0 +1,88 @@
+//! Waits, limits and log fields that the matrix cannot observe.
+
+use crate::support::client::get;
+use crate::support::compare::{Collector, GET, connect, exchange, on_both, read_until};
+use crate::support::{message::response, origin::Origin, site::Site, wait_until};
+use std::io::Write;
+use std::net::TcpListener;
+
+#[test]
+fn wait_end_delays_an_http_request() {
+    on_both(|mut site| {
+        site.start(
+            "frontend f\n bind <0>\n tcp-request inspect-delay 1h\n tcp-request content accept if { path /fast }\n \
+             tcp-request content set-var(proc.is_held) int(1)\n tcp-request content accept if WAIT_END\n \
+             http-request set-var(proc.has_passed) int(1) if { path / }\n \
+             http-request return status 200 hdr x %[var(proc.is_held,0)]%[var(proc.has_passed,0)]\n\
+             frontend short\n bind <1>\n tcp-request inspect-delay 50ms\n tcp-request content reject if WAIT_END",
+        );
+        let mut held = connect(site.at[0]);
+        held.write_all(GET.as_bytes()).unwrap();
+        wait_until("the request", || get(site.at[0], "/fast", &[]).header("x") != Some("00"));
+        assert_eq!(get(site.at[0], "/fast", &[]).header("x"), Some("10"));
+        assert_eq!(exchange(&mut connect(site.at[1]), GET), "");
+    });
+}
+
+#[test]
+fn the_log_names_a_rule_that_denies_after_a_wait() {
+    let (mut site, login) = (Site::new(), Origin::start(|_| response(403, "", "")));
+    let log = Collector::on(site.at[1]);
+    site.start(&format!(
+        "frontend f\n bind <0>\n log <1> format raw local0\n log-format %ST:%[last_rule_line]\n \
+         http-request forward-auth login\nbackend login\n server s {}",
+        login.address
+    ));
+    get(site.at[0], "/", &[]);
+    assert_eq!(log.next(), "403:13");
+}
+
+#[test]
+fn heads_that_outgrow_the_buffer_fail_for_every_origin() {
+    let origin = Origin::start(|_| response(200, "", ""));
+    for rule in ["http-request early-hint", "http-response add-header", "http-after-response add-header"] {
+        on_both(|mut site| {
+            let condition = if rule.contains("after") { "if { status 200 }" } else { "" };
+            site.start(&format!(
+                "listen l\n bind <0>\n http-request set-var(txn.x) req.fhdr(x)\n{} \
+                 http-request use-service prometheus-exporter if {{ path /metrics }}\n server s {}",
+                format!(" {rule} link %[var(txn.x)] {condition}\n").repeat(3),
+                origin.address
+            ));
+            for path in ["/", "/metrics"] {
+                assert_eq!(get(site.at[0], path, &[("x", &"x".repeat(9000))]).status, 500, "{rule} {path}");
+            }
+        });
+    }
+}
+
+#[test]
+fn logasap_logs_a_tunnel_before_it_closes() {
+    let origin =
+        Origin::start(|_| b"HTTP/1.1 101 Yes\r\nconnection: upgrade\r\nupgrade: chat\r\n\r\n".to_vec());
+    on_both(|mut site| {
+        let log = Collector::on(site.at[1]);
+        site.start(&format!(
+            "listen l\n bind <0>\n log <1> format raw local0\n log-format %ST\n option logasap\n timeout tunnel 1h\n server s {}",
+            origin.address
+        ));
+        let mut client = connect(site.at[0]);
+        exchange(&mut client, "GET / HTTP/1.1\r\nhost: a\r\nconnection: upgrade\r\nupgrade: chat\r\n\r\n");
+        assert_eq!(log.next(), "101");
+    });
+}
+
+#[test]
+fn an_upload_continues_and_is_counted_after_the_response_head() {
+    let mut site = Site::new();
+    let (log, server) = (Collector::on(site.at[1]), TcpListener::bind(site.at[2]).unwrap());
+    site.start("listen l\n bind <0>\n log <1> format raw local0\n log-format %U\n server s <2>");
+    let mut client = connect(site.at[0]);
+    client.write_all(b"POST / HTTP/1.1\r\nhost: a\r\ncontent-length: 5000\r\n\r\n").unwrap();
+    let mut server = server.accept().unwrap().0;
+    read_until(&mut server, "\r\n\r\n");
+    server.write_all(&response(200, "", "")).unwrap();
+    read_until(&mut client, "\r\n\r\n");
+    client.write_all(&[b'x'; 5000]).unwrap();
+    assert!((5000..5200).contains(&log.next().parse::<u32>().unwrap()));
+}
