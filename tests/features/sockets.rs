@@ -157,6 +157,24 @@ fn strict_maxconn_counts_idle_connections() {
 }
 
 #[test]
+fn idle_tls_connections_move_between_threads() {
+    let mut site = Site::new();
+    site.threads = 4;
+    super::http3::certify(&site);
+    site.start(
+        "listen l\n bind <0>\n http-reuse always\n server s <1> ssl verify none pool-purge-delay 1h pool-low-conn 1\n\
+         frontend origin\n bind <1> ssl crt site.test.pem\n http-request return status 200",
+    );
+    for _ in 0..40 {
+        assert_eq!(get(site.at[0], "/", &[]).status, 200);
+        wait_until("the release", || site.stat("l", "s", "scur") == "0");
+    }
+    // A thread skips a pool that another one has locked.
+    let connections: u32 = site.stat("l", "s", "connect").parse().unwrap();
+    assert!(connections <= 4, "{connections}");
+}
+
+#[test]
 fn max_session_srv_conns_limits_a_clients_idle_connections() {
     let Some(_) = SS.require() else { return };
     on_both(|mut site| {

@@ -310,13 +310,13 @@ impl Io {
         self.reset_on_close();
     }
 
-    /// Moves the connection to the calling thread's event loop. Returns `None` on failure. `Lazy` and `Tls`
+    /// Moves the connection to the calling thread's event loop. Returns `None` on failure. `Lazy`
     /// connections are not supported and always give `None`.
-    pub fn moved_here(self) -> Option<Self> {
+    pub fn moved_here(mut self) -> Option<Self> {
         match self {
             Self::Tcp(stream) => stream.into_std().and_then(TcpStream::from_std).map(Self::Tcp).ok(),
             Self::Unix(stream) => stream.into_std().and_then(UnixStream::from_std).map(Self::Unix).ok(),
-            Self::Lazy(_) | Self::Tls(_) => None,
+            Self::Lazy(_) | Self::Tls(_) => self.move_here().ok().map(|()| self),
         }
     }
 
