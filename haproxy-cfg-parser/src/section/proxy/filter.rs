@@ -93,6 +93,10 @@ pub(crate) fn cache(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
 
 pub(crate) fn fcgi_app(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     named(cx, draft, args);
+    // The filter alone also selects the application.
+    if args.has(2) && draft.proxy.kind.is_backend() && draft.proxy.setting("use-fcgi-app").is_none() {
+        draft.proxy.others.push(("use-fcgi-app", vec![args.get(2).to_owned()], cx.place.clone()));
+    }
 }
 
 pub(crate) fn spoe(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {

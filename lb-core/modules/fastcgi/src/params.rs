@@ -2,15 +2,18 @@
 
 use crate::gateway::Application;
 use crate::record::put_pair;
-use crate::script;
+use crate::script::{self, Script};
+use lb_wire::http::message::path_start;
 use lb_wire::http::{HeaderId, Request};
 use std::net::SocketAddr;
 
 /// Request headers that the application only receives with `pass-header`.
-const HIDDEN_HEADERS: [&[u8]; 9] = [
+const HIDDEN_HEADERS: [&[u8]; 10] = [
     b"authorization",
     b"connection",
     b"keep-alive",
+    // Applications take `HTTP_PROXY` for the address of their outgoing proxy (CVE-2016-5385).
+    b"proxy",
     b"proxy-authenticate",
     b"proxy-authorization",
     b"te",
@@ -37,7 +40,7 @@ pub(crate) struct Environment {
 
 /// Converts a header's or a `set-param` line's name to that of a parameter.
 pub(crate) fn parameter_name(name: &[u8]) -> impl Iterator<Item = u8> {
-    name.iter().map(|byte| if *byte == b'-' { b'_' } else { byte.to_ascii_uppercase() })
+    name.iter().map(|byte| if byte.is_ascii_alphanumeric() { byte.to_ascii_uppercase() } else { b'_' })
 }
 
 /// Appends a path to the document root, with a separator if neither has one.
@@ -52,7 +55,14 @@ impl Environment {
 
     /// Encodes all parameters except `CONTENT_LENGTH`. Returns `None` if the request is not acceptable.
     pub(crate) fn encode(&self, application: &Application, request: &Request) -> Option<Vec<u8>> {
-        let script = script::split(request.path(), application.path_info.as_ref(), &application.index)?;
+        let uri =
+            self.overridden(b"REQUEST_URI").map_or(request.path_and_query(), |uri| &uri[path_start(uri)..]);
+        let (path, query) =
+            memchr::memchr(b'?', uri).map_or((uri, &[][..]), |at| (&uri[..at], &uri[at + 1..]));
+        let script = match self.overridden(b"SCRIPT_NAME") {
+            Some(name) => Script { name: name.to_vec(), path_info: Vec::new() },
+            None => script::split(path, application.path_info.as_ref(), &application.index)?,
+        };
         // `set-param` can build these from the request too.
         let mut paths = PATH_PARAMETERS.iter().filter_map(|name| self.overridden(name));
         // PHP would use the last type, and a firewall the first.
@@ -71,7 +81,6 @@ impl Environment {
         self.put_headers(application, request, &mut put);
 
         let root = self.overridden(b"DOCUMENT_ROOT").unwrap_or(&application.docroot);
-        let name = self.overridden(b"SCRIPT_NAME").unwrap_or(&script.name);
         let path_info = self.overridden(b"PATH_INFO").unwrap_or(&script.path_info);
         let address =
             |address: Option<SocketAddr>| address.map(|one| one.ip().to_string()).unwrap_or_default();
@@ -79,16 +88,16 @@ impl Environment {
             |address: Option<SocketAddr>| address.map(|one| one.port().to_string()).unwrap_or_default();
         put(b"GATEWAY_INTERFACE", b"CGI/1.1");
         put(b"DOCUMENT_ROOT", root);
-        put(b"SCRIPT_NAME", name);
-        put(b"SCRIPT_FILENAME", &translate(root, name));
+        put(b"SCRIPT_NAME", &script.name);
+        put(b"SCRIPT_FILENAME", &translate(root, &script.name));
         if !path_info.is_empty() {
             put(b"PATH_INFO", path_info);
             put(b"PATH_TRANSLATED", &translate(root, path_info));
         }
-        put(b"REQUEST_URI", request.path_and_query());
+        put(b"REQUEST_URI", uri);
         put(b"REQUEST_METHOD", request.method_text());
-        put(b"QUERY_STRING", request.query().unwrap_or_default());
-        match request.headers.first_of(HeaderId::Host) {
+        put(b"QUERY_STRING", query);
+        match request.headers.first_of(HeaderId::Host).filter(|host| !host.is_empty()) {
             Some(host) => put(b"SERVER_NAME", host),
             None => put(b"SERVER_NAME", address(self.destination).as_bytes()),
         }
@@ -112,8 +121,7 @@ impl Environment {
             let is_hidden =
                 HIDDEN_HEADERS.contains(&name) && !self.passed_headers.iter().any(|passed| passed == name);
             match name {
-                // Applications take `HTTP_PROXY` for the address of their outgoing proxy (CVE-2016-5385).
-                b"proxy" | b"content-length" => {}
+                b"content-length" => {}
                 b"content-type" => put(b"CONTENT_TYPE", value),
                 _ if is_hidden || (is_ambiguous && !application.preserves_names) => {}
                 _ => {

@@ -2,6 +2,7 @@
 
 use crate::record::Malformed;
 use lb_wire::http::h1::{Connection, Parsed, parse_response};
+use lb_wire::http::header::is_token;
 use lb_wire::http::reason::reason;
 use lb_wire::http::{Method, Response};
 
@@ -17,6 +18,7 @@ pub fn parse(
     response: &mut Response,
 ) -> Result<Option<usize>, Malformed> {
     let (mut status, mut is_redirect, mut length) = (None, false, 0);
+    let (mut fields, mut is_dropped) = (Vec::with_capacity(256), false);
     loop {
         let Some(end) = memchr::memchr(b'\n', &output[length..]) else { return Ok(None) };
         let line = &output[length..length + end];
@@ -24,11 +26,21 @@ pub fn parse(
         if matches!(line, b"" | b"\r") {
             break;
         }
-        let value_of = |name: &[u8]| {
-            line.split_at_checked(name.len()).filter(|(start, _)| start.eq_ignore_ascii_case(name))
-        };
-        status = status.or(value_of(b"status:").map(|(_, value)| value.trim_ascii()));
-        is_redirect |= value_of(b"location:").is_some();
+        // A line that starts with a space continues the previous field.
+        if !matches!(line, [b' ' | b'\t', ..]) {
+            let colon = memchr::memchr(b':', line).ok_or(Malformed)?;
+            let (name, value) = (&line[..colon], line[colon + 1..].trim_ascii());
+            // As in HAProxy, an invalid name costs only its field, and the last `Status` counts.
+            is_dropped = !is_token(name);
+            is_redirect |= name.eq_ignore_ascii_case(b"location");
+            if name.eq_ignore_ascii_case(b"status") && !value.is_empty() {
+                status = Some(value);
+            }
+        }
+        if !is_dropped {
+            fields.extend_from_slice(line);
+            fields.push(b'\n');
+        }
     }
     let status = status.unwrap_or(if is_redirect { b"302" } else { b"200" });
     let code = status.get(..3).and_then(|digits| str::from_utf8(digits).ok()?.parse().ok());
@@ -36,9 +48,8 @@ pub fn parse(
     let code: u16 = code.filter(|code| *code >= 200).ok_or(Malformed)?;
     let (space, default_reason) = if status.len() == 3 { (" ", reason(code)) } else { ("", "") };
     // The HTTP/1 parser then applies all its checks to the headers and the framing.
-    let head =
-        [b"HTTP/1.1 ", status, space.as_bytes(), default_reason.as_bytes(), b"\r\n", &output[..length]]
-            .concat();
+    let head = [b"HTTP/1.1 ", status, space.as_bytes(), default_reason.as_bytes(), b"\r\n", &fields, b"\r\n"]
+        .concat();
     response.clear();
     match parse_response(&head, max_headers, method, response, &mut Connection::default()) {
         Parsed::Complete(parsed) if parsed == head.len() && response.status == code => {
