@@ -1,5 +1,7 @@
 //! FastCGI against PHP-FPM.
 
+mod protocol;
+
 use super::lua::post;
 use crate::support::client::{Connection, get};
 use crate::support::compare::{Collector, connect, on_both, read_until};
@@ -127,6 +129,33 @@ fn late_output_and_computed_parameters_cannot_cross_over() {
     assert_eq!(get(site.at[0], "/index.php/late", &[]).status, 200);
     let next = get(site.at[0], "/", &[]);
     assert!(next.status != 299 && !next.text().contains("sss"), "{}", next.status);
+}
+
+/// Opens 12 connections, and sends a request on each before reading any response if `is_concurrent`.
+fn visit(site: &Site, is_concurrent: bool) -> Vec<Connection> {
+    let mut visitors: Vec<_> = (0..12).map(|_| Connection::open(site.at[0], true, None).unwrap()).collect();
+    for group in visitors.chunks_mut(if is_concurrent { 12 } else { 1 }) {
+        let pending: Vec<_> = group.iter_mut().map(|visitor| visitor.start("GET", "/", &[])).collect();
+        pending.into_iter().for_each(|pending| assert_eq!(pending.wait().unwrap().status, 200));
+    }
+    visitors
+}
+
+#[test]
+fn idle_connections_leave_processes_for_new_ones() {
+    let mut site = Site::new();
+    let Some((_php, config)) = php(&site) else { return };
+    for threads in [1, 4] {
+        for options in ["maxconn 4", "", "\n http-reuse never", "\n http-reuse always"] {
+            site.threads = threads;
+            site.start(&format!(
+                "{config} pool-purge-delay 1h pool-low-conn 12 {options}\n\
+                 listen other\n bind <1>\n use-fcgi-app php\n server s <3> proto fcgi"
+            ));
+            let _visitors = [visit(&site, false), visit(&site, true)];
+            assert_eq!(get(site.at[1], "/", &[]).status, 200);
+        }
+    }
 }
 
 /// Reads records until a request's `STDIN` ends, and returns its ID and whether its parameters contain `mark`.

@@ -3,6 +3,7 @@
 //! It has no task of its own. Whichever request is polled performs the I/O for all, and the socket wakes every
 //! request that is waiting. FastCGI has no flow control, so reading pauses while any request's buffer is full.
 
+use crate::accept::Unaccepted;
 use crate::gateway::Application;
 use crate::record::{self, Decoder, Record};
 use lb_proxy::log::{LEVEL_ERR, Logger};
@@ -63,6 +64,7 @@ pub(crate) struct State {
     pub(crate) has_read_ended: bool,
     pub(crate) is_malformed: bool,
     is_awaiting_values: bool,
+    unaccepted: Option<Unaccepted>,
 }
 
 /// What the application has sent for one request.
@@ -71,6 +73,8 @@ pub(crate) struct Output {
     /// Received `STDOUT`, of which the first `consumed` bytes have been read.
     stdout: Vec<u8>,
     consumed: usize,
+    /// Whether `STDOUT` is complete, which an empty record or `END_REQUEST` shows.
+    pub(crate) is_complete: bool,
     /// Whether `END_REQUEST` has arrived.
     pub(crate) has_ended: bool,
     /// Whether the application declined the request.
@@ -91,13 +95,14 @@ impl Output {
 
     fn receive(&mut self, Record { kind, content, .. }: Record<'_>) {
         match kind {
-            record::STDOUT if !self.is_abandoned => {
+            record::STDOUT if !self.is_abandoned && !self.is_complete => {
+                self.is_complete = content.is_empty();
                 self.stdout.drain(..std::mem::take(&mut self.consumed));
                 self.stdout.extend_from_slice(content);
             }
             record::STDERR => self.logger.iter().for_each(|logger| log_lines(logger, content)),
             record::END_REQUEST => {
-                self.has_ended = true;
+                (self.is_complete, self.has_ended) = (true, true);
                 self.was_refused = matches!(content.get(4), Some(&(CANT_MPX_CONN | OVERLOADED)));
             }
             _ => {}
@@ -119,10 +124,20 @@ fn log_lines(logger: &Logger, text: &[u8]) {
 }
 
 impl Connection {
-    pub(crate) fn new(io: Io, application: Arc<Application>, queries_limits: bool) -> Arc<Self> {
+    pub(crate) fn new(
+        io: Io,
+        application: Arc<Application>,
+        queries_limits: bool,
+        unaccepted: Option<Unaccepted>,
+    ) -> Arc<Self> {
         let id_offset = application.uses.fetch_add(1, std::sync::atomic::Ordering::Relaxed) % ID_COUNT;
-        let mut state =
-            State { id_offset, io: Some(io), is_awaiting_values: queries_limits, ..State::default() };
+        let mut state = State {
+            id_offset,
+            io: Some(io),
+            is_awaiting_values: queries_limits,
+            unaccepted,
+            ..State::default()
+        };
         if queries_limits {
             let mut names = Vec::new();
             record::put_pair(b"FCGI_MAX_REQS", b"", &mut names);
@@ -204,9 +219,23 @@ impl Connection {
             true
         });
         if has_progressed {
+            state.unaccepted = None;
             self.notify(state);
+        } else if let Some(unaccepted) = &mut state.unaccepted {
+            unaccepted.poll(&mut Context::from_waker(&self.waker));
         }
         has_progressed
+    }
+
+    /// Gives up the request `id`. If it `has_begun` and not ended, the application is asked to abort it.
+    pub(crate) fn close(self: &Arc<Self>, id: u16, has_begun: bool) {
+        let mut state = self.lock();
+        state.close(id, has_begun);
+        // Without other requests, closing the connection is the abort.
+        if Arc::strong_count(self) > 1 {
+            self.flush(&mut state);
+            self.notify(&state);
+        }
     }
 }
 
@@ -233,8 +262,7 @@ impl State {
         self.requests.get_mut(index_of(id, self.id_offset))?.as_mut()
     }
 
-    /// Gives up the request `id`. If it `has_begun` and not ended, the application is asked to abort it.
-    pub(crate) fn close(&mut self, id: u16, has_begun: bool) {
+    fn close(&mut self, id: u16, has_begun: bool) {
         let Some(slot) = self.requests.get_mut(index_of(id, self.id_offset)) else { return };
         slot.take_if(|output| output.has_ended || !has_begun);
         if let Some(output) = slot {

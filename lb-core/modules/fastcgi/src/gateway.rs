@@ -1,5 +1,6 @@
 //! The FastCGI settings of one server, and its connections that carry several requests.
 
+use crate::accept::Unaccepted;
 use crate::connection::Connection;
 use crate::params::Environment;
 use crate::request::Request;
@@ -10,6 +11,7 @@ use lb_proxy::acl::Pattern;
 use lb_proxy::connect::Gateway;
 use lb_proxy::exchange::Exchange;
 use lb_proxy::plan::Context;
+use lb_proxy::server::Server;
 use lb_wire::http::carrier::Carrier;
 use lb_wire::net::Io;
 use lb_wire::thread;
@@ -36,6 +38,8 @@ pub(crate) struct Application {
     max_requests: AtomicUsize,
     /// Counts the uses of sockets, to vary the request IDs.
     pub(crate) uses: AtomicUsize,
+    /// Number of requests that have outlived their exchange.
+    pub(crate) lingering: AtomicUsize,
     /// The connections that further requests may join.
     shared: Mutex<Vec<Shared>>,
 }
@@ -70,6 +74,7 @@ pub(crate) fn build(context: &Context<'_>) -> Result<Arc<dyn Gateway>, String> {
         is_multiplexed: AtomicBool::new(section.mpxs_conns),
         max_requests: AtomicUsize::new(section.max_reqs.map_or(1, |count| count as usize)),
         uses: AtomicUsize::new(0),
+        lingering: AtomicUsize::new(0),
         shared: Mutex::default(),
     }))
 }
@@ -102,18 +107,33 @@ impl Application {
             .filter(|server| is_allowed && !server.is_personal())
             .map(|server| server.moves())
     }
-}
 
-impl Gateway for Application {
-    fn start(self: Arc<Self>, io: Io, exchange: Option<&Exchange>) -> Box<dyn Carrier> {
+    /// Starts a request on a socket that carries no other.
+    fn begin(
+        self: Arc<Self>,
+        io: Io,
+        unaccepted: Option<Unaccepted>,
+        exchange: Option<&Exchange>,
+    ) -> Box<dyn Carrier> {
         let (environment, logger) = exchange.map_or_else(|| (check_environment(&io), None), filter::evaluate);
-        let connection = Connection::new(io, Arc::clone(&self), self.needs_values.load(Relaxed));
+        let connection = Connection::new(io, Arc::clone(&self), self.needs_values.load(Relaxed), unaccepted);
         if let Some(moves) = exchange.and_then(|exchange| self.sharing_key(exchange)) {
             let mut shared = self.shared.lock().unwrap_or_else(PoisonError::into_inner);
             shared.retain(|known| known.connection.strong_count() > 0);
             shared.push(Shared { thread: thread::index(), moves, connection: Arc::downgrade(&connection) });
         }
-        Box::new(Request::new(connection, environment, logger, exchange.is_none()))
+        Box::new(Request::new(connection, environment, logger, exchange))
+    }
+}
+
+impl Gateway for Application {
+    fn open(self: Arc<Self>, io: Io, server: &Arc<Server>, exchange: Option<&Exchange>) -> Box<dyn Carrier> {
+        let unaccepted = (self.capacity() == 1).then(|| Unaccepted::new(server));
+        self.begin(io, unaccepted, exchange)
+    }
+
+    fn start(self: Arc<Self>, io: Io, exchange: Option<&Exchange>) -> Box<dyn Carrier> {
+        self.begin(io, None, exchange)
     }
 
     fn join(self: Arc<Self>, exchange: &Exchange) -> Option<Box<dyn Carrier>> {
@@ -124,7 +144,7 @@ impl Gateway for Application {
                 known.connection.upgrade().filter(|one| one.lock().has_room(self.capacity()))
             })?;
         let (environment, logger) = filter::evaluate(exchange);
-        Some(Box::new(Request::new(connection, environment, logger, false)))
+        Some(Box::new(Request::new(connection, environment, logger, Some(exchange))))
     }
 }
 

@@ -4,9 +4,11 @@
 //! Between requests, connections wait in the server's ordinary idle pool. The backend's filter holds the `fcgi-app`
 //! section's rules.
 
+mod accept;
 mod connection;
 mod filter;
 mod gateway;
+mod linger;
 mod params;
 #[doc(hidden)]
 pub mod record;

@@ -1,12 +1,14 @@
 //! One request to a FastCGI responder, from `BEGIN_REQUEST` to `END_REQUEST`.
 
 use crate::connection::{Connection, MAX_BUFFERED, Output, State};
+use crate::linger::Linger;
 use crate::params::Environment;
 use crate::{record, response};
+use lb_proxy::exchange::Exchange;
 use lb_proxy::log::Logger;
 use lb_proxy::rule::Message;
 use lb_wire::http::carrier::Carrier;
-use lb_wire::http::h1::{Body, Progress};
+use lb_wire::http::h1::{Body, Progress, write_trailers};
 use lb_wire::http::h2::Unanswered;
 use lb_wire::http::message::Framing;
 use lb_wire::http::{self, HeaderId, Method, Response, Version};
@@ -41,6 +43,11 @@ struct Transfer {
     owes_continue: bool,
     /// The decoder of the response body, once the head has been returned.
     body: Option<Body>,
+    /// The trailers of a chunked response.
+    trailers: Vec<u8>,
+    linger: Option<Linger>,
+    /// Whether a task has taken over the request's ID.
+    is_lingering: bool,
 }
 
 #[derive(Debug, Default)]
@@ -66,14 +73,15 @@ impl Request {
         connection: Arc<Connection>,
         environment: Environment,
         logger: Option<Arc<Logger>>,
-        is_check: bool,
+        exchange: Option<&Exchange>,
     ) -> Self {
+        let (is_check, linger) = (exchange.is_none(), exchange.and_then(Linger::of));
         let id = connection.lock().open(logger);
         Self {
             connection,
             id,
             environment,
-            progress: Mutex::new(Transfer { is_check, ..Transfer::default() }),
+            progress: Mutex::new(Transfer { is_check, linger, ..Transfer::default() }),
         }
     }
 
@@ -111,7 +119,7 @@ impl Transfer {
         }
         match response.framing {
             Framing::None | Framing::Length(_) => {}
-            Framing::UntilClose if output.has_ended => {
+            Framing::UntilClose if output.is_complete => {
                 let length = output.unread().len() as u64;
                 response.headers.append(b"content-length", itoa::Buffer::new().format(length).as_bytes());
                 response.framing = if length == 0 { Framing::None } else { Framing::Length(length) };
@@ -240,6 +248,13 @@ impl Carrier for Request {
             let failure = match parsed.map_err(|_| Unanswered::Malformed)? {
                 Some(length) => {
                     output.consume(length);
+                    // A script may copy `Transfer-Encoding` from another response without chunking its own output.
+                    if response.framing == Framing::Chunked
+                        && Body::new(Framing::Chunked).step(output.unread()).is_err()
+                    {
+                        response.clear();
+                        return Poll::Ready(Err(Unanswered::Malformed));
+                    }
                     transfer.finish_head(output, response);
                     return Poll::Ready(Ok(()));
                 }
@@ -262,16 +277,16 @@ impl Carrier for Request {
 
     fn poll_read(&self, cx: &mut Context<'_>, space: &mut [u8]) -> Poll<io::Result<usize>> {
         let (mut transfer, mut state) = self.lock();
-        let Some(body) = &mut transfer.body else { return Poll::Ready(Ok(0)) };
+        let Transfer { body: Some(body), trailers, .. } = &mut *transfer else { return Poll::Ready(Ok(0)) };
         self.connection.register(cx);
         self.connection.flush(&mut state);
         loop {
             let has_read_ended = state.has_read_ended;
             let output = state.output(self.id).ok_or(io::ErrorKind::ConnectionReset)?;
             if body.is_done() {
-                output.consume(usize::MAX);
+                return Poll::Ready(Ok(0));
             }
-            let (unread, has_ended) = (output.unread(), output.has_ended);
+            let (unread, is_complete) = (output.unread(), output.is_complete);
             let available = &unread[..unread.len().min(space.len())];
             let step = if available.is_empty() { Ok(Progress::More) } else { body.step(available) };
             match step.map_err(|_| io::ErrorKind::InvalidData)? {
@@ -282,15 +297,13 @@ impl Carrier for Request {
                     return Poll::Ready(Ok(length));
                 }
                 Progress::Skip(length) => output.consume(length),
-                Progress::End(..) => *body = Body::new(Framing::None),
-                // Wait for `END_REQUEST` even after the last byte, so that the connection can be reused.
-                Progress::More if has_ended || has_read_ended => {
-                    let is_complete = body.is_done() || (body.ends_at_close() && has_ended);
-                    return Poll::Ready(if is_complete {
-                        Ok(0)
-                    } else {
-                        Err(io::ErrorKind::UnexpectedEof.into())
-                    });
+                Progress::End(length, _) => {
+                    write_trailers(&available[..length], trailers).map_err(|_| io::ErrorKind::InvalidData)?;
+                    *body = Body::new(Framing::None);
+                }
+                Progress::More if is_complete && body.ends_at_close() => *body = Body::new(Framing::None),
+                Progress::More if is_complete || has_read_ended => {
+                    return Poll::Ready(Err(io::ErrorKind::UnexpectedEof.into()));
                 }
                 Progress::More => {
                     if !self.connection.receive(&mut state) {
@@ -301,26 +314,32 @@ impl Carrier for Request {
         }
     }
 
+    fn take_trailers(&self) -> Vec<u8> {
+        std::mem::take(&mut self.lock().0.trailers)
+    }
+
     fn with_io(&self, act: &mut dyn FnMut(&Io)) {
         self.connection.lock().io.iter().for_each(act);
     }
 
     fn release(&self) -> Option<Io> {
-        let (transfer, mut state) = self.lock();
-        let is_reusable =
-            self.connection.application.keeps_connections && matches!(transfer.upload, Upload::Complete);
-        state.release(self.id).filter(|_| is_reusable)
+        let (mut transfer, mut state) = self.lock();
+        if !matches!(transfer.upload, Upload::Complete) {
+            return None;
+        }
+        if state.output(self.id)?.has_ended {
+            return state.release(self.id).filter(|_| self.connection.application.keeps_connections);
+        }
+        transfer.is_lingering = transfer.linger.take()?.start(&self.connection, self.id);
+        None
     }
 }
 
 impl Drop for Request {
     fn drop(&mut self) {
-        let (transfer, mut state) = self.lock();
-        state.close(self.id, !matches!(transfer.upload, Upload::Idle | Upload::Invalid));
-        // Without other requests, closing the connection is the abort.
-        if Arc::strong_count(&self.connection) > 1 {
-            self.connection.flush(&mut state);
-            self.connection.notify(&state);
+        let transfer = self.progress.get_mut().unwrap_or_else(PoisonError::into_inner);
+        if !transfer.is_lingering {
+            self.connection.close(self.id, !matches!(transfer.upload, Upload::Idle | Upload::Invalid));
         }
     }
 }

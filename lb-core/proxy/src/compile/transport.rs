@@ -50,8 +50,11 @@ pub(super) fn transport_options(
         );
     }
     let socks = line.socks4.as_ref().map(|address| server_address(address, context)).transpose();
+    let speech = http_version(line, context)?;
+    // An idle FastCGI connection occupies a process of the application, just as an active one does.
+    let has_strict_maxconn = line.setting("strict-maxconn").is_some() || speech.gateway.is_some();
     Ok(TransportOptions {
-        speech: http_version(line, context)?,
+        speech,
         source,
         socks: socks.map_err(|reason| format!("'socks4' : {reason}."))?,
         checks_via_socks: line.check_via_socks4,
@@ -61,7 +64,7 @@ pub(super) fn transport_options(
         pool_name: None,
         socket: (socket != crate::net::SocketOptions::default()).then(|| Box::new(socket)),
         idle_ping: line.setting("idle-ping").and_then(haproxy_cfg_parser::parse_time),
-        has_strict_maxconn: line.setting("strict-maxconn").is_some(),
+        has_strict_maxconn,
     })
 }
 

@@ -2,13 +2,17 @@
 
 use crate::exchange::Exchange;
 use crate::net::Io;
+use crate::server::Server;
 use lb_wire::http::carrier::Carrier;
 use std::fmt::Debug;
 use std::sync::Arc;
 
 /// The protocol of one server, which a module provides.
 pub trait Gateway: Debug + Send + Sync {
-    /// Starts a request on a new or pooled connection. A health check has no `exchange`.
+    /// Starts a request on a new connection. A health check has no `exchange`.
+    fn open(self: Arc<Self>, io: Io, server: &Arc<Server>, exchange: Option<&Exchange>) -> Box<dyn Carrier>;
+
+    /// Starts a request on a pooled connection.
     fn start(self: Arc<Self>, io: Io, exchange: Option<&Exchange>) -> Box<dyn Carrier>;
 
     /// Starts a request on a connection that already carries others, if the protocol allows that.

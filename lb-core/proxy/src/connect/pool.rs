@@ -4,6 +4,7 @@
 //! The pool size follows demand: a thread keeps as many idle connections to a server as it recently
 //! used concurrently, and closes those that stay unused for `pool-purge-delay`.
 
+mod backlog;
 mod loan;
 mod named;
 
@@ -12,6 +13,9 @@ pub use crate::compat::connect_pool::*;
 use crate::net::Io;
 use crate::server::Server;
 use crate::thread::PerThread;
+use backlog::Backlog;
+#[doc(hidden)]
+pub use backlog::Backlogged;
 #[doc(hidden)]
 pub use loan::Loan;
 pub(super) use loan::lend;
@@ -91,7 +95,7 @@ impl ThreadPool {
     }
 
     /// Closes connections, the unproven and oldest ones first, as long as `is_needed` returns `true`.
-    fn close_while(&mut self, server: &Server, is_needed: impl Fn() -> bool) {
+    fn close_while(&mut self, server: &Server, mut is_needed: impl FnMut() -> bool) {
         while self.len() > 0 && is_needed() {
             match self.fresh.pop_front().or_else(|| self.proven.pop_front()) {
                 Some(idle) => {
@@ -118,11 +122,14 @@ impl ThreadPool {
 /// Per-thread pools of one server's idle connections. A lock is only contended while another thread
 /// tries to take a connection.
 #[derive(Debug, Default)]
-pub struct IdlePools(OnceLock<PerThread<Mutex<ThreadPool>>>);
+pub struct IdlePools {
+    threads: OnceLock<PerThread<Mutex<ThreadPool>>>,
+    backlog: Backlog,
+}
 
 impl IdlePools {
     fn all(&self, server: &Server) -> &PerThread<Mutex<ThreadPool>> {
-        self.0.get_or_init(|| PerThread::new(server.counters.iter().count()))
+        self.threads.get_or_init(|| PerThread::new(server.counters.iter().count()))
     }
 
     /// Returns the number of idle HTTP/1 connections.
@@ -134,7 +141,7 @@ impl IdlePools {
     /// Returns the number of idle HTTP/1 connections without a reuse key that have been reused before.
     #[doc(hidden)]
     pub fn proven(&self) -> u32 {
-        let pools = self.0.get().into_iter().flat_map(PerThread::iter);
+        let pools = self.threads.get().into_iter().flat_map(PerThread::iter);
         pools.map(|pool| pool.lock().unwrap_or_else(PoisonError::into_inner).proven.len() as u32).sum()
     }
 
@@ -144,7 +151,7 @@ impl IdlePools {
         let count = |pool: &Mutex<ThreadPool>| pool.lock().unwrap_or_else(PoisonError::into_inner).len();
         // Do not allocate the server's per-thread pools just to count them: in a large backend, most
         // servers may never have had an idle connection.
-        self.0.get().map_or_else(|| vec![0; threads], |all| all.iter().map(count).collect())
+        self.threads.get().map_or_else(|| vec![0; threads], |all| all.iter().map(count).collect())
     }
 
     fn mine(&self, server: &Server) -> MutexGuard<'_, ThreadPool> {
@@ -312,7 +319,8 @@ pub(crate) fn release_named(
     drop(in_use);
     with_demand(server, |need| {
         let mut pool = server.idle_connections.mine(server);
-        let keeps = server.config.pool_purge_delay != Some(Duration::ZERO);
+        let keeps = server.config.pool_purge_delay != Some(Duration::ZERO)
+            && server.idle_connections.backlog.is_empty();
         let few = if name.is_some() { MIN_NAMED_IDLE } else { 0 };
         let low = few.max(server.config.pool_low_conn.unwrap_or(0) as usize);
         let limit = server.config.pool_max_conn.and_then(|limit| u32::try_from(limit).ok());
@@ -373,11 +381,22 @@ pub fn purge(now: Instant) {
 /// Closes idle connections of any thread until they and the connections in use fit in the server's `maxconn`
 /// (`strict-maxconn`). The caller already holds the slot of the connection that it is about to open.
 #[cold]
-pub(crate) fn close_excess(server: &Server) {
+pub(crate) fn close_excess(server: &Arc<Server>) {
+    if server.way.speech.gateway.is_some() {
+        backlog::replace_idle(server);
+    }
     let limit = server.maxconn.load(Ordering::Relaxed);
-    let is_excessive = || server.served.load(Ordering::SeqCst) + server.idle.load(Ordering::SeqCst) > limit;
-    for pool in server.idle_connections.all(server).iter().filter(|_| limit > 0) {
-        pool.lock().unwrap_or_else(PoisonError::into_inner).close_while(server, is_excessive);
+    if limit > 0 {
+        close_idle_while(server, || {
+            server.served.load(Ordering::SeqCst) + server.idle.load(Ordering::SeqCst) > limit
+        });
+    }
+}
+
+/// Closes idle connections of any thread, as long as `is_needed` returns `true`.
+fn close_idle_while(server: &Server, mut is_needed: impl FnMut() -> bool) {
+    for pool in server.idle_connections.all(server).iter() {
+        pool.lock().unwrap_or_else(PoisonError::into_inner).close_while(server, &mut is_needed);
     }
 }
 
@@ -485,7 +504,7 @@ mod tests {
     #[tokio::test]
     async fn thread_with_empty_pool_takes_from_another_thread() {
         let server = server(" server s 127.0.0.1:81");
-        server.idle_connections.0.set(PerThread::new(3)).unwrap();
+        server.idle_connections.threads.set(PerThread::new(3)).unwrap();
         let (connection, mut open) = connected();
         let in_use = begin(&server);
         give(&server, in_use, connection, false, Instant::now());

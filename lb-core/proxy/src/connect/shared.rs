@@ -400,7 +400,7 @@ impl Drop for Driver {
 #[inline]
 pub(crate) fn into_link(server: &Arc<Server>, io: Io, exchange: &Exchange, reuse: HttpReuse) -> Link {
     if let Some(gateway) = &server.way.speech.gateway {
-        Link::Stream(Stream::carried_by(Arc::clone(gateway).start(io, Some(exchange))))
+        Link::Stream(Stream::carried_by(Arc::clone(gateway).open(io, server, Some(exchange))))
     } else if server.way.speech.is_h2(&io, exchange) {
         Link::Stream(begin(server, io, exchange, reuse))
     } else {

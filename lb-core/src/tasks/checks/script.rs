@@ -262,7 +262,8 @@ impl Run<'_> {
         let ahead = if protocol == Some(true) || gateway.is_some() { None } else { self.unsent.as_deref() };
         match opening.connect(ahead.unwrap_or_default(), &mut self.deadline).await {
             Ok((io, _)) if gateway.is_some() => {
-                let stream = gateway.map(|gateway| Stream::carried_by(gateway.start(io, None)));
+                let stream =
+                    gateway.map(|gateway| Stream::carried_by(gateway.open(io, self.subject.server, None)));
                 self.h2 = stream.map(|stream| Box::new(H2Check::borrowed(stream)));
             }
             Ok((io, _)) if self.script.http && uses_h2(&io, protocol) => {

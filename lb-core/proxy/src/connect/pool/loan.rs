@@ -21,7 +21,7 @@ pub struct Loan {
 
 /// Takes an idle connection with the reuse key `name` out of any thread's pool.
 pub(in crate::connect) fn lend(server: &Server, wanted: Wanted, name: Option<&[u8]>) -> Option<(Io, Loan)> {
-    server.idle_connections.0.get()?.iter().enumerate().find_map(|(thread, pool)| {
+    server.idle_connections.threads.get()?.iter().enumerate().find_map(|(thread, pool)| {
         let mut pool = pool.try_lock().ok()?;
         let Idle { io, since, address_changes, proven } = match name {
             Some(name) => pool.named.as_mut()?.take(server, wanted, name)?,
