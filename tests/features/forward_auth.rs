@@ -113,3 +113,92 @@ fn oauth2_proxy_protects_an_application() {
     assert_eq!(get(site.at[0], "/", &[("authorization", "Basic YWxpY2U6d3Jvbmc=")]).status, 401);
     assert_eq!(get(site.at[0], "/", &[forged, ("authorization", "Basic YWxpY2U6c2VjcmV0")]).text(), "alice");
 }
+
+const CACHE: &str = "cache c\n total-max-size 1\n";
+const CACHING: &str = " http-request cache-use c\n http-response cache-store c\n";
+
+#[test]
+fn a_large_token_is_copied_to_an_upload() {
+    let (application, token) = (application("x-token"), "t".repeat(4000));
+    let site = Site::running(&format!(
+        "listen l\n bind <0>\n option http-buffer-request\n http-request forward-auth auth copy-headers x-token\n \
+         http-request set-header authorization %[req.hdr(x-token)]\n server s {}\n\
+         backend auth\n http-request return status 200 hdr x-token {token}",
+        application.address
+    ));
+    assert_eq!(super::lua::post(&site, "/", &[b'x'; 20_000]).unwrap().text(), token);
+    assert_eq!(application.requests("/")[0].body.len(), 20_000);
+    assert_eq!(get(site.at[0], "/", &[("x-large", &"x".repeat(13_000))]).status, 500);
+}
+
+#[test]
+fn renewed_cookies_reach_only_their_client() {
+    let application = Origin::start(|request| match &*request.target {
+        "/logout" => response(200, "Set-Cookie: a=\n", ""),
+        _ => response(200, "Cache-Control: max-age=600\n", "page"),
+    });
+    let service = Origin::start(|request| match request.header("x-user") {
+        Some(user) => response(200, &format!("Set-Cookie: a={user}\nSet-Cookie: b={user}\nX-Left: 5\n"), ""),
+        None => response(200, "", ""),
+    });
+    let config = |options: &str| {
+        format!(
+            "{CACHE}listen l\n bind <0>\n http-request forward-auth auth {options}\n{CACHING} \
+             http-request deny if {{ path /deny }}\n http-request redirect location / if {{ path /moved }}\n \
+             use_backend empty if {{ path /down }}\n server s {}\nbackend auth\n server s {}\nbackend empty",
+            application.address, service.address
+        )
+    };
+    let site = Site::running(&config(""));
+    let passed = |path, user| {
+        let headers = get(site.at[0], path, &[("x-user", user)]).headers.into_iter();
+        let headers =
+            headers.filter(|(name, value)| name == "set-cookie" || name == "x-left" || value == "private");
+        headers.map(|(_, value)| value).collect::<Vec<_>>().join(" ")
+    };
+    for (path, user) in [("/page", "1"), ("/page", "2"), ("/deny", "3"), ("/moved", "4"), ("/down", "5")] {
+        assert_eq!(passed(path, user), format!("a={user} b={user} private"));
+    }
+    assert_eq!(get(site.at[0], "/page", &[]).header("set-cookie"), None);
+    assert_eq!(application.requests("/page").len(), 1);
+    assert_eq!(passed("/logout", "6"), "a= b=6 private");
+    for (list, expected) in [("none", ""), ("x-l*", "5")] {
+        site.reload(&config(&format!("response-headers {list}")));
+        assert_eq!(passed("/page", "7"), expected);
+    }
+}
+
+#[test]
+fn the_service_can_receive_the_clients_method() {
+    let service = Origin::start(|request| response(if request.method == "GET" { 200 } else { 401 }, "", ""));
+    let site = Site::running(&format!(
+        "frontend f\n bind <0>\n http-request forward-auth auth method original\n http-request return status 200\n\
+         backend auth\n server s {}",
+        service.address
+    ));
+    for (method, status) in [("GET", 200), ("DELETE", 401), ("HEAD", 401)] {
+        let mut client = Connection::open(site.at[0], false, None).unwrap();
+        assert_eq!(client.request(method, "/", &[]).unwrap().status, status);
+    }
+    assert_eq!(super::lua::post(&site, "/", b"body").unwrap().status, 401);
+    let seen = service.requests("/").into_iter().find(|request| request.method == "POST").unwrap();
+    assert_eq!(seen.header("content-length"), Some("0"));
+}
+
+#[test]
+fn a_cache_in_front_of_the_rule_is_reported() {
+    let (site, rule) = (Site::new(), " http-request forward-auth auth");
+    for (frontend, backend, is_reported) in [
+        (format!("{CACHING} default_backend app"), "", true),
+        (format!("{CACHING} use_backend %[req.hdr(host)]"), "", true),
+        (" http-request cache-use c\n use_backend app if TRUE".to_owned(), CACHING, true),
+        (format!("{CACHING}{rule} if METH_POST\n default_backend app"), "", true),
+        (format!("{CACHING}{rule}\n default_backend app"), "", false),
+        (format!("{CACHING} default_backend auth"), "", false),
+        (" default_backend app".to_owned(), CACHING, false),
+    ] {
+        let config =
+            format!("{CACHE}frontend f\n bind <0>\n{frontend}\nbackend app\n{rule}\n{backend}backend auth");
+        assert_eq!(site.check(&config).unwrap().contains("hits of cache 'c'"), is_reported, "{config}");
+    }
+}

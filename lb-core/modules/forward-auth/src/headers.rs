@@ -4,7 +4,7 @@ use crate::Rule;
 use lb_proxy::exchange::Exchange;
 use lb_proxy::rule::{Kind, Message, Reply, Verdict, error_reply};
 use lb_wire::http::header::{is_token, list_elements};
-use lb_wire::http::{HeaderKey, Request};
+use lb_wire::http::{HeaderKey, Method, Request};
 
 /// Headers that describe a connection or a body, and so never pass from one message to another.
 const FRAMING: [&[u8]; 9] = [
@@ -50,7 +50,7 @@ impl NameList {
     }
 
     /// Returns whether the list selects the header `name`. It never selects `Host` or a framing header.
-    fn covers(&self, name: &[u8]) -> bool {
+    pub(crate) fn covers(&self, name: &[u8]) -> bool {
         let selects = |entry: &Vec<u8>| match entry.strip_suffix(b"*") {
             Some(prefix) => starts_like(name, prefix),
             None => folded(name).eq(folded(entry)),
@@ -62,13 +62,17 @@ impl NameList {
 /// Fills in the subrequest for the request of `exchange`.
 pub(crate) fn write_subrequest(rule: &Rule, exchange: &Exchange, subrequest: &mut Request) {
     let request = &exchange.request;
-    subrequest.set_method(b"GET");
+    subrequest.set_method(rule.method.as_ref().map_or(request.method_text(), String::as_bytes));
+    let expects_body = !matches!(subrequest.method, Method::Get | Method::Head);
     subrequest.set_target(rule.uri.as_bytes());
     // A server takes the host from an absolute target, even without a `Host` header.
     let host =
         request.authority().and_then(|text| text.rsplit(|byte| *byte == b'@').next()).unwrap_or_default();
     let headers = &mut subrequest.headers;
     headers.append(b"host", host);
+    if expects_body {
+        headers.append(b"content-length", b"0");
+    }
     for (name, value) in request.headers.iter() {
         let is_own = name == b"host"
             || FRAMING.contains(&name)
@@ -103,8 +107,9 @@ pub(crate) fn message_of(exchange: &mut Exchange) -> Message {
     Message { headers, reason, ..message }.body(std::mem::take(&mut exchange.response_body))
 }
 
-/// Replaces the request's headers that `names` selects with those of `answer`.
-pub(crate) fn copy(names: &NameList, answer: &Message, exchange: &mut Exchange) -> Verdict {
+/// Replaces the request's headers that `copy-headers` selects with those of `answer`.
+pub(crate) fn copy(rule: &Rule, answer: &Message, exchange: &mut Exchange) -> Verdict {
+    let names = &rule.copied_headers;
     exchange.drop_request_trailers();
     let headers = &mut exchange.request.headers;
     headers.remove_if(|name, _| names.covers(name));
@@ -118,11 +123,12 @@ pub(crate) fn copy(names: &NameList, answer: &Message, exchange: &mut Exchange) 
         )
     });
     for (name, value) in answer.headers.iter().filter(|(name, _)| names.covers(name.name())) {
-        // Unlike other rewrites, this one is never skipped, because the application relies on these headers.
-        if !exchange.reserve_rewrite_space(Kind::HttpRequest, name.name().len() + value.len()) {
-            return Verdict::Reply(Reply::denied(error_reply(exchange, 500), Kind::HttpRequest));
-        }
-        exchange.request.headers.append_key(name, value);
+        headers.append_key(name, value);
+    }
+    // A token can exceed `tune.maxrewrite`, which is all the room that a large body leaves. Unlike other rewrites, this
+    // one is never skipped, because the application relies on these headers.
+    if !exchange.widen_request_room(rule.limits.head) {
+        return Verdict::Reply(Reply::denied(error_reply(exchange, 500), Kind::HttpRequest));
     }
     Verdict::Continue
 }

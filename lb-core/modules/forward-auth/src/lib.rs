@@ -2,12 +2,15 @@
 //!
 //! Only a 2xx response lets the request continue. Every failure ends it with an error.
 
+mod bypass;
 mod headers;
+mod response;
 
 use haproxy_cfg_parser::model::Mode;
 use haproxy_cfg_parser::parse_time;
 use headers::NameList;
 use lb_proxy::exchange::{Cause, Exchange, Phase};
+use lb_proxy::filter::FilterId;
 use lb_proxy::http::subrequest::{Failure, Limits};
 use lb_proxy::module::{ActionBuilder, BuildResult, Module, act, action};
 use lb_proxy::plan::Directory;
@@ -31,16 +34,22 @@ const MAX_BODY: usize = 1 << 20;
 struct Rule {
     backend: String,
     directory: Arc<Directory>,
+    /// The subrequest's method. `None` selects the client's.
+    method: Option<String>,
     uri: String,
     /// The client's headers that the service receives. `None` selects all.
     sent_headers: Option<NameList>,
     /// The headers that are copied from a 2xx response to the request.
     copied_headers: NameList,
+    /// The headers that are passed from a 2xx response to the client. `None` selects `Set-Cookie`.
+    response_headers: Option<NameList>,
+    /// The ID under which an exchange keeps the `response_headers`.
+    filter: FilterId,
     timeout: Duration,
     limits: Limits,
 }
 
-/// Compiles `forward-auth BACKEND [uri URI] [copy-headers LIST] [send-headers LIST] [timeout TIME]`.
+/// Compiles `forward-auth BACKEND [OPTION VALUE]...`.
 fn build(build: &mut ActionBuilder<'_, '_>) -> BuildResult {
     let name = build.text(0).map_err(|_| "expects the name of a backend")?;
     let backend =
@@ -53,9 +62,12 @@ fn build(build: &mut ActionBuilder<'_, '_>) -> BuildResult {
     let mut rule = Rule {
         backend: name.to_owned(),
         directory: Arc::clone(&build.context.directory),
+        method: Some("GET".to_owned()),
         uri: "/".to_owned(),
         sent_headers: None,
         copied_headers: NameList::default(),
+        response_headers: None,
+        filter: FilterId::unique(),
         timeout: DEFAULT_TIMEOUT,
         limits: Limits {
             head: limits.bufsize,
@@ -74,6 +86,11 @@ fn build(build: &mut ActionBuilder<'_, '_>) -> BuildResult {
             "uri" => return Err("'uri' expects a path that starts with '/'".into()),
             "copy-headers" => rule.copied_headers.add(value)?,
             "send-headers" => rule.sent_headers.get_or_insert_default().add(value)?,
+            "response-headers" if value == "none" => rule.response_headers = Some(NameList::default()),
+            "response-headers" => rule.response_headers.get_or_insert_default().add(value)?,
+            "method" if value == "original" => rule.method = None,
+            "method" if matches!(value, "GET" | "HEAD" | "POST") => rule.method = Some(value.to_owned()),
+            "method" => return Err("'method' expects 'original', 'GET', 'HEAD' or 'POST'".into()),
             "timeout" => {
                 rule.timeout = parse_time(value)
                     .filter(|time| !time.is_zero())
@@ -81,13 +98,15 @@ fn build(build: &mut ActionBuilder<'_, '_>) -> BuildResult {
             }
             _ => {
                 return Err(format!(
-                    "unknown option '{option}'; expected 'uri', 'copy-headers', 'send-headers' or 'timeout'"
+                    "unknown option '{option}'; expected 'uri', 'method', 'copy-headers', 'send-headers', \
+                     'response-headers' or 'timeout'"
                 )
                 .into());
             }
         }
     }
     build.context.referred.push((rule.backend.clone(), String::new()));
+    bypass::warn_about_caches(build);
     act(Arc::new(rule), run)
 }
 
@@ -102,7 +121,8 @@ fn run(rule: &Arc<Rule>, exchange: &mut Exchange) -> Verdict {
     exchange.tolerate_half_close();
     exchange.suspend(rule.timeout, ask(detached, rule.limits), move |answer, exchange| match answer {
         Some(Ok(answer)) if answer.status / 100 == 2 => {
-            headers::copy(&rule.copied_headers, &answer, exchange)
+            response::save(&rule, &answer, exchange);
+            headers::copy(&rule, &answer, exchange)
         }
         Some(Ok(answer)) => Verdict::Reply(Reply::denied(answer, Kind::HttpRequest)),
         Some(Err(Failure::Unreachable)) => fail(503, Cause::Server, exchange),

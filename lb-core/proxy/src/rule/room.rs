@@ -46,6 +46,15 @@ impl Exchange {
         fits
     }
 
+    /// Lets the request head grow to `bufsize` bytes, however much of the body is buffered. Returns whether it is
+    /// within that size now.
+    #[doc(hidden)]
+    pub fn widen_request_room(&mut self, bufsize: usize) -> bool {
+        let head = usize::try_from(self.request.counted_size()).unwrap_or(usize::MAX);
+        self.request_room = Room::new(bufsize, 0, head, 0);
+        head <= bufsize
+    }
+
     /// Handles a header rewrite that did not fit in the buffer. Increments the `wrew` counters and responds
     /// with 500. With `strict-mode off`, processing continues instead.
     #[cold]

@@ -1,0 +1,54 @@
+//! Warns about caches that respond before a `forward-auth` rule can run.
+
+use haproxy_cfg_parser::model::{ActionArg, FormatPart, Proxy, Rule, UseBackend};
+use lb_proxy::module::ActionBuilder;
+
+/// Reports each frontend whose cache can hold responses of the backend that the rule being compiled protects. A hit
+/// there is served before any backend is selected.
+pub(crate) fn warn_about_caches(build: &mut ActionBuilder<'_, '_>) {
+    let Some(backend) = build.context.proxy.filter(|proxy| proxy.kind.is_backend()) else { return };
+    let (config, place) = (build.context.config, build.context.here.clone());
+    for frontend in config.proxies.iter().filter(|proxy| can_select(proxy, backend)) {
+        let is_equivalent =
+            |rule: &Rule| rule.condition.is_none() && words(&rule.action.args).eq(words(build.args));
+        if rules(&frontend.http_request, "forward-auth").any(is_equivalent) {
+            continue;
+        }
+        for lookup in rules(&frontend.http_request, "cache-use") {
+            let Some(cache) = words(&lookup.action.args).next() else { continue };
+            let mut stores = (config.proxies.iter())
+                .filter(|proxy| proxy.place == backend.place || can_select(proxy, backend))
+                .flat_map(|proxy| rules(&proxy.http_response, "cache-store"));
+            if stores.any(|store| words(&store.action.args).next() == Some(cache)) {
+                let text = format!(
+                    "'forward-auth' in backend '{}' does not run for hits of cache '{cache}' in frontend '{}' ({}), so \
+                     any client can read cached responses. Put 'forward-auth' and 'cache-use' in the same section.",
+                    backend.name, frontend.name, lookup.place
+                );
+                build.context.warning(&place, text);
+            }
+        }
+    }
+}
+
+/// Returns whether `frontend` is another section that can send requests to `backend`.
+fn can_select(frontend: &Proxy, backend: &Proxy) -> bool {
+    let can_name = |rule: &UseBackend| match &rule.target.parts[..] {
+        [FormatPart::Text(name)] => *name == backend.name,
+        [FormatPart::Text(prefix), ..] => backend.name.starts_with(prefix),
+        _ => true,
+    };
+    frontend.kind.is_frontend()
+        && !frontend.disabled
+        && frontend.place != backend.place
+        && (frontend.default_backend.as_ref().is_some_and(|(name, _)| *name == backend.name)
+            || frontend.use_backend.iter().any(can_name))
+}
+
+fn rules<'a>(ruleset: &'a [Rule], action: &'static str) -> impl Iterator<Item = &'a Rule> {
+    ruleset.iter().filter(move |rule| rule.action.name == action)
+}
+
+fn words(args: &[ActionArg]) -> impl Iterator<Item = &str> {
+    args.iter().filter_map(|arg| if let ActionArg::Str(word) = arg { Some(word.as_str()) } else { None })
+}
