@@ -20,6 +20,7 @@ pub(crate) mod mailers;
 pub(crate) mod modifier;
 pub(crate) mod other;
 pub(crate) mod peers;
+pub(crate) mod preprocessor;
 pub(crate) mod program;
 pub(crate) mod proxy;
 pub(crate) mod resolvers;

@@ -3,12 +3,14 @@
 use super::acl;
 use super::companion::{heading, io_error_text, with_words};
 use crate::context::{Acls, Args, Cx};
+use crate::directive::Blocks;
 use crate::language::reach::Stage;
-use crate::lex::Document;
+use crate::lex::{self, Document};
 use crate::model::{Place, SpoeAgent, SpoeEngine, SpoeEvent, SpoeMessage};
 use crate::section::draft::Draft;
 use crate::section::log;
 use crate::section::modifier::Modifier;
+use crate::section::preprocessor::preprocessor_directive;
 use crate::{expr, raw, value};
 use std::sync::Arc;
 
@@ -56,14 +58,25 @@ pub(super) fn engine(cx: &mut Cx<'_>, draft: &Draft, args: &Args<'_>, path: &str
     let (place, errors) = (cx.place.clone(), cx.errors());
     let (mut file, mut applies) = (File::default(), name.is_none());
     let file_name: Arc<str> = path.into();
+    let mut blocks = Blocks::default();
     for (number, line) in (1..).zip(Document::new(raw::without_mark(&bytes)).lines) {
         cx.place = Place { file: Arc::clone(&file_name), line: number };
         let text = raw::text(line.body);
+        if text.trim_start().starts_with('.')
+            && let Ok(line) = lex::words(&text, &cx.env)
+            && preprocessor_directive(cx, &mut blocks, &line.words)
+        {
+            continue;
+        }
         match heading(&text) {
+            _ if !blocks.active() => {}
             Some(scope) => (applies, file.section) = (Some(scope) == name, Section::None),
             None if applies => with_words(cx, &text, |cx, args| file.line(cx, args)),
             None => {}
         }
+    }
+    if blocks.is_open() {
+        cx.alert(format!("{}: non-terminated '.if' block.", cx.location_prefix()));
     }
     cx.place = place;
     if cx.errors() > errors {
@@ -153,15 +166,14 @@ impl File {
                     agent.variables.push(variable_name(word, name)?);
                 }
             }
-            "timeout" if matches!(value, "processing" | "hello" | "idle") => {
+            // Since HAProxy 3.1, the backend's timeouts replace these two.
+            "timeout" if matches!(value, "hello" | "idle") => {}
+            "timeout" if value == "processing" => {
                 let time = value::time(args.get(2), "ms").ok().filter(|_| args.has(2));
                 let time = time.ok_or_else(|| {
                     format!("'timeout {value}' expects an integer value (in milliseconds).")
                 })?;
-                // Since HAProxy 3.1, the backend's timeouts replace the other two.
-                if value == "processing" {
-                    agent.timeout = Some(time).filter(|time| !time.is_zero());
-                }
+                agent.timeout = Some(time).filter(|time| !time.is_zero());
             }
             "timeout" => return Err(format!("'timeout' supports 'processing' (got {value}).")),
             "max-frame-size" => {
