@@ -54,7 +54,7 @@ pub enum Arg {
 pub struct VarName {
     /// Scope, which determines the variable's lifetime.
     pub scope: Scope,
-    /// Variable name without the scope prefix.
+    /// Variable name without the scope prefix. For [`Scope::Parent`], the full name in the parent, such as `txn.a`.
     pub name: String,
 }
 
@@ -107,6 +107,7 @@ impl VarName {
         };
         match name.chars().find(|c| !c.is_ascii_alphanumeric() && !matches!(c, '_' | '.')) {
             Some(wrong) => Err(format!("invalid syntax at char '{wrong}'")),
+            None if scope == Scope::Parent => Ok(Self { scope, name: text[1..].into() }),
             None => Ok(Self { scope, name: name.into() }),
         }
     }

@@ -1,5 +1,7 @@
 //! Variables (HAProxy manual 2.8), stored under interned keys.
 
+mod parent;
+
 use super::{Place, Sample};
 use haproxy_cfg_parser::model::{Scope, VarName};
 use lb_wire::tuning;
@@ -41,7 +43,10 @@ impl VarKey {
         let mut names = lock(&NAMES);
         let next = u32::try_from(names.len()).unwrap_or(u32::MAX);
         let number = *names.entry(name.name.clone()).or_insert(next);
-        Self(number << 3 | scope_bits(name.scope))
+        drop(names);
+        let key = Self(number << 3 | scope_bits(name.scope));
+        parent::declare(name, key);
+        key
     }
 
     /// Parses and interns `scope.name`, as written in converter arguments. Returns `None` for an

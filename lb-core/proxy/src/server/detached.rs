@@ -43,6 +43,7 @@ impl Detached {
         ));
         exchange.times.began_at = parent.times.began_at;
         (exchange.src_override, exchange.dst_override) = (parent.src_override, parent.dst_override);
+        exchange.inherit_vars(parent);
         exchange.enter(Arc::clone(&backend));
         let counters = backend.stats.counters.mine();
         counters.sess_tot.inc();
@@ -53,12 +54,28 @@ impl Detached {
     /// Selects a server and connects to it, with the backend's queueing, timeouts and retries. The result has no
     /// connection if `reuse` found one. Returns `None` if no server could be reached.
     pub async fn connect(&mut self, reuse: Reuse<'_>) -> Option<Box<Upstream<Option<Io>>>> {
-        let direct = self.backend.ruled_server(&self.exchange);
+        let ruled = self.backend.ruled_server(&self.exchange);
+        let direct = self.backend.sticky_server(ruled, &mut self.exchange);
         let mut attempts = Attempts::new(self.backend.retries, direct.as_ref());
         let mut waiter = Unwatched { exchange: &mut self.exchange, reuse };
         let connected =
             connect_to_server(&mut waiter, &self.backend, direct.as_ref(), &mut attempts, b"").await;
-        connected.ok().map(|(upstream, _)| upstream)
+        let (upstream, _) = connected.ok()?;
+        self.backend.store_sticky_server(&mut self.exchange);
+        Some(upstream)
+    }
+
+    /// Counts the bytes of a query, if it reached a server. `received` is `None` if there was no valid reply.
+    #[doc(hidden)]
+    pub fn count_query(&self, sent: usize, received: Option<usize>) {
+        let (Some(server), Some(_)) = (&self.exchange.server, self.exchange.times.connected) else { return };
+        for counters in [server.counters.mine(), self.backend.stats.counters.mine()] {
+            counters.bin.add(sent as u64);
+            match received {
+                Some(length) => counters.bout.add(length as u64),
+                None => counters.eresp.inc(),
+            }
+        }
     }
 }
 
