@@ -1,5 +1,7 @@
 //! SPOE against an agent built with haproxyspoa, and against agents that misbehave.
 
+mod protocol;
+
 use super::lua::post;
 use crate::support::client::{Connection, get};
 use crate::support::compare::{Collector, GET, connect, on_both, read_until};
@@ -67,13 +69,6 @@ fn an_agent_decides_on_requests_groups_and_responses() {
         assert_eq!(get(site.at[0], "/a", &[]).header("x"), Some("/a,,201"));
         assert_eq!(get(site.at[0], "/skip", &[]).header("x"), Some(",,201"));
         assert_eq!(post(&site, "/b", &[b'x'; 3000]).unwrap().header("x"), Some("/b,3000,201"));
-        if site.is_lb() {
-            let cut = post(&site, "/b", &[b'x'; 100_000]).unwrap();
-            assert!(
-                cut.header("x").unwrap().starts_with("/b,16"),
-                "the agent sees the start of a large body"
-            );
-        }
         // Concurrent requests must each get their own verdict.
         let mut client = Connection::open(site.at[0], true, None).unwrap();
         let pending: Vec<_> = (0..40)

@@ -102,6 +102,8 @@ struct State {
     waiting: Vec<(FrameId, oneshot::Sender<Reply>)>,
     /// Set if the connection takes no more frames. It closes with this status once none is waiting.
     closing: Option<Status>,
+    /// Number of frames that the connection has taken, for `max-reuse`.
+    uses: i64,
     driver: Option<Waker>,
 }
 
@@ -142,6 +144,10 @@ impl Connection {
         {
             let mut state = self.lock();
             state.waiting.push((id, sender));
+            if self.server.config.max_reuse == Some(state.uses) {
+                state.closing.get_or_insert(Status::NORMAL);
+            }
+            state.uses += 1;
             frame::write(frame::NOTIFY, id, messages, &mut state.held);
             if let Some(terms) = state.terms {
                 state.send_held(terms);
@@ -234,6 +240,8 @@ impl Driver {
         self.set_idle(state.terms.is_some() && state.waiting.is_empty());
         let config = &connection.server.config;
         let max_idle = config.pool_max_conn.and_then(|count| u32::try_from(count).ok());
+        // No other thread or engine could close an idle connection to stay within `strict-maxconn`.
+        let max_idle = if connection.server.way.has_strict_maxconn { Some(0) } else { max_idle };
         if self.is_idle && max_idle.is_some_and(|max| connection.server.idle.load(Relaxed) > max) {
             return Err(End::Local(Status::NORMAL));
         }

@@ -3,7 +3,7 @@
 use crate::connection::{Failure, Pool, Reply};
 use crate::filter::Spoe;
 use crate::frame::{self, FrameId, Status, Terms};
-use haproxy_cfg_parser::model::{Mode, SpoeAgent, SpoeEngine, SpoeEvent, SpoeMessage};
+use haproxy_cfg_parser::model::{Mode, ProxyKind, SpoeAgent, SpoeEngine, SpoeEvent, SpoeMessage};
 use haproxy_cfg_parser::{Severity, raw};
 use lb_proxy::acl::Condition;
 use lb_proxy::compile::condition;
@@ -12,14 +12,13 @@ use lb_proxy::filter::Filter;
 use lb_proxy::log::{Identity, Logger, resolve_targets};
 use lb_proxy::module::FilterLine;
 use lb_proxy::plan::{Context, Directory};
+use lb_proxy::rule::{Ruleset, Verdict};
 use lb_proxy::sample::{Expr, Place, VarKey, uuid4};
 use lb_proxy::server::Server;
 use lb_proxy::server::detached::Detached;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
-
-/// Maximum size of a frame's type, flags and IDs.
-const MAX_FRAME_HEADER: usize = 25;
+use std::time::Duration;
 
 thread_local! {
     /// The engine whose messages are being encoded, for `spoe.engine-id`.
@@ -34,6 +33,8 @@ pub(crate) struct Engine {
     pub(crate) prefix: String,
     /// The messages of each event, in the order of [`SpoeEvent::ALL`].
     pub(crate) events: Vec<Vec<Message>>,
+    /// Whether the frontend events include the messages of the backend events.
+    pub(crate) is_of_listen: bool,
     pub(crate) error_variable: Option<VarKey>,
     pub(crate) process_time_variable: Option<VarKey>,
     pub(crate) total_time_variable: Option<VarKey>,
@@ -118,6 +119,7 @@ pub(crate) fn build(line: &FilterLine<'_>, context: &mut Context<'_>) -> Option<
         agent: agent.clone(),
         prefix: prefix.clone(),
         events: SpoeEvent::ALL.into_iter().map(|event| messages_of(event, section, context)).collect(),
+        is_of_listen: is_listen(context),
         error_variable: agent.error_variable.as_ref().and_then(variable),
         process_time_variable: agent.process_time_variable.as_ref().and_then(variable),
         total_time_variable: agent.total_time_variable.as_ref().and_then(variable),
@@ -141,8 +143,21 @@ fn check_backend(section: &SpoeEngine, context: &mut Context<'_>) {
         Some(found) if !matches!(found.mode, Mode::Tcp | Mode::Other("spop")) => {
             context.alert(format!("Proxy {proxy} : {title} must have 'mode spop' or 'mode tcp'."));
         }
-        Some(_) => context.referred.push((backend.clone(), String::new())),
+        Some(found) => {
+            if let Some((.., line)) = found.filter_lines().first() {
+                context.found(
+                    Severity::Notice,
+                    line,
+                    format!("filters do not run on the queries to {title}."),
+                );
+            }
+            context.referred.push((backend.clone(), String::new()));
+        }
     }
+}
+
+fn is_listen(context: &Context<'_>) -> bool {
+    context.proxy.is_some_and(|proxy| proxy.kind == ProxyKind::Listen)
 }
 
 fn messages_of<'a>(event: SpoeEvent, section: &'a SpoeEngine, context: &mut Context<'a>) -> Vec<Message> {
@@ -155,7 +170,17 @@ fn messages_of<'a>(event: SpoeEvent, section: &'a SpoeEngine, context: &mut Cont
     };
     let is_unreachable = matches!(event, ClientSession | FrontendTcpRequest | FrontendHttpRequest)
         && context.proxy.is_some_and(|proxy| !proxy.kind.is_frontend());
-    let messages = section.messages.iter().filter(|message| message.event == Some(event));
+    // For its own clients, a `listen` section runs its rules as a frontend, and all its messages must precede them.
+    let is_listen = is_listen(context);
+    let effective = |event| match event {
+        BackendTcpRequest if is_listen => FrontendTcpRequest,
+        BackendHttpRequest if is_listen => FrontendHttpRequest,
+        event => event,
+    };
+    let messages = section
+        .messages
+        .iter()
+        .filter(|message| message.event == Some(event) || message.event.map(effective) == Some(event));
     let compile = |message: &'a SpoeMessage| {
         if is_unreachable {
             context.found(Severity::Warning, &message.place, "frontend event used on a backend proxy.");
@@ -167,30 +192,8 @@ fn messages_of<'a>(event: SpoeEvent, section: &'a SpoeEngine, context: &mut Cont
 
 impl Engine {
     /// Encodes the `messages` whose conditions hold. The result is empty if there are none.
-    ///
-    /// A frame that is too big would let a client bypass the agent with a large body, so the exchange's copy of the
-    /// body is cut until the frame fits. Later rules can compare `req.body_len` with `req.body_size` to notice that.
-    pub(crate) fn encode(self: &Arc<Self>, messages: &[Message], exchange: &mut Exchange) -> Vec<u8> {
-        let uses = |fetch: &str| {
-            let mut texts = messages.iter().flat_map(|message| &message.args).map(|(_, expr)| expr.text());
-            texts.any(|text| text.split(',').next() == Some(fetch))
-        };
-        loop {
-            ENCODING.set(Some(Arc::clone(self)));
-            let out = Self::encode_whole(messages, exchange);
-            ENCODING.set(None);
-            let excess = (out.len() + MAX_FRAME_HEADER).saturating_sub(self.offer.max_frame_size);
-            let body = match excess {
-                1.. if !exchange.response_body.is_empty() && uses("res.body") => &mut exchange.response_body,
-                1.. if !exchange.request_body.is_empty() && uses("req.body") => &mut exchange.request_body,
-                _ => return out,
-            };
-            // A converter may have expanded the body, so at most half of it goes at a time.
-            body.truncate(body.len().saturating_sub(excess).max(body.len() / 2));
-        }
-    }
-
-    fn encode_whole(messages: &[Message], exchange: &Exchange) -> Vec<u8> {
+    pub(crate) fn encode(self: &Arc<Self>, messages: &[Message], exchange: &Exchange) -> Vec<u8> {
+        ENCODING.set(Some(Arc::clone(self)));
         let mut out = Vec::new();
         for message in messages
             .iter()
@@ -204,10 +207,11 @@ impl Engine {
                 frame::put_value(expr.eval(exchange).as_ref(), &mut out);
             }
         }
+        ENCODING.set(None);
         out
     }
 
-    /// Sends `messages` to an agent and returns its reply.
+    /// Passes `messages` through the backend's rules and to an agent, and returns its reply.
     pub(crate) async fn query(
         self: Arc<Self>,
         mut detached: Detached,
@@ -217,6 +221,19 @@ impl Engine {
         if messages.len() > self.offer.max_frame_size {
             return Err(Failure::TooBig);
         }
+        let backend = Arc::clone(&detached.backend);
+        admit(&backend.rules.tcp_request_content, &mut detached.exchange)?;
+        let reply = self.send(&mut detached, id, &messages).await;
+        // Like HAProxy, count the frame's type but not its other metadata.
+        detached.count_query(messages.len() + 1, reply.as_ref().ok().map(Vec::len));
+        let payload = reply?;
+        admit(&backend.rules.tcp_response_content, &mut detached.exchange)?;
+        Ok(payload)
+    }
+
+    async fn send(&self, detached: &mut Detached, id: FrameId, messages: &[u8]) -> Reply {
+        // Without `timeout processing`, `timeout server` already limits the whole query.
+        let timeout = self.agent.timeout.and(detached.backend.timeouts.server).filter(|time| !time.is_zero());
         let mut may_reuse = true;
         loop {
             let mut pooled = None;
@@ -228,13 +245,25 @@ impl Engine {
             let mut upstream = detached.connect(&mut reuse).await.ok_or(unreachable)?;
             let new = upstream.io.take().zip(upstream.slot.server());
             let new = new.map(|(io, server)| self.pool.add(io, server, self.offer, &self.hello));
-            match new.or(pooled).ok_or(unreachable)?.notify(id, &messages).await {
+            let connection = new.or(pooled).ok_or(unreachable)?;
+            let reply =
+                tokio::time::timeout(timeout.unwrap_or(Duration::MAX), connection.notify(id, messages)).await;
+            match reply.map_err(|_| unreachable)? {
                 // The agent may have closed the connection because it was idle.
                 Err(Failure::Closed(Status::NORMAL | Status::IO | Status::TIMEOUT)) if upstream.reused => {
                     may_reuse = false
                 }
+                Err(Failure::Closed(Status::NORMAL)) => return Err(unreachable),
                 reply => return reply,
             }
         }
+    }
+}
+
+/// Runs content rules of the agents' backend. They cannot wait.
+fn admit(rules: &Ruleset, exchange: &mut Exchange) -> Result<(), Failure> {
+    match rules.run(exchange) {
+        Verdict::Continue | Verdict::Accept | Verdict::Close => Ok(()),
+        _ => Err(Failure::Closed(Status::IO)),
     }
 }

@@ -100,13 +100,19 @@ impl FilterState for State {
 
     fn on_checkpoint(&mut self, checkpoint: Checkpoint, exchange: &mut Exchange) -> Verdict {
         use SpoeEvent::*;
-        // A `listen` section has no backend events.
-        let is_other_proxy = exchange.backend.as_ref().map(|backend| backend.id != exchange.frontend.id);
-        let events: &[SpoeEvent] = match (checkpoint, is_other_proxy) {
-            (Checkpoint::ContentRequest, None) => &[ClientSession, FrontendTcpRequest],
-            (Checkpoint::HttpRequest, None) => &[FrontendHttpRequest],
-            (Checkpoint::ContentRequest, Some(true)) => &[BackendTcpRequest],
-            (Checkpoint::HttpRequest, Some(true)) => &[BackendHttpRequest],
+        let has_backend = exchange.backend.is_some();
+        if self.stream.engine.is_of_listen && !has_backend {
+            self.past_events |= match checkpoint {
+                Checkpoint::ContentRequest => 1 << BackendTcpRequest as u8,
+                Checkpoint::HttpRequest => 1 << BackendHttpRequest as u8,
+                _ => 0,
+            };
+        }
+        let events: &[SpoeEvent] = match (checkpoint, has_backend) {
+            (Checkpoint::ContentRequest, false) => &[ClientSession, FrontendTcpRequest],
+            (Checkpoint::HttpRequest, false) => &[FrontendHttpRequest],
+            (Checkpoint::ContentRequest, true) => &[BackendTcpRequest],
+            (Checkpoint::HttpRequest, true) => &[BackendHttpRequest],
             (Checkpoint::ContentResponse, _) => &[ServerSession, TcpResponse],
             (Checkpoint::HttpResponse, _) => &[HttpResponse],
             _ => &[],
@@ -162,12 +168,12 @@ impl Stream {
         exchange: &mut Exchange,
     ) -> Verdict {
         let engine = &*self.engine;
-        let error = match reply.as_ref().map(|reply| reply.as_deref().map(frame::actions)) {
-            Some(Ok(Some(actions))) => {
-                actions.into_iter().for_each(|action| self.apply(action, exchange));
-                0
+        let error = match reply {
+            Some(Ok(payload)) => {
+                // An invalid action must not cancel a verdict that precedes it.
+                let read = frame::each_action(&payload, |action| self.apply(action, exchange));
+                if read.is_some() { 0 } else { PROTOCOL_ERRORS + Status::INVALID.0 }
             }
-            Some(Ok(None)) => PROTOCOL_ERRORS + Status::INVALID.0,
             Some(Err(Failure::TooBig)) => TOO_BIG,
             Some(Err(Failure::Aborted)) => ABORTED,
             Some(Err(Failure::Closed(status))) => PROTOCOL_ERRORS.saturating_add(status.0),

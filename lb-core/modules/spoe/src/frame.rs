@@ -151,6 +151,13 @@ fn find<'a>(mut list: &'a [u8], wanted: &[u8]) -> Result<Option<Sample<'a>>, Sta
     Ok(None)
 }
 
+/// Parses a string of the form `MAJOR.MINOR`.
+fn parse_version(value: &Sample<'_>) -> Option<(u32, u32)> {
+    let Sample::Str(text) = value else { return None };
+    let (major, minor) = str::from_utf8(text).ok()?.trim().split_once('.')?;
+    Some((major.parse().ok()?, minor.parse().ok()?))
+}
+
 fn put_text(key: &str, value: &str, out: &mut Vec<u8>) {
     put_bytes(key.as_bytes(), out);
     put_value(Some(&Sample::str(value.as_bytes())), out);
@@ -186,15 +193,18 @@ impl Terms {
     /// # Errors
     /// Fails if a mandatory item is missing or unacceptable.
     pub fn settle(self, payload: &[u8]) -> Result<Self, Status> {
-        let Some(Sample::Str(version)) = find(payload, b"version")? else { return Err(Status::NO_VERSION) };
-        if version.trim_ascii() != b"2.0" {
+        let version = find(payload, b"version")?.ok_or(Status::NO_VERSION)?;
+        if parse_version(&version).ok_or(Status::INVALID)? != (2, 0) {
             return Err(Status::BAD_VERSION);
         }
-        let Some(Sample::Int(size)) = find(payload, b"max-frame-size")? else {
-            return Err(Status::NO_FRAME_SIZE);
+        let size = match find(payload, b"max-frame-size")? {
+            Some(Sample::Int(size)) => usize::try_from(size)
+                .ok()
+                .filter(|size| (MIN_FRAME_SIZE..=self.max_frame_size).contains(size)),
+            Some(_) => return Err(Status::INVALID),
+            // The specification requires the item, but HAProxy does not.
+            None => Some(self.max_frame_size),
         };
-        let size =
-            usize::try_from(size).ok().filter(|size| (MIN_FRAME_SIZE..=self.max_frame_size).contains(size));
         let capabilities = find(payload, b"capabilities")?.map(Sample::into_bytes).unwrap_or_default();
         let is_pipelined =
             capabilities.split(|byte| *byte == b',').any(|name| name.trim_ascii() == b"pipelining");
@@ -231,8 +241,14 @@ pub struct Action<'a> {
 }
 
 /// Parses the payload of an `ACK` frame. Returns `None` if any part of it is invalid.
-pub fn actions(mut payload: &[u8]) -> Option<Vec<Action<'_>>> {
+pub fn actions(payload: &[u8]) -> Option<Vec<Action<'_>>> {
     let mut actions = Vec::new();
+    each_action(payload, |action| actions.push(action))?;
+    Some(actions)
+}
+
+/// Passes the actions in the payload of an `ACK` frame to `apply`. Stops with `None` at the first invalid one.
+pub(crate) fn each_action<'a>(mut payload: &'a [u8], mut apply: impl FnMut(Action<'a>)) -> Option<()> {
     while !payload.is_empty() {
         let &[kind, count, scope] = payload.split_off(..3)? else { return None };
         let scope = ["proc", "sess", "txn", "req", "res"].get(usize::from(scope))?;
@@ -242,9 +258,9 @@ pub fn actions(mut payload: &[u8]) -> Option<Vec<Action<'_>>> {
             (2, 2) => None,
             _ => return None,
         };
-        actions.push(Action { scope, name, value });
+        apply(Action { scope, name, value });
     }
-    Some(actions)
+    Some(())
 }
 
 #[cfg(test)]
