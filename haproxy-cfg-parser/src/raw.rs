@@ -5,6 +5,9 @@
 //! the input already contains one of these characters, its four bytes are replaced in the same way. Every
 //! input thus has exactly one encoding, which decodes to the original bytes.
 
+#[doc(hidden)]
+pub mod list;
+
 use std::borrow::Cow;
 
 /// The private-use code point that stands for the invalid byte 0x80. Higher bytes follow in order, up to

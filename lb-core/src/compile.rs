@@ -3,6 +3,7 @@
 
 use crate::stats::file;
 use haproxy_cfg_parser::model::Config;
+use haproxy_cfg_parser::raw::list;
 use haproxy_cfg_parser::{Diagnostic, Severity};
 pub use lb_proxy::compile::*;
 use std::path::Path;
@@ -26,7 +27,7 @@ pub fn compile(
 fn preload_counters(plan: &Plan, options: &Options<'_>) -> Vec<Diagnostic> {
     let Some(path) = plan.config.global.stats_file.as_deref() else { return Vec::new() };
     let warnings = match options.world.read(Path::new(path)) {
-        Ok(text) => file::preload(plan, options.previous, path, &String::from_utf8_lossy(&text)),
+        Ok(text) => file::preload(plan, options.previous, path, &list::decode(&text)),
         Err(_) => vec![format!("config: Can't load stats-file '{path}': cannot open file.")],
     };
     let warning =

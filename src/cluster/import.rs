@@ -40,7 +40,7 @@ impl Entry {
 /// Reads a keepalived configuration file and returns the equivalent `cluster` section.
 pub(super) fn command(file: &str) -> Result<String, String> {
     let bytes = std::fs::read(Path::new(file)).map_err(|error| format!("{file}: {error}."))?;
-    section(&String::from_utf8_lossy(&bytes)).map_err(|why| format!("{file}: {why}."))
+    section(&haproxy_cfg_parser::raw::list::decode(&bytes)).map_err(|why| format!("{file}: {why}."))
 }
 
 /// Converts the VRRP instances in `text` to a `cluster` section, and its virtual servers to proxies.

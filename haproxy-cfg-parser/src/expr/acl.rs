@@ -5,7 +5,7 @@ use crate::Severity;
 use crate::context::Cx;
 use crate::language::{Type, acl};
 use crate::model::{AclTest, Class};
-use crate::raw;
+use crate::raw::list;
 use crate::value;
 
 /// Parses the fetch, flags and patterns of an ACL, e.g. `path_beg -i /api`. Also returns a bit mask of the
@@ -75,7 +75,7 @@ pub(crate) fn acl_test(cx: &mut Cx<'_>, name: &str, words: &[&str]) -> Result<(A
         index += if matches!(*name, "-f" | "-m" | "-u") { 2 } else { 1 };
     }
     for file in files {
-        test.files.push((file.to_owned(), pattern_file(cx, file, test.map)?));
+        test.files.push((file.to_owned(), pattern_file(cx, file, test.map, rest.contains(&"--"))?));
     }
     test.patterns = rest.get(index..).unwrap_or_default().iter().map(|word| (*word).to_owned()).collect();
     if let Some(matcher) = test.matcher {
@@ -126,24 +126,23 @@ pub(crate) fn predefined(cx: &mut Cx<'_>, name: &str) -> Option<(AclTest, u32)> 
 }
 
 /// Reads the patterns from a file, skipping comments, blank lines and leading whitespace. For a map
-/// file, returns only the keys.
-fn pattern_file(cx: &Cx<'_>, name: &str, map: bool) -> Result<Vec<String>, String> {
-    let (optional, path) = match name.split_once('@') {
-        Some(("virt", _)) => return Ok(Vec::new()),
-        Some(("opt", path)) => (true, path),
-        Some(("file", path)) => (false, path),
-        _ => (false, name),
+/// file, returns only the keys. Warns about suspicious patterns, unless they are `deliberate`.
+fn pattern_file(cx: &mut Cx<'_>, name: &str, map: bool, deliberate: bool) -> Result<Vec<String>, String> {
+    let text = list::read_patterns(name, |path| cx.read(path))
+        .map_err(|_| format!("failed to open pattern file <{name}>"))?;
+    let patterns = || {
+        list::entries(&text)
+            .map(|(line, entry)| (line, if map { list::key_and_value(entry).0 } else { entry }))
     };
-    let bytes = match cx.read(path) {
-        Ok(bytes) => bytes,
-        Err(_) if optional => return Ok(Vec::new()),
-        Err(_) => return Err(format!("failed to open pattern file <{name}>")),
-    };
-    let lines = raw::without_mark(&bytes).split(|byte| *byte == b'\n').map(raw::text);
-    let lines = lines.map(|line| line.trim_start_matches([' ', '\t']).trim_end_matches('\r').to_owned());
-    let lines = lines.filter(|line| !line.is_empty() && !line.starts_with('#'));
-    let key = |line: String| line.split([' ', '\t']).next().unwrap_or_default().to_owned();
-    Ok(if map { lines.map(key).collect() } else { lines.collect() })
+    if !deliberate && let Some(warning) = list::suspicious(name, patterns()) {
+        let here = cx.location_prefix();
+        cx.report(
+            Severity::Warning,
+            None,
+            format!("{here} : {warning}, or add '--' after the file name if this is intended."),
+        );
+    }
+    Ok(patterns().map(|(_, pattern)| pattern.to_owned()).collect())
 }
 
 /// Checks the syntax of IP address, regex, hexadecimal and integer patterns.

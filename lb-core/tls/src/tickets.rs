@@ -9,6 +9,7 @@ use arc_swap::ArcSwap;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use haproxy_cfg_parser::World;
+use haproxy_cfg_parser::raw::list;
 use hmac::{Hmac, Mac};
 use openssl::cipher::Cipher;
 use openssl::cipher_ctx::CipherCtxRef;
@@ -60,10 +61,10 @@ impl TicketKeys {
         let text = world
             .read(Path::new(path))
             .map_err(|_| format!("'{path}' : unable to load ssl tickets keys file"))?;
-        let text = String::from_utf8_lossy(&text);
+        let text = list::decode(&text);
         let mut keys: Vec<Key> = Vec::new();
-        for (line, text) in (1..).zip(text.lines()) {
-            let bytes = decode(text)
+        for (line, text) in list::entries(&text) {
+            let bytes = decode(text.trim_end())
                 .ok_or_else(|| format!("'{path}' : unable to decode base64 key on line {line}"))?;
             let key = key(&bytes)
                 .filter(|key| keys.first().is_none_or(|first| first.cipher.len() == key.cipher.len()))

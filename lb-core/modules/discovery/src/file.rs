@@ -1,6 +1,7 @@
 //! File discovery: one `NAME IP:PORT [weight N]` line per server. The file is polled for changes.
 
 use super::DiscoveredServer;
+use haproxy_cfg_parser::raw::list::decode;
 use lb_proxy::privileged;
 use std::collections::HashSet;
 use std::time::Duration;
@@ -31,23 +32,11 @@ impl FileSource {
                 privileged::read(&self.path).await.map_err(|error| format!("{}: {error}", self.path))?;
             self.digest = Some(xxh3_128(&content));
             if self.digest != previous {
-                return decode(&content)
-                    .and_then(|text| parse(&text))
-                    .map_err(|why| format!("{}: {why}", self.path));
+                return parse(&decode(&content)).map_err(|why| format!("{}: {why}", self.path));
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
-}
-
-/// Decodes the file as UTF-8, removes any byte order mark and normalises line ends. Invalid bytes are
-/// tolerated, so that the file's comments may use an encoding such as Latin-1.
-fn decode(content: &[u8]) -> Result<String, String> {
-    if content.starts_with(b"\xff\xfe") || content.starts_with(b"\xfe\xff") {
-        return Err("the file is encoded in UTF-16; save it as UTF-8".into());
-    }
-    let content = content.strip_prefix(b"\xef\xbb\xbf").unwrap_or(content);
-    Ok(String::from_utf8_lossy(content).replace("\r\n", "\n").replace('\r', "\n"))
 }
 
 /// Parses a server list.
@@ -86,10 +75,8 @@ mod tests {
 
     #[test]
     fn reads_files_as_editors_save_them() {
-        let all =
-            parse(&decode(b"\xef\xbb\xbfa 127.0.0.1:1 # caf\xe9\rb 127.0.0.1:2\r\nc 127.0.0.1:3").unwrap());
+        let all = parse(&decode(b"\xef\xbb\xbfa 127.0.0.1:1 # caf\xe9\rb 127.0.0.1:2\r\nc 127.0.0.1:3"));
         assert_eq!(all.unwrap().iter().map(|found| &*found.name).collect::<Vec<_>>(), ["a", "b", "c"]);
-        assert!(decode(b"\xff\xfea\0").unwrap_err().contains("UTF-16"));
     }
 
     #[test]

@@ -6,6 +6,7 @@
 
 mod cidr;
 mod condition;
+pub(crate) mod file;
 mod index;
 mod lookup_key;
 mod map;

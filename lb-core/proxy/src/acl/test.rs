@@ -3,11 +3,12 @@
 use super::lookup_key::{self, LookupKey};
 use super::matcher::{self, Matcher};
 use super::view::MAX_SMALL_SET;
-use super::{AclView, Reference};
+use super::{AclView, Reference, file};
 use crate::exchange::Exchange;
 use crate::plan::Context;
 use crate::sample::{Expr, Place, Sample, Type};
 use haproxy_cfg_parser::model::AclTest;
+use haproxy_cfg_parser::raw::list;
 use std::sync::Arc;
 
 /// A compiled `acl` line or anonymous `{ ... }`.
@@ -72,7 +73,13 @@ impl Acl {
                 })
             }
             Err(reason) => {
-                context.error(&test.expr.place, reason);
+                let check = |entry: &str| {
+                    let pattern = if test.map { list::key_and_value(entry).0 } else { entry };
+                    Matcher::compile(name, &[pattern], options).map(drop)
+                };
+                let located =
+                    test.files.iter().find_map(|(path, _)| file::locate(path, &reason, context, check));
+                context.error(&test.expr.place, located.unwrap_or(reason));
                 None
             }
         }
@@ -130,24 +137,18 @@ impl Acl {
 /// Returns an ACL's pattern lists: one per file, and one for the inline patterns.
 fn lists(test: &AclTest, context: &Context<'_>) -> Result<Vec<Arc<Reference>>, String> {
     let mut lists = Vec::with_capacity(test.files.len() + 1);
-    for (file, lines) in &test.files {
-        lists.push(context.references.file(file, &test.expr.place, || {
-            Ok(lines
-                .iter()
-                .map(|line| if test.map { split_map_line(line) } else { (line.clone(), None) })
-                .collect())
-        })?);
+    for (name, patterns) in &test.files {
+        lists.push(if test.map {
+            // The parser keeps only the keys, but a map converter may share the list.
+            file::map(name, &test.expr.place, context)?.0
+        } else {
+            let entries = || Ok(patterns.iter().map(|pattern| (pattern.clone(), None)).collect());
+            context.references.file(name, &test.expr.place, entries)?
+        });
     }
     // Create the inline list even if it is empty, because the runtime API may add to it.
     lists.push(context.references.line(&test.expr.text, &test.expr.place, &test.patterns));
     Ok(lists)
-}
-
-/// Splits a map file line into key and value.
-fn split_map_line(line: &str) -> (String, Option<String>) {
-    let line = line.trim_ascii();
-    let (key, value) = line.split_at(line.find(|c: char| c.is_ascii_whitespace()).unwrap_or(line.len()));
-    (key.to_owned(), Some(value.trim_ascii().to_owned()))
 }
 
 /// Returns the match method that a sample type implies when `-m` is absent.

@@ -70,6 +70,7 @@ use crate::table::Tables;
 use crate::tls::Store;
 pub use grants::grants;
 use haproxy_cfg_parser::model::{self, Config};
+use haproxy_cfg_parser::raw::list;
 use haproxy_cfg_parser::{Diagnostic, Severity, World};
 use std::collections::{HashMap, HashSet};
 use std::path::PathBuf;
@@ -344,10 +345,12 @@ impl Compiler {
             let mut context = Context::new(config, None);
             match options.world.read(file.as_ref()) {
                 Ok(bytes) => {
-                    let text = String::from_utf8_lossy(&bytes).into_owned();
-                    let lines =
-                        text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
-                    names.extend(lines.filter_map(|line| line.split_whitespace().nth(1)).map(str::to_owned));
+                    for (line, entry) in list::entries(&list::decode(&bytes)) {
+                        match entry.split_whitespace().nth(1) {
+Some(name) => names.push(name.to_owned()),
+None => context.warning(place, format!("h1-case-adjust-file: line {line} of file '{file}' is ignored; it needs two header names.")),
+}
+                    }
                 }
                 Err(_) => context.error(place, format!("h1-case-adjust-file: failed to load '{file}'.")),
             }

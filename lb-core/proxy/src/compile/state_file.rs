@@ -4,6 +4,7 @@
 
 use crate::plan::{Saved, States};
 use haproxy_cfg_parser::model::{Config, Proxy};
+use haproxy_cfg_parser::raw::list;
 use haproxy_cfg_parser::{Severity, World};
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
@@ -29,7 +30,7 @@ fn read(text: &str) -> (StateFile, Option<ParseError>) {
         return (states, Some(ParseError::Version));
     }
     for (number, line) in lines {
-        if line.is_empty() || line.starts_with('#') {
+        if line.trim().is_empty() || line.starts_with('#') {
             continue;
         }
         match parse_line(line) {
@@ -89,7 +90,7 @@ pub(super) fn load<'a>(
             StateFile::new()
         }
         Ok(bytes) => {
-            let (states, fault) = read(&String::from_utf8_lossy(&bytes));
+            let (states, fault) = read(&list::decode(&bytes));
             wrong = fault.map(|fault| {
                 let text = match fault {
                     ParseError::Version => format!("config: Can't get version of the {scope} '{shown}'."),

@@ -7,7 +7,7 @@ use super::super::settings::{Settings, join_base};
 use super::super::{ca, companion};
 use super::{Kind, Store, StoredCertificate};
 use haproxy_cfg_parser::model::{CrtLoad, CrtStore};
-use haproxy_cfg_parser::{Severity, World};
+use haproxy_cfg_parser::{Severity, World, raw};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -208,12 +208,14 @@ impl Store {
         let text = world
             .read(Path::new(path))
             .map_err(|error| format!("cannot open file '{path}' : {}", pair::reason(&error)))?;
-        let text = String::from_utf8_lossy(&text);
+        let text = raw::list::decode(&text);
         let read = list::read(&text).map_err(|(line, why)| format!("parsing [{path}:{line}]: {why}"))?;
         self.record_list_hash(path, &text);
         let mut items = Vec::new();
         for item in read {
-            let names = self.load_entry(&item, world)?;
+            let names = self
+                .load_entry(&item, world)
+                .map_err(|why| format!("{} (at line {} of file '{path}')", why.trim_end(), item.line))?;
             for name in &names {
                 self.updates.register(name, item.ocsp_update(), self.defaults.updates_ocsp, false)?;
                 if item.allows_jwt() {

@@ -4,12 +4,10 @@
 //! output type.
 
 use super::{Args, Built, ConverterSpec, Output, with};
-use crate::acl::{Map, MapView};
+use crate::acl::{self, Map, MapView};
 use crate::plan::Context;
 use crate::sample::{Sample, Type};
 use haproxy_cfg_parser::raw;
-use std::path::Path;
-use std::sync::Arc;
 
 type Build = fn(&Args<'_>, &mut Context<'_>) -> Built;
 
@@ -61,13 +59,22 @@ pub(super) const ROWS: &[ConverterSpec] = &[
 fn build(args: &Args<'_>, context: &mut Context<'_>, matcher: &'static str, output: Type) -> Built {
     let file = args.required(0)?;
     let place = context.here.clone();
-    let reference = Arc::clone(&context.references).file(file, &place, || entries(file, context))?;
+    let (reference, warning) = acl::file::map(file, &place, context)?;
+    if let Some(warning) = warning {
+        context.warning(&place, format!("{warning}."));
+    }
     if reference.versions().entries().any(|entry| entry.value.is_none()) {
         return Err(format!(
             "the file '{file}' is already used as one column file and cannot be used by a map"
         ));
     }
-    let view = MapView::new(&reference, matcher, output).map_err(|reason| format!("'{file}': {reason}"))?;
+    let check = |entry: &str| {
+        let (key, value) = raw::list::key_and_value(entry);
+        Map::new(matcher)?.insert(&raw::bytes(key), Map::read(&raw::bytes(value), output)?)
+    };
+    let view = MapView::new(&reference, matcher, output).map_err(|reason| {
+        acl::file::locate(file, &reason, context, check).unwrap_or_else(|| format!("'{file}': {reason}"))
+    })?;
     let default = match args.text(1) {
         Some(text) => Some(Map::read(&raw::bytes(text), output)?),
         None => args.int(1)?.map(Sample::Int),
@@ -75,32 +82,4 @@ fn build(args: &Args<'_>, context: &mut Context<'_>, matcher: &'static str, outp
     with((view, default), |(view, default), input, _| {
         view.value(&input).or_else(|| default.as_ref().map(Sample::borrow))
     })
-}
-
-/// Reads the keys and values of a map file.
-fn entries(file: &str, context: &Context<'_>) -> Result<Vec<(String, Option<String>)>, String> {
-    let (optional, path) = match file.split_once('@') {
-        // A virtual map has no file and starts empty; it is only filled at runtime.
-        Some(("virt", _)) => return Ok(Vec::new()),
-        Some(("opt", path)) => (true, path),
-        Some(("file", path)) => (false, path),
-        _ => (false, file),
-    };
-    let content = match context.file(Path::new(path)) {
-        Ok(content) => content,
-        Err(_) if optional => return Ok(Vec::new()),
-        Err(error) => return Err(format!("cannot open the map file '{path}': {error}")),
-    };
-    let mut entries = Vec::new();
-    for line in raw::without_mark(&content).split(|byte| *byte == b'\n') {
-        let line = line.strip_suffix(b"\r").unwrap_or(line).trim_ascii_start();
-        if line.is_empty() || line.starts_with(b"#") {
-            continue;
-        }
-        let end = line.iter().position(u8::is_ascii_whitespace).unwrap_or(line.len());
-        let (key, value) = line.split_at(end);
-        let text = |bytes: &[u8]| raw::text(bytes).into_owned();
-        entries.push((text(key), Some(text(value.trim_ascii()))));
-    }
-    Ok(entries)
 }

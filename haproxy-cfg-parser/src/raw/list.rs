@@ -1,0 +1,88 @@
+//! Decodes files with one entry per line, in the encodings and with the line ends that editors produce.
+
+/// Returns the text of a file with LF line ends and without byte order marks. Converts UTF-16. Invalid UTF-8
+/// is encoded as described in [`super`].
+pub fn decode(file: &[u8]) -> String {
+    let text = from_utf16(file).unwrap_or_else(|| super::text(file).into_owned());
+    if !text.contains('\r') && !text.contains('\u{feff}') {
+        return text;
+    }
+    let mut decoded = String::with_capacity(text.len());
+    for line in text.split_inclusive('\n') {
+        // A file that was converted to Windows line ends twice has CR CR LF.
+        let ended = line.strip_suffix('\n').map(|line| line.trim_end_matches('\r'));
+        for part in ended.unwrap_or(line).split('\r') {
+            // Concatenated files have byte order marks after the first line too.
+            decoded.push_str(part.trim_start_matches('\u{feff}'));
+            decoded.push('\n');
+        }
+        if ended.is_none() {
+            decoded.pop();
+        }
+    }
+    decoded
+}
+
+/// Converts UTF-16 that starts with a byte order mark or with two Latin-1 characters.
+fn from_utf16(file: &[u8]) -> Option<String> {
+    let unit = match file {
+        [0xff, 0xfe, ..] | [1..=0xff, 0, 1..=0xff, 0, ..] => u16::from_le_bytes,
+        [0xfe, 0xff, ..] | [0, 1..=0xff, 0, 1..=0xff, ..] => u16::from_be_bytes,
+        _ => return None,
+    };
+    let (pairs, []) = file.as_chunks::<2>() else { return None };
+    let text: String = char::decode_utf16(pairs.iter().copied().map(unit)).collect::<Result<_, _>>().ok()?;
+    Some(super::text(text.as_bytes()).into_owned())
+}
+
+/// Returns the numbered lines of a decoded file, without blank lines, comments and indentation.
+pub fn entries(text: &str) -> impl Iterator<Item = (usize, &str)> {
+    let lines = text.lines().map(|line| line.trim_start_matches([' ', '\t']));
+    (1..).zip(lines).filter(|(_, line)| !line.is_empty() && !line.starts_with('#'))
+}
+
+/// Splits an entry of a map file into its key and value.
+pub fn key_and_value(entry: &str) -> (&str, &str) {
+    entry.split_once([' ', '\t']).map_or((entry, ""), |(key, value)| (key, value.trim_ascii()))
+}
+
+/// Reads and decodes an ACL or map file. `name` may have the prefix `file@`, `opt@` (the file may be missing)
+/// or `virt@` (there is no file).
+///
+/// # Errors
+/// Propagates the error from `read`.
+pub fn read_patterns<E>(name: &str, read: impl FnOnce(&str) -> Result<Vec<u8>, E>) -> Result<String, E> {
+    let content = match name.split_once('@') {
+        Some(("virt", _)) => Vec::new(),
+        Some(("opt", path)) => read(path).unwrap_or_default(),
+        Some(("file", path)) => read(path)?,
+        _ => read(name)?,
+    };
+    Ok(decode(&content))
+}
+
+/// Returns a warning if some numbered `patterns` of the file `name` include text that is probably not meant to
+/// be matched.
+pub fn suspicious<'a>(name: &str, patterns: impl Iterator<Item = (usize, &'a str)>) -> Option<String> {
+    let mut found = patterns.filter_map(|(line, pattern)| Some((line, mistake(pattern)?)));
+    let (line, mistake) = found.next()?;
+    let others = match found.count() {
+        0 => String::new(),
+        count => format!(" (and {count} more)"),
+    };
+    Some(format!("the pattern at line {line} of file '{name}'{others} {mistake}"))
+}
+
+fn mistake(pattern: &str) -> Option<&'static str> {
+    let is_invisible =
+        |c: char| c.is_whitespace() || matches!(c, '\u{200b}'..='\u{200f}' | '\u{feff}' | '\x1a');
+    if pattern.contains('\0') {
+        Some("contains NUL bytes; save the file as UTF-8")
+    } else if pattern.starts_with(is_invisible) || pattern.ends_with(is_invisible) {
+        Some("starts or ends with a space or an invisible character, which must match too; remove it")
+    } else if pattern.contains(" #") || pattern.contains("\t#") {
+        Some("includes the text after '#'; move the comment to a line of its own")
+    } else {
+        None
+    }
+}
