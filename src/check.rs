@@ -12,9 +12,8 @@ use std::sync::Arc;
 /// code.
 pub(crate) fn report_loaded(loaded: &Loaded, options: &Options, messages: &Messages) -> u8 {
     let code = verdict(loaded, options, messages);
-    // Like HAProxy, print only the verdict for a valid configuration. The compatibility report is added if
-    // the check failed or the user requested it.
-    if code == 1 || options.report.is_some() {
+    // Like HAProxy, print only the verdict for a configuration that loads.
+    if options.report.is_some() {
         print_report(&loaded.config, code, options, messages);
     }
     code
@@ -34,7 +33,10 @@ fn print_report(config: &Arc<Config>, code: u8, options: &Options, messages: &Me
     if options.report == Some(ReportFormat::Json) {
         return crate::show(&Report::new(config, &HostWorld::new(options)).json(code));
     }
-    messages.write_raw(|| Report::new(config, &HostWorld::new(options)).text());
+    messages.write_raw(|| {
+        let report = Report::new(config, &HostWorld::new(options));
+        if options.report.is_some() || report.has_refusals() { report.text() } else { String::new() }
+    });
 }
 
 fn verdict(loaded: &Loaded, options: &Options, messages: &Messages) -> u8 {
@@ -44,6 +46,7 @@ fn verdict(loaded: &Loaded, options: &Options, messages: &Messages) -> u8 {
             messages.print(text);
         }
     };
+    loaded.membership.iter().flat_map(Membership::missing_programs).for_each(|text| messages.warning(&text));
     let missing = loaded.membership.as_ref().map(Membership::missing_interfaces).unwrap_or_default();
     if !missing.is_empty() {
         missing.iter().for_each(|text| messages.alert(text));

@@ -43,9 +43,17 @@ impl Messages {
         self.emit(Severity::Notice, text);
     }
 
-    /// Prints a configuration diagnostic at its own severity.
+    /// Prints a configuration diagnostic at its own severity, followed by its remedy.
     pub(crate) fn diagnostic(&self, diagnostic: &Diagnostic) {
-        self.emit(diagnostic.severity, &raw::shown(&diagnostic.message));
+        let mut text = diagnostic.message.clone();
+        let is_new = |help: &String| {
+            let is_suggestion = |text: &str| text.to_lowercase().contains("did you mean");
+            !(text.replace('`', "'").contains(help) || (is_suggestion(help) && is_suggestion(&text)))
+        };
+        if let Some(help) = diagnostic.help.as_ref().map(|help| help.replace('`', "'")).filter(is_new) {
+            text = format!("{} (hint: {help})", text.trim_end());
+        }
+        self.emit(diagnostic.severity, &raw::shown(&text));
     }
 
     /// Prints a message with the given severity.

@@ -64,6 +64,11 @@ impl Report {
         Self { gaps: gaps(config, world) }
     }
 
+    /// Returns whether the configuration uses a feature that lb does not implement.
+    pub(crate) fn has_refusals(&self) -> bool {
+        self.gaps.iter().any(|gap| gap.kind == Kind::Unbuilt)
+    }
+
     fn subjects(&self, kind: Kind) -> Subjects<'_> {
         let mut subjects = Subjects::new();
         for gap in self.gaps.iter().filter(|gap| gap.kind == kind) {

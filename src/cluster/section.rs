@@ -22,6 +22,7 @@ use lb_cluster::vip::tie_breaker::{self, ProbeService, RemoteProber};
 use lb_core::compile::Vip;
 use lb_core::process::hostname;
 use std::net::IpAddr;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -226,6 +227,35 @@ impl Membership {
             )
         };
         missing.map(text).chain(tracked).collect()
+    }
+
+    /// Returns a warning for each of this node's scripts that is missing or not executable.
+    pub(crate) fn missing_programs(&self) -> Vec<String> {
+        let is_executable =
+            |path: &Path| path.metadata().is_ok_and(|file| file.is_file() && file.mode() & 0o111 != 0);
+        let search = std::env::var_os("PATH").unwrap_or_else(|| "/bin:/usr/bin".into());
+        let exists = |program: &str| {
+            if program.contains('/') {
+                is_executable(Path::new(program))
+            } else {
+                std::env::split_paths(&search).any(|directory| is_executable(&directory.join(program)))
+            }
+        };
+        let notify = self.notify.iter().map(|notify| ("notify", &notify.program));
+        let verify = self.options.verify.iter().filter(|_| self.notify.is_some());
+        let tracked = self.scripts.iter().filter_map(|script| Some(("track-script", script.words.first()?)));
+        let (cluster, place) = (&self.settings.cluster, &self.place);
+        notify
+            .chain(verify.map(|(program, _)| ("notify-verify", program)))
+            .chain(tracked)
+            .filter(|(_, program)| !exists(program))
+            .map(|(keyword, program)| {
+                format!(
+                    "cluster '{cluster}' at [{place}]: the '{keyword}' program '{program}' is missing or not \
+                 executable; correct its path or permissions."
+                )
+            })
+            .collect()
     }
 
     /// Returns the number of VIP groups. A cluster without VIPs counts as having one group.

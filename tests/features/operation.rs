@@ -1,5 +1,8 @@
 //! Operational features under traffic: counters, dumps, peers and systemd notification.
 
+mod checking;
+mod lists;
+
 use crate::support::{TIMEOUT, client::get, site::Site, wait_until};
 use std::io::Write;
 use std::net::{TcpListener, TcpStream};

@@ -21,6 +21,17 @@ pub(crate) fn mode(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
                 _ => format!("unknown proxy mode '{other}'."),
             };
             cx.error(args, 1, text);
+            match other {
+                "udp" | "dns" => cx.help("balance UDP in a `udp-lb` section".into()),
+                "https" | "ssl" | "tls" => {
+                    cx.help("write `mode http` or `mode tcp`, and `ssl crt FILE` on the `bind` line".into())
+                }
+                "h2" | "http2" | "grpc" => cx.help("write `mode http`, which includes HTTP/2".into()),
+                "h3" | "http3" | "quic" => {
+                    cx.help("write `mode http`, and `quic4@` before a `bind` address".into())
+                }
+                _ => {}
+            }
             return;
         }
     };

@@ -1,0 +1,45 @@
+//! The remedies that `-c` prints.
+
+use crate::support::site::Site;
+
+#[test]
+fn errors_name_the_remedy_and_omit_unrelated_differences() {
+    let site = Site::new();
+    for (lines, remedy) in [
+        (" mode udp", "'udp-lb'"),
+        ("cluster c\n node a <2>\n node b <3>\n data-dir data", "'pair on'"),
+        ("cluster c\n node a <2>", "add 'data-dir"),
+    ] {
+        let messages =
+            site.check(&format!("listen l\n bind <0>\n server a <1>\n server b <1>\n{lines}")).unwrap_err();
+        assert!(messages.contains(remedy) && !messages.contains("Compatibility report"), "{messages}");
+    }
+}
+
+#[test]
+fn missing_cluster_scripts_cause_a_warning() {
+    let site = Site::new();
+    let mut keygen = std::process::Command::new(&site.program);
+    assert!(
+        keygen
+            .args(["cluster", "keygen", "keys", "a"])
+            .current_dir(site.directory())
+            .output()
+            .unwrap()
+            .status
+            .success()
+    );
+    site.write("plain", "");
+    for (line, is_missing) in [
+        ("notify ./absent", true),
+        ("notify ./plain", true),
+        ("track-script absent", true),
+        ("track-script true", false),
+    ] {
+        let config = format!(
+            "global\n localpeer a\nfrontend f\n bind <0>\ncluster c\n node a <1>\n node b <2>\n node c <3>\n \
+             data-dir data\n crt keys/a.pem ca-file keys/ca.pem\n {line}"
+        );
+        assert_eq!(site.check(&config).unwrap().contains("missing or not executable"), is_missing, "{line}");
+    }
+}

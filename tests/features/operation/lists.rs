@@ -1,0 +1,75 @@
+//! List files as editors save them, and the diagnostics for their entries.
+
+use crate::support::{client::get, compare::on_both, pki::Ca, site::Site};
+
+const FRONTEND: &str = "frontend f\n bind <0>\n";
+
+#[test]
+fn lists_are_read_in_every_encoding() {
+    let encodings: [fn(&str) -> Vec<u8>; 6] = [
+        |text| text.replace('\n', "\r").into(),
+        |text| text.replace('\n', "\r\r\n").into(),
+        |text| text.lines().flat_map(|line| format!("\u{feff}{line}\r\n").into_bytes()).collect(),
+        |text| format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect(),
+        |text| format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_be_bytes).collect(),
+        |text| text.encode_utf16().flat_map(u16::to_le_bytes).collect(),
+    ];
+    let mut site = Site::new();
+    let pem = Ca::new(site.directory(), "ca.pem").issue("a.test", 1);
+    for encode in encodings {
+        site.write("acl", encode("# Private\n/a\n/b\n"));
+        site.write("map", encode("/c one\n/d two\n"));
+        site.write("crts", encode(&format!("{}\n", pem.display())));
+        site.write("keys", encode(&format!("{}\n", "A".repeat(64)).repeat(3)));
+        site.write("state", encode("1\n3 b 1 s 127.0.0.1 2 0 7 1 0 1 0 2 0 0 0 0 - 1 -\n"));
+        site.start(&format!(
+            "global\n server-state-file state\n{FRONTEND} bind <1> ssl crt-list crts tls-ticket-keys keys\n \
+             http-request deny if {{ path -f acl }}\n http-request return hdr x %[path,map(map)]\n\
+             backend b\n load-server-state-from-file global\n server s 127.0.0.1:1"
+        ));
+        assert_eq!(["/a", "/b", "/c"].map(|path| get(site.at[0], path, &[]).status), [403, 403, 200]);
+        assert_eq!(get(site.at[0], "/d", &[]).header("x"), Some("two"));
+        assert_eq!(site.stat("b", "s", "weight"), "7");
+    }
+}
+
+#[test]
+fn patterns_that_are_unlikely_to_match_cause_a_warning() {
+    let site = Site::new();
+    let check = |test: &str| site.check(&format!("{FRONTEND} http-request deny if {{ {test} }}")).unwrap();
+    for entry in ["/b ", "/b\t", "/b # old", "/\0b\0", "/b\u{a0}"] {
+        site.write("list", format!("/a\n\n{entry}\n"));
+        assert!(check("path -f list").contains("line 3 of file 'list'"), "{entry:?}");
+        assert_eq!(check("path -f list --"), "");
+    }
+    assert!(check("path,map(list) -m found").contains("line 3 of file 'list'"));
+}
+
+#[test]
+fn invalid_entries_are_reported_with_file_and_line() {
+    let site = Site::new();
+    for (line, valid, invalid) in [
+        ("http-request deny if { src -n -f list }", "10.0.0.1", "10.0.0.0/40"),
+        ("http-request deny if { src_port -f list }", "1", "x"),
+        ("http-request deny if { path_reg -M -f list }", "a b", "( b"),
+        ("http-request deny if { path -m bin -f list }", "00", "0"),
+        ("http-request set-header x %[src,map_ip(list)]", "10.0.0.1 a", "10.0.0.0/40 a"),
+        ("http-request set-header x %[path,map_str_int(list)]", "a 1", "b x"),
+        ("bind <1> ssl crt-list list", "", "absent.pem"),
+    ] {
+        site.write("list", format!("# Comment\n{}{invalid}\n", format!("{valid}\n").repeat(100)));
+        let messages = site.check(&format!("{FRONTEND} {line}")).unwrap_err();
+        assert!(messages.contains("at line 102 of file 'list'"), "{messages}");
+    }
+}
+
+#[test]
+fn map_keeps_its_values_when_an_acl_loads_it_first() {
+    on_both(|mut site| {
+        site.write("map", "/a one\n");
+        site.start(&format!(
+            "{FRONTEND} http-request deny unless {{ path -M -f map }}\n http-request return hdr x %[path,map(map)]"
+        ));
+        assert_eq!(get(site.at[0], "/a", &[]).header("x"), Some("one"));
+    });
+}
