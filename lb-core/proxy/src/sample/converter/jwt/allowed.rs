@@ -9,7 +9,7 @@ const KEY_ALGORITHMS: &str = "RSA1_5 RSA-OAEP RSA-OAEP-256 A128KW A192KW A256KW 
 /// Names of the content encryption algorithms (RFC 7518 section 5.1).
 const CONTENT_ALGORITHMS: &str = "A128CBC-HS256 A192CBC-HS384 A256CBC-HS512 A128GCM A192GCM A256GCM";
 
-/// The two lists. `None` allows every algorithm that lb implements.
+/// The two lists. `None` allows every algorithm that lb implements except `RSA1_5` (RFC 8725 3.2).
 #[derive(Default)]
 pub(super) struct Allowed {
     key: Option<String>,
@@ -38,8 +38,9 @@ impl Allowed {
     pub(super) fn includes(&self, alg: &str, enc: &str) -> bool {
         [(&self.key, alg), (&self.content, enc)].into_iter().all(|(list, name)| {
             let matches = |item: &&str| [name, "ALL"].contains(&item.trim_start_matches('!'));
-            list.as_ref()
-                .is_none_or(|list| list.rsplit(':').find(matches).is_some_and(|item| !item.starts_with('!')))
+            list.as_ref().map_or(name != "RSA1_5", |list| {
+                list.rsplit(':').find(matches).is_some_and(|item| !item.starts_with('!'))
+            })
         })
     }
 }

@@ -13,10 +13,12 @@ use openssl::hash::{MessageDigest, hash};
 use openssl::memcmp;
 use openssl::nid::Nid;
 use openssl::pkey::{PKey, Private, Public};
+use openssl::rand::rand_bytes;
 use openssl::rsa::{Padding, Rsa};
 use openssl::sign::Signer;
 use openssl::symm::{Cipher, Crypter, Mode, decrypt, decrypt_aead};
 use serde_json::Value;
+use std::hint::black_box;
 
 /// Symmetric or private key for decrypting tokens.
 pub(super) enum DecryptionKey {
@@ -101,6 +103,9 @@ impl DecryptionKey {
                 let key = secret().filter(|key| key.len() == length)?;
                 decrypt_gcm(gcm(length)?, key, &field(header, "iv")?, b"", wrapped, &field(header, "tag")?)
             }
+            (KeyManagement::Pkcs1, Self::Private(key)) => {
+                unwrap_pkcs1(key, wrapped, ContentEncryption::of(header.get("enc")?.as_str()?)?.key_length())
+            }
             (KeyManagement::Oaep(digest), Self::Private(key)) => {
                 let open = || -> Result<Vec<u8>, ErrorStack> {
                     let mut decrypter = Decrypter::new(key)?;
@@ -146,8 +151,9 @@ enum KeyManagement {
     Wrap(usize),
     /// AES-GCM key wrap such as `A128GCMKW`, with the key length in bytes.
     Gcm(usize),
-    /// `RSA-OAEP`. `RSA1_5` is omitted because it is prone to padding oracle attacks (RFC 8725
-    /// 3.2).
+    /// `RSA1_5`.
+    Pkcs1,
+    /// `RSA-OAEP`.
     Oaep(MessageDigest),
     /// `ECDH-ES`, with the length in bytes of the key-wrapping key; `None` for direct key
     /// agreement.
@@ -164,6 +170,7 @@ impl KeyManagement {
         };
         Some(match name {
             "dir" => Self::None,
+            "RSA1_5" => Self::Pkcs1,
             "RSA-OAEP" => Self::Oaep(MessageDigest::sha1()),
             "RSA-OAEP-256" => Self::Oaep(MessageDigest::sha256()),
             "ECDH-ES" => Self::Ecdh(None),
@@ -202,6 +209,23 @@ impl ContentEncryption {
             Self::CbcHmac(cipher, _) => 2 * cipher.key_len(),
         }
     }
+}
+
+/// Decrypts a key of `length` bytes with RSAES-PKCS1-v1_5. Invalid padding yields a random key, without a branch
+/// on the plaintext, so that a client cannot distinguish it from a wrong authentication tag (RFC 7516 11.5).
+fn unwrap_pkcs1(key: &PKey<Private>, wrapped: &[u8], length: usize) -> Option<Vec<u8>> {
+    let rsa = key.rsa().ok().filter(|rsa| rsa.size() as usize == wrapped.len())?;
+    let (mut block, mut random) = (vec![0; wrapped.len()], vec![0; length]);
+    rand_bytes(&mut random).ok()?;
+    rsa.private_decrypt(wrapped, &mut block, Padding::NONE).ok()?;
+    // The block is 0, 2, at least eight non-zero bytes, 0 and the key (RFC 8017 7.2.2).
+    let (head, found) = block.split_at(block.len().checked_sub(length).filter(|head| *head >= 11)?);
+    let [first, kind, padding @ .., separator] = head else { return None };
+    let mask_if_zero = |byte: u8| black_box((u16::from(byte).wrapping_sub(1) >> 8) as u8);
+    let errors =
+        padding.iter().fold(first | (kind ^ 2) | separator, |errors, byte| errors | mask_if_zero(*byte));
+    let valid = mask_if_zero(errors);
+    Some(found.iter().zip(random).map(|(found, random)| (found & valid) | (random & !valid)).collect())
 }
 
 fn gcm(length: usize) -> Option<Cipher> {
