@@ -180,10 +180,7 @@ fn hello(bytes: &[u8]) -> Result<(), &'static str> {
     const INVALID: &str = "invalid frame received";
     let mut frame = Frame(bytes);
     let [101, _, _, _, flags] = *frame.take(5).ok_or(INVALID)? else { return Err(INVALID) };
-    if flags & 1 == 0 {
-        return Err("fragmentation not supported");
-    }
-    if (frame.number().ok_or(INVALID)?, frame.number().ok_or(INVALID)?) != (0, 0) {
+    if flags & 1 == 0 || (frame.number().ok_or(INVALID)?, frame.number().ok_or(INVALID)?) != (0, 0) {
         return Err(INVALID);
     }
     let (mut version, mut size, mut capabilities) = (false, false, false);
@@ -283,7 +280,7 @@ mod tests {
         let hello = b"\0\0\0\x36\x65\0\0\0\x01\0\0\x07version\x08\x032.0\x0emax-frame-size\x03\xfc\xf0\x06\x0ccapabilities\x08\0";
         assert_eq!(evaluate(spop, hello, false), (Some(Status::L7Ok), 0, "SPOA server is ok".into()));
         assert_eq!(evaluate(spop, b"\0\0\0\0", true).2, "invalid frame received");
-        assert_eq!(evaluate(spop, b"\0\0\0\x07\x65\0\0\0\0\0\0", false).2, "fragmentation not supported");
+        assert_eq!(evaluate(spop, b"\0\0\0\x07\x65\0\0\0\0\0\0", false).2, "invalid frame received");
         assert_eq!(
             evaluate(spop, b"\0\0\0\x14\x65\0\0\0\x01\0\0\x07version\x08\x031.0", false).2,
             "unsupported version"

@@ -173,8 +173,11 @@ impl Run<'_> {
             Parsed::Partial => Ok(false),
             Parsed::Invalid(status, at) => {
                 request.clear();
+                // An HTTP/2 preface only gets here if the listener does not allow that protocol.
+                let is_preface =
+                    self.exchange.session.requests == 1 && filled.starts_with(crate::http::h2::PREFACE);
                 self.capture_invalid_request(at);
-                Err(Failure::Refused(status))
+                Err(Failure::Refused(if is_preface { 405 } else { status }))
             }
         }
     }
