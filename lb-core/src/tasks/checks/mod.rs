@@ -237,6 +237,9 @@ impl Driver<'_> {
             let mut exchange = plan.checks.exchange();
             exchange.backend = Some(Arc::clone(backend));
             exchange.server = Some(Arc::clone(self.server));
+            if let Some(format) = &script.unique_id {
+                exchange.unique_id = format.text(&exchange).into();
+            }
             exchange
         });
         let subject = CheckTarget {

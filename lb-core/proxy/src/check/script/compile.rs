@@ -60,7 +60,11 @@ pub(crate) fn checks(proxy: &model::Proxy, context: &mut Context<'_>) -> Script 
             );
         }
     }
-    Script { is_udp, ..script(steps, http, is_tcp_check, checks.disable_on_404 && http) }
+    let script = script(steps, http, is_tcp_check, checks.disable_on_404 && http);
+    let format = proxy.unique_id_format.as_ref().filter(|_| script.is_dynamic);
+    let unique_id =
+        format.and_then(|(format, _)| Format::styled(format, context, Place::HttpRequestBackend, Style::Id));
+    Script { is_udp, unique_id, ..script }
 }
 
 /// Compiles the agent check script, which sends `question` first if given.
@@ -76,7 +80,7 @@ fn script(mut steps: Vec<Step>, http: bool, is_tcp_check: bool, disable_on_404: 
     }
     set_restart_points(&mut steps);
     let is_dynamic = steps.iter().any(|step| step.action.is_dynamic());
-    Script { steps, http, is_tcp_check, is_udp: false, is_dynamic, disable_on_404 }
+    Script { steps, http, is_tcp_check, is_udp: false, is_dynamic, unique_id: None, disable_on_404 }
 }
 
 /// Sets `restart_at` on each `expect` step: the step from which to re-evaluate when more data arrives.

@@ -35,6 +35,9 @@ pub struct Script {
     pub is_udp: bool,
     /// Whether the script has expressions or formats to evaluate on each run.
     is_dynamic: bool,
+    /// The backend's `unique-id-format`, from which each run gets an ID.
+    #[doc(hidden)]
+    pub unique_id: Option<Format>,
     /// `http-check disable-on-404`.
     #[doc(hidden)]
     pub disable_on_404: bool,
