@@ -47,6 +47,7 @@ const FEATURES: &[Feature] = &[
     yes("EPOLL"),
     no("EVPORTS"),
     yes("GETADDRINFO"),
+    yes("HAVE_WORKING_TCP_MD5SIG"),
     no("KQUEUE"),
     yes("LIBCRYPT"),
     yes("LINUX_SPLICE"),
@@ -106,7 +107,8 @@ fn head() -> String {
 
 fn build() -> String {
     let target = if cfg!(target_env = "musl") { "linux-musl" } else { "linux-glibc" };
-    let options: Vec<String> = features().map(|name| format!("USE_{name}=1")).collect();
+    let options: Vec<String> =
+        features().filter(|name| !name.starts_with("HAVE_")).map(|name| format!("USE_{name}=1")).collect();
     let list: Vec<String> = FEATURES
         .iter()
         .map(|feature| format!("{}{}", if feature.on { '+' } else { '-' }, feature.name))
