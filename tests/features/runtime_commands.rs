@@ -1,5 +1,8 @@
 //! Runtime API commands for dynamic cookies, rate limits and troubleshooting, and those of the master socket.
 
+mod certificates;
+mod proxies;
+
 use crate::support::client::get;
 use crate::support::compare::on_both;
 use crate::support::{message::response, origin::Origin};

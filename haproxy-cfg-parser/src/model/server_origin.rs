@@ -25,6 +25,12 @@ impl Config {
         self.resolve_origin(origin, (backend, None), &Place::default())
     }
 
+    /// Returns the sorted names of a backend's `default-server` settings. The unnamed ones have the name `""`.
+    #[doc(hidden)]
+    pub fn default_server_names(&self, backend: &str) -> impl Iterator<Item = &str> {
+        self.default_servers.get(backend).into_iter().flat_map(BTreeMap::keys).map(String::as_str)
+    }
+
     /// Resolves `origin` for a line of the backend `own`, whose lines are given if it is still being parsed.
     pub(crate) fn resolve_origin(
         &self,

@@ -112,7 +112,7 @@ async fn responses_match_haproxy() {
         ("set maxconn global\n", "Expects an integer value.\n\n"),
         ("set maxconn global 50\n", "\n"),
         ("clear counters;clear counters all\n", "\n\n"),
-        ("clear counters server be/s1\n", "\n"),
+        ("clear counters server be/s1\n", "Server counters cleared.\n\n"),
         ("clear counters server be/s9\n", "No such server.\n\n"),
         ("show servers state foo\n", "Can't find backend.\n\n"),
         ("show stat x 1 -1\n", "No such proxy.\n\n"),

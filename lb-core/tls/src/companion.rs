@@ -54,7 +54,7 @@ pub(crate) fn list_directory(path: &str, world: &dyn World) -> Result<Vec<String
 /// Chains from `issuers-chain-path`, for certificate files that contain none.
 #[derive(Clone, Default)]
 pub(crate) struct Issuers {
-    chains: Arc<Vec<Vec<X509>>>,
+    chains: Arc<Vec<(PathBuf, Vec<X509>)>>,
     /// `ssl-skip-self-issued-ca`: do not send self-signed CA certificates to clients.
     pub(crate) skips_roots: bool,
 }
@@ -73,8 +73,8 @@ impl Issuers {
     pub(crate) fn read(&mut self, folder: &str, world: &dyn World) -> Result<(), String> {
         let names = world.list_dir(Path::new(folder)).map_err(|error| reason(&error))?;
         let paths = names.iter().map(|name| PathBuf::from(folder).join(name));
-        let chain = |path: PathBuf| certificates(&world.read(&path).ok()?).ok();
-        self.chains = Arc::new(paths.filter_map(chain).filter(|chain| !chain.is_empty()).collect());
+        let chain = |path: PathBuf| certificates(&world.read(&path).ok()?).ok().map(|chain| (path, chain));
+        self.chains = Arc::new(paths.filter_map(chain).filter(|(_, chain)| !chain.is_empty()).collect());
         Ok(())
     }
 
@@ -84,10 +84,12 @@ impl Issuers {
         if draft.chain.is_empty()
             && let Some(certificate) = &draft.certificate
         {
-            let has_signed = |chain: &&Vec<X509>| {
+            let has_signed = |(_, chain): &&(PathBuf, Vec<X509>)| {
                 chain.first().is_some_and(|first| first.issued(certificate) == X509VerifyResult::OK)
             };
-            draft.chain = self.chains.iter().find(has_signed).cloned().unwrap_or_default();
+            if let Some((file, chain)) = self.chains.iter().find(has_signed).cloned() {
+                (draft.chain_file, draft.chain) = (Some(file), chain);
+            }
         }
         if self.skips_roots {
             draft.chain.retain(|one| one.issued(one) != X509VerifyResult::OK);

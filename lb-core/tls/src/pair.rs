@@ -50,6 +50,8 @@ pub struct CertificateDraft {
     pub(crate) certificate: Option<X509>,
     /// Intermediate certificates sent with the leaf.
     pub(crate) chain: Vec<X509>,
+    /// The file in `issuers-chain-path` that supplied the chain.
+    pub(crate) chain_file: Option<std::path::PathBuf>,
     pub(crate) key: Option<PKey<Private>>,
     /// Diffie-Hellman parameters.
     pub(crate) parameters: Option<Arc<Dh<Params>>>,

@@ -340,7 +340,13 @@ impl Defaults {
 
     /// Resolves a certificate path against `crt-base`.
     pub fn certificate_path(&self, path: &str) -> String {
-        join_base(self.crt_base.as_deref(), path)
+        match path.split_once('/') {
+            // `@store//path` is another spelling of `@store/path`.
+            Some((store, rest)) if store.starts_with('@') && rest.starts_with('/') => {
+                format!("{store}{rest}")
+            }
+            _ => join_base(self.crt_base.as_deref(), path),
+        }
     }
 
     /// Resolves a CA or CRL path against `ca-base`.

@@ -120,7 +120,10 @@ pub(crate) fn default_server(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>
     options(cx, args, at, &label, &mut server, true);
     match name {
         Some(name) => drop(draft.named_default_servers.insert(name.to_owned(), server)),
-        None => (draft.default_server, draft.has_default_server) = (server, true),
+        None => {
+            let is_reset = [1, 2, 3].map(|word| args.get(word)) == ["from", "none", ""];
+            (draft.default_server, draft.has_default_server) = (server, !is_reset);
+        }
     }
 }
 

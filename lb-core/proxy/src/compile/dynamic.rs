@@ -88,7 +88,12 @@ fn build_server(
     taken: &mut NamesInUse,
 ) -> Result<PendingServer, String> {
     if !backend.balance.is_dynamic() {
-        return Err("Backend must use a dynamic load balancing to support dynamic servers.".into());
+        // Tools match the first sentence of HAProxy up to 3.3, or the second of later versions.
+        return Err(format!(
+            "Backend must use a dynamic load balancing to support dynamic servers. The backend '{}' uses a non \
+             dynamic load balancing method.",
+            backend.name
+        ));
     }
     if backend.mode == haproxy_cfg_parser::model::Mode::LOG {
         return Err("Dynamic servers cannot be used with log backends.".into());

@@ -33,7 +33,7 @@ pub(crate) fn add_backend(
     }
     let known = plan.config.defaults.iter().rfind(|known| known.name == defaults);
     let mut proxy =
-        known.ok_or_else(|| format!("No such defaults section '{defaults}'."))?.backend(name, mode)?;
+        known.ok_or_else(|| format!("Cannot find default proxy '{defaults}'."))?.backend(name, mode)?;
     if matches!(proxy.mode, Mode::Other(_)) {
         return Err("Only TCP and HTTP backends can be added.".into());
     }
@@ -92,9 +92,12 @@ pub(crate) fn add_backend(
 /// Returns the condition that prevents deletion.
 #[doc(hidden)]
 pub fn backend_removable(plan: &Plan, backend: &Backend) -> Result<(), DeleteBlocker> {
+    if plan.frontends.iter().any(|frontend| frontend.id == backend.id) {
+        return Err(DeleteBlocker::Permanent("Cannot delete a listen section."));
+    }
     if plan.referenced_backends.contains(&backend.name) {
         return Err(DeleteBlocker::Permanent(
-            "This backend cannot be removed at runtime due to other configuration elements pointing to it.",
+            "This proxy cannot be removed at runtime due to other configuration elements pointing to it.",
         ));
     }
     if backend.is_published() {

@@ -111,6 +111,7 @@ pub fn compile(
     let peers = compiler.peers(config, options);
     compiler.cases = compiler.cases(config, options);
     compiler.proxies(config, original);
+    compiler.store.load_for_jwt(options.world);
     compiler.findings.extend(tls::store_diagnostics(&compiler.store));
     compiler.findings.extend(bind::set_socket_options(&mut compiler.binds, config, options.held));
     compiler.store.plan_updates();
@@ -156,7 +157,7 @@ pub fn compile(
         maxconn,
         binds: compiler.binds,
         frontends: compiler.frontends,
-        backends: Arc::new(Backends::new(compiler.backends)),
+        backends: Arc::new(Backends::new(compiler.backends).with_disabled(config)),
         references: compiler.references.finish(),
         store: compiler.store,
         modules: compiler.modules,

@@ -2,7 +2,8 @@
 
 use super::Backend;
 use arc_swap::{ArcSwap, Guard};
-use std::collections::HashMap;
+use haproxy_cfg_parser::model::Config;
+use std::collections::{HashMap, HashSet};
 use std::ops::Deref;
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -11,6 +12,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 pub struct Backends {
     current: ArcSwap<Roster>,
     write_lock: Mutex<()>,
+    /// Names of the `disabled` backends, which are not compiled.
+    disabled: HashSet<String>,
 }
 
 /// Snapshot of all backends, in configuration order followed by those added at runtime.
@@ -44,7 +47,19 @@ impl Deref for Roster {
 impl Backends {
     /// Creates the list from its initial backends.
     pub fn new(all: Vec<Arc<Backend>>) -> Self {
-        Self { current: ArcSwap::from_pointee(Roster::new(all)), write_lock: Mutex::default() }
+        Self { current: ArcSwap::from_pointee(Roster::new(all)), ..Self::default() }
+    }
+
+    /// Records the names of the backends that `config` disables.
+    pub(crate) fn with_disabled(self, config: &Config) -> Self {
+        let disabled = config.proxies.iter().filter(|proxy| proxy.disabled && proxy.kind.is_backend());
+        Self { disabled: disabled.map(|proxy| proxy.name.clone()).collect(), ..self }
+    }
+
+    /// Returns whether `name` is a backend with the `disabled` keyword.
+    #[doc(hidden)]
+    pub fn is_disabled(&self, name: &str) -> bool {
+        self.disabled.contains(name)
     }
 
     /// Borrows the current list of backends. This is cheap, but the result should only be held briefly.

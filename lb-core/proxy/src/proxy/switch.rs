@@ -29,8 +29,9 @@ impl Frontend {
             }
             match &switch.target {
                 SwitchTarget::Fixed(backend, _) => match backend.get() {
-                    Some(backend) if !self.may_select(backend, exchange) => continue,
-                    backend => return backend.cloned(),
+                    Some(backend) if self.may_select(backend, exchange) => return Some(Arc::clone(backend)),
+                    // The backend is unpublished or disabled.
+                    _ => continue,
                 },
                 SwitchTarget::Computed(format) => {
                     let name = format.text(exchange);
@@ -38,6 +39,7 @@ impl Frontend {
                     match self.backends.get().and_then(|all| all.find(&name)) {
                         Some(backend) if !self.may_select(&backend, exchange) => continue,
                         Some(backend) => return Some(backend),
+                        None if self.backends.get().is_some_and(|all| all.is_disabled(&name)) => continue,
                         None => break,
                     }
                 }

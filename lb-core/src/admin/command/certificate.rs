@@ -216,6 +216,20 @@ row!(
         (name, key) => edit(call, Edit::Ticket(name.to_owned(), Secret(key.to_owned()))),
     }
 );
+row!(
+    ADD_JWT,
+    ["add", "ssl", "jwt"],
+    "add ssl jwt <certfile>",
+    "add certificate to list of certificates used for JWT validation",
+    |call| edit_named_file(call, "'add ssl jwt' expects a filename", |name| Edit::AllowJwt(name, true))
+);
+row!(
+    DELETE_JWT,
+    ["del", "ssl", "jwt"],
+    "del ssl jwt <certfile>",
+    "remove certificate from list of certificates used for JWT validation",
+    |call| edit_named_file(call, "'del ssl jwt' expects a filename", |name| Edit::AllowJwt(name, false))
+);
 
 /// Builds an edit of the file named by the command's first argument. Without that argument, fails with the
 /// error message `missing`.
@@ -229,6 +243,7 @@ fn edit_named_file(call: &Call<'_>, missing: &str, of: fn(String) -> Edit) -> Ou
 /// Dry-runs an edit to obtain its message or error, then returns it as a change to apply.
 fn edit(call: &Call<'_>, edit: Edit) -> Outcome {
     match call.plan.store.edit(&edit, false) {
+        Ok(text) if text.is_empty() => Outcome::Change(Change::Tls(edit)),
         Ok(text) => Outcome::ChangeWithMessage(Change::Tls(edit), text),
         Err(why) => Outcome::Error(why),
     }

@@ -5,7 +5,7 @@ use super::{Call, Change, Command, Level, Outcome};
 
 pub(super) const CLEAR: Command = Command {
     words: &["clear", "counters"],
-    usage: "clear counters [all|server <bk>/<srv>]",
+    usage: "clear counters [all|server <bk>/<srv> [force]]",
     doc: "clear max statistics counters (or all, or one server's)",
     level: Level::Operator,
     run: |call| clear(call).into(),
@@ -17,10 +17,14 @@ fn clear(call: &Call<'_>) -> Result<Outcome, String> {
         return Err("Permission denied".into());
     }
     if word == "server" {
-        // `<backend>/<server>` follows the `server` keyword.
+        // `<backend>/<server>` follows the `server` keyword. lb's counters are never in shared memory, so
+        // clearing them does not depend on `force`.
         let args = call.args.get(1..).unwrap_or_default();
         let (backend, server, _) = server_arg(&Call { args, ..*call })?;
-        return Ok(Outcome::Change(Change::ClearServer { backend, server }));
+        return Ok(Outcome::ChangeWithMessage(
+            Change::ClearServer { backend, server },
+            "Server counters cleared.".into(),
+        ));
     }
     Ok(Outcome::Change(Change::ClearCounters { all: word == "all" }))
 }

@@ -19,6 +19,9 @@ pub(super) const UNPUBLISH: Command = Command::admin(
 );
 
 fn set_published(call: &Call<'_>, published: bool) -> Result<Outcome, String> {
+    if call.plan.backends.is_disabled(call.arg(0)) {
+        return Err("No effect on a disabled backend.".into());
+    }
     let found = backend(call.plan, call.arg(0))?;
     let word = if published { "published" } else { "unpublished" };
     if found.is_published() == published && !call.shared {

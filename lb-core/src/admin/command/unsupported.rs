@@ -49,11 +49,6 @@ pub(super) static UNSUPPORTED: &[Command] = &[
         ["flt-otel"],
         "'filter opentelemetry' cannot be changed at runtime; edit its configuration files and reload."
     ),
-    absent!(
-        User,
-        ["show", "default-server"],
-        "lb does not keep 'default-server' settings after applying them to servers; see 'show servers state'."
-    ),
     absent!(Operator, ["show", "anon"], "anonymized mode", |_| Outcome::Info(
         "Anonymized mode disabled".into()
     )),

@@ -17,7 +17,7 @@ async fn backends_are_added_and_deleted() {
         ("show defaults", "# name\nd\nt\nr"),
         ("add backend", "Usage: add backend <name> from <defproxy>."),
         ("add backend n from", "Usage: add backend <name> from <defproxy>."),
-        ("add backend n from x", "No such defaults section 'x'."),
+        ("add backend n from x", "Cannot find default proxy 'x'."),
         ("add backend n from d mode log", "Only backends of mode 'http' and 'tcp' can be added, not 'log'."),
         ("add backend n/m from d", "character '/' is not permitted in backend name 'n/m'."),
         (
@@ -49,11 +49,11 @@ async fn backends_are_added_and_deleted() {
         ("del backend x", "No such backend."),
         (
             "del backend b",
-            "This backend cannot be removed at runtime due to other configuration elements pointing to it.",
+            "This proxy cannot be removed at runtime due to other configuration elements pointing to it.",
         ),
         (
             "del backend c",
-            "This backend cannot be removed at runtime due to other configuration elements pointing to it.",
+            "This proxy cannot be removed at runtime due to other configuration elements pointing to it.",
         ),
         ("del backend n", "Backend must be unpublished prior to its deletion."),
         ("unpublish backend n", "Backend unpublished."),

@@ -44,7 +44,8 @@ async fn servers_are_added_and_deleted() {
         ("add server b/n", "'server' expects <name> and <addr>[:<port>] as arguments."),
         (
             "add server st/n 127.0.0.1:5",
-            "Backend must use a dynamic load balancing to support dynamic servers.",
+            "Backend must use a dynamic load balancing to support dynamic servers. The backend 'st' uses a non \
+             dynamic load balancing method.",
         ),
         ("add server b/s 127.0.0.1:5", "Already exists a server with the same name in backend."),
         ("add server b/n 127.0.0.1:5 foo", "unknown keyword 'foo'; did you mean 'tfo' maybe ?"),

@@ -63,6 +63,9 @@ pub enum Edit {
     Vouch(Vec<u8>),
     /// Rotates in a new session ticket key for a key file, given by name or as `#ID`.
     Ticket(String, Secret),
+    /// Sets whether JWT converters may use a certificate (`add ssl jwt`, `del ssl jwt`).
+    #[doc(hidden)]
+    AllowJwt(String, bool),
 }
 
 impl Kind {
@@ -110,6 +113,10 @@ impl Store {
                 self.commit(*kind, name, apply).map_err(|why| format!("{why}\nCan't commit {name}!"))
             }
             Edit::Abort(kind, name) => self.abort(*kind, name, apply),
+            Edit::AllowJwt(name, is_allowed) => self.edit_jwt(name, *is_allowed, apply),
+            Edit::Delete(Kind::Certificate, name) if self.allows_jwt(name) => Err(format!(
+                "Can't remove the certificate: certificate '{name}' in use for JWT validation, can't be deleted!"
+            )),
             Edit::Delete(kind, name) => self.delete(*kind, name, apply),
             Edit::Enlist(list, line) => {
                 self.add_to_list(list, line, apply).map_err(|(start, why)| format!("{start}{why}"))

@@ -104,7 +104,7 @@ impl Store {
         match &line.alias {
             Some(alias) => format!("@{}/{alias}", section.name),
             None if section.name.is_empty() => join_base(base.map(String::as_str), &line.crt),
-            None => format!("@{}/{}", section.name, line.crt),
+            None => format!("@{}/{}", section.name, line.crt.strip_prefix('/').unwrap_or(&line.crt)),
         }
     }
 
@@ -167,7 +167,7 @@ impl Store {
         }
     }
 
-    fn read(&self, file: &str, world: &dyn World) -> Result<(), String> {
+    pub(super) fn read(&self, file: &str, world: &dyn World) -> Result<(), String> {
         if !self.is_loaded(file)? {
             self.insert_certificate(file, pair::read(file, &self.defaults, world)?);
         }

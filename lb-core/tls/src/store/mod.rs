@@ -5,6 +5,7 @@
 //! without reading any file.
 
 mod edit;
+mod jwt;
 mod lists;
 mod load;
 mod renew;
@@ -72,20 +73,6 @@ pub struct Store {
 impl fmt::Debug for Store {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Store of {} certificates", self.files().certificates.len())
-    }
-}
-
-impl Store {
-    /// Allows JWT converters to use a certificate's key.
-    fn allow_jwt(&self, name: &str) {
-        lock(&self.for_jwt).insert(name.to_owned());
-    }
-
-    /// Returns the certificate `name` if JWT converters may use it.
-    #[doc(hidden)]
-    pub fn for_jwt(&self, name: &str) -> Option<Arc<CertifiedKey>> {
-        let may = lock(&self.for_jwt).contains(name);
-        may.then(|| self.files().certificates.get(name)?.pair().cloned()).flatten()
     }
 }
 

@@ -39,11 +39,15 @@ pub enum Content {
     Tickets(Vec<Secret>),
     /// The file was deleted.
     Gone(Kind),
+    /// Whether JWT converters may use the certificate.
+    #[doc(hidden)]
+    AllowsJwt(bool),
 }
 
 /// Names of the kinds of TLS file. A replicated file is identified by its kind and name, as in
 /// `certificate site.pem`.
 const CERTIFICATE: &str = "certificate";
+const JWT: &str = "jwt";
 const LIST: &str = "list";
 const TICKETS: &str = "tickets";
 
@@ -65,6 +69,7 @@ impl FileCopy {
             Content::Revoked(_) => kind_name(Kind::Revoked),
             Content::List(..) => LIST,
             Content::Tickets(_) => TICKETS,
+            Content::AllowsJwt(_) => JWT,
             Content::Gone(kind) => kind_name(*kind),
         };
         key(kind, &self.name)
@@ -120,6 +125,9 @@ impl Store {
                 let is_its = |ocsp: &Arc<Vec<u8>>| **ocsp == *response;
                 let vouched = pairs.filter(|(_, pair)| pair.ocsp.load_full().as_ref().is_some_and(is_its));
                 vouched.map(|(name, _)| self.copy(Kind::Certificate, name)).collect()
+            }
+            Edit::AllowJwt(name, is_allowed) => {
+                vec![Some(FileCopy { name: name.clone(), base: 0, content: Content::AllowsJwt(*is_allowed) })]
             }
             Edit::Ticket(name, _) => vec![self.copy_of_tickets(name)],
         };
@@ -226,6 +234,7 @@ impl Store {
                     ));
                 }
             }
+            Content::AllowsJwt(is_allowed) => self.set_jwt(name, *is_allowed),
             Content::Gone(kind) => {
                 if self.files().has(*kind, name) {
                     self.delete(*kind, name, true)?;

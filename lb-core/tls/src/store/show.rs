@@ -261,6 +261,9 @@ fn describe(draft: &CertificateDraft, status: &str, out: &mut String) {
         }
     }
     let _ = writeln!(out, "Status: {status}");
+    if let Some(file) = &draft.chain_file {
+        let _ = writeln!(out, "Chain Filename: {}", file.display());
+    }
     if let Some(certificate) = &draft.certificate {
         details(certificate, out);
     }

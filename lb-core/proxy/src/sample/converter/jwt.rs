@@ -41,7 +41,7 @@ pub(super) const ROWS: &[ConverterSpec] = &[
     }),
     convert("jwt_decrypt_cert", Type::Bin, Type::Bin, |args, context| {
         let given = (
-            CertificateName::read(args, 0)?,
+            CertificateName::read(args, 0, context)?,
             Arc::clone(&context.store),
             Allowed::of(&context.config.global)?,
         );
@@ -63,9 +63,15 @@ fn decrypt(opener: &DecryptionKey, token: Sample<'_>, allowed: &Allowed) -> Opti
 type CertificateName = Operand<String>;
 
 impl CertificateName {
-    fn read(args: &Args<'_>, index: usize) -> Result<Self, String> {
+    fn read(args: &Args<'_>, index: usize, context: &Context<'_>) -> Result<Self, String> {
         let text = args.required(index)?;
-        Ok(VarKey::parse(text).map_or_else(|| Self::Fixed(text.to_owned()), Self::Variable))
+        // As in HAProxy, `crt-base` does not apply to file names here.
+        let name = if text.starts_with('@') {
+            context.store.defaults.certificate_path(text)
+        } else {
+            text.to_owned()
+        };
+        Ok(VarKey::parse(text).map_or(Self::Fixed(name), Self::Variable))
     }
 
     fn text(&self, exchange: &Exchange) -> Option<String> {
@@ -82,6 +88,7 @@ const UNKNOWN_ALGORITHM: i64 = -1;
 const DISABLED_ALGORITHM: i64 = -2;
 const INVALID_TOKEN: i64 = -3;
 const UNKNOWN_KEY: i64 = -5;
+const UNAVAILABLE_CERTIFICATE: i64 = -7;
 
 /// Compiles `jwt_header_query` or `jwt_payload_query`. `index` selects the dot-separated part of the token: 0
 /// for the header, 1 for the payload. The number of parts is not checked, because signed tokens have three
@@ -132,15 +139,23 @@ impl Operand<Algorithm> {
     }
 }
 
-/// Compiles `jwt_verify_cert(alg,cert)`. The certificate must be enabled for tokens with `jwt on`.
+/// Compiles `jwt_verify_cert(alg,cert)`. A certificate that a variable names must be enabled with `jwt on`.
 fn verify_by_certificate(args: &Args<'_>, context: &mut Context<'_>) -> Built {
-    let given = (algorithm(args)?, CertificateName::read(args, 1)?, Arc::clone(&context.store));
+    let name = CertificateName::read(args, 1, context)?;
+    if let Operand::Fixed(name) = &name {
+        context.store.allow_jwt(name);
+    }
+    let given = (algorithm(args)?, name, Arc::clone(&context.store));
     with(given, |(algorithm, name, store), input, exchange| {
         let algorithm = match algorithm.of(exchange)? {
             Ok(algorithm) => algorithm,
             Err(code) => return Some(Sample::Int(code)),
         };
-        let key = store.for_jwt(&name.text(exchange)?).and_then(|pair| Key::of(&pair.certificate));
+        let name = name.text(exchange)?;
+        let key = store.for_jwt(&name).and_then(|pair| Key::of(&pair.certificate));
+        if key.is_none() && store.withholds_from_jwt(&name) {
+            return Some(Sample::Int(UNAVAILABLE_CERTIFICATE));
+        }
         // Allow only public-key algorithms: a certificate is public, so it must not serve as an HMAC
         // secret, and `none` tokens are trivially forged.
         let key = key.filter(|_| algorithm.needs_file());

@@ -29,6 +29,12 @@ pub(in super::super) const CERTIFICATES: Command = Command::operator(
         ),
     },
 );
+pub(in super::super) const JWT: Command = Command::operator(
+    &["show", "ssl", "jwt"],
+    "show ssl jwt",
+    "show list of certificates used for JWT validation",
+    |call| Outcome::Dump(call.plan.store.show_jwt()),
+);
 pub(in super::super) const CRL_FILES: Command = Command::operator(
     &["show", "ssl", "crl-file"],
     "show ssl crl-file [<crlfile[:<index>>]]",

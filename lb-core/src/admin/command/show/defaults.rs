@@ -1,6 +1,7 @@
-//! The `show defaults` command.
+//! The `show defaults` and `show default-server` commands.
 
 use super::{Call, Command, Level, Outcome};
+use crate::admin::change::backend;
 
 pub(in super::super) const DEFAULTS: Command = Command {
     words: &["show", "defaults"],
@@ -14,4 +15,29 @@ pub(in super::super) const DEFAULTS: Command = Command {
 fn defaults(call: &Call<'_>) -> Outcome {
     let names = call.plan.config.defaults.iter().map(|known| format!("{}\n", known.name));
     Outcome::Dump(format!("# name\n{}", names.collect::<String>()))
+}
+
+pub(in super::super) const DEFAULT_SERVERS: Command = Command {
+    words: &["show", "default-server"],
+    usage: "show default-server [<backend>]",
+    doc: "list default-server instances in all or a single backend",
+    level: Level::User,
+    run: |call| default_servers(call).into(),
+};
+
+/// Lists the settings that `add server ... from` can use. An asterisk marks each backend's first line.
+fn default_servers(call: &Call<'_>) -> Result<Outcome, String> {
+    let backends = match call.arg(0) {
+        "" => call.plan.backends.load().to_vec(),
+        name => vec![backend(call.plan, name)?],
+    };
+    let mut text = String::new();
+    for backend in backends {
+        for (index, name) in call.plan.config.default_server_names(&backend.name).enumerate() {
+            let (mark, slash) =
+                (if index == 0 { "* " } else { "  " }, if name.is_empty() { "" } else { "/" });
+            text.extend([mark, &backend.name, slash, name, "\n"]);
+        }
+    }
+    Ok(Outcome::Dump(text))
 }

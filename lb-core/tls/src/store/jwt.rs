@@ -1,0 +1,68 @@
+//! The certificates whose keys the JWT converters may use.
+
+use super::edit::EditResult;
+use super::{Store, lock};
+use crate::pair::CertifiedKey;
+use haproxy_cfg_parser::{Severity, World};
+use std::sync::Arc;
+
+impl Store {
+    /// Allows JWT converters to use a certificate's key.
+    #[doc(hidden)]
+    pub fn allow_jwt(&self, name: &str) {
+        lock(&self.for_jwt).insert(name.to_owned());
+    }
+
+    pub(super) fn allows_jwt(&self, name: &str) -> bool {
+        lock(&self.for_jwt).contains(name)
+    }
+
+    pub(super) fn set_jwt(&self, name: &str, is_allowed: bool) {
+        if is_allowed {
+            self.allow_jwt(name);
+        } else {
+            lock(&self.for_jwt).remove(name);
+        }
+    }
+
+    /// Returns the certificate `name` if JWT converters may use it.
+    #[doc(hidden)]
+    pub fn for_jwt(&self, name: &str) -> Option<Arc<CertifiedKey>> {
+        self.allows_jwt(name).then(|| self.files().pair(name).cloned()).flatten()
+    }
+
+    /// Returns whether the certificate `name` is loaded, but JWT converters may not use it.
+    #[doc(hidden)]
+    pub fn withholds_from_jwt(&self, name: &str) -> bool {
+        !self.allows_jwt(name) && self.files().pair(name).is_some()
+    }
+
+    /// Loads the certificates that only converters name. Must run after all crt-lists have been read, because
+    /// their options may name a certificate's other files.
+    #[doc(hidden)]
+    pub fn load_for_jwt(&self, world: &dyn World) {
+        let names = lock(&self.for_jwt).clone();
+        for name in names {
+            if let Err(why) = self.read(&name, world) {
+                self.remark(Severity::Warning, format!("JWT converters cannot use '{name}' : {why}"));
+            }
+        }
+    }
+
+    /// Runs `add ssl jwt` or `del ssl jwt`.
+    pub(super) fn edit_jwt(&self, name: &str, is_allowed: bool, apply: bool) -> EditResult {
+        if !self.files().certificates.contains_key(name) {
+            return Err("Can't display the certificate: Not found or the certificate is a bundle!".into());
+        }
+        if apply {
+            self.set_jwt(name, is_allowed);
+        }
+        Ok(String::new())
+    }
+
+    /// Returns the output of `show ssl jwt`.
+    #[doc(hidden)]
+    pub fn show_jwt(&self) -> String {
+        lock(&self.for_jwt).iter().fold("# filename\n".to_owned(), |text, name| text + name + "\n")
+    }
+}

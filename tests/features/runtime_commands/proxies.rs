@@ -1,0 +1,74 @@
+//! Backends, servers and listeners as HAProxy 3.5 handles them.
+
+use crate::support::compare::{connect, exchange, on_newer};
+use crate::support::{client::get, message::response, origin::Origin, site::Site, wait_until};
+
+#[test]
+fn rules_skip_a_disabled_backend() {
+    on_newer(|mut site| {
+        site.start(
+            "frontend f\n bind <0>\n use_backend off\n use_backend %[hdr(to)]\n use_backend on\n\
+             backend off\n disabled\nbackend on\n http-request return status 204",
+        );
+        assert_eq!(get(site.at[0], "/", &[("to", "off")]).status, 204);
+        assert_eq!(get(site.at[0], "/", &[("to", "unknown")]).status, 503);
+        assert_eq!(site.cli("publish backend off").trim(), "No effect on a disabled backend.");
+    });
+}
+
+#[test]
+fn commands_report_their_result() {
+    on_newer(|mut site| {
+        site.start("listen l\n bind <0>\n balance static-rr\n server s <1>");
+        for (command, message) in [
+            ("del backend l", "Cannot delete a listen section."),
+            ("add server l/t 127.0.0.1:1", "backend 'l' uses a non dynamic load balancing method"),
+            ("clear counters server l/s force", "Server counters cleared."),
+        ] {
+            assert!(site.cli(command).contains(message), "{command}");
+        }
+    });
+}
+
+#[test]
+fn default_servers_are_listed() {
+    on_newer(|mut site| {
+        site.start("listen a\n bind <0>\n default-server weight 2\n default-server name x weight 3\n\
+             backend b\n default-server name y weight 4\nbackend c\n default-server check\n default-server from none");
+        assert_eq!(site.cli("show default-server").trim(), "* a\n  a/x\n* b/y");
+        assert_eq!(site.cli("show default-server b").trim(), "* b/y");
+        assert_eq!(site.cli("show default-server z").trim(), "No such backend.");
+    });
+}
+
+#[test]
+fn each_health_check_has_its_own_unique_id() {
+    on_newer(|mut site| {
+        let origin = Origin::start_on(site.at[1], |_| response(200, "", ""));
+        site.start("frontend f\n bind <0>\nbackend b\n unique-id-format %[be_name]-%[uuid]\n option httpchk\n \
+             http-check send uri /health hdr one %[unique-id] hdr two %[unique-id]\n server s <1> check inter 100ms");
+        wait_until("two checks", || origin.requests("/health").len() > 1);
+        let checks = origin.requests("/health");
+        assert!(checks[0].header("one").unwrap().starts_with("b-"));
+        assert_eq!(checks[0].header("one"), checks[0].header("two"));
+        assert_ne!(checks[0].header("one"), checks[1].header("one"));
+    });
+}
+
+#[test]
+fn http2_preface_gets_405_where_only_http1_is_allowed() {
+    on_newer(|mut site| {
+        site.start("frontend f\n bind <0> proto h1\nfrontend g\n bind <1>\n option disable-h2-upgrade");
+        for address in &site.at[..2] {
+            let head = exchange(&mut connect(*address), "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n");
+            assert!(head.starts_with("HTTP/1.1 405"), "{head}");
+        }
+    });
+}
+
+#[test]
+fn files_can_test_for_tcp_md5_signatures() {
+    Site::new()
+        .check(".if feature(HAVE_WORKING_TCP_MD5SIG)\nfrontend f\n bind <0> tcp-md5sig x\n.endif")
+        .unwrap();
+}
