@@ -26,6 +26,7 @@ mod ocsp;
 mod pair;
 mod parsed;
 mod passphrase;
+mod policy;
 mod protocols;
 mod provenance;
 #[doc(hidden)]
