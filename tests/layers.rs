@@ -10,7 +10,7 @@ const CRATES: &[(&str, &[&str])] = &[
         "haproxy-cfg-parser",
         &[
             "print",
-            "modernise tables",
+            "modernise rebased tables",
             "parse",
             "check",
             "section",

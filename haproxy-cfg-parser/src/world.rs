@@ -49,6 +49,11 @@ pub trait World {
     fn list_dir(&self, path: &Path) -> io::Result<Vec<String>>;
     /// Returns true if the path is a directory.
     fn is_dir(&self, path: &Path) -> bool;
+    /// Returns the wrapped world, if this one applies a `default-path` directory.
+    #[doc(hidden)]
+    fn without_default_path(&self) -> Option<&dyn World> {
+        None
+    }
 }
 
 /// A `World` backed by the process environment and the file system, with caller-supplied features

@@ -1,7 +1,8 @@
 //! Compiles `acme` sections and the `crt-store` certificates that reference them.
 
 use crate::{Binding, Certificate, ChallengeType, Section, lock};
-use haproxy_cfg_parser::model::{Acme, Config};
+use haproxy_cfg_parser::model::{Acme, Config, Place};
+use haproxy_cfg_parser::{Rebased, World};
 use lb_proxy::compile::{Context, http_connector, rebase};
 use lb_proxy::module::Setup;
 use lb_tls::{KeyType, Store, hosts};
@@ -51,8 +52,10 @@ pub(super) fn sections(
             let is_shared = |path: &String| {
                 loads().filter(|(of, line)| store.paths_of(of, line).1.as_ref() == Some(path)).count() > 1
             };
-            let key_path = key_path.filter(|path| !is_shared(path)).map(|path| rebase(config, &path));
-            let exists = options.world.read(Path::new(&written_path)).is_ok();
+            let key_path =
+                key_path.filter(|path| !is_shared(path)).map(|path| rebase(config, &load.place, &path));
+            let exists =
+                Rebased::new(options.world, config, &load.place).read(Path::new(&written_path)).is_ok();
             let on_disk = store.certificate(&name).filter(|_| exists).map(|pair| pair.certificate.clone());
             if let Some(previous) = options.previous {
                 // On a reload, keep the certificate in memory only if its file is missing or unchanged. A
@@ -63,7 +66,7 @@ pub(super) fn sections(
                     store.inherit(&previous.store, &name);
                 }
             }
-            let path = rebase(config, &written_path);
+            let path = rebase(config, &load.place, &written_path);
             certificates.push(Certificate {
                 name,
                 domains,
@@ -100,7 +103,7 @@ fn section(
             ChallengeType::Dns { provider_settings: told.collect() }
         }
         Some("dns-persist-01") => ChallengeType::PersistentDns,
-        Some(other) => return Err(format!("lb does not support 'challenge {other}'")),
+        Some(other) => return Err(format!("unknown challenge '{other}'")),
     };
     let connector = directory.starts_with("https:").then(|| http_connector(&acme.place, None, None, context));
     let (account_path, account_key) = account(acme, &certificates, store, options, context.config);
@@ -145,23 +148,30 @@ fn account(
 ) -> (String, Option<Vec<u8>>) {
     let name = acme.account_key.clone().unwrap_or_else(|| format!("{}.account.key", acme.name));
     let below_base = store.defaults.certificate_path(&name);
-    let existing = [&below_base, &name]
-        .into_iter()
-        .find_map(|path| Some((rebase(config, path), Some(options.world.read(Path::new(path)).ok()?))));
-    existing.unwrap_or_else(|| match certificates.first() {
-        Some(first) if acme.account_key.is_none() && below_base == name => {
-            let file = Path::new(&first.written_path).with_file_name(&name);
-            (rebase(config, &file.to_string_lossy()), options.world.read(&file).ok())
+    let locate = |place: &Place, path: &str| {
+        (rebase(config, place, path), Rebased::new(options.world, config, place).read(Path::new(path)).ok())
+    };
+    let mut loads = config.crt_stores.iter().flat_map(|known| &known.loads);
+    // Version 0.3 stored the key under the `default-path` of the first `load` line.
+    let places = std::iter::once(&acme.place).chain(loads.clone().next().map(|load| &load.place));
+    let existing = places
+        .flat_map(|place| [locate(place, &below_base), locate(place, &name)])
+        .find(|(_, key)| key.is_some());
+    let load = loads.find(|load| load.options.contains(&("acme", acme.name.clone())));
+    existing.unwrap_or_else(|| match certificates.first().zip(load) {
+        Some((first, load)) if acme.account_key.is_none() && below_base == name => {
+            locate(&load.place, &Path::new(&first.written_path).with_file_name(&name).to_string_lossy())
         }
-        _ => (rebase(config, &below_base), None),
+        _ => locate(&acme.place, &below_base),
     })
 }
 
 /// Reads the External Account Binding credentials. Returns `None` unless both the key ID and the
 /// MAC key are non-empty.
 fn binding(acme: &Acme, options: &Setup<'_>, context: &mut Context<'_>) -> Result<Option<Binding>, String> {
+    let world = Rebased::new(options.world, context.config, &acme.place);
     let read = |word: &str| match acme.texts.iter().rfind(|(name, _)| *name == word) {
-        Some((_, path)) => match options.world.read(Path::new(path)) {
+        Some((_, path)) => match world.read(Path::new(path)) {
             Ok(text) => Ok(text.split(|byte| b"\r\n".contains(byte)).next().unwrap_or_default().to_vec()),
             Err(error) => Err(format!("'{word}' : cannot read '{path}' : {error}")),
         },

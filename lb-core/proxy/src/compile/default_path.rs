@@ -2,41 +2,34 @@
 
 use haproxy_cfg_parser::model::{Config, Directory, Discover, Kubernetes, Place};
 use haproxy_cfg_parser::{Diagnostic, Severity, World};
-use std::io;
-use std::net::IpAddr;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-/// File system wrapper that resolves relative paths against `base`, the `default-path` directory. Paths are
-/// resolved on access rather than rewritten, because the runtime API identifies files by their configured
-/// names.
-pub(super) struct Rebased<'a> {
-    world: &'a dyn World,
-    base: PathBuf,
-}
+pub(super) use haproxy_cfg_parser::Rebased;
 
-impl<'a> Rebased<'a> {
-    /// Wraps `world` with the `default-path` directory in effect for the section that starts at `place`.
-    pub(super) fn new(world: &'a dyn World, config: &Config, place: &Place) -> Self {
-        Self { world, base: config.global.default_directory(place).to_owned() }
-    }
-}
+/// The `global` keywords whose files are read during compilation.
+const GLOBAL_FILES: [&str; 6] = [
+    "h1-case-adjust-file",
+    "httpclient.ssl.ca-file",
+    "issuers-chain-path",
+    "lua-load",
+    "lua-load-per-thread",
+    "ssl-dh-param-file",
+];
 
-/// Returns the position in the configuration at which to look up `default-path` for files named outside proxy
-/// sections. This is the first `load` line of a `crt-store` if there is one, otherwise the first
-/// `default-path` line.
+/// Returns the position at which to look up `default-path` for the files of the `global` section: the first line
+/// that names one under a `default-path`, or else the first `default-path` line.
 pub(super) fn shared_place(config: &Config) -> Place {
-    let load = config.crt_stores.iter().flat_map(|store| &store.loads).next();
-    load.map(|load| &load.place)
-        .or(config.global.default_paths.first().map(|(place, _)| place))
-        .cloned()
+    let mut places = config.uses.of(|word| GLOBAL_FILES.contains(&word.name)).map(|used| used.place);
+    places
+        .find(|place| !config.global.default_directory(place).as_os_str().is_empty())
+        .or_else(|| config.global.default_paths.first().map(|(place, _)| place.clone()))
         .unwrap_or_default()
 }
 
-/// Resolves `path` against the `default-path` directory. Used for output files that are configured outside
-/// proxy sections.
+/// Resolves `path`, which the line at `place` names, against the `default-path` directory.
 #[doc(hidden)]
-pub fn rebase(config: &Config, path: &str) -> String {
-    config.global.default_directory(&shared_place(config)).join(path).to_string_lossy().into_owned()
+pub fn rebase(config: &Config, place: &Place, path: &str) -> String {
+    config.global.default_directory(place).join(path).to_string_lossy().into_owned()
 }
 
 /// Returns a copy of a `discover` line with `default-path` applied to the paths of the files that it reads
@@ -46,7 +39,7 @@ pub(super) fn rebase_discover(config: &Config, line: &Discover) -> Discover {
     if let Directory::File(path) | Directory::Kubernetes(Kubernetes { token_file: Some(path), .. }) =
         &mut line.directory
     {
-        *path = config.global.default_directory(&line.place).join(&path).to_string_lossy().into_owned();
+        *path = rebase(config, &line.place, path);
     }
     line
 }
@@ -66,46 +59,4 @@ pub(super) fn check(config: &Config, world: &dyn World) -> Option<Diagnostic> {
         message,
         help: None,
     })
-}
-
-impl World for Rebased<'_> {
-    fn env(&self) -> Vec<(String, String)> {
-        self.world.env()
-    }
-
-    fn feature(&self, name: &str) -> bool {
-        self.world.feature(name)
-    }
-
-    fn version(&self) -> String {
-        self.world.version()
-    }
-
-    fn enabled(&self, option: &str) -> bool {
-        self.world.enabled(option)
-    }
-
-    fn tls_library(&self) -> (String, String) {
-        self.world.tls_library()
-    }
-
-    fn resolves(&self, host: &str) -> bool {
-        self.world.resolves(host)
-    }
-
-    fn addresses(&self, host: &str) -> io::Result<Vec<IpAddr>> {
-        self.world.addresses(host)
-    }
-
-    fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
-        self.world.read(&self.base.join(path))
-    }
-
-    fn list_dir(&self, path: &Path) -> io::Result<Vec<String>> {
-        self.world.list_dir(&self.base.join(path))
-    }
-
-    fn is_dir(&self, path: &Path) -> bool {
-        self.world.is_dir(&self.base.join(path))
-    }
 }

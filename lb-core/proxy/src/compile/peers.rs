@@ -5,6 +5,7 @@ use crate::connect::TransportOptions;
 use crate::peers::{self, Peer, Section, SectionParts};
 use crate::plan::fingerprint;
 use crate::table::Tables;
+use haproxy_cfg_parser::Rebased;
 use haproxy_cfg_parser::model::{self, Bind, Config};
 use std::sync::Arc;
 
@@ -24,7 +25,8 @@ pub(super) fn sections(
         let bind = peers.bind.clone().or_else(|| local_bind(own, &peers.default_bind));
         let endpoint = bind.as_ref().and_then(|bind| {
             let proxy = model::Proxy { name: peers.name.clone(), ..model::Proxy::default() };
-            tls::endpoint(bind, &proxy, options, context)
+            let world = Rebased::new(options.world, config, &bind.place);
+            tls::endpoint(bind, &proxy, &Options { world: &world, ..*options }, context)
         });
         let all = peers
             .peers

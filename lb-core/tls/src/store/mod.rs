@@ -31,7 +31,7 @@ use super::settings::Defaults;
 use super::tickets::{DerivedKeys, TicketKeys};
 use super::updates::Updates;
 use haproxy_cfg_parser::model::{Config, Place};
-use haproxy_cfg_parser::{Severity, World};
+use haproxy_cfg_parser::{Rebased, Severity, World};
 use openssl::dh::Dh;
 use openssl::pkey::Params;
 use openssl::x509::{X509, X509Crl};
@@ -145,6 +145,7 @@ impl Store {
     #[doc(hidden)]
     pub fn new(config: &Config, world: &dyn World) -> (Self, Vec<(Option<Place>, String)>) {
         crate::parsed::start_load();
+        crate::policy::load();
         let defaults = Defaults::of(config);
         let generated = Arc::new(Cache::new(defaults.generated_cache_size));
         let mut store = Self { defaults, generated, ..Self::default() };
@@ -159,7 +160,8 @@ impl Store {
         for section in &config.crt_stores {
             for load in &section.loads {
                 let before = |name: &str| used.get(name).is_some_and(|place| is_before(place, &load.place));
-                if let Err(why) = store.load(section, load, before, world) {
+                if let Err(why) = store.load(section, load, before, &Rebased::new(world, config, &load.place))
+                {
                     wrong.push((Some(load.place.clone()), why));
                 }
             }

@@ -1,0 +1,72 @@
+//! File access under `default-path`.
+
+use crate::World;
+use crate::model::{Config, Place};
+use std::io;
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+
+/// File system wrapper that resolves relative paths against `base`, the `default-path` directory. Paths are
+/// resolved on access rather than rewritten, because the runtime API identifies files by their configured
+/// names.
+pub struct Rebased<'a> {
+    world: &'a dyn World,
+    base: PathBuf,
+}
+
+impl<'a> Rebased<'a> {
+    /// Wraps `world` with the `default-path` directory in effect at `place`, which replaces any directory that
+    /// `world` already applies.
+    pub fn new(world: &'a dyn World, config: &Config, place: &Place) -> Self {
+        Self {
+            world: world.without_default_path().unwrap_or(world),
+            base: config.global.default_directory(place).to_owned(),
+        }
+    }
+}
+
+impl World for Rebased<'_> {
+    fn without_default_path(&self) -> Option<&dyn World> {
+        Some(self.world)
+    }
+
+    fn env(&self) -> Vec<(String, String)> {
+        self.world.env()
+    }
+
+    fn feature(&self, name: &str) -> bool {
+        self.world.feature(name)
+    }
+
+    fn version(&self) -> String {
+        self.world.version()
+    }
+
+    fn enabled(&self, option: &str) -> bool {
+        self.world.enabled(option)
+    }
+
+    fn tls_library(&self) -> (String, String) {
+        self.world.tls_library()
+    }
+
+    fn resolves(&self, host: &str) -> bool {
+        self.world.resolves(host)
+    }
+
+    fn addresses(&self, host: &str) -> io::Result<Vec<IpAddr>> {
+        self.world.addresses(host)
+    }
+
+    fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
+        self.world.read(&self.base.join(path))
+    }
+
+    fn list_dir(&self, path: &Path) -> io::Result<Vec<String>> {
+        self.world.list_dir(&self.base.join(path))
+    }
+
+    fn is_dir(&self, path: &Path) -> bool {
+        self.world.is_dir(&self.base.join(path))
+    }
+}
