@@ -16,11 +16,12 @@ pub(crate) use words::Args;
 
 use crate::diagnostic::{Diagnostic, PARSING_PREFIX, Severity};
 use crate::environment::Environment;
-use crate::model::{Class, Config, Place, ProxyKind, Word};
+use crate::model::{Address, Class, Config, Host, Place, ProxyKind, Refusal, Word};
 use crate::{Source, World, lex, value};
 use references::Reference;
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, HashSet};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::time::Duration;
 
 /// Whether any frontend, and any backend, inherits from a `defaults` section.
@@ -299,6 +300,11 @@ impl<'w> Cx<'w> {
         self.config.uses.add(Word { class, name, section: self.section }, &self.place);
     }
 
+    /// Records that the current line uses a valid form that lb does not implement.
+    pub(crate) fn refuse(&mut self, refusal: Refusal) {
+        self.config.modules.refusals.push((self.place.clone(), refusal));
+    }
+
     /// Reports an error and returns true if the line has words after index `last`.
     pub(crate) fn too_many(&mut self, args: &Args<'_>, last: usize) -> bool {
         self.too_many_for(args, 1, last)
@@ -355,6 +361,34 @@ impl<'w> Cx<'w> {
         }
         let letter = |c: char| c.is_alphanumeric() || matches!(c, '-' | '_' | '.');
         host.chars().all(letter) && !host.contains("..") && self.world.resolves(host)
+    }
+
+    /// Returns the IP address of `host`, preferring IPv4 as HAProxy does. Returns `None` if a name does not resolve.
+    pub(crate) fn ip(&self, host: &Host) -> Option<IpAddr> {
+        match host {
+            Host::Ip(ip) => Some(*ip),
+            Host::Any | Host::AnyV4 => Some(Ipv4Addr::UNSPECIFIED.into()),
+            Host::AnyV6 => Some(Ipv6Addr::UNSPECIFIED.into()),
+            Host::Name(name) => self.world.addresses(name).ok()?.into_iter().min_by_key(IpAddr::is_ipv6),
+        }
+    }
+
+    /// Parses an address and resolves its host name at once.
+    pub(crate) fn resolved_address(&self, text: &str) -> Result<Address, String> {
+        let mut address = value::address(text, &self.env).map_err(|error| error.to_string())?;
+        if let Address::Inet { host: host @ (Host::Name(_) | Host::AnyV6), .. } = &mut address {
+            let name = text.rsplit_once(':').map_or(text, |(name, _)| name);
+            *host = Host::Ip(self.ip(host).ok_or_else(|| format!("invalid address: '{name}' in '{text}'"))?);
+        }
+        Ok(address)
+    }
+
+    /// Returns `HOST[/MASK]` with a host name replaced by its address, if it has one.
+    pub(crate) fn resolved_network(&self, text: &str) -> String {
+        let (host, mask) = text.split_at(text.find('/').unwrap_or(text.len()));
+        let is_name = host.starts_with(char::is_alphabetic) && !host.contains(':');
+        let ip = is_name.then(|| self.ip(&Host::Name(host.into()))).flatten();
+        ip.map_or_else(|| text.to_owned(), |ip| format!("{ip}{mask}"))
     }
 
     /// Reads a file referenced by the configuration, relative to the `default-path` directory.

@@ -16,6 +16,7 @@ mod module_settings;
 mod otel;
 mod peers;
 mod proxy;
+mod refusal;
 mod resolvers;
 mod rule;
 mod section;
@@ -45,6 +46,8 @@ pub use module_settings::{
 pub use otel::*;
 pub use peers::*;
 pub use proxy::*;
+#[doc(hidden)]
+pub use refusal::Refusal;
 pub use resolvers::*;
 pub use rule::*;
 pub use section::*;

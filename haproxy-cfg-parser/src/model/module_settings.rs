@@ -18,6 +18,10 @@ pub struct ModuleSettings {
     /// Locations of the sections that have `option http-restrict-req-hdr-names preserve`, which is not the
     /// default with FastCGI.
     pub preserving_proxies: Vec<Place>,
+    /// The pattern files that precede `-i` on their ACL's line, and so stay case-sensitive.
+    pub case_sensitive_files: Vec<(Place, String)>,
+    /// The valid forms that the model cannot represent, for the engine to reject.
+    pub refusals: Vec<(Place, super::Refusal)>,
     /// The `lua-load` and `lua-load-per-thread` lines, in order.
     pub lua: Vec<LuaScript>,
 }

@@ -4,7 +4,7 @@ use crate::Filter;
 use crate::setup::{self, Exporter, Setup};
 use crate::stream::Tracer;
 use haproxy_cfg_parser::Severity;
-use haproxy_cfg_parser::model::{self, Mode, Otel, OtelOther, Place, Proxy};
+use haproxy_cfg_parser::model::{self, Mode, Otel, OtelOther, Place, Proxy, Refusal};
 use lb_proxy::compile::Context;
 use lb_proxy::log::{Identity, Logger, resolve};
 use lb_proxy::module::FilterLine;
@@ -64,16 +64,9 @@ fn report_unsupported(line: &Otel, context: &mut Context<'_>) {
                 context.found(Severity::Notice, place, text);
                 continue;
             }
-            OtelOther::Instrument => {
-                "'instrument' is not supported by lb, which exports only traces; use the Prometheus exporter \
-                 for metrics"
-            }
-            OtelOther::LogRecord => {
-                "'log-record' is not supported by lb, which exports only traces; use 'log'"
-            }
-            OtelOther::UseVars => {
-                "'use-vars' is not supported by lb; name a span as the parent, or use 'use-headers'"
-            }
+            OtelOther::Instrument => Refusal::OtelMetrics,
+            OtelOther::LogRecord => Refusal::OtelLogs,
+            OtelOther::UseVars => Refusal::OtelVariables,
         };
         context.error(place, format!("{text}."));
     }

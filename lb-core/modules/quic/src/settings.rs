@@ -1,6 +1,6 @@
 //! The `tune.quic.*` settings and the QUIC options of `bind` lines.
 
-use haproxy_cfg_parser::model::{Bind, BindOptions, Global, Mode, Proxy};
+use haproxy_cfg_parser::model::{Bind, BindOptions, Global, Mode, Proxy, Refusal};
 use haproxy_cfg_parser::{Severity, parse_size, parse_time};
 use lb_proxy::module::{Setup, State};
 use lb_proxy::plan::Context;
@@ -146,8 +146,7 @@ fn problem(proxy: &Proxy, line: &Bind, global: &Global) -> Option<String> {
     let options = &line.options;
     let has_header = options.accept_proxy || options.accept_netscaler.is_some();
     let text = match () {
-        () if !lb_tls::quic::IS_SUPPORTED => "QUIC is not supported by lb when it is built with AWS-LC",
-        () if !options.ssl => "QUIC protocol detected, enabling ssl is required; add 'ssl crt FILE'",
+        () if !lb_tls::quic::IS_SUPPORTED => return Some(Refusal::QuicWithAwsLc.to_string()),
         () if proxy.mode != Mode::Http => "QUIC listeners require 'mode http'",
         () if has_header => "QUIC connections cannot start with a PROXY or NetScaler header",
         () if options.setting("proto").is_some_and(|name| name != "quic") => {

@@ -56,7 +56,7 @@ impl Map {
     /// Fails if the match method does not support maps.
     pub fn new(matcher: &str) -> Result<Self, String> {
         let index = Index::new(matcher, false);
-        let index = index.ok_or_else(|| format!("matching method '{matcher}' is not supported yet"))?;
+        let index = index.ok_or_else(|| format!("unknown matching method '{matcher}'"))?;
         Ok(Self { index, expands_groups: matcher == "regm", last_id: 0 })
     }
 

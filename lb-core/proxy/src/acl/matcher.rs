@@ -130,7 +130,7 @@ impl Matcher {
             return Ok(Self::Int(parse_versions(patterns)?));
         }
         let spec = MATCHER_SPECS.iter().find(|spec| spec.name == name);
-        let spec = spec.ok_or_else(|| format!("matching method '{name}' is not supported yet"))?;
+        let spec = spec.ok_or_else(|| format!("unknown matching method '{name}'"))?;
         (spec.build)(patterns, options)
     }
 

@@ -312,11 +312,7 @@ fn line_of_server(line: &Arc<model::ServerLine>, name: &str, nth: usize) -> Arc<
 fn implicit_server(proxy: &model::Proxy, context: &mut Context<'_>) -> Option<Arc<model::ServerLine>> {
     let (name, address) = implicit_target(proxy)?;
     if !proxy.servers.is_empty() {
-        let text = format!(
-            "proxy '{}' : '{name}' together with servers is not supported by lb; replace it with a 'server' \
-             line and set 'balance'.",
-            proxy.name
-        );
+        let text = format!("proxy '{}' : {}.", proxy.name, model::Refusal::DispatchWithServers);
         context.error(&proxy.place, text);
     }
     let line = model::ServerLine::blank(proxy.place.clone());

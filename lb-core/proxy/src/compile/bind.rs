@@ -183,10 +183,7 @@ pub(super) fn check_misplaced_keywords(config: &model::Config) -> Vec<Diagnostic
     let encrypted =
         config.global.stats_sockets.iter().map(|socket| &socket.bind).filter(|line| line.options.ssl);
     let refusal = |line: &model::Bind| Diagnostic {
-        message: format!(
-            "config : parsing [{}] : 'stats socket' : 'ssl' is not supported by lb; put a TLS frontend in 'mode tcp' before a Unix socket.",
-            line.place
-        ),
+        message: format!("config : parsing [{}] : {}.", line.place, model::Refusal::EncryptedStatsSocket),
         ..finding(line)
     };
     wrong.map(finding).chain(encrypted.map(refusal)).collect()
@@ -210,7 +207,10 @@ pub(super) fn check_address_families(config: &model::Config) -> Vec<Diagnostic> 
                 "quic4" | "quic6" => "only HTTP frontends can listen on QUIC",
                 _ => "lb cannot listen on this protocol",
             },
-            Address::Sockpair(_) => "lb does not support listening on socket pairs yet",
+            Address::Sockpair(_) => {
+                wrong = model::Refusal::SocketPairListener.to_string();
+                &wrong
+            }
             _ => return None,
         };
         Some(Diagnostic {
@@ -338,7 +338,11 @@ fn line_specs(line: &model::Bind, side: BindContext<'_>, ids: &mut IdAllocator, 
                     .all(|name| line.options.setting(name).is_none()),
                 has_one_socket,
                 is_datagram: line.options.setting("dgram").is_some(),
-                idle_ping: line.options.setting("idle-ping").and_then(haproxy_cfg_parser::parse_time),
+                idle_ping: line
+                    .options
+                    .setting("idle-ping")
+                    .and_then(haproxy_cfg_parser::parse_time)
+                    .filter(|time| !time.is_zero()),
                 reverse_http: calls,
                 tls: side.tls.clone(),
                 level: side.level,

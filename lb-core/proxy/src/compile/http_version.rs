@@ -5,7 +5,7 @@ use crate::connect::HttpVersions;
 use crate::http::h2;
 use crate::module;
 use crate::tls::Protocols;
-use haproxy_cfg_parser::model::{Address, ServerLine};
+use haproxy_cfg_parser::model::{Address, Refusal, ServerLine};
 
 /// Compiles the HTTP version settings of a `server` line.
 ///
@@ -28,7 +28,7 @@ pub(super) fn http_version(line: &ServerLine, context: &Context<'_>) -> Result<H
         _ if find_gateway(name).is_some() => Ok(None),
         Some("h1") => Ok(Some(false)),
         Some("h2") => Ok(Some(true)),
-        Some(other) => Err(format!("'{name}' : '{other}' is not supported by lb yet.")),
+        Some(other) => Err(format!("'{name}' : '{other}' : {}.", Refusal::Multiplexer)),
     };
     let is_reversed = matches!(&line.address, Address::Other(kind, _) if kind == "rhttp");
     // Reverse HTTP always uses HTTP/2.

@@ -8,7 +8,9 @@ use crate::connect::{Source, TransportOptions};
 use crate::log::{Format, Style};
 use crate::sample::{Expr, Place};
 use crate::tls::{HttpUse, SniSources};
-use haproxy_cfg_parser::model::{Global, ServerLine};
+use haproxy_cfg_parser::model::{Global, Refusal, ServerLine};
+use haproxy_cfg_parser::{Rebased, World};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Compiles the transport options of a server, except TLS and the pool name.
@@ -63,7 +65,10 @@ pub(super) fn transport_options(
         tls: None,
         pool_name: None,
         socket: (socket != crate::net::SocketOptions::default()).then(|| Box::new(socket)),
-        idle_ping: line.setting("idle-ping").and_then(haproxy_cfg_parser::parse_time),
+        idle_ping: line
+            .setting("idle-ping")
+            .and_then(haproxy_cfg_parser::parse_time)
+            .filter(|time| !time.is_zero()),
         has_strict_maxconn,
     })
 }
@@ -94,7 +99,7 @@ fn needs_connection(line: &ServerLine, source: &Source, checks_over_udp: bool) -
     .find_map(|(is_used, feature)| is_used.then_some(feature))
 }
 
-/// Compiles the transport options and SNI of a ring or peer server. The SNI must be constant
+/// Compiles the transport options and SNI of a ring server, peer or name server. The SNI must be constant
 /// because there is no request to derive it from.
 ///
 /// # Errors
@@ -105,12 +110,15 @@ pub(super) fn static_transport(
 ) -> Result<(TransportOptions, Option<String>), String> {
     let name = line.constant_sni();
     if line.sni.is_some() && name.is_none() {
-        return Err("the 'sni' of a ring server must be a constant: use 'str(NAME)'".into());
+        return Err(Refusal::ComputedSni.to_string());
     }
     let spoken = HttpUse { in_traffic: false, in_checks: false };
-    let tls =
-        if line.ssl { Some(build_connector(line, SniSources::default(), spoken, context)?) } else { None };
-    Ok((TransportOptions { tls, ..transport_options(line, context)? }, name))
+    let world = context.read.map(|world| Rebased::new(world, context.config, &line.place));
+    let read = world.as_ref().map(|world| world as &dyn World);
+    let mut own = Context { read, store: Arc::clone(&context.store), ..Context::new(context.config, None) };
+    let tls = line.ssl.then(|| build_connector(line, SniSources::default(), spoken, &mut own)).transpose();
+    context.diagnostics.append(&mut own.diagnostics);
+    Ok((TransportOptions { tls: tls?, fast_open: false, ..transport_options(line, context)? }, name))
 }
 
 /// Returns true if the process switches to a non-root user.

@@ -2,7 +2,7 @@
 
 use crate::exchange::Exchange;
 use crate::sample::HeaderAddress;
-use haproxy_cfg_parser::model::{self, Address, Host};
+use haproxy_cfg_parser::model::{self, Address, Host, Refusal};
 use lb_wire::connect::{Origin, Ports};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
@@ -39,13 +39,13 @@ impl Source {
                 let ip = match host {
                     Host::Ip(ip) => *ip,
                     Host::Any | Host::AnyV4 => Ipv4Addr::UNSPECIFIED.into(),
-                    _ => return Err("a source that is not an IP address is not supported by lb yet".into()),
+                    _ => return Err(Refusal::SourceAddress.to_string()),
                 };
                 let ports = (low != high).then(|| Ports::new(*low, *high));
                 let chosen = !ip.is_unspecified() || *low != 0;
                 (chosen.then_some(SocketAddr::new(ip, *low)), ports)
             }
-            _ => return Err("a source that is not an IP address is not supported by lb yet".into()),
+            _ => return Err(Refusal::SourceAddress.to_string()),
         };
         let foreign = source.usesrc.as_ref().and_then(|words| words.first()).map(|word| UseSrc::parse(word));
         Ok(Self { address, ports, interface: source.interface.clone(), foreign: foreign.transpose()? })

@@ -118,10 +118,7 @@ impl Format {
                     }
                     None => {
                         let place = context.proxy.map(|proxy| proxy.place.clone());
-                        let message = format!(
-                            "log-format variable '%{name}' is not supported yet in '{}'",
-                            format.text
-                        );
+                        let message = format!("unknown log-format variable '%{name}' in '{}'", format.text);
                         context.problem(place.as_ref(), message);
                         valid = false;
                     }

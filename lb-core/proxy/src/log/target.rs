@@ -4,7 +4,7 @@ use super::Ring;
 use super::backend::BackendTarget;
 use crate::net::{abstract_name, marked_name};
 use crate::plan::Context;
-use haproxy_cfg_parser::model::{Address, Host, StandardStream};
+use haproxy_cfg_parser::model::{Address, Host, Refusal, StandardStream};
 use nix::fcntl::{FcntlArg, OFlag, fcntl};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
@@ -35,26 +35,35 @@ impl Target {
                 udp(resolve(host, port, context)?)
             }
             Address::Unix(path) => {
-                let address = unix::SocketAddr::from_pathname(path).map_err(|error| format!("'{path}': {error}"))?;
+                let address =
+                    unix::SocketAddr::from_pathname(path).map_err(|error| format!("'{path}': {error}"))?;
                 datagram(address)
             }
             Address::Abstract(name, is_exact) => {
-                let address = unix::SocketAddr::from_abstract_name(abstract_name(&marked_name(name, *is_exact))).map_err(|error| format!("'{name}': {error}"))?;
+                let address =
+                    unix::SocketAddr::from_abstract_name(abstract_name(&marked_name(name, *is_exact)))
+                        .map_err(|error| format!("'{name}': {error}"))?;
                 datagram(address)
             }
-            Address::Standard(StandardStream::Stdout) => descriptor(io::stdout().as_fd().try_clone_to_owned()),
-            Address::Standard(StandardStream::Stderr) => descriptor(io::stderr().as_fd().try_clone_to_owned()),
-            Address::Fd(number) => descriptor(crate::sys::inherited_fd(*number).and_then(|fd| fd.try_clone_to_owned())),
+            Address::Standard(StandardStream::Stdout) => {
+                descriptor(io::stdout().as_fd().try_clone_to_owned())
+            }
+            Address::Standard(StandardStream::Stderr) => {
+                descriptor(io::stderr().as_fd().try_clone_to_owned())
+            }
+            Address::Fd(number) => {
+                descriptor(crate::sys::inherited_fd(*number).and_then(|fd| fd.try_clone_to_owned()))
+            }
             Address::Ring(name) => {
                 let ring = context.rings.iter().find(|ring| ring.name == *name);
                 ring.cloned()
                     .map(Self::Ring)
                     .ok_or_else(|| format!("unknown ring '{name}'; add a 'ring {name}' section"))
             }
-            Address::Other(prefix, name) if prefix == "backend" => Ok(BackendTarget::open(name, &context.directory)),
-            Address::Sockpair(_) | Address::Other(..) => {
-                Err("this kind of log address is not supported; use a udp, tcp or unix address, stdout, stderr or fd@N".into())
+            Address::Other(prefix, name) if prefix == "backend" => {
+                Ok(BackendTarget::open(name, &context.directory))
             }
+            Address::Sockpair(_) | Address::Other(..) => Err(Refusal::LogAddress.to_string()),
         }
     }
 

@@ -3,7 +3,7 @@
 use super::Context;
 use crate::net::marked_name;
 use crate::server::ServerAddress;
-use haproxy_cfg_parser::model::{Address, Host};
+use haproxy_cfg_parser::model::{Address, Host, Refusal};
 use std::net::SocketAddr;
 
 /// Converts a configured address, resolving a hostname immediately. Fails if it cannot be resolved
@@ -35,18 +35,6 @@ pub(crate) fn literal_address(address: &Address) -> Result<ServerAddress, String
         Address::Unix(path) => Ok(ServerAddress::Unix(path.as_str().into())),
         Address::Abstract(name, is_exact) => Ok(ServerAddress::Abstract(marked_name(name, *is_exact).into())),
         Address::Other(kind, place) if kind == "rhttp" && place.is_empty() => Ok(ServerAddress::Reversed),
-        other => {
-            let prefix = match other {
-                Address::Sockpair(_) => "sockpair",
-                Address::Ring(_) => "ring",
-                Address::Other(prefix, _) => prefix.as_str(),
-                // `stdout` and `stderr` are aliases of `fd@1` and `fd@2`.
-                _ => "fd",
-            };
-            Err(format!(
-                "lb cannot connect to this '{prefix}@' address yet; use an IP address, a hostname or a UNIX \
-                 socket"
-            ))
-        }
+        _ => Err(Refusal::ServerAddress.to_string()),
     }
 }

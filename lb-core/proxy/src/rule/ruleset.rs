@@ -298,7 +298,7 @@ fn compile(rule: &model::Rule, kind: Kind, context: &mut Context<'_>) -> Option<
     };
     let name = rule.action.name;
     let Some(row) = action::row(name, kind) else {
-        context.error(&rule.place, format!("'{} {name}' is not supported yet", kind.keyword()));
+        context.error(&rule.place, format!("'{} {name}' has no implementation", kind.keyword()));
         return None;
     };
     context.here = rule.place.clone();

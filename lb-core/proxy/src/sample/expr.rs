@@ -47,7 +47,7 @@ impl Expr {
         context.here.clone_from(&expr.place);
         let name = expr.fetch.name;
         let Some(row) = fetch::row(name) else {
-            context.error(&expr.place, format!("sample fetch '{name}' is not supported yet"));
+            context.error(&expr.place, format!("sample fetch '{name}' has no implementation"));
             return None;
         };
         let met = row.needs.met_at(place);
@@ -89,7 +89,7 @@ impl Expr {
         for call in &expr.converters {
             let name = call.name;
             let Some(row) = converter::row(name) else {
-                context.error(&expr.place, format!("converter '{name}' is not supported yet"));
+                context.error(&expr.place, format!("converter '{name}' has no implementation"));
                 return None;
             };
             if !output.casts_to(row.input) {

@@ -1,6 +1,7 @@
 //! Exporter settings: the destination and encoding of spans.
 
 use super::{Fields, Node, SetupDiagnostics, Value};
+use haproxy_cfg_parser::model::Refusal;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -90,11 +91,7 @@ pub(super) fn read(node: &Node, findings: &mut SetupDiagnostics) -> Option<Expor
             Exporter::File(File { path: path(&mut fields, "filename"), is_pattern: false, size: 0, files: 1 })
         }
         "otlp_grpc" | "zipkin" | "elasticsearch" | "memory" => {
-            let text = format!(
-                "exporters of type '{kind}' are not supported by lb; use 'otlp_http', 'otlp_file' or \
-                 'ostream'"
-            );
-            fields.findings.error(line, text);
+            fields.findings.error(line, format!("'{kind}' : {}", Refusal::OtelExporter));
             return None;
         }
         _ => {
@@ -134,17 +131,14 @@ fn http(fields: &mut Fields<'_, '_>) -> Http {
     if let Some((mapping, line)) =
         fields.text("json_bytes_mapping").filter(|(mapping, _)| *mapping != "hexid")
     {
-        let text =
-            format!("'json_bytes_mapping' : lb supports only 'hexid', which OTLP specifies, not '{mapping}'");
+        let text = format!("'{mapping}' : {}", Refusal::OtelBytesMapping);
         fields.findings.error(line, text);
     }
     let gzip = match fields.text("compression") {
         None | Some(("none", _)) => false,
         Some(("gzip", _)) => true,
         Some((other, line)) => {
-            fields
-                .findings
-                .error(line, format!("'compression' : '{other}' is not supported by lb; use 'gzip'"));
+            fields.findings.error(line, format!("'{other}' : {}", Refusal::OtelCompression));
             false
         }
     };

@@ -8,6 +8,7 @@ pub(crate) use exporter::{Encoding, Exporter, File, Http};
 
 use super::sampler::Sampler;
 use haproxy_cfg_parser::Severity;
+use haproxy_cfg_parser::model::Refusal;
 use std::time::Duration;
 use yaml::{Node, Value};
 
@@ -88,8 +89,13 @@ fn setup(root: &Node, findings: &mut SetupDiagnostics) -> Option<Setup> {
     for (name, line, _) in signals {
         match name.as_str() {
             "traces" => {}
-            "metrics" | "logs" => findings
-                .error(*line, format!("signal '{name}' is not supported by lb; only traces are exported")),
+            "metrics" | "logs" => findings.error(
+                *line,
+                format!(
+                    "signal '{name}' : {}",
+                    if name == "logs" { Refusal::OtelLogs } else { Refusal::OtelMetrics }
+                ),
+            ),
             _ => findings.error(*line, format!("unknown signal '{name}'")),
         }
     }
@@ -254,7 +260,7 @@ impl<'a, 'f> Fields<'a, 'f> {
     fn reject_unsupported(&mut self, names: &[&'static str]) {
         for name in names {
             if let Some((_, line)) = self.text(name) {
-                self.findings.error(line, format!("'{name}' is not supported by lb yet; remove it"));
+                self.findings.error(line, format!("'{name}' : {}", Refusal::OtelSetting));
             }
         }
     }

@@ -94,13 +94,13 @@ extra: 1
     let expected = [
         "4 'endpoint' : 'localhost:4318' is not an http or https URL",
         "5 'content_type' : 'xml' is neither 'json' nor 'protobuf'",
-        "6 'ssl_min_tls' is not supported by lb yet; remove it",
+        "6 'ssl_min_tls' : an exporter's 'alias_pattern', inline CA, client certificate, TLS version or cipher setting is not supported by lb; remove it",
         "7 unknown key 'colour' of the exporter",
         "9 'max_queue_size' : 'none' is not a number of at least 1",
         "13 'ratio' : '2' is not a number from 0.0 to 1.0",
         "19 'a' is not defined in 'providers'",
         "20 unknown key 'readers' of signal 'traces'",
-        "21 signal 'metrics' is not supported by lb; only traces are exported",
+        "21 signal 'metrics' : exporting OpenTelemetry metrics ('instrument') is not supported by lb; use the Prometheus exporter",
         "22 unknown section 'extra'",
     ];
     assert_eq!(told, expected);

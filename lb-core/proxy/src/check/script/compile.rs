@@ -13,7 +13,7 @@ use crate::server::ServerAddress;
 use crate::tls::Protocols;
 use haproxy_cfg_parser::model::{
     self, CheckAction, CheckConnect, CheckExpect, CheckKind, CheckMatch, CheckPattern, CheckRequest,
-    CheckStep, CheckText,
+    CheckStep, CheckText, Refusal,
 };
 use haproxy_cfg_parser::raw;
 
@@ -235,8 +235,7 @@ fn connection(
             None
         }
         Some(_) => {
-            let text = "'connect' : 'proto': checks over this protocol are not supported by lb yet.";
-            context.error(&line.place, text);
+            context.error(&line.place, format!("{}.", Refusal::CheckProtocol));
             return None;
         }
     };

@@ -4,11 +4,11 @@
 use super::difference::DIFFERENCES;
 use super::{Support, check, subject, support, unsupported_uses};
 use crate::compile::{self, Options};
-use haproxy_cfg_parser::model::{Config, Place};
+use haproxy_cfg_parser::model::{Config, Place, Refusal};
 use haproxy_cfg_parser::tables::section_of;
 use haproxy_cfg_parser::{Diagnostic, Severity, World};
 use std::borrow::Cow;
-use std::collections::{HashMap, HashSet};
+use std::collections::HashSet;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
@@ -59,16 +59,7 @@ pub fn gaps(config: &Arc<Config>, world: &dyn World) -> Vec<Gap> {
             Gap { kind, subject, reason: reason.into(), word: word.name, place: used.place }
         })
         .collect();
-    // `values` below compiles the configuration, which reports the same unsupported keywords again. Record
-    // the keywords already found on each line, so that the duplicates can be skipped.
-    let mut known: HashMap<Place, Vec<String>> = HashMap::new();
-    for gap in &gaps {
-        known.entry(gap.place.clone()).or_default().push(format!("{}'", gap.word));
-    }
-    let is_known = |value: &Gap| {
-        known.get(&value.place).is_some_and(|words| words.iter().any(|word| value.reason.contains(word)))
-    };
-    gaps.extend(values(config, world).into_iter().filter(|value| !is_known(value)));
+    gaps.extend(values(config, world));
     for difference in DIFFERENCES {
         let gap = |place| Gap {
             kind: Kind::Differs,
@@ -88,7 +79,11 @@ fn values(config: &Arc<Config>, world: &dyn World) -> Vec<Gap> {
     let findings = match compile::compile(config, &options) {
         Ok((_, findings)) | Err(findings) => findings,
     };
-    let words: HashSet<String> = check(config).into_iter().map(|finding| finding.message).collect();
+    let words: HashSet<String> = check(config)
+        .into_iter()
+        .filter(|finding| finding.severity == Severity::Notice)
+        .map(|finding| finding.message)
+        .collect();
     let mut seen = HashSet::new();
     findings
         .into_iter()
@@ -104,21 +99,21 @@ fn value(finding: &Diagnostic) -> Option<Gap> {
     let place = finding.place.clone()?;
     let start = format!("{place}] : ");
     let text = finding.message.split_once(&start).map_or(finding.message.as_str(), |(_, text)| text);
-    let kind = match finding.severity {
-        Severity::Alert if UNIMPLEMENTED_MARKERS.iter().any(|mark| text.contains(mark)) => Kind::Unbuilt,
-        Severity::Notice => Kind::Differs,
+    let (kind, subject) = match finding.severity {
+        Severity::Alert => (
+            Kind::Unbuilt,
+            Refusal::ALL.iter().find(|refusal| text.contains(&refusal.to_string()))?.subject(),
+        ),
+        Severity::Notice => (
+            Kind::Differs,
+            SUBJECTS.iter().find(|(mark, _)| text.contains(mark)).map_or("Other", |(_, subject)| subject),
+        ),
         _ => return None,
     };
-    let subject =
-        SUBJECTS.iter().find(|(mark, _)| text.contains(mark)).map_or("Other", |(_, subject)| subject);
     Some(Gap { kind, subject, reason: text.trim_end_matches('.').to_owned().into(), word: "", place })
 }
 
-/// Phrases that mark a compiler diagnostic as an unimplemented feature. No ordinary configuration
-/// error contains them.
-const UNIMPLEMENTED_MARKERS: &[&str] = &[" yet", "not supported by lb", "is not supported;"];
-
-/// Maps substrings of diagnostics to report headings. The first match wins.
+/// Maps substrings of notices to report headings. The first match wins.
 const SUBJECTS: &[(&str, &str)] = &[
     ("otlp", "Tracing"),
     ("span", "Tracing"),
@@ -126,9 +121,7 @@ const SUBJECTS: &[(&str, &str)] = &[
     ("QUIC", "QUIC"),
     ("'bind ", "Sockets"),
     ("HTTP/2", "HTTP"),
-    ("independent-streams", "HTTP"),
     ("stick", "Stick tables"),
-    ("checks over", "Health checks"),
     ("balance", "Balancing"),
     ("'mode ", "Protocols"),
     ("log", "Logging"),

@@ -22,6 +22,6 @@ fn find(build: &mut ActionBuilder<'_, '_>) -> Result<Choice, Error> {
         }
         Some(spec) => Ok(Choice::Own((spec.build)(build.context)?)),
         None if name == "prometheus-exporter" => Ok(Choice::Exporter),
-        None => Err(format!("the service '{name}' is not supported by lb yet").into()),
+        None => Err(format!("'{name}' unknown service name").into()),
     }
 }

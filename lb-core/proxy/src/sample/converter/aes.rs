@@ -5,6 +5,7 @@ use super::secret::Secret;
 use super::{Args, Built, ConverterSpec, convert, with};
 use crate::sample::{Sample, Type};
 use base64::Engine as _;
+use haproxy_cfg_parser::model::Refusal;
 use openssl::symm::{self, Cipher};
 
 pub(super) const ROWS: &[ConverterSpec] = &[
@@ -93,7 +94,7 @@ type CipherFn = fn(Cipher, &[u8], Option<&[u8]>, &[u8]) -> Result<Vec<u8>, opens
 /// Compiles `aes_cbc_enc(bits,nonce,key)` or `aes_cbc_dec`.
 fn cbc(args: &Args<'_>, crypt: CipherFn) -> Built {
     if args.text(3).is_some_and(|text| !text.is_empty()) {
-        return Err("CBC does not support additional authenticated data; use GCM or remove <aad>".into());
+        return Err(Refusal::CbcWithAad.to_string());
     }
     let given = AesArgs::read(args, [Cipher::aes_128_cbc(), Cipher::aes_192_cbc(), Cipher::aes_256_cbc()])?;
     with((given, crypt), |(given, crypt), input, exchange| {

@@ -4,8 +4,12 @@ use super::codec::BASE64;
 use super::{Args, ConverterSpec, convert, plain, with};
 use crate::sample::{Sample, Type};
 use base64::Engine as _;
+use haproxy_cfg_parser::model::Refusal;
 use hmac::{Hmac, Mac};
 use md5::Md5;
+use openssl::hash::{MessageDigest, hash};
+use openssl::pkey::PKey;
+use openssl::sign::Signer;
 use sha1::Sha1;
 use sha2::{Digest, Sha224, Sha256, Sha384, Sha512};
 
@@ -19,41 +23,68 @@ pub(super) const ROWS: &[ConverterSpec] = &[
         other => Err(format!("Unsupported number of bits: '{other}'; use 224, 256, 384 or 512")),
     }),
     convert("digest", Type::Bin, Type::Bin, |args, _| {
-        let compute = algorithm(args)?.digest;
-        with(compute, |compute, input, _| compute(&input.into_bytes()))
+        let algorithm = algorithm(args)?;
+        with(algorithm, |algorithm, input, _| algorithm.digest(&input.into_bytes()))
     }),
     convert("hmac", Type::Bin, Type::Bin, |args, _| {
-        let compute = algorithm(args)?.mac;
+        let algorithm = algorithm(args)?;
         if let Ok(Some(key)) = args.var(1) {
-            return with((compute, key), |(compute, key), input, exchange| {
+            return with((algorithm, key), |(algorithm, key), input, exchange| {
                 let secret = BASE64.decode(&*exchange.var(*key)?.into_bytes()).ok()?;
-                compute(&secret, &input.into_bytes())
+                algorithm.mac(&secret, &input.into_bytes())
             });
         }
         let secret = BASE64.decode(args.required(1)?).map_err(|_| "the key is not base64".to_owned())?;
-        with((compute, secret), |(compute, secret), input, _| compute(secret, &input.into_bytes()))
+        with((algorithm, secret), |(algorithm, secret), input, _| algorithm.mac(secret, &input.into_bytes()))
     }),
 ];
 
-struct Algorithm {
-    digest: fn(&[u8]) -> Option<Sample<'static>>,
-    mac: fn(&[u8], &[u8]) -> Option<Sample<'static>>,
+type Output = Option<Sample<'static>>;
+
+enum Algorithm {
+    /// A common algorithm, which avoids the TLS library's allocations and locks.
+    Native {
+        digest: fn(&[u8]) -> Output,
+        mac: fn(&[u8], &[u8]) -> Output,
+    },
+    Library(MessageDigest),
+}
+
+impl Algorithm {
+    fn digest(&self, bytes: &[u8]) -> Output {
+        match self {
+            Self::Native { digest, .. } => digest(bytes),
+            Self::Library(kind) => Some(Sample::Bin(hash(*kind, bytes).ok()?.to_vec().into())),
+        }
+    }
+
+    fn mac(&self, key: &[u8], bytes: &[u8]) -> Output {
+        match self {
+            Self::Native { mac, .. } => mac(key, bytes),
+            Self::Library(kind) => {
+                // OpenSSL rejects an empty key. HMAC pads keys with zeros, so one zero is equivalent.
+                let key = PKey::hmac(if key.is_empty() { &[0] } else { key }).ok()?;
+                let mut signer = Signer::new(*kind, &key).ok()?;
+                signer.update(bytes).ok()?;
+                Some(Sample::Bin(signer.sign_to_vec().ok()?.into()))
+            }
+        }
+    }
 }
 
 fn algorithm(args: &Args<'_>) -> Result<Algorithm, String> {
     // Algorithms use OpenSSL's names, case-insensitively.
     Ok(match args.required(0)?.to_ascii_lowercase().as_str() {
-        "md5" => Algorithm { digest: digest::<Md5>, mac: mac::<Hmac<Md5>> },
-        "sha1" => Algorithm { digest: digest::<Sha1>, mac: mac::<Hmac<Sha1>> },
-        "sha224" => Algorithm { digest: digest::<Sha224>, mac: mac::<Hmac<Sha224>> },
-        "sha256" => Algorithm { digest: digest::<Sha256>, mac: mac::<Hmac<Sha256>> },
-        "sha384" => Algorithm { digest: digest::<Sha384>, mac: mac::<Hmac<Sha384>> },
-        "sha512" => Algorithm { digest: digest::<Sha512>, mac: mac::<Hmac<Sha512>> },
-        other => {
-            return Err(format!(
-                "algorithm '{other}' is not supported; use md5, sha1, sha224, sha256, sha384 or sha512"
-            ));
-        }
+        "md5" => Algorithm::Native { digest: digest::<Md5>, mac: mac::<Hmac<Md5>> },
+        "sha1" => Algorithm::Native { digest: digest::<Sha1>, mac: mac::<Hmac<Sha1>> },
+        "sha224" => Algorithm::Native { digest: digest::<Sha224>, mac: mac::<Hmac<Sha224>> },
+        "sha256" => Algorithm::Native { digest: digest::<Sha256>, mac: mac::<Hmac<Sha256>> },
+        "sha384" => Algorithm::Native { digest: digest::<Sha384>, mac: mac::<Hmac<Sha384>> },
+        "sha512" => Algorithm::Native { digest: digest::<Sha512>, mac: mac::<Hmac<Sha512>> },
+        other => MessageDigest::from_name(other)
+            .filter(|kind| kind.size() > 0 && hash(*kind, b"").is_ok())
+            .map(Algorithm::Library)
+            .ok_or_else(|| format!("'{other}' : {}", Refusal::Digest))?,
     })
 }
 
