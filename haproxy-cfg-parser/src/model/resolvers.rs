@@ -23,6 +23,9 @@ pub struct Resolvers {
     pub hold: Hold,
     /// `accepted_payload_size`: maximum response size advertised to name servers, in bytes.
     pub payload: u16,
+    /// Connection options of the name servers that use TCP. Each has the name of its `nameserver` line.
+    #[doc(hidden)]
+    pub streams: Vec<super::ServerLine>,
 }
 
 impl Resolvers {
@@ -37,6 +40,7 @@ impl Resolvers {
             retry: Duration::from_secs(1),
             hold: Hold::default(),
             payload: 512,
+            streams: Vec::new(),
         }
     }
 }
@@ -46,7 +50,7 @@ impl Resolvers {
 pub struct Nameserver {
     /// Name given on the `nameserver` line.
     pub name: String,
-    /// UDP address of the DNS server.
+    /// Address of the DNS server.
     pub address: SocketAddr,
     /// Location of the line that declares the DNS server.
     pub place: Place,

@@ -1,7 +1,7 @@
 //! `resolvers` sections (manual 5.3.2).
 
 use crate::context::{Args, Cx};
-use crate::model::{Address, Host, Nameserver, Resolvers};
+use crate::model::{Address, Nameserver, Refusal, Resolvers, ServerLine};
 use crate::section::keywords::resolvers as table;
 use crate::suggest;
 use crate::value::{self, TimeError};
@@ -86,7 +86,7 @@ pub(super) fn finish(cx: &mut Cx<'_>) {
     }
 }
 
-/// Parses `nameserver NAME ADDRESS:PORT`.
+/// Parses `nameserver NAME ADDRESS:PORT`. A TCP address may be followed by `server` options.
 pub(crate) fn nameserver(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     let (name, text) = (args.get(1), args.get(2));
     if text.is_empty() {
@@ -107,11 +107,19 @@ pub(crate) fn nameserver(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
         cx.alert_word(args, 1, text);
         return;
     }
+    if matches!(value::address(text, &cx.env), Ok(Address::Unix(_) | Address::Abstract(..))) {
+        return cx.refuse(Refusal::UnixNameserver);
+    }
     match address(text, cx) {
         Ok(address) => {
+            let section = cx.config.resolvers.last().map(|section| section.name.clone()).unwrap_or_default();
+            let blank = ServerLine::blank(place.clone());
+            let stream =
+                value::is_stream(text).then(|| super::server::non_proxy_server(cx, args, &section, &blank));
             cx.named_at.insert(key, place.clone());
             if let Some(section) = cx.config.resolvers.last_mut() {
                 section.nameservers.push(Nameserver { name: name.into(), address, place });
+                section.streams.extend(stream.flatten());
             }
         }
         Err(reason) => cx.error(args, 2, format!("'nameserver {name}' : {reason}")),
@@ -119,18 +127,9 @@ pub(crate) fn nameserver(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
 }
 
 fn address(text: &str, cx: &Cx<'_>) -> Result<SocketAddr, String> {
-    // lb sends DNS queries only over UDP. If a response is truncated, it tries another name server instead
-    // of falling back to TCP.
-    if text.starts_with("tcp") {
-        return Err(format!("DNS over TCP is not supported; replace '{text}' with a UDP address."));
-    }
-    let ip = |host: &Host| match host {
-        Host::Ip(ip) => Some(*ip),
-        _ => None,
-    };
     match value::address(text, &cx.env) {
         Ok(Address::Inet { ports: (0, 0), .. }) => Err(format!("missing port specification in '{text}'")),
-        Ok(Address::Inet { host, ports, offset: None }) if ports.0 == ports.1 => match ip(&host) {
+        Ok(Address::Inet { host, ports, offset: None }) if ports.0 == ports.1 => match cx.ip(&host) {
             Some(ip) => Ok(SocketAddr::new(ip, ports.0)),
             None => {
                 let shown = text.rsplit_once(':').map_or(text, |(host, _)| host);

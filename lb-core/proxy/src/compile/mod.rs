@@ -276,7 +276,6 @@ impl Compiler {
         let mut compiler = Self {
             findings: supported::check(config),
             binds: bind::stats_sockets(&config.global, options.previous),
-            resolvers: registry::resolvers(config, options.previous),
             tables: Arc::new(Tables::succeed(config, options.previous.map(|plan| &*plan.tables))),
             rings: Ring::all(&config.rings, options.previous.map_or(&[], |plan| &plan.rings)),
             permits: registry::permits(options.previous, config),
@@ -294,6 +293,9 @@ impl Compiler {
         compiler.findings.extend(guid::check(config));
         compiler.findings.extend(default_path::check(config, files));
         compiler.store = tls::store(config, options, &mut compiler.findings);
+        let mut context = compiler.context(config, None, options.world);
+        compiler.resolvers = registry::resolvers(options.previous, &mut context);
+        compiler.findings.append(&mut context.diagnostics);
         compiler
     }
 
@@ -433,12 +435,10 @@ None => context.warning(place, format!("h1-case-adjust-file: line {line} of file
         let mut logger = None;
         let apart = |(name, _): &(&str, _)| *name == "option independent-streams";
         if proxy.mode == model::Mode::Http && proxy.options.others.iter().any(apart) {
-            let name = &proxy.name;
-            let text = format!(
-                "proxy '{name}' : 'option independent-streams' is not supported by lb in 'mode http' yet; \
-                 remove it."
+            context.error(
+                &proxy.place,
+                format!("proxy '{}' : {}.", proxy.name, model::Refusal::IndependentHttpStreams),
             );
-            context.error(&proxy.place, text);
         }
         if let model::Mode::Other(mode) = proxy.mode
             && !matches!(proxy.mode, model::Mode::LOG | model::Mode::UDP)
@@ -446,10 +446,7 @@ None => context.warning(place, format!("h1-case-adjust-file: line {line} of file
         {
             context.error(
                 &proxy.place,
-                format!(
-                    "lb does not support 'mode {mode}' (proxy '{}') yet; use 'mode http' or 'mode tcp'.",
-                    proxy.name
-                ),
+                format!("proxy '{}' : 'mode {mode}' : {}.", proxy.name, model::Refusal::Mode),
             );
         }
         if proxy.kind.is_frontend() {

@@ -11,9 +11,11 @@ pub use families::Families;
 pub use init_addr::METHODS;
 pub(crate) use init_addr::{InitialAddress, initial_address, is_service};
 
+use crate::connect::TransportOptions;
 use crate::proxy::Backend;
 use crate::server::{Server, admin};
 use haproxy_cfg_parser::model;
+use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex};
@@ -66,12 +68,23 @@ pub struct Resolvers {
     pub nameservers: Arc<[Nameserver]>,
     #[doc(hidden)]
     pub families: Families,
+    /// The name servers that use TCP, by name.
+    #[doc(hidden)]
+    pub streams: HashMap<String, Arc<StreamOptions>>,
     requests: mpsc::Sender<Request>,
     #[doc(hidden)]
     pub incoming: Mutex<Option<mpsc::Receiver<Request>>>,
     /// Backends whose servers may use this `resolvers` section.
     #[doc(hidden)]
     pub backends: watch::Sender<Vec<Arc<Backend>>>,
+}
+
+/// The connection options of a name server that uses TCP.
+#[derive(Debug)]
+#[doc(hidden)]
+pub struct StreamOptions {
+    pub transport: TransportOptions,
+    pub sni: Option<String>,
 }
 
 /// Maximum number of pending requests from rules and runtime API commands.
@@ -93,6 +106,7 @@ impl Resolvers {
                 .collect(),
             config: Arc::new(config.clone()),
             families: Families::Both,
+            streams: HashMap::new(),
             requests,
             incoming: Mutex::new(Some(incoming)),
             backends: watch::Sender::new(Vec::new()),

@@ -15,12 +15,14 @@ mod cache;
 mod follow;
 mod message;
 mod resolution;
+mod tcp;
 mod udp;
 
 use crate::process;
 use crate::proxy::Backend;
 use crate::resolve::{
-    Families, Nameserver, Question, Record, Request, Resolvers, Service, canonical, set_hostname,
+    Families, Nameserver, Question, Record, Request, Resolvers, Service, StreamOptions, canonical,
+    set_hostname,
 };
 use crate::server::Server;
 use cache::RecordCache;
@@ -49,21 +51,18 @@ const MAX_QUEUED_RESPONSES: usize = 4096;
 /// ends when the section is dropped.
 pub(crate) fn task(section: &Resolvers) -> Option<impl Future<Output = ()> + 'static> {
     let incoming = section.incoming.lock().unwrap_or_else(PoisonError::into_inner).take()?;
-    let (config, nameservers) = (Arc::clone(&section.config), Arc::clone(&section.nameservers));
-    Some(run(config, nameservers, section.families, incoming, section.backends.subscribe()))
+    let (sender, received) = mpsc::channel(MAX_QUEUED_RESPONSES);
+    Some(run(Task::new(section, sender), received, incoming, section.backends.subscribe()))
 }
 
 /// Runs one `resolvers` section until it is dropped. Resolves the host names of the servers in `backends`
 /// that use the section, and the names that rules request.
 async fn run(
-    config: Arc<model::Resolvers>,
-    nameservers: Arc<[Nameserver]>,
-    families: Families,
+    mut task: Task,
+    mut received: mpsc::Receiver<(usize, Vec<u8>)>,
     mut requests: mpsc::Receiver<Request>,
     mut backends: watch::Receiver<Vec<Arc<Backend>>>,
 ) {
-    let (sender, mut received) = mpsc::channel(MAX_QUEUED_RESPONSES);
-    let mut task = Task::new(config, nameservers, families, sender);
     task.serve(&backends.borrow_and_update().clone(), Instant::now());
     loop {
         let due = task.due().unwrap_or_else(|| Instant::now() + Duration::from_secs(60));
@@ -99,6 +98,22 @@ struct TrackedName {
     due: Instant,
 }
 
+/// The sending side of the connection to a name server.
+#[derive(Clone)]
+enum Socket {
+    Udp(Arc<UdpSocket>),
+    Tcp(mpsc::Sender<Vec<u8>>),
+}
+
+impl Socket {
+    fn send(&self, query: &[u8]) -> bool {
+        match self {
+            Self::Udp(socket) => udp::send(socket, query),
+            Self::Tcp(queue) => queue.try_send(query.to_vec()).is_ok(),
+        }
+    }
+}
+
 struct Task {
     families: Families,
     config: Arc<model::Resolvers>,
@@ -107,7 +122,8 @@ struct Task {
     /// Tasks that receive datagrams from the sockets.
     listeners: JoinSet<()>,
     /// One socket per name server, opened on first use so that an unused section needs none.
-    sockets: Vec<Option<Arc<UdpSocket>>>,
+    sockets: Vec<Option<Socket>>,
+    streams: HashMap<String, Arc<StreamOptions>>,
     responses: mpsc::Sender<(usize, Vec<u8>)>,
     names: Slab<TrackedName>,
     index: HashMap<(String, QueryKind), usize>,
@@ -123,17 +139,13 @@ fn count(counter: &AtomicU64) {
 }
 
 impl Task {
-    fn new(
-        config: Arc<model::Resolvers>,
-        nameservers: Arc<[Nameserver]>,
-        families: Families,
-        sender: mpsc::Sender<(usize, Vec<u8>)>,
-    ) -> Self {
+    fn new(section: &Resolvers, sender: mpsc::Sender<(usize, Vec<u8>)>) -> Self {
         Self {
-            families,
-            sockets: vec![None; nameservers.len()],
-            config,
-            nameservers,
+            families: section.families,
+            sockets: vec![None; section.nameservers.len()],
+            streams: section.streams.clone(),
+            config: Arc::clone(&section.config),
+            nameservers: Arc::clone(&section.nameservers),
             backends: Vec::new(),
             listeners: JoinSet::new(),
             responses: sender,
@@ -225,7 +237,8 @@ impl Task {
         let nameservers = Arc::clone(&self.nameservers);
         let Some(server) = nameservers.get(index) else { return };
         let counters = &server.counters;
-        if bytes.len() > usize::from(self.config.payload).max(512) {
+        if bytes.len() > usize::from(self.config.payload).max(512) && !self.streams.contains_key(&server.name)
+        {
             return count(&counters.too_big);
         }
         let Some(id) = message::id(bytes) else { return count(&counters.invalid) };
@@ -475,7 +488,7 @@ impl Task {
         };
         let mut answered = Vec::with_capacity(self.sockets.len());
         for (socket, server) in self.sockets.iter().zip(&*self.nameservers) {
-            let sent = socket.as_ref().is_some_and(|socket| udp::send(socket, &bytes));
+            let sent = socket.as_ref().is_some_and(|socket| socket.send(&bytes));
             count(if sent { &server.counters.sent } else { &server.counters.snd_error });
             answered.push(!sent);
         }
@@ -489,6 +502,14 @@ impl Task {
     fn open_sockets(&mut self) {
         for (index, server) in self.nameservers.iter().enumerate() {
             let Some(slot @ None) = self.sockets.get_mut(index) else { continue };
+            if let Some(options) = self.streams.get(&server.name).cloned() {
+                let (queue, queries) = mpsc::channel(tcp::MAX_QUEUED_QUERIES);
+                let responses = self.responses.clone();
+                let client = tcp::Client { address: server.address, options, index, queries, responses };
+                self.listeners.spawn(crate::task::boxed(client.run()));
+                *slot = Some(Socket::Tcp(queue));
+                continue;
+            }
             match udp::open(server.address) {
                 Ok(socket) => {
                     let socket = Arc::new(socket);
@@ -499,7 +520,7 @@ impl Task {
                         size,
                         self.responses.clone(),
                     )));
-                    *slot = Some(socket);
+                    *slot = Some(Socket::Udp(socket));
                 }
                 Err(error) => {
                     tracing::error!(nameserver = server.name, %error, "cannot open a nameserver socket")

@@ -16,7 +16,7 @@ use crate::discover::Discovery;
 use crate::lease::{FrontendState, Gate, ListenLeases, Probe};
 use crate::plan::canonical_text;
 use crate::proxy::{Backend, Frontend, ProxyStats};
-use crate::resolve::{Families, Resolvers};
+use crate::resolve::{Families, Resolvers, StreamOptions};
 use crate::server::Server;
 use crate::thread::{Limit, RateLimit};
 use crate::tls::Connector;
@@ -170,17 +170,29 @@ fn all_servers(plan: &Plan) -> Vec<Arc<Server>> {
 }
 
 /// Compiles the `resolvers` sections. An unchanged section is reused with its cache and counters.
-pub(super) fn resolvers(config: &Config, previous: Option<&Plan>) -> Vec<Arc<Resolvers>> {
+pub(super) fn resolvers(previous: Option<&Plan>, context: &mut super::Context<'_>) -> Vec<Arc<Resolvers>> {
+    let config = context.config;
     let known: Vec<_> = previous.into_iter().flat_map(|plan| &plan.resolvers).collect();
     let families = Families::of(&config.global);
     let resolvers = |section: &model::Resolvers| {
         let same = |known: &&&Arc<Resolvers>| {
             canonical_text(&known.config) == canonical_text(section) && known.families == families
         };
-        known
-            .iter()
-            .find(same)
-            .map_or_else(|| Arc::new(Resolvers::new(section).accepting(families)), |known| Arc::clone(known))
+        // A reload may replace the TLS files of a name server without changing its line.
+        let uses_tls = section.streams.iter().any(|line| line.ssl);
+        if let Some(known) = known.iter().find(same).filter(|_| !uses_tls) {
+            return Arc::clone(known);
+        }
+        let mut new = Resolvers::new(section).accepting(families);
+        for line in &section.streams {
+            match super::transport::static_transport(line, context) {
+                Ok((transport, sni)) => {
+                    new.streams.insert(line.name.clone(), Arc::new(StreamOptions { transport, sni }));
+                }
+                Err(reason) => context.error(&line.place, format!("'nameserver {}' : {reason}.", line.name)),
+            }
+        }
+        Arc::new(new)
     };
     config.resolvers.iter().map(resolvers).collect()
 }

@@ -1,0 +1,96 @@
+//! DNS over TCP (RFC 7766) and TLS (RFC 7858). A name server has one connection, on which queries are pipelined.
+
+use crate::net::{Buffer, Deadline};
+use crate::resolve::StreamOptions;
+use crate::server::ServerAddress;
+use std::collections::VecDeque;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::sync::mpsc;
+
+/// Maximum number of queries that wait to be written.
+pub(super) const MAX_QUEUED_QUERIES: usize = 4096;
+/// Maximum number of unanswered queries on a connection.
+const MAX_PIPELINED_QUERIES: usize = 64;
+/// Time after which a connection without responses is closed.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Size of the largest message with its length prefix.
+const MAX_FRAME_SIZE: usize = 2 + u16::MAX as usize;
+
+/// The client of one name server.
+pub(super) struct Client {
+    pub(super) address: SocketAddr,
+    pub(super) options: Arc<StreamOptions>,
+    /// The name server's position in its section, with which responses are tagged.
+    pub(super) index: usize,
+    pub(super) queries: mpsc::Receiver<Vec<u8>>,
+    pub(super) responses: mpsc::Sender<(usize, Vec<u8>)>,
+}
+
+impl Client {
+    /// Sends queries and forwards their responses, connecting on demand.
+    pub(super) async fn run(mut self) {
+        while let Some(query) = self.queries.recv().await {
+            let mut unanswered = VecDeque::from([query]);
+            // A server may close after any response. Reconnect for as long as that makes progress.
+            while self.converse(&mut unanswered).await && !unanswered.is_empty() {}
+            if !unanswered.is_empty() {
+                // The resolver repeats failed queries under new ids, so a backlog would only delay those.
+                while self.queries.try_recv().is_ok() {}
+            }
+        }
+    }
+
+    /// Runs one connection until it closes or times out. Returns whether any query was answered.
+    async fn converse(&mut self, unanswered: &mut VecDeque<Vec<u8>>) -> bool {
+        let mut deadline = Deadline::default();
+        deadline.after(Instant::now(), Some(IDLE_TIMEOUT));
+        let StreamOptions { transport, sni } = &*self.options;
+        let opening = transport.internal_connection(ServerAddress::Inet(self.address), sni.as_ref());
+        let Ok((mut io, _)) = opening.connect(b"", &mut deadline).await else { return false };
+        let mut input = Buffer::new(MAX_FRAME_SIZE);
+        let mut output: Vec<u8> = unanswered.iter().flat_map(|query| framed(query)).collect();
+        let mut has_answered = false;
+        loop {
+            // After a failed write, the responses that have already arrived are still read.
+            if !output.is_empty() && io.write_all(&std::mem::take(&mut output), &mut deadline).await.is_err()
+            {
+                tracing::debug!(nameserver = %self.address, "cannot send a DNS query");
+            }
+            tokio::select! {
+                biased;
+                read = io.read(&mut input, &mut deadline) => if !matches!(read, Ok(1..)) {
+                    return has_answered;
+                },
+                Some(query) = self.queries.recv(), if unanswered.len() < MAX_PIPELINED_QUERIES => {
+                    output = framed(&query);
+                    unanswered.push_back(query);
+                }
+            }
+            while let Some(response) = take_message(&mut input) {
+                // A message starts with its id.
+                if let Some(at) = unanswered.iter().position(|query| query.get(..2) == response.get(..2)) {
+                    unanswered.remove(at);
+                    has_answered = true;
+                    deadline.after(Instant::now(), Some(IDLE_TIMEOUT));
+                }
+                if self.responses.send((self.index, response)).await.is_err() {
+                    return false;
+                }
+            }
+        }
+    }
+}
+
+fn framed(query: &[u8]) -> Vec<u8> {
+    [&(query.len() as u16).to_be_bytes(), query].concat()
+}
+
+/// Removes the first message from `input`, if it is complete.
+fn take_message(input: &mut Buffer) -> Option<Vec<u8>> {
+    let (length, rest) = input.filled().split_first_chunk()?;
+    let message = rest.get(..usize::from(u16::from_be_bytes(*length)))?.to_vec();
+    input.consume(2 + message.len());
+    Some(message)
+}
