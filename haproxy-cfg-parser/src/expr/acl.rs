@@ -2,8 +2,8 @@
 
 use super::sample::{self, ExprError};
 use crate::Severity;
-use crate::context::Cx;
-use crate::language::{Type, acl};
+use crate::context::{Args, Cx};
+use crate::language::{Type, acl, fetch};
 use crate::model::{AclTest, Class};
 use crate::raw::list;
 use crate::value;
@@ -15,9 +15,9 @@ pub(crate) fn acl_test(cx: &mut Cx<'_>, name: &str, words: &[&str]) -> Result<(A
         return Err("missing fetch method in ACL expression ''".into());
     };
     let keyword = acl::keyword(sample::name(text));
-    // Only ACL expressions allow a trailing comma after the converter list.
-    let list = text.strip_suffix(',').filter(|list| !list.is_empty()).unwrap_or(text);
-    let typed = sample::sample_with_alias(cx, list, keyword.map(|row| row.0), "").map_err(|error| {
+    let (list, count) = expression(cx, words, keyword.is_some());
+    let rest = rest.get(count - 1..).unwrap_or_default();
+    let typed = sample::sample_with_alias(cx, &list, keyword.map(|row| row.0), "").map_err(|error| {
         let name = sample::name(text);
         match error {
             ExprError::Fetch(_, reason) | ExprError::Converter(reason) if keyword.is_some() => {
@@ -50,7 +50,12 @@ pub(crate) fn acl_test(cx: &mut Cx<'_>, name: &str, words: &[&str]) -> Result<(A
         cx.record_use(Class::Matcher, name);
         let value = || rest.get(index + 1).copied().unwrap_or_default();
         match *name {
-            "-i" => test.ignore_case = true,
+            "-i" if test.ignore_case => {}
+            "-i" => {
+                test.ignore_case = true;
+                let earlier = files.iter().map(|file: &&str| (cx.place.clone(), (*file).to_owned()));
+                cx.config.modules.case_sensitive_files.extend(earlier);
+            }
             "-n" => test.no_resolve = true,
             "-M" => test.map = true,
             "-f" => files.push(value()),
@@ -78,6 +83,14 @@ pub(crate) fn acl_test(cx: &mut Cx<'_>, name: &str, words: &[&str]) -> Result<(A
         test.files.push((file.to_owned(), pattern_file(cx, file, test.map, rest.contains(&"--"))?));
     }
     test.patterns = rest.get(index..).unwrap_or_default().iter().map(|word| (*word).to_owned()).collect();
+    let matches_addresses = test
+        .matcher
+        .map_or(matches!(typed.output, Type::Addr | Type::Ipv4 | Type::Ipv6), |name| name == "ip");
+    if matches_addresses && !test.no_resolve {
+        for pattern in test.patterns.iter_mut().filter(|pattern| pattern.contains('/')) {
+            *pattern = cx.resolved_network(pattern);
+        }
+    }
     if let Some(matcher) = test.matcher {
         cx.record_use(Class::Matcher, matcher);
     }
@@ -109,6 +122,35 @@ pub(crate) fn acl_test(cx: &mut Cx<'_>, name: &str, words: &[&str]) -> Result<(A
         cx.report(Severity::Warning, None, message);
     }
     Ok((test, typed.reach))
+}
+
+/// Returns the sample expression at the start of an ACL's `words`, and the number of words that it occupies.
+///
+/// HAProxy reads a separate word that names a converter both as a converter and as a pattern. After an ACL keyword
+/// such as `path_beg`, the word is only a pattern.
+fn expression(cx: &mut Cx<'_>, words: &[&str], is_keyword: bool) -> (String, usize) {
+    let (joined, count) = sample::join_words(cx, words);
+    let ([first, second, ..], 2..) = (words, count) else { return (joined, count) };
+    let (alone, has_comma) = (first.trim_end_matches(','), first.ends_with(','));
+    // A lone word after a fetch that needs patterns is meant as a pattern, as in `ssl_fc_sni debug`.
+    let is_boolean = fetch::find(sample::name(first)).is_some_and(|row| row.output == Type::Bool);
+    if !is_keyword && (has_comma || is_boolean || count < words.len() && sample::sample(cx, &joined).is_ok())
+    {
+        if !has_comma && !is_boolean {
+            let text = format!(
+                "'{second}' after '{first}' is read as a converter; put '--' before it if it is a pattern."
+            );
+            cx.report(Severity::Notice, None, format!("{} : {text}", cx.location_prefix()));
+        }
+        return (joined, if has_comma || is_boolean { count } else { 1 });
+    }
+    if has_comma {
+        let text = format!(
+            "'{second}' after '{first}' is read as a pattern; remove the space if it is a converter."
+        );
+        cx.warn(&Args::new(&[]), 0, text);
+    }
+    (alone.to_owned(), 1)
 }
 
 /// Returns true if the sample has a default match method: booleans, integers, strings, addresses
@@ -155,7 +197,11 @@ fn patterns(cx: &Cx<'_>, test: &AclTest, output: Type) -> Result<(), String> {
     });
     if kind == "ip" {
         let unclear = |pattern: &&String| {
-            value::network(pattern).is_none() && (test.no_resolve || !cx.resolves(pattern))
+            // A dotted mask may have holes.
+            let masked =
+                pattern.split_once('/').filter(|(_, mask)| mask.parse::<std::net::Ipv4Addr>().is_ok());
+            value::network(masked.map_or(pattern.as_str(), |(address, _)| address)).is_none()
+                && (test.no_resolve || !cx.resolves(pattern))
         };
         let wrong = test.patterns.iter().find(unclear);
         return wrong

@@ -9,7 +9,9 @@ mod sample;
 pub(crate) use acl::acl_test;
 pub(crate) use condition::condition;
 pub(crate) use format::log_format;
-pub(crate) use sample::{ExprError, SET_VAR_CONDITIONS, call_with, sample, source_name};
+pub(crate) use sample::{
+    ExprError, SET_VAR_CONDITIONS, call_with, join_words, sample, sample_word, source_name,
+};
 
 /// Parsing options for an expression or log format, which depend on the directive that contains it.
 #[derive(Clone, Copy, Debug)]

@@ -53,11 +53,30 @@ pub(super) fn name(text: &str) -> &str {
     text.get(..end).unwrap_or(text)
 }
 
+/// Joins the words of the sample expression at the start of `words`, and returns it with the number of words.
+/// Converters may follow as separate words: `path, lower` and `path lower` both mean `path,lower`.
+pub(crate) fn join_words(cx: &Cx<'_>, words: &[&str]) -> (String, usize) {
+    let count = 1 + words.iter().skip(1).take_while(|word| starts_with_converter(cx, word)).count();
+    let parts: Vec<&str> = words.iter().take(count).map(|word| word.trim_end_matches(',')).collect();
+    (parts.join(","), count)
+}
+
+/// Returns whether `word` starts a list of converters.
+fn starts_with_converter(cx: &Cx<'_>, word: &str) -> bool {
+    let name = word.split(['(', ',']).next().unwrap_or_default();
+    converter::find(table_name(cx, name)).is_some()
+}
+
 /// Parses a sample expression. Use [`check_availability`] to check that its fetch is available where it is
 /// used.
 pub(crate) fn sample(cx: &mut Cx<'_>, text: &str) -> Result<TypedExpr, ExprError> {
     let setting = cx.expression_context;
     sample_with_alias(cx, text, None, setting)
+}
+
+/// Parses a sample expression that is confined to one word. Trailing commas are ignored.
+pub(crate) fn sample_word(cx: &mut Cx<'_>, word: &str) -> Result<TypedExpr, ExprError> {
+    sample(cx, word.trim_end_matches(','))
 }
 
 /// Parses a sample expression. If `alias` is set, it replaces the fetch name in `text`: for example, the ACL

@@ -8,6 +8,8 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, ToSocketAddrs};
 pub struct Networks {
     v4: Ranges<u32>,
     v6: Ranges<u128>,
+    /// Address and mask of each IPv4 network whose mask has holes, and which therefore is not a range.
+    non_contiguous: Box<[(u32, u32)]>,
 }
 
 impl Networks {
@@ -30,7 +32,15 @@ impl Networks {
                 None => return Err(not_an_address(pattern)),
             }
         }
-        Ok(Self { v4: Ranges::new(v4), v6: Ranges::new(v6) })
+        let has_holes =
+            |(low, high): &mut (u32, u32)| (*low ^ *high).count_ones() != (*low ^ *high).trailing_ones();
+        let non_contiguous = v4.extract_if(.., has_holes).map(|(low, high)| (low, !(low ^ high))).collect();
+        Ok(Self { v4: Ranges::new(v4), v6: Ranges::new(v6), non_contiguous })
+    }
+
+    #[inline]
+    fn contains_v4(&self, address: u32) -> bool {
+        self.v4.contains(address) || self.non_contiguous.iter().any(|(low, mask)| address & mask == *low)
     }
 
     /// Returns whether any network contains the address.
@@ -42,13 +52,12 @@ impl Networks {
     pub fn contains(&self, address: IpAddr) -> bool {
         match address {
             IpAddr::V4(address) => {
-                self.v4.contains(address.into())
+                self.contains_v4(address.into())
                     || (!self.v6.is_empty() && self.v6.contains(address.to_ipv6_mapped().into()))
             }
             IpAddr::V6(address) => {
                 self.v6.contains(address.into())
-                    || (!self.v4.is_empty()
-                        && embedded_ipv4(address).is_some_and(|v4| self.v4.contains(v4.into())))
+                    || embedded_ipv4(address).is_some_and(|v4| self.contains_v4(v4.into()))
             }
         }
     }

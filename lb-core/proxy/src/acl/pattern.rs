@@ -3,6 +3,7 @@
 //! Most run on the `regex` crate, in linear time. Those that need look-around, back-references or
 //! atomic groups run on `fancy-regex`, which reports no match once it exceeds a backtracking limit.
 
+use haproxy_cfg_parser::model::Refusal;
 use haproxy_cfg_parser::raw;
 use regex_syntax::ParserBuilder;
 use regex_syntax::hir::Hir;
@@ -46,6 +47,7 @@ impl Pattern {
         let flagged = if ignore_case { format!("(?i){syntax}") } else { syntax.into_owned() };
         match fancy_regex::RegexBuilder::new(&flagged).backtrack_limit(BACKTRACK_LIMIT).build() {
             Ok(regex) => Ok(Self(Engine::Backtracking(Box::new(regex)))),
+            Err(_) if needs_pcre(text) => Err(format!("regex '{text}' : {}", Refusal::RegexFeature)),
             Err(_) => {
                 Err(format!("regex '{text}' is invalid: {}", reason.lines().last().unwrap_or_default()))
             }
@@ -155,13 +157,34 @@ fn escape_raw_bytes(text: &str) -> Cow<'_, str> {
     Cow::Owned(text.chars().map(escape).collect())
 }
 
-/// Translates a PCRE pattern for the `regex` crate. These constructs are literal text in PCRE, but special in
-/// the crate:
+/// PCRE's escapes that the crates lack or read differently, with their equivalents.
+const ESCAPES: [(char, &str); 9] = [
+    ('E', ""),
+    ('e', r"\x1b"),
+    ('h', r"[\t\x20\xa0]"),
+    ('H', r"[^\t\x20\xa0]"),
+    ('v', r"[\n-\r\x85]"),
+    ('V', r"[^\n-\r\x85]"),
+    ('N', r"[^\n]"),
+    ('R', r"(?:\r\n|[\n-\r\x85])"),
+    ('Z', r"(?=\n?\z)"),
+];
+
+/// Returns whether `text` seems to use a feature of PCRE that neither crate has.
+fn needs_pcre(text: &str) -> bool {
+    let is_call =
+        |group: &str| group.trim_start_matches(['+', '-']).starts_with(|c: char| c.is_ascii_digit());
+    ["(*", "(?|", "(?R", "(?&", "(?P>", "\\g<"].iter().any(|start| text.contains(start))
+        || text.split("(?").skip(1).any(is_call)
+}
+
+/// Translates a PCRE pattern for the `regex` crate. Rewrites PCRE's own escapes, and these constructs, which are
+/// literal text in PCRE but special in the crate:
 /// - `[`, `&&`, `~~` and `--` inside a character class;
 /// - a `{` that does not start a repetition;
 /// - `\<` and `\>`.
 fn translate(text: &str) -> Cow<'_, str> {
-    if !text.contains(['[', '{', '<', '>']) {
+    if !text.contains(['[', '{', '\\']) {
         return Cow::Borrowed(text);
     }
     let mut out = String::with_capacity(text.len() + 8);
@@ -173,11 +196,41 @@ fn translate(text: &str) -> Cow<'_, str> {
             '\\' => {
                 match rest.next() {
                     Some(escaped @ ('<' | '>')) => out.push(escaped),
-                    Some(escaped) => out.extend(['\\', escaped]),
+                    Some('Q') => {
+                        while let Some(quoted) = rest.next() {
+                            if quoted == '\\' && rest.next_if_eq(&'E').is_some() {
+                                break;
+                            }
+                            regex_syntax::escape_into(quoted.encode_utf8(&mut [0; 4]), &mut out);
+                        }
+                    }
+                    Some('0') => {
+                        let digits =
+                            std::iter::from_fn(|| rest.next_if(|digit| digit.is_digit(8))?.to_digit(8));
+                        let byte = digits.take(2).fold(0, |byte, digit| byte * 8 + digit);
+                        out.push_str(&format!("\\x{byte:02x}"));
+                    }
+                    Some('c') => match rest.next_if(char::is_ascii) {
+                        Some(letter) => {
+                            out.push_str(&format!("\\x{:02x}", letter.to_ascii_uppercase() as u8 ^ 0x40))
+                        }
+                        None => out.push_str("\\c"),
+                    },
+                    Some('b') if class => out.push_str(r"\x08"),
+                    Some(escaped) => match ESCAPES.iter().find(|(letter, _)| *letter == escaped) {
+                        Some((_, equivalent)) => out.push_str(equivalent),
+                        None => out.extend(['\\', escaped]),
+                    },
                     None => out.push('\\'),
                 }
                 last = '\\';
                 continue;
+            }
+            '[' if !class
+                && ["[:<:]]", "[:>:]]"].iter().any(|edge| rest.clone().take(6).eq(edge.chars())) =>
+            {
+                out.extend(['\\'].into_iter().chain(rest.nth(2)));
+                rest.nth(2);
             }
             '[' if !class => {
                 class = true;

@@ -29,6 +29,36 @@ enum Patterns {
     Fixed(Matcher),
     /// Patterns from lists that the runtime API can modify.
     Listed(Arc<AclView>),
+    /// The lists before and after a `-i` that follows a file.
+    MixedCase(Arc<AclView>, Arc<AclView>),
+}
+
+impl Patterns {
+    /// Compiles `lists`, of which the first `sensitive` are exempt from `-i`.
+    fn listed(
+        mut lists: Vec<Arc<Reference>>,
+        sensitive: usize,
+        name: &'static str,
+        options: matcher::Options,
+    ) -> Result<Self, String> {
+        let later = AclView::new(lists.split_off(sensitive), name, options)?;
+        if lists.is_empty() {
+            return Ok(Self::Listed(later));
+        }
+        Ok(Self::MixedCase(
+            AclView::new(lists, name, matcher::Options { ignore_case: false, ..options })?,
+            later,
+        ))
+    }
+}
+
+/// Returns the number of an ACL's files that precede its `-i`.
+fn case_sensitive_files(test: &AclTest, context: &Context<'_>) -> usize {
+    let known = &context.config.modules.case_sensitive_files;
+    test.files
+        .iter()
+        .take_while(|(file, _)| known.iter().any(|(place, name)| *place == test.expr.place && name == file))
+        .count()
 }
 
 impl Acl {
@@ -59,7 +89,8 @@ impl Acl {
         let patterns = if test.patterns.is_empty() && test.files.is_empty() {
             Matcher::compile(name, &[], options).map(Patterns::Fixed)
         } else {
-            lists(test, context).and_then(|lists| AclView::new(lists, name, options)).map(Patterns::Listed)
+            lists(test, context)
+                .and_then(|lists| Patterns::listed(lists, case_sensitive_files(test, context), name, options))
         };
         match patterns {
             Ok(patterns) => {
@@ -91,6 +122,7 @@ impl Acl {
         match &self.patterns {
             Patterns::Fixed(matcher) => self.matches(matcher, exchange),
             Patterns::Listed(view) => self.matches(&view.patterns(), exchange),
+            Patterns::MixedCase(earlier, later) => self.matches_either(earlier, later, exchange),
         }
     }
 
@@ -105,10 +137,10 @@ impl Acl {
         self.has_side_effects
     }
 
-    /// Returns the ACL's pattern lists.
+    /// Returns the pattern lists of an ACL that has a lookup key.
     pub(super) fn lists(&self) -> &[Arc<Reference>] {
         match &self.patterns {
-            Patterns::Fixed(_) => &[],
+            Patterns::Fixed(_) | Patterns::MixedCase(..) => &[],
             Patterns::Listed(view) => view.references(),
         }
     }
@@ -120,6 +152,11 @@ impl Acl {
             visit(sample);
             false
         });
+    }
+
+    #[cold]
+    fn matches_either(&self, one: &AclView, other: &AclView, exchange: &Exchange) -> bool {
+        [one, other].iter().any(|view| self.matches(&view.patterns(), exchange))
     }
 
     #[inline]
