@@ -1,6 +1,9 @@
 //! Tests that assorted configuration keywords and formats behave as in HAProxy, and that lb reports a
 //! configuration that exceeds its limits.
 
+mod forms;
+mod nameservers;
+
 use crate::support::client::{Connection, Tls, get};
 use crate::support::{message::response, origin::Origin, pki::Ca, site::Site, wait_until};
 use std::os::unix::fs::MetadataExt;

@@ -236,7 +236,7 @@ fn check_ends_with_a_report_of_unsupported_features() {
     // An error on one line does not hide those on other lines.
     let front =
         format!("listen f\n mode http\n bind {}\n filter opentracing config a\n nonsense\n", sandbox.front);
-    sandbox.write("mixed.cfg", &format!("{front} bind :2 npn a\n bind :3 npn b\n"));
+    sandbox.write("mixed.cfg", &format!("{front} bind :2 ech a\n bind :3 ech b\n"));
     if !needs_lb() {
         return;
     }

@@ -32,6 +32,9 @@ pub enum CheckKind {
     Spop,
     /// `option external-check`: run an external command.
     External,
+    /// `option mysql-check` with `post-80`, and the user name.
+    #[doc(hidden)]
+    MySql8(String),
 }
 
 /// Health check settings of a proxy.

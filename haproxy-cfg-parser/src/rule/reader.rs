@@ -2,7 +2,6 @@
 
 use crate::context::{Args, Cx};
 use crate::expr::{self, ExprContext};
-use crate::language::converter;
 use crate::model::{ActionArg, Expr, LogFormat};
 
 /// A cursor over the words after an action's name.
@@ -77,12 +76,8 @@ impl<'a, 'c, 'w> Reader<'a, 'c, 'w> {
 
     /// Parses a sample expression. Converters may follow as separate words: `path lower` means `path,lower`.
     pub(crate) fn expr(&mut self) -> Result<Expr, String> {
-        let mut text = self.word().unwrap_or_default().to_owned();
-        while self.words.has(self.next) && converter::find(name(self.peek())).is_some() {
-            text.push(',');
-            text.push_str(self.peek());
-            self.next += 1;
-        }
+        let (text, count) = expr::join_words(self.cx, &self.words.rest(self.next));
+        self.next = (self.next + count).min(self.words.len());
         let typed = expr::sample(self.cx, &text).map_err(expr::ExprError::into_text)?;
         if typed.reach & self.site.stages == 0 {
             return Err(format!(
@@ -110,8 +105,4 @@ impl<'a, 'c, 'w> Reader<'a, 'c, 'w> {
             Err(_) => self.expr().map(ActionArg::Expr),
         }
     }
-}
-
-fn name(text: &str) -> &str {
-    text.split(['(', ',']).next().unwrap_or_default()
 }

@@ -3,7 +3,7 @@
 use super::Reader;
 use super::reader::Parsed;
 use crate::extension::{self, Word};
-use crate::model::{ActionArg, VarName};
+use crate::model::{ActionArg, Refusal, VarName};
 use crate::value;
 
 fn keyed(name: &'static str, text: &str) -> ActionArg {
@@ -22,19 +22,17 @@ pub(crate) fn expression(r: &mut Reader<'_, '_, '_>) -> Parsed {
 
 /// Parses a single integer or sample expression.
 pub(crate) fn number_or_expression(r: &mut Reader<'_, '_, '_>) -> Parsed {
-    Ok(vec![r.number_or_expr()?])
+    let Some(number) = value::prefixed_integer(r.peek()) else { return expression(r) };
+    r.word();
+    Ok(vec![ActionArg::Int(number)])
 }
 
 /// Parses the decimal or hexadecimal argument of `set-mark` and `set-tos`.
 pub(crate) fn mark(r: &mut Reader<'_, '_, '_>) -> Parsed {
     let [text] = r.exactly("expects exactly 1 argument (integer/hex value)")?;
-    let number = match text.strip_prefix("0x").or_else(|| text.strip_prefix("0X")) {
-        Some(digits) => i64::from_str_radix(digits, 16),
-        None => text.parse(),
-    };
-    number
+    value::prefixed_integer(text)
         .map(|number| vec![ActionArg::Int(number)])
-        .map_err(|_| format!("invalid character starting at '{text}' (integer/hex value expected)"))
+        .ok_or_else(|| format!("invalid character starting at '{text}' (integer/hex value expected)"))
 }
 
 /// Parses `auth [realm TEXT]`.
@@ -123,6 +121,8 @@ pub(crate) fn wait_for_body(r: &mut Reader<'_, '_, '_>) -> Parsed {
         if r.eat("time") {
             let text = r.word().ok_or("missing argument for 'time'")?;
             args.push(ActionArg::Keyed("time", Some(Box::new(time(text)?))));
+        } else if r.eat("use-large-buffer") {
+            r.cx.refuse(Refusal::LargeBuffer);
         } else if r.eat("at-least") {
             let text = r.word().ok_or("missing argument for 'at-least'")?;
             let bytes = value::size(text).map_err(|c| format!("unexpected character '{c}'"))?;

@@ -39,6 +39,14 @@ pub(crate) fn lenient_integer(text: &str) -> i64 {
     digits.get(..end).and_then(|digits| digits.parse().ok()).unwrap_or(0)
 }
 
+/// Parses an integer in C's notation: hexadecimal after `0x`, octal after `0`, and otherwise decimal.
+pub(crate) fn prefixed_integer(text: &str) -> Option<i64> {
+    match text.strip_prefix("0x").or_else(|| text.strip_prefix("0X")) {
+        Some(digits) => i64::from_str_radix(digits, 16).ok(),
+        None => i64::from_str_radix(text, if text.starts_with('0') { 8 } else { 10 }).ok(),
+    }
+}
+
 /// Parses a size, such as `64k`, that is stored as text.
 pub fn parse_size(text: &str) -> Option<u64> {
     size(text).ok()
@@ -68,7 +76,7 @@ pub fn parse_time(text: &str) -> Option<std::time::Duration> {
 /// Validates the argument of a `bind` or `server` option that is stored as text.
 pub(crate) fn check_socket_option(name: &str, value: &str) -> Result<(), String> {
     let expected = match name {
-        "idle-ping" if parse_time(value).is_none_or(|time| time.is_zero()) => "a time greater than zero",
+        "idle-ping" if parse_time(value).is_none() => "a time",
         "log-bufsize" if parse_size(value).is_none_or(|size| size == 0) => "a size greater than zero",
         "log-proto" if !matches!(value, "legacy" | "octet-count") => "one of 'legacy' or 'octet-count'",
         "namespace" if value.contains('/') => "the name of a network namespace",

@@ -199,13 +199,13 @@ pub fn create_csr(
     Ok((request, String::from_utf8_lossy(&key).into_owned()))
 }
 
-/// Generates a self-signed placeholder certificate and key, used until the CA issues a real one.
+/// Generates a self-signed placeholder certificate and key, for `generate-dummy` or until a CA issues one.
 ///
 /// # Errors
 /// Fails if the TLS library runs out of memory.
-pub(crate) fn placeholder_certificate() -> Result<String, String> {
+pub(crate) fn placeholder_certificate(kind: &KeyType) -> Result<String, String> {
     let made = || -> Result<Vec<u8>, ErrorStack> {
-        let key = generate_key(&KeyType::Curve("P-256".into()))?;
+        let key = generate_key(kind)?;
         let mut subject = X509NameBuilder::new()?;
         subject.append_entry_by_nid(Nid::COMMONNAME, "expired")?;
         let subject = subject.build();

@@ -26,7 +26,8 @@ pub(crate) struct CrtList {
 }
 
 /// Supported crt-list options in display order, and whether each takes a value.
-const OPTIONS: [(&str, bool); 22] = [
+const OPTIONS: [(&str, bool); 23] = [
+    ("npn", true),
     ("alpn", true),
     ("no-alpn", false),
     ("verify", true),

@@ -324,7 +324,7 @@ fn mistakes_are_reported() {
     let site = Site::new();
     certify(&site);
     for (lines, message) in [
-        ("bind quic4@<0>".to_owned(), "enabling ssl is required"),
+        ("bind quic4@<0>".to_owned(), "no SSL certificate"),
         ("bind quic4@127.0.0.1 ssl crt site.test.pem".to_owned(), "missing port"),
         ("bind quic4@<0>,<1> ssl crt site.test.pem".to_owned(), "cannot mix"),
         (format!("{BIND}\n mode tcp"), "'mode http'"),

@@ -21,6 +21,10 @@ pub(super) fn resolve(cx: &mut Cx<'_>, args: &Args<'_>, line: &mut Bind) -> bool
         cx.error(args, 1, "'bind' : cannot mix datagram and stream protocols on a single \"bind\" line.");
         return false;
     }
+    if !std::mem::replace(&mut line.options.ssl, true) {
+        let text = "QUIC protocol detected, enabling ssl. Use 'ssl' to shut this warning.";
+        cx.warn(args, 1, format!("'bind {}' in section '{}' : {text}", args.get(1), cx.section));
+    }
     line.options.others.push(("dgram", vec!["quic".to_owned()]));
     true
 }

@@ -78,7 +78,8 @@ fn assign(cx: &mut Cx<'_>, args: &Args<'_>, name: &'static str) {
         return;
     }
     let value = if name == "set-var" {
-        expr::sample(cx, args.get(2)).map_err(expr::ExprError::into_text).and_then(|typed| {
+        let (text, _) = expr::join_words(cx, &args.rest(2));
+        expr::sample(cx, &text).map_err(expr::ExprError::into_text).and_then(|typed| {
             if typed.reach & Stage::Parser.bit() == 0 {
                 return Err(format!(
                     "fetch method '{}' extracts information from '{}', none of which is available here",

@@ -1,6 +1,7 @@
 //! Generic parsers for global keywords, most of which only validate the syntax of the arguments.
 
 use crate::context::{Args, Cx};
+use crate::model::Refusal;
 
 /// Validates a keyword that takes no arguments.
 pub(crate) fn flag(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
@@ -100,4 +101,41 @@ pub(crate) fn on_off(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     if !matches!(args.get(1), "on" | "off") {
         cx.error(args, 1, format!("'{word}' expects either 'on' or 'off' but got '{}'.", args.get(1)));
     }
+}
+
+/// Validates a `stats` keyword that takes `on` or `off`.
+pub(crate) fn stats_on_off(cx: &mut Cx<'_>, unit: &mut (), args: &Args<'_>) {
+    on_off(cx, unit, &args.skip(1));
+}
+
+/// Parses `tune.h2.fe.max-concurrent-streams COUNT [rq-load LOAD] [min COUNT]`.
+pub(crate) fn http2_streams(cx: &mut Cx<'_>, unit: &mut (), args: &Args<'_>) {
+    let words = args.words(0);
+    http2_integer(cx, unit, &Args::new(words.get(..2).unwrap_or(words)));
+    for index in (2..args.len()).step_by(2) {
+        let (option, value) = (args.get(index), args.get(index + 1));
+        let is_number = value.parse::<u32>().is_ok();
+        match option {
+            "min" if is_number => {}
+            "rq-load" if value == "ignore" => {}
+            "rq-load" if is_number || value == "auto" => cx.refuse(Refusal::RunQueueLoad),
+            _ => {
+                return cx.error(
+                    args,
+                    index,
+                    format!("'{}' only supports 'rq-load' and 'min', each with a value.", args.get(0)),
+                );
+            }
+        }
+    }
+}
+
+/// Validates a keyword that takes at most one argument.
+pub(crate) fn optional_word(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
+    cx.too_many(args, 1);
+}
+
+/// Validates a keyword that takes `on`, `off` or `full`.
+pub(crate) fn on_off_full(cx: &mut Cx<'_>, unit: &mut (), args: &Args<'_>) {
+    if args.get(1) == "full" { word(cx, unit, args) } else { on_off(cx, unit, args) }
 }

@@ -368,7 +368,7 @@ pub(crate) fn cpu_map(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     };
     let mut cpus = Vec::new();
     for (index, word) in args.rest(2).into_iter().enumerate() {
-        for part in word.split(',') {
+        for part in word.split_terminator(',') {
             let (low, high) = part.split_once('-').unwrap_or((part, part));
             let high = if high.is_empty() { Ok(MAX_CPUS - 1) } else { high.parse::<u32>() };
             let (Ok(low), Ok(high)) = (low.parse::<u32>(), high) else {
@@ -383,7 +383,9 @@ pub(crate) fn cpu_map(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
             cpus.extend(low.min(high)..=low.max(high));
         }
     }
-    if auto && cpus.len() != (last - first) as usize + 1 {
+    let selected =
+        if matches!(parts, Some((_, "odd" | "even"))) { MAX_THREADS / 2 } else { last - first + 1 };
+    if auto && cpus.len() != selected as usize && cpus.len() != (last - first) as usize + 1 {
         let text =
             "cpu-map : PROC/THREAD range and CPU sets must have the same size to be automatically bound";
         cx.error(args, 1, text);
@@ -391,14 +393,14 @@ pub(crate) fn cpu_map(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     }
     if let Some((_, parity @ ("odd" | "even"))) = parts {
         let threads = (1 + u32::from(parity == "even")..=MAX_THREADS).step_by(2);
-        let map = |thread| CpuMap {
+        let map = |(nth, thread): (usize, u32)| CpuMap {
             auto,
             first: thread,
             last: thread,
-            cpus: cpus.clone(),
+            cpus: cpus.get(nth..=nth).filter(|_| auto).unwrap_or(&cpus).to_vec(),
             place: cx.place.clone(),
         };
-        let maps: Vec<CpuMap> = threads.map(map).collect();
+        let maps: Vec<CpuMap> = threads.enumerate().map(map).collect();
         cx.config.global.cpu_map.extend(maps);
         return;
     }

@@ -2,7 +2,7 @@
 
 use super::plain::store_tls_setting;
 use crate::context::{Args, Cx};
-use crate::model::Tune;
+use crate::model::{Refusal, Tune};
 use crate::value;
 
 fn number(cx: &mut Cx<'_>, args: &Args<'_>) -> Option<i64> {
@@ -23,6 +23,7 @@ fn positive(cx: &mut Cx<'_>, args: &Args<'_>, slot: fn(&mut Tune) -> &mut Option
         return;
     }
     match value::size(args.get(1)) {
+        Ok(0) if args.get(0) != "tune.bufsize" => cx.refuse(Refusal::ZeroSize),
         Ok(bytes @ 1..=0x7fff_ffff) => *slot(&mut cx.config.global.tune) = Some(bytes as usize),
         _ => cx.error(args, 1, format!("'{}' expects a positive integer argument.", args.get(0))),
     }

@@ -15,6 +15,11 @@ const fn row(
 
 #[rustfmt::skip]
 pub(crate) const KEYWORDS: &[Keyword<()>] = &[
+    row("51degrees-allow-unmatched", plain::word, "Allows unmatched nodes for 51Degrees device detection.", "51degrees-allow-unmatched on"),
+    row("51degrees-difference", plain::word, "Allowed hash difference for 51Degrees device detection.", "51degrees-difference 1"),
+    row("51degrees-drift", plain::word, "Allowed drift for 51Degrees device detection.", "51degrees-drift 1"),
+    row("51degrees-use-performance-graph", plain::word, "Enables the performance graph for 51Degrees device detection.", "51degrees-use-performance-graph on"),
+    row("51degrees-use-predictive-graph", plain::word, "Enables the predictive graph for 51Degrees device detection.", "51degrees-use-predictive-graph on"),
     row("51degrees-cache-size", plain::word, "Cache size for 51Degrees device detection.", "51degrees-cache-size 1"),
     row("51degrees-data-file", plain::word, "Data file for 51Degrees device detection.", "51degrees-data-file f"),
     row("51degrees-property-name-list", plain::words, "51Degrees properties to load.", "51degrees-property-name-list a b"),
@@ -153,6 +158,7 @@ pub(crate) const KEYWORDS: &[Keyword<()>] = &[
     row("ssl-security-level", plain::tls_integer, "OpenSSL security level.", "ssl-security-level 1"),
     row("ssl-server-verify", choice::server_verify, "Whether server certificates are verified by default.", "ssl-server-verify required"),
     row("ssl-skip-self-issued-ca", plain::tls_flag, "Omits self-issued CA certificates from certificate chains.", "ssl-skip-self-issued-ca"),
+    row("stats calculate-max-counters", plain::stats_on_off, "Whether the statistics record maximum values.", "stats calculate-max-counters on"),
     row("stats maxconn", report::stats_maxconn, "Maximum number of concurrent runtime API connections.", "stats maxconn 10"),
     row("stats socket", report::stats_socket, "Opens a runtime API socket.", "stats socket /tmp/x.sock mode 600 level admin"),
     row("stats timeout", report::stats_timeout, "Inactivity timeout of runtime API connections.", "stats timeout 30s"),

@@ -99,6 +99,7 @@ pub(crate) const OPTIONS: &[ProxyOption] = &[
     option("option srvtcpka", BE, Switch(|o, on| o.tcpka.1 = on), "Enables TCP keep-alive on server connections.", "option srvtcpka"),
     option("option ssl-hello-chk", BE, Words(check::kind), "Uses a TLS ClientHello for health checks.", "option ssl-hello-chk"),
     option("option tcp-check", BE, Words(set::tcp_check), "Uses the `tcp-check` rules for health checks.", "option tcp-check"),
+    option("option use-small-buffers", BE, Negatable(set::use_small_buffers), "Stores queued requests, retries and checks in small buffers.", "option use-small-buffers"),
     option("option tcp-smart-accept", FE, Untyped, "Avoids one ACK packet when accepting a connection.", "option tcp-smart-accept"),
     option("option tcp-smart-connect", BE, Untyped, "Avoids one ACK packet when connecting to a server.", "option tcp-smart-connect"),
     option("option tcpka", BOTH, Words(set::tcpka), "Enables TCP keep-alive on client and server connections.", "option tcpka"),

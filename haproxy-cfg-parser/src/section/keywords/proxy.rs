@@ -138,6 +138,7 @@ pub(crate) const KEYWORDS: &[Keyword<Draft>] = &[
     row("stats show-legends", BOTH, stats::show_legends, "Shows additional details in tooltips on the statistics page.", "stats show-legends"),
     row("stats show-modules", BOTH, stats::show_modules, "Shows per-module counters on the statistics page.", "stats show-modules"),
     row("stats show-node", BOTH, stats::show_node, "Shows the node name on the statistics page.", "stats show-node x"),
+    row("stats show-version", BOTH, stats::show_version, "Shows the version on the statistics page.", "stats show-version"),
     row("stats uri", BOTH, stats::uri, "URI prefix of the statistics page.", "stats uri /stats"),
     row("stick match", BE, table::stick, "Selects the server by looking up a request sample in a stick table.", "stick match src").not_in_defaults(),
     row("stick on", BE, table::stick, "Combines `stick match` and `stick store-request`.", "stick on src").not_in_defaults(),

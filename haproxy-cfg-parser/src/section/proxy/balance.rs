@@ -2,7 +2,7 @@
 
 use crate::context::{Args, Cx};
 use crate::expr;
-use crate::model::{Balance, HashType};
+use crate::model::{Balance, Class, HashType};
 use crate::section::draft::Draft;
 
 const UNSUPPORTED_ALGORITHM: &str = "balance only supports 'roundrobin', 'static-rr', 'leastconn', 'source', 'uri', 'url_param', 'hash', 'hdr(name)', 'rdp-cookie(name)', 'log-hash' and 'sticky' options.";
@@ -42,6 +42,10 @@ pub(crate) fn balance(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     balance.algorithm = algorithm;
     balance.args.extend(paren.map(str::to_owned));
     let rest = args.rest(2);
+    if algorithm == "url_param" {
+        // The algorithm reads the body of a POST, as this fetch does.
+        cx.record_use(Class::Fetch, "req.body_param");
+    }
     let result = match algorithm {
         "uri" => uri(&rest),
         "url_param" => match rest.split_first() {
@@ -66,14 +70,14 @@ pub(crate) fn balance(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
         },
         "log-hash" if rest.is_empty() => Err("balance log-hash requires a converter list.".to_owned()),
         // The log message takes the place of the constant when the expression is evaluated.
-        "log-hash" => match expr::sample(cx, &format!("str(message),{}", rest.join(","))) {
+        "log-hash" => match expr::sample_word(cx, &format!("str(message),{}", rest.join(","))) {
             Ok(typed) => {
                 balance.expr = Some(typed.expr);
                 Ok(())
             }
             Err(error) => Err(format!("balance log-hash '{}' : {}.", rest.join(" "), error.into_text())),
         },
-        "hash" => match expr::sample(cx, &rest.join(",")) {
+        "hash" => match expr::sample_word(cx, &rest.join(",")) {
             Ok(typed) => {
                 balance.expr = Some(typed.expr);
                 Ok(())

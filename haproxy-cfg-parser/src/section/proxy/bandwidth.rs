@@ -71,7 +71,9 @@ fn parse(cx: &mut Cx<'_>, draft: &Draft, args: &Args<'_>) -> Result<BandwidthFil
         };
         match word {
             "key" => {
-                let key = expr::sample(cx, text).map_err(ExprError::into_text);
+                let (text, count) = expr::join_words(cx, &args.rest(index + 1));
+                index += count - 1;
+                let key = expr::sample(cx, &text).map_err(ExprError::into_text);
                 options.key = Some(key.map_err(|text| format!("'filter' : {text}"))?.expr);
             }
             "table" => options.table = Some(text.to_owned()),

@@ -66,7 +66,7 @@ pub(crate) fn forwarded(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>, off
 /// these expressions after reading all lines.
 fn expression(cx: &mut Cx<'_>, draft: &Draft, args: &Args<'_>, index: usize) -> Option<ForwardedValue> {
     let text = args.get(index);
-    match expr::sample(cx, text) {
+    match expr::sample_word(cx, text) {
         Ok(typed) => Some(ForwardedValue::Expr(typed.expr)),
         Err(error) => {
             let message = format!(

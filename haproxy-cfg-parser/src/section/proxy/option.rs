@@ -141,6 +141,14 @@ pub(crate) fn redispatch(_: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>, off
     };
 }
 
+pub(crate) fn use_small_buffers(cx: &mut Cx<'_>, _: &mut Draft, args: &Args<'_>, _: bool) {
+    if let Some(index) =
+        (2..args.len()).find(|index| !matches!(args.get(*index), "queue" | "l7-retries" | "check"))
+    {
+        cx.error(args, index, "'option use-small-buffers' expects 'queue', 'l7-retries' or 'check'.");
+    }
+}
+
 pub(crate) fn httplog(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     let clf = args.get(2) == "clf";
     if args.has(2) && !clf {
@@ -241,7 +249,7 @@ fn forward(cx: &mut Cx<'_>, args: &Args<'_>, header: &str, if_none: bool) -> Opt
     while args.has(index) {
         match args.get(index) {
             "except" => {
-                let Some(network) = value::network(args.get(index + 1)) else {
+                let Some(network) = value::network(&cx.resolved_network(args.get(index + 1))) else {
                     cx.error(
                         args,
                         index + 1,

@@ -14,11 +14,7 @@ pub(crate) fn source(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
         );
         return;
     }
-    let address = match value::address(args.get(1), &cx.env) {
-        Ok(Address::Inet { host: crate::model::Host::Name(name), .. }) => {
-            cx.error(args, 1, format!("'source {name}' : invalid address: '{name}' in '{name}'"));
-            return;
-        }
+    let address = match cx.resolved_address(args.get(1)) {
         Ok(address) => address,
         Err(error) => {
             cx.error(args, 1, format!("'source {}' : {error}", args.get(1)));
@@ -39,7 +35,7 @@ pub(crate) fn source(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
                     );
                     return;
                 }
-                source.usesrc = Some(vec![value.into()]);
+                source.usesrc = Some(vec![crate::section::server::usesrc(cx, value)]);
             }
             "interface" => {
                 if value.is_empty() {

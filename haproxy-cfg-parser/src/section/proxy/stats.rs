@@ -84,6 +84,10 @@ pub(crate) fn hide_version(_: &mut Cx<'_>, draft: &mut Draft, _: &Args<'_>) {
     page(draft).hide_version = true;
 }
 
+pub(crate) fn show_version(_: &mut Cx<'_>, draft: &mut Draft, _: &Args<'_>) {
+    page(draft).hide_version = false;
+}
+
 pub(crate) fn show_legends(_: &mut Cx<'_>, draft: &mut Draft, _: &Args<'_>) {
     page(draft).show_legends = true;
 }

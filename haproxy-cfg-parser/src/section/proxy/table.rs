@@ -18,7 +18,8 @@ pub(crate) fn stick(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
         cx.error(args, 1, "'stick' expects a fetch method.");
         return;
     }
-    let key = match expr::sample(cx, args.get(2)) {
+    let (text, count) = expr::join_words(cx, &args.rest(2));
+    let key = match expr::sample(cx, &text) {
         Ok(typed) => typed.expr,
         Err(error) => {
             cx.error(args, 2, format!("'stick': {}", error.into_text()));
@@ -32,8 +33,9 @@ pub(crate) fn stick(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
         _ => StickKind::On,
     };
     let stage = if kind == StickKind::StoreResponse { Stage::StickStore } else { Stage::UseServer };
-    let named = args.get(3) == "table";
-    let at = if named { 5 } else { 3 };
+    let next = 2 + count;
+    let named = args.get(next) == "table";
+    let at = if named { next + 2 } else { next };
     let condition = match args.get(at) {
         "if" | "unless" => match expr::condition(cx, &draft.acls, &args.rest(at), &[stage]) {
             Ok(condition) => Some(condition),
@@ -52,7 +54,7 @@ pub(crate) fn stick(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
             return;
         }
     };
-    let table = named.then(|| args.get(4).to_owned());
+    let table = named.then(|| args.get(next + 1).to_owned());
     draft.proxy.stick.push(StickRule { kind, key, table, condition, place: cx.place.clone() });
     store_verbatim(cx, draft, args);
 }
@@ -101,6 +103,7 @@ pub(crate) fn table(
             |c: char| wrong(index + 1, format!("unexpected character '{c}' in argument of '{word}'."));
         index += match word {
             "type" => {
+                let value = if value == "ipv4" { "ip" } else { value };
                 let key = KeyType::ALL.into_iter().find(|key| key.name() == value);
                 table.key = key.ok_or_else(|| wrong(index + 1, format!("unknown type '{value}'.")))?;
                 typed = true;
@@ -305,6 +308,8 @@ fn store(cx: &mut Cx<'_>, args: &Args<'_>, at: usize, table: &mut StickTable) ->
 }
 
 fn item(name: &str, argument: Option<&str>) -> Result<Stored, String> {
+    // `server_name` is the spelling before HAProxy 2.4.
+    let name = if name == "server_name" { "server_key" } else { name };
     let known = |names: &[&'static str]| names.iter().find(|known| **known == name).copied();
     let period = |text: &str| {
         value::time(text, "ms").map_err(|_| format!("error when processing store option '{name}'."))

@@ -131,6 +131,9 @@ pub(crate) fn conditional(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
 /// Parses `quic-initial ACTION [if|unless CONDITION]`.
 pub(crate) fn quic_initial(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     let action = args.get(1);
+    if action == "do-log" {
+        return cx.refuse(crate::model::Refusal::QuicInitialLog);
+    }
     if !matches!(action, "accept" | "dgram-drop" | "reject" | "send-retry") {
         let text = format!(
             "'quic-initial' expects 'accept', 'dgram-drop', 'reject' or 'send-retry', but got '{action}'."

@@ -13,6 +13,7 @@ use crate::value;
 use crate::{Diagnostic, Severity};
 use std::collections::HashMap;
 use std::fmt;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, LazyLock};
 
 /// Parses `server NAME ADDRESS OPTIONS`.
@@ -74,11 +75,11 @@ pub(crate) fn template(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
         Some((low, high)) => low.parse().ok().zip(high.parse().ok()),
         None => text.parse().ok().map(|count: u32| (1, count)),
     };
-    let Some((low, high)) = range.filter(|(low, high)| 0 < *low && low <= high) else {
+    let Some((low, high)) = range.filter(|(low, high)| low <= high) else {
         cx.alert_word(args, 2, format!("[{place}] : Wrong server-template number or range arg '{text}'."));
         return;
     };
-    cx.template_server_count = cx.template_server_count.saturating_add(high - low + 1);
+    cx.template_server_count = cx.template_server_count.saturating_add(high - low).saturating_add(1);
     if high - low >= MAX_TEMPLATE_SIZE || cx.template_server_count > MAX_TOTAL_TEMPLATE_SERVERS {
         let limits = format!(
             "{MAX_TEMPLATE_SIZE} servers per template and {MAX_TOTAL_TEMPLATE_SERVERS} in all templates"
@@ -229,7 +230,9 @@ fn server(
     at: usize,
 ) -> Option<ServerLine> {
     let label = Label { place: cx.place.clone(), names: Some((owner.name, name)) };
-    if value::is_datagram(address) && !owner.datagrams {
+    if value::is_datagram(address) && cx.section == "ring" {
+        cx.refuse(crate::model::Refusal::DatagramRingServer);
+    } else if value::is_datagram(address) && !owner.datagrams {
         cx.alert_word(args, at - 1, format!("{label} dgram-type address not acceptable in '{address}'"));
         return None;
     }
@@ -352,7 +355,7 @@ fn source(cx: &Cx<'_>, args: &Args<'_>, at: usize) -> Result<(Source, usize), St
     if args.get(at + 1).is_empty() {
         return Err("'source' expects <addr>[:<port>[-<port>]], and optionally 'usesrc' <addr>, and 'interface' <name> as argument..".into());
     }
-    let address = value::address(args.get(at + 1), &cx.env).map_err(|error| error.to_string())?;
+    let address = cx.resolved_address(args.get(at + 1))?;
     let mut source = Source { address, usesrc: None, interface: None };
     let mut index = at + 2;
     loop {
@@ -361,11 +364,24 @@ fn source(cx: &Cx<'_>, args: &Args<'_>, at: usize) -> Result<(Source, usize), St
             "usesrc" if value.is_empty() => {
                 return Err("'usesrc' expects <addr>[:<port>], 'client', 'clientip', or 'hdr_ip(name,#)' as argument..".into());
             }
-            "usesrc" => source.usesrc = Some(vec![value.into()]),
+            "usesrc" => source.usesrc = Some(vec![usesrc(cx, value)]),
             "interface" if value.is_empty() => return Err("'interface' : missing interface name.".into()),
             "interface" => source.interface = Some(value.into()),
             _ => return Ok((source, index)),
         }
         index += 2;
+    }
+}
+
+/// Returns the argument of `usesrc`, with an address in any of HAProxy's notations rewritten as `IP:PORT`.
+pub(crate) fn usesrc(cx: &Cx<'_>, word: &str) -> String {
+    let is_final = matches!(word, "client" | "clientip")
+        || word.starts_with("hdr_ip(")
+        || word.parse::<IpAddr>().is_ok();
+    match (!is_final).then(|| cx.resolved_address(word)) {
+        Some(Ok(Address::Inet { host: Host::Ip(ip), ports: (low, high), offset: None })) if low == high => {
+            SocketAddr::new(ip, low).to_string()
+        }
+        _ => word.to_owned(),
     }
 }

@@ -21,6 +21,7 @@ pub(crate) fn proto(
 pub(crate) fn check_protocol(name: &str, value: &str) -> Result<(), String> {
     match value {
         "" => Err(format!("'{name}' : missing value")),
+        "qmux" => Err(format!("'{name}' : {}", crate::model::Refusal::Multiplexer)),
         _ if !PROTOCOLS.contains(&value) => Err(format!("'{name}' :  unknown MUX protocol '{value}'")),
         _ => Ok(()),
     }

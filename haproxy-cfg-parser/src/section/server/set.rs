@@ -195,6 +195,7 @@ pub(crate) fn init_addr(
     name: &'static str,
     value: &str,
 ) -> OptionResult {
+    let value = value.trim_end_matches(',');
     let known =
         |part: &str| matches!(part, "libc" | "last" | "none") || part.parse::<std::net::IpAddr>().is_ok();
     if let Some(part) = value.split(',').find(|part| !known(part)) {
@@ -214,7 +215,7 @@ pub(crate) fn init_state(
 ) -> OptionResult {
     server.check.initial = match value {
         "fully-up" => InitState::FullyUp,
-        "up" => InitState::Up,
+        "up" | "none" => InitState::Up,
         "down" => InitState::Down,
         "fully-down" => InitState::FullyDown,
         _ => {
@@ -290,7 +291,9 @@ pub(crate) fn tcp_ut(
     name: &'static str,
     value: &str,
 ) -> OptionResult {
-    server.tcp_user_timeout = delay(server, value, name)?.map(|time| time.as_millis() as u64);
+    let is_off = crate::parse_time(value).is_some_and(|time| time.is_zero()) && !value.is_empty();
+    let timeout = if is_off { None } else { delay(server, value, name)? };
+    server.tcp_user_timeout = timeout.map(|time| time.as_millis() as u64);
     Ok(())
 }
 
@@ -545,7 +548,7 @@ pub(crate) fn sni(cx: &mut Cx<'_>, server: &mut ServerLine, name: &'static str, 
     if value.is_empty() {
         return Err("'sni' : missing sni expression".into());
     }
-    let typed = crate::expr::sample(cx, value).map_err(|error| {
+    let typed = crate::expr::sample_word(cx, value).map_err(|error| {
         format!("error detected while parsing sni or pool-conn-name expressions : {}", error.into_text())
     })?;
     server.sni = Some(typed.expr);
@@ -561,7 +564,7 @@ pub(crate) fn pool_name(
     if value.is_empty() {
         return Err(format!("'{name}' : missing name expression"));
     }
-    let typed = crate::expr::sample(cx, value).map_err(|error| {
+    let typed = crate::expr::sample_word(cx, value).map_err(|error| {
         format!("error detected while parsing sni or pool-conn-name expressions : {}", error.into_text())
     })?;
     server.pool_name = Some(typed.expr);

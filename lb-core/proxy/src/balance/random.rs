@@ -12,7 +12,7 @@ pub(super) const DEFAULT_DRAWS: u32 = 2;
 
 /// Parses the argument of `random(DRAWS)`.
 pub(super) fn draws(args: &[String]) -> Result<u32, String> {
-    match args.first() {
+    match args.first().filter(|word| !word.is_empty()) {
         None => Ok(DEFAULT_DRAWS),
         Some(word) => word.parse().ok().filter(|draws| *draws >= 1).ok_or_else(|| {
             format!("'balance random' : the number of draws must be at least 1, not '{word}'.")

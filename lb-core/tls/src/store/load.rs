@@ -1,6 +1,6 @@
 //! Loads files into the TLS store.
 
-use super::super::account::placeholder_certificate;
+use super::super::account::{KeyType, placeholder_certificate};
 use super::super::list::{self, CrtList, CrtListEntry};
 use super::super::pair::{self, CertificateDraft, CompanionFile};
 use super::super::settings::{Settings, join_base};
@@ -58,15 +58,33 @@ impl Store {
                         self.allow_jwt(&name);
                     }
                 }
-                (None, "acme" | "domains" | "ips" | "generate-dummy" | "keytype" | "bits" | "curves", _)
-                    if acme => {}
-                (None, option, _) => return Err(format!("'{option}' is not supported by lb in 'load' yet.")),
+                // The remaining options describe a certificate to generate or to order.
+                (None, ..) => {}
             }
         }
         let said =
             |option| line.options.iter().find(|(name, _)| *name == option).map(|(_, value)| value.clone());
-        if acme && said("generate-dummy").as_deref() != Some("off") && world.read(Path::new(&file)).is_err() {
-            let draft = CertificateDraft::read(placeholder_certificate()?.as_bytes(), &name)?;
+        let may_generate = said("generate-dummy").map_or(acme, |switch| switch == "on");
+        if !may_generate
+            && !acme
+            && ["keytype", "bits", "curves"].into_iter().any(|option| said(option).is_some())
+        {
+            return Err("keyword 'keytype', 'bits' and 'curves' require 'generate-dummy' set to 'on'".into());
+        }
+        if may_generate && (!acme || world.read(Path::new(&file)).is_err()) {
+            let kind = match said("keytype").as_deref() {
+                _ if acme => KeyType::Curve("P-256".into()),
+                Some("ECDSA") => KeyType::Curve(said("curves").unwrap_or_else(|| "P-384".into())),
+                Some("RSA") | None => {
+                    let bits = said("bits").map_or(Some(2048), |bits| bits.parse().ok());
+                    KeyType::Rsa(
+                        bits.filter(|bits| (1024..=8192).contains(bits))
+                            .ok_or("'bits' expects a number from 1024 to 8192.")?,
+                    )
+                }
+                Some(other) => return Err(format!("'keytype' expects 'RSA' or 'ECDSA', not '{other}'.")),
+            };
+            let draft = CertificateDraft::read(placeholder_certificate(&kind)?.as_bytes(), &name)?;
             self.insert_certificate(&name, draft);
             self.forget_file_hash(&name);
             return Ok(());
@@ -179,6 +197,12 @@ impl Store {
     /// # Errors
     /// Returns HAProxy's error message.
     pub(crate) fn load_entry(&self, item: &CrtListEntry, world: &dyn World) -> Result<Vec<String>, String> {
+        if item.options.iter().any(|(name, _)| *name == "npn") {
+            self.remark(
+                Severity::Notice,
+                format!("'npn' for certificate '{}' has no effect in lb and is ignored.", item.certificate),
+            );
+        }
         let files = item.files();
         if files.is_empty() {
             return Ok(match self.find(&item.certificate, world)? {

@@ -84,8 +84,10 @@ pub(super) fn expect(cx: &mut Cx<'_>, args: &Args<'_>, http: bool) -> Result<Che
                 at + 2
             }
             "status-code" => {
-                status_code = Some(sample(cx, words.value("an expression")?, "status-code expression")?);
-                at + 2
+                words.value("an expression")?;
+                let (text, count) = crate::expr::join_words(cx, &args.rest(at + 1));
+                status_code = Some(sample(cx, &text, "status-code expression")?);
+                at + 1 + count
             }
             _ => {
                 let (pattern, next) = words.pattern(cx, http)?;

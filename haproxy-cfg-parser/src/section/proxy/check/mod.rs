@@ -227,6 +227,7 @@ pub(crate) fn kind(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
         }
         "mysql-check" if first == "user" => match args.get(4) {
             "" | "post-41" => CheckKind::MySql(Some((second.into(), false))),
+            "post-80" => CheckKind::MySql8(second.into()),
             "pre-41" => CheckKind::MySql(Some((second.into(), true))),
             other => {
                 let text = format!("keyword 'user' only supports 'post-41' and 'pre-41' (got '{other}').");

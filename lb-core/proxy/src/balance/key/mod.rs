@@ -61,7 +61,7 @@ impl Key {
             "hash" | "log-hash" => expr
                 .map(Self::Expression)
                 .ok_or_else(|| "'balance hash' requires a sample expression.".to_owned()),
-            other => Err(format!("'balance {other}' is not supported yet.")),
+            other => Err(format!("'balance {other}' is not a hash algorithm.")),
         }
     }
 
@@ -97,7 +97,12 @@ impl Key {
                 _ => None,
             };
         }
-        self.hash_of(&exchange.request, exchange.src().map(|src| src.ip()), function)
+        self.hash_of(&exchange.request, exchange.src().map(|src| src.ip()), function).or_else(|| match self {
+            Self::UrlParam(name) if exchange.request.method_text() == b"POST" => {
+                url_param::posted_value(&exchange.request_body, name).map(|value| function.of(value))
+            }
+            _ => None,
+        })
     }
 
     /// Like [`Key::hash`], for keys that need only the request and the source address.

@@ -1,4 +1,4 @@
-//! `balance url_param NAME`: hashes a query string parameter.
+//! `balance url_param NAME`: hashes a parameter of the query string or of a posted form.
 
 use haproxy_cfg_parser::raw;
 
@@ -6,8 +6,8 @@ use haproxy_cfg_parser::raw;
 pub(super) fn parse(args: &[&str]) -> Result<Vec<u8>, String> {
     match args {
         [] => Err("'balance url_param' requires an URL parameter name.".to_owned()),
-        [name] => Ok(raw::bytes(name).into_owned()),
-        [_, "check_post", ..] => Err("'balance url_param' : 'check_post' is not supported yet.".to_owned()),
+        // As in HAProxy, the body is searched with or without `check_post`.
+        [name] | [name, "check_post", ..] => Ok(raw::bytes(name).into_owned()),
         _ => Err("'balance url_param' only accepts check_post modifier.".to_owned()),
     }
 }
@@ -15,5 +15,17 @@ pub(super) fn parse(args: &[&str]) -> Result<Vec<u8>, String> {
 /// Returns the value of the first `name=value` parameter in the query string.
 pub(super) fn value<'a>(target: &'a [u8], name: &[u8]) -> Option<&'a [u8]> {
     let query = target.get(memchr::memchr(b'?', target)? + 1..)?;
+    find(query, name)
+}
+
+/// Returns the value of a parameter in the buffered part of a POST's body, up to the first whitespace. Returns
+/// `None` if the value is not URL-encoded.
+pub(super) fn posted_value<'a>(body: &'a [u8], name: &[u8]) -> Option<&'a [u8]> {
+    let value = find(body, name)?.split(|byte| b" \t\r\n".contains(byte)).next()?;
+    let is_token = |byte: &u8| byte.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(byte);
+    value.iter().all(is_token).then_some(value)
+}
+
+fn find<'a>(query: &'a [u8], name: &[u8]) -> Option<&'a [u8]> {
     query.split(|byte| *byte == b'&').find_map(|parameter| parameter.strip_prefix(name)?.strip_prefix(b"="))
 }

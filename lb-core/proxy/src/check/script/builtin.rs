@@ -49,12 +49,8 @@ pub(super) fn steps(kind: &CheckKind) -> Option<Vec<Step>> {
             })),
         ],
         CheckKind::MySql(None) => vec![lingering(), custom(protocol::mysql_handshake, None)],
-        CheckKind::MySql(Some((user, old))) => vec![
-            lingering(),
-            Action::Send(Send::Bytes(mysql_hello(user, *old))),
-            custom(protocol::mysql_handshake, None),
-            custom(protocol::mysql_login_response, None),
-        ],
+        CheckKind::MySql(Some((user, old))) => mysql_login(mysql_hello(user, *old)),
+        CheckKind::MySql8(user) => mysql_login(mysql8_hello(user)),
         CheckKind::Ldap => vec![
             send(b"\x30\x0c\x02\x01\x01\x60\x07\x02\x01\x03\x04\x00\x80\x00"),
             Action::Expect(Box::new(Expect {
@@ -165,18 +161,39 @@ fn pgsql_hello(user: &str) -> Vec<u8> {
 /// pre-4.1 format.
 fn mysql_hello(user: &str, old: bool) -> Vec<u8> {
     const OLD: &[u8] = b"\x00\x80\x00\x00\x01";
-    // Capability flags, maximum packet size, UTF-8 character set and 23 reserved bytes.
-    const NEW: [u8; 32] = {
-        let mut head = [0; 32];
-        head[1] = 0x82;
-        head[5] = 0x80;
-        head[7] = 0x01;
-        head[8] = 0x21;
-        head
-    };
-    let content = [if old { OLD } else { &NEW }, user.as_bytes(), b"\0\0"].concat();
+    mysql_packets(&[if old { OLD } else { &MYSQL_41_HEAD }, user.as_bytes(), b"\0\0"].concat())
+}
+
+/// Builds a login packet that names its authentication plugin, because MySQL 8 has a different default.
+fn mysql8_hello(user: &str) -> Vec<u8> {
+    let mut head = MYSQL_41_HEAD;
+    head[2] = 0x08; // CLIENT_PLUGIN_AUTH
+    mysql_packets(&[&head, user.as_bytes(), b"\0\0mysql_native_password\0"].concat())
+}
+
+/// Capability flags, maximum packet size, UTF-8 character set and 23 reserved bytes.
+const MYSQL_41_HEAD: [u8; 32] = {
+    let mut head = [0; 32];
+    head[1] = 0x82;
+    head[5] = 0x80;
+    head[7] = 0x01;
+    head[8] = 0x21;
+    head
+};
+
+fn mysql_login(hello: Vec<u8>) -> Vec<Action> {
+    vec![
+        lingering(),
+        Action::Send(Send::Bytes(hello)),
+        custom(protocol::mysql_handshake, None),
+        custom(protocol::mysql_login_response, None),
+    ]
+}
+
+/// Frames a login packet and appends `COM_QUIT`.
+fn mysql_packets(content: &[u8]) -> Vec<u8> {
     let [a, b, c, ..] = content.len().to_le_bytes();
-    [&[a, b, c, 1][..], &content, b"\x01\0\0\0\x01"].concat()
+    [&[a, b, c, 1][..], content, b"\x01\0\0\0\x01"].concat()
 }
 
 /// SPOP 2.0 HELLO frame with the `healthcheck` flag set.

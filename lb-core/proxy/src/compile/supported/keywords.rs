@@ -289,6 +289,7 @@ const PROXY: &[&str] = &[
     "stats show-legends",
     "stats show-modules",
     "stats show-node",
+    "stats show-version",
     "stats uri",
     "tcp-request connection",
     "tcp-request content",
@@ -442,7 +443,9 @@ const IGNORED_GLOBAL: &[&str] = &[
     "quick-exit",
     "shm-stats-file",
     "shm-stats-file-max-objects",
+    "stats calculate-max-counters",
 ];
 
 /// The proxy directives that lb accepts but ignores; part of [`IGNORED`].
-const IGNORED_PROXY: &[&str] = &["filter trace", "option tcp-smart-accept", "option tcp-smart-connect"];
+const IGNORED_PROXY: &[&str] =
+    &["filter trace", "option tcp-smart-accept", "option tcp-smart-connect", "option use-small-buffers"];

@@ -70,14 +70,16 @@ pub fn supports(class: Class, section: &str, name: &str) -> Support {
         Class::Server if has_internal_servers(section) => options::RING_SERVER.contains(&name),
         Class::Server => options::SERVER.contains(&name),
         Class::Action => crate::rule::supports(name) && !is_priority(name),
+        Class::Fetch if crate::sample::fetch::is_absent(name) => false,
         Class::Fetch | Class::Converter => crate::sample::supports(class, name),
         Class::Matcher => crate::acl::supports(name),
     };
     let ignored = match class {
         Class::Keyword => listed(keywords::IGNORED) || name.starts_with("tune."),
         Class::Bind => options::IGNORED_BIND.contains(&name),
-        Class::Server if section == "peers" => options::IGNORED_PEER.contains(&name),
-        Class::Server if has_internal_servers(section) => false,
+        Class::Server if is_refused_internally(class, section, name) => false,
+        Class::Server if has_internal_servers(section) && options::SERVER.contains(&name) => true,
+        Class::Fetch => crate::sample::fetch::is_absent(name),
         Class::Server => options::IGNORED_SERVER.contains(&name),
         Class::Action => is_priority(name),
         _ => false,
@@ -85,7 +87,7 @@ pub fn supports(class: Class, section: &str, name: &str) -> Support {
     match (full, ignored) {
         (true, _) => Support::Full,
         (false, true) => Support::Ignored,
-        (false, false) if has_internal_servers(section) && class == Class::Server => {
+        (false, false) if is_refused_internally(class, section, name) => {
             Support::Refused(reason::RING_SERVER.text)
         }
         (false, false) => Support::Refused(reason::of(class, section, name).text),
@@ -94,13 +96,20 @@ pub fn supports(class: Class, section: &str, name: &str) -> Support {
 
 /// Returns the heading under which `lb -c` lists a rejected keyword.
 fn subject(class: Class, section: &str, name: &str) -> &'static str {
-    let is_ring_server = has_internal_servers(section) && class == Class::Server;
+    let is_ring_server = is_refused_internally(class, section, name);
     if is_ring_server { reason::RING_SERVER.subject } else { reason::of(class, section, name).subject }
 }
 
-/// Returns whether `section` is `ring` or `peers`, whose `server` lines do not receive client traffic.
+/// Returns whether the servers of `section` receive lb's own connections instead of client traffic.
 fn has_internal_servers(section: &str) -> bool {
-    matches!(section, "ring" | "peers")
+    matches!(section, "ring" | "peers" | "resolvers")
+}
+
+/// Returns whether `name` is a `server` option that lb implements for backends, but rejects in `section`.
+fn is_refused_internally(class: Class, section: &str, name: &str) -> bool {
+    class == Class::Server
+        && has_internal_servers(section)
+        && (options::REFUSED_RING_SERVER.contains(&name) || (section, name) == ("ring", "resolvers"))
 }
 
 /// Returns true for `set-nice` actions, which lb ignores because connections have no priorities.
@@ -122,9 +131,14 @@ fn unsupported_uses(config: &Config) -> impl Iterator<Item = Use> {
     unmet.filter(move |used| seen.insert((used.place.clone(), used.word.class, used.word.name)))
 }
 
-/// Returns a diagnostic for each use of an ignored or rejected keyword.
+/// Returns a diagnostic for each use of an ignored or rejected keyword, and for the forms that the parser noted.
 pub(super) fn check(config: &Config) -> Vec<Diagnostic> {
-    unsupported_uses(config).filter_map(|used| diagnostic(&used, support(&used.word))).collect()
+    let mut context = super::Context::new(config, None);
+    for (place, refusal) in &config.modules.refusals {
+        context.error(place, format!("{refusal}."));
+    }
+    let keywords = unsupported_uses(config).filter_map(|used| diagnostic(&used, support(&used.word)));
+    keywords.chain(context.diagnostics).collect()
 }
 
 fn diagnostic(used: &Use, support: Support) -> Option<Diagnostic> {
@@ -141,6 +155,9 @@ fn diagnostic(used: &Use, support: Support) -> Option<Diagnostic> {
     };
     let (severity, text) = match support {
         Support::Full => return None,
+        Support::Ignored if *class == Class::Fetch => {
+            (Severity::Notice, format!("{kind} '{name}' in section '{section}' never has a value in lb."))
+        }
         Support::Ignored => (
             Severity::Notice,
             format!("{kind} '{name}' in section '{section}' has no effect in lb and is ignored."),

@@ -80,7 +80,7 @@ pub(super) const BIND: &[&str] = &[
 
 /// `bind` options that are only hints for tuning or debugging, and are ignored.
 pub(super) const IGNORED_BIND: &[&str] =
-    &["ktls", "label", "nice", "process", "quic-socket", "shards", "thread"];
+    &["ktls", "label", "nice", "npn", "process", "quic-socket", "shards", "thread"];
 
 /// Implemented `server` options, except those for TLS.
 pub(super) const SERVER: &[&str] = &[
@@ -214,42 +214,20 @@ pub(super) const SERVER_TLS: &[&str] = &[
     "verifyhost",
 ];
 
-/// Implemented options of `server` lines in rings and peers, in addition to the TLS options.
+/// Implemented options of `server` lines in rings, peers and resolvers, in addition to the TLS options.
 pub(super) const RING_SERVER: &[&str] =
     &["cc", "log-proto", "namespace", "socks4", "source", "tcp-md5sig", "tcp-ut"];
 
-/// Health check and load-balancing options. HAProxy accepts them on a `server` line in a `peers` section, but
-/// ignores them.
-pub(super) const IGNORED_PEER: &[&str] = &[
-    "addr",
-    "agent-addr",
-    "agent-check",
-    "agent-inter",
-    "agent-port",
-    "backup",
-    "check",
-    "check-ssl",
-    "cookie",
-    "downinter",
-    "error-limit",
-    "fall",
-    "fastinter",
-    "id",
-    "inter",
-    "maxconn",
-    "maxqueue",
-    "minconn",
-    "no-backup",
-    "no-check",
-    "observe",
-    "on-error",
-    "on-marked-down",
-    "on-marked-up",
-    "port",
-    "rise",
-    "slowstart",
-    "weight",
+/// Options that would change the connections of a ring, peer or name server, but are not implemented there. The
+/// remaining options of [`SERVER`] concern load balancing and health checks, and are ignored in these sections.
+pub(super) const REFUSED_RING_SERVER: &[&str] = &[
+    "proxy-v2-options",
+    "send-proxy",
+    "send-proxy-v2",
+    "send-proxy-v2-ssl",
+    "send-proxy-v2-ssl-cn",
+    "set-proxy-v2-tlv-fmt",
 ];
 
 /// `server` options that are only tuning hints and are ignored.
-pub(super) const IGNORED_SERVER: &[&str] = &["ktls"];
+pub(super) const IGNORED_SERVER: &[&str] = &["ktls", "npn"];

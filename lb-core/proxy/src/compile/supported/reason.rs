@@ -24,10 +24,10 @@ pub(super) struct Reason {
 /// Fallback for a keyword that no entry of `REASONS` matches.
 pub(super) const UNKNOWN: Reason = Reason { subject: "Other", text: "lb has no equivalent" };
 
-/// Reason for rejecting a `server` option in a `ring` or `peers` section.
+/// Reason for rejecting a `server` option in a `ring`, `peers` or `resolvers` section.
 pub(super) const RING_SERVER: Reason = Reason {
     subject: "Logging",
-    text: "ring servers and peers support only the options for TCP, TLS and UNIX socket connections",
+    text: "lb connects to ring servers, peers and name servers at a fixed address, without the PROXY protocol",
 };
 
 /// An entry of `REASONS`, which explains why some keywords are unsupported. The fields are the scope, the
@@ -42,15 +42,14 @@ const REASONS: &[ReasonEntry] = &[
     (Section("traces"), &[], "HAProxy's inside", "these traces are specific to HAProxy internals"),
     // Features that lb omits.
     (Any, &["*quic*"], "QUIC", "lb does not use QUIC to connect to servers"),
-    (Any, &["51degrees-*", "deviceatlas-*", "wurfl-*"], "Databases of devices",
+    (Any, &["51degrees-*", "deviceatlas-*", "wurfl-*", "51d.*", "da-csv-*"], "Databases of devices",
         "lb does not support device detection"),
     (Any, &["filter opentracing"], "Tracing",
         "OpenTelemetry has replaced OpenTracing; use `filter opentelemetry`"),
-    (Any, &["internal.*", "*.debug_str", "stress-level", "force-cfg-parser-pause"], "HAProxy's inside",
+    (Any, &["internal.*", "stress-level", "force-cfg-parser-pause"], "HAProxy's inside",
         "it exposes or tunes HAProxy internals"),
-    (Any, &["cpu_calls", "cpu_ns_*", "lat_ns_*", "cpu_usage_*"], "HAProxy's inside",
+    (Any, &["cpu_usage_*"], "HAProxy's inside",
         "it reports on HAProxy's scheduler"),
-    (Any, &["npn", "ssl_*_npn"], "TLS", "NPN is obsolete; use ALPN"),
     (Any, &["renegotiate"], "TLS", "lb never allows renegotiation, which TLS 1.3 has removed"),
     (Any, &["*sslv3", "ech", "ssl-engine", "ssl-mode-async", "ssl-propquery", "ssl-provider*"], "TLS",
         "lb's TLS library does not support it"),

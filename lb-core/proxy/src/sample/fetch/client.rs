@@ -111,9 +111,15 @@ fn parse_tlv_type(text: &str) -> Result<u8, String> {
     let named = match text.to_ascii_lowercase().as_str() {
         "alpn" => Some(tlv::ALPN),
         "authority" => Some(tlv::AUTHORITY),
-        "crc32c" => Some(tlv::CRC32C),
+        "crc32" | "crc32c" => Some(tlv::CRC32C),
         "unique_id" => Some(tlv::UNIQUE_ID),
         "ssl" => Some(tlv::SSL),
+        "noop" => Some(0x04),
+        "ssl_version" => Some(0x21),
+        "ssl_cn" => Some(0x22),
+        "ssl_cipher" => Some(0x23),
+        "ssl_sig_alg" => Some(0x24),
+        "ssl_key_alg" => Some(0x25),
         "netns" => Some(tlv::NETNS),
         _ => None,
     };

@@ -1,6 +1,7 @@
 //! Sample fetches (HAProxy manual 7.3). Each submodule lists a family of fetches in a table and
 //! implements them.
 
+mod absent;
 mod address;
 mod args;
 mod auth;
@@ -33,6 +34,7 @@ mod variable;
 
 #[doc(hidden)]
 pub use crate::compat::sample_fetch::*;
+pub(crate) use absent::is_absent;
 pub use args::Args;
 pub(crate) use auth::basic as basic_credentials;
 pub(crate) use capture::word;
@@ -81,6 +83,7 @@ pub struct FetchSpec {
 
 /// All fetch definitions, grouped by family.
 const FAMILIES: &[&[FetchSpec]] = &[
+    absent::ROWS,
     address::ROWS,
     auth::ROWS,
     body::ROWS,

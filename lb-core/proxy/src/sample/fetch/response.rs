@@ -1,7 +1,7 @@
 //! Fetches for the response status line and the outcome of an exchange (HAProxy manual 7.3.7).
 
 use super::{FetchSpec, fetch, plain};
-use crate::sample::Needs::{Client, End, ResponseHistory};
+use crate::sample::Needs::{Client, ResponseHistory};
 use crate::sample::{Sample, Type};
 
 pub(super) const ROWS: &[FetchSpec] = &[
@@ -29,6 +29,10 @@ pub(super) const ROWS: &[FetchSpec] = &[
             Some(Sample::owned(vec![end.cause as u8, end.phase as u8]))
         })
     }),
-    fetch("bytes_in", Type::Int, End, |_, _| plain(|exchange| Some(Sample::int(exchange.bytes_in)))),
-    fetch("bytes_out", Type::Int, End, |_, _| plain(|exchange| Some(Sample::int(exchange.bytes_out)))),
+    fetch("bytes_in", Type::Int, crate::sample::Needs::Nothing, |_, _| {
+        plain(|exchange| Some(Sample::int(exchange.bytes_in)))
+    }),
+    fetch("bytes_out", Type::Int, ResponseHistory, |_, _| {
+        plain(|exchange| Some(Sample::int(exchange.bytes_out)))
+    }),
 ];

@@ -74,8 +74,16 @@ pub(super) const ROWS: &[FetchSpec] = &[
             Some(Sample::Str(hex(&ciphers, true).into_bytes().into()))
         })
     }),
-    fetch("ssl_fc_cipherlist_str", Type::Str, Client, |_, _| {
-        plain(|exchange| Some(Sample::str(hello(exchange)?.cipher_names.as_bytes())))
+    fetch("ssl_fc_cipherlist_str", Type::Str, Client, |args, _| {
+        with(args.int(0)?.is_some_and(|filter| filter != 0), |strict, exchange| {
+            let hello = hello(exchange)?;
+            let ciphers = hello.cipher_names.split(',').zip(hello.ciphers.chunks(2));
+            let names: Vec<&str> = ciphers
+                .filter(|(_, id)| !without_grease(id, *strict).is_empty())
+                .map(|(name, _)| name)
+                .collect();
+            Some(Sample::Str(names.join(",").into_bytes().into()))
+        })
     }),
     fetch("ssl_fc_cipherlist_xxh", Type::Int, Client, |_, _| {
         plain(|exchange| {

@@ -3,7 +3,7 @@
 use super::{Args, Built, FetchSpec, fetch, plain, with};
 use crate::exchange::Exchange;
 use crate::log::Timers;
-use crate::sample::Needs::{Client, End, Nothing, RequestHistory, ResponseHistory};
+use crate::sample::Needs::{Client, Nothing, RequestHistory, ResponseHistory};
 use crate::sample::{Sample, Type};
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
@@ -36,7 +36,7 @@ pub(super) const ROWS: &[FetchSpec] = &[
     fetch("req.timer.queue", Type::Int, ResponseHistory, |_, _| timer(|timers| timers.queue)),
     fetch("bc.timer.connect", Type::Int, ResponseHistory, |_, _| timer(|timers| timers.connect)),
     fetch("res.timer.hdr", Type::Int, ResponseHistory, |_, _| timer(|timers| timers.response)),
-    fetch("res.timer.data", Type::Int, End, |_, _| timer(|timers| timers.data)),
+    fetch("res.timer.data", Type::Int, ResponseHistory, |_, _| timer(|timers| timers.data)),
     fetch("txn.timer.total", Type::Int, RequestHistory, |_, _| timer(|timers| timers.active)),
     fetch("txn.timer.user", Type::Int, RequestHistory, |_, _| timer(|timers| timers.idle + timers.active)),
 ];

@@ -17,7 +17,18 @@ pub(super) const ROWS: &[FetchSpec] = &[
         plain(|exchange| some(exchange.request.path_and_query()).map(Sample::str))
     }),
     fetch("url", Type::Str, Request, |_, _| plain(|exchange| Some(Sample::str(exchange.request.target())))),
-    fetch("query", Type::Str, Request, |_, _| plain(|exchange| exchange.request.query().map(Sample::str))),
+    fetch("query", Type::Str, Request, |args, _| match args.text(0) {
+        None | Some("") => plain(|exchange| exchange.request.query().map(Sample::str)),
+        Some("with_qm") => plain(|exchange| {
+            let query = exchange.request.query()?;
+            Some(if query.is_empty() {
+                Sample::str(query)
+            } else {
+                Sample::Str([b"?", query].concat().into())
+            })
+        }),
+        Some(_) => Err("supported options are: 'with_qm'".into()),
+    }),
     fetch("base", Type::Str, Request, |_, _| {
         plain(|exchange| base(exchange, path(exchange)).map(Sample::Str))
     }),

@@ -1,0 +1,58 @@
+//! Name servers that use TCP or TLS.
+
+use crate::support::{compare::on_both, pki::Ca, site::Site, wait_until};
+use std::io::{self, Read, Write};
+use std::net::{TcpListener, TcpStream};
+
+/// Answers one query with the address 127.0.0.9, in two writes.
+fn answer(stream: &mut TcpStream) -> io::Result<()> {
+    let mut length = [0; 2];
+    stream.read_exact(&mut length)?;
+    let mut query = vec![0; u16::from_be_bytes(length).into()];
+    stream.read_exact(&mut query)?;
+    let name_length = query[12..].iter().position(|byte| *byte == 0).unwrap();
+    let (head, record) =
+        (b"\x81\x80\0\x01\0\x01\0\0\0\0", b"\xc0\x0c\0\x01\0\x01\0\0\0\x3c\0\x04\x7f\0\0\x09");
+    let response = [&query[..2], head, &query[12..17 + name_length], record].concat();
+    stream.write_all(&(response.len() as u16).to_be_bytes())?;
+    stream.write_all(&response)
+}
+
+/// Resolves three names through `nameserver`, which leads to a server at `<1>` that closes each connection after
+/// `limit` responses.
+fn resolve(mut site: Site, nameserver: &str, limit: usize) {
+    let listener = TcpListener::bind(site.at[1]).unwrap();
+    lb_harness::spawn_detached(move || {
+        for mut stream in listener.incoming().flatten() {
+            lb_harness::spawn_detached(move || {
+                let _ = (0..limit).try_for_each(|_| answer(&mut stream));
+                let _ = stream.shutdown(std::net::Shutdown::Write);
+                let _ = io::copy(&mut stream, &mut io::sink());
+            });
+        }
+    });
+    site.start(&format!(
+        "resolvers r\n nameserver n {nameserver}\nlisten l\n bind <0>\n \
+         default-server resolvers r resolve-prefer ipv4 resolve-opts allow-dup-ip init-addr none\n \
+         server a a.test:1\n server b b.test:1\n server c c.test:1"
+    ));
+    wait_until("three addresses", || site.cli("show servers state l").matches(" 127.0.0.9 ").count() == 3);
+}
+
+#[test]
+fn names_resolve_over_tcp() {
+    on_both(|site| resolve(site, "tcp@<1> maxconn 2", usize::MAX));
+}
+
+#[test]
+fn pipelined_queries_survive_a_closed_connection() {
+    resolve(Site::new(), "tcp@<1>", 1);
+}
+
+#[test]
+fn names_resolve_over_tls() {
+    let site = Site::new();
+    Ca::new(site.directory(), "ca.crt").issue("dns.test", 2);
+    let lines = "tcp@<2> ssl ca-file ca.crt sni str(dns.test)\nlisten tls\n mode tcp\n bind <2> ssl crt dns.test.pem\n server s <1>";
+    resolve(site, lines, usize::MAX);
+}
