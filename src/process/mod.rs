@@ -92,6 +92,7 @@ pub(crate) fn run(options: &Arc<Options>, loaded: Loaded, messages: &Arc<Message
     // Binding can already produce warnings. `process::report` counts them itself.
     let operator = Arc::clone(messages);
     process::set_reporter(move |severity, text| operator.emit_uncounted(severity, text));
+    process::trimming::set_trimmer(crate::sys::memory::release_freed);
     let Some(offered) = predecessors::sockets(options.old_socket.as_deref(), messages) else { return 1 };
     match prepare(options, loaded, offered, messages).and_then(|start| start.launch(options, messages)) {
         Ok(code) => code,

@@ -1,6 +1,8 @@
 //! Tests compression: decoding each content coding with real clients, streamed responses, compressed requests
 //! and limits.
 
+mod memory;
+
 use super::{connect, post, round_trip, text};
 use crate::support::client::{Connection, get};
 use crate::support::message::{Message, response};

@@ -173,6 +173,7 @@ async fn event_loop(index: usize, shared: &Arc<Shared>, acceptors: &mut Acceptor
                 pool::purge(Instant::now());
                 work::trim();
                 tcp::trim();
+                process::trimming::trim_if_due();
             }
             () = drained(), if phase() == Phase::Draining => return,
         }

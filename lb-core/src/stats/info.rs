@@ -69,6 +69,20 @@ fn compression_limit(_: &Source<'_>) -> Value {
     Value::U32(kilobytes.saturating_mul(1024).try_into().unwrap_or(u32::MAX))
 }
 
+/// Returns no value without `maxzlibmem`, like HAProxy's default build, which has no zlib.
+fn compression_memory(_: &Source<'_>) -> Value {
+    if lb_wire::tuning::COMPRESSION_MEGABYTES.is_set() {
+        sum(&live().compression_memory)
+    } else {
+        Value::None
+    }
+}
+
+fn compression_memory_limit(_: &Source<'_>) -> Value {
+    let megabytes = lb_wire::tuning::COMPRESSION_MEGABYTES.get();
+    megabytes.map_or(Value::None, |megabytes| Value::u32(megabytes.saturating_mul(1 << 20)))
+}
+
 /// Reader for fields that are always 0 in lb.
 fn zero(_: &Source<'_>) -> Value {
     Value::U32(0)
@@ -157,8 +171,8 @@ pub static FIELDS: &[Field] = &[
     field("CompressBpsIn", b"MRP", "Bytes before compression over the last second", |_| sum(&live().threads.compressing)),
     field("CompressBpsOut", b"MRP", "Bytes after compression over the last second", |_| sum(&live().threads.compressed)),
     field("CompressBpsRateLim", b"CLP", "Limit on compressed bytes per second, 0 for none", compression_limit),
-    field("ZlibMemUsage", b"MGP", "Memory used for compression, in bytes", none),
-    field("MaxZlibMemUsage", b"CLP", "Limit on memory used for compression, in bytes, 0 for none", none),
+    field("ZlibMemUsage", b"MGP", "Memory used for compression, in bytes", compression_memory),
+    field("MaxZlibMemUsage", b"CLP", "Limit on memory used for compression, in bytes, 0 for none", compression_memory_limit),
     field("Tasks", b"MGP", "Number of tasks, including sleeping ones", |_| sum(&live().threads.tasks)),
     field("Run_queue", b"MGP", "Tasks that are ready to run", |_| sum(&live().threads.queue)),
     field("Idle_pct", b"MaP", "Percentage of the last second spent idle", |s| Value::u32(live().threads.idle.load(Ordering::Relaxed) / s.plan.threads.max(1) as u64)),

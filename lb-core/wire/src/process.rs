@@ -1,6 +1,9 @@
 //! Process-wide information and counters, such as the host name, start time and connection count.
 
 #[doc(hidden)]
+pub mod trimming;
+
+#[doc(hidden)]
 pub use crate::compat::process::*;
 use crate::sys;
 pub use haproxy_cfg_parser::Severity;
@@ -157,6 +160,9 @@ pub struct Live {
     pub boot: AtomicU64,
     /// Memory limit of the process in MiB, or 0 for none (`Memmax_MB`).
     pub memory: AtomicU64,
+    /// Bytes that count towards `maxzlibmem` (`ZlibMemUsage`).
+    #[doc(hidden)]
+    pub compression_memory: AtomicU64,
     next_exchange: AtomicU32,
 }
 
@@ -195,6 +201,7 @@ static LIVE: Live = Live {
     warnings: AtomicU32::new(0),
     boot: AtomicU64::new(0),
     memory: AtomicU64::new(0),
+    compression_memory: AtomicU64::new(0),
     next_exchange: AtomicU32::new(0),
 };
 

@@ -58,6 +58,8 @@ settings! {
     H2_HIDES_WEBSOCKET = "h2-workaround-bogus-websocket-clients",
     REJECTS_PRIVILEGED_PORTS = "harden.reject-privileged-ports.tcp",
     COMPRESSION_RATE = "maxcomprate",
+    COMPRESSION_MEGABYTES = "maxzlibmem",
+    NO_MEMORY_TRIMMING = "no-memory-trimming",
     PP2_NEVER_SENDS_LOCAL = "pp2-never-send-local",
     CLI_MAX_PAYLOAD = "tune.cli.max-payload-size",
     H1_SERVER_GLITCHES = "tune.h1.be.glitches-threshold",

@@ -1,6 +1,6 @@
 //! DEFLATE at the lowest level: greedy matching and the fixed Huffman codes (RFC 1951 3.2.6).
 //!
-//! Each block is compressed on its own and ends on a byte boundary, so a stream has no state. zlib's level 1
+//! Each block ends on a byte boundary and has its own hash table, so a stream needs no compressor. zlib's level 1
 //! spends much of its time on the window and hash table that it keeps for each stream.
 
 /// Maximum input of one block, in bytes. Every distance within it is valid.
@@ -110,10 +110,13 @@ fn common_len(earlier: &[u8], later: &[u8]) -> usize {
     len + earlier[len..].iter().zip(&later[len..]).take_while(|(one, other)| one == other).count()
 }
 
-fn write_symbols(data: &[u8], writer: &mut BitWriter<'_>) {
+fn write_symbols(data: &[u8], start: usize, writer: &mut BitWriter<'_>) {
     // The last position of each hash value.
     let mut positions = [0_u16; 1 << HASH_BITS];
-    let mut at = 0;
+    for (at, word) in (0..start).filter_map(|at| Some((at, word_at(data, at)?))) {
+        positions[hash(word)] = at as u16;
+    }
+    let mut at = start;
     while let Some(word) = word_at(data, at) {
         let earlier = usize::from(std::mem::replace(&mut positions[hash(word)], at as u16));
         if word_at(data, earlier) != Some(word) || earlier == at {
@@ -142,14 +145,15 @@ pub(crate) fn store(data: &[u8], is_last: bool, out: &mut Vec<u8>) {
     out.extend_from_slice(data);
 }
 
-/// Appends `data`, which has at most [`MAX_BLOCK_LEN`] bytes, compressed unless that would enlarge it.
-pub(crate) fn compress(data: &[u8], is_last: bool, out: &mut Vec<u8>) {
-    let start = out.len();
+/// Appends `window[sent..]`, compressed unless that would enlarge it. The first `sent` bytes are the end of the
+/// stream so far. `window` has at most [`MAX_BLOCK_LEN`] bytes.
+pub(crate) fn compress(window: &[u8], sent: usize, is_last: bool, out: &mut Vec<u8>) {
+    let (start, data) = (out.len(), &window[sent..]);
     // No byte takes more than nine bits.
     out.resize(start + data.len() + data.len() / 8 + 24, 0);
     let mut writer = BitWriter { buffer: &mut out[start..], len: 0, pending: 0, pending_bits: 0 };
     writer.put((u32::from(is_last) | 0b10, 3));
-    write_symbols(data, &mut writer);
+    write_symbols(window, sent, &mut writer);
     // An empty stored block reaches a byte boundary, as in zlib's `Z_SYNC_FLUSH`.
     writer.put((0, if is_last { 0 } else { 3 }));
     writer.put((0, (8 - writer.pending_bits) % 8));
@@ -171,8 +175,8 @@ mod tests {
 
     fn check(data: &[u8]) -> usize {
         let (mut out, mut decoded) = (Vec::new(), Vec::new());
-        compress(data, false, &mut out);
-        compress(data, true, &mut out);
+        compress(data, 0, false, &mut out);
+        compress(data, 0, true, &mut out);
         flate2::read::DeflateDecoder::new(&out[..]).read_to_end(&mut decoded).unwrap();
         assert!(decoded == data.repeat(2), "{} bytes", data.len());
         assert!(out.len() <= 2 * (data.len() + STORED_HEADER_LEN));

@@ -5,72 +5,48 @@
 //! writes the final block of the stream.
 
 use crate::block::{self, MAX_BLOCK_LEN};
-use brotli::CompressorWriter;
-use flate2::{Compress, Compression, Crc, FlushCompress, Status};
+use crate::compressor::Format;
+use crate::history::{History, MAX_HISTORY_LEN};
+use crate::memory::Charge;
+use crate::resumable::Resumable;
+use crate::wrapper::Wrapper;
+use crate::zstandard::{self, Zstandard};
 use lb_proxy::filter::Boundary;
 use lb_proxy::proxy::{Algorithm, Coding};
-use std::cell::RefCell;
-use std::io::{self, Write};
-use zstd::stream::raw::CParameter;
-
-/// Amount by which an output buffer grows, in bytes.
-const CHUNK_SIZE: usize = 16_384;
-/// Base-2 logarithm of the window of Brotli and Zstandard. With the size of the hash tables, it bounds the
-/// memory of each stream.
-const WINDOW_LOG: u32 = 18;
-/// Highest Brotli quality that lb uses. Above it, the hash table grows to as much as 32 MiB per stream.
-const MAX_BROTLI_QUALITY: u32 = 5;
-/// Zstandard's hash and chain table sizes at level 3, as base-2 logarithms. Higher levels keep them.
-const ZSTD_TABLES: [CParameter; 2] = [CParameter::HashLog(17), CParameter::ChainLog(16)];
-/// Lowest Brotli quality that lb uses. At qualities 0 and 1, Brotli compresses each write separately, so a
-/// body that arrives in small pieces would not shrink.
-const MIN_BROTLI_QUALITY: u32 = 2;
-/// Smallest flushed piece that compresses well on its own. A stream with shorter ones, such as server-sent events,
-/// needs the history that zlib keeps.
-const MIN_INDEPENDENT_LEN: usize = 4096;
-/// Maximum number of idle DEFLATE compressors per thread.
-const MAX_POOLED: usize = 4;
-/// gzip header without file name or timestamp, with OS "unknown" (RFC 1952 2.3).
-const GZIP_HEADER: [u8; 10] = [0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 0xff];
-
-thread_local! {
-    /// Idle DEFLATE compressors with their level and whether they write the zlib format. Allocating one costs
-    /// more than compressing a small body.
-    static POOL: RefCell<Vec<(Compress, u32, bool)>> = const { RefCell::new(Vec::new()) };
-}
+use std::io;
 
 /// Compression state of one body.
-pub(crate) enum Encoder {
+pub(crate) struct Encoder {
+    wrapper: Wrapper,
+    payload: Payload,
+    /// The memory that the encoder keeps even while it is idle.
+    _charge: Charge,
+}
+
+enum Payload {
     Identity,
     Blocks(Blocks),
-    Deflate(Deflate),
-    /// `None` once the stream has ended.
-    Brotli(Option<Box<CompressorWriter<Vec<u8>>>>),
-    Zstd(std::sync::Mutex<zstd::stream::write::Encoder<'static, Vec<u8>>>),
+    Resumable(Resumable),
+    Zstandard(Zstandard),
 }
 
 impl Encoder {
-    pub(crate) fn new(coding: Coding, level: u32) -> io::Result<Self> {
-        let gzip = (coding == Coding::Classic(Algorithm::Gzip)).then(GzipFrame::default);
-        Ok(match coding {
-            Coding::Classic(Algorithm::Identity) => Self::Identity,
-            Coding::Classic(Algorithm::Gzip | Algorithm::RawDeflate) if level == 1 => {
-                Self::Blocks(Blocks { pending: Vec::new(), is_relieved: false, gzip })
-            }
-            Coding::Classic(algorithm) => Self::Deflate(Deflate::new(algorithm, level, gzip)),
-            Coding::Brotli => {
-                let quality = level.clamp(MIN_BROTLI_QUALITY, MAX_BROTLI_QUALITY);
-                Self::Brotli(Some(Box::new(CompressorWriter::new(Vec::new(), 4096, quality, WINDOW_LOG))))
-            }
-            Coding::Zstd => {
-                let mut encoder = zstd::stream::write::Encoder::new(Vec::new(), level.cast_signed())?;
-                encoder.set_parameter(CParameter::WindowLog(WINDOW_LOG))?;
-                if level > 3 {
-                    ZSTD_TABLES.into_iter().try_for_each(|size| encoder.set_parameter(size))?;
-                }
-                Self::Zstd(encoder.into())
-            }
-        })
+    /// Returns `None` if `maxzlibmem` is reached.
+    pub(crate) fn new(coding: Coding, level: u32) -> Option<Self> {
+        let wrapper = match coding {
+            Coding::Classic(Algorithm::Gzip) => Wrapper::Gzip(None),
+            Coding::Classic(Algorithm::Deflate) => Wrapper::Zlib(None),
+            _ => Wrapper::None,
+        };
+        let resumable = |format| (Payload::Resumable(Resumable::new(format)), MAX_HISTORY_LEN);
+        let (payload, size) = match coding {
+            Coding::Classic(Algorithm::Identity) => (Payload::Identity, 0),
+            Coding::Classic(_) if level == 1 => (Payload::Blocks(Blocks::default()), MAX_HISTORY_LEN),
+            Coding::Classic(_) => resumable(Format::RawDeflate(level)),
+            Coding::Brotli => resumable(Format::Brotli(level)),
+            Coding::Zstd => (Payload::Zstandard(Zstandard::new(level)), zstandard::COMPACT_SIZE),
+        };
+        Some(Self { wrapper, payload, _charge: Charge::required(size)? })
     }
 
     /// Encodes `data` and appends the available output to `out`. With `relieve`, the DEFLATE formats store the
@@ -82,84 +58,35 @@ impl Encoder {
         relieve: bool,
         out: &mut Vec<u8>,
     ) -> io::Result<bool> {
-        if let Self::Blocks(blocks) = self
-            && boundary == Boundary::Flush
-            && (1..MIN_INDEPENDENT_LEN).contains(&(blocks.pending.len() + data.len()))
-        {
-            // Blocks end on a byte boundary, so zlib's raw DEFLATE can continue the stream.
-            blocks.write_block(b"", false, out);
-            *self = Self::Deflate(Deflate::new(Algorithm::RawDeflate, 1, blocks.gzip.take()));
-        }
-        match self {
-            Self::Identity => {
+        self.wrapper.update(data, out);
+        let is_compressed = match &mut self.payload {
+            Payload::Identity => {
                 out.extend_from_slice(data);
-                return Ok(false);
+                false
             }
-            Self::Blocks(blocks) => return Ok(blocks.encode(data, boundary, relieve, out)),
-            Self::Deflate(deflate) => return deflate.encode(data, boundary, relieve, out),
-            Self::Brotli(slot) => {
-                let writer = slot.as_mut().ok_or(io::ErrorKind::InvalidInput)?;
-                writer.write_all(data)?;
-                if boundary == Boundary::Flush {
-                    writer.flush()?;
-                }
-                out.append(writer.get_mut());
-                if let Some(writer) = slot.take_if(|_| boundary == Boundary::End) {
-                    out.append(&mut writer.into_inner());
-                }
-            }
-            Self::Zstd(writer) => {
-                // The mutex is never locked; it only makes the encoder `Sync`.
-                let writer = writer.get_mut().map_err(|_| io::ErrorKind::Other)?;
-                writer.write_all(data)?;
-                match boundary {
-                    Boundary::More => {}
-                    Boundary::Flush => writer.flush()?,
-                    Boundary::End => writer.do_finish()?,
-                }
-                out.append(writer.get_mut());
-            }
+            Payload::Blocks(blocks) => blocks.encode(data, boundary, relieve, out),
+            Payload::Resumable(stream) => stream.encode(data, boundary, relieve, out)?,
+            Payload::Zstandard(stream) => stream.encode(data, boundary, out).map(|()| true)?,
+        };
+        if boundary == Boundary::End {
+            self.wrapper.finish(out);
         }
-        Ok(true)
+        Ok(is_compressed)
     }
 }
 
-/// The header and trailer of the gzip format.
+/// Encoder for raw DEFLATE at level 1.
 #[derive(Default)]
-struct GzipFrame {
-    /// `None` until the header is written.
-    crc: Option<Crc>,
-}
-
-impl GzipFrame {
-    /// Adds `data` to the checksum. The first call writes the header.
-    fn update(&mut self, data: &[u8], out: &mut Vec<u8>) {
-        let crc = self.crc.get_or_insert_with(|| {
-            out.extend(GZIP_HEADER);
-            Crc::new()
-        });
-        crc.update(data);
-    }
-
-    fn finish(&self, out: &mut Vec<u8>) {
-        out.extend(self.crc.iter().flat_map(|crc| [crc.sum(), crc.amount()]).flat_map(u32::to_le_bytes));
-    }
-}
-
-/// Encoder for gzip and raw DEFLATE at level 1.
-pub(crate) struct Blocks {
+struct Blocks {
     /// Input that does not fill a block yet.
     pending: Vec<u8>,
     /// Whether blocks are currently stored uncompressed.
     is_relieved: bool,
-    gzip: Option<GzipFrame>,
+    history: History,
 }
 
 impl Blocks {
     fn encode(&mut self, mut data: &[u8], boundary: Boundary, relieve: bool, out: &mut Vec<u8>) -> bool {
-        if let Some(gzip) = &mut self.gzip {
-            gzip.update(data, out);
-        }
         if relieve != self.is_relieved && !data.is_empty() {
             self.write_block(b"", false, out);
             self.is_relieved = relieve;
@@ -173,9 +100,6 @@ impl Blocks {
             Boundary::More => self.pending.extend_from_slice(data),
             Boundary::Flush | Boundary::End => self.write_block(data, boundary == Boundary::End, out),
         }
-        if let (Some(gzip), Boundary::End) = (&self.gzip, boundary) {
-            gzip.finish(out);
-        }
         !self.is_relieved
     }
 
@@ -188,95 +112,20 @@ impl Blocks {
             pending.extend_from_slice(data);
             &pending
         };
-        if is_last || !data.is_empty() {
-            (if self.is_relieved { block::store } else { block::compress })(data, is_last, out);
+        if data.is_empty() && !is_last {
+            return;
         }
-    }
-}
-
-/// Encoder for gzip, zlib and raw DEFLATE at any level.
-pub(crate) struct Deflate {
-    /// `None` once the stream has ended.
-    compress: Option<Compress>,
-    algorithm: Algorithm,
-    level: u32,
-    /// Whether the level is currently lowered to 0.
-    is_relieved: bool,
-    gzip: Option<GzipFrame>,
-}
-
-impl Deflate {
-    fn new(algorithm: Algorithm, level: u32, gzip: Option<GzipFrame>) -> Self {
-        let is_zlib = algorithm == Algorithm::Deflate;
-        let pooled = POOL.with_borrow_mut(|pool| {
-            let index = pool.iter().position(|(_, of, zlib)| (*of, *zlib) == (level, is_zlib))?;
-            Some(pool.swap_remove(index).0)
-        });
-        let compress = pooled.unwrap_or_else(|| Compress::new(Compression::new(level), is_zlib));
-        Self { compress: Some(compress), algorithm, level, is_relieved: false, gzip }
-    }
-
-    fn encode(
-        &mut self,
-        data: &[u8],
-        boundary: Boundary,
-        relieve: bool,
-        out: &mut Vec<u8>,
-    ) -> io::Result<bool> {
-        let compress = self.compress.as_mut().ok_or(io::ErrorKind::InvalidInput)?;
-        if let Some(gzip) = &mut self.gzip {
-            gzip.update(data, out);
+        let history = self.history.bytes();
+        if self.is_relieved {
+            block::store(data, is_last, out);
+        } else if (1..MAX_HISTORY_LEN).contains(&data.len()) && !history.is_empty() {
+            // A short piece, such as a server-sent event, mostly repeats earlier ones.
+            block::compress(&[history, data].concat(), history.len(), is_last, out);
+        } else {
+            block::compress(data, 0, is_last, out);
         }
-        if relieve != self.is_relieved && !data.is_empty() {
-            // zlib only changes the level when it holds no unflushed data. If it refuses, keep the level.
-            deflate(compress, b"", FlushCompress::Sync, out)?;
-            if compress.set_level(Compression::new(if relieve { 0 } else { self.level })).is_ok() {
-                self.is_relieved = relieve;
-            }
-        }
-        let flush = match boundary {
-            Boundary::More => FlushCompress::None,
-            Boundary::Flush => FlushCompress::Sync,
-            Boundary::End => FlushCompress::Finish,
-        };
-        deflate(compress, data, flush, out)?;
-        if boundary == Boundary::End {
-            if let Some(gzip) = &self.gzip {
-                gzip.finish(out);
-            }
-            self.release();
-        }
-        Ok(!self.is_relieved)
-    }
-
-    /// Returns the compressor to the thread's pool.
-    fn release(&mut self) {
-        let Some(mut compress) = self.compress.take().filter(|_| !self.is_relieved) else { return };
-        compress.reset();
-        POOL.with_borrow_mut(|pool| {
-            if pool.len() == MAX_POOLED {
-                pool.remove(0);
-            }
-            pool.push((compress, self.level, self.algorithm == Algorithm::Deflate));
-        });
-    }
-}
-
-fn deflate(
-    compress: &mut Compress,
-    mut data: &[u8],
-    flush: FlushCompress,
-    out: &mut Vec<u8>,
-) -> io::Result<()> {
-    loop {
-        out.reserve(CHUNK_SIZE);
-        let before = compress.total_in();
-        let status = compress.compress_vec(data, out, flush).map_err(io::Error::other)?;
-        let taken = usize::try_from(compress.total_in() - before).unwrap_or(data.len());
-        data = data.get(taken..).unwrap_or_default();
-        // If the encoder consumed all input without filling `out`, it has no more output to write.
-        if status == Status::StreamEnd || (data.is_empty() && out.len() < out.capacity()) {
-            return Ok(());
+        if !is_last {
+            self.history.extend(data);
         }
     }
 }
@@ -296,7 +145,7 @@ mod tests {
             Coding::Classic(Algorithm::Deflate) => Box::new(ZlibDecoder::new(bytes)),
             Coding::Classic(Algorithm::RawDeflate) => Box::new(DeflateDecoder::new(bytes)),
             Coding::Brotli => Box::new(brotli::Decompressor::new(bytes, 4096)),
-            Coding::Zstd => Box::new(zstd::Decoder::new(bytes).unwrap()),
+            Coding::Zstd => Box::new(zstd::Decoder::new(bytes).unwrap().single_frame()),
         };
         let mut decoded = Vec::new();
         let is_complete = decoder.read_to_end(&mut decoded).is_ok();
@@ -323,23 +172,27 @@ mod tests {
     }
 
     #[test]
-    fn encoders_stay_small_at_the_highest_level() {
-        const STREAMS: usize = 32;
-        let data_kib = || -> usize {
-            let status = std::fs::read_to_string("/proc/self/status").unwrap();
-            let line = status.lines().find_map(|line| line.strip_prefix("VmData:")).unwrap();
-            line.trim().trim_end_matches(" kB").parse().unwrap()
-        };
-        let mut encoders = Vec::new();
+    fn more_streams_than_compressors_round_trip() {
+        let mut rng = fastrand::Rng::with_seed(1);
+        // English words make Brotli use its static dictionary.
+        let words = ["information ", "the ", "available", "\n", "é", "0000000", "between "];
+        let mut source: Vec<u8> = (0..20_000).flat_map(|_| rng.choice(words).unwrap().bytes()).collect();
+        rng.fill(&mut source[..20_000]);
         for (name, coding) in Coding::ALL {
-            let before = data_kib();
-            for _ in 0..STREAMS {
-                let mut encoder = Encoder::new(coding, 9).unwrap();
-                encoder.encode(b"data: 1\n\n", Boundary::Flush, false, &mut Vec::new()).unwrap();
-                encoders.push(encoder);
+            let start = |level| (Encoder::new(coding, level).unwrap(), Vec::new(), Vec::new());
+            let mut streams: Vec<_> = (0..63).map(|number| start(1 + number % 9)).collect();
+            for _ in 0..800 {
+                let (encoder, sent, out) = &mut streams[rng.usize(..63)];
+                let length = rng.choice([0, 1, 1, 2, 3, 50, 50, 700, 700, 4096, 40_000]).unwrap();
+                let data = &source[rng.usize(..source.len() - length)..][..length];
+                let boundary = if rng.bool() { Boundary::More } else { Boundary::Flush };
+                encoder.encode(data, boundary, rng.u8(..20) == 0, out).unwrap();
+                sent.extend_from_slice(data);
             }
-            let each = data_kib().saturating_sub(before) / STREAMS;
-            assert!(each < 4096, "{name}: {each} KiB");
+            for (mut encoder, sent, mut out) in streams {
+                encoder.encode(b"", Boundary::End, false, &mut out).unwrap();
+                assert!(decode(coding, &out) == (sent, true), "{name}");
+            }
         }
     }
 

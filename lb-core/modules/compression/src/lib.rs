@@ -3,10 +3,16 @@
 //! This crate is internal to lb, and its items may change in any release.
 
 mod block;
+mod compressor;
 mod encoder;
 mod head;
+mod history;
 mod limits;
+mod memory;
+mod resumable;
 mod state;
+mod wrapper;
+mod zstandard;
 
 pub use head::{compress, hide_encodings};
 
@@ -26,7 +32,7 @@ use std::sync::Arc;
 pub static MODULE: Module = Module {
     name: "compression",
     keywords: &[
-        ("global", &["maxcompcpuusage", "maxcomprate", "tune.comp.maxlevel"]),
+        ("global", &["maxcompcpuusage", "maxcomprate", "maxzlibmem", "tune.comp.maxlevel"]),
         (
             "proxy",
             &[

@@ -105,11 +105,7 @@ impl Compressing {
     }
 
     fn encoder(&self, coding: Coding) -> Option<Box<Encoder>> {
-        if self.limits.is_reached() {
-            None
-        } else {
-            Encoder::new(coding, self.limits.level()).ok().map(Box::new)
-        }
+        if self.limits.is_reached() { None } else { Encoder::new(coding, self.limits.level()).map(Box::new) }
     }
 }
 

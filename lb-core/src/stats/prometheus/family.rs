@@ -254,7 +254,6 @@ impl metric::ProcessMetric {
                 FIELDS.iter().find(|field| field.name == name).map_or(name, |field| field.doc)
             }
             metric::ValueSource::Label(_, doc, _) => doc,
-            metric::ValueSource::Zero(doc) => doc,
         }
     }
 
@@ -268,7 +267,6 @@ impl metric::ProcessMetric {
             metric::ValueSource::Label(name, _, text) => {
                 Some(number(vec![label(name, text(&source.process))], 1.0))
             }
-            metric::ValueSource::Zero(_) => Some(number(Vec::new(), 0.0)),
         }
     }
 }

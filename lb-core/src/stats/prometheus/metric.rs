@@ -191,8 +191,6 @@ pub(super) enum ValueSource {
     /// A metric that is always 1 and carries its information in a label, such as `build_info`. The fields are
     /// the label's name, the help text and a function that returns the label's value.
     Label(&'static str, &'static str, fn(&Process) -> &str),
-    /// A metric that is always 0 in lb, with its help text.
-    Zero(&'static str),
 }
 
 const fn level(name: &'static str, field: &'static str) -> ProcessMetric {
@@ -201,10 +199,6 @@ const fn level(name: &'static str, field: &'static str) -> ProcessMetric {
 
 const fn total(name: &'static str, field: &'static str) -> ProcessMetric {
     ProcessMetric { name, counter: true, source: ValueSource::Field(field) }
-}
-
-const fn zero(name: &'static str, counter: bool, doc: &'static str) -> ProcessMetric {
-    ProcessMetric { name, counter, source: ValueSource::Zero(doc) }
 }
 
 /// All process-level metrics.
@@ -253,8 +247,8 @@ pub(super) static PROCESS_METRICS: &[ProcessMetric] = &[
     total("http_comp_bytes_in_total", "CompressBpsIn"),
     total("http_comp_bytes_out_total", "CompressBpsOut"),
     level("limit_http_comp", "CompressBpsRateLim"),
-    zero("current_zlib_memory", false, "Memory used for compression, in bytes"),
-    zero("max_zlib_memory", false, "Limit on memory used for compression, in bytes, 0 for none"),
+    level("current_zlib_memory", "ZlibMemUsage"),
+    level("max_zlib_memory", "MaxZlibMemUsage"),
     level("current_tasks", "Tasks"),
     level("current_run_queue", "Run_queue"),
     level("idle_time_percent", "Idle_pct"),

@@ -437,7 +437,6 @@ const IGNORED_GLOBAL: &[&str] = &[
     "max-threads-per-group",
     "warn-blocked-traffic-after",
     "debug.counters",
-    "maxzlibmem",
     "mworker-max-reloads",
     "nogetaddrinfo",
     "quick-exit",

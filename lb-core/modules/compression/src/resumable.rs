@@ -1,0 +1,141 @@
+//! Streams that share a limited number of compressors.
+//!
+//! A compressor takes up to 2 MiB, and a stream may wait for its sender or receiver for hours. When a thread's
+//! compressors reach their limit, the stream that has waited longest is therefore *suspended*: it flushes its
+//! compressor and keeps only a short history, from which a new compressor continues later.
+
+use crate::block::{self, MAX_BLOCK_LEN};
+use crate::compressor::{Compressor, Format};
+use crate::history::History;
+use crate::memory::Charge;
+use lb_proxy::filter::Boundary;
+use std::cell::RefCell;
+use std::collections::VecDeque;
+use std::io;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+
+/// Maximum memory of the compressors that the waiting streams of one thread keep, in bytes.
+const MAX_HELD_BYTES: usize = 12 << 20;
+
+thread_local! {
+    /// The streams that have a compressor, with its size. The least recently used comes first.
+    static HOLDERS: RefCell<VecDeque<(Weak<Mutex<Stream>>, usize)>> = const { RefCell::new(VecDeque::new()) };
+}
+
+/// Encoder for Brotli and raw DEFLATE. Only the stream's own thread takes the lock.
+pub(crate) struct Resumable(Arc<Mutex<Stream>>);
+
+struct Stream {
+    format: Format,
+    compressor: Option<Compressor>,
+    /// The charge for a compressor that is kept between two calls.
+    charge: Option<Charge>,
+    history: History,
+    has_unflushed_input: bool,
+    /// The result of a suspension that another stream caused, which the next call returns.
+    flushed: io::Result<Vec<u8>>,
+}
+
+fn lock(stream: &Mutex<Stream>) -> MutexGuard<'_, Stream> {
+    stream.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Resumable {
+    pub(crate) fn new(format: Format) -> Self {
+        Self(Arc::new(Mutex::new(Stream {
+            format,
+            compressor: None,
+            charge: None,
+            history: History::default(),
+            has_unflushed_input: false,
+            flushed: Ok(Vec::new()),
+        })))
+    }
+
+    /// Implements [`crate::encoder::Encoder::encode`].
+    pub(crate) fn encode(
+        &self,
+        data: &[u8],
+        boundary: Boundary,
+        relieve: bool,
+        out: &mut Vec<u8>,
+    ) -> io::Result<bool> {
+        let (mut stream, own) = (lock(&self.0), Arc::downgrade(&self.0));
+        HOLDERS.with_borrow_mut(|holders| {
+            holders.retain(|(other, _)| other.strong_count() > 0 && !other.ptr_eq(&own))
+        });
+        let is_compressed = stream.encode(data, boundary, relieve, out)?;
+        if stream.compressor.is_some() {
+            let size = stream.format.compressor_size();
+            stream.charge = stream.charge.take().or_else(|| make_room(size));
+            match stream.charge {
+                Some(_) => HOLDERS.with_borrow_mut(|holders| holders.push_back((own, size))),
+                None => stream.suspend(out)?,
+            }
+        }
+        Ok(is_compressed)
+    }
+}
+
+/// Suspends streams until the thread may keep another compressor of `size` bytes. Returns `None` if
+/// `maxzlibmem` leaves no room for it.
+fn make_room(size: usize) -> Option<Charge> {
+    HOLDERS.with_borrow_mut(|holders| {
+        loop {
+            if holders.iter().map(|(_, size)| size).sum::<usize>() + size <= MAX_HELD_BYTES
+                && let Some(charge) = Charge::optional(size)
+            {
+                return Some(charge);
+            }
+            if let Some(oldest) = holders.pop_front()?.0.upgrade() {
+                let (mut oldest, mut out) = (lock(&oldest), Vec::new());
+                oldest.flushed = oldest.suspend(&mut out).map(|()| out);
+            }
+        }
+    })
+}
+
+impl Stream {
+    fn encode(
+        &mut self,
+        data: &[u8],
+        boundary: Boundary,
+        relieve: bool,
+        out: &mut Vec<u8>,
+    ) -> io::Result<bool> {
+        out.extend(std::mem::replace(&mut self.flushed, Ok(Vec::new()))?);
+        let is_last = boundary == Boundary::End;
+        let is_stored = relieve && !data.is_empty() && matches!(self.format, Format::RawDeflate(_));
+        if is_stored {
+            self.suspend(out)?;
+            data.chunks(MAX_BLOCK_LEN).for_each(|part| block::store(part, false, out));
+            if is_last {
+                block::store(b"", true, out);
+            }
+        } else if is_last || !data.is_empty() || self.has_unflushed_input {
+            let compressor = match &mut self.compressor {
+                Some(compressor) => compressor,
+                slot => slot.insert(Compressor::new(self.format, self.history.bytes())?),
+            };
+            compressor.write(data, boundary, out)?;
+            self.has_unflushed_input = boundary == Boundary::More;
+        }
+        if is_last {
+            self.suspend(out)?;
+        } else {
+            self.history.extend(data);
+        }
+        Ok(!is_stored)
+    }
+
+    /// Gives up the compressor, after appending its remaining output to `out`.
+    fn suspend(&mut self, out: &mut Vec<u8>) -> io::Result<()> {
+        let Some(mut compressor) = self.compressor.take() else { return Ok(()) };
+        self.charge = None;
+        if std::mem::take(&mut self.has_unflushed_input) {
+            compressor.write(b"", Boundary::Flush, out)?;
+        }
+        compressor.release();
+        Ok(())
+    }
+}

@@ -1,0 +1,52 @@
+//! Tests the memory of compressed bodies that stay open.
+
+use crate::filters::{Forwarded, Manual, resident_megabytes, text};
+use crate::support::site::Site;
+use crate::support::wait_until;
+use std::io::BufRead;
+
+fn site(server: &Manual, global: &str) -> Site {
+    Site::running(&format!(
+        "global\n {global}\nlisten l\n bind <0>\n compression algo gzip deflate br zstd\n server s {}",
+        server.address()
+    ))
+}
+
+/// Starts a response that pauses after `length` bytes. Also returns whether it is compressed.
+fn open(site: &Site, server: &Manual, coding: &str, length: usize) -> (Forwarded, bool) {
+    let mut stream = server.request(site, "GET /", &format!("accept-encoding: {coding}\r\n"));
+    let start =
+        format!("HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n{length:x}\r\n{}\r\n", text(length));
+    let head = stream.send_head(start.as_bytes());
+    stream.client.fill_buf().unwrap();
+    (stream, head.header("content-encoding") == Some(coding))
+}
+
+#[test]
+fn idle_streams_are_small() {
+    let server = Manual::new();
+    for (coding, level) in [("gzip", 1), ("gzip", 6), ("deflate", 1), ("br", 1), ("br", 9), ("zstd", 9)] {
+        let site = site(&server, &format!("tune.comp.maxlevel {level}"));
+        let start =
+            |number: usize| open(&site, &server, coding, if number.is_multiple_of(4) { 5000 } else { 10 });
+        let mut streams: Vec<_> = (0..64).map(start).collect();
+        let before = resident_megabytes(&site);
+        streams.extend((0..200).map(start));
+        let growth = resident_megabytes(&site).saturating_sub(before);
+        assert!(growth < 32, "{coding} at level {level}: {growth} MiB");
+        assert!(streams.iter().all(|(_, is_compressed)| *is_compressed));
+    }
+}
+
+#[test]
+fn maxzlibmem_stops_new_compression() {
+    let server = Manual::new();
+    let site = site(&server, "maxzlibmem 1");
+    let streams: Vec<_> = (0..20).map(|_| open(&site, &server, "zstd", 10)).collect();
+    assert_eq!(streams.iter().filter(|(_, is_compressed)| *is_compressed).count(), 16);
+    assert!(!open(&site, &server, "gzip", 10).1);
+    assert!(site.cli("show info").contains("\nZlibMemUsage: 1048576\nMaxZlibMemUsage: 1048576\n"));
+    drop(streams);
+    wait_until("the release", || site.cli("show info").contains("\nZlibMemUsage: 0\n"));
+    assert!(open(&site, &server, "br", 10).1);
+}
