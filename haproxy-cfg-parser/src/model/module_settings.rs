@@ -79,6 +79,10 @@ pub struct CacheOptions {
     pub stale_while_revalidate: Duration,
     /// `stale-if-error`: how long an expired object may still be served if the server fails.
     pub stale_if_error: Duration,
+    /// Whether `stale-while-revalidate` applies only to responses that have the directive of that name.
+    pub is_stale_while_revalidate_explicit: bool,
+    /// Whether `stale-if-error` applies only to responses that have the directive of that name.
+    pub is_stale_if_error_explicit: bool,
     /// `revalidate`: whether the cache revalidates expired objects with conditional requests.
     pub revalidate: bool,
     /// Whether `Range` requests get partial responses from cached objects.

@@ -39,8 +39,10 @@ fn set_option(options: &mut CacheOptions, word: &str, args: &[&str]) -> Result<(
         _ => Err("\"on\" or \"off\""),
     };
     let period = || {
-        let period = if let [text] = args { value::time(text, "s").ok() } else { None };
-        period.ok_or("a time, in seconds unless it has a unit")
+        let period = if let [text] | [text, "explicit"] = args { value::time(text, "s").ok() } else { None };
+        period
+            .map(|period| (period, args.len() == 2))
+            .ok_or("a time, in seconds unless it has a unit, and optionally \"explicit\"")
     };
     match word {
         "collapse-requests" => {
@@ -69,8 +71,8 @@ fn set_option(options: &mut CacheOptions, word: &str, args: &[&str]) -> Result<(
         }
         "range-requests" => options.range_requests = switch()?,
         "revalidate" => options.revalidate = switch()?,
-        "stale-if-error" => options.stale_if_error = period()?,
-        _ => options.stale_while_revalidate = period()?,
+        "stale-if-error" => (options.stale_if_error, options.is_stale_if_error_explicit) = period()?,
+        _ => (options.stale_while_revalidate, options.is_stale_while_revalidate_explicit) = period()?,
     }
     Ok(())
 }

@@ -1,7 +1,9 @@
 //! The `cache-use` and `cache-store` actions (HAProxy manual 6.2.2), and the `res.cache_*` fetches.
 
 use crate::cache::{Cache, Caches};
+use crate::key::Key;
 use crate::lookup::{self, Lookup};
+use crate::policy;
 use lb_proxy::exchange::Exchange;
 use lb_proxy::filter::FilterId;
 use lb_proxy::handle::Caching;
@@ -67,8 +69,13 @@ fn look_up(rule: &Rule, exchange: &mut Exchange) -> Verdict {
 }
 
 fn store(rule: &Rule, exchange: &mut Exchange) -> Verdict {
-    exchange.with_filter_state(rule.filter, |lookup: &mut Lookup, exchange| {
-        lookup.store_in(&rule.cache, exchange)
-    });
+    let store = |lookup: &mut Lookup, exchange: &mut Exchange| lookup.store_in(&rule.cache, exchange);
+    // An unsafe request has no lookup if `cache-use` has a condition such as `METH_GET`.
+    if exchange.with_filter_state(rule.filter, store).is_none()
+        && policy::invalidates(exchange)
+        && let Some(key) = Key::of(&exchange.request)
+    {
+        rule.cache.invalidate(&key);
+    }
     Verdict::Continue
 }

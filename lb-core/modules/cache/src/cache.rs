@@ -1,12 +1,13 @@
 //! One `cache` section: its settings and contents.
 
 use crate::collapse::Collapser;
+use crate::fetch::{Fetch, Fetches, Version};
 use crate::hints::Hints;
-use crate::key::Key;
-use crate::memory::Memory;
+use crate::key::{Key, SCHEMES};
+use crate::memory::{Memory, TrimOnDrop};
 use crate::metrics::Counters;
 use crate::object::Object;
-use crate::purge::{PurgeLog, Version};
+use crate::purge::PurgeLog;
 use crate::store::{Entry, Store};
 use haproxy_cfg_parser::model::{self, CacheOptions};
 use lb_proxy::compile::Context;
@@ -15,8 +16,8 @@ use lb_proxy::handle;
 use lb_proxy::http::Headers;
 use lb_proxy::module::{Setup, State};
 use lb_wire::thread::PerThread;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
+use std::sync::{Arc, PoisonError, RwLock, Weak};
 use std::time::{Duration, Instant};
 
 /// Default `max-age`, in seconds.
@@ -42,9 +43,10 @@ impl Caches {
         for (index, section) in config.caches.iter().enumerate() {
             let settings =
                 Settings::new(section, config.modules.caches.get(index).copied().unwrap_or_default());
-            let known =
-                previous.iter().flat_map(|caches| &caches.all).find(|cache| cache.settings == settings);
-            let cache = known.cloned().unwrap_or_else(|| Arc::new(Cache::new(settings, setup.threads)));
+            let cache = match previous.as_ref().and_then(|caches| caches.find(&section.name)) {
+                Some(known) if known.settings == settings => known,
+                replaced => Cache::new(settings, setup.threads, replaced.as_deref()),
+            };
             let listed = Arc::clone(&cache);
             let list = Box::new(move || (listed.descriptions(), listed.free_blocks()));
             context.caches.push(Arc::new(handle::Cache::new(section.clone(), list)));
@@ -99,6 +101,10 @@ pub(crate) struct Cache {
     pub(crate) hints: Store<Hints>,
     pub(crate) collapser: Collapser,
     pub(crate) purges: PurgeLog,
+    pub(crate) fetches: Fetches,
+    /// The caches of this name in all configurations, including this one. A request that began before a reload
+    /// must also invalidate the cache that replaced its own.
+    generations: Arc<RwLock<Vec<Weak<Cache>>>>,
     pub(crate) counters: PerThread<Counters>,
     /// Whether the cache has ever stored a key with an uppercase letter in its host, or with a scheme other
     /// than `http` and `https`. A purge by URL must then scan the whole cache.
@@ -107,13 +113,14 @@ pub(crate) struct Cache {
     incoming: AtomicUsize,
     /// Memory of the stored objects, and of removed ones that requests still use.
     memory: Memory,
+    _trim: TrimOnDrop,
 }
 
 impl Cache {
-    fn new(settings: Settings, threads: usize) -> Self {
+    fn new(settings: Settings, threads: usize, replaced: Option<&Self>) -> Arc<Self> {
         let for_hints = settings.size / 100 * usize::from(settings.options.hints_percent);
         let for_objects = if settings.options.hints_percent == 100 { 0 } else { settings.size - for_hints };
-        Self {
+        let cache = Arc::new(Self {
             objects: Store::new(for_objects),
             hints: Store::new(for_hints),
             collapser: Collapser::new(settings.options.collapse),
@@ -122,8 +129,16 @@ impl Cache {
             has_irregular_keys: AtomicBool::new(false),
             incoming: AtomicUsize::new(0),
             memory: Memory::default(),
+            fetches: Fetches::new(),
+            generations: replaced.map(|cache| Arc::clone(&cache.generations)).unwrap_or_default(),
+            _trim: TrimOnDrop(settings.size),
             settings,
-        }
+        });
+        let mut generations = cache.generations.write().unwrap_or_else(PoisonError::into_inner);
+        generations.retain(|cache| cache.strong_count() > 0);
+        generations.push(Arc::downgrade(&cache));
+        drop(generations);
+        cache
     }
 
     /// Returns the newest object for `key` that suits a request with these headers, preferring one that is
@@ -131,20 +146,51 @@ impl Cache {
     #[inline]
     pub(crate) fn find(&self, key: &Key, request: &Headers, now: Instant) -> Option<Arc<Object>> {
         self.objects.find(key, |object| {
-            object.vary.matches(request).then_some((object.is_fresh(now), object.stored_at))
+            object.vary.matches(request).then_some((object.is_fresh(now), object.version))
         })
     }
 
-    /// Stores a response, replacing any stored copy of the same `Vary` variant. `version` is the purge
-    /// counter from when the response was requested. Nothing is stored if the URL has been purged since then,
-    /// or if it already has `max-secondary-entries` other variants.
-    pub(crate) fn store(&self, mut object: Object, version: Version) {
+    /// Returns whether `key` has been purged, invalidated or replaced since `fetch` began.
+    pub(crate) fn is_outdated(&self, key: &Key, fetch: &Fetch) -> bool {
+        fetch.is_outdated() || self.purges.covers(key, fetch.version)
+    }
+
+    /// Removes all responses for the URL of `key`, and keeps those that are on their way from being stored.
+    pub(crate) fn invalidate(&self, key: &Key) {
+        // The scheme in a key depends on the client's HTTP version, so one resource can be stored under both.
+        let [_, host, path] = key.parts();
+        let host = host.to_ascii_lowercase();
+        let canonical = SCHEMES.map(|scheme| Key::new(scheme, &host, path));
+        let generations = self.generations.read().unwrap_or_else(PoisonError::into_inner);
+        for cache in generations.iter().filter_map(Weak::upgrade) {
+            for key in canonical.iter().chain((!key.is_canonical()).then_some(key)) {
+                // In this order, a response that is being stored concurrently is either rejected or removed.
+                cache.fetches.outdate(key);
+                cache.objects.remove(key, |_| true);
+                cache.remove_hints(key, Version::next());
+            }
+        }
+    }
+
+    /// Stores the response to `fetch`, replacing an older copy of the same `Vary` variant. Nothing is stored if
+    /// the response is outdated, or if its URL already has `max-secondary-entries` other variants.
+    pub(crate) fn store(&self, mut object: Object, fetch: &Fetch) {
+        self.remove_hints(&object.key, object.version);
+        if object.size() > self.objects.capacity() {
+            return self.store_hints(&object, Some(fetch));
+        }
         object.charge = Some(self.memory.charge(object.size() - object.body.len()));
         self.record_key(&object.key);
         let (now, max) = (Instant::now(), self.settings.max_variants);
         self.objects.insert(object, |new, variants| {
-            if self.purges.covers(&new.key, version) {
+            if self.is_outdated(&new.key, fetch)
+                || variants.iter().any(|other| other.version > new.version && other.vary == new.vary)
+            {
                 return false;
+            }
+            if !self.settings.process_vary {
+                // Earlier requests fetch the same variant, which must stay out even if this one is evicted.
+                fetch.outdate_earlier();
             }
             variants.retain(|other| other.vary != new.vary);
             if variants.len() >= max || !self.settings.uses_expired() {
@@ -158,33 +204,49 @@ impl Cache {
     /// Evicts the oldest objects until the cache is within its size. Returns `false` if that is impossible,
     /// because clients are still downloading the evicted bodies.
     fn make_room(&self) -> bool {
-        while self.memory.used() + self.incoming.load(Relaxed) > self.objects.capacity() {
-            if !self.objects.evict_oldest() {
-                return false;
-            }
+        while self.memory.used().max(self.objects.used()) + self.incoming.load(Relaxed)
+            > self.objects.capacity()
+        {
+            let Some(evicted) = self.objects.evict_oldest() else { return false };
+            self.store_hints(&evicted, None);
         }
         true
     }
 
-    /// Replaces the early hints for `key` with those in a cacheable response.
-    pub(crate) fn store_hints(&self, key: &Key, response: &Headers, version: Version) {
-        if self.hints.capacity() == 0 {
-            return;
-        }
-        self.record_key(key);
-        match Hints::of(key, response) {
-            Some(hints) => self.hints.insert(hints, |_, previous| {
-                previous.clear();
-                !self.purges.covers(key, version)
-            }),
-            None => self.remove_hints(key),
+    /// Returns the early hints for `key`, from its newest response or from an entry of their own.
+    pub(crate) fn find_hints(&self, key: &Key) -> Option<Arc<Hints>> {
+        let own = self.hints.find(key, |_| Some(()));
+        match self.objects.find(key, |object| Some(object.version)) {
+            Some(object) if own.as_ref().is_none_or(|own| own.version < object.version) => {
+                Hints::of(&object).map(Arc::new)
+            }
+            _ => own,
         }
     }
 
-    pub(crate) fn remove_hints(&self, key: &Key) {
-        if self.hints.capacity() > 0 {
-            self.hints.remove(key, |_| true);
+    /// Keeps the early hints of a response that was evicted, or of the response to `fetch` that does not fit.
+    pub(crate) fn store_hints(&self, object: &Object, fetch: Option<&Fetch>) {
+        if self.hints.capacity() == 0 {
+            return;
         }
+        let Some(hints) = Hints::of(object) else { return };
+        self.record_key(&object.key);
+        self.hints.insert(hints, |new, others| {
+            others.retain(|other| other.version > new.version);
+            others.is_empty() && !fetch.is_some_and(|fetch| self.is_outdated(&object.key, fetch))
+        });
+        while self.hints.used() > self.hints.capacity() && self.hints.evict_oldest().is_some() {}
+    }
+
+    pub(crate) fn remove_hints(&self, key: &Key, before: Version) {
+        if self.hints.capacity() > 0 {
+            self.hints.remove(key, |hints| hints.version < before);
+        }
+    }
+
+    /// Returns the size of the stored responses and early hints, in bytes.
+    pub(crate) fn used(&self) -> usize {
+        self.objects.used() + self.hints.used()
     }
 
     fn record_key(&self, key: &Key) {

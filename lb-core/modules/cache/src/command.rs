@@ -3,7 +3,7 @@
 use crate::cache::{BLOCK_SIZE, Cache, Caches};
 use crate::object::Object;
 use crate::purge::{self, Pattern};
-use crate::store::Store;
+use crate::store::{Entry, Store};
 use haproxy_cfg_parser::model::Level;
 use lb_proxy::compile::Plan;
 use lb_proxy::module::{CommandOutput, CommandSpec};
@@ -63,14 +63,22 @@ fn lines(cache: Arc<Cache>) -> impl Iterator<Item = String> + Send {
         cache.settings.name,
         cache.free_blocks()
     );
+    // Only a cache with early hints has two types of entry.
+    let kind = if cache.hints.capacity() > 0 { " type:full" } else { "" };
+    let hinting = Arc::clone(&cache);
+    let hints = Store::<Object>::shards().flat_map(move |shard| hinting.hints.list(shard)).map(|hints| {
+        let (at, size) = (Arc::as_ptr(&hints).addr(), hints.size());
+        format!("{at:#x} type:hints size:{size} ({} blocks)\n", size / BLOCK_SIZE)
+    });
     let objects = Store::<Object>::shards().flat_map(move |shard| cache.objects.list(shard));
-    std::iter::once(title).chain(objects.map(|object| {
+    let objects = objects.map(move |object| {
         let (at, description) = (Arc::as_ptr(&object).addr(), object.describe());
         let (size, blocks, left) =
             (description.length(), description.size() / BLOCK_SIZE, description.left());
         // Count only the requests that use the object: subtract the cache's own `Arc` references and the one
         // held here.
         let readers = Arc::strong_count(&object).saturating_sub(Store::<Object>::REFERENCES + 1);
-        format!("{at:#x} size:{size} ({blocks} blocks), refcount:{readers}, expire:{left}\n")
-    }))
+        format!("{at:#x}{kind} size:{size} ({blocks} blocks), refcount:{readers}, expire:{left}\n")
+    });
+    std::iter::once(title).chain(objects).chain(hints)
 }

@@ -1,8 +1,18 @@
 //! Compact copies of header lists.
 
 use crate::store::allocated;
-use lb_proxy::http::Headers;
-use lb_wire::http::header::PackedHeaders;
+use lb_proxy::http::{HeaderId, Headers};
+use lb_wire::http::header::{PackedHeaders, list_elements};
+
+/// Returns the value of the first header called `name`, which must be lowercase.
+pub(crate) fn first<'a>(headers: &'a Headers, name: &[u8]) -> Option<&'a [u8]> {
+    headers.iter().find(|(other, _)| *other == name).map(|(_, value)| value)
+}
+
+/// Returns the names that `Connection` lists, in lowercase.
+pub(crate) fn connection_options(headers: &Headers) -> Vec<Vec<u8>> {
+    headers.values_of(HeaderId::Connection).flat_map(list_elements).map(<[u8]>::to_ascii_lowercase).collect()
+}
 
 /// Headers in a form that a cache hit can copy without parsing.
 #[derive(Debug, Default)]
@@ -13,11 +23,17 @@ impl StoredHeaders {
         Self(PackedHeaders::new(headers))
     }
 
-    /// Copies the response headers to store in the cache. Omits `Age`, `Content-Length`, `Transfer-Encoding`,
-    /// `Connection` and the header named `also_omit`.
-    pub(crate) fn of_response(headers: &Headers, also_omit: &[u8]) -> Self {
+    /// Copies the response headers to store in the cache. Omits those that a hit generates, those that apply to
+    /// one connection or proxy (RFC 9111 3.1), and the header named `also_omit`.
+    pub(crate) fn of_response(headers: &Headers, connection_options: &[Vec<u8>], also_omit: &[u8]) -> Self {
         let is_omitted = |name: &[u8]| {
-            matches!(name, b"age" | b"content-length" | b"transfer-encoding" | b"connection")
+            matches!(name, b"age" | b"content-length" | b"transfer-encoding")
+                || matches!(name, b"connection" | b"keep-alive" | b"proxy-connection" | b"te" | b"upgrade")
+                || matches!(
+                    name,
+                    b"proxy-authenticate" | b"proxy-authentication-info" | b"proxy-authorization"
+                )
+                || connection_options.iter().any(|option| option == name)
                 || name == also_omit
         };
         Self::new(headers.iter().filter(|(name, _)| !is_omitted(name)))

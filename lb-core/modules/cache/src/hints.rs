@@ -2,13 +2,15 @@
 //! sends them to the client in a 103 response while the request goes to the server.
 //!
 //! Hints have no expiry, because they are most useful when the response itself has expired, and an outdated
-//! hint only wastes a download.
+//! hint only wastes a download. They get an entry of their own only if the response is evicted or does not fit.
 
+use crate::cache::BLOCK_SIZE;
+use crate::fetch::Version;
 use crate::head::StoredHeaders;
 use crate::key::Key;
-use crate::object::start_response;
+use crate::object::{Object, start_response};
 use crate::store::{ENTRY_OVERHEAD, Entry, allocated};
-use lb_proxy::http::{Headers, Response};
+use lb_proxy::http::Response;
 
 /// Link relations that let a browser start work before the response arrives.
 const RELATIONS: [&[u8]; 5] = [b"dns-prefetch", b"modulepreload", b"preconnect", b"prefetch", b"preload"];
@@ -17,16 +19,22 @@ const RELATIONS: [&[u8]; 5] = [b"dns-prefetch", b"modulepreload", b"preconnect",
 pub(crate) struct Hints {
     key: Key,
     links: StoredHeaders,
+    /// The version of the response that had the links.
+    pub(crate) version: Version,
 }
 
 impl Hints {
-    /// Extracts the hints from a response. Returns `None` if it has none.
-    pub(crate) fn of(key: &Key, response: &Headers) -> Option<Self> {
-        let lines = response.iter().filter(|(name, _)| *name == b"link");
-        let links = lines.flat_map(|(_, value)| split(value, b',')).filter(|link| is_hint(link));
-        let links = StoredHeaders::new(links.map(|link| (&b"link"[..], link)));
+    /// Extracts the hints from a response. Returns `None` if it has none that suit every client.
+    pub(crate) fn of(object: &Object) -> Option<Self> {
+        if object.vary.depends_on_client() || object.is_superseded() {
+            return None;
+        }
+        let lines = object.headers.iter().filter(|(name, _)| *name == b"link");
+        let lines: Vec<Vec<u8>> =
+            lines.map(|(_, value)| hints_in(value)).filter(|line| !line.is_empty()).collect();
+        let links = StoredHeaders::new(lines.iter().map(|line| (&b"link"[..], &line[..])));
         let has_links = links.iter().next().is_some();
-        has_links.then(|| Self { key: key.clone(), links })
+        has_links.then(|| Self { key: object.key.clone(), links, version: object.version })
     }
 
     /// Overwrites `response` with the 103 response.
@@ -43,14 +51,18 @@ impl Entry for Hints {
     }
 
     fn size(&self) -> usize {
-        ENTRY_OVERHEAD
-            + allocated(size_of::<Self>() + 16)
-            + allocated(self.key.as_bytes().len())
-            + self.links.size()
+        let fixed = ENTRY_OVERHEAD + allocated(size_of::<Self>() + 16) + allocated(self.key.as_bytes().len());
+        (fixed + self.links.size()).next_multiple_of(BLOCK_SIZE)
     }
 }
 
-/// Splits at each `separator` that is outside a `<URI>` and outside a quoted string (RFC 8288 3).
+/// Returns the value of a `Link` header without the links that are no hints.
+fn hints_in(value: &[u8]) -> Vec<u8> {
+    split(value, b',').filter(|link| is_hint(link)).collect::<Vec<_>>().join(&b", "[..])
+}
+
+/// Splits at each `separator` that is outside a quoted string. A `<URI>` may contain semicolons (RFC 8288 3), but
+/// as in HAProxy no commas.
 fn split(value: &[u8], separator: u8) -> impl Iterator<Item = &[u8]> {
     let (mut closer, mut is_escaped) = (None, false);
     let parts = value.split(move |byte| {
@@ -59,7 +71,7 @@ fn split(value: &[u8], separator: u8) -> impl Iterator<Item = &[u8]> {
             (Some(b'"'), b'\\') => is_escaped = true,
             (Some(end), byte) if byte == end => closer = None,
             (Some(_), _) => {}
-            (None, b'<') => closer = Some(b'>'),
+            (None, b'<') if separator == b';' => closer = Some(b'>'),
             (None, b'"') => closer = Some(b'"'),
             (None, byte) => return byte == separator,
         }
@@ -72,11 +84,14 @@ fn split(value: &[u8], separator: u8) -> impl Iterator<Item = &[u8]> {
 fn is_hint(link: &[u8]) -> bool {
     let relations = split(link, b';').skip(1).find_map(|parameter| {
         let (name, value) = parameter.split_at(parameter.iter().position(|byte| *byte == b'=')?);
-        name.trim_ascii().eq_ignore_ascii_case(b"rel").then_some(value)
+        name.trim_ascii().eq_ignore_ascii_case(b"rel").then(|| value[1..].trim_ascii())
     });
-    let mut relations = relations.unwrap_or_default().split(|byte| b"=\" \t".contains(byte));
+    let is_known = |relation: &[u8]| RELATIONS.iter().any(|known| relation.eq_ignore_ascii_case(known));
     link.starts_with(b"<")
-        && relations.any(|relation| RELATIONS.iter().any(|known| relation.eq_ignore_ascii_case(known)))
+        && match relations.unwrap_or_default() {
+            [b'"', list @ .., b'"'] => list.split(u8::is_ascii_whitespace).any(is_known),
+            relation => is_known(relation),
+        }
 }
 
 #[cfg(test)]
@@ -87,17 +102,16 @@ mod tests {
     fn only_links_that_start_work_are_hints() {
         for (value, expected) in [
             ("</a.css>; rel=preload; as=style", &["</a.css>; rel=preload; as=style"][..]),
-            (
-                "</next>; rel=next, </a,b.js>; REL=\"x ModulePreload\"",
-                &["</a,b.js>; REL=\"x ModulePreload\""],
-            ),
+            ("</next>; rel=next, </b.js>; REL=\"x ModulePreload\"", &["</b.js>; REL=\"x ModulePreload\""]),
             ("</a>; title=\"x\\\", y; rel=preload\"; rel=canonical", &[]),
             ("</a;rel=preload>", &[]),
             ("</a>; rel=next; rel=preload", &[]),
+            ("</a>; rel=preload prefetch", &[]),
+            ("</a,b>; rel=preload", &[]),
+            ("</a>; rel = preload,, </b>; rel=prefetch", &["</a>; rel = preload", "</b>; rel=prefetch"]),
             ("/a; rel=preload", &[]),
         ] {
-            let found: Vec<&[u8]> = split(value.as_bytes(), b',').filter(|link| is_hint(link)).collect();
-            assert_eq!(found, expected.iter().map(|link| link.as_bytes()).collect::<Vec<_>>(), "{value}");
+            assert_eq!(hints_in(value.as_bytes()), expected.join(", ").as_bytes(), "{value}");
         }
     }
 }

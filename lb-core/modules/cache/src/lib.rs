@@ -1,7 +1,7 @@
 //! In-memory caches for responses, shared by all threads (HAProxy manual 6.2).
 //!
-//! The pingora-cache crate supplies the `Cache-Control` parser, the rules for serving stale responses, the
-//! locks that collapse concurrent misses and the table of uncacheable URLs. pingora-lru keeps the eviction order.
+//! The pingora-cache crate supplies the `Cache-Control` parser, the locks that collapse concurrent misses
+//! and the table of uncacheable URLs. pingora-lru keeps the eviction order.
 //!
 //! lb implements the storage itself, because pingora-cache's storage is only meant for tests. lb also
 //! implements `Vary` matching. As in HAProxy, any client that accepts gzip gets the gzip variant, whereas
@@ -13,6 +13,8 @@ mod action;
 mod cache;
 mod collapse;
 mod command;
+mod conditional;
+mod fetch;
 mod head;
 mod hints;
 mod key;

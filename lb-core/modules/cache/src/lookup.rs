@@ -1,40 +1,36 @@
 //! Takes one HTTP request through the cache, from the `cache-use` lookup to storing the response.
 
+mod refresh;
+mod response;
+
 use crate::cache::{Cache, IncomingBody};
 use crate::collapse::{self, Fill, FillLock, Role};
+use crate::conditional::take_validators;
+use crate::fetch::{Fetch, Version};
 use crate::head::StoredHeaders;
 use crate::key::Key;
-use crate::object::{Draft, MODIFIED_SINCE, NONE_MATCH, Object};
+use crate::object::{Draft, Object};
 use crate::policy::{self, Permissions};
-use crate::purge::Version;
-use crate::range::{IF_RANGE, RANGE};
-use crate::vary::{self, Vary};
-use bytes::Bytes;
-use lb_proxy::exchange::Exchange;
+use crate::range::RANGE;
+use crate::vary;
+use lb_proxy::exchange::{Cause, Exchange};
 use lb_proxy::filter::{
-    Access, Boundary, Chunk, FilterId, FilterState, Flow, Fork, LocalResponse, Routing, ServerOutcome, Side,
+    Access, Boundary, Chunk, FilterId, FilterState, Flow, LocalResponse, Routing, ServerOutcome, Side,
 };
 use lb_proxy::http::message::Framing;
 use lb_proxy::http::{Headers, Method};
 use lb_proxy::rule::Verdict;
 use lb_wire::clock;
 use pingora_cache::lock::LockStatus;
+use refresh::Refresh;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 /// Name that logs show instead of a server for a response from a cache.
 pub(crate) const SERVICE_NAME: &str = "<CACHE>";
 /// Maximum number of times that a cache miss waits for another request to fetch the same URL. One wait may
 /// not be enough, because that request can fail or fetch a different variant.
 const MAX_WAITS: u8 = 3;
-/// Maximum number of concurrent background refreshes in the process. Each uses three file descriptors.
-const MAX_REFRESHES: usize = 64;
-/// Maximum duration of a background refresh.
-const REFRESH_TIMEOUT: Duration = Duration::from_secs(60);
-/// Allowance for the response headers, in bytes, in the size limit of a background refresh. The limit is
-/// twice `max-object-size` plus this value.
-const REFRESH_HEAD_SIZE: u64 = 64 << 10;
 
 /// The cache lookup of one request, and its result.
 pub(crate) struct Lookup {
@@ -52,9 +48,7 @@ struct Miss {
     filter: FilterId,
     /// The request headers that select a variant, as they were at the lookup. Later rules may change them.
     selectors: Headers,
-    /// The purge counter before the request went to the server. If the URL is purged after that, the response
-    /// is not stored.
-    version: Version,
+    fetch: Fetch,
     /// The expired cached response that matches this request, if any.
     stale: Option<Arc<Object>>,
     sends_hints: bool,
@@ -62,6 +56,12 @@ struct Miss {
     waits_left: u8,
     /// Deadline for waiting on other requests that fetch the same URL.
     wait_until: Option<Instant>,
+    /// Whether the server failed the request for which this one has waited.
+    has_server_failed: bool,
+    /// The client's `If-None-Match` and `If-Modified-Since`, if the cache withheld them from the server.
+    validators: Option<Headers>,
+    /// The header names in the response's `Connection` header, which a rule may delete before `cache-store`.
+    connection_options: Vec<Vec<u8>>,
     lock: Option<FillLock>,
     refresh: Option<Refresh>,
     stage: Stage,
@@ -82,6 +82,8 @@ enum Stage {
     Revalidated,
     /// The server sent a response that supersedes the expired object, whether it is cacheable or not.
     Superseded,
+    /// The server answered 404 or 410.
+    Gone,
     /// Either the cache has finished with the response, or the status (such as 429 or 500) gives no reason to
     /// replace the cached copy.
     Done,
@@ -90,44 +92,23 @@ enum Stage {
 impl Stage {
     /// Returns whether the server's response decides what is cached for the URL from now on.
     fn is_definitive(self) -> bool {
-        matches!(self, Self::Superseded | Self::Revalidated)
-    }
-}
-
-/// Marks an expired cached response as being refreshed in the background. Dropping this value clears the
-/// mark.
-struct Refresh(Arc<Object>);
-
-static REFRESHES: AtomicUsize = AtomicUsize::new(0);
-
-impl Refresh {
-    /// Returns `None` if the object is already being refreshed, or too many others are.
-    fn start(object: &Arc<Object>) -> Option<Self> {
-        if object.is_refreshing.swap(true, Relaxed) {
-            return None;
-        }
-        let refresh = Self(Arc::clone(object));
-        (REFRESHES.fetch_add(1, Relaxed) < MAX_REFRESHES).then_some(refresh)
-    }
-}
-
-impl Drop for Refresh {
-    fn drop(&mut self) {
-        REFRESHES.fetch_sub(1, Relaxed);
-        self.0.is_refreshing.store(false, Relaxed);
+        matches!(self, Self::Superseded | Self::Gone | Self::Revalidated)
     }
 }
 
 impl Miss {
-    fn new(filter: FilterId, selectors: Headers, stale: Option<Arc<Object>>) -> Self {
+    fn new(filter: FilterId, fetch: Fetch, selectors: Headers, stale: Option<Arc<Object>>) -> Self {
         Self {
             filter,
             selectors,
-            version: Version::current(),
+            fetch,
             stale,
             sends_hints: false,
             waits_left: 0,
             wait_until: None,
+            has_server_failed: false,
+            validators: None,
+            connection_options: Vec::new(),
             lock: None,
             refresh: None,
             stage: Stage::Routing,
@@ -136,12 +117,25 @@ impl Miss {
             body: None,
         }
     }
+
+    /// Continues after a wait for another request, whose lock ended with `status`. `None` is a timeout.
+    fn end_wait(&mut self, status: Option<LockStatus>) {
+        let has_timed_out = matches!(status, None | Some(LockStatus::AgeTimeout | LockStatus::WaitTimeout));
+        self.has_server_failed = self.fetch.has_server_failed(has_timed_out);
+        if !matches!(status, Some(LockStatus::Done | LockStatus::TransientError)) {
+            self.waits_left = 0;
+        }
+    }
 }
 
 /// Returns whether the request is a GET without `Range`. Only such a request fetches the whole body, which
 /// the cache needs.
 fn fetches_whole(exchange: &Exchange) -> bool {
     exchange.request.method == Method::Get && !exchange.request.headers.contains(&RANGE)
+}
+
+fn has_body(exchange: &Exchange) -> bool {
+    !matches!(exchange.request.framing, Framing::None | Framing::Length(0))
 }
 
 impl Lookup {
@@ -167,7 +161,12 @@ impl Lookup {
             Box::new(Miss {
                 sends_hints: sends_hints && permissions.lookup,
                 waits_left: if may_collapse { MAX_WAITS } else { 0 },
-                ..Miss::new(filter, selectors, found.filter(|_| cache.settings.uses_expired()))
+                ..Miss::new(
+                    filter,
+                    cache.fetches.start(&key),
+                    selectors,
+                    found.filter(|_| cache.settings.uses_expired()),
+                )
             })
         });
         Some(Box::new(Self { cache: Arc::clone(cache), key, permissions, hit, miss }))
@@ -189,7 +188,9 @@ impl Lookup {
         if miss.refresh.is_some() {
             // This request is a background refresh. If a rule has changed its URL or added credentials, its
             // response must not be stored under the original key.
-            self.permissions.store &= is_unchanged();
+            if !is_unchanged() {
+                self.permissions = Permissions::NONE;
+            }
             return true;
         }
         // If other requests are waiting for this one to fetch the URL, keep the lock that they wait on. A new
@@ -201,47 +202,17 @@ impl Lookup {
         keeps_lock
     }
 
-    /// Runs a `cache-store` rule for `cache`.
-    pub(crate) fn store_in(&mut self, cache: &Arc<Cache>, exchange: &Exchange) {
-        let Some(miss) = &mut self.miss else { return };
-        // Do not store a response that lb produced itself, such as the stats page or a cache hit. The
-        // exception is a cached response that the server has just revalidated.
-        if exchange.service.is_some() && miss.stage != Stage::Revalidated {
-            return;
-        }
-        let response = &exchange.response;
-        let is_safe =
-            matches!(exchange.request.method, Method::Get | Method::Head | Method::Options | Method::Trace);
-        if !is_safe && !self.permissions.store && (200..400).contains(&response.status) {
-            // A successful unsafe request invalidates its target (RFC 9111 4.4).
-            cache.objects.remove(&self.key, |_| true);
-            cache.remove_hints(&self.key);
-        }
-        // NTLM and Negotiate authenticate a connection, so its later requests are personal without `Authorization`.
-        self.permissions.store &= !exchange.server_connection.is_authenticated;
-        if !self.permissions.store || miss.draft.is_some() {
-            return;
-        }
-        // A response with `Vary` needs `process-vary` in both the `cache-use` and the `cache-store` cache.
-        // Without it, `cache-use` does not save the request headers that `Vary` refers to.
-        let may_vary = cache.settings.process_vary && self.cache.settings.process_vary;
-        let storable = policy::lifetime_of(response, &cache.settings).and_then(|lifetime| {
-            let vary = Vary::of(&miss.selectors, &response.headers)?;
-            (may_vary || vary == Vary::default()).then_some((lifetime, vary))
-        });
-        if storable.as_ref().is_some_and(|(_, vary)| !vary.depends_on_client()) {
-            cache.store_hints(&self.key, &response.headers, miss.version);
-        } else if miss.stage.is_definitive() {
-            cache.remove_hints(&self.key);
-        }
-        let Some((lifetime, vary)) = storable else { return };
-        // When a cached response is revalidated or refreshed, do not store `Set-Cookie`. That cookie is meant
-        // only for the client whose request triggered the refresh.
-        let is_renewal = miss.stage == Stage::Revalidated || miss.refresh.is_some();
-        let headers =
-            StoredHeaders::of_response(&response.headers, if is_renewal { b"set-cookie" } else { b"" });
-        let draft = Draft { key: self.key.clone(), vary, headers, original: miss.original.take(), lifetime };
-        miss.draft = Some((draft, Arc::clone(cache)));
+    /// Returns the object to serve instead of a server error, and counts it (RFC 5861 4).
+    fn substitute_for_error(&self, exchange: &Exchange) -> Option<Arc<Object>> {
+        let miss = self.miss.as_ref().filter(|miss| self.permissions.lookup && miss.refresh.is_none())?;
+        let now = Instant::now();
+        // Since the lookup, the object may have been replaced, invalidated or merely evicted.
+        let evicted = || miss.stale.clone().filter(|_| !self.cache.is_outdated(&self.key, &miss.fetch));
+        let object = self.cache.find(&self.key, &miss.selectors, now).or_else(evicted)?;
+        object.serves_on_error(policy::accepted_staleness(&exchange.request), now).then(|| {
+            self.cache.counters.mine().stale.inc();
+            object
+        })
     }
 
     fn respond(&self, object: &Object, exchange: &mut Exchange) -> LocalResponse {
@@ -252,17 +223,24 @@ impl Lookup {
 
     /// Decides how to continue with a request that found no fresh object.
     fn route_miss(&mut self, exchange: &mut Exchange) -> Routing {
+        if self.miss.as_mut().is_some_and(|miss| std::mem::take(&mut miss.has_server_failed))
+            && let Some(stale) = self.substitute_for_error(exchange)
+        {
+            return self.serve_late_hit(&stale, exchange);
+        }
         let Some(miss) = self.miss.as_mut().filter(|miss| miss.refresh.is_none()) else {
             return Routing::Continue;
         };
         let now = Instant::now();
+        // The URL may have been purged or invalidated while a rule waited.
+        miss.stale.take_if(|_| self.cache.is_outdated(&self.key, &miss.fetch));
         if let Some(stale) = miss.stale.take_if(|object| object.serves_while_revalidating(now)) {
             self.start_refresh(&stale, exchange);
             self.cache.counters.mine().stale.inc();
             return self.serve_late_hit(&stale, exchange);
         }
         if std::mem::take(&mut miss.sends_hints)
-            && let Some(hints) = self.cache.hints.find(&self.key, |_| Some(()))
+            && let Some(hints) = self.cache.find_hints(&self.key)
         {
             hints.write(&mut exchange.response);
             exchange.count(|counters| counters.cache_hint_hits.inc());
@@ -273,15 +251,14 @@ impl Lookup {
             return Routing::Continue;
         }
 
+        miss.fetch.version = Version::next();
         // Concurrent misses for one URL wait for the first of them. Exclude a request that has a body,
         // because its client could stall all the others by withholding that body.
-        let has_body = !matches!(exchange.request.framing, Framing::None | Framing::Length(0));
-        let role = match miss.waits_left > 0 && fetches_whole(exchange) && !has_body {
+        let role = match miss.waits_left > 0 && fetches_whole(exchange) && !has_body(exchange) {
             true => collapse::join(&self.cache, &self.key),
             false => Role::Independent,
         };
         // Look again, because another request may have stored the object since the last lookup.
-        miss.version = Version::current();
         miss.stale = self.cache.find(&self.key, &miss.selectors, now);
         if let Some(fresh) = miss.stale.take_if(|object| object.is_fresh(now)) {
             if let Role::Filler(lock) = role {
@@ -290,7 +267,10 @@ impl Lookup {
             return self.serve_late_hit(&fresh, exchange);
         }
         match role {
-            Role::Filler(lock) => miss.lock = Some(lock),
+            Role::Filler(lock) => {
+                miss.fetch.set_unanswered(true);
+                miss.lock = Some(lock);
+            }
             Role::Independent => miss.waits_left = 0,
             Role::Waiter(lock) => {
                 if miss.wait_until.is_none() {
@@ -303,12 +283,9 @@ impl Lookup {
                     lock.lock_status()
                 };
                 return Routing::Apply(exchange.suspend(timeout, wait, move |status, exchange| {
-                    if !matches!(status, Some(LockStatus::Done | LockStatus::TransientError)) {
-                        let stop = |lookup: &mut Self, _: &mut Exchange| {
-                            lookup.miss.as_mut().map(|miss| miss.waits_left = 0)
-                        };
-                        exchange.with_filter_state(filter, stop);
-                    }
+                    exchange.with_filter_state(filter, |lookup: &mut Self, _| {
+                        lookup.miss.as_mut().map(|miss| miss.end_wait(status))
+                    });
                     Verdict::Continue
                 }));
             }
@@ -323,28 +300,6 @@ impl Lookup {
         Routing::Respond(self.respond(object, exchange))
     }
 
-    /// Starts a background request for the expired object `stale`, unless one is running.
-    fn start_refresh(&self, stale: &Arc<Object>, exchange: &mut Exchange) {
-        let Some((miss, refresh)) = self.miss.as_ref().zip(Refresh::start(stale)) else { return };
-        let mut request = (*exchange.request).clone();
-        request.set_method(b"GET");
-        for name in [&*RANGE, &*IF_RANGE] {
-            request.headers.remove(name);
-        }
-        let permissions = policy::permissions(&request);
-        if !permissions.store {
-            return;
-        }
-        let copy = Miss {
-            refresh: Some(refresh),
-            ..Miss::new(miss.filter, miss.selectors.clone(), Some(Arc::clone(stale)))
-        };
-        let (cache, key) = (Arc::clone(&self.cache), self.key.clone());
-        let state = Box::new(Self { cache, key, permissions, hit: None, miss: Some(Box::new(copy)) });
-        let max_bytes = 2 * self.cache.settings.max_object_size as u64 + REFRESH_HEAD_SIZE;
-        exchange.fork(Fork { request, state: (miss.filter, state), max_bytes, timeout: REFRESH_TIMEOUT });
-    }
-
     /// Removes the client's `If-None-Match` and `If-Modified-Since` if the response is needed to fill the
     /// cache. To revalidate an expired cached response, adds that response's validators instead.
     fn prepare_request(&mut self, exchange: &mut Exchange) {
@@ -352,66 +307,18 @@ impl Lookup {
         else {
             return;
         };
-        let stale =
-            miss.stale.as_ref().filter(|_| self.cache.settings.options.revalidate && self.permissions.store);
+        // A failed revalidation is repeated without validators, which is impossible once a body has been sent.
+        let revalidates =
+            self.cache.settings.options.revalidate && self.permissions.store && !has_body(exchange);
+        let stale = miss.stale.as_ref().filter(|_| revalidates);
         if stale.is_some() || miss.lock.is_some() || miss.refresh.is_some() {
             // The client's own validators could produce a 304, which would not fill the cache.
             let headers = &mut exchange.request.headers;
-            headers.remove(&NONE_MATCH);
-            headers.remove(&MODIFIED_SINCE);
+            miss.validators = Some(take_validators(headers));
             if stale.is_some_and(|stale| stale.add_preconditions(headers)) {
                 miss.stage = Stage::Revalidating;
             }
         }
-    }
-
-    /// Starts storing the response, if a `cache-store` rule has accepted it.
-    fn prepare_response(&mut self, exchange: &Exchange) -> Access {
-        let Some(miss) = &mut self.miss else { return Access::None };
-        let body = match (&miss.draft, exchange.response.framing) {
-            (None, _) => None,
-            (Some(_), _) if miss.stage == Stage::Revalidated => {
-                miss.stale.as_ref().map(|stale| stale.body.clone())
-            }
-            // The response has no body. Cache it as empty only if the request is still a GET: a rule may have
-            // changed the method to HEAD.
-            (Some(_), Framing::None) => (exchange.request.method == Method::Get).then(Bytes::new),
-            (Some((_, cache)), Framing::Length(length)) if length > cache.settings.max_object_size as u64 => {
-                None
-            }
-            (Some((_, cache)), _) if cache.objects.capacity() == 0 => None,
-            (Some((_, cache)), _) => {
-                miss.body = Some(IncomingBody::new(Arc::clone(cache)));
-                return Access::Read;
-            }
-        };
-        self.conclude(body);
-        Access::None
-    }
-
-    /// Stores the response with its complete `body`, or records that it cannot be stored.
-    fn conclude(&mut self, body: Option<Bytes>) {
-        let Some(miss) = &mut self.miss else { return };
-        let is_definitive = miss.stage.is_definitive();
-        if is_definitive && self.permissions.store && miss.draft.is_none() {
-            self.cache.remove_hints(&self.key);
-        }
-        let fill = match (miss.draft.take(), body) {
-            (Some((draft, cache)), Some(body)) => {
-                cache.store(draft.finish(body), miss.version);
-                self.cache.collapser.record_cacheable(&self.key);
-                Fill::Stored
-            }
-            _ if is_definitive => Fill::Uncacheable,
-            _ => Fill::Failed,
-        };
-        if let Some(stale) = miss.stale.take().filter(|_| is_definitive && self.permissions.store) {
-            self.cache.objects.remove(&self.key, |object| std::ptr::eq(object, &*stale));
-        }
-        if let Some(lock) = miss.lock.take() {
-            lock.release(fill);
-        }
-        (miss.stage, miss.body) = (Stage::Done, None);
     }
 }
 
@@ -432,46 +339,18 @@ impl FilterState for Lookup {
 
     fn on_server(&mut self, outcome: ServerOutcome, exchange: &mut Exchange) -> Option<LocalResponse> {
         let miss = self.miss.as_mut()?;
-        let was_revalidating = std::mem::replace(&mut miss.stage, Stage::Done) == Stage::Revalidating;
-        let mut renewed = None;
-        match exchange.response.status {
-            status if outcome == ServerOutcome::Failure || matches!(status, 500 | 502..=504) => {
-                let stale = miss.stale.clone().filter(|stale| stale.serves_on_error(Instant::now()))?;
-                // Do not serve the stale response to a background refresh, or if the URL has been purged
-                // since the lookup.
-                if miss.refresh.is_some() || self.cache.purges.covers(&self.key, miss.version) {
-                    return None;
-                }
-                if was_revalidating {
-                    // Remove the conditional headers that the cache added for revalidation. Otherwise the
-                    // client would get a 304 that it did not request.
-                    exchange.request.headers.remove(&NONE_MATCH);
-                    exchange.request.headers.remove(&MODIFIED_SINCE);
-                }
-                self.cache.counters.mine().stale.inc();
-                return Some(self.respond(&stale, exchange));
-            }
-            304 if was_revalidating => {
-                let stale = miss.stale.as_ref()?;
-                if stale.is_confirmed_by(&exchange.response.headers) {
-                    miss.stage = Stage::Revalidated;
-                } else {
-                    // The server has a different version, so the next request must fetch it (RFC 9111 4.3.4).
-                    self.cache.objects.remove(&self.key, |object| std::ptr::eq(object, &**stale));
-                    self.permissions.store = false;
-                }
-                stale.renew(&mut exchange.response);
-                renewed = Some(LocalResponse { name: SERVICE_NAME, body: stale.body.clone() });
-                self.cache.counters.mine().revalidated.inc();
-            }
-            // These statuses do not show that the resource has changed, so keep any cached copy.
-            ..200 | 206 | 304 | 400 | 408 | 412..=417 | 421 | 425 | 429 | 431 | 500.. => return None,
-            _ => miss.stage = Stage::Superseded,
+        if let Some(validators) = &miss.validators {
+            let request = &mut exchange.request.headers;
+            take_validators(request);
+            validators.iter().for_each(|(name, value)| request.append(name, value));
         }
-        if self.cache.settings.options.revalidate && exchange.response.status == 200 {
-            miss.original = Some(StoredHeaders::of_response(&exchange.response.headers, b"set-cookie"));
+        if outcome == ServerOutcome::Failure || matches!(exchange.response.status, 500 | 502..=504) {
+            return self.handle_failure(exchange);
         }
-        renewed
+        if miss.lock.is_some() {
+            miss.fetch.set_unanswered(false);
+        }
+        self.handle_response(exchange)
     }
 
     fn on_head(&mut self, side: Side, exchange: &mut Exchange) -> Access {
@@ -480,7 +359,12 @@ impl FilterState for Lookup {
                 self.prepare_request(exchange);
                 Access::None
             }
-            Side::Response => self.prepare_response(exchange),
+            Side::Response if self.miss.is_none() => Access::None,
+            Side::Response => {
+                let access = self.prepare_response(exchange);
+                self.apply_validators(exchange);
+                access
+            }
         }
     }
 
@@ -502,9 +386,14 @@ impl FilterState for Lookup {
         Flow::Pass
     }
 
-    fn on_end(&mut self, _: &mut Exchange) {
+    fn on_end(&mut self, exchange: &mut Exchange) {
+        let Some(miss) = &mut self.miss else { return };
+        if miss.lock.is_some() && matches!(exchange.termination.cause, Cause::Server | Cause::ServerTimeout) {
+            miss.fetch.record_failure();
+        }
         // If a rule replaced the server's response, the expired object is outdated nevertheless.
-        if self.miss.as_ref().is_some_and(|miss| miss.body.is_none() && miss.stage.is_definitive()) {
+        if miss.body.is_none() && miss.stage.is_definitive() {
+            miss.draft = None;
             self.conclude(None);
         }
         // Release the lock on this URL now, to wake the requests that wait for it. Draining the client's

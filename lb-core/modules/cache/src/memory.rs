@@ -34,6 +34,15 @@ impl Memory {
     }
 }
 
+/// Has the memory of a cache returned to the kernel. It must be dropped after the cache's contents.
+pub(crate) struct TrimOnDrop(pub(crate) usize);
+
+impl Drop for TrimOnDrop {
+    fn drop(&mut self) {
+        lb_wire::process::trimming::record_freed(self.0);
+    }
+}
+
 impl Drop for Charge {
     fn drop(&mut self) {
         self.total.fetch_sub(self.bytes, Relaxed);

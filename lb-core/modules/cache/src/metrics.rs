@@ -32,7 +32,7 @@ pub(crate) fn collect(plan: &Plan) -> Vec<Metric> {
     vec![
         metric("lb_cache_objects", "Responses in the cache.", |cache| cache.objects.len() as u64),
         metric("lb_cache_used_bytes", "Memory used by responses and early hints.", |cache| {
-            (cache.objects.used() + cache.hints.used()) as u64
+            cache.used() as u64
         }),
         metric(
             "lb_cache_collapsed_total",

@@ -1,7 +1,9 @@
 //! Cached responses, and the response heads that are built from them.
 
 use crate::cache::BLOCK_SIZE;
-use crate::head::StoredHeaders;
+use crate::conditional::{self, MODIFIED_SINCE, NONE_MATCH};
+use crate::fetch;
+use crate::head::{self, StoredHeaders};
 use crate::key::Key;
 use crate::memory::{BODY_OVERHEAD, Charge};
 use crate::policy::{AGE, Lifetime, parse_http_date};
@@ -10,15 +12,9 @@ use crate::store::{ENTRY_OVERHEAD, Entry, allocated};
 use crate::vary::Vary;
 use bytes::Bytes;
 use lb_proxy::handle;
-use lb_proxy::http::header::list_elements;
-use lb_proxy::http::{HeaderKey, Headers, Method, Request, Response, Version};
-use std::sync::LazyLock;
-use std::sync::atomic::AtomicBool;
+use lb_proxy::http::{Headers, Method, Request, Response, Version};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
-
-pub(crate) static NONE_MATCH: LazyLock<HeaderKey> = LazyLock::new(|| HeaderKey::new(b"if-none-match"));
-pub(crate) static MODIFIED_SINCE: LazyLock<HeaderKey> =
-    LazyLock::new(|| HeaderKey::new(b"if-modified-since"));
 
 /// A cacheable response whose body is still being received.
 pub(crate) struct Draft {
@@ -27,6 +23,8 @@ pub(crate) struct Draft {
     pub(crate) headers: StoredHeaders,
     pub(crate) original: Option<StoredHeaders>,
     pub(crate) lifetime: Lifetime,
+    pub(crate) version: fetch::Version,
+    pub(crate) received_at: Instant,
 }
 
 /// A response in a cache.
@@ -35,35 +33,41 @@ pub(crate) struct Object {
     pub(crate) key: Key,
     pub(crate) vary: Vary,
     /// The headers as they were when the `cache-store` rule ran.
-    headers: StoredHeaders,
+    pub(crate) headers: StoredHeaders,
     /// The headers as the server sent them, without `Set-Cookie`. After a 304, the response is rebuilt from
     /// this copy, so that `http-response` rules are not applied twice.
     original: Option<StoredHeaders>,
     pub(crate) body: Bytes,
-    pub(crate) stored_at: Instant,
+    /// The version of the request that fetched the response.
+    pub(crate) version: fetch::Version,
+    /// The arrival of the response head. The response ages from then on, however long its body takes.
+    received_at: Instant,
     expires_at: Instant,
     lifetime: Lifetime,
     /// Whether a background request is renewing the object.
     pub(crate) is_refreshing: AtomicBool,
+    /// Whether the server has since sent a different response, so that this one must not be served stale.
+    is_superseded: AtomicBool,
     /// The object's size apart from the body, which has its own charge. Set when the object is stored.
     pub(crate) charge: Option<Charge>,
 }
 
 impl Draft {
     pub(crate) fn finish(self, body: Bytes) -> Object {
-        let Self { key, vary, headers, original, lifetime } = self;
-        let (stored_at, is_refreshing) = (Instant::now(), AtomicBool::new(false));
-        let expires_at = stored_at + lifetime.ttl;
+        let Self { key, vary, headers, original, lifetime, version, received_at } = self;
+        let expires_at = received_at + lifetime.ttl;
         Object {
             key,
             vary,
             headers,
             original,
             body,
-            stored_at,
+            received_at,
             expires_at,
             lifetime,
-            is_refreshing,
+            version,
+            is_refreshing: AtomicBool::new(false),
+            is_superseded: AtomicBool::new(false),
             charge: None,
         }
     }
@@ -82,11 +86,6 @@ impl Entry for Object {
     }
 }
 
-/// Strips the `W/` prefix from an entity tag, because GET uses weak comparison.
-fn opaque(tag: &[u8]) -> &[u8] {
-    tag.strip_prefix(b"W/").unwrap_or(tag)
-}
-
 /// Overwrites `response` with an empty head.
 pub(crate) fn start_response(response: &mut Response, status: u16, reason: &[u8]) {
     response.clear();
@@ -95,10 +94,17 @@ pub(crate) fn start_response(response: &mut Response, status: u16, reason: &[u8]
 }
 
 impl Object {
-    /// Returns whether the object is at most `grace` past its expiry at `now`.
-    #[inline]
+    /// Returns whether a stale period of `grace` lets the object be served at `now`.
     fn is_within(&self, grace: Duration, now: Instant) -> bool {
-        now.saturating_duration_since(self.stored_at) < self.lifetime.ttl + grace
+        now.saturating_duration_since(self.expires_at) < grace && !self.is_superseded()
+    }
+
+    pub(crate) fn supersede(&self) {
+        self.is_superseded.store(true, Relaxed);
+    }
+
+    pub(crate) fn is_superseded(&self) -> bool {
+        self.is_superseded.load(Relaxed)
     }
 
     #[inline]
@@ -112,15 +118,15 @@ impl Object {
     }
 
     /// Returns whether the object may be served instead of a server error (RFC 5861 4).
-    pub(crate) fn serves_on_error(&self, now: Instant) -> bool {
-        self.is_within(self.lifetime.stale_if_error, now)
+    pub(crate) fn serves_on_error(&self, accepted_staleness: Duration, now: Instant) -> bool {
+        self.is_within(self.lifetime.stale_if_error.min(accepted_staleness), now)
     }
 
     pub(crate) fn describe(&self) -> handle::Object {
         handle::Object {
             size: self.size(),
             length: self.body.len(),
-            generated_at: self.stored_at.checked_sub(self.lifetime.age).unwrap_or(self.stored_at),
+            generated_at: self.received_at.checked_sub(self.lifetime.age).unwrap_or(self.received_at),
             expires: self.expires_at,
         }
     }
@@ -135,7 +141,7 @@ impl Object {
         now: Instant,
     ) -> Bytes {
         let length = self.body.len();
-        let selected = match self.is_not_modified(&request.headers) {
+        let selected = match conditional::is_not_modified(&request.headers, |name| self.headers.get(name)) {
             true => None,
             false if ranges && request.method == Method::Get => {
                 Some(range::select(&request.headers, &self.headers, length))
@@ -155,7 +161,7 @@ impl Object {
         start_response(response, status, reason);
         let headers = &mut response.headers;
         self.headers.append_to(headers);
-        let age = self.lifetime.age + now.saturating_duration_since(self.stored_at);
+        let age = self.lifetime.age + now.saturating_duration_since(self.received_at);
         headers.append_key(&AGE, itoa::Buffer::new().format(age.as_secs()).as_bytes());
         if let Some(Selected::Part(part)) = selected {
             headers.append(
@@ -166,21 +172,6 @@ impl Object {
             headers.append(b"accept-ranges", b"bytes");
         }
         body
-    }
-
-    /// Returns whether the request's preconditions call for a 304 response (RFC 9110 13.1).
-    #[inline]
-    fn is_not_modified(&self, request: &Headers) -> bool {
-        if request.contains(&NONE_MATCH) {
-            let own = self.headers.get(b"etag");
-            let is_own = |tag: &[u8]| tag == b"*" || own.is_some_and(|own| opaque(tag) == opaque(own));
-            return request.values(&NONE_MATCH).flat_map(list_elements).any(is_own);
-        }
-        let Some(since) = request.values(&MODIFIED_SINCE).next().and_then(parse_http_date) else {
-            return false;
-        };
-        let modified = self.headers.get(b"last-modified").or_else(|| self.headers.get(b"date"));
-        modified.and_then(parse_http_date).is_some_and(|modified| modified <= since)
     }
 
     /// Adds this object's validators to a request (RFC 9111 4.3.1). Returns `false` if it has none.
@@ -194,11 +185,14 @@ impl Object {
         validators.iter().any(|(_, value)| value.is_some())
     }
 
-    /// Returns whether a 304 response with these headers refers to this object's version.
-    pub(crate) fn is_confirmed_by(&self, response: &Headers) -> bool {
-        let own = self.original.as_ref().and_then(|original| original.get(b"etag"));
-        let mut tags = response.iter().filter(|(name, _)| *name == b"etag");
-        tags.all(|(_, tag)| own.is_some_and(|own| opaque(tag) == opaque(own)))
+    /// Returns whether the validators of a server's `response` identify another version than this object's.
+    pub(crate) fn differs_from(&self, response: &Headers) -> bool {
+        let own = self.original.as_ref().unwrap_or(&self.headers);
+        if let Some(tag) = head::first(response, b"etag") {
+            return !own.get(b"etag").is_some_and(|own| conditional::is_same_tag(tag, own));
+        }
+        let dates = [own.get(b"last-modified"), head::first(response, b"last-modified")];
+        matches!(dates.map(|date| date.and_then(parse_http_date)), [Some(own), Some(other)] if own != other)
     }
 
     /// Turns the server's 304 `response` into a 200 response with this object's stored headers. A header in

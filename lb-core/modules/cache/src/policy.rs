@@ -2,9 +2,10 @@
 
 use crate::cache::Settings;
 use haproxy_cfg_parser::model::CacheOptions;
+use lb_proxy::exchange::Exchange;
 use lb_proxy::http::{HeaderId, HeaderKey, Headers, Method, Request, Response, Version};
 use lb_wire::clock::unix_seconds;
-use pingora_cache::cache_control::{CacheControl, DirectiveKey, InterpretCacheControl};
+use pingora_cache::cache_control::{CacheControl, DirectiveKey};
 use pingora_http::HMap;
 use std::sync::LazyLock;
 use std::time::{Duration, UNIX_EPOCH};
@@ -26,6 +27,14 @@ pub(crate) struct Permissions {
     pub(crate) lookup: bool,
     /// Whether the response may be stored.
     pub(crate) store: bool,
+    /// Whether the response to a GET request with the same headers may be stored.
+    pub(crate) may_refresh: bool,
+    /// Whether the request reads the resource without credentials, so that its response can supersede stored ones.
+    pub(crate) is_public: bool,
+}
+
+impl Permissions {
+    pub(crate) const NONE: Self = Self { lookup: false, store: false, may_refresh: false, is_public: false };
 }
 
 /// The age of a response when it is stored, how much longer it stays fresh, and how long it may be served
@@ -76,9 +85,16 @@ impl Directives {
     }
 
     /// Returns how long the response may be served after it expires. The response's `Cache-Control`
-    /// directives can shorten the `configured` period, but not extend it.
-    fn stale_period(&self, configured: Duration, allowed: fn(&CacheControl) -> Option<Duration>) -> Duration {
-        self.0.iter().filter_map(allowed).fold(configured, Duration::min)
+    /// directive `key` can shorten the `configured` period, but not extend it. If the period `is_explicit`, the
+    /// directive is required.
+    fn stale_period(&self, key: &DirectiveKey, configured: Duration, is_explicit: bool) -> Duration {
+        match self.seconds(key) {
+            // RFC 9111 4.2.4
+            _ if self.has_any(&["must-revalidate", "proxy-revalidate", "s-maxage"]) => Duration::ZERO,
+            Some(seconds) => configured.min(Duration::from_secs(seconds)),
+            None if is_explicit => Duration::ZERO,
+            None => configured,
+        }
     }
 }
 
@@ -119,7 +135,22 @@ pub(crate) fn permissions(request: &Request) -> Permissions {
     Permissions {
         lookup: is_shared && is_read && !bypasses,
         store: is_shared && request.method == Method::Get && !no_store,
+        may_refresh: is_shared && is_read && !no_store,
+        is_public: is_shared && is_read,
     }
+}
+
+/// Returns how stale a response the request accepts instead of an error (RFC 5861 4).
+pub(crate) fn accepted_staleness(request: &Request) -> Duration {
+    let seconds = Directives::of(&request.headers).and_then(|all| all.seconds(&DirectiveKey::StaleIfError));
+    seconds.map_or(Duration::MAX, Duration::from_secs)
+}
+
+/// Returns whether a server has accepted an unsafe request, which invalidates its target (RFC 9111 4.4).
+pub(crate) fn invalidates(exchange: &Exchange) -> bool {
+    !matches!(exchange.request.method, Method::Get | Method::Head | Method::Options | Method::Trace)
+        && exchange.service.is_none()
+        && (200..400).contains(&exchange.response.status)
 }
 
 /// Returns how long a cache with these `settings` may use `response`, or `None` if it must not be stored.
@@ -157,11 +188,15 @@ fn lifetime(headers: &Headers, max_age: Duration, options: &CacheOptions, now: i
         age: Duration::from_secs(age),
         ttl,
         stale_while_revalidate: directives.stale_period(
+            &DirectiveKey::StaleWhileRevalidate,
             options.stale_while_revalidate,
-            CacheControl::serve_stale_while_revalidate_duration,
+            options.is_stale_while_revalidate_explicit,
         ),
-        stale_if_error: directives
-            .stale_period(options.stale_if_error, CacheControl::serve_stale_if_error_duration),
+        stale_if_error: directives.stale_period(
+            &DirectiveKey::StaleIfError,
+            options.stale_if_error,
+            options.is_stale_if_error_explicit,
+        ),
     })
 }
 
@@ -219,6 +254,7 @@ mod tests {
             ("max-age=1, stale-while-revalidate=5, stale-if-error=99", (5, 20)),
             ("max-age=1, must-revalidate, stale-if-error=5", (0, 0)),
             ("max-age=1, proxy-revalidate", (0, 0)),
+            ("max-age=1, stale-while-revalidate=-1, stale-if-error=no", (0, 0)),
             ("s-maxage=1", (0, 0)),
         ] {
             let found = lifetime_with(&format!("cache-control: {directives}"), &options);

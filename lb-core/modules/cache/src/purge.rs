@@ -1,28 +1,17 @@
 //! Removal of objects by URL or URL prefix.
 
 use crate::cache::Cache;
+use crate::fetch::Version;
 use crate::key::{Key, SCHEMES};
 use crate::object::Object;
 use crate::store::Store;
+use lb_wire::process::trimming;
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
+use std::sync::atomic::Ordering::SeqCst;
 use std::sync::{Mutex, PoisonError};
 
 /// Number of purges that a cache remembers.
 const MAX_LOGGED: usize = 256;
-
-/// Number of purges in this process, of any cache.
-static PURGES: AtomicU64 = AtomicU64::new(0);
-
-/// A value of the process-wide purge counter. It shows whether a request started before or after a purge.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Version(u64);
-
-impl Version {
-    pub(crate) fn current() -> Self {
-        Self(PURGES.load(SeqCst))
-    }
-}
 
 /// The URLs that a purge removes from the cache. The scheme is ignored, because an HTTP/1 request normally
 /// does not include one.
@@ -70,7 +59,7 @@ struct Log {
 impl PurgeLog {
     fn record(&self, pattern: Pattern) {
         let mut log = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        log.purges.push_back((Version(PURGES.fetch_add(1, SeqCst) + 1), pattern));
+        log.purges.push_back((Version::next(), pattern));
         if log.purges.len() > MAX_LOGGED
             && let Some((version, _)) = log.purges.pop_front()
         {
@@ -80,9 +69,6 @@ impl PurgeLog {
 
     /// Returns whether `key` may have been purged after `version`.
     pub(crate) fn covers(&self, key: &Key, version: Version) -> bool {
-        if version == Version::current() {
-            return false;
-        }
         let log = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let mut later = log.purges.iter().rev().take_while(|(of, _)| *of > version);
         log.forgotten > version || later.any(|(_, pattern)| pattern.matches(key))
@@ -94,6 +80,13 @@ pub(crate) async fn purge(cache: &Cache, pattern: Pattern) -> usize {
     // Log the purge before removing anything. A response that is being stored concurrently is then either
     // rejected because of the log entry or removed below.
     cache.purges.record(pattern.clone());
+    let before = cache.used();
+    let count = remove(cache, &pattern).await;
+    trimming::record_freed(before.saturating_sub(cache.used()));
+    count
+}
+
+async fn remove(cache: &Cache, pattern: &Pattern) -> usize {
     let mut count = 0;
     if let (Some(host), false, false) =
         (&pattern.host, pattern.is_prefix, cache.has_irregular_keys.load(SeqCst))

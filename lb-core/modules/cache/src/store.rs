@@ -93,7 +93,7 @@ impl<T: Entry> Store<T> {
         ranked.max_by(|one, other| one.0.cmp(&other.0)).map(|(_, entry)| Arc::clone(entry))
     }
 
-    /// Inserts `entry` if `admit` returns true, then evicts entries until the store is within its capacity.
+    /// Inserts `entry` if `admit` returns true. The caller then evicts entries to stay within the capacity.
     ///
     /// `admit` runs while the shard is locked, and receives a list of the existing entries with the same key.
     /// It can delete an entry from the store by removing it from that list.
@@ -113,15 +113,13 @@ impl<T: Entry> Store<T> {
             self.order.admit(address(&entry), Some(Arc::clone(&entry)), size);
             shard.insert_unique(hash, entry, |entry| self.hasher.hash_one(entry.key()));
         }
-        drop(shard);
-        while self.used() > self.capacity && self.evict_oldest() {}
     }
 
-    /// Removes the entry that was stored first. Returns `false` if the store is empty.
-    pub(crate) fn evict_oldest(&self) -> bool {
-        let Some((Some(oldest), _)) = self.order.evict_shard(0) else { return false };
+    /// Removes and returns the entry that was stored first.
+    pub(crate) fn evict_oldest(&self) -> Option<Arc<T>> {
+        let oldest = self.order.evict_shard(0)?.0?;
         self.remove(oldest.key(), |entry| std::ptr::eq(entry, &*oldest));
-        true
+        Some(oldest)
     }
 
     /// Removes the entries for `key` that meet `condition`, and returns their number.
@@ -144,6 +142,9 @@ impl<T: Entry> Store<T> {
         let mut shard = self.lock(shard);
         let removed = shard.extract_if(|entry| condition(entry.key()));
         let removed: Vec<Arc<T>> = removed.inspect(|entry| drop(self.order.remove(address(entry)))).collect();
+        if shard.len() < shard.capacity() / 4 {
+            shard.shrink_to_fit(|entry| self.hasher.hash_one(entry.key()));
+        }
         // Free the entries without holding the lock.
         drop(shard);
         removed.len()

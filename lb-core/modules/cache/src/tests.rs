@@ -2,11 +2,12 @@
 #![allow(clippy::unwrap_used)]
 
 use crate::cache::{Cache, Caches};
+use crate::fetch::Fetch;
 use crate::head::StoredHeaders;
 use crate::key::Key;
-use crate::object::{Draft, Object};
+use crate::object::Draft;
 use crate::policy::Lifetime;
-use crate::purge::{Pattern, Version, purge};
+use crate::purge::{Pattern, purge};
 use crate::vary::Vary;
 use lb_proxy::http::Headers;
 use std::sync::Arc;
@@ -24,7 +25,11 @@ fn key(url: &str) -> Key {
     Key::new(b"https", host.as_bytes(), path.as_bytes())
 }
 
-fn object(url: &str) -> Object {
+fn store(cache: &Cache, url: &str) {
+    finish(cache, url, &cache.fetches.start(&key(url)));
+}
+
+fn finish(cache: &Cache, url: &str, fetch: &Fetch) {
     let zero = Duration::ZERO;
     let lifetime = Lifetime {
         age: zero,
@@ -38,8 +43,10 @@ fn object(url: &str) -> Object {
         headers: StoredHeaders::default(),
         original: None,
         lifetime,
+        version: fetch.version,
+        received_at: Instant::now(),
     };
-    draft.finish("body".into())
+    cache.store(draft.finish("body".into()), fetch);
 }
 
 fn has(cache: &Cache, url: &str) -> bool {
@@ -50,8 +57,8 @@ fn has(cache: &Cache, url: &str) -> bool {
 fn oldest_objects_are_evicted_at_the_size_limit() {
     let cache = cache(1);
     for number in 0..5000 {
-        cache.store(object(&format!("h/{number}")), Version::current());
-        cache.store(object("h/refreshed"), Version::current());
+        store(&cache, &format!("h/{number}"));
+        store(&cache, "h/refreshed");
         assert!(cache.objects.used() <= 1 << 20);
     }
     assert_eq!(cache.objects.len(), 1024);
@@ -78,7 +85,7 @@ async fn purge_selects_by_host_and_path() {
         // Without it, a purge of a single URL uses a direct lookup.
         for stored in [&URLS[..], &URLS[..4]] {
             let cache = cache(1);
-            stored.iter().for_each(|url| cache.store(object(url), Version::current()));
+            stored.iter().for_each(|url| store(&cache, url));
             let count = purge(&cache, Pattern::parse(url, is_prefix).unwrap()).await;
             let purged: Vec<&str> = stored.iter().copied().filter(|url| !has(&cache, url)).collect();
             assert_eq!(
@@ -93,17 +100,18 @@ async fn purge_selects_by_host_and_path() {
 
 #[tokio::test]
 async fn response_requested_before_a_purge_is_not_stored() {
-    let (cache, before) = (cache(1), Version::current());
+    let cache = cache(1);
+    let [x, y] = ["a/x", "a/y"].map(|url| cache.fetches.start(&key(url)));
     purge(&cache, Pattern::parse("a/x", false).unwrap()).await;
-    cache.store(object("a/x"), before);
-    cache.store(object("a/y"), before);
+    finish(&cache, "a/x", &x);
+    finish(&cache, "a/y", &y);
     assert!(!has(&cache, "a/x") && has(&cache, "a/y"));
 
     for _ in 0..300 {
         purge(&cache, Pattern::parse("a/other", false).unwrap()).await;
     }
-    cache.store(object("a/x"), before);
+    finish(&cache, "a/x", &x);
     assert!(!has(&cache, "a/x"));
-    cache.store(object("a/x"), Version::current());
+    store(&cache, "a/x");
     assert!(has(&cache, "a/x"));
 }

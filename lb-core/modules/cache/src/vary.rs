@@ -77,12 +77,18 @@ impl Vary {
 
     /// Returns whether the stored response may be served for this request.
     pub(super) fn matches(&self, request: &Headers) -> bool {
-        self.referer.as_ref().is_none_or(|lines| request.values_of(HeaderId::Referer).eq(lines))
-            && self.origin.as_ref().is_none_or(|lines| request.values(&ORIGIN).eq(lines))
+        self.matches_client(request)
             && self
                 .codings
                 .as_ref()
                 .is_none_or(|codings| codings.iter().all(|coding| accepts_coding(request, coding)))
+    }
+
+    /// Returns whether the stored response suits this request, apart from its content coding.
+    #[inline]
+    pub(super) fn matches_client(&self, request: &Headers) -> bool {
+        self.referer.as_ref().is_none_or(|lines| request.values_of(HeaderId::Referer).eq(lines))
+            && self.origin.as_ref().is_none_or(|lines| request.values(&ORIGIN).eq(lines))
     }
 }
 
@@ -109,8 +115,8 @@ fn accepts_coding(request: &Headers, coding: &[u8]) -> bool {
         let mut parts = element.split(|byte| *byte == b';');
         let name = parts.next().unwrap_or_default().trim_ascii();
         let refused = parts.any(|part| {
-            let quality = part.trim_ascii().strip_prefix(b"q=");
-            quality.is_some_and(|quality| quality.iter().all(|byte| matches!(byte, b'0' | b'.')))
+            let [b'q' | b'Q', b'=', quality @ ..] = part.trim_ascii() else { return false };
+            quality.iter().all(|byte| matches!(byte, b'0' | b'.'))
         });
         if name.eq_ignore_ascii_case(coding) {
             return !refused;

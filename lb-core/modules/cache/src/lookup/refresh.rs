@@ -1,0 +1,79 @@
+//! Background requests that renew a response while it is served stale (RFC 5861 3).
+
+use super::{Lookup, Miss};
+use crate::object::Object;
+use crate::policy::Permissions;
+use lb_proxy::exchange::Exchange;
+use lb_proxy::filter::Fork;
+use lb_proxy::http::Method;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::time::Duration;
+
+/// Maximum number of concurrent background refreshes in the process. Each uses three file descriptors.
+const MAX_REFRESHES: usize = 64;
+/// Maximum duration of a background refresh.
+const REFRESH_TIMEOUT: Duration = Duration::from_secs(60);
+/// Allowance for the response headers, in bytes, in the size limit of a background refresh. The limit is
+/// twice `max-object-size` plus this value.
+const REFRESH_HEAD_SIZE: u64 = 64 << 10;
+
+/// Marks an expired cached response as being refreshed in the background. Dropping this value clears the
+/// mark.
+pub(super) struct Refresh(Arc<Object>);
+
+static REFRESHES: AtomicUsize = AtomicUsize::new(0);
+
+impl Refresh {
+    /// Returns `None` if the object is already being refreshed, or too many others are.
+    fn start(object: &Arc<Object>) -> Option<Self> {
+        if object.is_refreshing.swap(true, Relaxed) {
+            return None;
+        }
+        let refresh = Self(Arc::clone(object));
+        (REFRESHES.fetch_add(1, Relaxed) < MAX_REFRESHES).then_some(refresh)
+    }
+}
+
+impl Drop for Refresh {
+    fn drop(&mut self) {
+        REFRESHES.fetch_sub(1, Relaxed);
+        self.0.is_refreshing.store(false, Relaxed);
+    }
+}
+
+impl Lookup {
+    /// Starts a background request for the expired object `stale`, unless one is running.
+    pub(super) fn start_refresh(&self, stale: &Arc<Object>, exchange: &mut Exchange) {
+        // As for an ordinary miss, the request counts as it was at the lookup, before later rules changed it.
+        if !self.permissions.may_refresh {
+            return;
+        }
+        let Some((miss, refresh)) = self.miss.as_ref().zip(Refresh::start(stale)) else { return };
+        let mut request = (*exchange.request).clone();
+        if request.method == Method::Head {
+            request.set_method(b"GET");
+        }
+        request.headers.remove_if(|name, _| {
+            matches!(
+                name,
+                b"range"
+                    | b"if-range"
+                    | b"if-match"
+                    | b"if-unmodified-since"
+                    | b"if-none-match"
+                    | b"if-modified-since"
+            )
+        });
+        let permissions = Permissions { store: true, ..self.permissions };
+        let fetch = self.cache.fetches.start(&self.key);
+        let copy = Miss {
+            refresh: Some(refresh),
+            ..Miss::new(miss.filter, fetch, miss.selectors.clone(), Some(Arc::clone(stale)))
+        };
+        let (cache, key) = (Arc::clone(&self.cache), self.key.clone());
+        let state = Box::new(Self { cache, key, permissions, hit: None, miss: Some(Box::new(copy)) });
+        let max_bytes = 2 * self.cache.settings.max_object_size as u64 + REFRESH_HEAD_SIZE;
+        exchange.fork(Fork { request, state: (miss.filter, state), max_bytes, timeout: REFRESH_TIMEOUT });
+    }
+}

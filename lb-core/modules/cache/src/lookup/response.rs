@@ -1,0 +1,246 @@
+//! Applies the server's response, or its failure, to the cache.
+
+use super::{Lookup, Miss, SERVICE_NAME, Stage};
+use crate::cache::{Cache, IncomingBody};
+use crate::collapse::Fill;
+use crate::conditional;
+use crate::head::{self, StoredHeaders};
+use crate::key::Key;
+use crate::object::{Draft, Object, start_response};
+use crate::policy::{self, Permissions};
+use crate::vary::Vary;
+use bytes::Bytes;
+use lb_proxy::exchange::Exchange;
+use lb_proxy::filter::{Access, LocalResponse};
+use lb_proxy::http::message::Framing;
+use lb_proxy::http::{HeaderId, Headers, Method};
+use std::sync::Arc;
+use std::time::Instant;
+
+impl Lookup {
+    /// Returns the stale response that replaces a server error, if there is one.
+    pub(super) fn handle_failure(&mut self, exchange: &mut Exchange) -> Option<LocalResponse> {
+        let miss = self.miss.as_mut()?;
+        miss.stage = Stage::Done;
+        if let Some(lock) = miss.lock.take() {
+            miss.fetch.record_failure();
+            lock.release(Fill::Failed);
+        }
+        let stale = self.substitute_for_error(exchange)?;
+        Some(self.respond(&stale, exchange))
+    }
+
+    /// Classifies the server's response. Returns the stored body if the server has confirmed it.
+    pub(super) fn handle_response(&mut self, exchange: &mut Exchange) -> Option<LocalResponse> {
+        if !self.permissions.is_public && policy::invalidates(exchange) {
+            self.cache.invalidate(&self.key);
+        }
+        // NTLM and Negotiate authenticate a connection, so its later requests are personal without `Authorization`.
+        if exchange.server_connection.is_authenticated {
+            self.permissions = Permissions::NONE;
+        }
+        if self.rejects_confirmation(exchange) {
+            start_response(&mut exchange.response, 502, b"Bad Gateway");
+            return Some(LocalResponse { name: SERVICE_NAME, body: Bytes::new() });
+        }
+        let (miss, response) = (self.miss.as_mut()?, &mut exchange.response);
+        let was_revalidating = std::mem::replace(&mut miss.stage, Stage::Done) == Stage::Revalidating;
+        miss.connection_options = head::connection_options(&response.headers);
+        let mut renewed = None;
+        match response.status {
+            304 if was_revalidating => {
+                let stale = miss.stale.as_ref()?;
+                miss.stage = Stage::Revalidated;
+                stale.renew(response);
+                renewed = Some(LocalResponse { name: SERVICE_NAME, body: stale.body.clone() });
+                self.cache.counters.mine().revalidated.inc();
+            }
+            200 if self.permissions.store => miss.stage = Stage::Superseded,
+            200 | 206 | 304 if self.permissions.is_public => {
+                miss.remove_other_versions(&self.cache, &self.key, &response.headers);
+            }
+            // These statuses do not show that the resource has changed, so keep any cached copy.
+            ..200 | 206 | 304 | 400 | 405 | 406 | 408 | 411..=417 | 421 | 425 | 429 | 431 | 500.. => {}
+            404 | 410 => miss.stage = Stage::Gone,
+            _ => miss.stage = Stage::Superseded,
+        }
+        if self.cache.settings.options.revalidate && response.status == 200 {
+            miss.original =
+                Some(StoredHeaders::of_response(&response.headers, &miss.connection_options, b"set-cookie"));
+        }
+        renewed
+    }
+
+    /// Returns whether the server answered a revalidation with a 304 for another version, which must not renew
+    /// the stored one (RFC 9111 4.3.4). Removes the stored version in that case.
+    pub(super) fn rejects_confirmation(&mut self, exchange: &Exchange) -> bool {
+        let response = &exchange.response;
+        let Some(miss) =
+            self.miss.as_mut().filter(|miss| miss.stage == Stage::Revalidating && response.status == 304)
+        else {
+            return false;
+        };
+        let Some(stale) = miss.stale.take_if(|stale| stale.differs_from(&response.headers)) else {
+            return false;
+        };
+        miss.stage = Stage::Routing;
+        stale.supersede();
+        self.cache.objects.remove(&self.key, |object| std::ptr::eq(object, &*stale));
+        true
+    }
+
+    /// Runs a `cache-store` rule for `cache`.
+    pub(crate) fn store_in(&mut self, cache: &Arc<Cache>, exchange: &Exchange) {
+        let Some(miss) = &mut self.miss else { return };
+        // Do not store a response that lb produced itself, such as the stats page or a cache hit. The
+        // exception is a cached response that the server has just revalidated.
+        if exchange.service.is_some() && miss.stage != Stage::Revalidated {
+            return;
+        }
+        // The cache that `cache-use` named is kept up to date even without this rule.
+        if !Arc::ptr_eq(cache, &self.cache) {
+            match self.permissions.is_public {
+                true if miss.stage.is_definitive() => miss.supersede(cache, &self.key, false),
+                false if policy::invalidates(exchange) => cache.invalidate(&self.key),
+                _ => {}
+            }
+        }
+        if !self.permissions.store || miss.draft.is_some() {
+            return;
+        }
+        let response = &exchange.response;
+        let Some(lifetime) = policy::lifetime_of(response, &cache.settings) else { return };
+        // A response with `Vary` needs `process-vary` in both the `cache-use` and the `cache-store` cache.
+        // Without it, `cache-use` does not save the request headers that `Vary` refers to.
+        let may_vary = cache.settings.process_vary && self.cache.settings.process_vary;
+        let vary = Vary::of(&miss.selectors, &response.headers);
+        let Some(vary) = vary.filter(|vary| may_vary || *vary == Vary::default()) else { return };
+        // When a cached response is revalidated or refreshed, do not store `Set-Cookie`. That cookie is meant
+        // only for the client whose request triggered the refresh.
+        let is_renewal = miss.stage == Stage::Revalidated || miss.refresh.is_some();
+        let omitted: &[u8] = if is_renewal { b"set-cookie" } else { b"" };
+        miss.connection_options.extend(head::connection_options(&response.headers));
+        let draft = Draft {
+            key: self.key.clone(),
+            vary,
+            headers: StoredHeaders::of_response(&response.headers, &miss.connection_options, omitted),
+            original: miss.original.take(),
+            lifetime,
+            version: miss.fetch.version,
+            received_at: exchange.times.response.unwrap_or_else(Instant::now),
+        };
+        miss.draft = Some((draft, Arc::clone(cache)));
+    }
+
+    /// Starts storing the response, if a `cache-store` rule has accepted it.
+    pub(super) fn prepare_response(&mut self, exchange: &Exchange) -> Access {
+        let Some(miss) = &mut self.miss else { return Access::None };
+        let body = match (&miss.draft, exchange.response.framing) {
+            (None, _) => None,
+            (Some(_), _) if miss.stage == Stage::Revalidated => {
+                miss.stale.as_ref().map(|stale| stale.body.clone())
+            }
+            // The response has no body. Cache it as empty only if the request is still a GET: a rule may have
+            // changed the method to HEAD.
+            (Some(_), Framing::None) => (exchange.request.method == Method::Get).then(Bytes::new),
+            (Some((_, cache)), Framing::Length(length)) if length > cache.settings.max_object_size as u64 => {
+                None
+            }
+            (Some((_, cache)), _) if cache.objects.capacity() == 0 => None,
+            (Some((_, cache)), _) => {
+                miss.body = Some(IncomingBody::new(Arc::clone(cache)));
+                return Access::Read;
+            }
+        };
+        self.conclude(body);
+        Access::None
+    }
+
+    /// Evaluates the client's validators, which the server did not receive (RFC 9111 4.3.2). The response rules
+    /// have run by now, so they prepare the same copy for the cache with and without validators.
+    pub(super) fn apply_validators(&self, exchange: &mut Exchange) {
+        let Some(miss) = &self.miss else { return };
+        let Some(validators) = &miss.validators else { return };
+        let response = &mut exchange.response;
+        // The server's body is still read to its end, which delays the client's next request.
+        let is_bounded = match response.framing {
+            Framing::None => true,
+            Framing::Length(length) => length <= self.cache.settings.max_object_size as u64,
+            Framing::Chunked | Framing::UntilClose => miss.body.is_some(),
+        };
+        if response.status == 200
+            && is_bounded
+            && conditional::is_not_modified(validators, |name| head::first(&response.headers, name))
+        {
+            response.set_status(304, b"Not Modified");
+            response.headers.remove_of(HeaderId::ContentLength);
+            response.headers.remove_of(HeaderId::TransferEncoding);
+        }
+    }
+
+    /// Stores the response with its complete `body`, or records that it cannot be stored.
+    pub(super) fn conclude(&mut self, body: Option<Bytes>) {
+        let Some(miss) = &mut self.miss else { return };
+        let is_definitive = miss.stage.is_definitive();
+        let fill = match (miss.draft.take(), body) {
+            (Some((draft, cache)), Some(body)) => {
+                cache.store(draft.finish(body), &miss.fetch);
+                self.cache.collapser.record_cacheable(&self.key);
+                if let Some(stale) = miss.stale.as_ref().filter(|_| is_definitive) {
+                    self.cache.objects.remove(&self.key, |object| std::ptr::eq(object, &**stale));
+                }
+                Fill::Stored
+            }
+            (draft, _) => {
+                if is_definitive && self.permissions.is_public {
+                    miss.supersede(&self.cache, &self.key, draft.is_some());
+                }
+                if let Some((draft, cache)) = draft {
+                    cache.store_hints(&draft.finish(Bytes::new()), Some(&miss.fetch));
+                }
+                if is_definitive { Fill::Uncacheable } else { Fill::Failed }
+            }
+        };
+        if let Some(lock) = miss.lock.take() {
+            lock.release(fill);
+        }
+        (miss.stage, miss.body, miss.stale) = (Stage::Done, None, None);
+    }
+}
+
+impl Miss {
+    /// Retires the older responses for `key`, because the server has sent another that does not take their place.
+    ///
+    /// An uncacheable response, such as a redirect to a login page, may be meant for one client only. Fresh
+    /// objects therefore stay until they expire, unless the new response `is_cacheable` or the resource is gone.
+    fn supersede(&self, cache: &Cache, key: &Key, is_cacheable: bool) {
+        let (is_gone, now) = (self.stage == Stage::Gone, Instant::now());
+        if is_gone {
+            self.fetch.outdate_earlier();
+        }
+        cache.objects.remove(key, |object| {
+            // A cacheable response that is too large in one content coding may still fit in another.
+            let matches = if is_cacheable { Vary::matches } else { Vary::matches_client };
+            let is_superseded = object.version < self.fetch.version && matches(&object.vary, &self.selectors);
+            if is_superseded {
+                object.supersede();
+            }
+            is_superseded && (is_gone || is_cacheable || !object.is_fresh(now))
+        });
+        cache.remove_hints(key, self.fetch.version);
+    }
+
+    /// Removes the older responses whose validators differ from those of a `response` that cannot replace them,
+    /// such as one to a HEAD or range request (RFC 9111 4.3.5).
+    fn remove_other_versions(&self, cache: &Cache, key: &Key, response: &Headers) {
+        cache.objects.remove(key, |object: &Object| {
+            let is_outdated = object.version < self.fetch.version
+                && object.differs_from(response)
+                && Vary::of(&self.selectors, response).as_ref() == Some(&object.vary);
+            if is_outdated {
+                object.supersede();
+            }
+            is_outdated
+        });
+    }
+}
