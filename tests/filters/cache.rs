@@ -333,6 +333,7 @@ fn renewal_keeps_neither_a_cookie_nor_an_outdated_version() {
                 "HTTP/1.1 304 Not Modified\r\ncache-control: max-age=600\r\netag: \"{tag}\"\r\nset-cookie: id=1\r\n\r\n"
             )
             .into_bytes(),
+            None if number > 2 => response(200, FRESH, &number.to_string()),
             None => response(200, &format!("{SHORT}etag: \"v1\"\n"), &number.to_string()),
         }
     });
@@ -343,28 +344,30 @@ fn renewal_keeps_neither_a_cookie_nor_an_outdated_version() {
     };
     assert_eq!(["/same", "/changed"].map(fetch), ["1 -", "2 -"]);
     wait_until("the expiry", || site.cli("show cache").matches("expire:-").count() == 2);
-    assert_eq!(["/same", "/same", "/changed", "/changed"].map(fetch), ["1 id=1", "1 -", " -", "5 -"]);
+    assert_eq!(["/same", "/same", "/changed", "/changed"].map(fetch), ["1 id=1", "1 -", "5 -", "5 -"]);
 }
 
 #[test]
-fn revalidation_with_another_etag_removes_the_object_and_keeps_collapsing() {
-    let origin = Counting::start(|number, request| match (number, request.header("if-none-match")) {
-        (1, _) => response(200, "cache-control: max-age=1\netag: \"v1\"\n", "old"),
-        (_, Some(_)) => {
-            b"HTTP/1.1 304 Not Modified\r\ncache-control: max-age=600\r\netag: \"v2\"\r\n\r\n".to_vec()
-        }
-        (_, None) => response(200, &format!("{FRESH}etag: \"v2\"\n"), "new"),
-    });
-    let site = Site::threaded(&origin.config(&format!("revalidate on\n {COLLAPSE}"), ""));
-    wait_until("the revalidation", || {
-        assert_eq!(get(site.at[0], "/", &[]).status == 502, origin.count() == 2);
-        origin.count() == 2
-    });
-    assert_eq!(metric(&site, "objects"), 0);
-    // The URL must still count as cacheable after the 304. Otherwise lb would send all three requests to the
-    // origin instead of collapsing them into one.
-    assert!(concurrent(&site, &origin, 3).iter().all(|response| response.text() == "new"));
-    assert_eq!(origin.count(), 3);
+fn confirmation_of_another_version_is_followed_by_a_full_request() {
+    for other in ["etag: \"v2\"\n", "last-modified: Mon, 07 Nov 1994 08:49:37 GMT\n"] {
+        let origin =
+            Counting::start(move |number, request| match (number, request.header("if-modified-since")) {
+                (1, _) => response(
+                    200,
+                    &format!("{SHORT}etag: \"v1\"\nlast-modified: Sun, 06 Nov 1994 08:49:37 GMT\n"),
+                    "old",
+                ),
+                (_, Some(_)) => response(304, &format!("{FRESH}{other}"), ""),
+                (_, None) => response(200, &format!("{FRESH}{other}"), "new"),
+            });
+        let config =
+            origin.config(&format!("revalidate on\n {COLLAPSE}"), "retries 0\n http-send-name-header x");
+        let site = Site::threaded(&(config + " maxconn 1"));
+        Connection::open(site.at[0], true, None).unwrap().get("/", &[]);
+        wait_for_expiry(&site);
+        assert!(concurrent(&site, &origin, 3).iter().all(|response| response.text() == "new"));
+        assert_eq!((origin.count(), site.stat("b", "s", "wretr")), (3, "0".into()));
+    }
 }
 
 #[test]

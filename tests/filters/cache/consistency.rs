@@ -197,6 +197,22 @@ fn waiting_request_gets_the_stale_response_if_the_server_hangs() {
 }
 
 #[test]
+fn stale_response_replaces_the_loss_of_a_reused_connection() {
+    let server = Manual::new();
+    let site = Site::running(&config(
+        &server,
+        "stale-if-error 10m",
+        "option http-keep-alive\n default-server pool-purge-delay 10m",
+    ));
+    let mut ends = server.request(&site, "GET /", "");
+    ends.send_head(&response(200, SHORT, ""));
+    wait_for_expiry(&site);
+    ends.client.get_mut().write_all(b"GET / HTTP/1.1\r\nhost: site.test\r\n\r\n").unwrap();
+    Message::read(&mut std::io::BufReader::new(ends.server), false).unwrap();
+    assert_eq!(Message::read(&mut ends.client, false).unwrap().status, 200);
+}
+
+#[test]
 fn headers_for_one_connection_are_not_stored() {
     let origin = Counting::with_headers(
         "cache-control: max-age=600\nconnection: X-A, keep-alive\nconnection: x-b\nx-a: 1\nx-b: 1\nx-c: 1\n\

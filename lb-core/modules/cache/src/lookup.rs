@@ -337,6 +337,10 @@ impl FilterState for Lookup {
         }
     }
 
+    fn needs_full_response(&mut self, exchange: &mut Exchange) -> bool {
+        self.rejects_confirmation(exchange)
+    }
+
     fn on_server(&mut self, outcome: ServerOutcome, exchange: &mut Exchange) -> Option<LocalResponse> {
         let miss = self.miss.as_mut()?;
         if let Some(validators) = &miss.validators {

@@ -343,6 +343,15 @@ impl Exchange {
         self.call_filter(id, |state, exchange| state.on_request(exchange)).unwrap_or(Routing::Continue)
     }
 
+    /// Returns whether a filter rejects the server's 304 response.
+    #[cold]
+    pub(crate) fn needs_full_response(&mut self) -> bool {
+        let mut filters = self.active_filters(Some(Side::Response)).into_iter();
+        filters.any(|id| {
+            self.call_filter(id, |state, exchange| state.needs_full_response(exchange)) == Some(true)
+        })
+    }
+
     /// Reports the outcome of forwarding. Returns the first response that a filter substitutes.
     pub(crate) fn filter_outcome(&mut self, outcome: ServerOutcome) -> Option<LocalResponse> {
         let mut filters = self.active_filters(Some(Side::Response)).into_iter();

@@ -82,6 +82,13 @@ pub trait FilterState: Any + Send + Sync {
         Routing::Continue
     }
 
+    /// Returns whether a 304 response to validators that this filter has added is useless. The request, which must
+    /// have no body, is then repeated without validators. Called before [`Self::on_server`].
+    #[doc(hidden)]
+    fn needs_full_response(&mut self, exchange: &mut Exchange) -> bool {
+        false
+    }
+
     /// Inspects the outcome of forwarding, before the response rules. The filter can return a
     /// response to send instead.
     fn on_server(&mut self, outcome: ServerOutcome, exchange: &mut Exchange) -> Option<LocalResponse> {

@@ -6,7 +6,7 @@ use crate::collapse::Fill;
 use crate::conditional;
 use crate::head::{self, StoredHeaders};
 use crate::key::Key;
-use crate::object::{Draft, Object, start_response};
+use crate::object::{Draft, Object};
 use crate::policy::{self, Permissions};
 use crate::vary::Vary;
 use bytes::Bytes;
@@ -38,10 +38,6 @@ impl Lookup {
         // NTLM and Negotiate authenticate a connection, so its later requests are personal without `Authorization`.
         if exchange.server_connection.is_authenticated {
             self.permissions = Permissions::NONE;
-        }
-        if self.rejects_confirmation(exchange) {
-            start_response(&mut exchange.response, 502, b"Bad Gateway");
-            return Some(LocalResponse { name: SERVICE_NAME, body: Bytes::new() });
         }
         let (miss, response) = (self.miss.as_mut()?, &mut exchange.response);
         let was_revalidating = std::mem::replace(&mut miss.stage, Stage::Done) == Stage::Revalidating;

@@ -60,6 +60,8 @@ pub(crate) enum Attempt {
     Done(Origin),
     /// The request can be sent to this backend again.
     Retry(Arc<Backend>),
+    /// A filter cannot use the 304 response, so the request is repeated without validators.
+    Unconditional(Arc<Backend>),
 }
 
 impl Run<'_> {
@@ -114,6 +116,15 @@ impl Run<'_> {
             let may_retry = Retry { left: attempts.left > 0, repeatable };
             match self.transfer(backend, upstream, sent, may_retry, source).await? {
                 Attempt::Done(origin) => return Ok(origin),
+                Attempt::Unconditional(same) => {
+                    backend = same;
+                    if let Some(original) = original {
+                        self.exchange.request = original;
+                    }
+                    let headers = &mut self.exchange.request.headers;
+                    headers.remove_if(|name, _| matches!(name, b"if-none-match" | b"if-modified-since"));
+                    self.write_head(&backend);
+                }
                 Attempt::Retry(same) => {
                     backend = same;
                     if let Some(original) = original {

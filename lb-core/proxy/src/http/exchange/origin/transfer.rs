@@ -117,6 +117,9 @@ impl Run<'_> {
         }
         self.work.out = upload.reclaim();
         match got {
+            Ok(_) if self.exchange.response.status == 304 && self.exchange.needs_full_response() => {
+                Ok(Attempt::Unconditional(backend))
+            }
             Ok(connection) => {
                 self.exchange.times.response = Some(clock::now());
                 let exchange = &mut self.exchange;
@@ -386,6 +389,13 @@ impl Run<'_> {
             // without a response.
             NoResponse::Killed if has_unread_body => return Err(self.finish_killed()),
             NoResponse::Empty | NoResponse::Killed if reused => {
+                if matches!(reason, NoResponse::Empty)
+                    && let Some(response) =
+                        self.exchange.filter_outcome(crate::filter::ServerOutcome::Failure)
+                {
+                    self.terminate(Cause::Server, Phase::Headers);
+                    return Box::pin(self.send_local(response)).await;
+                }
                 // The server may have closed the reused connection just as the request was sent. Close the
                 // client connection without a response, so that the client can retry if that is safe. As in
                 // HAProxy, nothing is logged.
