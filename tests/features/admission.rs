@@ -1,6 +1,8 @@
 //! Tests which clients lb admits based on certificates and connection rules, including after TLS session
 //! resumption, runtime API commands and reloads.
 
+mod passwords;
+
 use crate::support::client::{Connection, Tls, get};
 use crate::support::{message::response, origin::Origin, pki::Ca, site::Site, wait_until};
 use openssl::ssl::{SslVersion, StatusType};

@@ -18,7 +18,7 @@ pub struct Condition {
 }
 
 /// An optionally negated ACL. A named ACL matches if any of its `acl` lines does.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct Term {
     negated: bool,
     any_of: Box<[Arc<Acl>]>,
@@ -30,11 +30,28 @@ impl Condition {
     pub fn compile(condition: &model::Condition, context: &mut Context<'_>, place: Place) -> Option<Self> {
         let mut any_of = Vec::with_capacity(condition.any_of.len());
         for terms in &condition.any_of {
-            let terms: Option<Box<[Term]>> =
-                terms.iter().map(|term| Term::compile(term, condition, context, place)).collect();
-            any_of.push(terms?);
+            let mut all = Vec::with_capacity(terms.len());
+            for term in terms {
+                let first = context.hash_rules.pending.len();
+                let term = Term::compile(term, condition, context, place)?;
+                context.hash_rules.restrict(first, || Self::of_leading_pure(&all));
+                all.push(term);
+            }
+            any_of.push(all.into_boxed_slice());
         }
         Some(Self { result_on_match: !condition.unless, any_of: any_of.into() })
+    }
+
+    /// Returns a condition that requires the `terms` up to the first one with side effects.
+    fn of_leading_pure(terms: &[Term]) -> Option<Self> {
+        let terms: Box<[Term]> = terms.iter().take_while(|term| term.is_pure()).cloned().collect();
+        (!terms.is_empty()).then(|| Self { result_on_match: true, any_of: Box::new([terms]) })
+    }
+
+    /// Returns a copy of the condition, unless evaluating it has side effects.
+    pub(crate) fn pure_copy(&self) -> Option<Self> {
+        let is_pure = self.any_of.iter().flatten().all(Term::is_pure);
+        is_pure.then(|| Self { result_on_match: self.result_on_match, any_of: self.any_of.clone() })
     }
 
     /// Returns whether the condition is true, so that its rule applies.
@@ -54,8 +71,7 @@ impl Condition {
     pub(super) fn required_acls(&self) -> Option<Vec<&Arc<Acl>>> {
         let mut tests = Vec::new();
         for terms in self.any_of.iter().filter(|_| self.result_on_match) {
-            let pure_terms =
-                terms.iter().take_while(|term| !term.any_of.iter().any(|test| test.has_side_effects()));
+            let pure_terms = terms.iter().take_while(|term| term.is_pure());
             let is_indexable =
                 |term: &&Term| !term.negated && term.any_of.iter().all(|test| test.lookup_key().is_some());
             tests.extend(pure_terms.into_iter().find(is_indexable)?.any_of.iter());
@@ -111,6 +127,10 @@ impl Condition {
 }
 
 impl Term {
+    fn is_pure(&self) -> bool {
+        !self.any_of.iter().any(|test| test.has_side_effects())
+    }
+
     fn test(&self, exchange: &Exchange) -> Outcome {
         let mut best = Outcome::Fails;
         for acl in &self.any_of {
@@ -157,8 +177,10 @@ fn compile_named_acl(
     place: Place,
 ) -> Option<Vec<Arc<Acl>>> {
     if let Some(known) = context.compiled_acls.get(&(name.to_owned(), place)) {
+        context.hash_rules.repeat_acl(name);
         return Some(known.clone());
     }
+    let first = context.hash_rules.pending.len();
     let compiled: Vec<Arc<Acl>> = match context.acls.get(name).cloned() {
         Some(lines) => {
             let lines: Option<Vec<_>> =
@@ -176,6 +198,7 @@ fn compile_named_acl(
             }
         },
     };
+    context.hash_rules.assign_to_acl(first, name);
     context.compiled_acls.insert((name.to_owned(), place), compiled.clone());
     Some(compiled)
 }

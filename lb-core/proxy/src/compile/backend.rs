@@ -70,6 +70,7 @@ pub(super) fn backend(
         proxy.use_server.iter().filter_map(|rule| use_server(rule, &servers, context)).collect();
     let listen = proxy.kind.is_frontend();
     let extras = super::extras::of_backend(proxy, context);
+    let stick = Stick::compile_all(proxy, context).into_iter().collect();
     Some(Backend {
         published: published(&extras, previous),
         extras,
@@ -89,7 +90,12 @@ pub(super) fn backend(
         originalto: proxy.options.originalto.as_ref().filter(|_| !listen).map(forward_for),
         rules: Rules {
             tcp_response_content: Ruleset::compile(&proxy.tcp_response_content, Kind::TcpResponse, context),
-            ..if listen { Rules::default() } else { rules(proxy, context) }
+            ..if listen {
+                // Only the implicit rules that `use-server` and `stick` lines need.
+                Rules { redirect: Ruleset::compile(&[], Kind::HttpRequest, context), ..Rules::default() }
+            } else {
+                rules(proxy, context)
+            }
         },
         page: if listen { None } else { page(proxy, context) },
         inspect_delay: proxy.tcp_inspect_delay,
@@ -101,7 +107,7 @@ pub(super) fn backend(
         cases: context.cases.clone().filter(|_| proxy.options.h1_case_adjust.1),
         compression: Compression::of(proxy),
         filters: context.filters.clone(),
-        stick: Stick::compile_all(proxy, context).into_iter().collect(),
+        stick,
         servers: lineup,
         discoveries: registry::discoveries(context.config, proxy, previous, |line| {
             discovery_connector(line, context)

@@ -139,6 +139,9 @@ pub(super) fn rules(proxy: &model::Proxy, context: &mut Context<'_>) -> Rules {
     // Test `is_empty` first because `may_serve_http` is slow: it searches the backends. Most TCP proxies have
     // no HTTP rules.
     let http = |rules| if <[_]>::is_empty(rules) || may_serve_http(proxy, config) { rules } else { &[] };
+    // Lines such as `use_backend` cannot wait for a password hash. The `redirect` ruleset waits for them, because it
+    // runs last, and also after `http-request allow`.
+    let for_routing = std::mem::take(&mut context.hash_rules.pending);
     Rules {
         tcp_request_connection: Ruleset::compile(&proxy.tcp_request_connection, Kind::TcpConnection, context),
         tcp_request_session: Ruleset::compile(&proxy.tcp_request_session, Kind::TcpSession, context),
@@ -148,7 +151,10 @@ pub(super) fn rules(proxy: &model::Proxy, context: &mut Context<'_>) -> Rules {
         tcp_response_content: Ruleset::default(),
         http_request: Ruleset::compile(http(&proxy.http_request), Kind::HttpRequest, context),
         unusual_names: proxy.options.unusual_names,
-        redirect: Ruleset::compile(http(&proxy.redirects), Kind::HttpRequest, context),
+        redirect: {
+            context.hash_rules.pending = for_routing;
+            Ruleset::compile(http(&proxy.redirects), Kind::HttpRequest, context)
+        },
         http_response: Ruleset::compile(http(&proxy.http_response), Kind::HttpResponse, context),
         http_after_response: Ruleset::compile(
             http(&proxy.http_after_response),

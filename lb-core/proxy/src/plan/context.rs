@@ -34,6 +34,9 @@ pub struct Context<'a> {
     /// Cache of the section's compiled ACLs, keyed by name and the processing stage at which they
     /// are used.
     pub compiled_acls: HashMap<(String, Place), Vec<Arc<Acl>>>,
+    /// Implicit rules that the next request ruleset must include.
+    #[doc(hidden)]
+    pub hash_rules: crate::sample::HashRules,
     /// Request capture slots of the section being compiled: the header name, if any, and the maximum
     /// length.
     pub request_captures: Vec<(Option<HeaderKey>, usize)>,
@@ -118,6 +121,7 @@ impl<'a> Context<'a> {
             referred: Vec::new(),
             reach: 0,
             tells_rules: None,
+            hash_rules: Default::default(),
             read: None,
             diagnostics: Vec::new(),
         }

@@ -199,7 +199,12 @@ impl Ruleset {
 
     /// Compiles rules. Invalid ones are reported in `context` and omitted.
     pub fn compile(rules: &[model::Rule], kind: Kind, context: &mut Context<'_>) -> Self {
-        let rules: Box<[Rule]> = rules.iter().filter_map(|rule| compile(rule, kind, context)).collect();
+        let mut compiled = take_hash_rules(kind, context);
+        for rule in rules {
+            let rule = compile(rule, kind, context);
+            compiled.extend(take_hash_rules(kind, context).into_iter().chain(rule));
+        }
+        let rules = compiled.into_boxed_slice();
         let selector = Selector::new(rules.iter().map(|rule| rule.condition.as_ref()));
         Self { rules, selector }
     }
@@ -290,6 +295,22 @@ impl Ruleset {
     }
 }
 
+/// Takes the implicit rules that wait for password hashes, if a ruleset of this kind can run them.
+fn take_hash_rules(kind: Kind, context: &mut Context<'_>) -> Vec<Rule> {
+    if !matches!(kind, Kind::TcpContent | Kind::HttpRequest) {
+        return Vec::new();
+    }
+    let rules = context.hash_rules.pending.drain(..).map(|rule| Rule {
+        // In a content rule, a part of a condition could wait for data that the whole condition does not need.
+        condition: rule.condition.filter(|_| kind == Kind::HttpRequest),
+        action: Box::new(rule.action),
+        name: "hash-password",
+        preserves_samples: true,
+        place: None,
+    });
+    rules.collect()
+}
+
 fn compile(rule: &model::Rule, kind: Kind, context: &mut Context<'_>) -> Option<Rule> {
     let place = kind.place(context.proxy.map(|proxy| proxy.kind));
     let condition = match &rule.condition {
@@ -302,9 +323,11 @@ fn compile(rule: &model::Rule, kind: Kind, context: &mut Context<'_>) -> Option<
         return None;
     };
     context.here = rule.place.clone();
+    let first = context.hash_rules.pending.len();
     let mut build = action::ActionBuilder { args: &rule.action.args, kind, place, context };
     match (row.build)(&mut build) {
         Ok(action) => {
+            context.hash_rules.restrict(first, || condition.as_ref()?.pure_copy());
             let place = context.tells_rules().then(|| rule.place.clone());
             Some(Rule { condition, action, name, preserves_samples: action::preserves_samples(name), place })
         }

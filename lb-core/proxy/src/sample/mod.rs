@@ -20,7 +20,7 @@ mod vars;
 pub(crate) use conditions::Conditions;
 pub use expr::Expr;
 pub use fetch::HeaderAddress;
-pub(crate) use fetch::basic_credentials;
+pub(crate) use fetch::{HashRules, basic_credentials};
 #[doc(hidden)]
 pub use fetch::{unhex, uuid4};
 pub use number::{parse_address, parse_int};

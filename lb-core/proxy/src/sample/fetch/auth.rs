@@ -1,5 +1,7 @@
 //! Fetches for HTTP authentication and userlists, such as `http_auth` (HAProxy manual 3.4, 7.3.6).
 
+mod crypt;
+pub(super) mod offload;
 mod password;
 mod password_cache;
 
@@ -7,6 +9,7 @@ use super::header::element_end;
 use super::{Built, Fetch, FetchSpec, fetch, plain, with};
 use crate::exchange::Exchange;
 use crate::http::HeaderId;
+use crate::plan::Context;
 use crate::sample::Needs::Request;
 use crate::sample::converter::codec::BASE64;
 use crate::sample::{Sample, Type};
@@ -15,10 +18,11 @@ use haproxy_cfg_parser::model::Userlist;
 use haproxy_cfg_parser::raw;
 use password::Password;
 use std::collections::HashMap;
+use std::sync::Arc;
 
 pub(super) const ROWS: &[FetchSpec] = &[
     fetch("http_auth", Type::Bool, Request, |args, context| {
-        let users = Users::compile(args.userlist(0, context)?)?;
+        let users = Users::compile(args.userlist(0, context)?, context)?;
         // If the request has no credentials, return no sample instead of false, so that neither `-m found`
         // nor the `not` converter matches.
         with(users, |users, exchange| {
@@ -27,7 +31,7 @@ pub(super) const ROWS: &[FetchSpec] = &[
         })
     }),
     fetch("http_auth_group", Type::Str, Request, |args, context| {
-        let users = Users::compile(args.userlist(0, context)?)?;
+        let users = Users::compile(args.userlist(0, context)?, context)?;
         Ok(Box::new(Group(users)))
     }),
     fetch("http_auth_type", Type::Str, Request, |_, _| {
@@ -89,6 +93,7 @@ pub(crate) fn basic(exchange: &Exchange) -> Option<(Vec<u8>, Vec<u8>)> {
 
 /// A compiled userlist.
 struct Users {
+    name: String,
     users: HashMap<Box<[u8]>, Entry>,
 }
 
@@ -98,16 +103,20 @@ struct Entry {
 }
 
 impl Users {
-    fn compile(list: &Userlist) -> Result<Self, String> {
+    fn compile(list: &Userlist, context: &mut Context<'_>) -> Result<Arc<Self>, String> {
         let mut users = HashMap::with_capacity(list.users.len());
         for user in &list.users {
-            let password = Password::compile(user)?;
+            let password = Password::compile(user, context)?;
             let mut groups = user.groups.clone();
             let listed = list.groups.iter().filter(|(_, names)| names.contains(&user.name));
             groups.extend(listed.map(|(group, _)| group.clone()));
             users.insert((&*raw::bytes(&user.name)).into(), Entry { password, groups });
         }
-        Ok(Self { users })
+        let list = Arc::new(Self { name: list.name.clone(), users });
+        if list.users.values().any(|entry| matches!(entry.password, Password::Hashed(_))) {
+            context.hash_rules.request(Arc::clone(&list));
+        }
+        Ok(list)
     }
 
     /// Returns the user that the request's credentials authenticate.
@@ -124,7 +133,7 @@ impl Users {
 
 /// The `http_auth_group` fetch. It yields the authenticated user's name. In an ACL, the patterns are compared
 /// with that user's groups instead.
-struct Group(Users);
+struct Group(Arc<Users>);
 
 impl Fetch for Group {
     fn eval<'a>(&'a self, exchange: &'a Exchange) -> Option<Sample<'a>> {

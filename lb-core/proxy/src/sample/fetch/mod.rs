@@ -37,6 +37,7 @@ pub use crate::compat::sample_fetch::*;
 pub(crate) use absent::is_absent;
 pub use args::Args;
 pub(crate) use auth::basic as basic_credentials;
+pub(crate) use auth::offload::HashRules;
 pub(crate) use capture::word;
 #[doc(hidden)]
 pub use constant::unhex;

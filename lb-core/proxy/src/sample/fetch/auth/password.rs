@@ -1,57 +1,76 @@
 //! Userlist passwords, in plain text or as `crypt(3)` hashes.
 
+use super::crypt::{Error, Hash, constant_time_eq};
 use super::password_cache;
+use crate::plan::Context;
 use haproxy_cfg_parser::model::User;
 use haproxy_cfg_parser::raw;
+use std::sync::Arc;
+
+/// Length of the longest password that is hashed, as in libxcrypt. The cost of SHA-crypt grows with its square.
+const MAX_HASHED_LENGTH: usize = 511;
 
 /// A user's stored password.
 pub(super) enum Password {
-    /// No password is set, so authentication always fails.
+    /// No password is set or the account is locked, so authentication always fails.
     None,
     /// Plain text, from `insecure-password`.
     Clear(Box<[u8]>),
-    /// A SHA-256 crypt hash (`$5$`).
-    Sha256(Box<str>),
-    /// A SHA-512 crypt hash (`$6$`).
-    Sha512(Box<str>),
+    Hashed(Arc<Hash>),
 }
 
 impl Password {
-    /// Parses a user's password. Fails if its hash scheme is unsupported.
-    pub(super) fn compile(user: &User) -> Result<Self, String> {
-        let text = user.password.as_str();
+    /// Parses a user's password. Fails if lb cannot compute its hash.
+    pub(super) fn compile(user: &User, context: &mut Context<'_>) -> Result<Self, String> {
+        let (name, text) = (&user.name, user.password.as_str());
         if text.is_empty() {
             return Ok(Self::None);
         }
         if user.insecure {
             return Ok(Self::Clear((&*raw::bytes(text)).into()));
         }
-        match text.get(..3) {
-            Some("$5$") => Ok(Self::Sha256(text.into())),
-            Some("$6$") => Ok(Self::Sha512(text.into())),
-            _ => Err(format!(
-                "user '{}': password hashes other than SHA-256 ($5$) and SHA-512 ($6$) are not supported; \
-                 generate one with 'mkpasswd -m sha-512'",
-                user.name
+        match Hash::parse(text) {
+            Ok(hash) => Ok(Self::Hashed(Arc::new(hash))),
+            // These prefixes lock an account in shadow(5).
+            Err(Error::Malformed) if text.starts_with(['!', '*']) => Ok(Self::None),
+            Err(Error::Malformed) => {
+                let text = format!(
+                    "user '{name}' cannot log in, because the password is not a valid hash; generate one with \
+                     'mkpasswd', and write it without double quotes."
+                );
+                let place = context.here.clone();
+                context.warning(&place, text);
+                Ok(Self::None)
+            }
+            Err(Error::UnknownScheme) => Err(format!(
+                "user '{name}': the scheme of the password hash is not supported; generate another with 'mkpasswd'"
+            )),
+            Err(Error::TooMuchMemory) => Err(format!(
+                "user '{name}': the password hash needs more than 1 GiB of memory; lower its cost"
             )),
         }
     }
 
-    /// Returns whether the given password is correct. Plain-text comparison takes time that depends
-    /// only on the lengths.
-    pub(super) fn verify(&self, given: &[u8]) -> bool {
+    /// Returns the hash with which the password `given` must be compared, if any.
+    pub(super) fn hash_for(&self, given: &[u8]) -> Option<&Arc<Hash>> {
         match self {
-            Self::None => false,
-            Self::Clear(known) => {
-                known.len() == given.len()
-                    && known.iter().zip(given).fold(0, |differs, (a, b)| differs | (a ^ b)) == 0
-            }
-            Self::Sha256(hash) => password_cache::verify_cached(hash, given, || {
-                std::str::from_utf8(given).is_ok_and(|given| sha_crypt::sha256_check(given, hash).is_ok())
-            }),
-            Self::Sha512(hash) => password_cache::verify_cached(hash, given, || {
-                std::str::from_utf8(given).is_ok_and(|given| sha_crypt::sha512_check(given, hash).is_ok())
-            }),
+            Self::Hashed(hash) if given.len() <= MAX_HASHED_LENGTH => Some(hash),
+            _ => None,
         }
+    }
+
+    /// Returns whether the given password is correct. Computes a hash on the calling thread unless
+    /// [`super::offload`] has cached the result.
+    pub(super) fn verify(&self, given: &[u8]) -> bool {
+        if let Self::Clear(known) = self {
+            return constant_time_eq(known, given);
+        }
+        self.hash_for(given).is_some_and(|hash| {
+            password_cache::get(&hash.text, given).unwrap_or_else(|| {
+                let is_correct = hash.matches(given);
+                password_cache::insert(&hash.text, given, is_correct);
+                is_correct
+            })
+        })
     }
 }

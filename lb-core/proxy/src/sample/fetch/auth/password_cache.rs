@@ -7,48 +7,57 @@ use std::cell::RefCell;
 use std::collections::HashSet;
 use std::hash::{BuildHasher, RandomState};
 
-/// Maximum number of cached passwords per thread. A full cache is cleared entirely.
+/// Maximum number of correct passwords, and of wrong ones, per thread. A full set is cleared entirely.
 const MAX_ENTRIES: usize = 1024;
 
 /// A thread's cache of verified passwords. It stores an HMAC of each password, never the password itself. The
 /// HMAC key is private to the thread.
 struct PasswordCache {
     key: Hmac<Sha256>,
-    verified: HashSet<[u8; 32]>,
+    correct: HashSet<[u8; 32]>,
+    /// Kept apart, so that guesses cannot evict the correct passwords.
+    wrong: HashSet<[u8; 32]>,
 }
 
 thread_local! {
-    static CACHE: RefCell<Option<PasswordCache>> = const { RefCell::new(None) };
+    static CACHE: RefCell<Option<PasswordCache>> = RefCell::new(PasswordCache::new());
 }
 
-/// Returns whether the password `given` matches `hash`. `check` performs the slow comparison. It is skipped
-/// if this thread has already verified the same password against the same hash.
-pub(super) fn verify_cached(hash: &str, given: &[u8], check: impl FnOnce() -> bool) -> bool {
-    CACHE.with_borrow_mut(|known| {
-        if known.is_none() {
-            *known = PasswordCache::new();
+/// Returns whether the password `given` matches `hash`, or `None` if this thread has no result.
+pub(super) fn get(hash: &str, given: &[u8]) -> Option<bool> {
+    CACHE.with_borrow(|cache| {
+        let cache = cache.as_ref()?;
+        let digest = cache.digest(hash, given);
+        if cache.correct.contains(&digest) {
+            Some(true)
+        } else {
+            cache.wrong.contains(&digest).then_some(false)
         }
-        let Some(known) = known else { return check() };
-        let digest = known.digest(hash, given);
-        if known.verified.contains(&digest) {
-            return true;
-        }
-        let right = check();
-        if right {
-            if known.verified.len() >= MAX_ENTRIES {
-                known.verified.clear();
-            }
-            known.verified.insert(digest);
-        }
-        right
     })
+}
+
+/// Stores whether the password `given` matches `hash`.
+pub(super) fn insert(hash: &str, given: &[u8], is_correct: bool) {
+    CACHE.with_borrow_mut(|cache| {
+        let Some(cache) = cache else { return };
+        let digest = cache.digest(hash, given);
+        let set = if is_correct { &mut cache.correct } else { &mut cache.wrong };
+        if set.len() >= MAX_ENTRIES {
+            set.clear();
+        }
+        set.insert(digest);
+    });
 }
 
 impl PasswordCache {
     fn new() -> Option<Self> {
         let random = RandomState::new(); // seeded with 128 bits from the OS
         let secret: Vec<u8> = (0..4).flat_map(|part: u64| random.hash_one(part).to_be_bytes()).collect();
-        Some(Self { key: Hmac::new_from_slice(&secret).ok()?, verified: HashSet::new() })
+        Some(Self {
+            key: Hmac::new_from_slice(&secret).ok()?,
+            correct: HashSet::new(),
+            wrong: HashSet::new(),
+        })
     }
 
     fn digest(&self, hash: &str, given: &[u8]) -> [u8; 32] {
@@ -65,17 +74,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_correct_passwords_are_cached() {
-        assert!(!verify_cached("h", b"wrong", || false));
-        assert!(!verify_cached("h", b"wrong", || false));
-        assert!(verify_cached("h", b"right", || true));
-        assert!(verify_cached("h", b"right", || false), "the cached result is used");
-        assert!(!verify_cached("other", b"right", || false), "the cache is keyed by hash");
-        for number in 0..2 * MAX_ENTRIES {
-            verify_cached("h", &number.to_be_bytes(), || true);
+    fn guesses_are_bounded_and_do_not_evict_correct_passwords() {
+        insert("h", b"right", true);
+        insert("h", b"wrong", false);
+        assert_eq!(
+            [get("h", b"right"), get("h", b"wrong"), get("other", b"right")],
+            [Some(true), Some(false), None]
+        );
+        for number in 0..MAX_ENTRIES {
+            insert("h", &number.to_be_bytes(), false);
         }
-        CACHE.with_borrow(|known| {
-            assert!(known.as_ref().is_some_and(|known| known.verified.len() <= MAX_ENTRIES))
-        });
+        assert_eq!([get("h", b"right"), get("h", b"wrong")], [Some(true), None]);
     }
 }
