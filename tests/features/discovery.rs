@@ -1,10 +1,11 @@
 //! Service discovery with responses that real registries only send in rare conditions.
 
+use crate::support::compare::{GET, connect};
 use crate::support::message::{Message, response};
 use crate::support::{origin::Origin, site::Site, wait_until};
 use lb_harness::loopback;
 use serde_json::{Value, json};
-use std::io::{BufReader, Write};
+use std::io::{BufReader, Read, Write};
 use std::iter::{once, repeat};
 use std::net::TcpListener;
 
@@ -103,4 +104,60 @@ fn ten_thousand_servers_are_added_reloaded_and_removed() {
     assert_eq!(site.servers("b").len(), 10_000);
     site.write("servers", "s7 127.0.0.1:1\n");
     wait_until("one server", || site.servers("b") == ["s7"]);
+}
+
+#[test]
+fn default_server_is_inherited_or_reported() {
+    let config = |options| {
+        format!(
+            " default-server ssl verify none maxconn 7 init-addr none\nlisten b\n bind <0>\n discover file servers {options}"
+        )
+    };
+    let mut site = Site::new();
+    for (options, warns) in [
+        ("", true),
+        ("server maxconn 7", true),
+        ("server maxconn 9 verify none ssl", false),
+        ("server from none", false),
+        ("server from be: weight 2", false),
+    ] {
+        assert_eq!(site.check(&config(options)).unwrap().contains("'default-server'"), warns, "{options}");
+    }
+    let server = TcpListener::bind(site.at[1]).unwrap();
+    site.write("servers", format!("s {}\n", site.at[1]));
+    site.start(&config("server from be:"));
+    wait_until("the server", || site.stat("b", "s", "slim") == "7");
+    let (mut client, mut record_type) = (connect(site.at[0]), [0]);
+    client.write_all(GET.as_bytes()).unwrap();
+    server.accept().unwrap().0.read_exact(&mut record_type).unwrap();
+    assert_eq!(record_type, [0x16], "a TLS handshake");
+}
+
+#[test]
+fn terminating_pods_take_new_clients_only_while_none_is_ready() {
+    let api = Origin::start(|request| {
+        if request.target.contains("watch=") {
+            return CHUNKED.into();
+        }
+        let has_ready = request.target.contains("rolling");
+        let pods = [(0_usize, false, true), (1, false, false), (2, has_ready, has_ready)].map(
+            |(pod, ready, serving)| {
+                let mut slice = slice(&pod.to_string(), pod);
+                slice["endpoints"][0]["conditions"] =
+                    json!({"ready": ready, "serving": serving, "terminating": !ready});
+                slice
+            },
+        );
+        response(200, "", &json!({"metadata": {"resourceVersion": "1"}, "items": pods}).to_string())
+    });
+    let config = |service| {
+        format!("backend b\n discover kubernetes http://{} ns/{service} server weight 5", api.address)
+    };
+    let site = Site::running(&config("rolling"));
+    let weights = || ["pod0", "pod1", "pod2"].map(|pod| site.stat("b", pod, "uweight"));
+    wait_until("the drain", || weights() == ["0", "", "5"]);
+    site.reload(&config("ending"));
+    wait_until("the last pod", || weights() == ["5", "", ""]);
+    site.reload(&config("rolling max 1"));
+    wait_until("the ready pod", || weights() == ["", "", "5"]);
 }

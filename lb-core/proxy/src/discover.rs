@@ -7,7 +7,7 @@ use crate::tls::Connector;
 use arc_swap::ArcSwapOption;
 use haproxy_cfg_parser::Severity;
 use haproxy_cfg_parser::model;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -120,10 +120,15 @@ impl Discovery {
         let known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
         let discovered: BTreeMap<&str, &DiscoveredServer> =
             discovered.iter().map(|found| (&*found.name, found)).collect();
-        let discovered: BTreeMap<_, _> = discovered.into_iter().take(self.line.max).collect();
+        // Servers with weight 0 come last. They must not displace others under `max`, nor lose their weight before
+        // their successors are in service.
+        let mut discovered = Vec::from_iter(discovered);
+        discovered.sort_by_key(|(_, found)| found.weight == Some(0));
+        discovered.truncate(self.line.max);
+        let names: HashSet<&str> = discovered.iter().map(|(name, _)| *name).collect();
         let mut steps = Vec::new();
-        for (name, &found) in &discovered {
-            match known.get(*name) {
+        for (name, found) in discovered {
+            match known.get(name) {
                 None => steps.push(ServerChange::Add(found.clone())),
                 Some((before, ServerStatus::Refused)) if before != found => {
                     steps.push(ServerChange::Add(found.clone()))
@@ -136,7 +141,7 @@ impl Discovery {
             }
         }
         // Removals come last, so that the backend is never empty when all servers are replaced.
-        for (name, (_, place)) in known.iter().filter(|(name, _)| !discovered.contains_key(name.as_str())) {
+        for (name, (_, place)) in known.iter().filter(|(name, _)| !names.contains(name.as_str())) {
             if *place == ServerStatus::Serving {
                 steps.push(ServerChange::Drain(name.clone()));
             }

@@ -1,4 +1,4 @@
-//! Kubernetes discovery: lists and then watches a service's EndpointSlices for ready endpoints
+//! Kubernetes discovery: lists and then watches a service's EndpointSlices for usable endpoints
 //! (Kubernetes API concepts, "Efficient detection of changes").
 
 use super::{DiscoveredServer, Discovery, MAX_RESPONSE, sanitise_name};
@@ -75,6 +75,19 @@ struct Endpoint {
 struct Conditions {
     /// An absent value counts as ready.
     ready: Option<bool>,
+    /// Like `ready`, but also true for a terminating pod. Absent before Kubernetes 1.22.
+    serving: Option<bool>,
+    terminating: Option<bool>,
+}
+
+impl Conditions {
+    fn is_ready(&self) -> bool {
+        self.ready != Some(false)
+    }
+
+    fn is_usable(&self) -> bool {
+        self.is_ready() || self.serving == Some(true) && self.terminating == Some(true)
+    }
 }
 
 #[derive(Deserialize)]
@@ -114,7 +127,7 @@ impl Slices {
         }
     }
 
-    /// Waits for the next change and returns the ready endpoints.
+    /// Waits for the next change and returns the usable endpoints.
     ///
     /// # Errors
     /// Fails if a request fails or the response is unusable.
@@ -124,7 +137,7 @@ impl Slices {
             (self.version, self.watch) = (None, None);
             return Err(format!("{}: {why}", self.url));
         }
-        ready_servers(self.slices.values(), self.line.port.as_deref())
+        usable_servers(self.slices.values(), self.line.port.as_deref())
     }
 
     /// Updates the EndpointSlices from a full list request or from one batch of watch events.
@@ -239,13 +252,16 @@ fn headers(token: &Option<String>) -> Vec<(&'static str, &str)> {
     token.iter().map(|token| ("Authorization", token.as_str())).collect()
 }
 
-/// Converts the ready endpoints to servers. A dual-stack endpoint appears once, with its IPv4
-/// address.
-fn ready_servers<'a>(
+/// Converts the usable endpoints to servers. A dual-stack endpoint appears once, with its IPv4 address.
+///
+/// A terminating pod that still serves gets weight 0, and so keeps only its persistent clients. As with kube-proxy,
+/// it takes new clients while no pod is ready.
+fn usable_servers<'a>(
     slices: impl Iterator<Item = &'a Slice>,
     port: Option<&str>,
 ) -> Result<Vec<DiscoveredServer>, String> {
-    let (mut all, mut port_names) = (BTreeMap::new(), BTreeSet::new());
+    let mut all: BTreeMap<String, ((bool, bool), DiscoveredServer)> = BTreeMap::new();
+    let mut port_names = BTreeSet::new();
     for slice in slices {
         let ports = slice
             .ports
@@ -256,7 +272,7 @@ fn ready_servers<'a>(
         port_names
             .extend(ports.clone().map(|known| sanitise_name(known.name.as_deref().unwrap_or_default())));
         let Some(port) = ports.find_map(|known| known.port) else { continue };
-        for endpoint in slice.endpoints.iter().flatten().filter(|one| one.conditions.ready != Some(false)) {
+        for endpoint in slice.endpoints.iter().flatten().filter(|one| one.conditions.is_usable()) {
             // An endpoint's addresses are interchangeable, so use the first.
             let Some(ip) = endpoint.addresses.first().and_then(|address| address.parse::<IpAddr>().ok())
             else {
@@ -267,10 +283,9 @@ fn ready_servers<'a>(
             let name = name.map_or_else(|| sanitise_name(&ip.to_string()), |name| sanitise_name(name));
             let found =
                 DiscoveredServer { name: name.clone(), address: SocketAddr::new(ip, port), weight: None };
-            if slice.address_type == "IPv4" {
-                all.insert(name, found);
-            } else {
-                all.entry(name).or_insert(found);
+            let rank = (endpoint.conditions.is_ready(), slice.address_type == "IPv4");
+            if all.get(&name).is_none_or(|(known, _)| *known < rank) {
+                all.insert(name, (rank, found));
             }
         }
     }
@@ -278,7 +293,12 @@ fn ready_servers<'a>(
         let names = Vec::from_iter(port_names).join(", ");
         return Err(format!("the service has several ports ({names}); choose one with 'port'"));
     }
-    Ok(all.into_values().collect())
+    let has_ready = all.values().any(|((is_ready, _), _)| *is_ready);
+    let servers = all.into_values().map(|((is_ready, _), found)| DiscoveredServer {
+        weight: (has_ready && !is_ready).then_some(0),
+        ..found
+    });
+    Ok(servers.collect())
 }
 
 #[cfg(test)]
@@ -299,11 +319,11 @@ mod tests {
         )
         .unwrap();
         let all = |port| {
-            let all = ready_servers(list.items.iter(), port).unwrap();
+            let all = usable_servers(list.items.iter(), port).unwrap();
             all.into_iter().map(|one| format!("{} {}", one.name, one.address)).collect::<Vec<_>>()
         };
         assert_eq!(all(Some("http")), ["127.0.0.4 127.0.0.4:80", "web-a 127.0.0.2:80"]);
-        assert!(ready_servers(list.items.iter(), None).unwrap_err().contains("(admin, http)"));
+        assert!(usable_servers(list.items.iter(), None).unwrap_err().contains("(admin, http)"));
         assert!(all(Some("absent")).is_empty());
     }
 }

@@ -3,7 +3,7 @@
 use super::ids::IdAllocator;
 use super::tls::connector;
 use super::transport::{pool_name, tlvs, transport_options};
-use super::{Context, Plan, check, guid, supported};
+use super::{Context, Plan, check, fingerprint, guid, supported};
 use crate::check::CheckSpec;
 use crate::connect::TransportOptions;
 use crate::discover::{DiscoveredServer, Discovery, ServerChange};
@@ -13,7 +13,7 @@ use crate::server::events;
 use crate::server::{Server, ServerAddress};
 use haproxy_cfg_parser::model::{Address, Config, Host, ServerLine};
 use haproxy_cfg_parser::{Diagnostic, Severity, Source, SystemWorld, parse_added_server};
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -174,7 +174,10 @@ pub fn add_discovered(
     let prepare = |found: &&DiscoveredServer| {
         let pending =
             build_server(plan, backend, &found.name, &words(line, found.address), true, &mut taken)?;
-        added.push((Arc::clone(&pending.server), found.weight));
+        if let Some(weight) = found.weight {
+            pending.server.weight.store(weight.min(256), Relaxed);
+        }
+        added.push(Arc::clone(&pending.server));
         pending_servers.push(pending);
         Ok(())
     };
@@ -182,10 +185,7 @@ pub fn add_discovered(
     if let Err(why) = insert_servers(plan, backend, pending_servers) {
         return vec![Err(why); all.len()];
     }
-    for (server, weight) in added {
-        if let Some(weight) = weight {
-            server.set_weight(weight);
-        }
+    for server in added {
         // Requests in the backend's queue can use the new server.
         backend.farm.dispatch(&server);
     }
@@ -210,10 +210,39 @@ pub(super) fn check_discoveries(plan: &Plan) -> Vec<Diagnostic> {
                 let message = format!("'discover' in backend '{}' : {why}", backend.name);
                 let place = Some(line.line.place.clone());
                 wrong.push(Diagnostic { severity: Severity::Alert, place, span: None, message, help: None });
+            } else if misses_defaults(&plan.config, backend, &words) {
+                let message = format!(
+                    "'discover' in backend '{}' : discovered servers do not inherit 'default-server', not even 'ssl'. \
+                     Write 'server from be:' to inherit it, or 'server from none' to confirm that they must not.",
+                    backend.name
+                );
+                let place = Some(line.line.place.clone());
+                wrong.push(Diagnostic {
+                    severity: Severity::Warning,
+                    place,
+                    span: None,
+                    message,
+                    help: None,
+                });
             }
         }
     }
     wrong
+}
+
+/// Returns whether the `server` line arguments `words` have no `from`, and would give other settings if they
+/// inherited the backend's `default-server`.
+fn misses_defaults(config: &Config, backend: &Backend, words: &[String]) -> bool {
+    let settings = |origin: &str| {
+        let (address, options) = words.split_at_checked(1)?;
+        let words = [address, &["from".to_owned(), origin.to_owned()], options].concat();
+        let mut line = parse_server_line(config, backend, "discovered", &words).ok()?;
+        // Only the last of repeated options counts, and a discovered server always has an address.
+        line.others = BTreeMap::from_iter(line.others).into_iter().collect();
+        (line.init_addr, line.may_use_ssl) = (None, false);
+        Some(fingerprint(&line))
+    };
+    origin(words).is_none() && settings("be:") != settings("none")
 }
 
 /// On a reload, adds the servers found by service discovery to the new configuration. A server is reused if
