@@ -62,10 +62,14 @@ impl<'a> ClientHello<'a> {
 
     /// Returns the client's most preferred ALPN protocol.
     pub fn alpn(&self) -> Option<&'a [u8]> {
-        match self.extension(ALPN)? {
-            [_, _, length, name @ ..] => name.get(..usize::from(*length)),
-            _ => None,
-        }
+        self.protocols().next()
+    }
+
+    /// Iterates over the client's ALPN protocols, in order of preference.
+    #[doc(hidden)]
+    pub fn protocols(&self) -> impl Iterator<Item = &'a [u8]> + use<'a> {
+        let first = self.extension(ALPN).and_then(|list| vector(list.get(2..)?, 1));
+        std::iter::successors(first, |(_, rest)| vector(rest, 1)).map(|(name, _)| name)
     }
 }
 

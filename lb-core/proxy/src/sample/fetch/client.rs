@@ -1,6 +1,6 @@
 //! Fetches for the client connection, its frontend and its listener (HAProxy manual 7.3.3).
 
-use super::{Built, FetchSpec, fetch, plain};
+use super::{Built, Fetch, FetchSpec, fetch, plain};
 use crate::exchange::Exchange;
 use crate::http::Version;
 use crate::proxy_protocol::tlv;
@@ -88,7 +88,7 @@ pub(super) const ROWS: &[FetchSpec] = &[
     }),
     fetch("fc_pp_authority", Type::Str, Client, |_, _| tlv_fetch(tlv::AUTHORITY)),
     fetch("fc_pp_unique_id", Type::Str, Client, |_, _| tlv_fetch(tlv::UNIQUE_ID)),
-    fetch("fc_pp_tlv", Type::Str, Client, |args, _| tlv_fetch(parse_tlv_type(args.required(0)?)?)),
+    fetch("fc_pp_tlv", Type::Str, Client, |args, _| Ok(Box::new(Tlvs(parse_tlv_type(args.required(0)?)?)))),
 ];
 
 /// Returns the file and line of the last rule that ended a ruleset, such as a `deny`. If the current request
@@ -100,6 +100,22 @@ fn last_rule(exchange: &Exchange) -> Option<&Place> {
 /// Compiles a fetch for a TLV of the PROXY protocol header.
 fn tlv_fetch(kind: u8) -> Built {
     plain(move |exchange| exchange.session.proxied.as_ref()?.tlv(kind).map(Sample::str))
+}
+
+/// The `fc_pp_tlv` fetch. An ACL tests every TLV of the type.
+struct Tlvs(u8);
+
+impl Fetch for Tlvs {
+    fn eval<'a>(&'a self, exchange: &'a Exchange) -> Option<Sample<'a>> {
+        exchange.session.proxied.as_ref()?.tlv(self.0).map(Sample::str)
+    }
+
+    fn any(&self, exchange: &Exchange, test: &mut dyn FnMut(Sample<'_>) -> bool) -> Option<bool> {
+        let tlvs = &exchange.session.proxied.as_ref()?.tlvs;
+        let mut values = tlvs.iter().filter(|(kind, _)| *kind == self.0).peekable();
+        values.peek()?;
+        Some(values.any(|(_, value)| test(Sample::str(value))))
+    }
 }
 
 /// Parses a TLV type given as a number or by HAProxy's name for it.

@@ -2,7 +2,7 @@
 //! 7.3.5; RFC 8446 4.1.2).
 
 use super::payload::peeked;
-use super::{Built, FetchSpec, fetch, plain};
+use super::{Built, Fetch, FetchSpec, fetch, plain};
 use crate::exchange::Exchange;
 use crate::sample::Needs::{RequestBytes, ResponseBytes};
 use crate::sample::{Sample, Type};
@@ -17,9 +17,7 @@ pub(super) const ROWS: &[FetchSpec] = &[
     fetch("req_ssl_ver", Type::Int, RequestBytes, |_, _| version()),
     fetch("req.ssl_sni", Type::Str, RequestBytes, |_, _| name()),
     fetch("req_ssl_sni", Type::Str, RequestBytes, |_, _| name()),
-    fetch("req.ssl_alpn", Type::Str, RequestBytes, |_, _| {
-        plain(|exchange| client_hello(exchange)?.alpn().map(Sample::str))
-    }),
+    fetch("req.ssl_alpn", Type::Str, RequestBytes, |_, _| Ok(Box::new(Protocols))),
     fetch("req.ssl_ec_ext", Type::Bool, RequestBytes, |_, _| {
         plain(|exchange| Some(Sample::Bool(client_hello(exchange)?.extension(GROUPS).is_some())))
     }),
@@ -48,6 +46,21 @@ const GROUPS: u16 = 10;
 const SIGNATURES: u16 = 13;
 /// Type of the `SessionTicket` extension (RFC 5077 3.2).
 const SESSION_TICKET: u16 = 35;
+
+/// The `req.ssl_alpn` fetch. An ACL tests every protocol that the client offers.
+struct Protocols;
+
+impl Fetch for Protocols {
+    fn eval<'a>(&'a self, exchange: &'a Exchange) -> Option<Sample<'a>> {
+        client_hello(exchange)?.alpn().map(Sample::str)
+    }
+
+    fn any(&self, exchange: &Exchange, test: &mut dyn FnMut(Sample<'_>) -> bool) -> Option<bool> {
+        let mut protocols = client_hello(exchange)?.protocols().peekable();
+        protocols.peek()?;
+        Some(protocols.any(|name| test(Sample::str(name))))
+    }
+}
 
 fn hello_type(response: bool) -> Built {
     plain(move |exchange| {
