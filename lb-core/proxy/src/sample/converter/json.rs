@@ -6,10 +6,9 @@ use crate::sample::{Sample, Type};
 pub(super) const ROWS: &[ConverterSpec] = &[convert("json", Type::Str, Type::Str, |args, _| {
     let reading = match args.text(0) {
         None | Some("" | "ascii") => InputEncoding::Latin1,
-        Some("utf8") => InputEncoding::Utf8(OnInvalid::Fail),
-        Some("utf8s") => InputEncoding::Utf8(OnInvalid::Skip),
-        Some("utf8p") => InputEncoding::Utf8(OnInvalid::Fail),
-        Some("utf8ps") => InputEncoding::Utf8(OnInvalid::Skip),
+        Some(name @ ("utf8" | "utf8s" | "utf8p" | "utf8ps")) => {
+            InputEncoding::Utf8 { skips_invalid: name.ends_with('s'), repairs_overlong: name.contains('p') }
+        }
         Some(other) => {
             return Err(format!(
                 "unexpected input code type '{other}'; use ascii, utf8, utf8s, utf8p or utf8ps"
@@ -25,29 +24,44 @@ enum InputEncoding {
     /// Latin-1: each input byte is one character.
     Latin1,
     /// UTF-8, with a policy for invalid bytes.
-    Utf8(OnInvalid),
-}
-
-#[derive(Clone, Copy)]
-enum OnInvalid {
-    Fail,
-    Skip,
+    Utf8 { skips_invalid: bool, repairs_overlong: bool },
 }
 
 fn escape(text: &[u8], encoding: InputEncoding) -> Option<Vec<u8>> {
     let mut out = Vec::with_capacity(text.len());
     match encoding {
         InputEncoding::Latin1 => text.iter().for_each(|byte| push(char::from(*byte), &mut out)),
-        InputEncoding::Utf8(on_invalid) => {
-            for chunk in text.utf8_chunks() {
-                chunk.valid().chars().for_each(|character| push(character, &mut out));
-                if !chunk.invalid().is_empty() && !matches!(on_invalid, OnInvalid::Skip) {
-                    return None;
+        InputEncoding::Utf8 { skips_invalid, repairs_overlong } => {
+            let mut rest = text;
+            while let Some((first, after)) = rest.split_first() {
+                let (character, length) = decode(*first, after);
+                match character.filter(|character| repairs_overlong || character.len_utf8() == length) {
+                    Some(character) => push(character, &mut out),
+                    None if skips_invalid => {}
+                    None => return None,
                 }
+                rest = &rest[length..];
             }
         }
     }
     Some(out)
+}
+
+/// Decodes a possibly overlong sequence of up to six bytes (RFC 2279) that starts with `first`. Returns the
+/// character, unless the sequence is invalid, and the number of bytes consumed.
+fn decode(first: u8, after: &[u8]) -> (Option<char>, usize) {
+    let expected = match first.leading_ones() {
+        0 => return (Some(first.into()), 1),
+        ones @ 2..=6 => ones as usize,
+        _ => return (None, 1),
+    };
+    let continuation = after.iter().take(expected - 1).take_while(|byte| *byte & 0xc0 == 0x80);
+    let (code, length) = continuation
+        .fold((u32::from(first) & (0x7f >> expected), 1), |(code, length), byte| {
+            (code << 6 | u32::from(byte & 0x3f), length + 1)
+        });
+    // HAProxy also rejects these two noncharacters.
+    (char::from_u32(code).filter(|_| length == expected && !matches!(code, 0xfffe | 0xffff)), length)
 }
 
 /// Appends a character with JSON escaping. Non-ASCII characters become `\uXXXX`, using surrogate
