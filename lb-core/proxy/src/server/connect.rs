@@ -143,7 +143,7 @@ pub(crate) async fn connect_to_server<W: Waiter>(
         let (wanted, avoid) = (attempts.direct(direct), attempts.avoid());
         let slot = acquire_slot(waiter, backend, wanted.as_ref(), avoid.as_deref()).await?;
         let Some(server) = slot.server().cloned() else {
-            return Err(NoConnection::Refused(Refusal::NoServer));
+            return Err(refuse(Refusal::NoServer, backend, None));
         };
         let now = clock::now();
         record_attempt(waiter, backend, &server, attempts, now);
@@ -302,7 +302,7 @@ async fn acquire_slot<W: Waiter>(
     loop {
         let mut waiting = match admit(backend, waiter.exchange(), direct, avoid) {
             Admission::Slot(slot) => return Ok(slot),
-            Admission::Refused(refusal) => return Err(NoConnection::Refused(refusal)),
+            Admission::Refused(refusal) => return Err(refuse(refusal, backend, None)),
             Admission::Wait(waiting) => waiting,
         };
         set_stage(waiter, Stage::Queue);
@@ -321,10 +321,21 @@ async fn acquire_slot<W: Waiter>(
         } else {
             exchange.backend_queue += position;
         }
-        match turn?.ok_or(NoConnection::Refused(Refusal::QueueTimeout))? {
+        match turn?.ok_or_else(|| refuse(Refusal::QueueTimeout, backend, waiting.server()))? {
             Turn::Slot(slot, _) => return Ok(slot),
             // `force-persist` keeps the request on its server even after that has gone down.
             Turn::Again(_) => direct = direct.filter(|_| exchange.persist == Persist::Forced),
         }
     }
+}
+
+/// Counts a request that obtained no slot as a connection error of its backend, and of the server in whose queue
+/// it waited.
+#[cold]
+fn refuse(refusal: Refusal, backend: &Backend, queued_at: Option<&Arc<Server>>) -> NoConnection {
+    backend.stats.counters.mine().econ.inc();
+    if let Some(server) = queued_at {
+        server.counters.mine().econ.inc();
+    }
+    NoConnection::Refused(refusal)
 }

@@ -48,9 +48,6 @@ impl Stream {
         }
         self.try_read_client();
         let (cause, phase) = reason.termination();
-        if let (NoConnection::Refused(_), Some(backend)) = (&reason, &self.exchange.backend) {
-            backend.stats.counters.mine().econ.inc();
-        }
         let known = self.exchange.termination.cause;
         if matches!(known, Cause::Client | Cause::ClientTimeout) {
             self.count(|counters| counters.cli_abrt.inc());
