@@ -22,7 +22,12 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::{Instant, SystemTime};
 
+/// Limit on the stored part of a request line, in bytes.
+const MAX_REQUEST_LINE: usize = 1024;
+
 thread_local! {
+    /// Request lines by session key. The buffers outlive their sessions, to be reused.
+    static REQUEST_LINES: RefCell<Vec<Vec<u8>>> = const { RefCell::new(Vec::new()) };
     static SESSIONS: RefCell<Slab<Record>> = const { RefCell::new(Slab::new()) };
     static COUNT: Cell<u64> = const { Cell::new(0) };
 }
@@ -140,6 +145,9 @@ struct Record {
     row: SessionSummary,
     kill_state: KillState,
     wake: Wake,
+    has_request_line: bool,
+    /// Whether the session's current wait has no timeout.
+    is_unbounded: bool,
 }
 
 /// A session's entry in the calling thread's session table. Dropping it removes the entry, and must happen
@@ -187,7 +195,13 @@ impl Entry {
         // Including the thread index makes the ID unique across threads.
         row.id = count * thread::MAX_THREADS as u64 + row.thread as u64;
         let key = SESSIONS.with_borrow_mut(|sessions| {
-            sessions.insert(Record { row, kill_state: KillState::Running, wake })
+            sessions.insert(Record {
+                row,
+                kill_state: KillState::Running,
+                wake,
+                has_request_line: false,
+                is_unbounded: false,
+            })
         });
         Self(KillWatch(u32::try_from(key).unwrap_or(u32::MAX)))
     }
@@ -214,6 +228,22 @@ impl Entry {
     #[inline]
     pub fn at_server<T>(&self, server: &Arc<T>, retries: u32) {
         self.0.edit(|row| (row.server, row.retries) = (Identity::of(server), retries));
+    }
+
+    /// Records the request line for `show sess show-uri`.
+    #[doc(hidden)]
+    pub fn set_request_line(&self, line: &[u8]) {
+        let key = self.0.0 as usize;
+        SESSIONS.with_borrow_mut(|sessions| {
+            let Some(record) = sessions.get_mut(key) else { return };
+            record.has_request_line = true;
+            REQUEST_LINES.with_borrow_mut(|lines| {
+                if lines.len() <= key {
+                    lines.resize_with(key + 1, Vec::new);
+                }
+                line[..line.len().min(MAX_REQUEST_LINE)].clone_into(&mut lines[key]);
+            });
+        });
     }
 
     /// Waits until the session is killed.
@@ -266,13 +296,26 @@ impl KillWatch {
     /// then aborts the operation that it is waiting for.
     #[inline]
     pub fn take_cut(self) -> bool {
+        self.take_cut_after(|_| ())
+    }
+
+    /// Like [`Self::take_cut`], for a session that is about to wait. `is_unbounded` means that no timeout applies.
+    #[inline]
+    pub(crate) fn take_cut_or_wait(self, is_unbounded: bool) -> bool {
+        self.take_cut_after(|record| record.is_unbounded = is_unbounded)
+    }
+
+    #[inline]
+    fn take_cut_after(self, update: impl FnOnce(&mut Record)) -> bool {
         self != Self::default()
-            && SESSIONS.with_borrow_mut(|sessions| match sessions.get_mut(self.0 as usize) {
-                Some(record) if record.kill_state == KillState::Requested => {
+            && SESSIONS.with_borrow_mut(|sessions| {
+                let Some(record) = sessions.get_mut(self.0 as usize) else { return false };
+                update(record);
+                let is_requested = record.kill_state == KillState::Requested;
+                if is_requested {
                     record.kill_state = KillState::Ending;
-                    true
                 }
-                _ => false,
+                is_requested
             })
     }
 
@@ -288,6 +331,28 @@ impl KillWatch {
 /// Lists the calling thread's sessions.
 pub fn rows() -> Vec<SessionSummary> {
     SESSIONS.with_borrow(|sessions| sessions.iter().map(|(_, record)| record.row).collect())
+}
+
+/// A session with the details that only `show sess` needs.
+#[doc(hidden)]
+pub struct Listed {
+    pub row: SessionSummary,
+    /// Whether the session waits without a timeout, or still exists after being killed.
+    pub is_suspicious: bool,
+    pub request_line: Option<Vec<u8>>,
+}
+
+/// Lists the calling thread's sessions for `show sess`.
+#[doc(hidden)]
+pub fn list(with_request_lines: bool) -> Vec<Listed> {
+    let listed = |(key, record): (usize, &Record)| Listed {
+        row: record.row,
+        is_suspicious: record.is_unbounded || record.kill_state != KillState::Running,
+        request_line: REQUEST_LINES.with_borrow(|lines| {
+            lines.get(key).filter(|_| with_request_lines && record.has_request_line).cloned()
+        }),
+    };
+    SESSIONS.with_borrow(|sessions| sessions.iter().map(listed).collect())
 }
 
 /// Returns the calling thread's current and total session counts.

@@ -79,7 +79,7 @@ impl Deadline {
     /// is therefore found even if the thread was stalled.
     #[inline]
     pub fn poll(&mut self, cx: &mut Context<'_>) -> bool {
-        if self.mark.take_cut() {
+        if self.mark.take_cut_or_wait(self.at.is_none()) {
             return true;
         }
         let Some(at) = self.at else { return false };

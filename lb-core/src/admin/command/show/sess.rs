@@ -7,14 +7,14 @@ use super::{Call, Command, Level, Outcome};
 use crate::log::date::stamp;
 use crate::proxy::Frontend;
 use crate::service::pieces_of;
-use crate::sessions::{self, SessionSummary};
+use crate::sessions::{self, Listed, SessionSummary};
 use std::fmt::Write;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
 pub(in super::super) const SESS: Command = Command {
     words: &["show", "sess"],
-    usage: "show sess [<id>|all] [older <age>] [backend <b>] [server <b/s>] [frontend <f>]",
+    usage: "show sess [<id>|all] [show-uri] [susp] [older <age>] [backend <b>] [server <b/s>] [frontend <f>]",
     doc: "report the list of current sessions or dump this exact session",
     level: Level::Operator,
     run: sess,
@@ -26,6 +26,8 @@ struct Filter {
     id: Option<u64>,
     /// Print every detail instead of one line per session.
     detailed: bool,
+    shows_uri: bool,
+    only_suspicious: bool,
     /// Minimum age in milliseconds.
     older: u64,
     frontend: Option<String>,
@@ -42,6 +44,8 @@ impl Filter {
             match word {
                 "help" => return Err(format!("Usage: {}", SESS.usage)),
                 "all" => filter.detailed = true,
+                "show-uri" => filter.shows_uri = true,
+                "susp" => filter.only_suspicious = true,
                 "older" => {
                     let age = argument("Expects a minimum age (in seconds by default).")?;
                     filter.older = milliseconds(age).ok_or("Invalid age.")?;
@@ -103,19 +107,29 @@ fn sess(call: &Call<'_>) -> Outcome {
         Ok(filter) => filter,
         Err(text) => return Outcome::Error(text),
     };
-    let replies = call.context.errands.ask(sessions::rows);
+    let shows_uri = filter.shows_uri;
+    let replies = call.context.errands.ask(move || sessions::list(shows_uri));
     let plans = (call.context.plans)();
     Outcome::DeferredChunks(Box::pin(async move {
-        let mut rows: Vec<SessionSummary> = replies.await.into_iter().flatten().flatten().collect();
-        rows.retain(|row| filter.id.is_none_or(|id| row.id == id));
+        let mut rows: Vec<Listed> = replies.await.into_iter().flatten().flatten().collect();
+        rows.retain(|Listed { row, .. }| filter.id.is_none_or(|id| row.id == id));
         if rows.is_empty() && filter.id.is_some() {
             return Err("Session not found.".into());
         }
-        rows.sort_by_key(|row| (row.began, row.id));
-        Ok(pieces_of(rows.into_iter(), move |row, out| {
+        rows.sort_by_key(|Listed { row, .. }| (row.began, row.id));
+        Ok(pieces_of(rows.into_iter(), move |Listed { row, is_suspicious, request_line }, out| {
             let names = SessionProxies::of(&row, &plans);
-            if filter.matches(&row, &names) {
-                if filter.detailed { describe(&row, &names, out) } else { list(&row, &names, out) }
+            if filter.matches(&row, &names) && (is_suspicious || !filter.only_suspicious) {
+                if filter.detailed {
+                    describe(&row, &names, out)
+                } else {
+                    list(&row, &names, out)
+                }
+                if let Some(line) = request_line {
+                    // The request line extends the last line of the output.
+                    out.pop();
+                    let _ = writeln!(out, " uri=\"{}\"", line.escape_ascii());
+                }
             }
         }))
     }))
