@@ -86,6 +86,9 @@ pub struct Session {
     /// ID of the HTTP/2 stream that this copy of the session belongs to, or 0 for other protocols.
     #[doc(hidden)]
     pub stream_id: u32,
+    /// Milliseconds from the accept to the end of the PROXY header and the TLS handshake.
+    #[doc(hidden)]
+    pub handshake_millis: u32,
 }
 
 impl Session {
@@ -118,6 +121,7 @@ impl Session {
             shared: None,
             attached: None,
             stream_id: 0,
+            handshake_millis: 0,
         }
     }
 }

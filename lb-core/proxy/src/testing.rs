@@ -73,6 +73,7 @@ pub fn exchange(frontend: Arc<Frontend>, head: &[u8]) -> Exchange {
         shared: None,
         attached: None,
         stream_id: 0,
+        handshake_millis: 0,
     };
     Exchange {
         request: Box::new(request),

@@ -106,7 +106,7 @@ impl ProbePolicy for Health {
         let CheckContext { server, probe, .. } = asked;
         let id = if self.0.enabled && !probe.agent { self.register(&mut self.lock(), asked) } else { None };
         let Some(id) = id else { return server.checked(probe, report) };
-        server.note(probe, report);
+        let log = server.record_check(probe, report);
         let outcome = report.status.outcome();
         if outcome <= Outcome::Neutral {
             return;
@@ -126,7 +126,7 @@ impl ProbePolicy for Health {
         self.flush_outputs(&mut inside);
         drop(inside);
         if let Some((to, report)) = settled {
-            server.adopt(probe, to, &report);
+            server.adopt_after_check(probe, to, &report, log);
         }
     }
 

@@ -77,6 +77,9 @@ async fn admit_connection(arrival: &mut Arrival, frontend: &Arc<Frontend>) -> bo
 
 /// Runs the session rules. Returns `false` if the connection is rejected.
 fn admit_session(arrival: &mut Arrival, frontend: &Arc<Frontend>) -> bool {
+    if let Some(session) = &mut arrival.session {
+        session.end_handshake();
+    }
     if !run_rules(arrival, frontend, &frontend.rules.tcp_request_session, |c| &c.dses) {
         let is_encrypted = arrival.session.as_ref().is_some_and(|session| session.tls.is_some());
         if is_encrypted || expected_headers(arrival).iter().any(Option::is_some) {

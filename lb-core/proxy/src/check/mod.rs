@@ -31,6 +31,7 @@ pub use health::Health;
 pub use observe::Event;
 pub use pace::Pace;
 pub use policy::{CheckContext, ProbePolicy, Unconditional};
+pub(crate) use probe::CheckLog;
 #[doc(hidden)]
 pub use probe::DEFAULT_RISE;
 pub use probe::{Last, Observed, Probe, Wake};
@@ -139,6 +140,7 @@ impl Settings {
             shared: None,
             attached: None,
             stream_id: 0,
+            handshake_millis: 0,
             expects: Default::default(),
             proxied: None,
             last_rule: None,

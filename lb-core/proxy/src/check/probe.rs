@@ -229,29 +229,55 @@ pub struct Observed {
     unreached: AtomicU64,
 }
 
+/// A check result that is logged and published when this value is dropped. The delay lets the server's state change
+/// first, so that a reader of the log never finds an older state.
+#[doc(hidden)]
+pub struct CheckLog<'a> {
+    server: &'a Server,
+    report: &'a Report,
+    health: Health,
+    is_agent: bool,
+}
+
+impl Drop for CheckLog<'_> {
+    fn drop(&mut self) {
+        let Self { server, report, health, is_agent } = *self;
+        events::publish(server, events::Event::Check { report, health: &health, is_agent });
+        if let Some(announcer) = server.farm.announcer() {
+            announcer.log_check(server, is_agent, report, &health);
+        }
+    }
+}
+
 impl Server {
-    /// Records and logs a check result, then updates the server's state.
+    /// Records a check result, updates the server's state and logs both.
     pub fn checked(self: &Arc<Self>, probe: &Probe, report: &Report) {
-        self.note(probe, report);
-        self.conclude(probe, report);
+        let log = self.record_check(probe, report);
+        if let Some(state) = self.conclusion(probe, report) {
+            self.turn_after_check(state, self.cause(report), log);
+        }
     }
 
     /// Records and logs a check result without changing the server's state.
     pub fn note(&self, probe: &Probe, report: &Report) {
+        drop(self.record_check(probe, report));
+    }
+
+    /// Like [`Self::note`], but returns the log line instead of writing it.
+    #[doc(hidden)]
+    pub fn record_check<'a>(&'a self, probe: &Probe, report: &'a Report) -> Option<CheckLog<'a>> {
         if report.status.outcome() == Outcome::Neutral {
             probe.lock().report = report.clone();
-            return;
+            return None;
         }
         let (health, should_log) = probe.record(report);
         if report.status.outcome() >= Outcome::Passed {
             self.observed.errors.store(0, Relaxed);
         }
-        if should_log {
-            events::publish(self, events::Event::Check { report, health: &health, is_agent: probe.agent });
+        if !should_log {
+            return None;
         }
-        if should_log && let Some(farm) = self.farm.announcer() {
-            farm.log_check(self, probe.agent, report, &health);
-        }
+        Some(CheckLog { server: self, report, health, is_agent: probe.agent })
     }
 
     /// Returns the server state that the check result `report` implies, or `None` for no change. The result
@@ -273,18 +299,24 @@ impl Server {
     /// Sets the server to `to`, the state that the cluster agreed on. `report` is the check result that one
     /// of the nodes obtained. Returns whether the state changed.
     pub fn adopt(self: &Arc<Self>, probe: &Probe, to: Operational, report: &Report) -> bool {
+        self.adopt_after_check(probe, to, report, None)
+    }
+
+    /// Like [`Self::adopt`], and logs this node's own `check` once the state has changed.
+    #[doc(hidden)]
+    pub fn adopt_after_check(
+        self: &Arc<Self>,
+        probe: &Probe,
+        to: Operational,
+        report: &Report,
+        check: Option<CheckLog<'_>>,
+    ) -> bool {
         let up = to != Operational::Stopped;
         if probe.lock().health.is_up() != up {
             probe.adopt_result(up, report);
         }
         let agent_allows = self.agent.as_ref().is_none_or(|agent| agent.allows_up());
-        (!up || agent_allows) && self.turn(to, self.cause(report))
-    }
-
-    fn conclude(self: &Arc<Self>, probe: &Probe, report: &Report) {
-        if let Some(state) = self.conclusion(probe, report) {
-            self.turn(state, self.cause(report));
-        }
+        (!up || agent_allows) && self.turn_after_check(to, self.cause(report), check)
     }
 
     /// Returns the cause to log with a state change.

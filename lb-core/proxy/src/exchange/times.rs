@@ -1,5 +1,6 @@
 //! Timestamps of an exchange, and the durations that statistics derive from them.
 
+use super::{Exchange, Session};
 use crate::proxy::{ProxyCounters, latency};
 use std::time::{Duration, Instant, SystemTime};
 
@@ -29,6 +30,28 @@ pub struct Times {
     pub response: Option<Instant>,
 }
 
+impl Session {
+    /// Records that the PROXY header and the TLS handshake are complete.
+    pub(crate) fn end_handshake(&mut self) {
+        self.handshake_millis = u32::try_from(self.accepted.elapsed().as_millis()).unwrap_or(u32::MAX);
+    }
+
+    /// Returns the time at which the connection became ready for its first request.
+    pub(crate) fn ready_at(&self) -> Instant {
+        match self.handshake_millis {
+            0 => self.accepted,
+            millis => self.accepted + Duration::from_millis(millis.into()),
+        }
+    }
+}
+
+impl Exchange {
+    /// Returns the handshake time (`%Th`), which counts only for a connection's first exchange.
+    pub(crate) fn handshake_millis(&self) -> i64 {
+        if self.times.began == self.session.accepted { self.session.handshake_millis.into() } else { 0 }
+    }
+}
+
 impl Times {
     /// Creates the timestamps for an exchange that starts at `now`.
     pub fn begin(now: Instant, wall: SystemTime) -> Self {
@@ -42,6 +65,18 @@ impl Times {
             connected: None,
             response: None,
         }
+    }
+
+    /// Returns the milliseconds of the handshake that precede `first_byte`. A TCP session has none, because its timers
+    /// all start at the accept.
+    pub(crate) fn prior_handshake(&self) -> i64 {
+        let time = self.first_byte.saturating_duration_since(self.began).saturating_sub(self.idle);
+        i64::try_from(time.as_millis()).unwrap_or(0)
+    }
+
+    /// Returns the wall-clock time of the request's first byte.
+    pub(crate) fn first_byte_at(&self) -> SystemTime {
+        self.began_at + self.first_byte.saturating_duration_since(self.began)
     }
 
     /// Computes the duration of each stage for an exchange that ends at `now`.

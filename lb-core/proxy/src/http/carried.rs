@@ -71,6 +71,7 @@ impl Candidate {
         let was_resumed = outcome.failure.is_none().then_some(outcome.info.resumed);
         count_handshake(plan, frontend, &session.listener, was_resumed, outcome.stapled);
         (session.tls, *number) = (Some(Arc::new(outcome.info)), process::live().next_exchange());
+        session.end_handshake();
         session.fault = outcome.failure.as_ref().map(Failure::fault);
         outcome.failure
     }

@@ -118,12 +118,12 @@ const NUMBER_ALIASES: &[AliasSpec] = rows! { AliasType::Number;
             date::push_padded(millis, 3, out);
         }
     };
-    "Th" => |r, out| r.number(0, out);
+    "Th" => |r, out| r.number(r.exchange.handshake_millis(), out);
     "Ti" => |r, out| r.number(r.timers.idle, out);
     "TR" => |r, out| r.number(r.timers.request, out);
     "Tq" => |r, out| {
         let timers = r.timers;
-        r.number(if timers.request < 0 { -1 } else { timers.idle + timers.request }, out);
+        r.number(if timers.request < 0 { -1 } else { handshake(r) + timers.idle + timers.request }, out);
     };
     "Tw" => |r, out| r.number(r.timers.queue, out);
     "Tc" => |r, out| r.number(r.timers.connect, out);
@@ -132,9 +132,9 @@ const NUMBER_ALIASES: &[AliasSpec] = rows! { AliasType::Number;
     "Ta" => |r, out| write_running_total(r, r.timers.active, out);
     "Tt" => |r, out| {
         let timers = r.timers;
-        write_running_total(r, timers.idle + timers.active, out);
+        write_running_total(r, handshake(r) + timers.idle + timers.active, out);
     };
-    "Tu" => |r, out| write_running_total(r, r.timers.active, out);
+    "Tu" => |r, out| write_running_total(r, handshake(r) + r.timers.active, out);
     "ST" => |r, out| match r.exchange.status() {
         0 if r.exchange.has_no_request() => out.push(b'0'),
         0 => out.extend_from_slice(b"-1"),
@@ -284,7 +284,11 @@ fn server_name<'a>(render: &Render<'a>) -> &'a [u8] {
 }
 
 fn request_start(render: &Render<'_>) -> SystemTime {
-    render.exchange.times.began_at + render.exchange.times.idle
+    render.exchange.times.first_byte_at()
+}
+
+fn handshake(render: &Render<'_>) -> i64 {
+    render.exchange.times.prior_handshake()
 }
 
 #[inline]

@@ -2,7 +2,7 @@
 
 use super::events::{Event, publish};
 use super::{Operational, Server, ServerState, admin};
-use crate::check::{Announcer, Moved, Report};
+use crate::check::{Announcer, CheckLog, Moved, Report};
 use crate::clock;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, MutexGuard, PoisonError, Weak};
@@ -32,6 +32,16 @@ impl Server {
 
     /// Sets the operational state and returns whether it changed. Has no effect during maintenance.
     pub fn turn(self: &Arc<Self>, to: Operational, cause: Cause<'_>) -> bool {
+        self.turn_after_check(to, cause, None)
+    }
+
+    /// Like [`Self::turn`], but reports `check` between the state change and the report of that change.
+    pub(crate) fn turn_after_check(
+        self: &Arc<Self>,
+        to: Operational,
+        cause: Cause<'_>,
+        check: Option<CheckLog<'_>>,
+    ) -> bool {
         let turning = self.lock_state();
         let from = self.state();
         let same = match to {
@@ -48,10 +58,11 @@ impl Server {
         let announcer = self.farm.announcer();
         let before = announcer.as_deref().map_or((0, 0), Announcer::in_use);
         let requests = self.enter_state(from, to);
-        publish(self, Event::State { from, to, cause: Some(cause), requeued: requests });
         if to == Operational::Stopped {
             self.downs.fetch_add(1, Relaxed);
         }
+        drop(check);
+        publish(self, Event::State { from, to, cause: Some(cause), requeued: requests });
         if let Some(announcer) = &announcer {
             announcer.log_operational_change(self, was_stopping, to, &cause, Moved { requests, before });
         }

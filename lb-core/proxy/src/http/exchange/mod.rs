@@ -193,8 +193,9 @@ async fn exchange(client: &mut Client, work: &mut Work, wake: Wake) -> Ended {
     session.requests += 1;
     let now = clock::now();
     let mut times = Times::begin(now, session.accepted_at);
-    if session.requests == 1 {
+    if client.idle_since == session.accepted || session.requests == 1 {
         times.began = session.accepted;
+        times.idle = now.saturating_duration_since(session.ready_at());
     } else {
         times.began = client.idle_since;
         times.idle = now.saturating_duration_since(client.idle_since);
@@ -285,6 +286,9 @@ impl Run<'_> {
         }
         let entry = Entry::of(self.exchange.row(self.client.plan.generation), &self.client.woken);
         self.client.deadline.watch(entry.mark());
+        if self.exchange.frontend.log.logger.is_some() {
+            entry.set_request_line(self.exchange.request.original_line());
+        }
         self.entry = Some(entry);
         let mut target = self.route().await.map_or_else(|target| target, Target::Backend);
         if self.exchange.has_checkpoints() && !matches!(target, Target::Stop(_)) {

@@ -21,24 +21,25 @@ pub(super) const ROWS: &[FetchSpec] = &[
         timestamp(args, |exchange| exchange.session.accepted_at)
     }),
     fetch("request_date", Type::Int, RequestHistory, |args, _| {
-        timestamp(args, |exchange| exchange.times.began_at + exchange.times.idle)
+        timestamp(args, |exchange| exchange.times.first_byte_at())
     }),
-    // Always 0: the time spent on the PROXY header and TLS handshake is not measured.
-    fetch("fc.timer.handshake", Type::Int, Client, |_, _| super::constant(Sample::Int(0))),
+    fetch("fc.timer.handshake", Type::Int, Client, |_, _| {
+        plain(|exchange| Some(Sample::Int(exchange.handshake_millis())))
+    }),
     fetch("fc.timer.total", Type::Int, Client, |_, _| {
         plain(|exchange| Some(Sample::int(exchange.session.accepted.elapsed().as_millis())))
     }),
     fetch("req.timer.idle", Type::Int, RequestHistory, |_, _| timer(|timers| timers.idle)),
     fetch("req.timer.hdr", Type::Int, RequestHistory, |_, _| timer(|timers| timers.request)),
     fetch("req.timer.tq", Type::Int, RequestHistory, |_, _| {
-        timer(|timers| if timers.request < 0 { -1 } else { timers.idle + timers.request })
+        timer_with_handshake(|timers| if timers.request < 0 { -1 } else { timers.idle + timers.request })
     }),
     fetch("req.timer.queue", Type::Int, ResponseHistory, |_, _| timer(|timers| timers.queue)),
     fetch("bc.timer.connect", Type::Int, ResponseHistory, |_, _| timer(|timers| timers.connect)),
     fetch("res.timer.hdr", Type::Int, ResponseHistory, |_, _| timer(|timers| timers.response)),
     fetch("res.timer.data", Type::Int, ResponseHistory, |_, _| timer(|timers| timers.data)),
     fetch("txn.timer.total", Type::Int, RequestHistory, |_, _| timer(|timers| timers.active)),
-    fetch("txn.timer.user", Type::Int, RequestHistory, |_, _| timer(|timers| timers.idle + timers.active)),
+    fetch("txn.timer.user", Type::Int, RequestHistory, |_, _| timer_with_handshake(|timers| timers.active)),
 ];
 
 /// Parses a time unit argument and returns its length in microseconds.
@@ -60,6 +61,14 @@ fn timestamp(args: &Args<'_>, read: fn(&Exchange) -> SystemTime) -> Built {
 /// the fetch is evaluated.
 fn timer(read: fn(&Timers) -> i64) -> Built {
     with(read, |read, exchange| Some(Sample::Int(read(&Timers::new(&exchange.times, Instant::now())))))
+}
+
+/// Like [`timer`], but adds the handshake time unless the timer is -1.
+fn timer_with_handshake(read: fn(&Timers) -> i64) -> Built {
+    with(read, |read, exchange| {
+        let millis = read(&Timers::new(&exchange.times, Instant::now()));
+        Some(Sample::Int(if millis < 0 { millis } else { millis + exchange.times.prior_handshake() }))
+    })
 }
 
 fn micros(time: SystemTime) -> i64 {
