@@ -4,14 +4,14 @@
 use super::table::Table;
 use crate::server::Server;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 
 /// Returns the least loaded server that is not full, using `avoid` only as a last resort. A server with
 /// `maxqueue` is full only once its queue is full too.
 pub(super) fn pick<'a>(
     table: &Table,
     servers: &'a [Arc<Server>],
-    turns: &AtomicU32,
+    turns: &AtomicU64,
     avoid: Option<&Server>,
 ) -> Option<&'a Arc<Server>> {
     let mut best = None;
@@ -39,6 +39,12 @@ pub(super) fn pick<'a>(
         }
     }
     let server = best.map(|(_, server)| server).or(avoided)?;
-    server.picked.store(u64::from(turns.fetch_add(1, Ordering::Relaxed)) + 1, Ordering::Relaxed);
+    server.picked.store(turns.fetch_add(1, Ordering::Relaxed) + 1, Ordering::Relaxed);
     Some(server)
+}
+
+/// Advances `turns` past the latest use of `servers`, which outlive their balancer at a reload.
+pub(super) fn catch_up(servers: &[Arc<Server>], turns: &AtomicU64) {
+    let latest = servers.iter().map(|server| server.picked.load(Ordering::Relaxed)).max();
+    turns.fetch_max(latest.unwrap_or(0), Ordering::Relaxed);
 }

@@ -27,7 +27,7 @@ use haproxy_cfg_parser::model;
 use hash::Placement;
 use key::Key;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::time::Instant;
 use table::Table;
 
@@ -42,6 +42,8 @@ pub struct Balance {
     table: ArcSwap<Table>,
     /// Current position in the round-robin schedule, or the ID of the server that `balance sticky` uses.
     cursor: AtomicU32,
+    /// The latest value of [`Server::picked`], by which `balance leastconn` breaks ties.
+    turns: AtomicU64,
 }
 
 /// Result of selecting a server.
@@ -94,6 +96,7 @@ impl Balance {
             balance_factor,
             table: ArcSwap::from_pointee(Table::default()),
             cursor: AtomicU32::new(0),
+            turns: AtomicU64::new(0),
         };
         balance.rebuild_table(servers);
         Ok(balance)
@@ -150,7 +153,7 @@ impl Balance {
             Algorithm::RoundRobin | Algorithm::StaticRoundRobin => {
                 roundrobin::pick(&table, servers, &self.cursor, avoid)
             }
-            Algorithm::LeastConnections => leastconn::pick(&table, servers, &self.cursor, avoid),
+            Algorithm::LeastConnections => leastconn::pick(&table, servers, &self.turns, avoid),
             Algorithm::First | Algorithm::Sticky => first::pick(&table, servers, avoid),
             Algorithm::Ewma => ewma::pick(&table, servers, avoid),
             Algorithm::Random { draws } => random::pick(&table, servers, *draws, avoid),
@@ -249,8 +252,8 @@ impl Balance {
                 static_rr::arrange(&mut table, servers, self)
             }
             Algorithm::First => first::arrange(&mut table, servers),
+            Algorithm::LeastConnections => leastconn::catch_up(servers, &self.turns),
             Algorithm::Sticky => sticky::arrange(&mut table, servers, &self.cursor),
-            Algorithm::LeastConnections => {}
             Algorithm::Hash { placement, .. } => {
                 static_rr::arrange(&mut table, servers, self);
                 placement.arrange(&mut table, servers);

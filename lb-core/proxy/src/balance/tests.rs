@@ -42,6 +42,15 @@ fn turns(algorithm: &'static str, weights: &[u32], count: usize) -> String {
     (0..count).map(|_| choose(&balance, &servers, None).unwrap().name[1..].to_owned()).collect()
 }
 
+#[test]
+fn leastconn_rotates_beyond_four_billion_turns() {
+    let (balance, servers) = balancer("leastconn", &[], model::HashType::default(), &[1, 1, 1]);
+    balance.turns.store(u64::from(u32::MAX) - 3, Ordering::Relaxed);
+    let order: String =
+        (0..9).map(|_| choose(&balance, &servers, None).unwrap().name[1..].to_owned()).collect();
+    assert_eq!(order, "123123123");
+}
+
 /// The expected sequences were recorded from HAProxy 2.6.12.
 #[test]
 fn round_robin_order_matches_haproxy() {
