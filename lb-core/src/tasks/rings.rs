@@ -169,6 +169,10 @@ fn framed(messages: &[u8], is_octet_counted: bool) -> Vec<u8> {
     for message in messages.split_inclusive(|byte| *byte == TERMINATOR) {
         let message = message.strip_suffix(&[TERMINATOR]).unwrap_or(message);
         if is_octet_counted {
+            // RFC 6587 3.4.1 has no frame of length 0.
+            if message.is_empty() {
+                continue;
+            }
             out.extend_from_slice(itoa::Buffer::new().format(message.len()).as_bytes());
             out.push(b' ');
         }
@@ -233,7 +237,7 @@ mod tests {
 
     #[test]
     fn octet_counting_keeps_a_message_with_a_newline_in_one_frame() {
-        assert_eq!(framed(b"abc\0\0<1>d\ne\0", true), b"3 abc0 6 <1>d\ne");
+        assert_eq!(framed(b"abc\0\0<1>d\ne\0", true), b"3 abc6 <1>d\ne");
         assert_eq!(framed(b"abc\0<1>de\0", false), b"abc\n<1>de\n");
     }
 }
