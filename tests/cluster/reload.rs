@@ -36,3 +36,15 @@ fn reload_keeps_the_vip_and_reports_settings_that_need_a_restart() {
     site.wait_for_log(holder, "Keeping the running configuration.");
     watch.stop().assert_all_by(&Site::name(holder));
 }
+
+#[test]
+fn standby_keeps_serving_after_a_reload_removes_a_vip_listener() {
+    let mut site = Site::start();
+    let standby = (site.holder() + 1) % 3;
+    let moved = std::net::SocketAddr::new(site.front.ip(), site.work(standby).port());
+    let config = site.config(standby).replace(&site.front.to_string(), &moved.to_string());
+    fs::write(site.node(standby).dir().join("haproxy.cfg"), config).unwrap();
+    site.signal(standby, Signal::SIGUSR2);
+    site.wait_for_log(standby, "Loading success.");
+    assert!(lb_harness::http_request(site.own(standby), "GET /", &[], "").is_ok());
+}

@@ -134,25 +134,23 @@ impl Acceptor {
         }
     }
 
-    /// Stops accepting until `obstacle` returns `None`. As in HAProxy, a TCP socket refuses new connections
+    /// Stops accepting while `listener` is paused. As in HAProxy, a TCP socket refuses new connections
     /// and resets queued ones, while a Unix socket keeps them waiting.
     ///
-    /// Returns `None` if the thread is shutting down.
-    async fn pause(
-        self,
-        lease: &mut LeaseBinding,
-        mut obstacle: impl FnMut() -> Option<PauseReason>,
-    ) -> io::Result<Option<Self>> {
-        let Self::Tcp(listener) = self else {
-            resumed(|| obstacle().is_some()).await;
+    /// Returns `None` if the listener must close instead.
+    async fn pause(self, lease: &mut LeaseBinding, listener: &mut Arc<Listener>) -> io::Result<Option<Self>> {
+        let Self::Tcp(acceptor) = self else {
+            resumed(|| is_paused(listener)).await;
             return Ok(Some(self));
         };
         // Remove the socket from the event loop before shutting it down. Otherwise the event loop would keep
         // reporting the shutdown as a new event.
-        let socket = Socket::from(listener.into_inner());
+        let socket = Socket::from(acceptor.into_inner());
+        let mut last_obstacle = None;
         loop {
             resumed(|| {
-                let obstacle = obstacle();
+                let obstacle = pause_reason(listener);
+                last_obstacle = obstacle.or(last_obstacle);
                 match obstacle {
                     Some(PauseReason::NoLease) => lease.await_lease(&socket),
                     Some(PauseReason::Pause) => lease.stop_listening(&socket),
@@ -162,7 +160,10 @@ impl Acceptor {
                 obstacle.is_some()
             })
             .await;
-            if phase() != Phase::Running {
+            // A soft stop does not end a pause. But it may coincide with the grant of a lease, which has already made
+            // the socket listen.
+            let was_paused = last_obstacle == Some(PauseReason::Pause);
+            if !is_serving(listener) || was_paused && phase() != Phase::Running {
                 return Ok(None);
             }
             if lease.listen(&socket)? {
@@ -211,11 +212,11 @@ async fn accept_loop(mut listener: Arc<Listener>, acceptor: Acceptor) {
     loop {
         let accepted = poll_fn(|cx| poll_connection(&mut listener, &acceptor, &lease, &mut pause, cx)).await;
         match accepted {
-            None if is_paused(&mut listener) || is_running(&listener) && !lease.is_valid() => {
+            None if is_paused(&mut listener) || is_serving(&listener) && !lease.is_valid() => {
                 // Pausing consumes the acceptor, so take it out of its `Arc`. The only other user,
                 // `listening()`, holds its reference just long enough to duplicate the socket.
                 let Some(paused) = Arc::into_inner(acceptor) else { return };
-                match paused.pause(&mut lease, || pause_reason(&mut listener)).await {
+                match paused.pause(&mut lease, &mut listener).await {
                     Ok(Some(resumed)) => acceptor = resumed.register(&listener),
                     Ok(None) => return,
                     Err(error) => {
@@ -411,6 +412,12 @@ fn is_paused(listener: &mut Arc<Listener>) -> bool {
 /// Returns true if the engine is running and the listener has not been removed.
 fn is_running(listener: &Listener) -> bool {
     phase() == Phase::Running && !listener.is_retired()
+}
+
+/// Like [`is_running`], but also true during a soft stop while this node holds the listener's VIP.
+fn is_serving(listener: &Listener) -> bool {
+    is_running(listener)
+        || phase() == Phase::Draining && listener.outlasts_draining() && !listener.is_retired()
 }
 
 /// Returns true if this node opened the connection itself, to test that its listener works. Such a
