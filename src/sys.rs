@@ -4,10 +4,11 @@
 pub(crate) mod memory;
 
 use haproxy_cfg_parser::raw;
+pub(crate) use lb_core::descriptors::{duplicate as inherited, receive};
+use nix::sched::{CloneFlags, unshare};
 use nix::unistd::ForkResult;
 use std::ffi::{CStr, OsStr};
 use std::io;
-use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, OwnedFd, RawFd};
 use std::os::unix::ffi::OsStrExt;
 
 /// Forks the process, which must be single-threaded: the child inherits only the calling thread, so
@@ -36,7 +37,8 @@ pub(crate) fn replace_environment(wanted: &[(String, String)]) -> io::Result<()>
         }
     }
     for (name, value) in wanted {
-        set_variable(name, OsStr::from_bytes(&raw::bytes(value)));
+        // SAFETY: the process is single-threaded.
+        unsafe { set_variable(name, OsStr::from_bytes(&raw::bytes(value))) };
     }
     Ok(())
 }
@@ -48,7 +50,8 @@ pub(crate) fn replace_environment(wanted: &[(String, String)]) -> io::Result<()>
 pub(crate) fn add_environment(added: &[(&str, String)]) -> io::Result<()> {
     require_one_thread("change the environment")?;
     for (name, value) in added {
-        set_variable(name, OsStr::new(value));
+        // SAFETY: the process is single-threaded.
+        unsafe { set_variable(name, OsStr::new(value)) };
     }
     Ok(())
 }
@@ -70,9 +73,10 @@ pub(crate) fn release_zero_pages() -> io::Result<()> {
         let ends = line.split([' ', '-']).map(|end| usize::from_str_radix(end, 16));
         let [Some(Ok(from)), Some(Ok(to))] = [ends.clone().next(), ends.clone().nth(1)] else { continue };
         if is_private {
-            (from..to)
-                .step_by(page * MINCORE_BATCH_PAGES)
-                .for_each(|from| release_zero_pages_in(from, to, page));
+            for from in (from..to).step_by(page * MINCORE_BATCH_PAGES) {
+                // SAFETY: the mapping is anonymous, private and readable, and no other thread exists.
+                unsafe { release_zero_pages_in(from, to, page) };
+            }
         }
     }
     Ok(())
@@ -81,9 +85,11 @@ pub(crate) fn release_zero_pages() -> io::Result<()> {
 /// Number of pages queried per `mincore` call.
 const MINCORE_BATCH_PAGES: usize = 512;
 
-/// Releases the all-zero pages among up to `MINCORE_BATCH_PAGES` pages starting at `from`. The process must
-/// be single-threaded, and `from..to` must be mapped private memory.
-fn release_zero_pages_in(from: usize, to: usize, page: usize) {
+/// Releases the all-zero pages among up to `MINCORE_BATCH_PAGES` pages starting at `from`.
+///
+/// # Safety
+/// `page` must be the page size, and `from..to` readable, anonymous, private memory that no other thread changes.
+unsafe fn release_zero_pages_in(from: usize, to: usize, page: usize) {
     let mut present = [0_u8; MINCORE_BATCH_PAGES];
     let length = (to - from).min(page * MINCORE_BATCH_PAGES);
     let start = std::ptr::with_exposed_provenance_mut::<libc::c_void>(from);
@@ -106,79 +112,17 @@ fn release_zero_pages_in(from: usize, to: usize, page: usize) {
     }
 }
 
-/// Sets an environment variable, ignoring invalid names and values. The process must be
-/// single-threaded.
-fn set_variable(name: &str, value: &OsStr) {
+/// Sets an environment variable, ignoring invalid names and values.
+///
+/// # Safety
+/// The process must be single-threaded.
+unsafe fn set_variable(name: &str, value: &OsStr) {
     let valid = !name.is_empty() && !name.contains(['=', '\0']) && !value.as_encoded_bytes().contains(&0);
     if valid {
         // SAFETY: the callers have checked that the process is single-threaded, so nothing reads
         // the environment concurrently. The name and value were validated above.
         unsafe { std::env::set_var(name, value) };
     }
-}
-
-/// Takes ownership of a file descriptor just received through `SCM_RIGHTS`.
-pub(crate) fn take_received_fd(fd: RawFd) -> OwnedFd {
-    // SAFETY: the kernel created this descriptor for the caller's `recvmsg`, so it has no other
-    // owner.
-    unsafe { OwnedFd::from_raw_fd(fd) }
-}
-
-/// Receives one message of up to `max_bytes` bytes with up to `max_fds` file descriptors. The result
-/// also reports whether descriptors were dropped, for example at the descriptor limit.
-///
-/// # Errors
-/// Returns the error from `recvmsg`.
-pub(crate) fn receive(socket: BorrowedFd<'_>, max_bytes: usize, max_fds: usize) -> io::Result<Received> {
-    let room = u32::try_from(max_fds * size_of::<RawFd>()).map_err(io::Error::other)?;
-    // SAFETY: `CMSG_SPACE` is pure arithmetic.
-    let space = unsafe { libc::CMSG_SPACE(room) } as usize;
-    let mut bytes = vec![0_u8; max_bytes];
-    // Use `u64` elements, so that the buffer is aligned for `cmsghdr`.
-    let mut control = vec![0_u64; space.div_ceil(size_of::<u64>())];
-    let mut part = libc::iovec { iov_base: bytes.as_mut_ptr().cast(), iov_len: bytes.len() };
-    // SAFETY: all zeros is a valid `msghdr`.
-    let mut message: libc::msghdr = unsafe { std::mem::zeroed() };
-    message.msg_iov = &mut part;
-    message.msg_iovlen = 1;
-    message.msg_control = control.as_mut_ptr().cast();
-    message.msg_controllen = space;
-    // SAFETY: `message` points to one `iovec` and one control buffer, which outlive the call and
-    // have the stated lengths.
-    let length = unsafe { libc::recvmsg(socket.as_raw_fd(), &mut message, libc::MSG_CMSG_CLOEXEC) };
-    bytes.truncate(usize::try_from(length).map_err(|_| io::Error::last_os_error())?);
-    let mut fds = Vec::new();
-    // SAFETY: the kernel has filled the control buffer and set its length in `message`. The result
-    // is null or points into that buffer.
-    let mut header = unsafe { libc::CMSG_FIRSTHDR(&message) };
-    while !header.is_null() {
-        // SAFETY: `header` is not null, so it points to a complete header inside the control
-        // buffer.
-        let found = unsafe { &*header };
-        if (found.cmsg_level, found.cmsg_type) == (libc::SOL_SOCKET, libc::SCM_RIGHTS) {
-            // SAFETY: the payload of an `SCM_RIGHTS` message is an array of descriptors that fills
-            // `cmsg_len` after the header.
-            let data = unsafe { libc::CMSG_DATA(header) }.cast::<RawFd>();
-            // SAFETY: `CMSG_LEN` is pure arithmetic.
-            let before = unsafe { libc::CMSG_LEN(0) } as usize;
-            for at in 0..(found.cmsg_len - before) / size_of::<RawFd>() {
-                // SAFETY: `at` is less than the number of descriptors, and the read tolerates
-                // misalignment.
-                fds.push(take_received_fd(unsafe { data.add(at).read_unaligned() }));
-            }
-        }
-        // SAFETY: `header` lies inside the control buffer of `message`. The result is null or
-        // points into that buffer.
-        header = unsafe { libc::CMSG_NXTHDR(&message, header) };
-    }
-    Ok(Received { bytes, fds, fds_truncated: message.msg_flags & libc::MSG_CTRUNC != 0 })
-}
-
-/// A message returned by [`receive`].
-pub(crate) struct Received {
-    pub(crate) bytes: Vec<u8>,
-    pub(crate) fds: Vec<OwnedFd>,
-    pub(crate) fds_truncated: bool,
 }
 
 /// Returns the nice value of the calling thread.
@@ -254,27 +198,23 @@ pub(crate) fn lower_priority(by: i32) {
 }
 
 fn require_one_thread(operation: &str) -> io::Result<()> {
-    // If `/proc` is unavailable, assume a single thread. All callers run before the engine spawns its
-    // threads.
-    let threads = std::fs::read_dir("/proc/self/task").map_or(1, Iterator::count);
-    if threads > 1 {
+    let is_alone = match std::fs::read_dir("/proc/self/task") {
+        Ok(threads) => threads.count() == 1,
+        // This call changes nothing, and fails with EINVAL if there are other threads. It is the second choice
+        // because containers often forbid it.
+        Err(_) => match unshare(CloneFlags::CLONE_THREAD) {
+            Ok(()) => true,
+            Err(nix::errno::Errno::EINVAL) => false,
+            Err(error) => {
+                let text = format!("cannot {operation}: cannot count the threads ({error}); mount /proc");
+                return Err(io::Error::other(text));
+            }
+        },
+    };
+    if !is_alone {
         return Err(io::Error::other(format!("cannot {operation} while multiple threads are running")));
     }
     Ok(())
-}
-
-/// Duplicates a file descriptor that this process inherited at startup.
-///
-/// # Errors
-/// Fails if `number` is not an open descriptor.
-pub(crate) fn inherited(number: RawFd) -> io::Result<OwnedFd> {
-    if number < 0 {
-        return Err(io::Error::from_raw_os_error(libc::EBADF));
-    }
-    // SAFETY: the borrow lasts only for this call, during which the process closes no descriptors.
-    // If `number` is not open, duplicating it fails.
-    let borrowed = unsafe { BorrowedFd::borrow_raw(number) };
-    borrowed.try_clone_to_owned()
 }
 
 /// Returns the system's description of a signal, such as `Killed`.
@@ -301,11 +241,13 @@ mod tests {
 
     #[test]
     fn releasing_zero_pages_preserves_memory_contents() {
-        let page = 4096;
+        let page =
+            nix::unistd::sysconf(nix::unistd::SysconfVar::PAGE_SIZE).ok().flatten().unwrap_or(4096) as usize;
         let mut memory = vec![0_u8; page * 8];
         memory[page * 3] = 7;
         let from = memory.as_ptr().expose_provenance().next_multiple_of(page);
-        release_zero_pages_in(from, from + page * 7, page);
+        // SAFETY: the pages lie within `memory`, which only this thread uses.
+        unsafe { release_zero_pages_in(from, from + page * 7, page) };
         assert_eq!(memory.iter().map(|byte| usize::from(*byte)).sum::<usize>(), 7);
         assert_eq!(memory[page * 3], 7);
     }

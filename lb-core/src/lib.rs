@@ -33,6 +33,8 @@ pub use lb_proxy::{
     rule, sample, server, service, table, tcp,
 };
 pub use lb_tls as tls;
+#[doc(hidden)]
+pub use lb_wire::sys::descriptors;
 pub use lb_wire::{clock, net, process, proxy_protocol, rdp, sessions, thread, tls_hello};
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! System calls. The only module of this crate that may use `unsafe`.
 #![allow(unsafe_code)]
 
-pub(crate) use lb_wire::sys::{inherited_fd, own_received_fd, set_tcp_option};
+pub(crate) use lb_wire::sys::{descriptors, set_tcp_option};
 use nix::sys::signal::{SaFlags, SigAction, SigHandler, SigSet, Signal, sigaction};
 use std::cell::Cell;
 

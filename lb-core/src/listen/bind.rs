@@ -15,7 +15,7 @@ use socket2::{Domain, Protocol, SockAddr, Socket, Type};
 use std::ffi::OsStr;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
-use std::os::fd::{BorrowedFd, OwnedFd};
+use std::os::fd::OwnedFd;
 use std::os::unix::ffi::OsStrExt;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
@@ -417,8 +417,7 @@ fn unix(spec: &BindSpec, path: &str) -> Result<Socket, Failure> {
 /// Adopts a socket inherited from the parent process (`fd@N`).
 fn inherited(fd: i32, kind: Type) -> Result<Socket, Failure> {
     let borrow = || -> io::Result<Socket> {
-        let fd: BorrowedFd<'_> = crate::sys::inherited_fd(fd)?;
-        let socket = Socket::from(fd.try_clone_to_owned()?);
+        let socket = Socket::from(crate::sys::descriptors::duplicate(fd)?);
         if socket.r#type()? != kind {
             return Err(nix::errno::Errno::EPROTOTYPE.into());
         }

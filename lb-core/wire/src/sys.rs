@@ -4,13 +4,15 @@
 mod control;
 #[doc(hidden)]
 pub mod datagram;
+#[doc(hidden)]
+pub mod descriptors;
 #[cfg(feature = "aws-lc")]
 pub(crate) mod early;
 
 use nix::sys::resource::{Resource, setrlimit};
 use std::io;
 use std::net::{SocketAddr, TcpListener, TcpStream};
-use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, OwnedFd, RawFd};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 use std::sync::Arc;
@@ -133,26 +135,4 @@ pub fn take_saved_syn(socket: &impl AsFd) -> Option<Vec<u8>> {
         )
     };
     headers.get(..size as usize).filter(|saved| done == 0 && !saved.is_empty()).map(<[u8]>::to_vec)
-}
-
-/// Borrows an inherited file descriptor after checking that it is open.
-#[doc(hidden)]
-pub fn inherited_fd(fd: i32) -> io::Result<BorrowedFd<'static>> {
-    if fd < 0 {
-        return Err(io::ErrorKind::InvalidInput.into());
-    }
-    // SAFETY: `fd` is not -1, and the `fcntl` below checks that it is open. One caller, `show fd`, passes
-    // descriptors that another thread may close at any time. It only reads their properties, so at worst it
-    // prints a wrong line.
-    let borrowed = unsafe { BorrowedFd::borrow_raw(fd) };
-    nix::fcntl::fcntl(borrowed, nix::fcntl::FcntlArg::F_GETFD)?;
-    Ok(borrowed)
-}
-
-/// Takes ownership of a file descriptor just received through `SCM_RIGHTS`.
-#[doc(hidden)]
-pub fn own_received_fd(fd: RawFd) -> OwnedFd {
-    // SAFETY: the kernel created this descriptor for the caller, which received the message, so it
-    // has no other owner.
-    unsafe { OwnedFd::from_raw_fd(fd) }
 }

@@ -4,10 +4,9 @@ use super::offered::Offered;
 use super::wire::SocketMetadata;
 use super::{ACK, BATCH_SIZE, MAX_SOCKETS};
 use crate::sys;
-use nix::sys::socket::{ControlMessageOwned, MsgFlags, recvmsg};
 use socket2::Socket;
-use std::io::{self, IoSliceMut, Read, Write};
-use std::os::fd::{AsRawFd, RawFd};
+use std::io::{self, Read, Write};
+use std::os::fd::AsFd;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::time::Duration;
@@ -47,20 +46,14 @@ pub fn take(path: &Path) -> io::Result<Offered> {
 
 /// Receives one message, appending its bytes to the buffer and its descriptors to `sockets`.
 fn receive(stream: &UnixStream, buffer: &mut Vec<u8>, sockets: &mut Vec<Socket>) -> io::Result<()> {
-    let mut bytes = [0; 16 * 1024];
-    let mut parts = [IoSliceMut::new(&mut bytes)];
-    let mut space = nix::cmsg_space!([RawFd; BATCH_SIZE]);
-    let flags = MsgFlags::MSG_CMSG_CLOEXEC;
-    let message = recvmsg::<()>(stream.as_raw_fd(), &mut parts, Some(&mut space), flags)?;
-    let length = message.bytes;
-    for control in message.cmsgs()? {
-        if let ControlMessageOwned::ScmRights(fds) = control {
-            sockets.extend(fds.into_iter().map(|fd| Socket::from(sys::own_received_fd(fd))));
-        }
+    let message = sys::descriptors::receive(stream.as_fd(), 16 * 1024, BATCH_SIZE)?;
+    if message.fds_truncated {
+        return Err(nix::errno::Errno::ENOBUFS.into());
     }
-    if length == 0 {
+    if message.bytes.is_empty() {
         return Err(io::ErrorKind::UnexpectedEof.into());
     }
-    buffer.extend_from_slice(bytes.get(..length).unwrap_or_default());
+    sockets.extend(message.fds.into_iter().map(Socket::from));
+    buffer.extend(message.bytes);
     Ok(())
 }

@@ -35,8 +35,11 @@ fn fd(call: &Call<'_>) -> Result<Outcome, String> {
         let Ok(target) = std::fs::read_link(Path::new(PROC_FD_DIR).join(number.to_string())) else {
             continue;
         };
+        // Only sockets are duplicated, because closing a copy of a file would release its record locks.
+        let is_socket = target.as_os_str().as_encoded_bytes().starts_with(b"socket:");
+        let addresses = if is_socket { socket_addresses(number) } else { String::new() };
         // Writing to a string cannot fail.
-        let _ = writeln!(out, "{number:7} : {}{}", target.display(), socket_addresses(number));
+        let _ = writeln!(out, "{number:7} : {}{addresses}", target.display());
     }
     Ok(Outcome::Dump(out))
 }
@@ -45,7 +48,7 @@ fn fd(call: &Call<'_>) -> Result<Outcome, String> {
 fn socket_addresses(number: i32) -> String {
     // Another thread may close this descriptor, and its number may be reused. That is harmless: at worst,
     // `show fd` prints the wrong addresses or none.
-    let Ok(fd) = sys::inherited_fd(number) else { return String::new() };
+    let Ok(fd) = sys::descriptors::duplicate(number) else { return String::new() };
     let socket = SockRef::from(&fd);
     let Ok(local) = socket.local_addr() else { return String::new() };
     let shown = |address: socket2::SockAddr| match (address.as_socket(), address.as_pathname()) {
