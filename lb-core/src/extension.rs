@@ -82,6 +82,13 @@ pub struct Panel {
     pub rows: Vec<(RowStatus, Vec<String>)>,
 }
 
+impl Panel {
+    /// Header of a first column that holds `BACKEND/SERVER`. The page shows only the rows within its scope, and
+    /// limits their number.
+    #[doc(hidden)]
+    pub const SERVER_COLUMN: &'static str = "Backend/server";
+}
+
 /// The status of a panel row, which determines its colour.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RowStatus {

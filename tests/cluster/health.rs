@@ -291,3 +291,22 @@ fn node_without_quorum_checks_all_servers_itself() {
     fixture.site.wait_for_log(0, "health checks are shared");
     assert!(eventually(TIMEOUT, || fixture.has_state(0, 2, "down", "down")), "{}", fixture.health_status(0));
 }
+
+#[test]
+fn statistics_page_shows_shared_health_only_within_its_scope() {
+    let mut site = Site::new();
+    let (server, page) = (lb_harness::loopback::free_port().unwrap(), site.work(0));
+    site.append_config(&format!(
+        "backend shop\n server till {server} check\nbackend payroll\n server ledger {server} check\n\
+         frontend page\n mode http\n bind {page}\n stats uri /\n stats scope shop\n"
+    ));
+    site.start_node(0);
+    site.wait_for_output(0, "show cluster health", "payroll/ledger");
+    site.wait_for_output(0, "show cluster health", "shop/till");
+    let shown = |request| {
+        let text = lb_harness::http_request(page, request, &[], "").unwrap().text();
+        ["shared health", "shop/till", "ledger"].map(|part| text.contains(part))
+    };
+    assert_eq!(shown("GET /"), [true, true, false]);
+    assert_eq!(shown("GET /;scope=payroll"), [false; 3]);
+}

@@ -9,8 +9,6 @@ use lb_core::extension::{Metric, Panel, Reading, RowStatus};
 use serde::Serialize;
 use std::fmt::Write;
 
-/// Maximum number of servers on the statistics page. Those that are not `up` are listed first.
-const MAX_ROWS: usize = 100;
 const RULINGS: [Ruling; 5] = [Ruling::Up, Ruling::Stopping, Ruling::Down, Ruling::Disputed, Ruling::Held];
 
 /// One node's view of server health. Times are in milliseconds.
@@ -155,8 +153,9 @@ pub(super) fn panel(report: &Report) -> Option<Panel> {
         return None;
     }
     let mut servers: Vec<_> = report.servers.iter().collect();
+    // The page cuts off a long list.
     servers.sort_by_key(|server| server.verdict == "up");
-    let rows = servers.iter().take(MAX_ROWS).map(|server| {
+    let rows = servers.iter().map(|server| {
         let look = match server.here {
             "down" => RowStatus::Bad,
             _ if server.verdict == "disputed" => RowStatus::Unknown,
@@ -171,12 +170,10 @@ pub(super) fn panel(report: &Report) -> Option<Panel> {
         _ => "no quorum: this node checks every server",
     };
     let trust = if report.trusts_itself { "" } else { "; this node distrusts its own checks" };
-    let cut = report.servers.len().saturating_sub(MAX_ROWS);
-    let more = if cut > 0 { format!("; {cut} more in show cluster health") } else { String::new() };
     Some(Panel {
         title: "shared health".to_owned(),
-        summary: format!("{how}{trust}{more}"),
-        head: vec!["Server", "Verdict", "Here", "Checked by", "Views"],
+        summary: format!("{how}{trust}"),
+        head: vec![Panel::SERVER_COLUMN, "Verdict", "Here", "Checked by", "Views"],
         rows: rows.collect(),
     })
 }

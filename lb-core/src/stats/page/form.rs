@@ -5,9 +5,10 @@ use crate::http::message::Request;
 use crate::http::{HeaderId, HeaderKey};
 use crate::plan::Plan;
 use crate::proxy::Backend;
-use crate::server::{Operational, Server};
+use crate::server::{Operational, Server, admin};
 use crate::service::decode_field;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 /// The result of a form submission.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -69,26 +70,39 @@ enum Effect {
     KillSessions,
 }
 
+impl Action {
+    const fn only_if(self, applies_to: fn(&Server) -> bool) -> Self {
+        Self { applies_to, ..self }
+    }
+}
+
 const fn action(value: &'static str, text: &'static str, change: fn(String, String) -> Change) -> Action {
     Action { value, text, applies_to: |_| true, act: Effect::Change(change) }
 }
 
-/// Defines an action that only applies to servers with health checks.
-const fn check_action(
-    value: &'static str,
-    text: &'static str,
-    change: fn(String, String) -> Change,
-) -> Action {
-    Action { value, text, applies_to: |server| server.check.is_some(), act: Effect::Change(change) }
+fn has_check(server: &Server) -> bool {
+    server.check.is_some()
 }
 
-/// Defines an action that only applies to servers with an agent check.
-const fn agent_action(
-    value: &'static str,
-    text: &'static str,
-    change: fn(String, String) -> Change,
-) -> Action {
-    Action { value, text, applies_to: |server| server.agent.is_some(), act: Effect::Change(change) }
+fn has_agent(server: &Server) -> bool {
+    server.agent.is_some()
+}
+
+fn has_enabled_agent(server: &Server) -> bool {
+    server.agent.as_ref().is_some_and(|agent| agent.enabled.load(Relaxed))
+}
+
+fn has_own_health(server: &Server) -> bool {
+    server.tracked().is_none()
+}
+
+/// Returns the state that an operator has set, regardless of tracked servers and DNS.
+fn forced_state(server: &Server) -> ServerState {
+    match server.admin.load(Relaxed) {
+        bits if bits & admin::FORCED_MAINT != 0 => ServerState::Maint,
+        bits if bits & admin::FORCED_DRAIN != 0 => ServerState::Drain,
+        _ => ServerState::Ready,
+    }
 }
 
 fn state(backend: String, server: String, state: ServerState) -> Change {
@@ -112,20 +126,29 @@ pub(super) static ACTIONS: &[Action] = &[
     action("ready", "Set state to READY", |b, s| state(b, s, ServerState::Ready)),
     action("drain", "Set state to DRAIN", |b, s| state(b, s, ServerState::Drain)),
     action("maint", "Set state to MAINT", |b, s| state(b, s, ServerState::Maint)),
-    check_action("dhlth", "Health: disable checks", |b, s| checks(b, s, false, false)),
-    check_action("ehlth", "Health: enable checks", |b, s| checks(b, s, false, true)),
-    action("hrunn", "Health: force UP", |b, s| health(b, s, Operational::Running)),
-    action("hnolb", "Health: force NOLB", |b, s| health(b, s, Operational::Stopping)),
-    action("hdown", "Health: force DOWN", |b, s| health(b, s, Operational::Stopped)),
-    agent_action("dagent", "Agent: disable checks", |b, s| checks(b, s, true, false)),
-    agent_action("eagent", "Agent: enable checks", |b, s| checks(b, s, true, true)),
-    agent_action("arunn", "Agent: force UP", |b, s| agent(b, s, true)),
-    agent_action("adown", "Agent: force DOWN", |b, s| agent(b, s, false)),
+    action("dhlth", "Health: disable checks", |b, s| checks(b, s, false, false)).only_if(has_check),
+    action("ehlth", "Health: enable checks", |b, s| checks(b, s, false, true)).only_if(has_check),
+    action("hrunn", "Health: force UP", |b, s| health(b, s, Operational::Running)).only_if(has_own_health),
+    action("hnolb", "Health: force NOLB", |b, s| health(b, s, Operational::Stopping)).only_if(has_own_health),
+    action("hdown", "Health: force DOWN", |b, s| health(b, s, Operational::Stopped)).only_if(has_own_health),
+    action("dagent", "Agent: disable checks", |b, s| checks(b, s, true, false)).only_if(has_agent),
+    action("eagent", "Agent: enable checks", |b, s| checks(b, s, true, true)).only_if(has_agent),
+    action("arunn", "Agent: force UP", |b, s| agent(b, s, true)).only_if(has_enabled_agent),
+    action("adown", "Agent: force DOWN", |b, s| agent(b, s, false)).only_if(has_enabled_agent),
     Action { value: "shutdown", text: "Kill Sessions", applies_to: |_| true, act: Effect::KillSessions },
 ];
 
-/// HAProxy's legacy action names and their current equivalents.
-const LEGACY_ACTIONS: &[(&str, &str)] = &[("stop", "maint"), ("start", "ready")];
+/// Older actions, which the form does not offer but scripts still post. Each skips the servers in other states.
+static LEGACY_ACTIONS: &[Action] = &[
+    action("disable", "", |b, s| state(b, s, ServerState::Maint))
+        .only_if(|server| forced_state(server) != ServerState::Maint),
+    action("enable", "", |b, s| state(b, s, ServerState::Ready))
+        .only_if(|server| forced_state(server) == ServerState::Maint),
+    action("stop", "", |b, s| state(b, s, ServerState::Drain))
+        .only_if(|server| forced_state(server) == ServerState::Ready),
+    action("start", "", |b, s| state(b, s, ServerState::Ready))
+        .only_if(|server| forced_state(server) == ServerState::Drain),
+];
 
 /// A parsed form submission.
 #[derive(Debug)]
@@ -159,8 +182,8 @@ pub(super) fn read(body: &[u8], plan: &Plan, in_scope: impl Fn(&str) -> bool) ->
     let Some(action) = action.filter(|_| !servers.is_empty()) else {
         return Submission::none(Outcome::Nothing);
     };
-    let action = LEGACY_ACTIONS.iter().find(|(old, _)| *old == action).map_or(&*action, |(_, new)| new);
-    let action = ACTIONS.iter().find(|known| known.value == action);
+    let legacy = LEGACY_ACTIONS.iter().find(|known| known.value == action);
+    let action = ACTIONS.iter().find(|known| known.value == action).or(legacy);
     let backend = find(plan, &backend).filter(|backend| in_scope(&backend.name));
     let Some(backend) = backend else { return Submission::none(Outcome::Denied) };
     let Some(action) = action else { return Submission::none(Outcome::Invalid) };
@@ -168,9 +191,11 @@ pub(super) fn read(body: &[u8], plan: &Plan, in_scope: impl Fn(&str) -> bool) ->
     if known.is_empty() {
         return Submission::none(Outcome::Invalid);
     }
+    let are_all_known = known.len() == servers.len();
     known.retain(|server| (action.applies_to)(server));
     let outcome = match known.len() {
         0 => Outcome::Nothing,
+        _ if legacy.is_some() && are_all_known => Outcome::Done,
         count if count < servers.len() => Outcome::Partial,
         _ => Outcome::Done,
     };

@@ -176,7 +176,9 @@ impl Html {
         self.notice(out);
         out.push_str("<main>\n");
         if let Some(read) = &self.extension.panels {
-            read().iter().for_each(|one| panel::write(one, out));
+            let in_scope = |name: &str| super::has_in_scope(&self.page, name) && self.view.is_in_scope(name);
+            let panels = read().into_iter().filter_map(|one| panel::restrict(one, in_scope));
+            panels.for_each(|one| panel::write(&one, out));
         }
     }
 

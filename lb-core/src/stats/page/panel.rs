@@ -4,6 +4,24 @@ use super::html::escaped;
 use crate::extension::{Panel, RowStatus};
 use std::fmt::Write;
 
+/// Maximum number of rows in a panel that lists servers.
+const MAX_SERVERS: usize = 100;
+
+/// Limits a panel that lists servers to the backends that are `in_scope`. Returns `None` if no server remains.
+pub(super) fn restrict(mut panel: Panel, in_scope: impl Fn(&str) -> bool) -> Option<Panel> {
+    if panel.head.first() != Some(&Panel::SERVER_COLUMN) {
+        return Some(panel);
+    }
+    panel.rows.retain(|(_, cells)| {
+        cells.first().and_then(|name| name.split_once('/')).is_some_and(|(backend, _)| in_scope(backend))
+    });
+    if panel.rows.len() > MAX_SERVERS {
+        let _ = write!(panel.summary, "; {} more servers are not shown", panel.rows.len() - MAX_SERVERS);
+        panel.rows.truncate(MAX_SERVERS);
+    }
+    (!panel.rows.is_empty()).then_some(panel)
+}
+
 /// Writes a panel as an HTML table.
 pub(super) fn write(panel: &Panel, out: &mut String) {
     let (title, summary) = (escaped(&panel.title), escaped(&panel.summary));
