@@ -103,7 +103,7 @@ impl Control {
         let idle = plan.resolvers.is_empty()
             && plan.peers.is_empty()
             && !Outlets::are_needed(plan)
-            && plan.store.updates.is_empty()
+            && !plan.store.updates.is_wanted()
             && !checks
             && !commands
             && !has_module_tasks

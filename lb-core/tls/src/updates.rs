@@ -98,10 +98,11 @@ fn lock<T>(of: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Updates {
-    /// Returns whether any certificate names an OCSP responder with an `https` URL.
-    pub fn uses_https(&self) -> bool {
-        lock(&self.entries).values().any(|entry| entry.url.starts_with("https:"))
+    /// Returns whether `ocsp-update` is on for any certificate. Its responder can change with each renewal.
+    pub fn is_wanted(&self) -> bool {
+        lock(&self.settings).values().any(|setting| setting.on)
     }
+
     /// Records whether `ocsp-update` is on for the certificate `name`. `explicit` is the configured value,
     /// and `default` applies if there is none.
     ///
@@ -140,11 +141,6 @@ impl Updates {
     pub(crate) fn forget(&self, name: &str) {
         lock(&self.settings).remove(name);
         lock(&self.entries).remove(name);
-    }
-
-    /// Returns whether no OCSP updates are scheduled.
-    pub fn is_empty(&self) -> bool {
-        lock(&self.entries).is_empty()
     }
 
     /// Returns the OCSP requests that are due to be sent, most overdue first. Ties are in configuration
@@ -206,7 +202,10 @@ impl Store {
         let wanted = files.certificates.iter().filter(|(name, _)| self.updates.is_enabled(name));
         for (name, pair) in wanted.filter_map(|(name, known)| Some((name, known.pair()?))) {
             pair.enable_stapling();
-            let Some(mut entry) = Entry::of(pair) else { continue };
+            let Some(mut entry) = Entry::of(pair) else {
+                entries.remove(&**name);
+                continue;
+            };
             if entries.get(&**name).is_some_and(|known| known.id == entry.id) {
                 continue;
             }

@@ -325,7 +325,7 @@ impl Compiler {
     /// Compiles the settings of lb's internal HTTP client.
     fn http_client(&mut self, config: &Config, options: &Options<'_>) -> Arc<crate::http_client::Settings> {
         let mut context = self.context(config, None, options.world);
-        let needs_tls = self.store.updates.uses_https() || self.scripts.is_some();
+        let needs_tls = self.store.updates.is_wanted() || self.scripts.is_some();
         let settings = http_client::settings(&self.resolvers, needs_tls, &mut context);
         self.findings.append(&mut context.diagnostics);
         Arc::new(settings)

@@ -259,9 +259,6 @@ impl Store {
                 }
                 let (pair, message) = draft.finish(name)?;
                 remark = message;
-                if self.updates.is_enabled(name) {
-                    pair.enable_stapling();
-                }
                 files.certificates.insert(path, StoredCertificate::Valid(Arc::new(pair)));
             }
             Kind::Authorities => {
@@ -279,7 +276,6 @@ impl Store {
         if apply {
             self.renew(files, kind, name)?;
             drafts.end(kind);
-            self.plan_updates();
         }
         Ok(message)
     }

@@ -34,6 +34,12 @@ impl Store {
     /// settings of every `bind` and `server` line that uses that file. If any rebuild fails, nothing changes.
     pub(super) fn renew(&self, files: Files, kind: Kind, name: &str) -> Result<(), String> {
         let mut changes: PendingInstalls = Vec::new();
+        if kind == Kind::Certificate
+            && self.updates.is_enabled(name)
+            && let Some(pair) = files.pair(name)
+        {
+            pair.enable_stapling();
+        }
         let uses = |table: &CertificateTable| {
             table.certificates.iter().any(|shown| shown.uses(kind, name, &self.defaults))
         };
@@ -53,6 +59,7 @@ impl Store {
         }
         *self.files() = files;
         changes.into_iter().for_each(|change| change());
+        self.plan_updates();
         self.changed.send_replace(());
         Ok(())
     }

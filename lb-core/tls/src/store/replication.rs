@@ -205,9 +205,6 @@ impl Store {
                 if !is_new && own == 0 && files.pair(name).is_some_and(|known| known.supersedes(&pair)) {
                     return Ok(false);
                 }
-                if self.updates.is_enabled(name) {
-                    pair.enable_stapling();
-                }
                 files.certificates.insert(name.into(), StoredCertificate::Valid(Arc::new(pair)));
                 self.renew(files, Kind::Certificate, name)?;
             }
@@ -255,11 +252,34 @@ impl Store {
             if files.pair(&item.certificate).is_none() {
                 return Err(format!("certificate '{}' is not loaded on this node yet", item.certificate));
             }
+            let register = || {
+                self.updates.register(
+                    &item.certificate,
+                    item.ocsp_update(),
+                    self.defaults.updates_ocsp,
+                    false,
+                )
+            };
+            // A conflict means that this node has missed the removal of an earlier entry for the certificate.
+            if register().is_err() {
+                self.updates.forget(&item.certificate);
+                register()?;
+            }
+            if self.updates.is_enabled(&item.certificate)
+                && let Some(pair) = files.pair(&item.certificate)
+            {
+                pair.enable_stapling();
+            }
             items.push(item);
         }
         let list = CrtList { is_directory: known.is_directory, lines: count, items };
         files.lists.insert(path.into(), Arc::new(list));
-        self.rebuild_list_users(files, path, true)
+        self.rebuild_list_users(files, path, true)?;
+        for item in known.items.iter().filter(|item| self.uses(Kind::Certificate, &item.certificate) == 0) {
+            self.updates.forget(&item.certificate);
+        }
+        self.plan_updates();
+        Ok(())
     }
 
     /// Sets the cluster-wide secrets from which session ticket keys are derived. They apply to `bind` lines
