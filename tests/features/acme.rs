@@ -33,7 +33,8 @@ impl Pebble {
         }
         let config = files.path().join("pebble.json");
         let settings = serde_json::json!({"pebble": {"listenAddress": address.to_string(), "certificate": pem, "privateKey": pem,
-                                                     "httpPort": site.at[1].port(), "tlsPort": site.at[0].port()}});
+                                                     "httpPort": site.at[1].port(), "tlsPort": site.at[0].port(),
+                                                     "ocspResponderURL": format!("http://{}/", site.at[3])}});
         std::fs::write(&config, settings.to_string()).unwrap();
         let launch = Launch::server(program)
             .arg("-config")
@@ -146,18 +147,22 @@ fn reload_keeps_a_pending_order_and_loads_a_replaced_file() {
 }
 
 #[test]
-fn retry_after_outlasts_a_reload() {
+fn retry_after_outlasts_a_reload_and_a_restart() {
     let server = Origin::start(|_| response(429, "Retry-After: 7200\n", ""));
     let config = format!(
         "acme ca\n directory http://{}/dir\n map virt@acme\ncrt-store\n load crt site.pem acme ca domains a.test\n{FRONTEND}",
         server.address
     );
-    let site = Site::running(&config);
+    let mut site = Site::running(&config);
     wait_until("the failure", || site.messages().contains("retrying in 7200s"));
     site.reload(&config);
     let status = site.cli("acme status");
     assert!(status.contains("\t0d 1h59m") || status.contains("\t0d 2h00m"), "{status}");
+    site.start(&config);
+    wait_until("the restored delay", || site.messages().contains("earlier attempts delay the order by 7"));
     assert_eq!(server.requests("/").len(), 1);
+    site.cli("acme renew site.pem");
+    wait_until("the forced order", || server.requests("/").len() == 2);
 }
 
 #[test]
@@ -268,4 +273,49 @@ fn persistent_dns_challenge_names_its_record_and_needs_no_deployment() {
     let record =
         r#""_validation-persist.a.test" to be "ca.test; accounturi=http://ca.test/1; policy=wildcard""#;
     wait_until("the record in the log", || site.messages().contains(record));
+}
+
+#[test]
+fn each_new_certificate_gets_ocsp_updates() {
+    let mut site = Site::new();
+    let Some(pebble) = Pebble::start(&site) else { return };
+    let responder = Origin::start_on(site.at[3], |_| response(503, "", ""));
+    site.start(&format!("{}{FRONTEND}", pebble.sections("a.test ocsp-update on")));
+    wait_until("the first request", || responder.requests("/").len() == 1);
+    wait_until("the order's end", || site.cli("acme status").contains("\tScheduled\t"));
+    site.cli("acme renew site.pem");
+    wait_until("the second request", || responder.requests("/").len() == 2);
+}
+
+#[test]
+fn stalled_poll_for_renewal_information_delays_no_order() {
+    let mut site = Site::new();
+    let (at, stalled) = (site.at[2], std::net::TcpListener::bind(site.at[3]).unwrap());
+    let directory = serde_json::json!({
+        "renewalInfo": format!("http://{}/", site.at[3]), "newNonce": format!("http://{at}/nonce"), "newAccount": "-",
+    });
+    let server = Origin::start_on(at, move |_| response(200, "", &directory.to_string()));
+    let pem = std::fs::read_to_string(Ca::new(site.directory(), "ca.crt").issue("a.test", 2)).unwrap();
+    site.write("site.pem", format!("# acme: http://{at}/dir a.test\n{pem}"));
+    site.start(&format!(
+        "acme ca\n directory http://{at}/dir\n map virt@acme\ncrt-store\n load crt site.pem acme ca domains a.test\n\
+          load crt new.pem acme ca domains b.test\n{FRONTEND}global\n acme.scheduler off"
+    ));
+    let (mut poll, _) = stalled.accept().unwrap();
+    site.cli("acme renew new.pem");
+    wait_until("the order", || !server.requests("/nonce").is_empty());
+    poll.set_nonblocking(true).unwrap();
+    assert!(std::io::Read::read_to_end(&mut poll, &mut Vec::new()).is_err(), "the poll is still open");
+    site.cli("acme renew site.pem");
+    wait_until("the polled certificate's order", || site.messages().contains("acme: site.pem: "));
+}
+
+#[test]
+fn certificate_directories_may_contain_hidden_files() {
+    crate::support::compare::on_both(|site| {
+        site.write("certs/.a.pem.retry", "{}");
+        std::fs::rename(Ca::new(site.directory(), "ca.crt").issue("a.test", 2), site.path("certs/a.pem"))
+            .unwrap();
+        site.check("frontend f\n bind <0> ssl crt certs").unwrap();
+    });
 }

@@ -75,13 +75,15 @@ fn sections(plan: &Plan) -> Arc<Vec<Arc<Section>>> {
     plan.modules.get().unwrap_or_default()
 }
 
-/// Lets the unprivileged worker create account keys and replace certificates.
+/// Lets the unprivileged worker create account keys, replace certificates and keep retry delays.
 fn grant_files(plan: &Plan, grants: &mut Grants) {
     for section in sections(plan).iter() {
         grants.0.insert((Operation::Create, section.account_path.clone()));
         for certificate in &section.certificates {
             let paths = std::iter::once(&certificate.path).chain(&certificate.key_path);
             grants.0.extend(paths.map(|path| (Operation::Replace, path.clone())));
+            let path = storage::back_off_path(certificate);
+            grants.0.extend([(Operation::Read, path.clone()), (Operation::Replace, path)]);
         }
     }
 }
@@ -161,8 +163,10 @@ pub(crate) struct Progress {
     pending_records: PendingRecords,
     /// Wakes the renewal tasks when a renewal is forced or an order ends.
     wakeup: watch::Sender<()>,
-    /// Serialises access to the ACME server, one certificate at a time.
+    /// Serialises orders, one certificate at a time.
     server_lock: tokio::sync::Mutex<()>,
+    /// Serialises polls for renewal information, which must not delay orders.
+    poll_lock: tokio::sync::Mutex<()>,
 }
 
 impl Section {

@@ -58,6 +58,8 @@ const MAX_CHECK_INTERVAL: u64 = 12 * 3600;
 /// Interval, in seconds, at which a follower checks whether it has become the cluster leader and must
 /// therefore order a certificate that is due.
 const TAKEOVER_CHECK_INTERVAL: u64 = 5;
+/// Time for which a poll for renewal information may delay an order that is due.
+const MAX_POLL_DELAY: Duration = Duration::from_secs(5);
 /// Seconds until a failed write of a certificate is repeated.
 const WRITE_RETRY: u64 = 60;
 
@@ -145,6 +147,9 @@ async fn run_renewals(
 ) {
     let mut file = File::default();
     if let Some(section) = section.upgrade() {
+        if let Some(certificate) = section.certificates.get(index) {
+            storage::restore_back_off(&section, certificate).await;
+        }
         // Load or generate the account key early. An error is ignored here because the first order reports
         // it.
         let _ = storage::account(&section).await;
@@ -155,7 +160,11 @@ async fn run_renewals(
         let (mut wakeup, mut replaced) =
             (section.progress.wakeup.subscribe(), section.store.changed.subscribe());
         file.update(&section, certificate).await;
-        let next_poll = poll_renewal_info(&section, certificate).await;
+        let next_poll = tokio::select! {
+            biased;
+            next_poll = poll_renewal_info(&section, certificate) => next_poll,
+            () = order_is_waiting(&section, certificate) => i64::MAX,
+        };
         let due = section.due(certificate).unwrap_or(i64::MAX);
         // In a cluster, only the leader orders certificates, and it replicates them to the other nodes. The
         // exception is `acme renew`, which orders on the node that receives the command.
@@ -240,9 +249,22 @@ async fn poll_renewal_info(section: &Section, certificate: &Certificate) -> i64 
     if next_poll > unix_seconds() {
         return next_poll;
     }
-    let _turn = section.progress.server_lock.lock().await;
+    let _turn = section.progress.poll_lock.lock().await;
     let suggestion = renewal_info::poll(section, id, window).await;
     section.with_schedule(&certificate.name, |schedule| schedule.suggestion.insert(suggestion).next_poll)
+}
+
+/// Completes when a poll for renewal information must give way to an order.
+async fn order_is_waiting(section: &Section, certificate: &Certificate) {
+    let mut wakeup = section.progress.wakeup.subscribe();
+    loop {
+        let has_waited = tokio::time::timeout(MAX_POLL_DELAY, wakeup.changed()).await.is_err();
+        if section.due(certificate).is_some_and(|due| due <= unix_seconds())
+            && (has_waited || section.with_schedule(&certificate.name, |schedule| schedule.is_forced()))
+        {
+            return;
+        }
+    }
 }
 
 /// Orders a certificate, then records and logs the result.
@@ -253,7 +275,7 @@ async fn attempt(section: Arc<Section>, index: usize, apply: ApplyAction) {
     let result = renew(&section, certificate, &apply, &retry_after).await;
     lock(&section.progress.running).remove(name);
     section.progress.wakeup.send_replace(());
-    match result {
+    let (severity, text) = match result {
         Ok(()) => {
             if section.with_schedule(name, |schedule| schedule.succeeded(wanted, unix_seconds())) {
                 let text = format!(
@@ -262,10 +284,7 @@ async fn attempt(section: Arc<Section>, index: usize, apply: ApplyAction) {
                 );
                 process::report(Severity::Warning, &text);
             }
-            process::report(
-                Severity::Notice,
-                &format!("acme: {name}: Successful update of the certificate."),
-            );
+            (Severity::Notice, format!("acme: {name}: Successful update of the certificate."))
         }
         Err(why) => {
             let (status, retry_after) =
@@ -275,9 +294,11 @@ async fn attempt(section: Arc<Section>, index: usize, apply: ApplyAction) {
             if status == Some(503) {
                 *lock(&section.progress.outage) = Some((section.directory.clone(), unix_seconds() + delay));
             }
-            process::report(Severity::Warning, &format!("acme: {name}: {why}, retrying in {delay}s."));
+            (Severity::Warning, format!("acme: {name}: {why}, retrying in {delay}s."))
         }
-    }
+    };
+    storage::save_back_off(&section, certificate).await;
+    process::report(severity, &text);
 }
 
 async fn renew(

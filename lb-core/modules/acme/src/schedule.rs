@@ -1,6 +1,7 @@
 //! Decides when a certificate is ordered. Times are seconds since 1970.
 
 use lb_tls::Provenance;
+use serde::{Deserialize, Serialize};
 
 /// Initial and maximum delay, in seconds, of the exponential back-off after a failed order.
 const RETRY_DELAY: (i64, i64) = (10, 3600);
@@ -51,7 +52,49 @@ pub(super) struct Schedule {
     pub(super) suggestion: Option<Suggestion>,
 }
 
+/// The part of a [`Schedule`] that survives a restart.
+#[derive(Serialize, Deserialize)]
+pub(super) struct BackOff {
+    directory: String,
+    domains: Vec<String>,
+    not_before: i64,
+    failures: u32,
+    interval: Option<i64>,
+    retry_after: Option<i64>,
+}
+
 impl Schedule {
+    /// Returns the delays that failed or looping orders have caused, if any.
+    pub(super) fn back_off(&self) -> Option<BackOff> {
+        let (Provenance { directory, domains }, not_before) = self.back_off.clone()?;
+        let interval =
+            self.interval.map(|(interval, _)| interval).filter(|interval| *interval > MIN_INTERVAL.0);
+        let (failures, retry_after) = (self.failures, self.retry_after.as_ref().map(|(_, time)| *time));
+        (failures > 0 || interval.is_some()).then_some(BackOff {
+            directory,
+            domains,
+            not_before,
+            failures,
+            interval,
+            retry_after,
+        })
+    }
+
+    /// Adopts the delays of an earlier process, unless this one has its own history. Returns whether it did.
+    pub(super) fn restore(&mut self, saved: BackOff, now: i64) -> bool {
+        if self.is_forced || self.back_off.is_some() {
+            return false;
+        }
+        // The limits apply again, because the clock may have been wrong.
+        let interval = saved.interval.map(|interval| interval.clamp(MIN_INTERVAL.0, MIN_INTERVAL.1));
+        let not_before = saved.not_before.min(now + interval.unwrap_or(0).max(RETRY_DELAY.1));
+        self.back_off = Some((Provenance::new(&saved.directory, &saved.domains), not_before));
+        self.failures = saved.failures;
+        self.interval = interval.map(|interval| (interval, not_before));
+        self.retry_after = saved.retry_after.map(|time| (saved.directory, time.min(now + MAX_RETRY_AFTER)));
+        true
+    }
+
     /// Returns the time at which to order a replacement for the `current` certificate. `wanted` holds the
     /// configured ACME directory URL and domains.
     pub(super) fn due(&mut self, current: &Current<'_>, wanted: &Provenance) -> i64 {

@@ -1,12 +1,14 @@
-//! Writes account keys and certificates to disk, so that a restart does not trigger new orders.
+//! Writes account keys, certificates and retry delays to disk, so that a restart does not trigger new orders.
 
 use super::{Certificate, Section, lock};
 use haproxy_cfg_parser::Severity;
 use lb_proxy::privileged::{self, Operation};
 use lb_tls::{Account, CertifiedKey};
+use lb_wire::clock::unix_seconds;
 use lb_wire::process;
 use std::collections::BTreeMap;
 use std::io;
+use std::path::Path;
 use std::sync::Mutex;
 
 /// The ACME account keys that this process has generated, by file path. A key is thus reused even if writing
@@ -49,4 +51,44 @@ pub(super) async fn write(certificate: &Certificate, pair: &CertifiedKey) -> io:
     }
     *lock(&certificate.on_disk) = Some(pair.certificate.clone());
     Ok(())
+}
+
+/// Returns the path of the file with a certificate's retry delays. The file is hidden, so that `crt DIRECTORY`
+/// skips it.
+pub(super) fn back_off_path(certificate: &Certificate) -> String {
+    let path = Path::new(&certificate.path);
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    path.with_file_name(format!(".{name}.retry")).to_string_lossy().into_owned()
+}
+
+/// Writes a certificate's retry delays, or empties the file if none apply any more.
+pub(super) async fn save_back_off(section: &Section, certificate: &Certificate) {
+    let path = back_off_path(certificate);
+    let content = match section.with_schedule(&certificate.name, |schedule| schedule.back_off()) {
+        Some(back_off) => serde_json::to_vec(&back_off).unwrap_or_default(),
+        None if privileged::read(&path).await.is_ok_and(|content| !content.is_empty()) => Vec::new(),
+        None => return,
+    };
+    if let Err(error) = privileged::write(Operation::Replace, &path, content).await {
+        let text =
+            format!("acme: cannot write '{path}': {error}. The retry delay will not survive a restart.");
+        process::report(Severity::Warning, &text);
+    }
+}
+
+/// Restores the retry delays of an earlier process. A missing or invalid file means that there are none.
+pub(super) async fn restore_back_off(section: &Section, certificate: &Certificate) {
+    let Ok(content) = privileged::read(&back_off_path(certificate)).await else { return };
+    let Ok(saved) = serde_json::from_slice(&content) else { return };
+    let (name, now) = (&certificate.name, unix_seconds());
+    let was_due = section.due(certificate).is_some_and(|due| due <= now);
+    if section.with_schedule(name, |schedule| schedule.restore(saved, now))
+        && was_due
+        && let Some(delay @ 1..) = section.due(certificate).map(|due| due - now)
+    {
+        let text = format!(
+            "acme: {name}: earlier attempts delay the order by {delay}s; 'acme renew {name}' places it now."
+        );
+        process::report(Severity::Notice, &text);
+    }
 }
