@@ -1,5 +1,8 @@
 //! Fetches and converters for troubleshooting, `healthcheck` sections and the JWT settings.
 
+mod accounting;
+mod samples;
+
 use crate::support::client::{Connection, Tls, get};
 use crate::support::compare::{Collector, GET, connect, exchange, on_both, on_newer};
 use crate::support::{message::response, origin::Origin, site::Site, wait_until};

@@ -1,0 +1,127 @@
+//! What counters, timers, the session list and the statistics form report.
+
+use crate::support::client::get;
+use crate::support::compare::{Collector, GET, connect, exchange, on_both};
+use crate::support::{message::response, origin::Origin, site::Site, wait_until};
+use std::io::Write;
+use std::net::TcpListener;
+use std::time::Duration;
+
+#[test]
+fn requests_without_a_server_are_connection_errors() {
+    on_both(|mut site| {
+        let silent = TcpListener::bind(site.at[3]).unwrap();
+        site.start(
+            "listen down\n bind <0>\n server s <3> disabled\nlisten tcp\n mode tcp\n bind <1>\n\
+             listen full\n bind <2>\n timeout queue 10ms\n use-server s if { path /own }\n server s <3> maxconn 1",
+        );
+        let mut first = connect(site.at[2]);
+        first.write_all(GET.as_bytes()).unwrap();
+        let _open = (silent.accept().unwrap(), connect(site.at[1]));
+        for (frontend, path) in [(0, "/"), (2, "/"), (2, "/own")] {
+            assert_eq!(get(site.at[frontend], path, &[]).status, 503);
+        }
+        let rows = [("down", "BACKEND"), ("down", "s"), ("full", "BACKEND"), ("full", "s")];
+        assert_eq!(rows.map(|(proxy, server)| site.stat(proxy, server, "econ")), ["1", "0", "2", "1"]);
+        wait_until("the TCP session", || site.stat("tcp", "BACKEND", "econ") == "1");
+    });
+}
+
+#[test]
+fn first_request_includes_the_handshake_and_the_idle_time() {
+    on_both(|mut site| {
+        let collector = Collector::on(site.at[1]);
+        site.start(
+            "frontend f\n bind <0> accept-proxy\n log <1> format raw local0\n http-request return\n\
+              log-format '%Th %[fc.timer.handshake] %Ti %Ta %Tt %Tu'",
+        );
+        let mut client = connect(site.at[0]);
+        let pause_after = |field| {
+            wait_until(field, || site.stat("f", "FRONTEND", field) == "1");
+            std::thread::sleep(Duration::from_millis(20));
+        };
+        pause_after("conn_tot");
+        client.write_all(b"PROXY UNKNOWN\r\n").unwrap();
+        pause_after("stot");
+        for is_first in [true, false] {
+            exchange(&mut client, GET);
+            let line = collector.next();
+            let timers: Vec<i64> = line.split_whitespace().map(|timer| timer.parse().unwrap()).collect();
+            let [handshake, fetched, idle, active, total, user] = timers[..] else { panic!("{line}") };
+            assert_eq!((handshake > 0, idle > 0 || !is_first), (is_first, true), "{line}");
+            assert_eq!(
+                [fetched, total, user],
+                [handshake, handshake + idle + active, handshake + active],
+                "{line}"
+            );
+        }
+    });
+}
+
+#[test]
+fn sessions_are_listed_with_their_uri_and_without_a_timeout() {
+    on_both(|mut site| {
+        let silent = TcpListener::bind(site.at[1]).unwrap();
+        site.start(
+            "listen limited\n bind <0>\n log stdout local0\n option httplog\n server s <1>\n\
+             listen endless\n bind <2>\n timeout client 0\n timeout server 0\n server s <1>",
+        );
+        let _open = [0, 2].map(|frontend| {
+            let mut client = connect(site.at[frontend]);
+            client.write_all(b"GET /a?b HTTP/1.1\r\nhost: a\r\n\r\n").unwrap();
+            (client, silent.accept().unwrap())
+        });
+        for command in ["show sess show-uri", "show sess all show-uri"] {
+            assert_eq!(site.cli(command).matches(" uri=\"GET /a?b HTTP/1.1\"\n").count(), 1);
+        }
+        assert!(!site.cli("show sess").contains("uri="));
+        if site.is_lb() {
+            wait_until("the session without a timeout", || site.cli("show sess susp").contains("endless"));
+            assert!(!site.cli("show sess susp").contains("limited"));
+        }
+    });
+}
+
+#[test]
+fn form_actions_apply_only_in_the_matching_state() {
+    on_both(|mut site| {
+        let origin = Origin::start(|_| response(200, "", ""));
+        site.start(&format!(
+            "listen b\n bind <0>\n stats uri /\n stats admin if TRUE\n server s {0} check inter 1h\n server t {0} track s",
+            origin.address
+        ));
+        for (action, server, outcome, state) in [
+            ("hdown", "t", "NONE", "UP"),
+            ("stop", "s", "DONE", "DRAIN"),
+            ("stop", "s", "NONE", "DRAIN"),
+            ("enable", "s", "NONE", "DRAIN"),
+            ("start", "s&s=t", "DONE", "UP"),
+            ("disable", "s", "DONE", "MAINT"),
+            ("start", "s", "NONE", "MAINT"),
+            ("enable", "s", "DONE", "UP"),
+        ] {
+            let body = format!("b=b&action={action}&s={server}");
+            let request = format!(
+                "POST / HTTP/1.1\r\nhost: a\r\norigin: http://a\r\ncontent-length: {}\r\n\r\n{body}",
+                body.len()
+            );
+            let head = exchange(&mut connect(site.at[0]), &request);
+            assert!(head.contains(&format!("st={outcome}")), "{body}: {head}");
+            assert!(site.stat("b", "s", "status").starts_with(state), "{body}");
+        }
+    });
+}
+
+#[test]
+fn leastconn_keeps_rotating_after_a_reload() {
+    let origin = Origin::start(|_| response(200, "", ""));
+    let config = format!("listen b\n bind <0>\n balance leastconn\n server-template s 2 {}", origin.address);
+    let site = Site::running(&config);
+    for total in ["3", "6"] {
+        for _ in 0..6 {
+            get(site.at[0], "/", &[]);
+        }
+        assert_eq!(["s1", "s2"].map(|server| site.stat("b", server, "stot")), [total; 2]);
+        site.reload(&config);
+    }
+}
