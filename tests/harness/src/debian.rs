@@ -14,7 +14,7 @@ pub struct Tool {
     /// File name of the binary. Searched for in `PATH` and the `sbin` directories, or in
     /// `target/oracle` for programs that `tests/oracle` fetches.
     pub program: &'static str,
-    /// The package to `apt-get install`, or [`oracle::SCRIPT`].
+    /// The package to `apt-get install`, or the script in `tests/` that installs the program.
     pub package: &'static str,
 }
 
@@ -116,10 +116,10 @@ pub fn find_all<const N: usize>(tools: [Tool; N]) -> Result<[PathBuf; N], String
         return Ok(found.map(Option::unwrap_or_default));
     }
     let programs: Vec<&str> = missing.iter().map(|tool| tool.program).collect();
-    let (fetched, packages): (Vec<&str>, Vec<&str>) =
-        missing.iter().map(|tool| tool.package).partition(|package| *package == oracle::SCRIPT);
-    let fetch = fetched.first().map(|script| (*script).to_owned());
+    let sources: std::collections::BTreeSet<&str> = missing.iter().map(|tool| tool.package).collect();
+    let (scripts, packages): (Vec<&str>, Vec<&str>) =
+        sources.into_iter().partition(|source| [oracle::SCRIPT, COUNTERPARTS].contains(source));
     let install = (!packages.is_empty()).then(|| format!("apt-get install {}", packages.join(" ")));
-    let how: Vec<String> = fetch.into_iter().chain(install).collect();
+    let how: Vec<String> = scripts.into_iter().map(str::to_owned).chain(install).collect();
     Err(format!("not installed: {} ({})", programs.join(", "), how.join("; ")))
 }
