@@ -84,8 +84,12 @@ fn section(text: &str) -> Result<String, String> {
     if groups.len() > 1 && out.contains("\n    track-") {
         notes.push("'track_script', 'track_interface': in lb they apply to all VIPs of a node".to_owned());
     }
-    out.push_str("    data-dir /var/lib/lb\n    crt /etc/lb/node.pem ca-file /etc/lb/ca.pem\n");
+    out.push_str("    data-dir /var/lib/lb\n    crt /etc/lb/lb1.pem ca-file /etc/lb/ca.pem\n");
     notes.push("certificates: generate them with `lb cluster keygen`".to_owned());
+    notes.push(
+        "node name: set 'localpeer lb1' in 'global'; the other nodes use their own name there and in 'crt'"
+            .to_owned(),
+    );
     let sync_groups = file.iter().filter(|entry| entry.name() == "vrrp_sync_group");
     instances.iter().copied().chain(sync_groups).for_each(|entry| note_unconverted(entry, &mut notes));
     let peers = |instance: &'_ Entry| {
@@ -332,7 +336,7 @@ mod tests {
                 "track-interface eth2",
                 "track-script \"/usr/bin/ping -c1 10.0.0.254\" interval 2s fall 3",
                 "data-dir /var/lib/lb",
-                "crt /etc/lb/node.pem ca-file /etc/lb/ca.pem",
+                "crt /etc/lb/lb1.pem ca-file /etc/lb/ca.pem",
             ]
         );
         for left in ["'authentication'", "'vrrp_script chk'", "'virtual_router_id 51'", "'label eth1:0'"] {

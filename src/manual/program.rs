@@ -17,7 +17,12 @@ const SIGNALS: &[(&str, &str)] = &[
         "Soft stop: stops accepting connections and exits when the existing ones finish or \
          'hard-stop-after' expires.",
     ),
-    ("SIGTERM, SIGINT", "Exits immediately."),
+    (
+        "SIGTERM",
+        "Exits immediately, except on a cluster node, which first hands over its VIPs and drains their \
+         connections for hard-stop-after, or 30 seconds. A second SIGTERM ends that wait.",
+    ),
+    ("SIGINT", "Exits immediately."),
     ("SIGUSR2", "Reloads the configuration. If it is invalid, the running configuration is kept."),
     (
         "SIGHUP",
