@@ -28,7 +28,7 @@ pub(super) use parse::TOKEN;
 pub use parse::{
     Parsed, message_weight, parse_request, parse_request_with, parse_response, parse_response_with,
 };
-pub(super) use target::normalise_target;
+pub(super) use target::{is_authority, normalise_target};
 pub use trailer::write_trailers;
 pub use websocket::{add_accept, add_key, is_accepted};
 pub use write::{ConnectionHeader, chunk_header, write_framed, write_request, write_response};

@@ -115,7 +115,7 @@ const INVALID_IN_AUTHORITY: [bool; 256] = {
 };
 
 /// Returns whether `text` is `host[:port]`, where the host may be a bracketed address or empty.
-pub(super) fn is_authority(text: &[u8]) -> bool {
+pub(in crate::http) fn is_authority(text: &[u8]) -> bool {
     let foreign = |byte: &u8| INVALID_IN_AUTHORITY[usize::from(*byte)];
     if !text.iter().any(foreign) {
         return true;

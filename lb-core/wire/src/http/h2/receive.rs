@@ -9,7 +9,7 @@ use super::frame::{
 use super::request::{RequestBuilder, RequestOutcome, trailer};
 use super::stream::StreamState;
 use crate::http::header::Headers;
-use crate::http::message::{Framing, Request};
+use crate::http::message::{Framing, Method, Request};
 use crate::protocol_counters::H2Event;
 
 /// Number of frames above which a header block is checked for excessive fragmentation, which means frames of
@@ -369,8 +369,11 @@ impl Connection {
                 return Ok(None);
             }
         };
+        let is_tunnel =
+            || request.method == Method::Connect || connection.is_none_or(|options| options.upgrade);
         let length = match request.framing {
             Framing::Length(length) => Some(length),
+            Framing::None if !ends && !is_tunnel() => Some(0),
             _ => None,
         };
         let mut state = StreamState::new(id, self.allowed.window, self.limits.window, length, ends);

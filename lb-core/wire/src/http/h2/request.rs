@@ -2,7 +2,7 @@
 //! The result has the same form as an HTTP/1 request, so rules, logs and servers can treat both
 //! alike.
 
-use crate::http::h1::{Connection, Lenience, TOKEN, normalise_target};
+use crate::http::h1::{Connection, Lenience, TOKEN, is_authority, normalise_target};
 use crate::http::header::{HeaderId, Headers, Part, Span};
 use crate::http::message::{Framing, Method, Request, Version};
 use crate::http::scan::{is_eq, is_within};
@@ -111,6 +111,7 @@ impl RequestBuilder {
             | HeaderId::TransferEncoding => return false,
             HeaderId::Te if content != b"trailers" => return false,
             HeaderId::Host if std::mem::replace(&mut self.has_host, true) => return true,
+            HeaderId::Host if !is_authority(content) => return false,
             HeaderId::ContentLength => {
                 let Some(length) = length(content) else { return false };
                 let before = self.length.replace(length);
@@ -251,7 +252,14 @@ impl RequestBuilder {
             headers.first_in(target, |bytes| is_within(bytes, 0, b' ') | is_eq(bytes, 0x7f)).is_none();
         if let Some(protocol) = protocol {
             let name = headers.bytes(protocol);
-            if !is_connect || name.eq_ignore_ascii_case(b"h2") || name.eq_ignore_ascii_case(b"h2c") {
+            // A list or white space could hide `h2c` from this check.
+            let is_one_name =
+                !name.is_empty() && name.iter().all(|byte| TOKEN[usize::from(*byte)] != 0 || *byte == b'/');
+            if !is_connect
+                || !is_one_name
+                || name.eq_ignore_ascii_case(b"h2")
+                || name.eq_ignore_ascii_case(b"h2c")
+            {
                 return None;
             }
             let upgrade = headers.store(b"upgrade");
@@ -453,6 +461,7 @@ mod tests {
             vec![(":method", "GET"), (":scheme", "http"), (":path", "/ HTTP/1.1")],
             vec![(":method", "GET"), (":scheme", "http"), (":path", "/#a")],
             vec![(":method", "CONNECT"), (":authority", "h:1"), (":path", "/")],
+            [&[(":method", "CONNECT"), (":protocol", "x, h2c")], &GET[1..]].concat(),
             vec![
                 (":method", "GET"),
                 (":protocol", "websocket"),
