@@ -14,7 +14,7 @@ pub(super) use filtered::{FilteredBody, use_chunks};
 use super::End;
 use super::h1::{Body, Progress, chunk_header, write_trailers};
 use super::message::Framing;
-use super::work::{LARGE_BUFFER, give_large, take_large};
+use super::work::{LARGE_BUFFER, LargePermit, give_large, take_large};
 use crate::clock;
 use crate::net::Buffer;
 use std::io::{self, IoSlice};
@@ -71,7 +71,7 @@ pub struct Pump {
     /// body.
     skips_data: bool,
     /// The sender's regular read buffer, set aside while a large pooled buffer replaces it for a long body.
-    saved_buffer: Option<Buffer>,
+    saved_buffer: Option<(Buffer, LargePermit)>,
     /// Copy of the bytes read from the sender, kept so that a retry can resend the request body, and the
     /// maximum size of that copy.
     copy: Option<(Vec<u8>, usize)>,
@@ -226,8 +226,11 @@ impl Pump {
                 self.restore_buffer(buffer);
                 return Poll::Ready(Ok(()));
             }
-            if self.saved_buffer.is_none() && self.is_long(buffer) {
-                self.saved_buffer = Some(std::mem::replace(buffer, take_large()));
+            if self.saved_buffer.is_none()
+                && self.is_long(buffer)
+                && let Some(permit) = LargePermit::acquire()
+            {
+                self.saved_buffer = Some((std::mem::replace(buffer, take_large()), permit));
             }
             let limit = self.read_limit();
             let space = buffer.space();
@@ -310,7 +313,7 @@ impl Pump {
     #[inline]
     fn read_limit(&self) -> usize {
         match (&self.saved_buffer, self.body.remaining()) {
-            (Some(own), Some(left)) => {
+            (Some((own, _)), Some(left)) => {
                 usize::try_from(left).unwrap_or(usize::MAX).saturating_add(own.capacity())
             }
             _ => usize::MAX,
@@ -319,7 +322,7 @@ impl Pump {
 
     /// Returns the large buffer to the pool and puts the sender's regular buffer back in its place.
     fn restore_buffer(&mut self, buffer: &mut Buffer) {
-        if let Some(mut own) = self.saved_buffer.take() {
+        if let Some((mut own, _)) = self.saved_buffer.take() {
             // Move any bytes that follow the body into the regular buffer. A client's extra bytes are a
             // pipelined request and always fit. A server's extra bytes are invalid, so losing some is
             // harmless.
@@ -455,6 +458,9 @@ impl Pump {
         match written {
             Poll::Ready(Ok(0)) => Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
             Poll::Ready(Ok(n)) => {
+                if self.waiting == Waiting::Write {
+                    self.last_progress = clock::now();
+                }
                 self.wrote(n, buffer);
                 Poll::Ready(Ok(()))
             }

@@ -70,6 +70,7 @@ thread_local! {
     /// wait for data.
     static SPARE: RefCell<FreeList<(Buffer, Buffer)>> = const { RefCell::new(FreeList::new()) };
     static LARGE: RefCell<Vec<Buffer>> = const { RefCell::new(Vec::new()) };
+static LARGE_PERMITS: Cell<usize> = const { Cell::new(MAX_LARGE_BODIES) };
     static IN_USE: Cell<usize> = const { Cell::new(0) };
 }
 
@@ -197,6 +198,26 @@ pub fn pooled() -> (usize, usize) {
 /// Returns the number of `Work` values in use on this thread. Each running request holds one.
 pub fn in_use() -> usize {
     IN_USE.get()
+}
+
+/// Maximum number of bodies per thread that hold a large buffer. A body keeps its buffer while the receiver is blocked.
+const MAX_LARGE_BODIES: usize = 64;
+
+/// The right of one body to hold a large buffer.
+#[derive(Debug)]
+pub(super) struct LargePermit(());
+
+impl LargePermit {
+    pub(super) fn acquire() -> Option<Self> {
+        LARGE_PERMITS.set(LARGE_PERMITS.get().checked_sub(1)?);
+        Some(Self(()))
+    }
+}
+
+impl Drop for LargePermit {
+    fn drop(&mut self) {
+        LARGE_PERMITS.set(LARGE_PERMITS.get() + 1);
+    }
 }
 
 /// Takes a large buffer for a long body.

@@ -4,7 +4,8 @@
 use super::h1::{Body, Connection, FramingHeader};
 use super::h2::{Shared, Stream, Unanswered};
 use super::message::{Framing, Request, Response};
-use crate::net::{Buffer, Deadline, Fail, Io, Marking, read_once, write_all_with};
+use crate::clock;
+use crate::net::{Buffer, Deadline, Fail, Io, Marking, read_once};
 use std::io::{self, IoSlice};
 use std::task::{Context, Poll};
 
@@ -300,16 +301,17 @@ impl Link {
         read_once(buffer, deadline, |cx, space| self.poll_read(cx, space)).await
     }
 
-    /// Writes all of `bytes`.
+    /// Writes all of `bytes`. Progress restarts the `deadline`.
     ///
     /// # Errors
     /// Fails like [`Self::read`].
     #[inline]
     pub async fn write_all(&mut self, bytes: &[u8], deadline: &mut Deadline) -> Result<(), Fail> {
-        write_all_with(bytes, deadline, |cx, bytes| self.poll_write(cx, bytes)).await
+        self.write_both(&[], bytes, deadline).await
     }
 
-    /// Writes all of `head` and then all of `body`, without joining them in a buffer first.
+    /// Writes all of `head` and then all of `body`, without joining them in a buffer first. Progress restarts
+    /// the `deadline`.
     #[doc(hidden)]
     #[inline]
     pub async fn write_both(
@@ -321,16 +323,29 @@ impl Link {
         let mut parts = [IoSlice::new(head), IoSlice::new(body)];
         let mut rest = &mut parts[..];
         IoSlice::advance_slices(&mut rest, 0);
+        let mut timeout = None;
         std::future::poll_fn(|cx| {
             while !rest.is_empty() {
-                match self.poll_write_vectored(cx, rest) {
+                let written = match &*rest {
+                    [only] => self.poll_write(cx, only),
+                    parts => self.poll_write_vectored(cx, parts),
+                };
+                match written {
                     Poll::Ready(Ok(0)) => {
                         return Poll::Ready(Err(io::Error::from(io::ErrorKind::WriteZero).into()));
                     }
-                    Poll::Ready(Ok(written)) => IoSlice::advance_slices(&mut rest, written),
+                    Poll::Ready(Ok(written)) => {
+                        IoSlice::advance_slices(&mut rest, written);
+                        if let Some(timeout) = timeout {
+                            deadline.set(clock::now().checked_add(timeout));
+                        }
+                    }
                     Poll::Ready(Err(error)) => return Poll::Ready(Err(error.into())),
                     Poll::Pending if deadline.poll(cx) => return Poll::Ready(Err(Fail::Timeout)),
-                    Poll::Pending => return Poll::Pending,
+                    Poll::Pending => {
+                        timeout = timeout.or_else(|| Some(deadline.at()?.duration_since(clock::now())));
+                        return Poll::Pending;
+                    }
                 }
             }
             Poll::Ready(Ok(()))

@@ -18,7 +18,7 @@ impl Pump {
             return filters.rewind();
         }
         let (taken, rest) = (self.taken as usize, buffer.len() - self.data);
-        let room = self.saved_buffer.as_ref().map_or(buffer.capacity(), Buffer::capacity);
+        let room = self.saved_buffer.as_ref().map_or(buffer.capacity(), |(own, _)| own.capacity());
         let copy = self.copy.as_ref().map_or(&[][..], |(read, _)| read);
         let Some(read) = copy.get(..taken).filter(|read| read.len() + rest <= room) else { return false };
         let whole = [read, buffer.slice(self.data..buffer.len())].concat();
