@@ -1,8 +1,11 @@
 //! Tests HTTP/2 behaviour, mainly how streams on the same connection affect each other.
 
+use crate::rfc9113::frame::{
+    DATA, END_HEADERS, END_STREAM, HEADERS, PREFACE, RST_STREAM, SETTINGS, WINDOW_UPDATE, fields, frame,
+};
 use crate::support::client::{Connection, get};
 use crate::support::{message::response, origin::Origin, site::Site, wait_until};
-use std::io::Write;
+use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::sync::{Arc, Barrier};
 
@@ -157,4 +160,87 @@ fn curl_gets_responses_that_precede_its_upload() {
         let output = command.args(["-sS", "--http2-prior-knowledge", "-d", "x", &url]).output().unwrap();
         assert!(output.status.success() && output.stdout == b"ok", "{output:?}");
     }
+}
+
+#[test]
+fn curl_gets_the_refusal_of_a_long_upload() {
+    let Some(curl) = lb_harness::debian::CURL.require() else { return };
+    let site = Site::running("frontend f\n bind <0>\n http-request deny status 413");
+    site.write("upload", vec![b'x'; 300_000]);
+    for header in ["expect:", "expect: 100-continue", "content-length:"].repeat(5) {
+        let mut command = std::process::Command::new(&curl);
+        command.args([
+            "-sSim20",
+            "--noproxy",
+            "*",
+            "--http2-prior-knowledge",
+            "--data-binary",
+            "@upload",
+            "-H",
+            header,
+        ]);
+        let output =
+            command.arg(format!("http://{}/", site.at[0])).current_dir(site.directory()).output().unwrap();
+        assert!(output.stdout.starts_with(b"HTTP/2 413"), "{header}: {output:?}");
+    }
+}
+
+/// Opens a connection on which only the connection's window limits responses.
+fn connect(site: &Site) -> TcpStream {
+    let mut client = TcpStream::connect(site.at[0]).unwrap();
+    client.set_read_timeout(Some(crate::support::TIMEOUT)).unwrap();
+    client.write_all(&[PREFACE, &frame(SETTINGS, 0, 0, &[0, 4, 1, 0, 0, 0])].concat()).unwrap();
+    client
+}
+
+fn request(stream: u32, flags: u8, path: &str) -> Vec<u8> {
+    let head = [(":method", "GET"), (":scheme", "http"), (":path", path), (":authority", "a")];
+    frame(HEADERS, END_HEADERS | flags, stream, &fields(&head))
+}
+
+/// Reads until a stream ends. Returns the error code if it was reset.
+fn next_ending(client: &mut TcpStream) -> Option<u8> {
+    loop {
+        let mut head = [0; 9];
+        client.read_exact(&mut head).unwrap();
+        let mut payload = vec![0; u16::from_be_bytes([head[1], head[2]]).into()];
+        client.read_exact(&mut payload).unwrap();
+        match head[3] {
+            RST_STREAM => return Some(payload[3]),
+            DATA | HEADERS if head[4] & END_STREAM != 0 => return None,
+            _ => {}
+        }
+    }
+}
+
+#[test]
+fn an_answered_upload_that_never_ends_is_reset() {
+    let site = Site::running("frontend f\n bind <0>\n timeout client 1h\n http-request deny");
+    let mut client = connect(&site);
+    client.write_all(&request(1, 0, "/")).unwrap();
+    assert_eq!([next_ending(&mut client), next_ending(&mut client)], [None, Some(0)]);
+}
+
+#[test]
+fn downloads_that_share_a_slow_link_do_not_time_out() {
+    let origin = Origin::start(|_| response(200, "cache-control: max-age=60\n", &"a".repeat(200_000)));
+    let site = Site::running(&format!(
+        "cache c\n total-max-size 4\n max-object-size 300000\nlisten l\n bind <0>\n timeout client 3s\n \
+         http-request cache-use c if {{ path /cached }}\n http-response cache-store c\n \
+         http-request return content-type a/b string {} if {{ path /local }}\n server s {}",
+        "a".repeat(12_000),
+        origin.address
+    ));
+    let mut client = connect(&site);
+    let grant = |size: u32| frame(WINDOW_UPDATE, 0, 0, &size.to_be_bytes());
+    client.write_all(&[request(1, END_STREAM, "/cached"), grant(200_000)].concat()).unwrap();
+    assert_eq!(next_ending(&mut client), None);
+    for (stream, path) in (3..).step_by(2).zip(["/", "/cached", "/local"].repeat(10)) {
+        client.write_all(&request(stream, END_STREAM, path)).unwrap();
+    }
+    for size in [1000; 40].into_iter().chain([1 << 30]) {
+        std::thread::sleep(std::time::Duration::from_millis(100));
+        client.write_all(&grant(size)).unwrap();
+    }
+    assert_eq!([(); 30].map(|()| next_ending(&mut client)), [None; 30]);
 }

@@ -47,6 +47,8 @@ struct H2Client {
     /// Time since which the socket has accepted none of the pending output.
     stalled: Option<Instant>,
     ping: Option<Box<IdlePing>>,
+    /// Timer for resetting uploads that have been answered.
+    reset_timer: Option<Box<Deadline>>,
     /// Statistics of the frontend that accepted the connection.
     stats: Option<Arc<ProxyStats>>,
     /// Registration that wakes this connection's task when the process pauses, resumes, starts a soft stop
@@ -126,6 +128,7 @@ fn begin(client: Client, tenure: Option<LeaseTerm>) -> Option<H2Client> {
         idle: Some(Instant::now()),
         stalled: None,
         ping: session.listener.idle_ping.map(IdlePing::new),
+        reset_timer: None,
         stats: None,
         session,
         plan,
@@ -213,6 +216,14 @@ impl H2Client {
                 connection.leave();
                 continue;
             }
+            if let Some(at) = connection.next_delayed_reset() {
+                let timer = self.reset_timer.get_or_insert_default();
+                timer.set(Some(at));
+                if timer.poll(cx) {
+                    connection.send_delayed_reset();
+                    continue;
+                }
+            }
             let (is_full, is_idle) = (connection.is_full(), connection.is_idle());
             drop(connection);
             self.idle = if is_idle { self.idle.or_else(|| Some(Instant::now())) } else { None };
@@ -243,7 +254,9 @@ impl H2Client {
                         return Poll::Ready(());
                     }
                     // Timed out: send GOAWAY before closing.
-                    self.shared.lock().leave();
+                    let mut connection = self.shared.lock();
+                    connection.send_delayed_reset();
+                    connection.leave();
                 }
             }
         }

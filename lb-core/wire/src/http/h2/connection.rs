@@ -1,12 +1,14 @@
 //! State of an HTTP/2 connection and its streams. The peer may be a client or a server.
 
 use super::decode::Decoder;
+use super::draining::Draining;
 use super::frame::{
     Code, DEFAULT_WINDOW, GOAWAY, MAX_PAYLOAD, MAX_WINDOW, RST_STREAM, WINDOW_UPDATE, write_u32_frame,
 };
 use super::receive::Block;
 use super::settings::{Limits, PeerSettings};
 use super::stream::StreamState;
+use super::turns::Turns;
 use crate::http::h1;
 use crate::http::message::Response;
 use crate::net::Marking;
@@ -17,7 +19,7 @@ use std::task::Waker;
 
 /// Amount of unsent output, in bytes, at which backpressure starts: streams stop writing and, on a client
 /// connection, lb stops reading from the socket.
-const OUTPUT_HIGH_WATER: usize = 65_536;
+pub(super) const OUTPUT_HIGH_WATER: usize = 65_536;
 
 /// Maximum capacity of the output buffer that an idle connection keeps.
 const MAX_IDLE_OUTPUT_CAPACITY: usize = 512;
@@ -25,9 +27,6 @@ const MAX_IDLE_OUTPUT_CAPACITY: usize = 512;
 /// Number of locally reset streams to remember, so that frames still in flight for them are not
 /// treated as errors.
 const MAX_RECENTLY_RESET: usize = 128;
-
-/// Maximum number of answered streams whose request body may still arrive. Older ones are reset.
-pub(super) const MAX_DRAINING: usize = 32;
 
 /// A newly opened stream: its index in the stream table, and the options in its request headers, such as
 /// `Expect: 100-continue`. The options are `None` for an invalid request that needs a 400 response.
@@ -78,6 +77,7 @@ pub struct Connection {
     pub(super) spare: Vec<Response>,
     /// Whether any stream is waiting for space in the output buffer.
     pub(super) has_blocked_writers: bool,
+    pub(super) turns: Turns,
     glitches: u32,
     /// Number of times that the connection's task has been polled.
     pub(super) poll_count: u32,
@@ -87,8 +87,8 @@ pub struct Connection {
     pub is_torn: bool,
     /// IDs of recently reset streams, for which the peer may still have frames in flight.
     recently_reset: VecDeque<u32>,
-    /// IDs of answered streams that were not reset, and whose remaining request body is discarded.
-    draining: Vec<u32>,
+    /// Answered streams that were not reset, and whose remaining request body is discarded.
+    pub(super) draining: Vec<Draining>,
     /// Number of malformed requests not reported yet.
     pub(super) malformed: u32,
     /// Last stream ID of the GOAWAY that was sent or received.
@@ -165,6 +165,7 @@ impl Connection {
             is_window_enlarged: false,
             spare: Vec::new(),
             has_blocked_writers: false,
+            turns: Turns::default(),
             glitches: 0,
             poll_count: 0,
             moves: 0,
@@ -258,7 +259,7 @@ impl Connection {
 
     /// Returns whether the connection has failed, or has finished all its streams after GOAWAY.
     pub fn is_over(&self) -> bool {
-        self.failed || (self.is_left() && self.is_idle())
+        self.failed || (self.is_left() && self.is_idle() && self.next_delayed_reset().is_none())
     }
 
     /// Returns the number of glitches (protocol anomalies) caused by the peer.
@@ -334,10 +335,6 @@ impl Connection {
         }
     }
 
-    pub(super) fn wake_writers(&mut self) {
-        self.streams.iter_mut().for_each(|(_, state)| state.wake_writer());
-    }
-
     /// Handles a connection error: sends GOAWAY with `code` and aborts all streams.
     pub(super) fn fail(&mut self, code: Code) {
         // Count the error as a glitch (protocol anomaly). Skip ENHANCE_YOUR_CALM, which lb itself sends when,
@@ -400,25 +397,6 @@ impl Connection {
     /// in flight.
     pub(super) fn was_recently_reset(&self, id: u32) -> bool {
         self.recently_reset.contains(&id)
-    }
-
-    /// Lets the client finish the request body of the answered stream `id`.
-    pub(super) fn start_draining(&mut self, id: u32) {
-        self.draining.push(id);
-        if self.draining.len() > MAX_DRAINING {
-            let oldest = self.draining.remove(0);
-            self.reset(oldest, Code::NoError);
-        }
-    }
-
-    pub(super) fn is_draining(&self, id: u32) -> bool {
-        self.draining.contains(&id)
-    }
-
-    /// Forgets the stream `id` if it is draining. Returns whether it was.
-    pub(super) fn stop_draining(&mut self, id: u32) -> bool {
-        let position = self.draining.iter().position(|known| *known == id);
-        position.map(|position| self.draining.remove(position)).is_some()
     }
 
     /// Sends RST_STREAM for `id` and aborts the stream if it exists.

@@ -11,6 +11,7 @@
 mod client;
 mod connection;
 pub(super) mod decode;
+mod draining;
 pub(super) mod encode;
 mod encode_request;
 mod frame;
@@ -23,6 +24,7 @@ mod send;
 mod settings;
 mod stream;
 mod table;
+mod turns;
 
 #[cfg(test)]
 mod tests;

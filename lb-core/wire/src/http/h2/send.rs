@@ -130,7 +130,7 @@ impl Connection {
         cx: &Context<'_>,
         parts: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        let is_full = self.is_full();
+        let mut is_full = self.is_full();
         let Some(state) =
             self.streams.get_mut(slot).filter(|state| !state.is_aborted() && !state.local_ended)
         else {
@@ -138,7 +138,18 @@ impl Connection {
         };
         let wanted: usize = parts.iter().map(|part| part.len()).sum();
         let allowed = state.send_window.min(self.send_window).clamp(0, MAX_PAYLOAD as i64) as usize;
-        let length = wanted.min(allowed);
+        let mut length = wanted.min(allowed);
+        if self.turns.is_divided {
+            if state.share > 0 {
+                (length, is_full) = (length.min(state.share), false);
+                state.share -= length;
+            } else {
+                // Sending the queued output starts the next turn.
+                is_full = self.sent < self.out.len();
+            }
+        } else if !is_full && length > 0 {
+            self.turns.last_writer = slot;
+        }
         if is_full || (length == 0 && wanted > 0) {
             state.wait_to_write(cx);
             self.has_blocked_writers |= is_full;
@@ -196,10 +207,8 @@ impl Connection {
                 false if state.sent_request.is_none() && !state.is_response_started => Code::Refused,
                 _ => Code::Cancel,
             };
-            // A short body is discarded on arrival instead. Some clients, such as curl 7.88, drop a
-            // complete response if RST_STREAM arrives with it.
-            if code == Code::NoError && state.can_finish_unaided() {
-                self.start_draining(state.id);
+            if code == Code::NoError {
+                self.start_draining(state.id, state.can_finish_unaided());
             } else {
                 self.reset(state.id, code);
             }

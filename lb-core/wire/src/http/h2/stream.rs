@@ -31,6 +31,8 @@ pub(super) struct StreamState {
     pub(super) opened_at_poll: u32,
     /// Send window of the stream.
     pub(super) send_window: i64,
+    /// Number of bytes that the stream may write while the room is divided among the waiting streams.
+    pub(super) share: usize,
     /// Flow-control receive window of the stream, in bytes.
     pub(super) recv_window: i64,
     pub(super) unannounced: u32,
@@ -67,6 +69,7 @@ impl StreamState {
             aborted: false,
             opened_at_poll: 0,
             send_window,
+            share: 0,
             recv_window: recv_window.into(),
             unannounced: 0,
             window_size: recv_window,
@@ -174,6 +177,10 @@ impl StreamState {
         if let Some(writer) = self.writer.take() {
             writer.wake();
         }
+    }
+
+    pub(super) fn is_waiting_to_write(&self) -> bool {
+        self.writer.is_some()
     }
 
     pub(super) fn wait_to_read(&mut self, cx: &Context<'_>) {

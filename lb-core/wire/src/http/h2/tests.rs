@@ -359,6 +359,8 @@ fn early_response_resets_only_an_upload_that_cannot_finish() {
         let mut client = Client::new();
         client.send(&request(1, 0, headers));
         client.streams.remove(0).send_head(&ok(), h1::FramingHeader::Chunked, true);
+        assert!(client.take_output().iter().all(|(kind, ..)| *kind != RST_STREAM));
+        client.shared.lock().send_delayed_reset();
         let is_reset = client.take_output().iter().any(|(kind, ..)| *kind == RST_STREAM);
         client.send(&frame(DATA, END_STREAM, 1, b"abc"));
         assert_eq!((client.take_output(), client.shared.lock().glitches()), (vec![], 0));
@@ -384,7 +386,7 @@ fn unfinished_uploads_are_reset_before_they_are_forgotten() {
         resets.map(|(_, _, stream, code)| (stream, code[3])).collect::<Vec<_>>()
     };
     let mut ids = (1..).step_by(2);
-    for id in ids.by_ref().take(super::connection::MAX_DRAINING - 1) {
+    for id in ids.by_ref().take(super::draining::MAX_DRAINING - 1) {
         assert_eq!(answer(id, &frame(DATA, 0, id, b"a")), []);
     }
     for id in ids.by_ref().take(300) {

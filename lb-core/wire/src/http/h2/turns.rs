@@ -1,0 +1,44 @@
+//! Shares the output buffer and the connection's send window among the streams that wait for them.
+//!
+//! Streams take turns, and each writes as much as it can. On a slow link, a stream's timeout could expire before its
+//! next turn, so at intervals the available room is instead divided among all waiting streams.
+
+use super::connection::{Connection, OUTPUT_HIGH_WATER};
+use super::stream::StreamState;
+use crate::clock;
+
+/// Minimum time between two divisions, in milliseconds. Their small frames cost CPU time.
+const DIVISION_INTERVAL: u64 = 100;
+
+#[derive(Debug, Default)]
+pub(super) struct Turns {
+    /// The slot of the stream that had the last full turn.
+    pub(super) last_writer: usize,
+    /// Whether each stream is limited to its [`StreamState::share`].
+    pub(super) is_divided: bool,
+    next_division: u64,
+}
+
+impl Connection {
+    /// Wakes the streams that wait to write, in the order of their turns.
+    pub(super) fn wake_writers(&mut self) {
+        let is_waiting = |state: &StreamState| state.is_waiting_to_write() && state.send_window > 0;
+        let count = self.streams.iter().filter(|(_, state)| is_waiting(state)).count();
+        if count == 0 {
+            return;
+        }
+        let room = self.send_window.clamp(0, OUTPUT_HIGH_WATER as i64) as usize;
+        self.turns.is_divided =
+            count > 1 && room >= count && !self.is_full() && clock::millis() >= self.turns.next_division;
+        if self.turns.is_divided {
+            self.turns.next_division = clock::millis() + DIVISION_INTERVAL;
+        }
+        for (slot, state) in &mut self.streams {
+            state.share = if is_waiting(state) { room / count } else { 0 };
+            if slot > self.turns.last_writer {
+                state.wake_writer();
+            }
+        }
+        self.streams.iter_mut().for_each(|(_, state)| state.wake_writer());
+    }
+}
