@@ -306,7 +306,17 @@ impl Endpoint {
     /// # Errors
     /// Fails if the TLS library runs out of memory or does not support QUIC.
     pub fn quic_handshake(&self, parameters: Vec<u8>) -> Result<QuicHandshake, ErrorStack> {
-        QuicHandshake::new(self.session()?, parameters, self.table.load().accepts_early_data)
+        self.quic_handshake_under(parameters, Vec::new())
+    }
+
+    /// Starts a handshake like [`Self::quic_handshake`], but resumes only sessions that had the same `limits`.
+    #[doc(hidden)]
+    pub fn quic_handshake_under(
+        &self,
+        parameters: Vec<u8>,
+        limits: Vec<u8>,
+    ) -> Result<QuicHandshake, ErrorStack> {
+        QuicHandshake::new(self.session()?, parameters, limits, self.table.load().accepts_early_data)
     }
 }
 
@@ -334,7 +344,7 @@ fn initial_context(
     library::choose_by_hello(&mut context, move |session| {
         capture::hello(session, capture);
         let is_chosen = choose(session, &table.load())?;
-        if is_quic {
+        if is_quic && is_chosen {
             crate::quic::restrict(session)?;
         }
         Ok(is_chosen)

@@ -1,10 +1,13 @@
 //! The TLS handshake of a QUIC connection (RFC 9001, section 4). QUIC carries the handshake messages itself, and derives
 //! its packet keys from the secrets that the handshake yields.
 
-use crate::sys::quic::Handshake;
+use crate::sys::quic::{Handshake, set_session_id_context};
 use crate::{Failure, LibraryError, SessionInfo, stapling_outcome};
 use openssl::error::ErrorStack;
-use openssl::ssl::{Ssl, SslRef, SslVersion};
+use openssl::ex_data::Index;
+use openssl::ssl::{Ssl, SslContext, SslContextBuilder, SslRef, SslVersion};
+use sha2::{Digest, Sha256};
+use std::sync::LazyLock;
 
 /// Whether the TLS library has the interface that QUIC needs.
 pub const IS_SUPPORTED: bool = cfg!(not(feature = "aws-lc"));
@@ -12,6 +15,13 @@ pub const IS_SUPPORTED: bool = cfg!(not(feature = "aws-lc"));
 /// TLS alerts (RFC 8446, section 6).
 const INTERNAL_ERROR: u8 = 80;
 const NO_APPLICATION_PROTOCOL: u8 = 120;
+
+/// The slot for a context's session ID context, for which the library has no getter.
+static IDENTITY: LazyLock<Result<Index<SslContext, [u8; 32]>, ErrorStack>> =
+    LazyLock::new(SslContext::new_ex_index);
+
+/// The slot for the encoded limits that a client stores with its ticket.
+static LIMITS: LazyLock<Result<Index<Ssl, Vec<u8>>, ErrorStack>> = LazyLock::new(Ssl::new_ex_index);
 
 /// Encryption levels, as indices into [`Transcript`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,6 +64,12 @@ pub struct Outcome {
 /// A handshake in progress.
 pub struct QuicHandshake(Handshake);
 
+/// Stores the session ID context of `context`, from which [`restrict`] derives that of QUIC sessions.
+pub(crate) fn store_identity(context: &mut SslContextBuilder, identity: [u8; 32]) -> Result<(), ErrorStack> {
+    context.set_ex_data(IDENTITY.clone()?, identity);
+    Ok(())
+}
+
 /// Applies the requirements of QUIC to a session that has just received a certificate's settings.
 pub(crate) fn restrict(session: &mut SslRef) -> Result<(), ErrorStack> {
     // RFC 9001, section 4.6.1: QUIC limits early data by flow control.
@@ -61,15 +77,25 @@ pub(crate) fn restrict(session: &mut SslRef) -> Result<(), ErrorStack> {
     if session.max_early_data() > 0 {
         session.set_max_early_data(u32::MAX)?;
     }
+    // RFC 9000, section 7.4.1: early data follows the limits of the ticket's connection, so a session resumes only
+    // while they are unchanged.
+    let identity = session.ssl_context().ex_data(IDENTITY.clone()?).ok_or_else(ErrorStack::get)?;
+    let limits = session.ex_data(LIMITS.clone()?).ok_or_else(ErrorStack::get)?;
+    let digest = Sha256::new_with_prefix(identity).chain_update(limits).finalize();
+    set_session_id_context(session, &digest.into())?;
+    // RFC 9001, section 4.2. The configured versions apply only to TCP.
+    session.set_max_proto_version(Some(SslVersion::TLS1_3))?;
     session.set_min_proto_version(Some(SslVersion::TLS1_3))
 }
 
 impl QuicHandshake {
     pub(crate) fn new(
-        session: Ssl,
+        mut session: Ssl,
         parameters: Vec<u8>,
+        limits: Vec<u8>,
         allows_early_data: bool,
     ) -> Result<Self, ErrorStack> {
+        session.set_ex_data(LIMITS.clone()?, limits);
         Handshake::new(session, parameters, allows_early_data).map(Self)
     }
 

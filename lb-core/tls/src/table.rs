@@ -327,7 +327,9 @@ impl CertificateChoice {
         for pair in &self.pairs {
             identity.update(pair.certificate.to_der()?);
         }
-        context.set_session_id_context(&identity.finalize())?;
+        let identity = identity.finalize();
+        context.set_session_id_context(&identity)?;
+        crate::quic::store_identity(&mut context, identity.into())?;
         Ok(context.build())
     }
 }

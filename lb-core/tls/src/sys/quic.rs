@@ -47,6 +47,21 @@ unsafe extern "C" {
     fn SSL_set_quic_tls_cbs(session: *mut SSL, callbacks: *const Dispatch, argument: *mut c_void) -> c_int;
     fn SSL_set_quic_tls_transport_params(session: *mut SSL, parameters: *const u8, length: usize) -> c_int;
     fn SSL_set_quic_tls_early_data_enabled(session: *mut SSL, is_enabled: c_int) -> c_int;
+    fn SSL_set_session_id_context(session: *mut SSL, context: *const u8, length: libc::c_uint) -> c_int;
+}
+
+/// Makes `session` resume only sessions that were established with the same `context`.
+#[cfg(not(feature = "aws-lc"))]
+pub(crate) fn set_session_id_context(session: &mut SslRef, context: &[u8; 32]) -> Result<(), ErrorStack> {
+    // SAFETY: the session is live, and the library copies the stated number of bytes.
+    let result =
+        unsafe { SSL_set_session_id_context(session.as_ptr(), context.as_ptr(), context.len() as _) };
+    if result == 1 { Ok(()) } else { Err(ErrorStack::get()) }
+}
+
+#[cfg(feature = "aws-lc")]
+pub(crate) fn set_session_id_context(_: &mut SslRef, _: &[u8; 32]) -> Result<(), ErrorStack> {
+    Err(ErrorStack::get())
 }
 
 impl Handshake {
