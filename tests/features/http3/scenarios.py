@@ -1,5 +1,5 @@
 """Usage: scenarios.py NAME ADDRESS [ARGUMENT...]. `pause` lets the calling test act."""
-import sys, time
+import http.server, os, signal, subprocess, sys, threading, time
 
 from aioquic.tls import CipherSuite
 from client import *
@@ -119,6 +119,115 @@ def loses_its_server(address):
     client.open(headers(target()), True)
     client.wait(lambda: client.received[-1].endswith(token))
     print("reset" if client.received[-1].endswith(token) else client.outcome(timeout=0))
+
+
+def upload(client, path, size):
+    return client.open(headers(target(path, "POST") + [("content-length", str(size))]) + frame(DATA, bytes(size)), True)
+
+
+def slow_link(address, size):
+    """Reads 100 datagrams per second for longer than the timeout, and then the rest at full speed."""
+    client = Client(address)
+    client.socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 10_000)
+    streams = [client.open(headers(target()), True) for _ in range(40)]
+    for _ in range(500):
+        client.step()
+        time.sleep(0.01)
+    assert [client.outcome(stream) for stream in streams] == ["200"] * 40, client.resets
+    assert {len(client.response(stream)[1]) for stream in streams} == {int(size)}
+
+
+def stalled(address):
+    """Starts 400 downloads, and acknowledges nothing."""
+    clients = [Client(address) for _ in range(40)]
+    for client in clients:
+        for _ in range(10):
+            client.open(headers(target()), True)
+        while client.quic._streams[36].sender.highest_offset == 0:
+            client.flush()
+    pause()
+
+
+def burst(address):
+    """Starts all handshakes before finishing any. Prints the largest number of connections that a request saw."""
+    clients, counts = [Client(address, connects=False) for _ in range(6)], []
+    for client in clients:
+        client.quic.connect(client.address, time.monotonic())
+        client.flush()
+        select.select([client.socket], [], [], TIMEOUT)
+    for client in clients:
+        assert client.wait(lambda: client.quic._handshake_confirmed), client.closed
+    clients.pop(3).close()
+    pause()
+    for client in clients:
+        assert client.get() == "200", client.closed
+        counts.append(int(client.response(0)[1]))
+        client.close()
+    print(max(counts))
+
+
+def held_uploads(address, count, size):
+    """Sends as much of the held uploads as flow control allows, and then other requests."""
+    client = Client(address)
+    assert client.get() == "200"
+    held = [client.quic._streams[upload(client, "/hold", int(size))] for _ in range(int(count))]
+    assert client.wait(lambda: all(one.sender.highest_offset >= min(int(size), one.max_stream_data_remote) for one in held))
+    assert client.outcome(upload(client, "/", 700_000)) == "200"
+    for _ in range(20):
+        assert client.get() == "200"
+
+
+def body_with_head(address, pid):
+    """Sends a request of nine datagrams while the proxy is suspended."""
+    client = Client(address)
+    assert client.get() == "200" and client.wait(lambda: client.quic._loss.bytes_in_flight < 1000)
+    os.kill(int(pid), signal.SIGSTOP)
+    try:
+        subprocess.run(["sh", "-c", f"while grep -qv ') T ' /proc/{pid}/task/*/stat; do sleep 0.01; done"])
+        stream = upload(client, "/", 10_000)
+        assert client.wait(lambda: client.quic._streams[stream].sender.buffer_is_empty)
+    finally:
+        os.kill(int(pid), signal.SIGCONT)
+    assert (length := client.response(stream)[1]) == b"10000", length
+
+
+def abandoned_upload(address):
+    """Cuts an upload short at the start of the response, of which flow control holds back the rest."""
+    for abandon in lambda quic: quic.reset_stream(0, 0x100), lambda quic: quic.send_stream_data(0, b"", True):
+        client = Client(address, max_stream_data=100)
+        client.open(headers(target("/", "POST") + [("content-length", "9")]))
+        assert client.wait(lambda: 0 in client.data)
+        abandon(client.quic)
+        assert client.outcome(0) == "413", client.resets
+
+
+def resumes_later(address):
+    first = Client(address)
+    assert first.get() == "200" and first.wait(lambda: first.tickets)
+    pause()
+    second = Client(address, session_ticket=first.tickets[0])
+    assert second.get() == "200"
+    print(second.handshake.early_data_accepted)
+
+
+def shaped_link(address, *command):
+    """Runs in a new network namespace, with the proxy's `command`. The proxy's send buffer must never be full."""
+    class Origin(http.server.BaseHTTPRequestHandler):
+        def do_GET(self):
+            self.wfile.write(b"HTTP/1.0 200 OK\r\n\r\n" + bytes(700_000))
+
+    for line in "ip link set lo up mtu 1500 gso_max_segs 1", "tc qdisc add dev lo root handle 1: htb", \
+            "tc class add dev lo parent 1: classid 1:1 htb rate 2mbit", "tc qdisc add dev lo parent 1:1 pfifo limit 1000", \
+            "tc filter add dev lo parent 1: protocol ip u32 match ip sport 443 0xffff flowid 1:1":
+        subprocess.run(line.split(), check=True)
+    threading.Thread(target=http.server.HTTPServer(("127.0.0.1", 80), Origin).serve_forever, daemon=True).start()
+    proxy = subprocess.Popen(command)
+    try:
+        assert Client(address).get() == "200"
+    finally:
+        proxy.kill()
+    counters = dict(zip(*(line.split() for line in open("/proc/net/snmp") if line.startswith("Udp:"))))
+    assert counters["SndbufErrors"] == "0", counters
 
 
 globals()[sys.argv[1]](*sys.argv[2:])

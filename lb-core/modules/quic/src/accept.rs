@@ -3,6 +3,7 @@
 use crate::connection::Handshake;
 use crate::crypto::{OutcomeSlot, Secret, Tls};
 use crate::report::{Event, HalfOpen, recent_failures};
+use crate::send_buffer::Pressure;
 use crate::settings::Settings;
 use haproxy_cfg_parser::model::BindOptions;
 use lb_proxy::http::carried::{Candidate, has_room};
@@ -27,6 +28,7 @@ pub(crate) struct Acceptor {
     pub(crate) settings: Settings,
     pub(crate) local: SocketAddr,
     token_key: Arc<Secret>,
+    pressure: Pressure,
 }
 
 pub(crate) enum Decision {
@@ -42,8 +44,8 @@ pub(crate) fn options_of<'a>(plan: &'a Plan, listener: &Listener) -> Option<&'a 
     exact.or_else(|| specs.next()).map(|spec| &spec.options)
 }
 
-fn settings_of(plan: &Plan, listener: &Listener) -> Option<Settings> {
-    Settings::new(&plan.config.global, options_of(plan, listener)?).ok()
+fn settings_of(plan: &Plan, listener: &Listener, pressure: &Pressure) -> Option<Settings> {
+    Settings::new(&plan.config.global, options_of(plan, listener)?, pressure.clone()).ok()
 }
 
 impl Acceptor {
@@ -51,9 +53,11 @@ impl Acceptor {
         mut listener: Arc<Listener>,
         local: SocketAddr,
         token_key: Arc<Secret>,
+        pressure: Pressure,
     ) -> Option<Self> {
         let (frontend, plan) = (Listener::current(&mut listener)?, current::plan()?);
-        Some(Self { settings: settings_of(&plan, &listener)?, listener, frontend, plan, local, token_key })
+        let settings = settings_of(&plan, &listener, &pressure)?;
+        Some(Self { settings, listener, frontend, plan, local, token_key, pressure })
     }
 
     /// Adopts the configuration of a reload. Returns whether there was one.
@@ -63,7 +67,7 @@ impl Acceptor {
             has_changed |= !Arc::ptr_eq(&frontend, &self.frontend);
             self.frontend = frontend;
         }
-        if let Some(settings) = has_changed.then(|| settings_of(&self.plan, &self.listener)).flatten() {
+        if has_changed && let Some(settings) = settings_of(&self.plan, &self.listener, &self.pressure) {
             self.settings = settings;
         }
         has_changed
@@ -75,6 +79,16 @@ impl Acceptor {
         self.listener.is_retired()
             || phase == Phase::Stopped
             || phase == Phase::Draining && !self.listener.outlasts_draining()
+    }
+
+    fn is_paused(&self) -> bool {
+        phase() == Phase::Paused || !self.frontend.gate.is_open()
+    }
+
+    /// Returns whether a client that has completed its handshake can leave the backlog. As over TCP, a closing
+    /// listener empties its backlog regardless of the limits.
+    pub(crate) fn can_admit(&self) -> bool {
+        self.is_closing() || !self.is_paused() && has_room(&self.plan, &self.frontend, &self.listener)
     }
 
     pub(crate) fn config(&self, tls: Tls) -> Arc<ServerConfig> {
@@ -91,7 +105,7 @@ impl Acceptor {
         {
             return InitialAction::Drop;
         }
-        let is_open = !self.is_closing() && phase() != Phase::Paused && self.frontend.gate.is_open();
+        let is_open = !self.is_closing() && !self.is_paused();
         let (half_open, is_validated) = (HalfOpen::count(), incoming.remote_address_validated());
         // Forged addresses must not be able to fill the table, or to cause TLS work without limit.
         let is_flooded =
@@ -145,13 +159,15 @@ impl Acceptor {
         now: Instant,
     ) -> Decision {
         let (outcome, timeouts) = (OutcomeSlot::default(), &self.frontend.timeouts);
-        let config = self.config(Tls::new(self.listener.tls.clone(), outcome.clone()));
+        let tls =
+            Tls::new(self.listener.tls.clone(), outcome.clone(), self.settings.limits, self.plan.http2.head);
+        let config = self.config(tls);
         let limit = timeouts.client_hs.or(timeouts.client).filter(|time| !time.is_zero());
         let deadline = now + limit.unwrap_or(MAX_HANDSHAKE_TIME).min(MAX_HANDSHAKE_TIME);
         let handshake = Box::new(Handshake {
             candidate,
             outcome,
-            deadline,
+            deadline: Some(deadline),
             budget: (!incoming.remote_address_validated()).then_some(0),
             _counted: HalfOpen::new(),
         });

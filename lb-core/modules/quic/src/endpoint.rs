@@ -6,7 +6,9 @@ use crate::crypto::{Secret, Tls};
 use crate::outbox::Outbox;
 use crate::report::Event;
 use crate::routing::{Datagram, IdGenerator, Inbox, Message, scope};
+use crate::send_buffer::Gauge;
 use lb_proxy::datagram::Standby;
+use lb_proxy::http::carried::{NewRequest, watch_room};
 use lb_proxy::lease::{Covered, ListenLease};
 use lb_proxy::plan::current;
 use lb_proxy::proxy::Listener;
@@ -30,8 +32,14 @@ const MAX_RECEIVE_SIZE: usize = 65_535;
 
 const SMALL_BATCH_SIZE: usize = 6;
 
-/// The receive buffer that is requested unless `tune.rcvbuf.frontend` is set. All clients share it.
-const RECEIVE_BUFFER: usize = 4 << 20;
+/// The size that is requested for each of the socket's buffers, unless it is configured. All clients share them.
+const SOCKET_BUFFER: usize = 4 << 20;
+
+/// Interval at which the rate limits are checked while clients are in the backlog.
+const ADMISSION_INTERVAL: Duration = Duration::from_millis(10);
+
+/// Maximum number of further batches that are received before a request with a body starts.
+const MAX_UPLOAD_DELAY: u8 = 4;
 
 /// Time to wait for room in the socket's send buffer.
 const SEND_RETRY: Duration = Duration::from_millis(1);
@@ -61,6 +69,11 @@ struct Task {
     ready: Arc<ReadyList>,
     /// The handles that were taken from `ready` and have not been driven yet.
     queue: VecDeque<usize>,
+    /// The handles of the established connections that wait for admission, oldest first. They still count as
+    /// half-open, which bounds their number.
+    backlog: VecDeque<usize>,
+    /// The requests with a body that have not started, each with the number of rounds for which it has waited.
+    uploads: Vec<(NewRequest, u8)>,
     timers: BTreeSet<(Instant, usize)>,
     timer: Deadline,
     /// The leases of the listener's VIPs, each with its last seen term and whether it was being handed over.
@@ -80,8 +93,12 @@ pub(crate) fn spawn(listener: Arc<Listener>, socket: Socket) -> io::Result<()> {
         report_destinations(&socket, local)?;
     }
     if plan.config.global.setting("tune.rcvbuf.frontend").is_none() {
-        socket.set_recv_buffer_size(RECEIVE_BUFFER)?;
+        socket.set_recv_buffer_size(SOCKET_BUFFER)?;
     }
+    if plan.config.global.setting("tune.sndbuf.frontend").is_none() {
+        socket.set_send_buffer_size(SOCKET_BUFFER)?;
+    }
+    let gauge = Gauge::new(socket.send_buffer_size()?);
     let scope = scope(local, options_of(&plan, &listener).ok_or(io::ErrorKind::NotFound)?);
     let (may_probe_mtu, inbox) = (prepare_for_quic(&socket, local), Inbox::new(scope.clone())?);
     let key = |purpose: &str| Secret::new(plan.config.global.setting("cluster-secret"), purpose, &scope);
@@ -96,7 +113,9 @@ pub(crate) fn spawn(listener: Arc<Listener>, socket: Socket) -> io::Result<()> {
         let covered = listener.covered.iter().flat_map(Covered::permits);
         let leases =
             listener.permit.iter().cloned().chain(covered).map(|lease| (lease, (None, false))).collect();
-        let Some(acceptor) = Acceptor::new(listener, local, token_key) else { return };
+        let Some(acceptor) = Acceptor::new(listener, local, token_key, gauge.pressure.clone()) else {
+            return;
+        };
         let mut task = Box::new(Task {
             endpoint: Endpoint::new(
                 Arc::new(config),
@@ -106,10 +125,12 @@ pub(crate) fn spawn(listener: Arc<Listener>, socket: Socket) -> io::Result<()> {
             ),
             acceptor,
             inbox,
-            outbox: Outbox::default(),
+            outbox: Outbox::new(gauge),
             entries: Vec::new(),
             ready: Arc::default(),
             queue: VecDeque::new(),
+            backlog: VecDeque::new(),
+            uploads: Vec::new(),
             timers: BTreeSet::new(),
             timer: Deadline::default(),
             leases,
@@ -132,6 +153,7 @@ impl Task {
         let now = Instant::now();
         self.review(now);
         self.standby.update(&self.acceptor.listener, socket.get_ref());
+        self.admit_backlog(cx, now);
         let mut is_busy = BATCH.with_borrow_mut(|batch| self.receive(socket, batch, cx, now));
         is_busy |= self.read_inbox(socket.get_ref(), cx, now);
         while let Some(&(_, handle)) = self.timers.first().filter(|(at, _)| *at <= now) {
@@ -143,6 +165,7 @@ impl Task {
         }
         self.ready.take(&mut self.queue);
         self.drive(socket.get_ref(), now);
+        self.start_uploads(is_busy);
         let is_blocked = !self.outbox.is_empty();
         let has_connections = self.endpoint.open_connections() > 0;
         if self.phase == Phase::Stopped || !has_connections && self.acceptor.is_closing() {
@@ -151,10 +174,35 @@ impl Task {
         let needs_review = has_connections && (!self.leases.is_empty() || self.phase == Phase::Draining);
         let review = needs_review.then(|| self.reviewed_at + REVIEW_INTERVAL);
         let next_timer = self.timers.first().map(|(at, _)| *at);
-        self.timer
-            .set([next_timer, review, is_blocked.then(|| now + SEND_RETRY)].into_iter().flatten().min());
+        let admission = (!self.backlog.is_empty()).then(|| now + ADMISSION_INTERVAL);
+        let retry = is_blocked.then(|| now + SEND_RETRY);
+        self.timer.set([next_timer, review, retry, admission].into_iter().flatten().min());
         is_busy |= !is_blocked && (!self.queue.is_empty() || self.ready.has_more_or_register(cx));
         if is_busy || self.timer.poll(cx) { Poll::Ready(true) } else { Poll::Pending }
+    }
+
+    /// Admits waiting clients as far as the limits allow.
+    fn admit_backlog(&mut self, cx: &mut Context<'_>, now: Instant) {
+        let Acceptor { plan, frontend, listener, .. } = &self.acceptor;
+        while let Some(&handle) = self.backlog.front() {
+            if !self.acceptor.can_admit() {
+                return watch_room(plan, frontend, listener, cx);
+            }
+            self.backlog.pop_front();
+            if let Some(Some(entry)) = self.entries.get(handle) {
+                entry.connection.admit(plan, now);
+            }
+        }
+    }
+
+    /// Starts requests with a body once the queued datagrams have been read, so that rules see the part of the body
+    /// that arrived with the head.
+    fn start_uploads(&mut self, has_more_input: bool) {
+        let is_due = |(_, rounds): &mut (NewRequest, u8)| {
+            *rounds += 1;
+            !has_more_input || *rounds > MAX_UPLOAD_DELAY
+        };
+        self.uploads.extract_if(.., is_due).for_each(|(request, _)| request.spawn());
     }
 
     /// Schedules all connections if a reload, a stop or a VIP handover may affect them.
@@ -295,12 +343,13 @@ impl Task {
             };
             let Some(slot) = self.entries.get_mut(handle) else { continue };
             let Some(entry) = slot else { continue };
-            let Self { acceptor, endpoint, outbox, timers, .. } = self;
+            let Self { acceptor, endpoint, outbox, timers, backlog, uploads, .. } = self;
             let round = Round {
-                plan: &acceptor.plan,
+                acceptor,
                 endpoint,
                 outbox,
-                uses_gso: acceptor.settings.uses_gso,
+                backlog,
+                uploads,
                 needs_review: std::mem::take(&mut entry.needs_review),
                 now,
             };
@@ -312,6 +361,7 @@ impl Task {
             }
             if next.is_none() {
                 *slot = None;
+                backlog.retain(|waiting| *waiting != handle);
             }
         }
         self.outbox.send(socket);

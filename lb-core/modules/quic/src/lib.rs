@@ -13,6 +13,7 @@ mod endpoint;
 mod outbox;
 mod report;
 mod routing;
+mod send_buffer;
 mod settings;
 
 use haproxy_cfg_parser::model::Mode;

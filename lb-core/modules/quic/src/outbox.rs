@@ -1,5 +1,6 @@
 //! Collects the datagrams of many connections for one system call.
 
+use crate::send_buffer::Gauge;
 use lb_wire::sys::datagram::{EIO, Message, send_messages};
 use quinn_proto::Transmit;
 use socket2::Socket;
@@ -10,15 +11,19 @@ const CAPACITY: usize = 16;
 /// Maximum number of datagrams in one entry. The kernel limits an entry to 64 KB.
 const MAX_SEGMENTS: usize = 32;
 
-#[derive(Default)]
 pub(crate) struct Outbox {
     queued: Vec<(Transmit, Vec<u8>)>,
     spare: Vec<Vec<u8>>,
     /// Whether the kernel or the network device has rejected segmentation offload.
     lacks_gso: bool,
+    gauge: Gauge,
 }
 
 impl Outbox {
+    pub(crate) fn new(gauge: Gauge) -> Self {
+        Self { queued: Vec::new(), spare: Vec::new(), lacks_gso: false, gauge }
+    }
+
     pub(crate) fn is_full(&self) -> bool {
         self.queued.len() >= CAPACITY
     }
@@ -61,6 +66,7 @@ impl Outbox {
                 self.queued.get(index).is_some_and(|(transmit, _)| transmit.segment_size.is_some());
             self.lacks_gso |= is_segmented && error.raw_os_error() == Some(EIO);
         });
+        self.gauge.on_sent(socket, self.queued.iter().take(count).map(|(transmit, _)| transmit.size).sum());
         self.spare.extend(self.queued.drain(..count).map(|(_, buffer)| buffer));
     }
 }

@@ -1,5 +1,6 @@
 //! The `tune.quic.*` settings and the QUIC options of `bind` lines.
 
+use crate::send_buffer::{Pressure, YieldingFactory};
 use haproxy_cfg_parser::model::{Bind, BindOptions, Global, Mode, Proxy, Refusal};
 use haproxy_cfg_parser::{Severity, parse_size, parse_time};
 use lb_proxy::module::{Setup, State};
@@ -35,8 +36,14 @@ pub(crate) const KEYWORDS: &[&str] = &[
 
 const SEND_WINDOWS: RangeInclusive<u64> = 10 << 10..=4 << 30;
 
-/// Receive window per allowed stream, from which the connection's is derived by default.
+/// Receive window per allowed stream, from which the connection's is derived if only the data ratio is set.
 const WINDOW_PER_STREAM: u64 = 16_384;
+
+/// Default receive window of a request whose body is being read.
+const STREAM_WINDOW: u32 = 512 << 10;
+
+/// Flow control credit that a client may leave unused because its next frame does not fit.
+const UNUSED_CREDIT: u32 = 16 << 10;
 
 /// Maximum amount of early data that is stored before a client has been admitted.
 const EARLY_WINDOW: u32 = 32 << 10;
@@ -58,21 +65,55 @@ pub(crate) struct Settings {
 }
 
 /// The limits of one connection.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Limits {
     pub(crate) idle_timeout: Duration,
     pub(crate) streams: u32,
-    pub(crate) receive_window: u32,
+    pub(crate) windows: ReceiveWindows,
+    /// Maximum amount of unacknowledged data.
+    pub(crate) send_window: u64,
     /// Maximum number of requests.
     pub(crate) total_streams: u64,
     /// Number of invalid streams that closes the connection.
     pub(crate) glitches: u64,
 }
 
+/// The limits on unread request data, in bytes.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct ReceiveWindows {
+    pub(crate) connection: u32,
+    pub(crate) stream: u32,
+}
+
+impl ReceiveWindows {
+    /// Takes the configured `size` and `ratio`, each 0 if it is not set. By default, one upload can proceed while all
+    /// other streams are unread.
+    fn new(streams: u64, size: u64, ratio: u64) -> Self {
+        if size == 0 && ratio == 0 {
+            let single = Self { connection: STREAM_WINDOW, stream: STREAM_WINDOW };
+            let unread = single.unread_stream().saturating_mul(streams as u32);
+            return Self { connection: unread.saturating_add(STREAM_WINDOW), ..single };
+        }
+        let size = if size == 0 { streams * WINDOW_PER_STREAM } else { size };
+        let ratio = if ratio == 0 { 90 } else { ratio };
+        Self { connection: size as u32, stream: (size * ratio / 100).max(1) as u32 }
+    }
+
+    /// Returns the connection's window until its client has been admitted.
+    pub(crate) fn early(self) -> u32 {
+        self.connection.min(EARLY_WINDOW)
+    }
+
+    /// Returns a request's initial window. quinn-proto grants the full one once an eighth of that has been read.
+    pub(crate) fn unread_stream(self) -> u32 {
+        self.stream.min(self.stream / 8 + UNUSED_CREDIT)
+    }
+}
+
 impl Settings {
     /// # Errors
     /// Returns the message for the first invalid value.
-    pub(crate) fn new(global: &Global, options: &BindOptions) -> Result<Self, String> {
+    pub(crate) fn new(global: &Global, options: &BindOptions, pressure: Pressure) -> Result<Self, String> {
         let read = |names: &[&str],
                     parse: fn(&str) -> Option<u64>,
                     range: RangeInclusive<u64>,
@@ -89,31 +130,28 @@ impl Settings {
             (0..=u64::from(u32::MAX), |limit: u64| if limit == 0 { u64::MAX } else { limit });
         let idle_timeout = read(&IDLE_TIMEOUT, millis, 1..=u64::from(u32::MAX), 30_000)?;
         let streams = read(&STREAMS, integer, 1..=65_535, 100)?;
-        let window = match read(&RECEIVE_WINDOW, parse_size, any.clone(), 0)? {
-            0 => streams * WINDOW_PER_STREAM,
-            size => size,
-        };
+        let size = read(&RECEIVE_WINDOW, parse_size, any.clone(), 0)?;
+        let windows = ReceiveWindows::new(streams, size, read(&DATA_RATIO, integer, 1..=100, 0)?);
+        let (algorithm, send_window) =
+            congestion_control(options.setting("quic-cc-algo").unwrap_or("cubic"))?;
         let limits = Limits {
             idle_timeout: Duration::from_millis(idle_timeout),
             streams: streams as u32,
-            receive_window: window as u32,
+            windows,
+            send_window: send_window.unwrap_or(read(&SEND_WINDOW, parse_size, SEND_WINDOWS, 480 << 10)?),
             total_streams: or_unlimited(read(&[TOTAL_STREAMS], integer, any.clone(), 0)?),
             glitches: or_unlimited(read(&GLITCHES, integer, any.clone(), 0)?),
         };
-        let stream_window = (window * read(&DATA_RATIO, integer, 1..=100, 90)? / 100).max(1);
-        let (controller, send_window) =
-            congestion_control(options.setting("quic-cc-algo").unwrap_or("cubic"))?;
         let mut transport = TransportConfig::default();
         transport
             .max_idle_timeout(Some(VarInt::from_u32(idle_timeout as u32).into()))
             .max_concurrent_bidi_streams(limits.streams.into())
             .max_concurrent_uni_streams(MAX_UNI_STREAMS.into())
-            .receive_window(limits.receive_window.min(EARLY_WINDOW).into())
-            .stream_receive_window((stream_window as u32).into())
-            .send_window(send_window.unwrap_or(read(&SEND_WINDOW, parse_size, SEND_WINDOWS, 480 << 10)?))
+            .receive_window(windows.early().into())
+            .stream_receive_window(windows.stream.into())
             .datagram_receive_buffer_size(None)
             .allow_spin(false)
-            .congestion_controller_factory(controller);
+            .congestion_controller_factory(Arc::new(YieldingFactory { algorithm, pressure }));
         let threshold = read(&RETRY_THRESHOLD, integer, any, 100)?;
         Ok(Self {
             transport: Arc::new(transport),
@@ -155,7 +193,7 @@ fn problem(proxy: &Proxy, line: &Bind, global: &Global) -> Option<String> {
         () => {
             let option = TCP_OPTIONS.iter().find(|name| options.setting(name).is_some());
             let problem = option.map(|name| format!("'{name}' cannot be used with QUIC"));
-            return problem.or_else(|| Settings::new(global, options).err());
+            return problem.or_else(|| Settings::new(global, options, Pressure::default()).err());
         }
     };
     Some(text.to_owned())

@@ -19,6 +19,7 @@ use haproxy_cfg_parser::model::Timeouts;
 use lb_wire::http::carrier::Carrier;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::task::Context;
 use std::time::{Instant, SystemTime};
 
 /// Returns whether the connection and rate limits allow another client of `listener`.
@@ -31,13 +32,20 @@ pub fn has_room(plan: &Plan, frontend: &Frontend, listener: &Listener) -> bool {
         && RateLimit::delay_at(frontend.rate_limit, session_rate).is_none()
 }
 
+/// Wakes the task when a connection ends, if a `maxconn` that applies to `listener` has been reached.
+pub fn watch_room(plan: &Plan, frontend: &Frontend, listener: &Listener, cx: &mut Context<'_>) {
+    for limit in [&plan.connections, &frontend.connections, &listener.connections] {
+        let _ = limit.poll_ready(cx);
+    }
+}
+
 /// A client that has not completed its handshake. Its address may be forged, so it is not counted yet.
 pub struct Candidate(Exchange);
 
 /// Reason why a client that has completed its handshake is not served.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Refusal {
-    /// A limit was reached, or the VIP was lost, during the handshake.
+    /// The listener was removed, or the VIP was lost, during the handshake.
     Unavailable,
     /// A rule rejected the client.
     Denied,
@@ -63,6 +71,12 @@ impl Candidate {
         let rule =
             rules.find(|(_, condition)| condition.as_ref().is_none_or(|condition| condition.holds(&self.0)));
         rule.map_or(InitialAction::Accept, |(action, _)| *action)
+    }
+
+    /// Returns whether the client has connected to a VIP that this node is handing over or has lost.
+    pub fn must_leave(&self) -> bool {
+        let Session { listener, dst, .. } = &*self.0.session;
+        listener.permit_for(*dst).is_some_and(|lease| !lease.takes_more())
     }
 
     /// Records the end of the TLS handshake.
@@ -98,6 +112,7 @@ impl Candidate {
     }
 
     /// Takes the result of the TLS handshake, and runs the connection and session rules that are now in effect.
+    /// The caller first waits for [`has_room`].
     ///
     /// # Errors
     /// Fails if the connection must be closed.
@@ -114,9 +129,6 @@ impl Candidate {
             .permit_for(*dst)
             .map(|lease| LeaseTerm::of(lease).ok_or(Refusal::Unavailable))
             .transpose()?;
-        if !has_room(&plan, &frontend, listener) {
-            return Err(Refusal::Unavailable);
-        }
         let counted = Counted::new(&plan, listener, &frontend);
         self.0.session.number = crate::arrival::next_number();
         self.run(&frontend.rules.tcp_request_connection, |counters| &counters.dcon)?;

@@ -208,6 +208,15 @@ pub fn send_messages<'a>(
     next
 }
 
+/// Returns how much of the send buffer is occupied by datagrams that have not left this host.
+#[doc(hidden)]
+pub fn queued_size(socket: &Socket) -> usize {
+    let mut size: libc::c_int = 0;
+    // SAFETY: the request writes one integer. After a failure, `size` is still 0.
+    unsafe { libc::ioctl(socket.as_raw_fd(), libc::TIOCOUTQ, &raw mut size) };
+    usize::try_from(size).unwrap_or(0)
+}
+
 /// Lets the kernel join received datagrams (GRO), and forbids the fragmentation of sent ones, as RFC 9000, section 14,
 /// requires. Returns whether the latter has succeeded.
 pub fn prepare_for_quic(socket: &Socket, local: SocketAddr) -> bool {

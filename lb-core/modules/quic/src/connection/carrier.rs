@@ -12,9 +12,6 @@ use std::io::{self, IoSlice};
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-/// Maximum payload of a DATA frame. It bounds what a stream holds beyond the connection's send window.
-const MAX_FRAME_SIZE: usize = 32 << 10;
-
 /// Size from which output is passed to QUIC at once. Less is collected, so that a head and a small body share a buffer.
 const FLUSH_SIZE: usize = 4 << 10;
 
@@ -36,16 +33,20 @@ impl fmt::Debug for RequestCarrier {
 }
 
 impl RequestCarrier {
-    /// Calls `write` with the stream unless its response has ended, and has the output sent.
-    fn send<T>(&self, write: impl FnOnce(&mut Stream) -> T) -> Option<T> {
-        let State { quic, requests, .. } = &mut *self.connection.lock();
+    /// Calls `write` with the stream and its frame size unless the response has ended, and has the output sent.
+    fn send<T>(&self, write: impl FnOnce(&mut Stream, usize) -> T) -> Option<T> {
+        let state = &mut *self.connection.lock();
+        let frame_size = state.frame_size();
+        let State { quic, requests, .. } = state;
         let stream = requests.get(self.id).filter(|stream| !stream.is_aborted && !stream.is_finished)?;
-        let result = write(stream);
+        let result = write(stream, frame_size);
         if stream.output.len() > MAX_OUTPUT_SIZE {
             stream.abort(quic, Code::ExcessiveLoad);
         }
-        let is_due = !stream.is_blocked() && (stream.is_finished || stream.output.len() >= FLUSH_SIZE);
+        let is_due =
+            !stream.is_blocked() && (stream.is_finished || stream.output.len() >= FLUSH_SIZE.min(frame_size));
         if !(is_due && stream.flush(quic)) {
+            requests.is_congested |= is_due;
             requests.enqueue(self.id);
         }
         self.connection.schedule();
@@ -55,7 +56,7 @@ impl RequestCarrier {
 
 impl Carrier for RequestCarrier {
     fn send_response(&self, response: &Response, frame: FramingHeader, ends: bool) {
-        self.send(|stream| {
+        self.send(|stream, _| {
             // Leave room for a small body.
             let body = if let FramingHeader::Length(length @ ..4096) = frame { length as usize } else { 0 };
             stream.output.reserve(response.headers.stored() + 64 + body);
@@ -65,12 +66,12 @@ impl Carrier for RequestCarrier {
     }
 
     fn poll_write(&self, cx: &mut Context<'_>, parts: &[IoSlice<'_>]) -> Poll<io::Result<usize>> {
-        let length = parts.iter().map(|part| part.len()).sum::<usize>().min(MAX_FRAME_SIZE);
-        let written = self.send(|stream| {
+        let written = self.send(|stream, frame_size| {
             if stream.is_blocked() {
                 stream.writer = Some(cx.waker().clone());
                 return Poll::Pending;
             }
+            let length = parts.iter().map(|part| part.len()).sum::<usize>().min(frame_size);
             if length > 0 {
                 stream.output.reserve(MAX_FRAME_HEADER + length);
                 write_data_header(length, &mut stream.output);
@@ -86,7 +87,7 @@ impl Carrier for RequestCarrier {
     }
 
     fn finish(&self, trailers: &[u8]) {
-        self.send(|stream| {
+        self.send(|stream, _| {
             if !trailers.is_empty() {
                 write_trailers(trailers, &mut stream.output);
             }
@@ -96,11 +97,12 @@ impl Carrier for RequestCarrier {
 
     fn poll_read(&self, cx: &mut Context<'_>, space: &mut [u8]) -> Poll<io::Result<usize>> {
         let (state, mut length) = (&mut *self.connection.lock(), 0);
-        while let Some(stream) = state.requests.get(self.id).filter(|stream| !stream.is_aborted) {
+        while let Some(stream) = state.requests.get(self.id).filter(|stream| !stream.is_input_lost) {
             let taken = stream.read(&mut space[length..]);
             length += taken;
             if taken > 0 {
                 // Reading earns the client flow control credit, which has to be sent.
+                state.flow.has_consumed = true;
                 self.connection.schedule();
             }
             if let Err(error) = stream.advance(&mut state.quic) {
@@ -140,8 +142,9 @@ impl Carrier for RequestCarrier {
 
 impl Drop for RequestCarrier {
     fn drop(&mut self) {
-        let State { quic, requests, .. } = &mut *self.connection.lock();
+        let State { quic, requests, flow, .. } = &mut *self.connection.lock();
         requests.release(quic, self.id);
+        flow.has_consumed = true;
         self.connection.schedule();
     }
 }

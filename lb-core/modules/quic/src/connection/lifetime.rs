@@ -41,10 +41,16 @@ impl State {
     /// Applies timeouts and, with `needs_review`, reloads and stops. Returns when to check again.
     pub(super) fn check_lifetime(&mut self, needs_review: bool, now: Instant) -> Option<Instant> {
         if let Some(handshake) = &self.handshake {
+            let is_stopped = phase() == Phase::Stopped;
+            let Some(deadline) = handshake.deadline else {
+                if is_stopped || handshake.candidate.must_leave() {
+                    self.closure = Some(Closure::With(Code::RequestRejected));
+                }
+                return Some(self.keep_alive(now));
+            };
             // A client that has not proved its address is sent nothing that it has not caused.
-            self.closure =
-                (now >= handshake.deadline || phase() == Phase::Stopped).then_some(Closure::Silently);
-            return Some(handshake.deadline);
+            self.closure = (now >= deadline || is_stopped).then_some(Closure::Silently);
+            return Some(deadline);
         }
         let is_serving = self.is_serving();
         let client = self.client.as_mut().filter(|_| is_serving)?;
@@ -97,7 +103,7 @@ impl State {
         deadline
     }
 
-    /// Keeps QUIC's idle timeout from ending a connection whose requests wait for a server. Returns the next due time.
+    /// Keeps QUIC's idle timeout from ending a connection whose requests are waiting. Returns the next due time.
     fn keep_alive(&mut self, now: Instant) -> Instant {
         let (interval, pinged_at) =
             (MAX_PING_INTERVAL.min(self.limits.idle_timeout / 3), self.lifetime.pinged_at.get_or_insert(now));

@@ -2,16 +2,19 @@
 
 mod carrier;
 mod control;
+mod flow;
 mod lifetime;
 mod requests;
 mod stream;
 
+use crate::accept::Acceptor;
 use crate::crypto::OutcomeSlot;
 use crate::outbox::Outbox;
 use crate::report::{Event, HalfOpen, PACKETS, recent_failures};
 use crate::settings::Limits;
 use bytes::Bytes;
 use control::ControlStreams;
+use flow::Flow;
 use lb_proxy::http::carried::{Candidate, CarriedClient, NewRequest, Refusal};
 use lb_proxy::plan::Plan;
 use lb_wire::http::h3::Code;
@@ -59,11 +62,12 @@ impl ReadyList {
     }
 }
 
-/// The state of a connection until its handshake has ended.
+/// The state of a connection until its client is admitted.
 pub(crate) struct Handshake {
     pub(crate) candidate: Box<Candidate>,
     pub(crate) outcome: OutcomeSlot,
-    pub(crate) deadline: Instant,
+    /// `None` once the handshake is complete and the client is in the backlog.
+    pub(crate) deadline: Option<Instant>,
     /// Number of bytes that may still be sent, unless a Retry has proved the client's address. quinn-proto's own
     /// limit lets the last datagram exceed it.
     pub(crate) budget: Option<usize>,
@@ -73,6 +77,9 @@ pub(crate) struct Handshake {
 impl Handshake {
     /// Counts the failure, and logs it if TLS was its cause. Other causes may be forged packets.
     pub(crate) fn fail(self) {
+        if self.deadline.is_none() {
+            return Event::Refused.count();
+        }
         Event::HandshakeFailed.count();
         recent_failures(1);
         if let Some(outcome) = self.outcome.take().filter(|outcome| outcome.failure.is_some()) {
@@ -83,10 +90,11 @@ impl Handshake {
 
 /// What the socket's task provides to drive a connection.
 pub(crate) struct Round<'a> {
-    pub(crate) plan: &'a Arc<Plan>,
+    pub(crate) acceptor: &'a Acceptor,
     pub(crate) endpoint: &'a mut Endpoint,
     pub(crate) outbox: &'a mut Outbox,
-    pub(crate) uses_gso: bool,
+    pub(crate) backlog: &'a mut VecDeque<usize>,
+    pub(crate) uploads: &'a mut Vec<(NewRequest, u8)>,
     /// Whether a reload, a stop or a VIP handover may have affected the connection since it was last driven.
     pub(crate) needs_review: bool,
     pub(crate) now: Instant,
@@ -115,6 +123,7 @@ struct State {
     control: ControlStreams,
     requests: Requests,
     lifetime: Lifetime,
+    flow: Flow,
     closure: Option<Closure>,
 }
 
@@ -126,7 +135,7 @@ impl Connection {
         limits: Limits,
         ready: Arc<ReadyList>,
     ) -> Arc<Self> {
-        let (control, requests, lifetime) = Default::default();
+        let (control, requests, lifetime, flow) = Default::default();
         let state = State {
             quic,
             limits,
@@ -135,6 +144,7 @@ impl Connection {
             control,
             requests,
             lifetime,
+            flow,
             closure: None,
         };
         Arc::new(Self { handle, ready, is_scheduled: AtomicBool::new(false), state: Mutex::new(state) })
@@ -161,6 +171,12 @@ impl Connection {
             let budget = handshake.budget.filter(|_| !handshake.outcome.has_handshake_packet());
             handshake.budget = budget.map(|budget| budget.saturating_add(AMPLIFICATION_LIMIT * size));
         }
+        self.schedule();
+    }
+
+    /// Serves a client that has waited in the backlog.
+    pub(crate) fn admit(&self, plan: &Plan, now: Instant) {
+        self.lock().admit(plan, now);
         self.schedule();
     }
 
@@ -201,13 +217,29 @@ impl State {
         round: Round<'_>,
         opened: &mut Vec<NewRequest>,
     ) -> Option<Instant> {
-        let Round { plan, endpoint, outbox, uses_gso, needs_review, now } = round;
+        let Round { acceptor, endpoint, outbox, backlog, uploads, needs_review, now } = round;
         if self.quic.poll_timeout().is_some_and(|at| at <= now) {
             self.quic.handle_timeout(now);
         }
-        self.process_events(plan, now);
-        self.read_requests(shared, plan, now, opened);
+        if self.process_events() {
+            if backlog.is_empty() && acceptor.can_admit() {
+                self.admit(&acceptor.plan, now);
+            } else if let Some(handshake) = &mut self.handshake {
+                handshake.deadline = None;
+                backlog.push_back(shared.handle.0);
+            }
+        }
+        if self.is_serving()
+            && let Err(reason) = self.control.read(&mut self.quic)
+        {
+            self.fail(reason);
+        }
+        self.read_requests(shared, &acceptor.plan, now, |request, has_ended| {
+            if has_ended { opened.push(request) } else { uploads.push((request, 0)) }
+        });
         let deadline = self.check_lifetime(needs_review, now);
+        self.announce_credit();
+        self.adjust_send_window();
         self.control.flush(&mut self.quic);
         self.requests.flush(&mut self.quic);
         if let Some(Closure::With(reason)) = self.closure {
@@ -239,7 +271,7 @@ impl State {
                 .for_each(|(sum, count)| _ = sum.fetch_add(count, Relaxed));
             return None;
         }
-        self.transmit(outbox, outbox.max_segments(uses_gso), now);
+        self.transmit(outbox, outbox.max_segments(acceptor.settings.uses_gso), now);
         if outbox.is_full() || self.quic.is_drained() {
             shared.schedule();
         }
@@ -265,10 +297,12 @@ impl State {
         while !outbox.is_full() && outbox.add(&mut write) {}
     }
 
-    fn process_events(&mut self, plan: &Plan, now: Instant) {
+    /// Returns whether the handshake has just completed.
+    fn process_events(&mut self) -> bool {
+        let mut has_connected = false;
         while let Some(event) = self.quic.poll() {
             match event {
-                quinn_proto::Event::Connected => self.admit(plan, now),
+                quinn_proto::Event::Connected => has_connected = true,
                 quinn_proto::Event::ConnectionLost { reason: ConnectionError::TransportError(_) }
                     if self.handshake.is_none() =>
                 {
@@ -290,11 +324,7 @@ impl State {
                 _ => {}
             }
         }
-        if self.is_serving()
-            && let Err(reason) = self.control.read(&mut self.quic)
-        {
-            self.fail(reason);
-        }
+        has_connected
     }
 
     fn is_serving(&self) -> bool {
@@ -310,7 +340,7 @@ impl State {
         {
             Ok(client) => {
                 Event::Established.count();
-                self.quic.set_receive_window(self.limits.receive_window.into());
+                self.quic.set_receive_window(self.limits.windows.connection.into());
                 (self.client, self.lifetime) = (Some(client), Lifetime::starting_at(now));
                 if !self.control.open(&mut self.quic, plan.http2.head) {
                     self.fail(Code::GeneralProtocolError);

@@ -19,6 +19,10 @@ pub(super) struct Requests {
     pub(super) readable: Vec<StreamId>,
     /// The streams with output that QUIC has not taken, oldest first.
     queued: Vec<StreamId>,
+    /// Whether QUIC has declined some of the queued output.
+    pub(super) is_congested: bool,
+    /// Whether a stream may have unread input, now or later.
+    has_unended: bool,
     /// Number of running exchanges.
     pub(super) active: usize,
     /// Whether a stream may be waiting for the rest of its head.
@@ -52,6 +56,17 @@ impl Requests {
             }
             is_queued
         });
+        self.is_congested = !self.queued.is_empty();
+    }
+
+    /// Returns the number of requests that have not been read to their end.
+    pub(super) fn count_unended(&mut self) -> u64 {
+        if !self.has_unended {
+            return 0;
+        }
+        let count = self.streams.values().filter(|stream| !stream.has_ended).count();
+        self.has_unended = count > 0;
+        count as u64
     }
 
     /// Handles the end of a stream's exchange.
@@ -130,13 +145,14 @@ impl Requests {
 }
 
 impl State {
-    /// Processes new streams and received data. Adds the requests whose head is complete to `opened`.
+    /// Processes new streams and received data. Calls `open` with each request whose head is complete, and with
+    /// whether its stream has ended.
     pub(super) fn read_requests(
         &mut self,
         shared: &Arc<Connection>,
         plan: &Arc<Plan>,
         now: Instant,
-        opened: &mut Vec<NewRequest>,
+        mut open: impl FnMut(NewRequest, bool),
     ) {
         if self.is_serving() {
             self.accept_streams(plan, now);
@@ -145,7 +161,8 @@ impl State {
         for id in readable.drain(..) {
             if self.is_serving() {
                 match self.read_request(shared, plan, id) {
-                    Ok(request) => opened.extend(request),
+                    Ok(Some((request, has_ended))) => open(request, has_ended),
+                    Ok(None) => {}
                     Err(error) => self.on_error(id, error),
                 }
             }
@@ -177,12 +194,12 @@ impl State {
         shared: &Arc<Connection>,
         plan: &Arc<Plan>,
         id: StreamId,
-    ) -> Result<Option<NewRequest>, Error> {
+    ) -> Result<Option<(NewRequest, bool)>, Error> {
         let Self { quic, requests, client: Some(client), limits, .. } = self else { return Ok(None) };
         let stream = requests
             .streams
             .get_mut(&id)
-            .filter(|stream| !stream.is_aborted && stream.stage != Stage::Released);
+            .filter(|stream| !stream.is_input_lost && stream.stage != Stage::Released);
         let Some(stream) = stream else { return Ok(None) };
         stream.advance(quic)?;
         if stream.stage == Stage::Active {
@@ -204,8 +221,10 @@ impl State {
             stream.parser.finish()?;
         }
         (stream.stage, requests.active) = (Stage::Active, requests.active + 1);
+        requests.has_unended |= !stream.has_ended;
         let carrier = Box::new(RequestCarrier { connection: Arc::clone(shared), id });
-        Ok(Some(client.open(Arc::clone(plan), (head, decoded.connection), id.into(), carrier)))
+        let request = client.open(Arc::clone(plan), (head, decoded.connection), id.into(), carrier);
+        Ok(Some((request, stream.has_ended)))
     }
 
     pub(super) fn on_error(&mut self, id: StreamId, error: Error) {
@@ -218,7 +237,11 @@ impl State {
         };
         // A running exchange writes its own log line.
         let is_unlogged = self.requests.get(id).is_some_and(|stream| stream.stage != Stage::Active);
-        self.requests.abort(&mut self.quic, id, reason);
+        match self.requests.get(id) {
+            // Clients cut an upload short when they see the head of a refusal.
+            Some(stream) if stream.is_finished => stream.abort_input(&mut self.quic, reason),
+            _ => self.requests.abort(&mut self.quic, id, reason),
+        }
         if !matches!(reason, Code::RequestCancelled | Code::RequestRejected) {
             Event::StreamError.count();
             self.client.iter_mut().for_each(|client| client.count_glitch(is_unlogged));

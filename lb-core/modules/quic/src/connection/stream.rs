@@ -7,6 +7,9 @@ use quinn_proto::{ReadError, StreamId, WriteError};
 use std::task::Waker;
 use std::time::Instant;
 
+/// Maximum amount that is taken from QUIC, and so credited to the client, before the exchange reads it.
+const MAX_READ_AHEAD: usize = 16 << 10;
+
 /// The state of the stream's request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Stage {
@@ -36,6 +39,8 @@ pub(super) struct Stream {
     /// Whether the response is complete, although it may not have been passed to QUIC yet.
     pub(super) is_finished: bool,
     pub(super) is_aborted: bool,
+    /// Whether the rest of the request cannot be read. Implied by `is_aborted`.
+    pub(super) is_input_lost: bool,
     /// Whether the stream is in the connection's list of streams with output.
     pub(super) is_queued: bool,
     pub(super) reader: Option<Waker>,
@@ -58,6 +63,7 @@ impl Stream {
             output: Vec::new(),
             is_finished: false,
             is_aborted: false,
+            is_input_lost: false,
             is_queued: false,
             reader: None,
             writer: None,
@@ -80,7 +86,7 @@ impl Stream {
                 Step::More => {
                     let mut stream = quic.recv_stream(self.id);
                     let mut chunks = stream.read(true).map_err(|_| Error::Stream(Code::RequestCancelled))?;
-                    match chunks.next(usize::MAX) {
+                    match chunks.next(MAX_READ_AHEAD) {
                         Ok(Some(chunk)) => self.input = chunk.bytes,
                         Ok(None) => self.has_ended = self.parser.finish().map(|()| true)?,
                         Err(ReadError::Blocked) => break,
@@ -135,9 +141,16 @@ impl Stream {
         self.abandon();
     }
 
+    /// Gives up on the request, but still delivers the response.
+    pub(super) fn abort_input(&mut self, quic: &mut Quic, reason: Code) {
+        stop(quic, self.id, reason);
+        self.is_input_lost = true;
+        self.reader.take().into_iter().for_each(Waker::wake);
+    }
+
     /// Discards the buffers, and makes the exchange notice that the stream is gone.
     pub(super) fn abandon(&mut self) {
-        (self.is_aborted, self.body_available) = (true, 0);
+        (self.is_aborted, self.is_input_lost, self.body_available) = (true, true, 0);
         (self.input, self.blocked, self.output) = Default::default();
         self.reader.take().into_iter().chain(self.writer.take()).for_each(Waker::wake);
     }

@@ -1,6 +1,7 @@
 //! The cryptography that quinn-proto needs (RFC 9001), from lb's TLS library.
 
 mod packet;
+mod parameters;
 mod session;
 mod suite;
 mod token;

@@ -4,6 +4,7 @@
 
 use super::packet::{Aead, IV_SIZE, TAG_SIZE};
 use super::suite::{Suite, initial_keys};
+use crate::settings::Limits;
 use bytes::BytesMut;
 use lb_tls::Endpoint;
 use lb_tls::quic::{Level, Outcome, QuicHandshake};
@@ -77,11 +78,27 @@ pub(crate) struct Tls {
     /// Taken when the handshake starts, so that the connection does not keep replaced certificates in memory.
     endpoint: Mutex<Option<Arc<Endpoint>>>,
     outcome: OutcomeSlot,
+    limits: Limits,
+    max_head_size: usize,
 }
 
 impl Tls {
-    pub(crate) fn new(endpoint: Option<Arc<Endpoint>>, outcome: OutcomeSlot) -> Self {
-        Self { endpoint: Mutex::new(endpoint), outcome }
+    pub(crate) fn new(
+        endpoint: Option<Arc<Endpoint>>,
+        outcome: OutcomeSlot,
+        limits: Limits,
+        max_head_size: usize,
+    ) -> Self {
+        Self { endpoint: Mutex::new(endpoint), outcome, limits, max_head_size }
+    }
+
+    fn start_handshake(&self, parameters: &TransportParameters) -> Option<QuicHandshake> {
+        let endpoint = self.endpoint.lock().unwrap_or_else(PoisonError::into_inner).take()?;
+        let Limits { streams, windows, .. } = self.limits;
+        // The settings that a client reuses for early data (RFC 9000, section 7.4.1; RFC 9114, section 7.2.4.2).
+        let reused = [streams, windows.early(), windows.stream, self.max_head_size as u32];
+        let encoded = super::parameters::encode(parameters, windows.unread_stream())?;
+        endpoint.quic_handshake_under(encoded, reused.map(u32::to_be_bytes).concat()).ok()
     }
 }
 
@@ -99,11 +116,8 @@ impl crypto::ServerConfig for Tls {
     }
 
     fn start_session(self: Arc<Self>, _: u32, parameters: &TransportParameters) -> Box<dyn crypto::Session> {
-        let mut encoded = Vec::new();
-        parameters.write(&mut encoded);
-        let endpoint = self.endpoint.lock().unwrap_or_else(PoisonError::into_inner).take();
         Box::new(Session {
-            handshake: endpoint.and_then(|endpoint| endpoint.quic_handshake(encoded).ok()),
+            handshake: self.start_handshake(parameters),
             outcome: self.outcome.clone(),
             level: Level::Initial,
             received: 0,

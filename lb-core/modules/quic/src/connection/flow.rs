@@ -1,0 +1,62 @@
+//! Shares a connection's send and receive windows among its requests.
+
+use super::State;
+use quinn_proto::Dir;
+
+/// Maximum payload of a DATA frame. It bounds what a stream holds beyond the connection's send window.
+const MAX_FRAME_SIZE: usize = 32 << 10;
+
+/// Minimum amount that a response may write in its turn.
+const MIN_FRAME_SIZE: usize = 1 << 10;
+
+/// Number of congestion windows that QUIC may buffer: one in flight, and two that slow start sends in the next round trip.
+const BUFFERED_WINDOWS: u64 = 3;
+
+#[derive(Default)]
+pub(super) struct Flow {
+    send_window: u64,
+    /// Whether an exchange has read or discarded request data since credit was last announced.
+    pub(super) has_consumed: bool,
+    /// Number of STREAM and RESET_STREAM frames that had arrived when credit was last announced.
+    received_frames: u64,
+}
+
+impl State {
+    /// Buffers only as much as the path can deliver soon, so that a slow or stalled client needs little memory.
+    pub(super) fn adjust_send_window(&mut self) {
+        let deliverable = self.quic.congestion_state().window().saturating_mul(BUFFERED_WINDOWS);
+        self.flow.send_window = deliverable.max(MAX_FRAME_SIZE as u64).min(self.limits.send_window);
+        self.quic.set_send_window(self.flow.send_window);
+    }
+
+    /// Returns how much a response may write at once. Responses that wait take turns, and each must progress within
+    /// `timeout client`, so one turn of all of them fits into the send window.
+    pub(super) fn frame_size(&self) -> usize {
+        if !self.requests.is_congested {
+            return MAX_FRAME_SIZE;
+        }
+        (self.flow.send_window as usize / self.requests.active.max(1)).clamp(MIN_FRAME_SIZE, MAX_FRAME_SIZE)
+    }
+
+    /// Sends MAX_STREAMS and MAX_DATA early if waiting requests may hold nearly all of a limit.
+    ///
+    /// quinn-proto announces credit only when it amounts to an eighth of the limit, which would then never happen.
+    /// Lowering a limit and restoring it forces the announcement.
+    pub(super) fn announce_credit(&mut self) {
+        let (streams, windows) = (self.limits.streams, self.limits.windows);
+        if self.quic.streams().remote_open_streams(Dir::Bi) >= u64::from(streams - streams / 8) {
+            self.quic.set_max_concurrent_streams(Dir::Bi, 0u32.into());
+            self.quic.set_max_concurrent_streams(Dir::Bi, streams.into());
+        }
+        if self.requests.count_unended() * u64::from(windows.stream) > u64::from(windows.connection) * 3 / 4 {
+            // Heads and the data of stopped streams are consumed on arrival.
+            let frames = self.quic.stats().frame_rx;
+            let frames = frames.stream + frames.reset_stream;
+            let has_received = std::mem::replace(&mut self.flow.received_frames, frames) != frames;
+            if std::mem::take(&mut self.flow.has_consumed) || has_received {
+                self.quic.set_receive_window((windows.connection - 1).into());
+                self.quic.set_receive_window(windows.connection.into());
+            }
+        }
+    }
+}

@@ -1,0 +1,27 @@
+//! Encodes lb's transport parameters (RFC 9000, section 18).
+
+use quinn_proto::VarInt;
+use quinn_proto::coding::Codec;
+use quinn_proto::transport_parameters::TransportParameters;
+
+const INITIAL_MAX_STREAM_DATA_BIDI_REMOTE: VarInt = VarInt::from_u32(6);
+
+/// Encodes `parameters`, with `request_window` as the initial flow control limit of request streams.
+///
+/// quinn-proto has one setting for a stream's initial and later windows. Announcing less keeps a request that nothing
+/// reads from using up the connection's window.
+pub(super) fn encode(parameters: &TransportParameters, request_window: u32) -> Option<Vec<u8>> {
+    let (mut original, mut encoded, mut window) = (Vec::new(), Vec::new(), Vec::new());
+    parameters.write(&mut original);
+    VarInt::from_u32(request_window).encode(&mut window);
+    let mut rest = &original[..];
+    while !rest.is_empty() {
+        let (id, length) = (VarInt::decode(&mut rest).ok()?, VarInt::decode(&mut rest).ok()?);
+        let value = rest.split_off(..length.into_inner() as usize)?;
+        let value = if id == INITIAL_MAX_STREAM_DATA_BIDI_REMOTE { &window[..] } else { value };
+        id.encode(&mut encoded);
+        VarInt::from_u32(value.len() as u32).encode(&mut encoded);
+        encoded.extend_from_slice(value);
+    }
+    Some(encoded)
+}
