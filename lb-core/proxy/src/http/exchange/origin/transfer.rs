@@ -4,6 +4,7 @@ use super::server::{Attempt, Forwarded, Retry, aborts_on_close};
 use super::{Origin, Source};
 use crate::check::Event;
 use crate::clock;
+use crate::filter::ServerOutcome;
 use crate::connect::Upstream;
 use crate::exchange::{Cause, Exchange, Phase};
 use crate::http::exchange::buffering::scan_body;
@@ -391,10 +392,10 @@ impl Run<'_> {
             NoResponse::Empty | NoResponse::Killed if reused => {
                 if matches!(reason, NoResponse::Empty)
                     && let Some(response) =
-                        self.exchange.filter_outcome(crate::filter::ServerOutcome::Failure)
+                        self.exchange.filter_outcome(ServerOutcome::Failure)
                 {
                     self.terminate(Cause::Server, Phase::Headers);
-                    return Box::pin(self.send_local(response)).await;
+                    return Ok(self.substitute(response, source));
                 }
                 // The server may have closed the reused connection just as the request was sent. Close the
                 // client connection without a response, so that the client can retry if that is safe. As in
