@@ -29,6 +29,15 @@ pub fn now() -> Instant {
     STEP.get().unwrap_or_else(Instant::now)
 }
 
+/// Reads the real clock and advances the cached time to it, so that no later [`now`] precedes the result.
+#[doc(hidden)]
+#[inline]
+pub fn refresh() -> Instant {
+    let now = Instant::now();
+    STEP.set(STEP.get().and(Some(now)));
+    now
+}
+
 /// Reads the clock once and runs `work`, during which [`now`] returns that cached time. `work` must not
 /// block. HAProxy caches the time in the same way for each event loop iteration.
 #[inline]
@@ -133,6 +142,11 @@ pub fn whole_millis(duration: Duration) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_cached_time_never_precedes_a_refresh() {
+        step(|| assert_eq!(refresh(), now()));
+    }
 
     #[test]
     fn wall_time_keeps_the_distance_between_instants() {

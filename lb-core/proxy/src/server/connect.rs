@@ -200,7 +200,7 @@ pub(crate) async fn connect_to_server<W: Waiter>(
                 exchange.server_marking.apply(&io);
                 // Read the precise clock rather than the cached one, because connecting to a nearby server
                 // can finish within one poll.
-                exchange.times.connected = Some(Instant::now());
+                exchange.times.connected = Some(clock::refresh());
                 exchange.server_connection.unopened = None;
                 server.observe(Event::Connected);
                 if backend.balance.uses_latency() && backend.mode != Mode::Http {
