@@ -15,8 +15,8 @@ pub(crate) const BRANCH: &str = "3.5";
 /// follows.
 pub(crate) const VERSION: &str = concat!("3.5.0-lb-", env!("CARGO_PKG_VERSION"));
 
-/// Release date of this version.
-pub(crate) const DATE: &str = "2026/12/25";
+/// Date of this version: that of its release, or of its latest changes until then.
+pub(crate) const DATE: &str = "2026/12/29";
 
 /// A HAProxy build feature (`feature()`, HAProxy manual section 2.4) and whether lb provides it.
 struct Feature {

@@ -158,7 +158,7 @@ impl Html {
         if !page.hide_version {
             let _ = write!(
                 out,
-                " version {}, released {}",
+                " version {}, dated {}",
                 escaped(&self.process.version),
                 escaped(&self.process.release_date)
             );
