@@ -20,7 +20,7 @@ impl Stream {
         (times.dequeued, times.connected, times.response) = (now, now, now);
         self.exchange.service = Some(service.name());
         self.exchange.frontend.stats.counters.mine().intercepted.inc();
-        let (mut io, mut received) = (AppletIo::default(), 0);
+        let mut io = AppletIo::default();
         let cause = loop {
             let mut since = clock::now();
             let stepped = poll_fn(|cx| {
@@ -43,7 +43,6 @@ impl Stream {
                     {
                         break;
                     }
-                    received += peeked.request.len() as u64;
                     io.input.extend_from_slice(peeked.request.filled());
                     io.has_input_ended = self.client.ended;
                     peeked.request.clear();
@@ -65,20 +64,12 @@ impl Stream {
                 Err(cause) => break Some(cause),
             }
         };
-        self.exchange.bytes_in =
-            received + self.exchange.peeked.as_ref().map_or(0, |peeked| peeked.request.len() as u64);
         match cause {
             Some(cause) => self.terminate(cause, Phase::Data),
             None => self.terminate(Cause::Local, Phase::Request),
         }
         // Closing with unread data would reset the connection and could destroy the response.
         self.try_read_client();
-    }
-
-    /// Sends the bytes that a script has written to the client. A failure shows up in the next read.
-    pub(super) async fn send_injected(&mut self) {
-        let bytes = self.exchange.peeked.as_mut().map(|peeked| std::mem::take(&mut peeked.injected));
-        let _ = self.send_to_client(&bytes.unwrap_or_default()).await;
     }
 
     async fn send_to_client(&mut self, bytes: &[u8]) -> Result<(), Cause> {

@@ -127,6 +127,20 @@ impl Flow {
         self.release();
     }
 
+    /// Moves as many of `bytes` as fit behind the unforwarded data, or discards them if the receiver is shut down.
+    /// Returns whether any were taken.
+    pub(super) fn take_from(&mut self, bytes: &mut Vec<u8>) -> bool {
+        let length = if bytes.is_empty() || self.shut {
+            bytes.len()
+        } else if self.pipe.is_some() {
+            0
+        } else {
+            self.buffer.get_or_insert_with(|| buffer_pool::take(self.size)).fill(bytes)
+        };
+        bytes.drain(..length);
+        length > 0
+    }
+
     /// Returns whether the flow is open and has buffer space for another read.
     #[inline]
     pub(super) fn wants_more(&self) -> bool {

@@ -114,8 +114,6 @@ pub(super) struct Relay {
     pub(super) incident: Option<Incident>,
     /// Whether the server connection failed. Set even if that was not the session's first error.
     pub(super) server_failed: bool,
-    /// Deadline of response inspection, while the server's data is held back.
-    pub(super) inspect_deadline: Option<Instant>,
     /// Set by `on-marked-down` or `on-marked-up` when it shuts down the server connection. The relay then
     /// ends in both directions.
     pub(super) severed: Option<Arc<KillStatus>>,
@@ -130,14 +128,17 @@ impl Relay {
             timeouts,
             incident: None,
             server_failed: false,
-            inspect_deadline: None,
             severed: None,
             meter: Meter::default(),
         }
     }
 
-    /// Relays data until both client and server have closed. If `tcp-response content` rules are waiting for
-    /// more data, returns early when some arrives from the server.
+    /// Resumes forwarding the server's data after its inspection, which does not count towards a write timeout.
+    pub(super) fn release_response(&mut self) {
+        (self.down.flow.held, self.down.write.since) = (false, clock::now());
+    }
+
+    /// Relays data until both client and server have closed.
     pub(super) async fn run(
         &mut self,
         client: &mut Io,
@@ -156,7 +157,8 @@ impl Relay {
         .await;
     }
 
-    fn poll(
+    #[inline]
+    pub(super) fn poll(
         &mut self,
         cx: &mut Context<'_>,
         client: &mut Io,
@@ -208,11 +210,11 @@ impl Relay {
                 continue;
             }
             self.propagate_shutdowns(cx, client, server);
-            if self.is_over() || (self.down.flow.held && received.read) {
+            if self.is_over() {
                 return Poll::Ready(());
             }
             let timeout = if self.is_throttled() { None } else { self.next_timeout() };
-            deadline.set(earlier(self.inspect_deadline, timeout));
+            deadline.set(timeout);
             if !deadline.poll(cx) {
                 return Poll::Pending;
             }
@@ -220,11 +222,7 @@ impl Relay {
                 self.abort(Cause::Killed);
                 return Poll::Ready(());
             }
-            let now = Instant::now();
-            self.expire(now);
-            if self.inspect_deadline.is_some_and(|until| until <= now) {
-                return Poll::Ready(());
-            }
+            self.expire(Instant::now());
         }
     }
 

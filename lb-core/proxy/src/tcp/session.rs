@@ -130,7 +130,9 @@ impl Stream {
     /// Serves the TCP session. Returns `true` if it must be upgraded to HTTP. The session then continues, so
     /// no log line is written and its filters stay active.
     async fn serve(&mut self) -> bool {
-        match self.route().await {
+        let routed = self.route().await;
+        self.restore_forwarded();
+        match routed {
             Routed::Relayed => self.forward().await,
             Routed::Http => return true,
             Routed::Over => {}
@@ -206,7 +208,7 @@ impl Stream {
 
     /// Returns whether the client's connection failed or timed out during content inspection. If so,
     /// increments the request error and client abort counters.
-    fn client_lost(&mut self) -> bool {
+    pub(super) fn client_lost(&mut self) -> bool {
         let cause = self.exchange.termination.cause;
         if !matches!(cause, Cause::Client | Cause::ClientTimeout) {
             return false;
@@ -235,9 +237,12 @@ impl Stream {
         let Some(peeked) = &mut self.exchange.peeked else { return };
         let request = std::mem::replace(&mut peeked.request, Buffer::none());
         let mut up = Flow::new(self.plan.bufsize, Some(request));
-        up.ended = self.client.ended;
+        // A script may have put data into the response buffer already.
+        let response =
+            (!peeked.response.is_empty()).then(|| std::mem::replace(&mut peeked.response, Buffer::none()));
+        (up.ended, up.total) = (self.client.ended, self.exchange.bytes_in);
         up.set_filters(self.exchange.filter_stream(filter::Side::Request));
-        let mut down = Flow::new(self.plan.bufsize, None);
+        let mut down = Flow::new(self.plan.bufsize, response);
         let on =
             |which: fn(&Options) -> bool| which(&self.exchange.frontend.options) || which(&backend.options);
         let splices = self.io.can_splice() && upstream.io.can_splice();
