@@ -10,7 +10,7 @@ use lb_proxy::log::{LEVEL_NOTICE, LEVEL_WARNING};
 use lb_proxy::module::{ActionBuilder, ActionError, ActionSpec, BuildResult, act, action};
 use lb_proxy::rule::{Kind, Verdict};
 use lb_proxy::sample::fetch::{FetchSpec, fetch, plain};
-use lb_proxy::sample::{Needs, Sample, Type, VarKey};
+use lb_proxy::sample::{Needs, RuntimeName, Sample, Type};
 use lb_proxy::server::detached::Detached;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
@@ -197,9 +197,10 @@ impl Stream {
     fn apply(&self, Action { scope, name, value }: Action<'_>, exchange: &mut Exchange) {
         let Ok(name) = str::from_utf8(name) else { return };
         let name = [scope, ".", &self.engine.prefix, ".", name].concat();
-        let may_create = value.is_some() && (scope != "proc" || self.engine.agent.creates_variables);
-        if let Some(key) = if may_create { VarKey::parse_bounded(&name) } else { VarKey::known(&name) } {
-            exchange.set_var(key, value.map(Sample::into_owned));
+        let may_create = scope != "proc" || self.engine.agent.creates_variables;
+        if let Some(name) = RuntimeName::parse(&name).filter(|name| may_create || name.exists()) {
+            // Only a name that no rule reads can be refused for lack of room.
+            let _ = exchange.set_named_var(&name, value.map(Sample::into_owned));
         }
     }
 

@@ -5,9 +5,13 @@ use super::{Context, fingerprint};
 use crate::check::Settings;
 use crate::exchange::Exchange;
 use crate::log::{Format, Style};
-use crate::sample::{Expr, Place, Sample, VarKey};
+use crate::sample::{Expr, Place, Sample, VarKey, stage_process_variables};
 use haproxy_cfg_parser::Diagnostic;
 use haproxy_cfg_parser::model::{self, ActionArg, Config};
+use std::sync::OnceLock;
+
+/// Process variables with their new values.
+type Assignments = Vec<(VarKey, Option<Sample<'static>>)>;
 
 /// Process variable assignments in configuration order. Later lines can read the values of earlier
 /// ones.
@@ -16,6 +20,8 @@ pub struct Variables {
     /// Hash of the `set-var` lines, used to detect changes on reload.
     pub(crate) config_hash: u64,
     values: Vec<(VarKey, Value)>,
+    /// Set by [`Self::adopt`].
+    adopted: OnceLock<Assignments>,
 }
 
 impl Variables {
@@ -24,7 +30,24 @@ impl Variables {
         let lines = &config.global.set_vars;
         let mut context = Context::new(config, None);
         let values = lines.iter().filter_map(|line| compile(&line.action, &mut context)).collect();
-        (Self { config_hash: fingerprint(lines), values }, context.diagnostics)
+        (Self { config_hash: fingerprint(lines), values, adopted: OnceLock::new() }, context.diagnostics)
+    }
+
+    /// Returns the assignments that activating `config` will make, without making them. Scripts need them while
+    /// they load, when a reload can still fail. `previous` belongs to the running configuration.
+    #[doc(hidden)]
+    pub fn preview(config: &Config, previous: Option<&Self>, settings: &Settings) -> Assignments {
+        let (variables, _) = Self::compile(config);
+        if previous.is_some_and(|previous| previous.config_hash == variables.config_hash) {
+            return Assignments::new();
+        }
+        stage_process_variables(|| variables.set(settings))
+    }
+
+    /// Makes the activation use the result of [`Self::preview`], so that a random value is drawn only once.
+    #[doc(hidden)]
+    pub fn adopt(&self, assignments: Assignments) {
+        self.adopted.get_or_init(|| assignments);
     }
 
     /// Sets the process-wide variables of the `global` section. No request exists yet, so the expressions are
@@ -34,6 +57,9 @@ impl Variables {
             return;
         }
         let mut exchange = settings.exchange();
+        if let Some(assignments) = self.adopted.get() {
+            return assignments.iter().for_each(|(key, value)| exchange.set_var(*key, value.clone()));
+        }
         for (key, value) in &self.values {
             let value = value.of(&exchange);
             if value.is_some() {

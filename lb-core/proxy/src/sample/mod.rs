@@ -26,6 +26,9 @@ pub use fetch::{unhex, uuid4};
 pub use number::{parse_address, parse_int};
 pub use place::{Needs, Place};
 pub use value::{Sample, Type};
+pub(crate) use vars::stage_process_variables;
+#[doc(hidden)]
+pub use vars::{RuntimeName, VarError};
 pub use vars::{VarKey, Vars};
 
 use haproxy_cfg_parser::model::Class;

@@ -1,26 +1,44 @@
-//! Variables (HAProxy manual 2.8), stored under interned keys.
+//! Variables (HAProxy manual 2.8), stored under the hashes of their names.
+//!
+//! The names in the configuration are *declared*: they are kept for the life of the process. Any other name, such
+//! as one that a script builds from a request, is stored with its value and freed with it (`undeclared`).
+
+mod process;
+mod undeclared;
+
+pub(crate) use process::stage as stage_process_variables;
+pub use undeclared::{RuntimeName, VarError};
 
 mod parent;
 
 use super::{Place, Sample};
 use haproxy_cfg_parser::model::{Scope, VarName};
 use lb_wire::tuning;
+use std::cell::Cell;
 use std::collections::HashMap;
+use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError, RwLock};
+use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
+use undeclared::Undeclared;
 
-/// A variable's scope and name, interned as an integer at load time.
+/// A variable's scope and name, reduced to an integer at load time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct VarKey(u32);
+pub struct VarKey(u64);
 
-static NAMES: LazyLock<Mutex<HashMap<String, u32>>> = LazyLock::new(Mutex::default);
+/// The declared names, without their scope, by hash.
+static NAMES: LazyLock<Mutex<HashMap<u64, String>>> = LazyLock::new(Mutex::default);
 
-/// Maximum number of distinct variable names, beyond which the runtime API refuses to create new ones.
+/// Maximum number of declared names, beyond which the runtime API refuses to create new ones.
 /// Names in the configuration are accepted even above this limit.
 const MAX_NAMES: usize = 100_000;
 
-/// Maximum length of a variable name that a script or an agent creates.
-const MAX_NAME_LEN: usize = 256;
+/// The bit that distinguishes the key of a name from a reserved key.
+const NAMED: u64 = 1 << 63;
+
+thread_local! {
+    /// Cleared during [`VarKey::without_declaring`].
+    static DECLARES: Cell<bool> = const { Cell::new(true) };
+}
 
 impl VarKey {
     /// The location of the rule that is waiting, for `waiting_entity`.
@@ -29,7 +47,7 @@ impl VarKey {
 
     /// Returns a key in the `txn` scope that no name maps to, for lb's own use.
     const fn reserved(index: u32) -> Self {
-        Self((1 << 28 | index) << 3 | scope_bits(Scope::Txn))
+        Self((index as u64) << 3 | scope_bits(Scope::Txn))
     }
 
     /// Returns the key under which converters store a capture.
@@ -37,37 +55,50 @@ impl VarKey {
         Self::reserved(1 + 2 * u32::from(slot) + u32::from(is_response))
     }
 
-    /// Interns a variable name. Names keep their number for the life of the process, so session
-    /// variables survive a reload.
+    /// Declares a variable name. A name has the same key for the life of the process, so session variables
+    /// survive a reload.
     pub fn new(name: &VarName) -> Self {
-        let mut names = lock(&NAMES);
-        let next = u32::try_from(names.len()).unwrap_or(u32::MAX);
-        let number = *names.entry(name.name.clone()).or_insert(next);
-        drop(names);
-        let key = Self(number << 3 | scope_bits(name.scope));
-        parent::declare(name, key);
+        let key = Self::of(name);
+        if DECLARES.get() {
+            lock(&NAMES).entry(key.name_hash()).or_insert_with(|| name.name.clone());
+            parent::declare(name, key);
+        }
         key
     }
 
-    /// Parses and interns `scope.name`, as written in converter arguments. Returns `None` for an
+    /// Hashes a name to 60 bits. The hash is keyed, so a client cannot construct a name that collides.
+    fn of(name: &VarName) -> Self {
+        static HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::new);
+        Self(NAMED | HASHER.hash_one(&name.name) << 3 | scope_bits(name.scope))
+    }
+
+    fn name_hash(self) -> u64 {
+        self.0 >> 3
+    }
+
+    fn is_declared(self) -> bool {
+        lock(&NAMES).contains_key(&self.name_hash())
+    }
+
+    /// Parses and declares `scope.name`, as written in converter arguments. Returns `None` for an
     /// unknown scope or an empty name.
     pub fn parse(text: &str) -> Option<Self> {
         VarName::parse(text).ok().map(|name| Self::new(&name))
     }
 
-    /// Like [`Self::parse`], but returns `None` instead of interning a new name.
+    /// Like [`Self::parse`], but returns `None` unless the name is already declared or belongs to a `proc`
+    /// variable that has a value.
     pub fn known(text: &str) -> Option<Self> {
-        let VarName { scope, name } = VarName::parse(text).ok()?;
-        let number = *lock(&NAMES).get(&name)?;
-        Some(Self(number << 3 | scope_bits(scope)))
+        RuntimeName::parse(text).filter(RuntimeName::exists).map(|name| name.key())
     }
 
-    /// Like [`Self::parse`], for a name that a script or an agent supplies. Interns no new name if it is too
-    /// long or there are too many.
+    /// Calls `compile` without declaring the names that it uses, because they may come from a request.
     #[doc(hidden)]
-    pub fn parse_bounded(text: &str) -> Option<Self> {
-        Self::known(text)
-            .or_else(|| Self::parse(Some(text).filter(|_| text.len() <= MAX_NAME_LEN && !Self::is_full())?))
+    pub fn without_declaring<R>(compile: impl FnOnce() -> R) -> R {
+        let previous = DECLARES.replace(false);
+        let result = compile();
+        DECLARES.set(previous);
+        result
     }
 
     /// Returns whether the runtime API may no longer add variable names.
@@ -78,13 +109,13 @@ impl VarKey {
     /// Returns the value of a `proc` variable, or `None` for other scopes.
     #[doc(hidden)]
     pub fn process_value(self) -> Option<Sample<'static>> {
-        if self.is_process() { process_get(self) } else { None }
+        if self.is_process() { process::get(self) } else { None }
     }
 
     /// Sets a `proc` variable. Does nothing for other scopes.
     pub(crate) fn set_process(self, value: Sample<'static>) {
         if self.is_process() {
-            process_set(self, Some(value));
+            process::set(self, Some(value));
         }
     }
 
@@ -113,7 +144,7 @@ impl VarKey {
     }
 }
 
-const fn scope_bits(scope: Scope) -> u32 {
+const fn scope_bits(scope: Scope) -> u64 {
     match scope {
         Scope::Proc => 0,
         Scope::Sess => 1,
@@ -133,19 +164,46 @@ type Value = Option<Sample<'static>>;
 
 type Values = Vec<(VarKey, Value)>;
 
+/// The variables that are written under a lock. No key is in both fields.
+#[derive(Clone, Debug, Default)]
+struct Locked {
+    values: Values,
+    undeclared: Undeclared,
+}
+
+impl Locked {
+    /// Returns `Some(None)` for a pending removal.
+    fn get(&self, key: VarKey) -> Option<Value> {
+        match self.values.iter().find(|(name, _)| *name == key) {
+            Some((_, value)) => Some(value.clone()),
+            None => self.undeclared.get(key).cloned().map(Some),
+        }
+    }
+
+    fn set(&mut self, key: VarKey, value: Value) {
+        self.undeclared.remove(key);
+        put(&mut self.values, key, value);
+    }
+
+    fn keys(&self) -> impl Iterator<Item = VarKey> {
+        self.values.iter().map(|(key, _)| *key).chain(self.undeclared.keys())
+    }
+}
+
 /// Variables of an exchange or a session.
 ///
 /// The `set-var` converter only has a shared borrow of the exchange, so its writes go to a pending list.
 /// Every read checks that list, and the next write through `&mut self` merges it into the stored values.
+/// Undeclared variables stay with that list, so that they cost nothing where there are none.
 #[derive(Debug, Default)]
 pub struct Vars {
     // Keep this struct small when empty, because every connection has one.
     values: Values,
-    pending: Mutex<Option<Box<Values>>>,
+    pending: Mutex<Option<Box<Locked>>>,
     has_pending: AtomicBool,
     /// Storage that clones of this struct share, created by [`Self::share`]. If set, it holds all the
     /// variables and the other fields stay empty.
-    shared: Option<Arc<Mutex<Values>>>,
+    shared: Option<Arc<Mutex<Locked>>>,
 }
 
 impl Clone for Vars {
@@ -165,48 +223,76 @@ impl Vars {
     pub(crate) fn share(&mut self) {
         self.merge_pending();
         let values = std::mem::take(&mut self.values);
-        self.shared.get_or_insert_with(|| Arc::new(Mutex::new(values)));
+        let undeclared = self.pending_mut().take().map(|pending| pending.undeclared).unwrap_or_default();
+        *self.has_pending.get_mut() = false;
+        self.shared.get_or_insert_with(|| Arc::new(Mutex::new(Locked { values, undeclared })));
     }
 
     /// Returns true if no variable was ever set.
     pub fn is_empty(&self) -> bool {
         self.values.is_empty()
             && !self.has_pending.load(Ordering::Relaxed)
-            && self.shared.as_ref().is_none_or(|shared| lock(shared).is_empty())
+            && self.shared.as_ref().is_none_or(|shared| lock(shared).keys().next().is_none())
     }
 
     /// Returns the value of a variable.
     pub fn get(&self, key: VarKey) -> Option<Sample<'_>> {
         if self.has_pending.load(Ordering::Relaxed)
-            && let Some((_, value)) =
-                lock(&self.pending).iter().flat_map(|all| all.iter().rev()).find(|(name, _)| *name == key)
+            && let Some(value) = lock(&self.pending).as_ref().and_then(|pending| pending.get(key))
         {
-            return value.clone();
+            return value;
         }
         match self.values.iter().find(|(name, _)| *name == key) {
             Some((_, value)) => value.as_ref().map(Sample::borrow),
-            None => lock(self.shared.as_ref()?).iter().find(|(name, _)| *name == key)?.1.clone(),
+            None => lock(self.shared.as_ref()?).get(key)?,
         }
     }
 
     /// Sets a variable, or removes it with `None`. Does nothing for scopes such as `ptxn`. In HAProxy those
     /// refer to a parent stream, and lb has no parent streams.
     pub fn set(&mut self, key: VarKey, value: Option<Sample<'static>>) {
-        self.merge_pending();
+        if *self.has_pending.get_mut() {
+            self.pending_mut().iter_mut().for_each(|pending| pending.undeclared.remove(key));
+            self.merge_pending();
+        }
         match &self.shared {
-            Some(shared) => put(&mut lock(shared), key, value),
+            Some(shared) => lock(shared).set(key, value),
             None => put(&mut self.values, key, value),
         }
     }
 
-    #[inline]
+    fn pending_mut(&mut self) -> &mut Option<Box<Locked>> {
+        self.pending.get_mut().unwrap_or_else(PoisonError::into_inner)
+    }
+
     fn merge_pending(&mut self) {
-        if std::mem::take(self.has_pending.get_mut()) {
-            let waiting = std::mem::take(self.pending.get_mut().unwrap_or_else(PoisonError::into_inner));
-            for (key, value) in waiting.into_iter().flat_map(|all| *all) {
-                put(&mut self.values, key, value);
-            }
+        let Some(mut pending) = self.pending_mut().take() else { return };
+        for (key, value) in pending.values.drain(..) {
+            put(&mut self.values, key, value);
         }
+        let is_needed = pending.undeclared.keys().next().is_some();
+        *self.has_pending.get_mut() = is_needed;
+        *self.pending_mut() = is_needed.then_some(pending);
+    }
+
+    /// Calls `read` with the shared or pending variables, if there are any.
+    fn read_locked<R>(&self, read: impl FnOnce(&Locked) -> R) -> Option<R> {
+        match &self.shared {
+            Some(shared) => Some(read(&lock(shared))),
+            None => lock(&self.pending).as_deref().map(read),
+        }
+    }
+
+    fn set_undeclared(&self, key: VarKey, name: &Arc<str>, value: Sample<'static>) -> Result<(), VarError> {
+        let insert = |locked: &mut Locked| {
+            locked.values.retain(|(known, _)| *known != key);
+            locked.undeclared.insert(key, name, value)
+        };
+        if let Some(shared) = &self.shared {
+            return insert(&mut lock(shared));
+        }
+        self.has_pending.store(true, Ordering::Relaxed);
+        insert(lock(&self.pending).get_or_insert_default())
     }
 
     /// Sets a variable, or removes it with `None`. This takes `&self` because the `set-var` converter has no
@@ -216,14 +302,17 @@ impl Vars {
             return;
         }
         if let Some(shared) = &self.shared {
-            return put(&mut lock(shared), key, value);
+            return lock(shared).set(key, value);
         }
         let mut waiting = lock(&self.pending);
         let waiting = waiting.get_or_insert_default();
         // Drop any earlier pending write to this variable. A session's list of pending writes lives as long
         // as the connection and would otherwise keep growing.
-        waiting.retain(|(name, _)| *name != key);
-        waiting.push((key, value));
+        waiting.values.retain(|(name, _)| *name != key);
+        waiting.undeclared.remove(key);
+        if value.is_some() || self.values.iter().any(|(name, _)| *name == key) {
+            waiting.values.push((key, value));
+        }
         self.has_pending.store(true, Ordering::Relaxed);
     }
 
@@ -234,16 +323,17 @@ impl Vars {
             self.shared = None;
         }
         self.has_pending = AtomicBool::new(false);
-        *self.pending.get_mut().unwrap_or_else(PoisonError::into_inner) = None;
+        *self.pending_mut() = None;
     }
 
     /// Removes the variables of scope `req`. Called when the response begins.
     pub fn end_request(&mut self) {
         self.values.retain(|(key, _)| !key.is(Scope::Req));
         if *self.has_pending.get_mut()
-            && let Some(waiting) = self.pending.get_mut().unwrap_or_else(PoisonError::into_inner)
+            && let Some(waiting) = self.pending_mut()
         {
-            waiting.retain(|(key, _)| !key.is(Scope::Req));
+            waiting.values.retain(|(key, _)| !key.is(Scope::Req));
+            waiting.undeclared.remove_scope(Scope::Req);
         }
     }
 }
@@ -256,23 +346,6 @@ fn put(values: &mut Values, key: VarKey, value: Value) {
     }
 }
 
-static PROCESS: LazyLock<RwLock<HashMap<VarKey, Sample<'static>>>> = LazyLock::new(RwLock::default);
-
-/// Returns the value of a `proc` variable.
-pub(super) fn process_get(key: VarKey) -> Option<Sample<'static>> {
-    PROCESS.read().unwrap_or_else(PoisonError::into_inner).get(&key).cloned()
-}
-
-/// Sets a `proc` variable, or removes it with `None`. No size check is needed here, because the number of
-/// distinct variable names is already limited.
-pub(super) fn process_set(key: VarKey, value: Option<Sample<'static>>) {
-    let mut map = PROCESS.write().unwrap_or_else(PoisonError::into_inner);
-    match value {
-        Some(value) => map.insert(key, value),
-        None => map.remove(&key),
-    };
-}
-
 /// Memory that a variable is charged for in addition to its value, in bytes.
 const VARIABLE_OVERHEAD: u64 = 64;
 
@@ -281,15 +354,13 @@ impl crate::exchange::Exchange {
     fn all_vars(&self, with_process: bool) -> Vec<(VarKey, Sample<'_>)> {
         let mut keys: Vec<VarKey> = Vec::new();
         if with_process {
-            keys.extend(PROCESS.read().unwrap_or_else(PoisonError::into_inner).keys());
+            keys.extend(process::keys());
         }
         for vars in [&self.session.vars, &*self.vars] {
-            let mut add = |values: &Values| keys.extend(values.iter().map(|(key, _)| *key));
-            add(&vars.values);
-            lock(&vars.pending).as_deref().into_iter().for_each(&mut add);
-            vars.shared.iter().for_each(|shared| add(&lock(shared)));
+            keys.extend(vars.values.iter().map(|(key, _)| *key));
+            vars.read_locked(|locked| keys.extend(locked.keys()));
         }
-        keys.retain(|key| key.0 < VarKey::reserved(0).0);
+        keys.retain(|key| key.0 & NAMED != 0);
         keys.sort_unstable_by_key(|key| key.0);
         keys.dedup();
         keys.into_iter().filter_map(|key| Some((key, self.var(key)?))).collect()
@@ -298,14 +369,20 @@ impl crate::exchange::Exchange {
     /// Returns the name, without its scope, and the value of each variable in `scope`.
     #[doc(hidden)]
     pub fn vars_in(&self, scope: Scope) -> Vec<(String, Sample<'_>)> {
-        let vars: HashMap<u32, Sample<'_>> = self
-            .all_vars(scope == Scope::Proc)
-            .into_iter()
-            .filter(|(key, _)| key.is(scope))
-            .map(|(key, value)| (key.0 >> 3, value))
-            .collect();
-        let names = lock(&NAMES);
-        names.iter().filter_map(|(name, number)| Some((name.clone(), vars.get(number)?.clone()))).collect()
+        let name = |key: VarKey| {
+            let declared = lock(&NAMES).get(&key.name_hash()).cloned();
+            declared.or_else(|| match scope {
+                Scope::Proc => process::undeclared_name(key),
+                _ => self.vars_of(key).read_locked(|locked| locked.undeclared.name(key))?,
+            })
+        };
+        let vars = self.all_vars(scope == Scope::Proc).into_iter().filter(|(key, _)| key.is(scope));
+        vars.filter_map(|(key, value)| Some((name(key)?, value))).collect()
+    }
+
+    /// Returns the storage of a variable whose scope is not `proc`.
+    fn vars_of(&self, key: VarKey) -> &Vars {
+        if key.is_session() { &self.session.vars } else { &self.vars }
     }
 
     /// Returns whether setting `key` to `value` stays within the `tune.vars.*` limits. The limit of a scope also
@@ -332,7 +409,7 @@ impl crate::exchange::Exchange {
     /// Returns the value of a variable of any scope.
     pub fn var(&self, key: VarKey) -> Option<Sample<'_>> {
         if key.is_process() {
-            process_get(key)
+            process::get(key)
         } else if key.is_session() {
             self.session.vars.get(key)
         } else {
@@ -346,7 +423,7 @@ impl crate::exchange::Exchange {
             value.take_if(|value| !self.has_room_for(key, value));
         }
         if key.is_process() {
-            process_set(key, value);
+            process::set(key, value);
         } else if key.is_session() {
             self.session.vars.set(key, value);
         } else {
@@ -361,7 +438,7 @@ impl crate::exchange::Exchange {
             value.take_if(|value| !self.has_room_for(key, value));
         }
         if key.is_process() {
-            process_set(key, value);
+            process::set(key, value);
         } else if key.is_session() {
             self.session.vars.set_later(key, value);
         } else {
