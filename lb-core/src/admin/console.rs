@@ -1,6 +1,7 @@
 //! Gives scripts access to the statistics and to the changes that the runtime API makes.
 
 use super::{Applied, Change, Context};
+use crate::compile::Plan;
 use crate::module::scripted::{Console, Fields, Subject};
 use crate::server::Server;
 use crate::stats::{COLUMNS, FIELDS, Row, Source, Value};
@@ -19,6 +20,10 @@ impl Console for ProcessConsole {
         let Some(context) = self.0.upgrade() else { return Fields::new() };
         let source = Source { plan: &context.stage.plan(), process: &context.process };
         FIELDS.iter().filter_map(|field| to_field(field.name, (field.read)(&source))).collect()
+    }
+
+    fn plan(&self) -> Option<Arc<Plan>> {
+        Some(self.0.upgrade()?.stage.plan())
     }
 
     fn end_sessions(&self, servers: &[Arc<Server>]) {

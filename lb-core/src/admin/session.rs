@@ -1,6 +1,7 @@
 //! A connection to a `stats socket`.
 
 mod execute;
+mod script;
 
 use super::change::Requester;
 use super::command::{Action, Outcome, RestrictedMode, RingSubscription, Severity};
@@ -71,6 +72,8 @@ struct Session<'a> {
     expert: bool,
     /// Ring subscription of `show events -w`. Once set, no further commands are processed.
     watch: Option<RingSubscription>,
+    /// The input that follows the running line, which a script's command may read.
+    unread: Vec<u8>,
 }
 
 /// Serves one connection: a single line, or any number of lines in interactive mode. `level` is the
@@ -106,6 +109,7 @@ where
         experimental: false,
         expert: false,
         watch: None,
+        unread: Vec::new(),
     };
     session.run(stream, said).await
 }
@@ -139,7 +143,9 @@ impl Session<'_> {
                 if input.line.trim() == GET_SOCKETS {
                     return Ok(End::Sockets);
                 }
+                self.unread = buffer;
                 let end = self.run_line(&input.line, input.payload.as_deref(), &mut stream).await?;
+                buffer = std::mem::take(&mut self.unread);
                 if let Some(watch) = self.watch.take() {
                     return follow(stream, watch).await.map(|()| End::Over);
                 }
@@ -218,7 +224,7 @@ impl Session<'_> {
         &mut self,
         line: &str,
         payload: Option<&str>,
-        stream: &mut (impl AsyncWrite + Unpin),
+        stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     ) -> io::Result<bool> {
         let mut out = String::new();
         let commands = line::commands(line);

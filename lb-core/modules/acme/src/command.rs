@@ -47,6 +47,16 @@ fn challenge_ready(plan: &Plan, args: &[String]) -> CommandOutput {
     }
 }
 
+/// Performs `acme challenge_ready` for a script. Repeating it is no error, because a domain and its wildcard each
+/// have an event.
+pub(crate) fn confirm_challenge(plan: &Plan, certificate: &str, name: &str) -> Option<usize> {
+    sections(plan).iter().find_map(|section| {
+        section
+            .record_ready(certificate, name)
+            .map(|_| section.progress.pending_records.remaining(certificate))
+    })
+}
+
 fn renew(plan: &Plan, args: &[String]) -> CommandOutput {
     match args.first().map_or("", String::as_str) {
         "" => CommandOutput::Error(": not enough parameters".into()),

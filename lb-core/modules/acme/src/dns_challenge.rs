@@ -29,6 +29,11 @@ impl PendingRecords {
         self.names().remove(certificate);
     }
 
+    /// Returns how many records of a certificate have yet to be deployed.
+    pub(super) fn remaining(&self, certificate: &str) -> usize {
+        self.names().get(certificate).map_or(0, |names| names.iter().filter(|(_, ready)| !ready).count())
+    }
+
     /// Waits until all records of a certificate are deployed.
     pub(super) async fn wait_all(&self, certificate: &str) {
         let mut changed = self.changed.subscribe();

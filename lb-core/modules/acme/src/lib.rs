@@ -67,6 +67,7 @@ pub static MODULE: Module = Module {
         is_needed: |plan| !sections(plan).is_empty(),
         start: |host| Box::new(run::Tasks::new(host)),
     }),
+    confirm_challenge: Some(command::confirm_challenge),
     ..Module::EMPTY
 };
 

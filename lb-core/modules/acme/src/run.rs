@@ -4,6 +4,7 @@ use super::order::{Challenge, ChallengeSolver, OrderParams, order};
 use super::{Certificate, ChallengeType, Progress, Section, lock, renewal_info, storage};
 use haproxy_cfg_parser::Severity;
 use lb_proxy::compile::Plan;
+use lb_proxy::module::scripted::ModuleEvent;
 use lb_proxy::module::{Host, LocalFuture, Task};
 use lb_tls::encode;
 use lb_wire::clock::unix_seconds;
@@ -23,8 +24,8 @@ pub(crate) enum AcmeAction {
     RemoveChallenge(String, String),
     /// Installs a certificate: its name and PEM text.
     Certificate(String, String),
-    /// Publishes an event to external programs.
-    Event(String),
+    /// Publishes an event to external programs, as text, and to scripts.
+    Event(String, ModuleEvent),
 }
 
 impl AcmeAction {
@@ -36,7 +37,8 @@ impl AcmeAction {
             }
             Self::RemoveChallenge(map, token) => return host.edit_map("acme", map, token, None),
             Self::Certificate(name, pem) => host.replace_certificate(name, pem),
-            Self::Event(text) => {
+            Self::Event(text, event) => {
+                event.publish(&host.plan());
                 lb_proxy::log::publish_event(&host.plan().rings, &text);
                 Ok(())
             }
@@ -353,7 +355,8 @@ async fn renew(
     proofs.clean_up().await;
     apply(AcmeAction::Certificate(name.to_owned(), section.configured_order(certificate).comment() + &text?))
         .await?;
-    apply(AcmeAction::Event(format!("acme newcert {name}\n"))).await
+    let event = ModuleEvent { kind: "ACME_NEWCERT", fields: vec![("crtname", name.to_owned())] };
+    apply(AcmeAction::Event(format!("acme newcert {name}\n"), event)).await
 }
 
 /// Deploys the challenge responses for one certificate.
@@ -396,8 +399,9 @@ impl ChallengeSolver for SectionSolver<'_> {
                     self.section.progress.pending_records.add(self.name, &challenge.name);
                 }
                 self.records.borrow_mut().push((challenge.name.clone(), txt_record(challenge, thumbprint)));
-                let event = announce(self.name, challenge, thumbprint, settings, needs_confirmation);
-                (self.apply)(AcmeAction::Event(event)).await
+                let text = announce(self.name, challenge, thumbprint, settings, needs_confirmation);
+                let event = deploy_event(self.name, challenge, thumbprint, settings);
+                (self.apply)(AcmeAction::Event(text, event)).await
             }
         }
     }
@@ -454,6 +458,25 @@ fn announce(
         "acme deploy {certificate} thumbprint {thumbprint}\n{}dns-01-record \"{record}\"\n{authorization}\n",
         settings.collect::<String>()
     )
+}
+
+/// Returns the event that requests the TXT record of a `dns-01` challenge from scripts.
+fn deploy_event(
+    certificate: &str,
+    challenge: &Challenge,
+    thumbprint: &str,
+    settings: &[(&str, String)],
+) -> ModuleEvent {
+    let mut fields = vec![
+        ("crtname", certificate.to_owned()),
+        ("domain", challenge.name.clone()),
+        ("thumbprint", thumbprint.to_owned()),
+        ("dns_record", txt_record(challenge, thumbprint)),
+    ];
+    for (keyword, value) in settings {
+        fields.push((if *keyword == "provider-name" { "provider" } else { "vars" }, value.clone()));
+    }
+    ModuleEvent { kind: "ACME_DEPLOY", fields }
 }
 
 /// Returns the value of the TXT record that answers a `dns-01` challenge (RFC 8555 section 8.4).

@@ -78,6 +78,9 @@ pub struct Module {
     /// Reads a row of the statistics, for scripts.
     #[doc(hidden)]
     pub statistics: Option<fn(scripted::Subject<'_>) -> scripted::Fields>,
+    /// Lets scripts report that the record of an ACME challenge is deployed.
+    #[doc(hidden)]
+    pub confirm_challenge: Option<scripted::ConfirmChallenge>,
 }
 
 impl Module {
@@ -100,6 +103,7 @@ impl Module {
         datagrams: None,
         scripted: None,
         statistics: None,
+        confirm_challenge: None,
     };
 }
 

@@ -4,9 +4,9 @@ use crate::plan::{Context, Plan};
 use crate::proxy::{Backend, Frontend, Listener};
 use crate::rule::Kind;
 use crate::server::Server;
-use crate::service::Service;
-use std::pin::Pin;
+use crate::service::{AppletIo, Service};
 use std::sync::Arc;
+use std::task::{self, Poll};
 
 /// A service, or the reason why the rule cannot use it.
 pub type FoundService = Result<Arc<dyn Service>, String>;
@@ -14,8 +14,30 @@ pub type FoundService = Result<Arc<dyn Service>, String>;
 /// The words of a runtime API command, and its line for `help`.
 pub type CommandHelp = (Vec<String>, String);
 
-/// A running command, which yields its output or an error message.
-pub type RunningCommand = Pin<Box<dyn Future<Output = Result<String, String>> + Send>>;
+/// A running command. Each call advances it, until it succeeds or yields an error message.
+pub type RunningCommand =
+    Box<dyn FnMut(&mut task::Context<'_>, &mut AppletIo) -> Poll<Result<(), String>> + Send>;
+
+/// Marks the `dns-01` records of a certificate and domain as deployed. Returns how many of the certificate's records
+/// remain, or `None` if there is no such challenge.
+pub type ConfirmChallenge = fn(&Plan, &str, &str) -> Option<usize>;
+
+/// An event of a module, to which scripts can subscribe.
+pub struct ModuleEvent {
+    /// The name in HAProxy's Lua API, such as `ACME_DEPLOY`.
+    pub kind: &'static str,
+    /// The attributes that a handler receives.
+    pub fields: Vec<(&'static str, String)>,
+}
+
+impl ModuleEvent {
+    /// Queues the event for the scripts of `plan`.
+    pub fn publish(&self, plan: &Plan) {
+        for hooks in super::all().iter().filter_map(|module| module.scripted.as_ref()) {
+            (hooks.notify)(plan, self);
+        }
+    }
+}
 
 /// The hooks of a scripting module.
 pub struct ScriptHooks {
@@ -27,6 +49,8 @@ pub struct ScriptHooks {
     pub command: fn(&Plan, &[String]) -> Option<RunningCommand>,
     /// Runs when all proxies are compiled. Errors are recorded in the context and fail the configuration.
     pub link: fn(&Plan, &mut Context<'_>),
+    /// Receives the events of other modules.
+    pub notify: fn(&Plan, &ModuleEvent),
 }
 
 /// What the scripts of a configuration need from the compiler.
@@ -64,4 +88,7 @@ pub trait Console: Send + Sync {
 
     /// Terminates all sessions on `servers`.
     fn end_sessions(&self, servers: &[Arc<Server>]);
+
+    /// Returns the running configuration, unless the process is stopping.
+    fn plan(&self) -> Option<Arc<Plan>>;
 }

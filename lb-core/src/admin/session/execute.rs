@@ -9,7 +9,7 @@ use crate::extension;
 use crate::module::{CommandOutput, CommandSpec};
 use std::io;
 use std::time::Instant;
-use tokio::io::AsyncWrite;
+use tokio::io::{AsyncRead, AsyncWrite};
 
 /// Execution parameters of one command.
 #[derive(Clone, Copy)]
@@ -37,7 +37,7 @@ impl Session<'_> {
         words: &[String],
         payload: Option<&str>,
         out: &mut String,
-        stream: &mut (impl AsyncWrite + Unpin),
+        stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     ) -> io::Result<bool> {
         if words.is_empty() {
             return Ok(false);
@@ -64,8 +64,9 @@ impl Session<'_> {
                 return self.print(outcome, out, stream).await;
             }
             let mut hooks = crate::module::all().iter().filter_map(|module| module.scripted.as_ref());
-            if let Some(output) = hooks.find_map(|hooks| (hooks.command)(&self.context.stage.plan(), words)) {
-                return self.print(Outcome::Deferred(output), out, stream).await;
+            if let Some(command) = hooks.find_map(|hooks| (hooks.command)(&self.context.stage.plan(), words))
+            {
+                return self.run_script(command, out, stream).await.map(|()| false);
             }
             match extension.command(words) {
                 Some(added) => self.execute_extension(added, local, words, payload, out).await,
