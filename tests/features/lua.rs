@@ -1,5 +1,10 @@
 //! Lua scripts, compared with HAProxy where it behaves the same.
 
+mod content;
+mod limits;
+mod reference;
+mod streaming;
+
 use crate::support::client::{Connection, get};
 use crate::support::compare::{connect, on_both, read_until};
 use crate::support::message::{Message, response};
@@ -36,8 +41,9 @@ fn api_gives_the_same_results_as_in_haproxy() {
         site.write("names.map", "a 1\n");
         site.start(&format!(
             "{GLOBAL} lua-load api.lua first\nfrontend f\n bind <0>\n http-request track-sc0 req.hdr(x-in) table pool\n \
-             http-request lua.remember one two\n http-request lua.checks {}\n\
-             backend pool\n stick-table type string size 10 store http_req_cnt\n server one 127.0.0.1:1 weight 10",
+             http-request track-sc1 str(a=b) table other\n http-request lua.remember one two\n http-request lua.checks {}\n\
+             backend pool\n stick-table type string size 10 store http_req_cnt\n server one 127.0.0.1:1 weight 10\n\
+             backend other\n stick-table type string size 10\n server unix /nonexistent.sock",
             origin.address
         ));
         let reply = get(site.at[0], "/", &[("x-in", "value")]);

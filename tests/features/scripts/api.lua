@@ -5,7 +5,9 @@ local function check(name, actual, expected)
 end
 
 local args, map, queue, events = { ... }, Map.new("names.map", Map._str), core.queue(), core.queue()
+local all_proxies = core.proxies
 core.register_init(function()
+  core.yield()
   check("init", core.backends.pool.servers.one:get_weight(), 10)
   core.register_task(function(first, second) queue:push(first + second) end, 1, 2)
   core.event_sub({ "SERVER_ADMIN" }, function(kind, data) events:push(kind .. " " .. data.name .. " " .. tostring(data.admin.new_admin.FMAINT)) end)
@@ -25,6 +27,28 @@ local function utilities()
   local _, regex = Regex.new("^(a+)(B)", false)
   check("regex", table.concat(select(2, regex:match("aabc")), "|"), "aab|aa|b")
   check("task and queue", queue:pop_wait(), 3)
+end
+
+local function edge_cases(txn)
+  check("wrong weekday", core.http_date("Mon, 06 Nov 1994 08:49:37 GMT; length=1"), 784111777)
+  check("leap day", core.rfc850_date("Thursday, 29-Feb-24 00:00:00 GMT"), 1709164800)
+  check("asctime", core.asctime_date("Thu Jan  1 00:00:01 1970"), 1)
+  check("invalid address", core.match_addr(nil, core.parse_addr("10.0.0.0/8")), false)
+  check("optional group", #select(2, select(2, Regex.new("(a)(b)?", true)):match("a")), 2)
+  check("whole float", txn.f:rand(2 / 2), 0)
+  txn.http:req_set_header("x-float", 0.1 + 0.2)
+  check("float as text", txn.f:req_hdr("x-float"), "0.3")
+  check("default reason", txn:reply({ status = 404 }).reason, "Not Found")
+  check("unset unknown variable", txn:unset_var("txn.never"), true)
+  check("request size", txn.req:input() > 0, true)
+  local names, other = {}, core.backends.other
+  for name in pairs(all_proxies) do names[#names + 1] = name end
+  check("order of proxies", table.concat(names, " "), "f pool other")
+  check("Unix address", other.servers.unix:get_addr(), "/nonexistent.sock")
+  check("invalid weight", other.servers.unix:set_weight("-5%"), "Relative weight must be positive.")
+  check("raw key", next(other.stktable:dump()), "a=b")
+  check("expiry", other.stktable:lookup("a=b").expire, 0)
+  check("invalid filter", select(2, other.stktable:dump(1)), "filter table expected")
 end
 
 local function samples(txn)
@@ -55,7 +79,9 @@ local function patterns()
   check("edited map", map:slookup("a") .. map:slookup("b"), "2")
   local list = core.get_patref("names.map")
   list:prepare()
-  list:add_bulk({ c = "3" })
+  list:add_bulk({ b = "1", c = "2" })
+  list:del("b")
+  list:set("c", "3")
   check("prepared version", map:lookup("c"), nil)
   list:commit()
   check("committed version", map:slookup("b") .. map:slookup("c"), "3")
@@ -93,8 +119,8 @@ end
 core.register_action("remember", { "http-req" }, function(txn, first, second) txn:set_priv({ earlier = first .. " " .. second }) end, 2)
 
 core.register_action("checks", { "http-req" }, function(txn, origin)
-  for _, group in ipairs({ utilities, function() samples(txn) end, patterns, proxies, function() network(origin) end }) do
-    local succeeded, reason = pcall(group)
+  for _, group in ipairs({ utilities, samples, edge_cases, patterns, proxies, function() network(origin) end }) do
+    local succeeded, reason = pcall(group, txn)
     if not succeeded then failures[#failures + 1] = "error: " .. reason end
   end
   txn:done(txn:reply({ status = 201, headers = { x = { "1" } }, body = table.concat(failures, "\n") }))

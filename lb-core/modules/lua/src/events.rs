@@ -1,9 +1,12 @@
-//! The queue of server and pattern list events that one interpreter's subscriptions receive.
+//! The queue of server, pattern list and ACME events that one interpreter's subscriptions receive.
 
 use crate::shared::{Shared, lock};
 use crate::value::Datum;
+use crate::vm::Scripts;
 use lb_proxy::acl::{ListEvent, ListObserver, Reference};
 use lb_proxy::check::{Health, Outcome, Report};
+use lb_proxy::module::scripted::ModuleEvent;
+use lb_proxy::plan::Plan;
 use lb_proxy::server::events::{self, Event, Observer};
 use lb_proxy::server::{Cause, Operational, Server};
 use std::collections::{HashMap, VecDeque};
@@ -20,14 +23,22 @@ pub(crate) struct Events {
     /// Whether the configuration has become active, before which its scripts receive nothing.
     is_active: AtomicBool,
     observes_servers: AtomicBool,
+    observes_modules: AtomicBool,
     lists: Mutex<HashMap<String, Arc<ListObserver>>>,
     queue: Mutex<(VecDeque<Datum>, Option<Waker>)>,
 }
 
 impl Events {
     pub(crate) fn new(shared: &Arc<Shared>) -> Arc<Self> {
-        let (is_active, observes_servers, lists, queue) = Default::default();
-        Arc::new(Self { shared: Arc::clone(shared), is_active, observes_servers, lists, queue })
+        let (is_active, observes_servers, observes_modules, lists, queue) = Default::default();
+        Arc::new(Self {
+            shared: Arc::clone(shared),
+            is_active,
+            observes_servers,
+            observes_modules,
+            lists,
+            queue,
+        })
     }
 
     pub(crate) fn activate(&self) {
@@ -38,6 +49,10 @@ impl Events {
         if !self.observes_servers.swap(true, Relaxed) {
             events::observe(Arc::<Self>::downgrade(self));
         }
+    }
+
+    pub(crate) fn observe_modules(&self) {
+        self.observes_modules.store(true, Relaxed);
     }
 
     pub(crate) fn observe_list(self: &Arc<Self>, name: &str, list: &Reference) {
@@ -60,11 +75,11 @@ impl Events {
 
     /// Queues an event of the list or server called `source`.
     fn push(&self, kind: &str, source: &str, data: Datum) {
+        // A request can edit a list before the control thread has activated the scripts.
+        let is_active = self.is_active.load(Relaxed)
+            || (kind.starts_with("PAT_REF") && lock(&self.shared.control).is_loaded);
         let mut queue = lock(&self.queue);
-        if self.is_active.load(Relaxed)
-            && !self.shared.is_replaced.load(Relaxed)
-            && queue.0.len() < MAX_QUEUED
-        {
+        if is_active && !self.shared.is_replaced.load(Relaxed) && queue.0.len() < MAX_QUEUED {
             let when = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
             queue.0.push_back(Datum::record([
                 ("kind", kind.into()),
@@ -80,6 +95,17 @@ impl Events {
         let mut queue = lock(&self.queue);
         queue.1 = Some(cx.waker().clone());
         queue.0.pop_front().map_or(Poll::Pending, Poll::Ready)
+    }
+}
+
+/// Queues another module's event in each interpreter that has subscribed to such events.
+pub(crate) fn notify(plan: &Plan, event: &ModuleEvent) {
+    let Some(scripts) = plan.modules.get::<Scripts>() else { return };
+    for events in scripts.vms.iter().map(|vm| &vm.environment.events) {
+        if events.observes_modules.load(Relaxed) {
+            let fields = event.fields.iter().map(|(name, value)| ((*name).into(), value.as_str().into()));
+            events.push(event.kind, "", Datum::Table(fields.collect()));
+        }
     }
 }
 
@@ -132,7 +158,6 @@ impl Observer for Events {
                     ("check", check),
                     ("requeued", Datum::int(requeued)),
                 ]);
-                push("SERVER_STATE", "state", state);
                 if from == Operational::Stopped || to == Operational::Stopped {
                     push(
                         if to == Operational::Stopped { "SERVER_DOWN" } else { "SERVER_UP" },
@@ -140,6 +165,7 @@ impl Observer for Events {
                         Datum::Nil,
                     );
                 }
+                push("SERVER_STATE", "state", state);
             }
         }
     }

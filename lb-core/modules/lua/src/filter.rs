@@ -181,14 +181,18 @@ impl State {
                 true => self.call(if is_tunnel { "tcp_payload" } else { "http_payload" }, side, exchange),
                 false => Default::default(),
             };
+            if let Some(verdict) = effects.verdict {
+                exchange.abort_with(verdict);
+                return false;
+            }
             let Direction { payload, pause, .. } = &mut self.sides[side as usize];
             let Ok(count) = count.map_or(Ok(usize::MAX), usize::try_from) else { return false };
             // Nothing can delay the end of the data, so a script that only throttles releases the rest there.
             let count = if payload.has_ended && effects.wake_after.is_some() { usize::MAX } else { count };
             payload.forwarded.extend(payload.data.drain(..count.min(payload.data.len())));
             *pause = effects.wake_after.map(|delay| Box::pin(tokio::time::sleep(delay)));
-            if effects.verdict.is_some() || payload.data.is_empty() || payload.data.len() >= held {
-                return effects.verdict.is_none();
+            if payload.data.is_empty() || payload.data.len() >= held {
+                return true;
             }
         }
     }
@@ -257,8 +261,10 @@ impl FilterState for State {
             return Flow::Abort;
         }
         let calls_end = has_ended && exchange.peeked.is_none() && exchange.response.status != 101;
-        if calls_end && matches!(self.decide("http_end", side, exchange), Verdict::Reply(_) | Verdict::Reject)
+        if calls_end
+            && let verdict @ (Verdict::Reply(_) | Verdict::Reject) = self.decide("http_end", side, exchange)
         {
+            exchange.abort_with(verdict);
             return Flow::Abort;
         }
         let max_held = MAX_HELD_BUFFERS * self.definition.constructor.scripts.shared.limits.bufsize;

@@ -36,6 +36,7 @@ pub static MODULE: Module = Module {
         commands: service::commands,
         command: service::command,
         link: load::link,
+        notify: events::notify,
     }),
     keywords: &[("global", settings::KEYWORDS)],
     ..Module::EMPTY

@@ -4,6 +4,7 @@
 //! root directory therefore sees the same files on a reload as the monitor did.
 
 use crate::host::patterns::MapHandle;
+use crate::host::results;
 use crate::settings::Settings;
 use crate::shared::{Linked, Shared, lock};
 use crate::sys;
@@ -11,11 +12,11 @@ use crate::value::Datum;
 use crate::vm::{Scripts, Vm};
 use haproxy_cfg_parser::model::LuaScript;
 use haproxy_cfg_parser::{Diagnostic, Severity, raw};
-use lb_proxy::compile::http_connector;
+use lb_proxy::compile::{Options, check_settings, http_connector};
 use lb_proxy::log::{Identity, LEVELS, Logger};
 use lb_proxy::module::scripted::ScriptNeeds;
 use lb_proxy::module::{Setup, State};
-use lb_proxy::plan::{Context, Plan};
+use lb_proxy::plan::{Context, Plan, Variables};
 use lb_proxy::sample::fetch;
 use mlua::{LuaString, MultiValue, Value};
 use std::cell::RefCell;
@@ -31,7 +32,11 @@ type Words = HashSet<Vec<u8>>;
 pub(crate) fn compile(context: &mut Context<'_>, setup: &Setup<'_>) -> State {
     let (lines, global) = (&context.config.modules.lua, &context.config.global);
     let Some(first) = lines.first() else { return Arc::new(()) };
+    let options =
+        Options { threads: setup.threads, maxconn: 0, world: setup.world, previous: None, held: &[] };
+    let previous = setup.previous.map(|plan| &plan.variables);
     let shared = Arc::new(Shared {
+        assignments: Variables::preview(context.config, previous, &check_settings(context.config, &options)),
         settings: Settings::of(global),
         limits: context.message_limits(),
         version: setup.world.version(),
@@ -96,6 +101,7 @@ fn load(vm: &Arc<Vm>, line: &LuaScript, context: &mut Context<'_>, words: &mut W
 pub(crate) fn link(plan: &Plan, context: &mut Context<'_>) {
     let Some(scripts) = plan.modules.get::<Scripts>() else { return };
     let shared = &scripts.shared;
+    plan.variables.adopt(shared.assignments.clone());
     shared.linked.get_or_init(|| Linked {
         config: Arc::clone(&plan.config),
         http_client: Arc::clone(&plan.http_client),
@@ -151,22 +157,24 @@ fn call_with_files(
     };
     let scoped = vm.lua.scope(|scope| {
         let loader = vm.lua.create_table()?;
-        let source = |_: &_, path: LuaString| {
+        let source = |lua: &_, path: LuaString| {
             let source = read(&path);
             let identifiers = source
                 .iter()
                 .flat_map(|text| text.split(|byte| !byte.is_ascii_alphanumeric() && *byte != b'_'));
             words.extend(identifiers.map(<[u8]>::to_vec));
-            Ok(source.map_or(Datum::Nil, Datum::Bytes))
+            Ok(results(lua, Ok(source.map_or(Datum::Nil, Datum::Bytes))))
         };
         loader.set("source", scope.create_function_mut(source)?)?;
         loader.set("exists", scope.create_function(|_, path: LuaString| Ok(read(&path).is_some()))?)?;
-        let open =
-            |lua: &_, path: LuaString| read(&path).map(|content| sys::open_bytes(lua, &content)).transpose();
+        let open = |lua: &_, path: LuaString| {
+            let file = read(&path).map_or(Ok(Value::Nil), |content| sys::open_bytes(lua, &content));
+            Ok(results(lua, file.map(Datum::Lua).map_err(|error| error.to_string())))
+        };
         loader.set("open", scope.create_function(open)?)?;
         let map = |lua: &mlua::Lua, (file, matcher): (LuaString, String)| {
             let handle = MapHandle::load(&raw::text(&file.as_bytes()), &matcher, &mut context.borrow_mut());
-            lua.create_any_userdata(handle.map_err(mlua::Error::runtime)?)
+            Ok(results(lua, handle.map(Datum::object)))
         };
         loader.set("map", scope.create_function(map)?)?;
         vm.exports.set("loader", loader)?;

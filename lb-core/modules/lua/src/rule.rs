@@ -1,7 +1,7 @@
 //! The actions, fetches and converters that scripts register.
 
-use crate::run::{Access, Call, Inputs, Run};
-use crate::value::{Datum, to_sample};
+use crate::run::{Access, Call, Effects, Inputs, Run};
+use crate::value::{Datum, to_integer, to_sample};
 use crate::vm::{Callback, Scripts};
 use lb_proxy::exchange::{Cause, Exchange};
 use lb_proxy::log::LEVEL_ERR;
@@ -11,11 +11,11 @@ use lb_proxy::rule::{Kind, Reply, Verdict, error_reply};
 use lb_proxy::sample::converter::{self, ConverterSpec};
 use lb_proxy::sample::fetch::{self, Args, FetchSpec};
 use lb_proxy::sample::{Needs, Sample, Type};
-use mlua::{MultiValue, Value};
+use mlua::MultiValue;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Poll, Waker, ready};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::time::Sleep;
 
 /// Delay before a script that returned `act.YIELD` or `filter.WAIT` without `wake_time` runs again.
@@ -108,61 +108,98 @@ fn build_action(build: &mut ActionBuilder<'_, '_>) -> BuildResult {
         build.kind != Kind::HttpAfterResponse,
         session_timeout(build.context),
     );
-    act(
-        (Arc::new(Function { callback, call, title: "function" }), build.kind),
-        |(function, kind), exchange| {
-            let mut action = Action { function, kind: *kind, run: None, pause: None };
-            match action.poll(None, exchange) {
-                Poll::Ready(verdict) => verdict,
-                Poll::Pending => {
-                    let Action { run, pause, .. } = action;
-                    let mut action = Action { function: Arc::clone(function), kind: *kind, run, pause };
-                    exchange.tolerate_half_close();
-                    exchange.suspend_polling(move |cx, exchange| action.poll(Some(cx.waker()), exchange))
-                }
-            }
-        },
-    )
+    let inspect_delay = match build.kind {
+        Kind::TcpContent => build.context.proxy.and_then(|proxy| proxy.tcp_inspect_delay),
+        Kind::TcpResponse => build.context.proxy.and_then(|proxy| proxy.tcp_response_delay),
+        _ => None,
+    };
+    let (function, inspect_delay) =
+        (Function { callback, call, title: "function" }, inspect_delay.filter(|delay| !delay.is_zero()));
+    act(Arc::new(Action { function, kind: build.kind, inspect_delay }), Action::run)
 }
 
-/// An action in progress. It only owns its function once it has to wait.
-struct Action<F> {
-    function: F,
+/// A rule that calls a script.
+struct Action {
+    function: Function,
     kind: Kind,
-    run: Option<Run>,
-    /// The delay after `act.YIELD`.
-    pause: Option<Pin<Box<Sleep>>>,
+    /// The limit on the waits of a content rule.
+    inspect_delay: Option<Duration>,
 }
 
-impl<F: AsRef<Function>> Action<F> {
-    fn poll(&mut self, waker: Option<&Waker>, exchange: &mut Exchange) -> Poll<Verdict> {
-        let function = self.function.as_ref();
+/// What an action is waiting for.
+#[derive(Default)]
+enum Progress {
+    #[default]
+    NotStarted,
+    Running(Box<Run>),
+    /// The script has returned `act.YIELD`. It runs again after the delay, or when [`input_state`] changes.
+    Yielded(Pin<Box<Sleep>>, InputState),
+}
+
+type InputState = (usize, bool);
+
+/// Returns the amount of buffered data, and whether it is known to be complete.
+fn input_state(exchange: &Exchange) -> InputState {
+    match &exchange.peeked {
+        Some(peeked) => (peeked.request.len() + peeked.response.len(), peeked.has_ended),
+        None => (exchange.request_body.len(), false),
+    }
+}
+
+impl Action {
+    fn run(self: &Arc<Self>, exchange: &mut Exchange) -> Verdict {
+        let mut progress = Progress::default();
+        if let Poll::Ready(verdict) = self.poll(&mut progress, None, self.function.call.can_wait, exchange) {
+            return verdict;
+        }
+        let deadline = match &exchange.peeked {
+            Some(peeked) => peeked.deadline,
+            None => self.inspect_delay.and_then(|delay| Instant::now().checked_add(delay)),
+        };
+        let (action, mut timer) =
+            (Arc::clone(self), deadline.map(|at| Box::pin(tokio::time::sleep_until(at.into()))));
+        exchange.tolerate_half_close();
+        exchange.suspend_polling(move |cx, exchange| {
+            let can_wait = timer.as_mut().is_none_or(|timer| timer.as_mut().poll(cx).is_pending());
+            action.poll(&mut progress, Some(cx.waker()), can_wait, exchange)
+        })
+    }
+
+    fn poll(
+        &self,
+        progress: &mut Progress,
+        waker: Option<&Waker>,
+        can_wait: bool,
+        exchange: &mut Exchange,
+    ) -> Poll<Verdict> {
+        let function = &self.function;
         loop {
-            if let Some(pause) = &mut self.pause {
+            if let Progress::Yielded(pause, seen) = progress
+                && can_wait
+                && *seen == input_state(exchange)
+            {
                 ready!(
                     pause.as_mut().poll(&mut std::task::Context::from_waker(waker.unwrap_or(Waker::noop())))
                 );
-                self.pause = None;
             }
-            let run = self.run.take().map_or_else(|| function.callback.start(Vec::new(), function.call), Ok);
-            let mut run = match run {
-                Ok(run) => run,
-                Err(reason) => return Poll::Ready(function.fail(&reason, exchange)),
+            let mut run = match std::mem::take(progress) {
+                Progress::Running(run) => *run,
+                _ => match function.callback.start(Vec::new(), function.call) {
+                    Ok(run) => run,
+                    Err(reason) => return Poll::Ready(function.fail(&reason, exchange)),
+                },
             };
             let inputs = Inputs::writing(exchange);
-            let polled = if function.call.can_wait {
-                run.poll(waker, inputs)
-            } else {
-                Poll::Ready(run.finish(inputs))
-            };
+            let polled = if can_wait { run.poll(waker, inputs) } else { Poll::Ready(run.finish(inputs)) };
             let Poll::Ready(results) = polled else {
-                self.run = Some(run);
+                *progress = Progress::Running(Box::new(run));
                 return Poll::Pending;
             };
             let verdict = match results.as_ref().map(code) {
-                Ok(Some(YIELD)) if function.call.can_wait && run.effects.verdict.is_none() => {
-                    let delay = run.effects.wake_after.unwrap_or(DEFAULT_WAKE_TIME);
-                    self.pause = Some(Box::pin(tokio::time::sleep(delay.max(Duration::from_millis(1)))));
+                Ok(Some(YIELD)) if can_wait && self.may_yield(&run.effects) => {
+                    let delay =
+                        run.effects.wake_after.unwrap_or(DEFAULT_WAKE_TIME).max(Duration::from_millis(1));
+                    *progress = Progress::Yielded(Box::pin(tokio::time::sleep(delay)), input_state(exchange));
                     continue;
                 }
                 Ok(Some(YIELD)) => function.fail("yield not allowed", exchange),
@@ -172,11 +209,19 @@ impl<F: AsRef<Function>> Action<F> {
             return Poll::Ready(run.effects.verdict.take().unwrap_or(verdict));
         }
     }
+
+    /// Returns whether `act.YIELD` is honoured. Without a wake time it waits for data, which content rules only do
+    /// during an inspect delay.
+    fn may_yield(&self, effects: &Effects) -> bool {
+        let is_content = matches!(self.kind, Kind::TcpContent | Kind::TcpResponse);
+        effects.verdict.is_none()
+            && (!is_content || self.inspect_delay.is_some() || effects.wake_after.is_some())
+    }
 }
 
-/// Returns the last result of a function if it is a number.
+/// Returns the last result of a function if it converts to an integer.
 pub(crate) fn code(results: &MultiValue) -> Option<i64> {
-    results.back().and_then(Value::as_integer)
+    results.back().and_then(to_integer)
 }
 
 fn verdict_of(code: Option<i64>, kind: Kind, exchange: &Exchange) -> Verdict {

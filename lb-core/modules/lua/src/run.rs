@@ -1,6 +1,7 @@
 //! One call into a script: a coroutine with its time limits, and the frame through which it sees the request.
 
 use crate::host::Waiting;
+use crate::host::memory::Charge;
 use crate::shared::lock;
 use crate::sys;
 use crate::value::Datum;
@@ -119,12 +120,10 @@ pub(crate) struct Effects {
     pub(crate) verdict: Option<Verdict>,
     /// The argument of `wake_time`.
     pub(crate) wake_after: Option<Duration>,
-    /// Number of bytes at the start of a TCP session's buffer that the script has forwarded.
-    pub(crate) forwarded: usize,
     /// The operation that the script waits for. Lua would only drop it during a collection.
     pub(crate) waiting: Option<Arc<Mutex<Option<Waiting>>>>,
     /// The sockets that the script has opened.
-    pub(crate) sockets: Vec<Weak<()>>,
+    pub(crate) sockets: Vec<Weak<Charge>>,
 }
 
 /// Everything that a primitive can reach.
@@ -173,8 +172,15 @@ impl Run {
         })
     }
 
-    /// Runs a script that cannot wait to its end.
-    pub(crate) fn finish(&mut self, inputs: Inputs<'_>) -> Result<MultiValue, String> {
+    /// Runs the script to its end, without letting it wait any more.
+    pub(crate) fn finish(&mut self, mut inputs: Inputs<'_>) -> Result<MultiValue, String> {
+        self.call.can_wait = false;
+        // A preempted script may be about to yield for a wait that has ended since.
+        if self.was_preempted
+            && let Poll::Ready(result) = self.poll(None, inputs.reborrow())
+        {
+            return result;
+        }
         match self.poll(None, inputs) {
             Poll::Ready(result) => result,
             Poll::Pending => Err(self.with_location("yield not allowed")),
@@ -288,10 +294,7 @@ fn describe(error: &Error, location: Option<String>) -> String {
         |text: &str| text.split("\nstack traceback:").next().unwrap_or_default().to_owned();
     match error {
         Error::MemoryError(_) => format!("out of memory error{suffix}"),
-        Error::CallbackError { cause, .. } => match &**cause {
-            Error::RuntimeError(text) => format!("runtime error: {prefix}{}", without_traceback(text)),
-            cause => describe(cause, prefix.strip_suffix(": ").map(str::to_owned)),
-        },
+        Error::CallbackError { cause, .. } => describe(cause, prefix.strip_suffix(": ").map(str::to_owned)),
         Error::RuntimeError(text) if without_traceback(text).contains(&prefix) => {
             format!("runtime error: {}", without_traceback(text))
         }

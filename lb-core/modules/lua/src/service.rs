@@ -14,12 +14,8 @@ use lb_proxy::sample::Place;
 use lb_proxy::service::{Answer, Applet, AppletIo, Service};
 use mlua::Table;
 use std::collections::BTreeSet;
-use std::future::poll_fn;
 use std::sync::{Arc, Mutex};
 use std::task::{Poll, ready};
-
-/// Maximum size of a command's output.
-const MAX_COMMAND_OUTPUT: usize = 64 << 20;
 
 struct LuaService(Arc<Definition>);
 
@@ -141,36 +137,21 @@ pub(crate) fn command(plan: &Plan, words: &[String]) -> Option<RunningCommand> {
     let scripts = plan.modules.get::<Scripts>()?;
     let (number, name, command) = registered(&scripts).find(|(_, name, _)| words.starts_with(name))?;
     let args = words.iter().map(|word| Datum::from(word.as_str())).collect();
-    let run = Run::new(
+    let mut run = Run::new(
         &scripts.vms[number],
         command.get("run").ok()?,
         args,
         Call::background(scripts.shared.settings.service_timeout),
     );
-    Some(Box::pin(async move {
-        collect_output(run).await.map_err(|reason| {
+    Some(Box::new(move |cx, io| {
+        let polled = match &mut run {
+            Ok(run) => run.poll(Some(cx.waker()), Inputs { io: Some(io), ..Inputs::default() }).map_ok(drop),
+            Err(reason) => Poll::Ready(Err(std::mem::take(reason))),
+        };
+        polled.map_err(|reason| {
             let text = format!("Lua cli '{}': {reason}.", name.join(" "));
             scripts.shared.log(LEVEL_ERR, text.as_bytes(), None);
             text
         })
     }))
-}
-
-async fn collect_output(run: Result<Run, String>) -> Result<String, String> {
-    let (mut run, mut output) = (run?, Vec::new());
-    let mut io = AppletIo { has_input_ended: true, ..AppletIo::default() };
-    poll_fn(|cx| {
-        let polled = run.poll(Some(cx.waker()), Inputs { io: Some(&mut io), ..Inputs::default() });
-        if !io.output.is_empty() {
-            output.append(&mut io.output);
-            cx.waker().wake_by_ref();
-        }
-        if output.len() > MAX_COMMAND_OUTPUT {
-            Poll::Ready(Err("the output is too large".to_owned()))
-        } else {
-            polled.map_ok(drop)
-        }
-    })
-    .await?;
-    Ok(String::from_utf8_lossy(&output).into_owned())
 }

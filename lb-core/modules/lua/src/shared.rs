@@ -10,6 +10,7 @@ use lb_proxy::exchange::Exchange;
 use lb_proxy::log::{LEVEL_ERR, LEVEL_WARNING, Logger};
 use lb_proxy::module::scripted::Console;
 use lb_proxy::plan::{Directory, MessageLimits};
+use lb_proxy::sample::{Sample, VarKey};
 use lb_proxy::table::Tables;
 use lb_tls::{Connector, Store};
 use lb_wire::process;
@@ -36,6 +37,8 @@ pub(crate) struct Shared {
     pub(crate) store: Arc<Store>,
     /// TLS settings for `connect_ssl`.
     pub(crate) connector: Option<Arc<Connector>>,
+    /// The assignments of the `global` section, which take effect when the configuration becomes active.
+    pub(crate) assignments: Vec<(VarKey, Option<Sample<'static>>)>,
     pub(crate) linked: OnceLock<Linked>,
     pub(crate) control: Mutex<Control>,
     /// Wakes the runner of the tasks.
@@ -74,6 +77,14 @@ pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 impl Shared {
     pub(crate) fn console(&self) -> Option<Arc<dyn Console>> {
         lock(&self.control).console.clone()
+    }
+
+    /// Returns a `proc` variable. While the scripts load, this is the value that their configuration will start with.
+    pub(crate) fn process_variable(&self, key: VarKey) -> Option<Sample<'static>> {
+        match self.assignments.iter().find(|(assigned, _)| *assigned == key) {
+            Some((_, value)) if !lock(&self.control).is_loaded => value.clone(),
+            _ => key.process_value(),
+        }
     }
 
     /// Applies a change. Until the configuration is active, the change is queued, because a reload may still fail.

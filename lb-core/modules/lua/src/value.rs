@@ -71,6 +71,20 @@ pub(crate) fn to_sample(value: &Value) -> Sample<'static> {
     }
 }
 
+/// Converts a whole number, or a string that holds one.
+pub(crate) fn to_integer(value: &Value) -> Option<i64> {
+    let whole = |number: f64| (number.fract() == 0.0).then_some(number as i64);
+    match value {
+        Value::Integer(number) => Some(*number),
+        Value::Number(number) => whole(*number),
+        Value::String(text) => {
+            let text = text.to_str().ok()?;
+            text.trim().parse().ok().or_else(|| whole(text.trim().parse().ok()?))
+        }
+        _ => None,
+    }
+}
+
 impl IntoLua for Datum {
     fn into_lua(self, lua: &Lua) -> mlua::Result<Value> {
         Ok(match self {
@@ -120,6 +134,8 @@ impl From<Fields> for Datum {
         Self::Table(
             fields
                 .into_iter()
+                // The column `-` only separates two groups in `show stat`.
+                .filter(|(name, _)| *name != "-")
                 .map(|(name, value)| (name.into(), value.map_or_else(Self::from, Self::Int)))
                 .collect(),
         )

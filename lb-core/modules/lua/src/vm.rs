@@ -13,8 +13,10 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 
 /// The parts of the API that are written in Lua, in the order in which they build on each other.
-const PRELUDE: [(&str, &str); 9] = [
+const PRELUDE: [(&str, &str); 11] = [
+    ("base", include_str!("prelude/base.lua")),
     ("core", include_str!("prelude/core.lua")),
+    ("dates", include_str!("prelude/dates.lua")),
     ("files", include_str!("prelude/files.lua")),
     ("channel", include_str!("prelude/channel.lua")),
     ("txn", include_str!("prelude/txn.lua")),
@@ -46,11 +48,13 @@ impl Vm {
             events: Events::new(shared),
             samples: Mutex::default(),
             variables: Mutex::default(),
+            memory: Default::default(),
         });
         let (host, exports) = (host::table(&lua, &environment)?, lua.create_table()?);
         host.set("thread", number)?;
         host.set("libraries", shared.settings.libraries.as_str())?;
         host.set("allows_fork", shared.settings.allows_fork)?;
+        host.set("max_memory", shared.settings.max_memory)?;
         host.set("architecture", std::env::consts::ARCH)?;
         for (name, source) in PRELUDE {
             lua.load(source).set_name(format!("={PRELUDE_PREFIX}{name}]")).call::<()>((&host, &exports))?;

@@ -260,6 +260,20 @@ impl Versions {
         self.record_removals(taken)
     }
 
+    /// Sets the value of the entries with this key in a prepared version, or removes them with `None`.
+    ///
+    /// # Errors
+    /// Fails if no entry matches, or if `version` is the current one.
+    #[doc(hidden)]
+    pub fn edit_prepared(&mut self, version: u32, key: &str, value: Option<&str>) -> Result<(), String> {
+        let entries = self.entries.get_mut(&version).filter(|_| version != self.current);
+        let entries = entries.filter(|entries| !entries.ids(key).is_empty()).ok_or("entry not found.")?;
+        for entry in entries.take(key).into_iter().filter(|_| value.is_some()) {
+            entries.push(Entry { value: value.map(Arc::from), ..entry });
+        }
+        Ok(())
+    }
+
     fn record_removals(&mut self, entries: Vec<Entry>) -> Result<(), String> {
         if entries.is_empty() {
             return Err("Key not found.".into());

@@ -22,7 +22,7 @@ pub use url::{encode_query, is_url};
 use crate::tls::Connector;
 use pingora_core::protocols::http::v1::client::HttpSession;
 use pingora_http::RequestHeader;
-use response::{Head, describe};
+use response::{Head, INACTIVE, describe};
 use std::cell::RefCell;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -33,6 +33,8 @@ use url::Url;
 /// Limit for a whole request, from name resolution to the last byte of a buffered response.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 const MAX_REDIRECTS: usize = 5;
+/// Size of the parts in which a request body is written. An inactivity timeout applies to each.
+const WRITE_SIZE: usize = 16 << 10;
 
 /// The `httpclient.*` settings of one configuration.
 #[derive(Debug)]
@@ -147,30 +149,34 @@ impl<'a> Request<'a> {
     }
 
     /// Sends the request with exactly its own headers, follows no redirect and reads a response body of at most
-    /// `max_body` bytes. `address` replaces the URL's host and port for the connection. The caller must apply a
-    /// timeout.
+    /// `max_body` bytes. `address` replaces the URL's host and port for the connection. `idle` limits the time to
+    /// connect, and each period in which the server neither reads nor sends.
     ///
     /// # Errors
-    /// Returns whether the server was reached, and a description of the failure.
+    /// Returns the status with which a gateway reports the failure: 502, 503 or 504.
     pub async fn send_verbatim(
         self,
         address: Option<&str>,
         max_body: usize,
-    ) -> Result<Response, (bool, String)> {
-        let invalid = |text: &str| (false, format!("'{text}' is not a valid URL"));
-        let url = Url::parse(self.url).ok_or_else(|| invalid(self.url))?;
-        let destination =
-            address.map(|address| Url::parse(&format!("http://{address}/")).ok_or_else(|| invalid(address)));
+        idle: Option<Duration>,
+    ) -> Result<Response, u16> {
+        const UNREACHABLE: u16 = 503;
+        let url = Url::parse(self.url).ok_or(UNREACHABLE)?;
+        let destination = address.map(|address| Url::parse(&format!("http://{address}/")).ok_or(UNREACHABLE));
         let destination = destination.transpose()?;
-        let header = self.verbatim_header(&url).map_err(|error| (false, describe(&error)))?;
+        let header = self.verbatim_header(&url).map_err(|_| UNREACHABLE)?;
         // As in HAProxy, the `Host` header supplies the TLS server name, so that a URL can name an IP address.
         let host = self.headers.iter().find(|(name, _)| name.eq_ignore_ascii_case("host"));
         let named = host.and_then(|(_, host)| Url::parse(&format!("https://{host}/")));
         let named = Url { host: named.map_or_else(|| url.host.clone(), |named| named.host), ..url.clone() };
-        let io = connect::open_at(&settings(), &named, destination.as_ref().unwrap_or(&url), &self).await;
-        let (head, session) =
-            self.round_trip(io.map_err(|why| (false, why))?, header).await.map_err(|why| (true, why))?;
-        Response::read(head, session, max_body).await.map_err(|why| (true, why))
+        let settings = settings();
+        let opening = connect::open_at(&settings, &named, destination.as_ref().unwrap_or(&url), &self);
+        let Ok(Ok(io)) = timeout(idle.unwrap_or(Duration::MAX), opening).await else {
+            return Err(UNREACHABLE);
+        };
+        let status = |reason: String| if reason == INACTIVE { 504_u16 } else { 502 };
+        let (head, session) = self.round_trip(io, header, idle).await.map_err(status)?;
+        Response::read(head, session, max_body).await.map_err(status)
     }
 
     fn verbatim_header(&self, url: &Url) -> pingora_core::Result<RequestHeader> {
@@ -224,19 +230,22 @@ impl<'a> Request<'a> {
             .map(|url| url.ok_or("the proxy's address is invalid or the URL is not 'http'"))
             .transpose()?;
         let io = connect::open(&settings(), proxy.as_ref().unwrap_or(url), self).await?;
-        self.round_trip(io, header).await
+        self.round_trip(io, header, None).await
     }
 
     async fn round_trip(
         &self,
         io: crate::net::Io,
         header: RequestHeader,
+        idle: Option<Duration>,
     ) -> Result<(Head, HttpSession), String> {
         let mut session = HttpSession::new(Box::new(stream::Stream(io)));
+        (session.read_timeout, session.write_timeout) = (idle, idle);
         let exchange = async {
             session.write_request_header(Box::new(header)).await?;
-            if let Some((_, content)) = self.body.filter(|(_, content)| !content.is_empty()) {
-                session.write_body(content).await?;
+            let (_, content) = self.body.unwrap_or_default();
+            for part in content.chunks(WRITE_SIZE) {
+                session.write_body(part).await?;
             }
             session.finish_body().await?;
             loop {

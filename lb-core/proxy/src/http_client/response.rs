@@ -124,6 +124,9 @@ impl Lines {
     }
 }
 
+/// The description of an inactivity timeout.
+pub(super) const INACTIVE: &str = "the server was inactive for too long";
+
 /// Describes a Pingora error for the log. Pingora's own message is not used, because it may contain raw bytes
 /// from the server.
 pub(super) fn describe(error: &Error) -> String {
@@ -131,6 +134,7 @@ pub(super) fn describe(error: &Error) -> String {
         ErrorType::ConnectionClosed => {
             "the server closed the connection before the end of the response".into()
         }
+        ErrorType::ReadTimedout | ErrorType::WriteTimedout => INACTIVE.into(),
         ErrorType::ReadError | ErrorType::WriteError => {
             match error.root_cause().downcast_ref::<std::io::Error>() {
                 Some(cause) => format!("the connection failed: {cause}"),

@@ -1,5 +1,6 @@
 //! The arguments of a primitive, converted as Lua's `luaL_check` functions do.
 
+use crate::value::to_integer;
 use haproxy_cfg_parser::raw;
 use mlua::{BorrowedBytes, MultiValue, Table, UserDataRef, Value};
 use std::ops::Deref;
@@ -31,12 +32,26 @@ fn expected(kind: &str, value: &Value) -> String {
     format!("bad argument ({kind} expected, got {})", value.type_name())
 }
 
+/// Formats a float as Lua does, with `%.14g` and a decimal point.
+fn float_text(number: f64) -> String {
+    let rounded = format!("{number:.13e}");
+    let Some((digits, Ok(exponent))) =
+        rounded.split_once('e').map(|(digits, power)| (digits, power.parse::<i32>()))
+    else {
+        return rounded.to_lowercase();
+    };
+    match exponent {
+        -4..14 => format!("{:?}", rounded.parse().unwrap_or(number)),
+        _ => format!("{}e{exponent:+03}", digits.trim_end_matches('0').trim_end_matches('.')),
+    }
+}
+
 impl Text {
     pub(super) fn of(value: &Value) -> Result<Self, String> {
         match value {
             Value::String(text) => Ok(Self::Lua(text.as_bytes())),
             Value::Integer(number) => Ok(Self::Number(number.to_string())),
-            Value::Number(number) => Ok(Self::Number(format!("{number:?}"))),
+            Value::Number(number) => Ok(Self::Number(float_text(*number))),
             other => Err(expected("string", other)),
         }
     }
@@ -62,13 +77,7 @@ impl Args {
     }
 
     pub(super) fn int<T: TryFrom<i64>>(&self, index: usize) -> Result<T, String> {
-        let number = match self.value(index) {
-            Value::Integer(number) => Some(*number),
-            Value::Number(number) if number.fract() == 0.0 => Some(*number as i64),
-            Value::String(text) => text.to_str().ok().and_then(|text| text.trim().parse().ok()),
-            _ => None,
-        };
-        let number = number.ok_or_else(|| expected("integer", self.value(index)))?;
+        let number = to_integer(self.value(index)).ok_or_else(|| expected("integer", self.value(index)))?;
         T::try_from(number).map_err(|_| format!("bad argument ({number} is out of range)"))
     }
 

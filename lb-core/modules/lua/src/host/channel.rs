@@ -1,95 +1,110 @@
 //! The payload that a script can see: what its filter holds, or else what a TCP session has buffered.
 //! The first argument of each primitive selects the response.
 
+use super::applet::MAX_OUTPUT;
 use super::{Args, Deferred, Environment, Immediate, Outcome, polling};
 use crate::run::{Frame, Payload};
 use crate::value::Datum;
+use lb_proxy::exchange::Peeked;
 use lb_wire::net::Buffer;
-use std::task::{Poll, ready};
+use std::task::Poll;
 
 pub(super) const IMMEDIATE: &[Immediate] = &[
-    ("channel_data", |_, frame, args| Ok(view(frame, args.flag(0))?.data.into())),
+    ("channel_data", |environment, frame, args| Ok(view(environment, frame, args.flag(0))?.input.into())),
     ("channel_state", |environment, frame, args| {
-        let View { data, forwarded, has_ended } = view(frame, args.flag(0))?;
-        let is_full = data.len() + forwarded >= environment.shared.limits.bufsize;
+        let view = view(environment, frame, args.flag(0))?;
         Ok(Datum::record([
-            ("input", Datum::int(data.len())),
-            ("output", Datum::int(forwarded)),
-            ("has_ended", has_ended.into()),
-            ("is_full", is_full.into()),
-            (
-                "can_wait",
-                (frame.call.can_wait
-                    && !has_ended
-                    && !is_full
-                    && !frame.call.place.is_response()
-                    && !args.flag(0))
-                .into(),
-            ),
+            ("input", Datum::int(view.input.len())),
+            ("output", Datum::int(view.output)),
+            ("has_ended", view.has_ended.into()),
+            ("is_full", view.is_full.into()),
+            ("can_receive", view.can_receive.into()),
+            ("can_drain", view.can_drain.into()),
         ]))
     }),
     ("channel_splice", |environment, frame, args| {
         splice(environment, frame, args.flag(0), args.int(1)?, args.int(2)?, &args.bytes(3)?).map(Datum::Bool)
     }),
-    ("channel_forward", |_, frame, args| forward(frame, args.flag(0), args.int(1)?)),
+    ("channel_forward", |environment, frame, args| forward(environment, frame, args.flag(0), args.int(1)?)),
     ("channel_send", send),
 ];
 
 pub(super) const DEFERRED: &[Deferred] = &[
-    // Waits until the client has sent more than the given number of bytes, at most until the inspect delay ends.
-    ("channel_wait", |_, args| {
-        let mut timer = None;
-        polling(move |frame, cx| {
-            let view = view(frame, false)?;
-            if view.has_ended || view.data.len() > args.int(0)? {
-                return Poll::Ready(Ok(Datum::Nil));
+    // Waits until the lengths of the input and the output differ from the given ones, or can no longer change.
+    // The session polls the script after each transfer.
+    ("channel_wait", |environment, args| {
+        polling(move |frame, _| {
+            let view = view(&environment, frame, args.flag(0))?;
+            let is_unchanged = (view.input.len(), view.output) == (args.int(1)?, args.int(2)?);
+            if is_unchanged && (view.can_receive || view.can_drain) {
+                Poll::Pending
+            } else {
+                Poll::Ready(Ok(Datum::Nil))
             }
-            let exchange = frame.exchange_mut()?;
-            let delay = exchange
-                .backend
-                .as_ref()
-                .and_then(|backend| backend.inspect_delay)
-                .or(exchange.frontend.inspect_delay);
-            let left = delay.unwrap_or_default().saturating_sub(exchange.session.accepted.elapsed());
-            ready!(timer.get_or_insert_with(|| Box::pin(tokio::time::sleep(left))).as_mut().poll(cx));
-            exchange.peeked.iter_mut().for_each(|peeked| peeked.last = true);
-            Poll::Ready(Ok(Datum::Nil))
         })
     }),
 ];
 
+#[derive(Default)]
 struct View<'a> {
-    data: &'a [u8],
-    forwarded: usize,
+    input: &'a [u8],
+    /// Number of bytes that have been forwarded or sent, but not written yet.
+    output: usize,
     has_ended: bool,
+    is_full: bool,
+    /// Whether the script can wait for more input.
+    can_receive: bool,
+    /// Whether the script can wait for output to be written.
+    can_drain: bool,
 }
 
 fn is_own_direction(frame: &Frame<'_>, is_response: bool) -> bool {
     frame.call.place.is_response() == is_response
 }
 
-fn view<'a>(frame: &'a Frame<'_>, is_response: bool) -> Result<View<'a>, String> {
-    let is_own = is_own_direction(frame, is_response);
+/// Returns whether a channel's output stays in its buffer, because no server is connected yet.
+fn is_unconnected(frame: &Frame<'_>, is_response: bool) -> bool {
+    !is_response && is_own_direction(frame, false)
+}
+
+fn view<'a>(environment: &Environment, frame: &'a Frame<'_>, is_response: bool) -> Result<View<'a>, String> {
+    let (is_own, bufsize) = (is_own_direction(frame, is_response), environment.shared.limits.bufsize);
     if let Some(payload) = frame.inputs.payload.as_ref().filter(|_| is_own) {
-        return Ok(View {
-            data: &payload.data,
-            forwarded: payload.forwarded.len(),
-            has_ended: payload.has_ended,
-        });
+        let (input, output) = (&payload.data[..], payload.forwarded.len());
+        let is_full = input.len() + output >= bufsize;
+        return Ok(View { input, output, has_ended: payload.has_ended, is_full, ..View::default() });
     }
     let Some(peeked) = &frame.exchange()?.peeked else {
-        return Ok(View { data: &[], forwarded: 0, has_ended: true });
+        return Ok(View { has_ended: true, ..View::default() });
     };
-    let (buffer, forwarded) = (
-        if is_response { &peeked.response } else { &peeked.request },
-        if is_own { frame.effects.forwarded } else { 0 },
-    );
-    Ok(View { data: buffer.filled().get(forwarded..).unwrap_or_default(), forwarded, has_ended: peeked.last })
+    let (input, output) = match is_response {
+        true => (peeked.response.filled(), peeked.injected.len()),
+        false => (peeked.request.filled(), peeked.forwarded.len()),
+    };
+    let held = if is_unconnected(frame, is_response) { output } else { 0 };
+    let (has_ended, is_full) = (is_own && peeked.has_ended, input.len() + held >= bufsize);
+    let can_wait = frame.call.can_wait && peeked.deadline.is_some();
+    let (can_receive, can_drain) = (can_wait && is_own && !has_ended && !is_full, can_wait && output > held);
+    Ok(View { input, output, has_ended, is_full, can_receive, can_drain })
 }
 
 fn payload<'a>(frame: &'a mut Frame<'_>, is_response: bool) -> Option<&'a mut Payload> {
     let is_own = is_own_direction(frame, is_response);
     frame.inputs.payload.as_deref_mut().filter(|_| is_own)
+}
+
+/// The input and the output of a TCP session's channel.
+type Buffers<'a> = (&'a mut Buffer, &'a mut Vec<u8>);
+
+/// Returns `None` in HTTP mode, and in a filter's payload callback, when the relay has taken the buffers over.
+fn buffers<'a>(frame: &'a mut Frame<'_>, is_response: bool) -> Result<Option<Buffers<'a>>, String> {
+    let is_relaying = frame.inputs.payload.is_some();
+    let peeked = frame.exchange_mut()?.peeked.as_deref_mut().filter(|_| !is_relaying);
+    Ok(peeked.map(
+        |Peeked { request, response, injected, forwarded, .. }| {
+            if is_response { (response, injected) } else { (request, forwarded) }
+        },
+    ))
 }
 
 /// Replaces `length` bytes at `offset` with `text`. Returns `false` if the result would not fit.
@@ -101,53 +116,57 @@ fn splice(
     length: usize,
     text: &[u8],
 ) -> Result<bool, String> {
-    let (View { data, forwarded, .. }, bufsize) =
-        (view(frame, is_response)?, environment.shared.limits.bufsize);
-    let end = offset.checked_add(length).filter(|end| *end <= data.len()).ok_or("offset out of range")?;
+    let (View { input, output, .. }, bufsize) =
+        (view(environment, frame, is_response)?, environment.shared.limits.bufsize);
+    let end = offset.checked_add(length).filter(|end| *end <= input.len()).ok_or("offset out of range.")?;
+    let size = input.len() + text.len() - length;
     if let Some(payload) = payload(frame, is_response) {
-        let fits = payload.data.len() + forwarded + text.len() - length
-            <= 2 * crate::filter::MAX_HELD_BUFFERS * bufsize;
+        let fits = size + output <= 2 * crate::filter::MAX_HELD_BUFFERS * bufsize;
         return Ok(fits.then(|| drop(payload.data.splice(offset..end, text.iter().copied()))).is_some());
     }
-    let Some(peeked) = &mut frame.exchange_mut()?.peeked else { return Ok(false) };
-    let buffer = if is_response { &mut peeked.response } else { &mut peeked.request };
-    let new = [&buffer.filled()[..forwarded + offset], text, &buffer.filled()[forwarded + end..]].concat();
+    let is_relayed = !is_response && !is_own_direction(frame, false);
+    let Some((buffer, queue)) = buffers(frame, is_response)? else { return Ok(false) };
+    if size + if is_response { 0 } else { output } > buffer.capacity().max(bufsize) {
+        return Ok(false);
+    }
+    if is_relayed {
+        // No rule holds the client's data back any more.
+        queue.extend_from_slice(text);
+        return Ok(true);
+    }
+    let new = [&buffer.filled()[..offset], text, &buffer.filled()[end..]].concat();
     if buffer.capacity() == 0 {
         *buffer = Buffer::new(bufsize);
     }
-    let fits = new.len() <= buffer.capacity();
-    if fits {
-        buffer.clear();
-        buffer.fill(&new);
-    }
-    Ok(fits)
+    buffer.clear();
+    buffer.fill(&new);
+    Ok(true)
 }
 
-fn forward(frame: &mut Frame<'_>, is_response: bool, length: usize) -> Outcome {
-    let length = length.min(view(frame, is_response)?.data.len());
+/// Moves up to `length` bytes from the input to the output, and returns their number.
+fn forward(environment: &Environment, frame: &mut Frame<'_>, is_response: bool, length: usize) -> Outcome {
+    let mut length = length.min(view(environment, frame, is_response)?.input.len());
     if let Some(payload) = payload(frame, is_response) {
         payload.forwarded.extend(payload.data.drain(..length));
-    } else if is_own_direction(frame, is_response) {
-        frame.effects.forwarded += length;
+    } else if let Some((input, output)) = buffers(frame, is_response)? {
+        length = length.min(MAX_OUTPUT.max(input.capacity()).saturating_sub(output.len()));
+        output.extend_from_slice(&input.filled()[..length]);
+        input.consume(length);
     }
     Ok(Datum::int(length))
 }
 
+/// Appends as much of a string as fits to the output, from an offset on. Returns the number of bytes, or -1.
 fn send(environment: &Environment, frame: &mut Frame<'_>, args: &Args) -> Outcome {
     let (is_response, text) = (args.flag(0), args.bytes(1)?);
-    if is_response && !is_own_direction(frame, true) {
-        let peeked = frame.exchange_mut()?.peeked.as_mut();
-        let injected = peeked
-            .map(|peeked| &mut peeked.injected)
-            .filter(|injected| injected.len() + text.len() <= super::applet::MAX_OUTPUT);
-        return Ok(injected.map_or(Datum::Int(-1), |injected| {
-            injected.extend_from_slice(&text);
-            Datum::int(text.len())
-        }));
+    let text = text.get(args.int::<usize>(2)?..).unwrap_or_default();
+    if payload(frame, is_response).is_some() && splice(environment, frame, is_response, 0, 0, text)? {
+        return forward(environment, frame, is_response, text.len());
     }
-    if splice(environment, frame, is_response, 0, 0, &text)? {
-        forward(frame, is_response, text.len())
-    } else {
-        Ok(Datum::Int(-1))
-    }
+    let shares_buffer = is_unconnected(frame, is_response);
+    let Some((input, output)) = buffers(frame, is_response)? else { return Ok(Datum::Int(-1)) };
+    let limit = if shares_buffer { input.capacity() - input.len() } else { MAX_OUTPUT };
+    let length = text.len().min(limit.saturating_sub(output.len()));
+    output.extend_from_slice(&text[..length]);
+    Ok(Datum::int(length))
 }

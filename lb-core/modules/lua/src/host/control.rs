@@ -26,13 +26,6 @@ pub(super) const IMMEDIATE: &[Immediate] = &[
         let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
         Ok(Datum::record([("sec", Datum::int(now.as_secs())), ("usec", Datum::int(now.subsec_micros()))]))
     }),
-    ("parse_date", |_, _, args| {
-        let time = httpdate::parse_http_date(&args.word(0)?).ok();
-        Ok(time
-            .and_then(|time| time.duration_since(SystemTime::UNIX_EPOCH).ok())
-            .map(|since| Datum::int(since.as_secs()))
-            .into())
-    }),
     ("info", |environment, _, _| {
         let shared = &environment.shared;
         Ok(shared.console().map_or_else(
@@ -60,6 +53,12 @@ pub(super) const IMMEDIATE: &[Immediate] = &[
     ("new_waiters", |_, _, _| Ok(Datum::object(Waiters::default()))),
     ("queue_push", |_, _, args| push(args.table(0)?, args.value(1)).map_err(|error| error.to_string())),
     ("queue_pop", |_, _, args| pop(args.table(0)?).map_err(|error| error.to_string())),
+    ("can_wait", |_, frame, _| Ok(frame.call.can_wait.into())),
+    ("external_memory", |environment, _, _| Ok(Datum::int(environment.memory.used()))),
+    ("observe_modules", |environment, _, _| {
+        environment.events.observe_modules();
+        Ok(Datum::Nil)
+    }),
     ("observe_servers", |environment, _, _| {
         environment.events.observe_servers();
         Ok(Datum::Nil)

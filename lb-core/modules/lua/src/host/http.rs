@@ -52,7 +52,15 @@ pub(super) const IMMEDIATE: &[Immediate] = &[
         editable(frame, true)?.0.response.set_status(status, &reason);
         Ok(true.into())
     }),
-    ("reason", |_, _, args| Ok(reason(args.int(0)?).into())),
+    ("buffered_size", |_, frame, args| {
+        let exchange = frame.exchange()?;
+        Ok(Datum::int(match (args.flag(0), frame.call.place.is_response()) {
+            (false, false) => exchange.request.counted_size() + exchange.request_body.len() as u64,
+            (true, true) => exchange.response.counted_size(),
+            _ => 0,
+        }))
+    }),
+    ("reason", |_, _, args| Ok(args.int(0).ok().map(reason).into())),
     ("start_line", |_, frame, args| {
         let Exchange { request, response, .. } = frame.exchange()?;
         Ok(match args.flag(0) {

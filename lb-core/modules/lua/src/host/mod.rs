@@ -5,6 +5,7 @@ mod args;
 mod channel;
 mod control;
 mod http;
+pub(crate) mod memory;
 mod network;
 pub(crate) mod patterns;
 mod proxies;
@@ -19,8 +20,8 @@ use crate::sys;
 use crate::value::Datum;
 use args::Args;
 use lb_proxy::exchange::Exchange;
-use lb_proxy::sample::VarKey;
-use mlua::{Error, LightUserData, Lua, MultiValue, Table};
+use lb_proxy::sample::RuntimeName;
+use mlua::{IntoLua, LightUserData, Lua, MultiValue, Table, Value};
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};
@@ -33,7 +34,8 @@ pub(crate) struct Environment {
     pub(crate) number: usize,
     pub(crate) events: Arc<Events>,
     pub(crate) samples: Mutex<samples::Cache>,
-    pub(crate) variables: Mutex<foldhash::HashMap<Vec<u8>, VarKey>>,
+    pub(crate) variables: Mutex<foldhash::HashMap<Vec<u8>, RuntimeName>>,
+    pub(crate) memory: memory::Account,
 }
 
 /// The result of a primitive. An error is raised in the script.
@@ -66,15 +68,16 @@ pub(crate) fn table(lua: &Lua, environment: &Arc<Environment>) -> mlua::Result<T
     let host = lua.create_table()?;
     for &(name, primitive) in IMMEDIATE.into_iter().flatten() {
         let environment = Arc::clone(environment);
-        let call = move |_: &Lua, args: MultiValue| {
+        let call = move |lua: &Lua, args: MultiValue| {
             let args = Args(args);
-            in_frame(|frame| primitive(&environment, frame, &args)).map_err(Error::RuntimeError)
+            Ok(results(lua, in_frame(|frame| primitive(&environment, frame, &args))))
         };
         host.set(name, lua.create_function(call)?)?;
     }
     for &(name, primitive) in DEFERRED.into_iter().flatten() {
         let environment = Arc::clone(environment);
-        let call = move |_: Lua, args: MultiValue| {
+        let call = move |lua: Lua, args: MultiValue| {
+            let lua = lua.weak();
             let slot = Arc::new(Mutex::new(None));
             let can_wait = in_frame(|frame| {
                 frame.effects.waiting = Some(Arc::clone(&slot));
@@ -82,12 +85,12 @@ pub(crate) fn table(lua: &Lua, environment: &Arc<Environment>) -> mlua::Result<T
             });
             *lock(&slot) = can_wait.then(|| primitive(Arc::clone(&environment), Args(args)));
             poll_fn(move |cx| {
-                let mut slot = lock(&slot);
-                let outcome = ready!(
-                    slot.as_mut().ok_or_else(|| Error::runtime("yield not allowed"))?.as_mut().poll(cx)
-                );
-                *slot = None;
-                Poll::Ready(outcome.map_err(Error::RuntimeError))
+                let outcome = match lock(&slot).as_mut() {
+                    Some(waiting) => ready!(waiting.as_mut().poll(cx)),
+                    None => Err("yield not allowed".to_owned()),
+                };
+                *lock(&slot) = None;
+                Poll::Ready(Ok(lua.try_upgrade().map(|lua| results(&lua, outcome)).unwrap_or_default()))
             })
         };
         host.set(name, lua.create_async_function(call)?)?;
@@ -96,6 +99,16 @@ pub(crate) fn table(lua: &Lua, environment: &Arc<Environment>) -> mlua::Result<T
     host.set("halt", lua.create_async_function(|_, ()| std::future::pending::<mlua::Result<()>>())?)?;
     host.set("nothing_left", LightUserData(std::ptr::null_mut()))?;
     Ok(host)
+}
+
+/// Returns the value of a primitive and its error, which is `true` if memory is exhausted. The prelude raises the
+/// error as a string, because mlua would raise a userdata.
+pub(crate) fn results(lua: &Lua, outcome: Outcome) -> (Value, Value) {
+    let converted = match outcome {
+        Ok(value) => value.into_lua(lua).map(|value| (value, Value::Nil)),
+        Err(reason) => reason.into_lua(lua).map(|reason| (Value::Nil, reason)),
+    };
+    converted.unwrap_or((Value::Nil, Value::Boolean(true)))
 }
 
 /// Calls `act` with the current frame. A finaliser that runs outside any call gets an empty one.

@@ -1,6 +1,7 @@
 //! TCP sockets, the HTTP client and network addresses.
 
 use super::http::field_value;
+use super::memory::Charge;
 use super::{Args, Deferred, Environment, Immediate, Outcome, in_frame};
 use crate::shared::lock;
 use crate::value::Datum;
@@ -17,11 +18,14 @@ use std::time::{Duration, Instant};
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const READ_SIZE: usize = 16 << 10;
 
+/// Memory that an open socket is charged for, so that abandoned ones are collected before descriptors run out.
+const SOCKET_SIZE: usize = 32 << 10;
+
 /// Maximum size of a response of the HTTP client.
 const MAX_RESPONSE_BODY: usize = 256 << 20;
 
 /// A connection, with the token by which `Effects::sockets` sees that it is open.
-type Connection = (Io, Arc<()>);
+type Connection = (Io, Arc<Charge>);
 
 #[derive(Clone)]
 struct Socket(Arc<Mutex<Option<Connection>>>);
@@ -46,7 +50,10 @@ pub(super) const IMMEDIATE: &[Immediate] = &[
     }),
     ("parse_network", |_, _, args| Ok(Network::parse(&args.word(0)?).map(Datum::object).into())),
     ("match_networks", |_, _, args| {
-        let (first, second) = (args.object::<Network>(0)?, args.object::<Network>(1)?);
+        // `parse_addr` returns `nil` for an invalid address, which matches nothing.
+        let (Ok(first), Ok(second)) = (args.object::<Network>(0), args.object::<Network>(1)) else {
+            return Ok(false.into());
+        };
         Ok((first.is_ipv6 == second.is_ipv6 && (first.bits ^ second.bits) & first.mask & second.mask == 0)
             .into())
     }),
@@ -135,7 +142,7 @@ async fn connect(environment: Arc<Environment>, args: Args) -> Outcome {
     deadline.after(Instant::now(), Some(args.time(3)?.unwrap_or(CONNECT_TIMEOUT)));
     let params = ConnectParams { tls, ..ConnectParams::plain(Route::straight(address)) };
     let Ok((io, _)) = params.connect(b"", &mut deadline).await else { return Ok(Datum::Nil) };
-    let token = Arc::new(());
+    let token = Arc::new(environment.memory.charge(SOCKET_SIZE));
     in_frame(|frame| {
         frame.effects.sockets.retain(|socket| socket.strong_count() > 0);
         frame.effects.sockets.push(Arc::downgrade(&token));
@@ -143,7 +150,7 @@ async fn connect(environment: Arc<Environment>, args: Args) -> Outcome {
     Ok(Datum::object(Socket(Arc::new(Mutex::new(Some((io, token)))))))
 }
 
-/// Takes a method, a URL, a list of header names and values, a body, a destination and a timeout.
+/// Takes a method, a URL, a list of header names and values, a body, a destination and an inactivity timeout.
 async fn http_request(environment: Arc<Environment>, args: Args) -> Outcome {
     http_client::configure(&environment.linked()?.http_client);
     let (method, url, destination) = (args.word(0)?, args.word(1)?, args.optional(4, Args::word)?);
@@ -166,7 +173,8 @@ async fn http_request(environment: Arc<Environment>, args: Args) -> Outcome {
         socket,
         ..Request::get(&url)
     };
-    let timeout = args.time(5)?.filter(|time| !time.is_zero()).unwrap_or(Duration::MAX);
+    let timeout = args.time(5)?.filter(|time| !time.is_zero());
+    let max_body = MAX_RESPONSE_BODY.min(environment.shared.settings.max_memory);
     let failure = |status: u16| {
         let reason = lb_wire::http::reason::reason(status).into();
         Datum::record([
@@ -176,15 +184,14 @@ async fn http_request(environment: Arc<Environment>, args: Args) -> Outcome {
             ("body", "".into()),
         ])
     };
-    Ok(match tokio::time::timeout(timeout, request.send_verbatim(address, MAX_RESPONSE_BODY)).await {
-        Ok(Ok(mut response)) => Datum::record([
+    Ok(match request.send_verbatim(address, max_body, timeout).await {
+        Ok(mut response) => Datum::record([
             ("status", Datum::int(response.status)),
             ("reason", response.reason().into()),
-            ("headers", Datum::headers(response.fields())),
+            ("headers", Datum::headers(response.fields().filter(|(name, _)| *name != b"connection"))),
             ("body", Datum::Bytes(std::mem::take(&mut response.body))),
         ]),
-        Ok(Err((was_reached, _))) => failure(if was_reached { 502 } else { 503 }),
-        Err(_) => failure(504),
+        Err(status) => failure(status),
     })
 }
 

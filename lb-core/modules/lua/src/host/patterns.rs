@@ -1,5 +1,6 @@
 //! Regular expressions, maps and pattern lists.
 
+use super::memory::{Charge, regex_size};
 use super::{Args, Environment, Immediate, Outcome};
 use crate::run::Frame;
 use crate::value::{Datum, to_sample};
@@ -11,6 +12,11 @@ use lb_proxy::sample::{Place, Sample, Type, converter, fetch};
 use std::sync::Arc;
 
 const MATCHERS: [&str; 9] = ["int", "ip", "str", "beg", "sub", "dir", "dom", "end", "reg"];
+
+struct Regex {
+    pattern: Pattern,
+    _charge: Charge,
+}
 
 /// A map as `Map.new` returns it.
 pub(crate) struct MapHandle {
@@ -37,19 +43,27 @@ impl MapHandle {
 }
 
 pub(super) const IMMEDIATE: &[Immediate] = &[
-    ("new_regex", |_, _, args| {
-        Ok(Pattern::new(&args.word(0)?, !args.flag(1)).map_or_else(Datum::from, Datum::object))
+    ("new_regex", |environment, _, args| {
+        let text = args.word(0)?;
+        let charged =
+            |pattern| Datum::object(Regex { pattern, _charge: environment.memory.charge(regex_size(&text)) });
+        Ok(Pattern::new(&text, !args.flag(1)).map_or_else(Datum::from, charged))
     }),
     ("regex_match", |_, _, args| {
-        let (pattern, text) = (args.object::<Pattern>(0)?, args.bytes(1)?);
+        let (regex, text) = (args.object::<Regex>(0)?, args.bytes(1)?);
         let group = |span: Option<(usize, usize)>| {
             span.and_then(|(start, end)| text.get(start..end)).unwrap_or_default().into()
         };
-        Ok(pattern.captures(&text, 0).map(|groups| Datum::list(groups.into_iter().map(group))).into())
+        let Some(mut groups) = regex.pattern.captures(&text, 0) else { return Ok(Datum::Nil) };
+        // As in HAProxy, optional groups at the end are absent unless they matched.
+        while groups.pop_if(|span| span.is_none()).is_some() {}
+        Ok(Datum::list(groups.into_iter().map(group)))
     }),
     ("map_lookup", |_, _, args| {
         let map = args.object::<MapHandle>(0)?;
-        let value = to_sample(args.value(1)).cast(map.input).and_then(|key| map.view.value(&key));
+        // A missing key must not be looked up as 0.
+        let key = Some(args.value(1)).filter(|key| !key.is_nil()).map(to_sample);
+        let value = key.and_then(|key| key.cast(map.input)).and_then(|key| map.view.value(&key));
         Ok(value.map(|value| Datum::Bytes(Sample::into_bytes(value).into_owned())).into())
     }),
     // Returns whether the list is a map, or `nil` if it does not exist.
@@ -84,19 +98,21 @@ fn edit(environment: &Environment, _: &mut Frame<'_>, args: &Args) -> Outcome {
     let edited = checked.and_then(|()| {
         list.change(|versions| {
             for (key, value) in &entries {
-                match operation.as_str() {
-                    "delete" => versions.delete(key)?,
-                    "add_new" if versions.has(key) => {}
-                    "put" if version.is_some() || !versions.has(key) => {
-                        versions.add(version, key, value.as_deref(), kind)?
-                    }
-                    "put" | "set" => versions.set(key, value.as_deref().unwrap_or_default())?,
+                let new = value.as_deref().unwrap_or_default();
+                match (operation.as_str(), version) {
+                    ("delete", None) => versions.delete(key)?,
+                    ("delete", Some(version)) => versions.edit_prepared(version, key, None)?,
+                    ("set", None) => versions.set(key, new)?,
+                    ("set", Some(version)) => versions.edit_prepared(version, key, Some(new))?,
+                    ("put", None) if versions.has(key) => versions.set(key, new)?,
+                    ("put", Some(version)) if versions.edit_prepared(version, key, Some(new)).is_ok() => {}
+                    ("add_new", _) if versions.has(key) => {}
                     _ => versions.add(version, key, value.as_deref(), kind)?,
                 }
             }
             match operation.as_str() {
                 "clear" => versions.clear(version),
-                "commit" => versions.commit(version.ok_or("no version has been prepared")?)?,
+                "commit" => versions.commit(version.ok_or("Nothing to do")?)?,
                 "prepare" => {
                     let next = versions.next().wrapping_add(1);
                     versions.prepare(next);

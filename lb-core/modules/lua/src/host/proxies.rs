@@ -11,6 +11,7 @@ use lb_proxy::module::{self, scripted::Subject};
 use lb_proxy::proxy::Backend;
 use lb_proxy::server::{Operational, Server, ServerAddress, ServerState};
 use lb_tls::{Edit, Kind, Secret};
+use std::net::IpAddr;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
 
@@ -62,6 +63,15 @@ pub(super) const IMMEDIATE: &[Immediate] = &[
             find_server(environment, args)?.into_iter().map(|(_, server)| server).collect();
         environment.shared.console().inspect(|console| console.end_sessions(&servers));
         Ok(Datum::Nil)
+    }),
+    ("confirm_challenge", |environment, _, args| {
+        let (certificate, domain) = (args.word(0)?, args.word(1)?);
+        let confirm = module::all().iter().find_map(|module| module.confirm_challenge);
+        let plan = environment.shared.console().and_then(|console| console.plan());
+        let remaining = confirm.zip(plan).and_then(|(confirm, plan)| confirm(&plan, &certificate, &domain));
+        remaining.map(Datum::int).ok_or_else(|| {
+            format!("ACME.challenge_ready: domain '{domain}' not found for certificate '{certificate}'")
+        })
     }),
     // Takes a certificate's name and a list of file extensions and contents.
     ("set_certificate", |environment, _, args| {
@@ -147,9 +157,11 @@ fn describe_server(server: &Server) -> Datum {
     let names =
         |server: Arc<Server>| Datum::list([server.backend.as_str().into(), server.name.as_str().into()]);
     let address = match server.address() {
-        ServerAddress::Inet(address) => address.to_string(),
-        ServerAddress::Unresolved(_) => "<unknown>".to_owned(),
-        _ => "unix".to_owned(),
+        // As in HAProxy, an IPv6 address has no brackets.
+        ServerAddress::Inet(address) => format!("{}:{}", address.ip(), address.port()),
+        ServerAddress::Unix(path) => path.to_string(),
+        ServerAddress::Abstract(_) => String::new(),
+        _ => "<unknown>".to_owned(),
     };
     Datum::record([
         ("puid", server.id.to_string().into()),
@@ -196,14 +208,19 @@ fn change_server(environment: &Environment, _: &mut Frame<'_>, args: &Args) -> O
     let (backend, server, method) = (found.backend.clone(), found.name.clone(), args.word(2)?);
     let change = match method.as_str() {
         "set_weight" => match parse_weight(&args.word(3)?, found.config.weight) {
-            Some(weight) => Change::Weight { backend, server, weight },
-            None => return Ok("Absolute weight can only be between 0 and 256 inclusive.\n".into()),
+            Ok(weight) => Change::Weight { backend, server, weight },
+            Err(reason) => return Ok(reason.into()),
         },
-        "set_maxconn" => Change::ServerMaxconn { backend, server, maxconn: args.int(3)? },
-        "set_addr" => match args.word(3)?.parse() {
-            Ok(ip) => Change::Address { backend, server, ip: Some(ip), port: args.optional(4, Args::int)? },
-            Err(_) => return Ok(format!("Invalid addr '{}'", args.word(3)?).into()),
+        "set_maxconn" => match args.int(3) {
+            Ok(maxconn) => Change::ServerMaxconn { backend, server, maxconn },
+            Err(_) if starts_with_number(&args.word(3)?) => {
+                return Ok("Trailing garbage in maxconn string".into());
+            }
+            Err(_) => return Ok("maxconn string empty or preceded by garbage".into()),
         },
+        "set_addr" => return set_address(environment, &found, args),
+        // A tracking server's health is not its own.
+        _ if method.starts_with("check_force") && found.tracked().is_some() => return Ok(Datum::Nil),
         "set_drain" => Change::State { backend, server, state: ServerState::Drain },
         "set_maint" => Change::State { backend, server, state: ServerState::Maint },
         "set_ready" => Change::State { backend, server, state: ServerState::Ready },
@@ -223,12 +240,48 @@ fn change_server(environment: &Environment, _: &mut Frame<'_>, args: &Args) -> O
     Ok(environment.shared.apply(change).err().into())
 }
 
-/// Parses a weight, or a percentage of the configured one.
-fn parse_weight(text: &str, configured: u32) -> Option<u32> {
-    match text.strip_suffix('%') {
-        Some(percent) => {
-            Some((percent.parse::<u32>().ok()?.saturating_mul(configured) / 100).min(MAX_WEIGHT))
-        }
-        None => text.parse().ok().filter(|weight| *weight <= MAX_WEIGHT),
+/// Returns HAProxy's message, which describes the change if there is no error.
+fn set_address(environment: &Environment, server: &Server, args: &Args) -> Outcome {
+    let Ok(ip) = args.word(3)?.parse::<IpAddr>() else {
+        return Ok(format!("Invalid addr '{}'", args.word(3)?).into());
+    };
+    let Ok(port) = args.optional(4, Args::int::<u16>) else {
+        return Ok(format!("problem converting port '{}' to an int", args.word(4)?).into());
+    };
+    let (old_ip, old_port) = match server.address() {
+        ServerAddress::Inet(old) => (old.ip().to_string(), old.port()),
+        ServerAddress::Unresolved(port) => ("(none)".to_owned(), port),
+        _ => ("(none)".to_owned(), 0),
+    };
+    let mut changes = Vec::new();
+    changes.extend((old_ip != ip.to_string()).then(|| format!("IP changed from '{old_ip}' to '{ip}'")));
+    changes.extend(
+        port.filter(|port| *port != old_port)
+            .map(|port| format!("port changed from '{old_port}' to '{port}'")),
+    );
+    let change =
+        Change::Address { backend: server.backend.clone(), server: server.name.clone(), ip: Some(ip), port };
+    Ok(match environment.shared.apply(change) {
+        Err(reason) => reason.into(),
+        Ok(()) if changes.is_empty() => "nothing changed".into(),
+        Ok(()) => format!("{} by 'Lua script'", changes.join(", ")).into(),
+    })
+}
+
+fn starts_with_number(text: &str) -> bool {
+    text.trim_start_matches(['-', '+']).starts_with(|c: char| c.is_ascii_digit())
+}
+
+/// Parses a weight, or a percentage of the configured one. The errors are HAProxy's messages.
+fn parse_weight(text: &str, configured: u32) -> Result<u32, &'static str> {
+    let percent = text.strip_suffix('%');
+    match percent.unwrap_or(text).parse::<i32>().map(u32::try_from) {
+        Ok(Ok(number)) if percent.is_some() => Ok((number.saturating_mul(configured) / 100).min(MAX_WEIGHT)),
+        Ok(Ok(weight @ ..=MAX_WEIGHT)) => Ok(weight),
+        Ok(_) if percent.is_some() => Err("Relative weight must be positive."),
+        Ok(_) => Err("Absolute weight can only be between 0 and 256 inclusive."),
+        Err(_) if text.is_empty() => Err("Require <weight> or <weight%>."),
+        Err(_) if starts_with_number(text) => Err("Trailing garbage in weight string"),
+        Err(_) => Err("Empty weight string empty or preceded by garbage"),
     }
 }

@@ -1,20 +1,23 @@
 //! Calls of the configuration language's fetches and converters (`txn.f`, `txn.c`).
 
 use super::args::Text;
+use super::memory::regex_size;
 use super::{Args, Environment, Immediate, Outcome};
 use crate::run::{Call, Frame};
 use crate::shared::lock;
 use crate::value::{Datum, to_sample};
-use haproxy_cfg_parser::model::{Arg, Class};
+use haproxy_cfg_parser::model::Class;
 use lb_proxy::plan::Context;
 use lb_proxy::sample::converter::{self, Converter};
 use lb_proxy::sample::fetch::{self, Fetch};
-use lb_proxy::sample::{Needs, Sample, Type, VarKey};
+use lb_proxy::sample::{Needs, RuntimeName, Sample, Type, VarKey};
 use mlua::Value;
 use std::sync::Arc;
 
-/// Number of compiled calls that an interpreter keeps, and the maximum size of the key of each.
-const MAX_CACHED: usize = 4096;
+/// Estimated memory of the compiled calls that an interpreter keeps, and of one without a regular expression.
+const MAX_CACHE_SIZE: usize = 4 << 20;
+const CALL_SIZE: usize = 1024;
+/// Maximum size of the key of a cached call.
 const MAX_KEY: usize = 1024;
 
 /// The positions of the arguments: the keyword, whether the result must be a string, and a converter's input.
@@ -27,6 +30,8 @@ pub(crate) struct Cache {
     compiled: foldhash::HashMap<Vec<u8>, Arc<Compiled>>,
     /// The buffer in which keys are built.
     key: Vec<u8>,
+    /// The estimated memory of `compiled`.
+    size: usize,
 }
 
 enum Compiled {
@@ -44,7 +49,17 @@ pub(super) const IMMEDIATE: &[Immediate] = &[
         })
     }),
     ("fetch", |environment, frame, args| evaluate(environment, frame, args, INPUT)),
-    ("convert", |environment, frame, args| evaluate(environment, frame, args, INPUT + 1)),
+    ("convert", |environment, frame, args| {
+        let result = evaluate(environment, frame, args, INPUT + 1)?;
+        // The converter stores no name, so store its variable again, within the limit on undeclared names.
+        if *args.bytes(NAME)? == *b"set-var"
+            && let Some(name) = RuntimeName::parse(&args.word(INPUT + 1)?)
+        {
+            let value = frame.exchange()?.var(name.key()).map(Sample::into_owned);
+            super::txn::store(environment, frame, &name, value);
+        }
+        Ok(result)
+    }),
 ];
 
 /// Returns the name under which scripts call a keyword.
@@ -79,13 +94,14 @@ fn text(value: &Value) -> Result<Text, String> {
     match value {
         Value::Nil => Ok(Text::Number(String::new())),
         Value::Boolean(value) => Ok(Text::Number(u8::from(*value).to_string())),
+        Value::Number(value) if value.fract() == 0.0 => Ok(Text::Number((*value as i64).to_string())),
         other => Text::of(other),
     }
 }
 
 fn find(environment: &Environment, call: Call, args: &Args, first: usize) -> Result<Arc<Compiled>, String> {
     let mut cache = lock(&environment.samples);
-    let Cache { compiled, key } = &mut *cache;
+    let Cache { compiled, key, size } = &mut *cache;
     key.clear();
     key.extend([first as u8, call.place as u8]);
     key.extend(call.proxy.unwrap_or(usize::MAX).to_ne_bytes());
@@ -102,13 +118,15 @@ fn find(environment: &Environment, call: Call, args: &Args, first: usize) -> Res
         args.0.iter().skip(first).map(|value| Ok(haproxy_cfg_parser::raw::text(&text(value)?).into_owned()));
     let words = words.collect::<Result<Vec<String>, String>>()?;
     let new = Arc::new(
-        compile(environment, call, first > INPUT, &name, &words)
+        VarKey::without_declaring(|| compile(environment, call, first > INPUT, &name, &words))
             .map_err(|reason| format!("'{name}': {reason}"))?,
     );
-    if compiled.len() >= MAX_CACHED {
+    if *size >= MAX_CACHE_SIZE {
+        *size = 0;
         compiled.clear();
     }
     if key.len() <= MAX_KEY {
+        *size += words.first().filter(|_| name == "regsub").map_or(CALL_SIZE, |regex| regex_size(regex));
         compiled.insert(key.clone(), Arc::clone(&new));
     }
     Ok(new)
@@ -127,15 +145,7 @@ fn compile(
         name,
         words,
     )?;
-    // Variable names and pattern lists live as long as the process, so requests must not create them without limit.
-    if parsed
-        .args
-        .iter()
-        .zip(words)
-        .any(|(arg, word)| matches!(arg, Arg::Var(_)) && VarKey::parse_bounded(word).is_none())
-    {
-        return Err("too many variable names".to_owned());
-    }
+    // Pattern lists live as long as the configuration, so requests must not create them.
     if name.starts_with("map") && words.first().is_some_and(|file| shared.references.find(file).is_none()) {
         return Err("the map is not loaded; use Map.new in the body of the script".to_owned());
     }

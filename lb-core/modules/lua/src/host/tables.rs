@@ -2,6 +2,7 @@
 
 use super::{Args, Environment, Immediate};
 use crate::value::Datum;
+use haproxy_cfg_parser::model::KeyType;
 use lb_proxy::table::{Column, Data, Entry, Table, parse_key, write_key};
 use std::sync::Arc;
 
@@ -13,7 +14,11 @@ pub(super) const IMMEDIATE: &[Immediate] = &[
         };
         Ok(Datum::record([
             ("type", table.spec.key.name().into()),
-            ("length", Datum::int(table.spec.length)),
+            // HAProxy counts the terminator of a string.
+            (
+                "length",
+                Datum::int(table.spec.length + usize::from(matches!(table.spec.key, KeyType::String))),
+            ),
             ("size", Datum::int(table.spec.size)),
             ("used", Datum::int(table.used())),
             ("nopurge", table.spec.nopurge.into()),
@@ -39,6 +44,9 @@ pub(super) const IMMEDIATE: &[Immediate] = &[
     ("table_partition", |environment, _, args| {
         let table = find(environment, args)?;
         let row = |entry: &Arc<Entry>| {
+            if matches!(table.spec.key, KeyType::String) {
+                return (Datum::Bytes(entry.key.to_vec()), describe(&table, entry));
+            }
             let mut key = String::new();
             write_key(table.spec.key, &entry.key, &mut key);
             (key.into(), describe(&table, entry))
@@ -64,5 +72,9 @@ fn describe(table: &Table, entry: &Entry) -> Datum {
         }
     };
     let columns = table.layout.columns().map(|column| (column.data.name().into(), value(column)));
-    Datum::Table(columns.chain([("use".into(), Datum::int(entry.trackers()))]).collect())
+    let state = [
+        ("use".into(), Datum::int(entry.trackers())),
+        ("expire".into(), Datum::int(table.left(entry).unwrap_or(0))),
+    ];
+    Datum::Table(columns.chain(state).collect())
 }

@@ -1,35 +1,41 @@
 //! Variables, private data and settings of a transaction.
 
 use super::http::message;
-use super::{Args, Environment, Immediate, Outcome};
+use super::{Args, Environment, Immediate};
 use crate::run::{Access, Frame};
 use crate::shared::lock;
 use crate::value::{Datum, to_sample};
 use lb_proxy::exchange::{Cause, Phase};
+use lb_proxy::log::LEVEL_ERR;
 use lb_proxy::rule::{Reply, Verdict};
-use lb_proxy::sample::{Sample, VarKey};
+use lb_proxy::sample::{RuntimeName, Sample, VarError};
 use mlua::Value;
 use std::sync::{Arc, Mutex};
+
+/// Number of parsed variable names that an interpreter keeps, and the maximum length of each.
+const MAX_CACHED_NAMES: usize = 1024;
+const MAX_CACHED_NAME_LEN: usize = 256;
 
 /// The value of `set_priv` for each interpreter that has handled an exchange.
 type Private = Mutex<Vec<(usize, Value)>>;
 
 pub(super) const IMMEDIATE: &[Immediate] = &[
     ("get_var", |environment, frame, args| {
-        let value =
-            variable(environment, args, VarKey::known)?.and_then(|key| match frame.inputs.exchange() {
-                Some(exchange) => exchange.var(key),
-                None => key.is_process().then(|| key.process_value())?,
-            });
+        let value = variable(environment, args)?.and_then(|name| match frame.inputs.exchange() {
+            Some(exchange) => exchange.var(name.key()),
+            None => environment.shared.process_variable(name.key()),
+        });
         Ok(value.map(|value| Datum::of_sample(value, environment.shared.settings.keeps_booleans)).into())
     }),
     ("set_var", |environment, frame, args| {
-        let must_exist = args.value(2).as_boolean() == Some(true) && args.bytes(0)?.starts_with(b"proc.");
-        let key =
-            variable(environment, args, if must_exist { VarKey::known } else { VarKey::parse_bounded })?;
-        store(frame, key, Some(to_sample(args.value(1))))
+        let must_exist = args.value(2).as_boolean() == Some(true);
+        let name = variable(environment, args)?
+            .filter(|name| !must_exist || !name.key().is_process() || name.exists());
+        Ok(name.is_some_and(|name| store(environment, frame, &name, Some(to_sample(args.value(1))))).into())
     }),
-    ("unset_var", |environment, frame, args| store(frame, variable(environment, args, VarKey::known)?, None)),
+    ("unset_var", |environment, frame, args| {
+        Ok(variable(environment, args)?.is_some_and(|name| store(environment, frame, &name, None)).into())
+    }),
     ("get_priv", |environment, frame, _| {
         let own = |private: &Private| {
             lock(private)
@@ -85,7 +91,13 @@ pub(super) const IMMEDIATE: &[Immediate] = &[
                 exchange.termination.phase = if kind.is_response() { Phase::Headers } else { Phase::Request };
                 Some(Verdict::Reject)
             }
-            Access::Write(_) => Some(Verdict::Close),
+            Access::Write(exchange) => {
+                // The client receives only what the script has sent or forwarded.
+                exchange.peeked.iter_mut().for_each(|peeked| peeked.response.clear());
+                exchange.termination.cause = Cause::Local;
+                exchange.termination.phase = if kind.is_response() { Phase::Data } else { Phase::Request };
+                Some(Verdict::Close)
+            }
             _ => None,
         };
         frame.effects.done = Some(None);
@@ -93,24 +105,45 @@ pub(super) const IMMEDIATE: &[Immediate] = &[
     }),
 ];
 
-/// Returns the variable that the first argument names. The cache is bounded because the process's names are.
-fn variable(
-    environment: &Environment,
-    args: &Args,
-    parse: fn(&str) -> Option<VarKey>,
-) -> Result<Option<VarKey>, String> {
-    let (name, mut known) = (args.bytes(0)?, lock(&environment.variables));
-    Ok(known.get(&*name).copied().or_else(|| {
-        str::from_utf8(&name).ok().and_then(parse).inspect(|key| _ = known.insert(name.to_vec(), *key))
-    }))
+/// Returns the variable that the first argument names.
+fn variable(environment: &Environment, args: &Args) -> Result<Option<RuntimeName>, String> {
+    let (text, mut cache) = (args.bytes(0)?, lock(&environment.variables));
+    if let Some(name) = cache.get(&*text) {
+        return Ok(Some(name.clone()));
+    }
+    let name = str::from_utf8(&text).ok().and_then(RuntimeName::parse);
+    if let Some(name) = name.as_ref().filter(|_| text.len() <= MAX_CACHED_NAME_LEN) {
+        if cache.len() >= MAX_CACHED_NAMES {
+            cache.clear();
+        }
+        cache.insert(text.to_vec(), name.clone());
+    }
+    Ok(name)
 }
 
-fn store(frame: &mut Frame<'_>, key: Option<VarKey>, value: Option<Sample<'static>>) -> Outcome {
-    let Some(key) = key else { return Ok(false.into()) };
-    match &mut frame.inputs.exchange {
-        Access::Write(exchange) => exchange.set_var(key, value),
-        Access::Read(exchange) => exchange.set_var_later(key, value),
-        Access::None => return Ok(false.into()),
+/// Sets or removes a variable. Returns whether that succeeded.
+pub(super) fn store(
+    environment: &Environment,
+    frame: &mut Frame<'_>,
+    name: &RuntimeName,
+    value: Option<Sample<'static>>,
+) -> bool {
+    let result = match &mut frame.inputs.exchange {
+        Access::Write(exchange) => exchange.set_named_var(name, value),
+        Access::Read(exchange) => exchange.set_named_var_later(name, value),
+        Access::None => Err(VarError::Refused),
+    };
+    if result == Err(VarError::TooManyNames) && frame.effects.verdict.is_none() {
+        let exchange = frame.inputs.exchange();
+        environment.shared.log(
+            LEVEL_ERR,
+            b"Lua: cannot set a variable, because its scope holds too many names.",
+            exchange,
+        );
+        // Scripts rarely check the result, so a client could otherwise suppress a variable by filling its scope.
+        let exchange = exchange.filter(|_| !name.key().is_process());
+        frame.effects.verdict =
+            exchange.map(|exchange| crate::rule::internal_error(frame.call.direction(), exchange));
     }
-    Ok(true.into())
+    result.is_ok()
 }

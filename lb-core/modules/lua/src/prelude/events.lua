@@ -1,6 +1,7 @@
 -- Subscriptions to events. One task distributes the events, and each subscription has a task that handles its own.
 local host, exports = ...
-local error, ipairs, pairs, pcall, setmetatable, tostring = error, ipairs, pairs, pcall, setmetatable, tostring
+local ipairs, pairs, pcall, setmetatable, tostring = ipairs, pairs, pcall, setmetatable, tostring
+local check, raise = exports.check, exports.raise
 local core = core
 
 -- Number of unhandled events at which a subscription starts to lose further ones.
@@ -8,6 +9,7 @@ local MAX_BACKLOG = 100
 
 local FAMILIES = {
   SERVER = { "ADD", "DEL", "UP", "DOWN", "STATE", "ADMIN", "CHECK" },
+  ACME = { "DEPLOY", "NEWCERT" },
   PAT_REF = { "ADD", "DEL", "SET", "CLEAR", "COMMIT" },
 }
 local ADMIN_FLAGS = {
@@ -15,7 +17,7 @@ local ADMIN_FLAGS = {
   { "DRAIN", 24 }, { "FDRAIN", 8 }, { "IDRAIN", 16 },
 }
 
--- The subscriptions of each server or list. Those for all servers are under `true`.
+-- The subscriptions of each server or list. The global ones are under `true`.
 local subscriptions, is_dispatching = {}, false
 
 local Subscription = exports.class()
@@ -34,7 +36,7 @@ end
 
 local function complete(data)
   local proxy, admin = core.backends[data.proxy_name], data.admin
-  data.proxy_uuid, data.reference = proxy and proxy.uuid, proxy and proxy.servers[data.name]
+  data.proxy_uuid, data.reference = proxy and check(proxy.uuid, "integer", "uuid"), proxy and proxy.servers[data.name]
   if admin then admin.old_admin, admin.new_admin = flag_names(admin.old_admin), flag_names(admin.new_admin) end
 end
 
@@ -80,10 +82,9 @@ end
 local function dispatch()
   while true do
     local event = host.next_event()
-    if event.data then
-      complete(event.data)
-      deliver(event, true)
-    end
+    if event.data and event.data.proxy_name then complete(event.data) end
+    -- The events of a list come without data, and only go to that list's subscriptions.
+    if event.data then deliver(event, true) else event.data = core.get_patref(event.source) end
     deliver(event, event.source)
     -- A server that is added later under the same name is another one.
     if event.kind == "SERVER_DEL" then subscriptions[event.source] = nil end
@@ -91,20 +92,29 @@ local function dispatch()
   end
 end
 
-function exports.subscribe(family, source, names, handler)
-  local kinds = {}
-  for _, name in ipairs(exports.check(names, "table", "event_sub")) do
-    local is_known = false
-    for _, kind in ipairs(FAMILIES[family]) do
-      if name == family or name == family .. "_" .. kind then kinds[family .. "_" .. kind], is_known = true, true end
+-- Adds the kinds of events that `name` selects to `kinds`, and returns their family.
+local function select_kinds(name, kinds)
+  local found
+  for family, members in pairs(FAMILIES) do
+    for _, member in ipairs(members) do
+      if name == family or name == family .. "_" .. member then kinds[family .. "_" .. member], found = true, family end
     end
-    if not is_known then error("'" .. name .. "' event type is unknown", 0) end
   end
-  exports.check(handler, "function", "event_sub")
+  return found or raise("'" .. name .. "' event type is unknown")
+end
+
+-- Subscribes to the events of the server or list called `source`, or with `true` to the global ones.
+function exports.subscribe(source, names, handler)
+  local kinds, families = {}, {}
+  for _, name in ipairs(check(names, "table", "event_sub")) do
+    families[select_kinds(check(name, "string", "event_sub"), kinds)] = true
+  end
+  check(handler, "function", "event_sub")
   local subscription = setmetatable({ _source = source, _kinds = kinds, _handler = handler, _queue = core.queue() }, Subscription)
   subscriptions[source] = subscriptions[source] or {}
   subscriptions[source][subscription] = true
-  if family == "SERVER" then host.observe_servers() else host.observe_list(source) end
+  if families.SERVER then host.observe_servers() end
+  if families.ACME then host.observe_modules() end
   if not is_dispatching then
     is_dispatching = true
     core.register_task(dispatch)
@@ -112,4 +122,4 @@ function exports.subscribe(family, source, names, handler)
   return subscription
 end
 
-function core.event_sub(names, handler) return exports.subscribe("SERVER", true, names, handler) end
+function core.event_sub(names, handler) return exports.subscribe(true, names, handler) end

@@ -3,6 +3,7 @@ local host, exports = ...
 local error, load, pairs, type = error, load, pairs, type
 local find, gmatch, gsub, match = string.find, string.gmatch, string.gsub, string.match
 local concat, unpack = table.concat, table.unpack
+local check, unwrap = exports.check, exports.unwrap
 local package, io, os, globals = package, io, os, _G
 local native = { loadfile = loadfile, open = io.open, lines = io.lines, searchpath = package.searchpath }
 
@@ -13,7 +14,7 @@ package.cpath = package.cpath .. ";/usr/lib/" .. host.architecture .. "-linux-gn
 
 local function load_file(path, mode, ...)
   if not (exports.loader and path) then return native.loadfile(path, mode, ...) end
-  local source = exports.loader.source(path)
+  local source = unwrap(exports.loader.source(check(path, "string", "loadfile")))
   if not source then return nil, "cannot open " .. path end
   -- Skip a byte order mark and a `#!` line, as Lua does.
   source = gsub(gsub(source, "^\239\187\191", ""), "^#[^\n]*", "")
@@ -29,13 +30,13 @@ loadfile = load_file
 function dofile(path) return must_load(path)() end
 
 function io.open(path, mode)
-  local file = exports.loader and type(path) == "string" and match(mode or "r", "^rb?$") and exports.loader.open(path)
+  local file = exports.loader and type(path) == "string" and match(mode or "r", "^rb?$") and unwrap(exports.loader.open(path))
   if file then return file end
   return native.open(path, mode)
 end
 
 function io.lines(path, ...)
-  local file = exports.loader and type(path) == "string" and exports.loader.open(path)
+  local file = exports.loader and type(path) == "string" and unwrap(exports.loader.open(path))
   if file then return file:lines(...) end
   return native.lines(path, ...)
 end

@@ -1,13 +1,23 @@
 -- The classes Regex, Map and Patref, and the functions of `core` that edit pattern lists.
 local host, exports = ...
-local error, pairs, setmetatable, type = error, pairs, setmetatable, type
+local pairs, setmetatable, type = pairs, setmetatable, type
+local check, raise = exports.check, exports.raise
 
 local Regex = exports.class()
 _G.Regex = Regex
 
+-- The compiled expressions that have not been collected yet. Many scripts compile the same ones in every call.
+local compiled_regexes = setmetatable({}, { __mode = "v" })
+
 function Regex.new(expression, is_case_sensitive)
-  local compiled = host.new_regex(expression, is_case_sensitive)
-  if type(compiled) == "string" then return false, compiled end
+  local key = (is_case_sensitive and "s" or "i") .. check(expression, "string", "new")
+  local compiled = compiled_regexes[key]
+  if not compiled then
+    compiled = host.new_regex(expression, is_case_sensitive)
+    if type(compiled) == "string" then return false, compiled end
+    if not exports.collect_external() then raise(true) end
+    compiled_regexes[key] = compiled
+  end
   return true, setmetatable({ _compiled = compiled }, Regex)
 end
 
@@ -21,13 +31,14 @@ end
 local Map = exports.class()
 _G.Map = Map
 
-for _, matcher in pairs({ "int", "ip", "str", "beg", "sub", "dir", "dom", "end", "reg" }) do
-  Map[matcher], Map["_" .. matcher] = matcher, matcher
-end
+-- The match methods by the value of their constant.
+local MATCHERS = { [0] = "found", "bool", "int", "ip", "bin", "len", "str", "beg", "sub", "dir", "dom", "end", "reg", "regm" }
+for number, matcher in pairs(MATCHERS) do Map[matcher], Map["_" .. matcher] = number, number end
 
 function Map.new(file, matcher)
-  if not exports.loader then error("Cannot load map at runtime.", 2) end
-  return setmetatable({ _map = exports.loader.map(file, matcher or "str") }, Map)
+  if not exports.loader then raise("Cannot load map at runtime.") end
+  matcher = MATCHERS[Map[matcher or "str"] or check(matcher, "integer", "new")] or raise("'new' doesn't support this match mode.")
+  return setmetatable({ _map = exports.unwrap(exports.loader.map(check(file, "string", "new"), matcher)) }, Map)
 end
 
 function Map:lookup(key) return host.map_lookup(self._map, key) end
@@ -42,7 +53,7 @@ core.del_map = core.del_acl
 local Patref = exports.class()
 
 function core.get_patref(name)
-  if host.is_map(name) == nil then error("'get_patref' : unknown pattern list '" .. name .. "'", 2) end
+  if host.is_map(name) == nil then raise("'get_patref' : unknown pattern list '" .. name .. "'") end
   return setmetatable({ _name = name }, Patref)
 end
 
@@ -53,30 +64,32 @@ local function edit(list, operation, entries)
   return result
 end
 
--- Only the current version can be searched by key.
-local function edit_current(list, operation, entries)
-  if list._version then return nil, "not supported between prepare() and commit()" end
-  return edit(list, operation, entries)
-end
-
 function Patref:get_name() return self._name end
 function Patref:is_map() return host.is_map(self._name) end
-function Patref:purge() return host.edit_list(self._name, "clear") == true end
 function Patref:add(key, value) return edit(self, "add", { key or false, value or "" }) end
-function Patref:del(key) return edit_current(self, "delete", { key or false, "" }) or false end
-function Patref:event_sub(names, handler) return exports.subscribe("PAT_REF", self._name, names, handler) end
+function Patref:del(key) return edit(self, "delete", { key or false, "" }) or false end
+
+function Patref:event_sub(names, handler)
+  local subscription = exports.subscribe(self._name, names, handler)
+  host.observe_list(self._name)
+  return subscription
+end
 
 function Patref:set(key, value, adds)
-  if adds then return edit(self, "put", { key or false, value or false }) end
-  return edit_current(self, "set", { key or false, value or false })
+  return edit(self, adds and "put" or "set", { key or false, value or false })
 end
 
 function Patref:add_bulk(entries)
   local list, is_map = {}, self:is_map()
-  for key, value in pairs(entries) do
+  for key, value in pairs(check(entries, "table", "add_bulk")) do
     list[#list + 1], list[#list + 2] = is_map and key or value, value
   end
   return edit(self, "add", list)
+end
+
+function Patref:purge()
+  if self._version then edit(self, "clear") end
+  return host.edit_list(self._name, "clear") == true
 end
 
 function Patref:giveup()

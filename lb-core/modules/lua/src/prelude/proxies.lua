@@ -1,6 +1,7 @@
--- The classes Proxy, Server, Listener, StickTable and CertCache.
+-- The classes Proxy, Server, Listener, StickTable, CertCache and ACME.
 local host, exports = ...
-local error, ipairs, pairs, setmetatable = error, ipairs, pairs, setmetatable
+local ipairs, pairs, setmetatable, tonumber, type = ipairs, pairs, setmetatable, tonumber, type
+local check = exports.check
 local core = core
 
 local Proxy, Server, Listener, StickTable = exports.class(), exports.class(), exports.class(), exports.class()
@@ -30,7 +31,7 @@ function Server:get_name() return self.name end
 function Server:get_proxy() return core.backends[self._backend] end
 function Server:get_stats() return host.statistics(self._backend, self.name, "server") end
 function Server:shut_sess() host.end_sessions(self._backend, self.name) end
-function Server:event_sub(names, handler) return exports.subscribe("SERVER", self._backend .. "/" .. self.name, names, handler) end
+function Server:event_sub(names, handler) return exports.subscribe(self._backend .. "/" .. self.name, names, handler) end
 
 function Server:tracking()
   local names = state(self).tracked
@@ -79,8 +80,24 @@ function Proxy:shut_bcksess()
   end
 end
 
+-- The names of the proxies in the order of the configuration, which is also the order of `pairs`.
+local proxy_names = {}
+
+local function iterate_proxies(list)
+  local index = 0
+  return function()
+    while index < #proxy_names do
+      index = index + 1
+      local name = proxy_names[index]
+      if list[name] then return name, list[name] end
+    end
+  end
+end
+
+-- The lists exist from the start, so that the body of a script can keep them in locals.
+for _, name in pairs({ "proxies", "frontends", "backends" }) do core[name] = setmetatable({}, { __pairs = iterate_proxies }) end
+
 function exports.list_proxies()
-  core.proxies, core.frontends, core.backends = {}, {}, {}
   for _, facts in ipairs(host.proxies()) do
     local name = facts.name
     local proxy = setmetatable({ name = name, uuid = facts.uuid, listeners = {}, _facts = facts }, Proxy)
@@ -89,6 +106,7 @@ function exports.list_proxies()
     for _, listener in ipairs(facts.listeners) do
       proxy.listeners[listener] = setmetatable({ name = listener, _frontend = name }, Listener)
     end
+    if not core.proxies[name] then proxy_names[#proxy_names + 1] = name end
     core.proxies[name] = proxy
     if facts.is_frontend then core.frontends[name] = proxy end
     if facts.is_backend then core.backends[name] = proxy end
@@ -109,21 +127,33 @@ function StickTable:lookup(key) return host.table_lookup(self._name, key) end
 
 local function passes(entry, filters)
   for _, filter in ipairs(filters) do
-    if not COMPARISONS[filter[2]](entry[filter[1]], filter[3]) then return false end
+    local value = entry[filter[1]]
+    if not COMPARISONS[filter[2]](type(value) == "table" and value[1] or tonumber(value) or 0, tonumber(filter[3]) or 0) then return false end
   end
   return true
 end
 
+-- Returns HAProxy's message for an invalid filter.
+local function filter_problem(filter, columns)
+  if type(filter) ~= "table" or #filter ~= 3 then return 'Filter table entry must be a triplet: {"data_col", "op", val}' end
+  if type(filter[1]) ~= "string" then return "Filter table data column must be string" end
+  if not columns[filter[1]] then return "Filter table data column not present in stick table" end
+  if type(filter[2]) ~= "string" then return "Filter table operator must be string" end
+  if not COMPARISONS[filter[2]] then return "Unknown operator in filter table" end
+end
+
 function StickTable:dump(filters)
   local entries, columns, partition = {}, self:info().data, 0
-  for _, filter in ipairs(filters or {}) do
-    if not (columns[filter[1]] and COMPARISONS[filter[2]]) then error("Invalid data type or operator in filter table entry", 2) end
+  if filters and type(filters) ~= "table" then return nil, "filter table expected" end
+  for index, filter in ipairs(filters or {}) do
+    local problem = filter_problem(filter, columns)
+    if problem then return nil, problem .. " (entry #" .. index .. ")" end
   end
   while true do
     local part = host.table_partition(self._name, partition)
     if not part then return entries end
     for key, entry in pairs(part) do
-      if passes(entry, filters or {}) then entries[key], entry.use = entry, nil end
+      if passes(entry, filters or {}) then entries[key], entry.use, entry.expire = entry, nil, nil end
     end
     partition = partition + 1
   end
@@ -132,9 +162,14 @@ end
 CertCache = {}
 
 function CertCache.set(certificate)
+  check(certificate, "table", "set")
   local files = {}
   for _, field in ipairs({ "crt", "key", "issuer", "ocsp", "sctl" }) do
     if certificate[field] then files[#files + 1], files[#files + 2] = field == "crt" and "" or "." .. field, certificate[field] end
   end
   host.set_certificate(certificate.filename, files)
 end
+
+ACME = {}
+
+function ACME.challenge_ready(certificate, domain) return host.confirm_challenge(certificate, domain) end

@@ -1,7 +1,8 @@
 -- The functions that scripts register, and their binding to the lines of the configuration.
 local host, exports = ...
-local error, getmetatable, pairs, setmetatable, type = error, getmetatable, pairs, setmetatable, type
-local concat, unpack, check = table.concat, table.unpack, exports.check
+local getmetatable, pairs, setmetatable, type = getmetatable, pairs, setmetatable, type
+local check, raise = exports.check, exports.raise
+local concat, unpack = table.concat, table.unpack
 local txn_classes = exports.txn_classes
 
 local USAGES = { ["tcp-req"] = true, ["tcp-res"] = true, ["http-req"] = true, ["http-res"] = true, ["http-after-res"] = true }
@@ -11,14 +12,14 @@ local definitions, initialisers, initialised = {}, {}, nil
 exports.commands = {}
 
 local function check_body(what)
-  if initialised then error("'" .. what .. "' is only available from the body of a script", 0) end
+  if initialised then raise("'" .. what .. "' is only available from the body of a script") end
 end
 
 local function register(kind, usage, name, definition)
   check_body("register " .. kind)
   check(definition.run, "function", "register " .. kind)
   local key = kind .. " " .. usage .. " " .. check(name, "string", "register " .. kind)
-  if definitions[key] then error("Trying to register " .. kind .. " 'lua." .. name .. "' more than once", 0) end
+  if definitions[key] then raise("Trying to register " .. kind .. " 'lua." .. name .. "' more than once") end
   definitions[key] = definition
 end
 
@@ -31,25 +32,25 @@ end
 
 function core.register_action(name, usages, run, count)
   for _, usage in pairs(check(usages, "table", "register_action")) do
-    if not USAGES[usage] then error("Lua action environment '" .. usage .. "' is unknown", 2) end
-    register("action", usage, name, { run = run, count = count or 0 })
+    if not USAGES[usage] then raise("Lua action environment '" .. usage .. "' is unknown") end
+    register("action", usage, name, { run = run, count = check(count or 0, "integer", "register_action") })
   end
 end
 
 function core.register_service(name, mode, run)
-  if mode ~= "tcp" and mode ~= "http" then error("Lua service environment is unknown. 'tcp' or 'http' are expected.", 2) end
+  if mode ~= "tcp" and mode ~= "http" then raise("Lua service environment is unknown. 'tcp' or 'http' are expected.") end
   register("service", mode, name, { run = run })
 end
 
 function core.register_cli(words, usage, run)
-  if #words == 0 then error("'register_cli' needs at least one word", 2) end
+  if #check(words, "table", "register_cli") == 0 then raise("'register_cli' needs at least one word") end
   register("command", "", concat(words, " "), { run = run })
   local command = { words = words, usage = usage, run = function(...) run(exports.new_applet("tcp"), ...) end }
   exports.commands[#exports.commands + 1] = command
 end
 
 function core.register_init(run)
-  check_body("register_init")
+  if not exports.loader then check_body("register_init") end
   initialisers[#initialisers + 1] = check(run, "function", "register_init")
 end
 

@@ -1,8 +1,9 @@
 -- The classes AppletHTTP, AppletTCP, Socket and HTTPClient.
 local host, exports = ...
-local error, pairs, setmetatable, tonumber, type = error, pairs, setmetatable, tonumber, type
+local pairs, setmetatable, tonumber, type = pairs, setmetatable, tonumber, type
+local check, raise = exports.check, exports.raise
 local find, gsub, lower, sub, upper = string.find, string.gsub, string.lower, string.sub, string.upper
-local concat, ceil, max, check = table.concat, math.ceil, math.max, exports.check
+local concat, ceil, max = table.concat, math.ceil, math.max
 
 -- Reads from `stream` up to `limit` bytes, or up to a newline if `is_line`. `fill` returns more input, `nil` at its
 -- end, or `false` after a timeout. Returns the data, and whether a timeout cut it short.
@@ -28,8 +29,16 @@ local function read_client() return host.read() end
 local TcpApplet = exports.derive()
 function TcpApplet:getline() return (read(self, read_client, nil, true)) end
 
+local function now_ms()
+  local now = host.now()
+  return now.sec * 1000 + now.usec // 1000
+end
+
 function TcpApplet:receive(size, timeout)
-  local fill = timeout and function() return host.read(timeout) end or read_client
+  size = size and check(size, "integer", "receive")
+  -- The timeout covers the whole call, so that a client cannot extend it by sending slowly.
+  local deadline = timeout and now_ms() + check(timeout, "integer", "receive")
+  local fill = deadline and function() return host.read(deadline - now_ms()) end or read_client
   local data, has_expired = read(self, fill, size and size >= 0 and size or nil)
   if data ~= "" or not has_expired then return data end
 end
@@ -45,7 +54,7 @@ local HttpApplet = exports.derive(TcpApplet)
 HttpApplet.try_receive = nil
 
 function HttpApplet:set_status(status, reason)
-  status = tonumber(status)
+  status = check(status, "integer", "set_status")
   if status < 100 or status > 599 then return false end
   self._status, self._reason = status, reason
   return true
@@ -58,13 +67,13 @@ function HttpApplet:add_header(name, value)
 end
 
 function HttpApplet:start_response()
-  if self._has_started then error("Lua: 'start_response' has already been called", 2) end
+  if self._has_started then raise("Lua: 'start_response' has already been called") end
   host.start_response(self._status or 200, self._reason, self._fields)
   self._has_started = true
 end
 
 function HttpApplet:send(data)
-  if not self._has_started then error("Lua: 'send' you must call start_response() before sending data.", 2) end
+  if not self._has_started then raise("Lua: 'send' you must call start_response() before sending data.") end
   return TcpApplet.send(self, data or "")
 end
 
@@ -80,6 +89,7 @@ function core.tcp() return setmetatable({}, Socket) end
 
 local function connect(socket, address, port, uses_tls)
   Socket.close(socket)
+  exports.collect_external()
   socket._connection = host.socket_connect(address, port, uses_tls, socket._timeout)
   if socket._connection then return 1 end
   return nil, "Can't connect"
@@ -99,26 +109,29 @@ function Socket:close()
 end
 
 function Socket:settimeout(seconds)
-  if tonumber(seconds) < 0 then error("settimeout: cannot set negatives values", 2) end
-  self._timeout = tonumber(seconds) > 0 and ceil(seconds * 1000) or nil
+  seconds = check(seconds, "number", "settimeout")
+  if seconds < 0 then raise("settimeout: cannot set negatives values") end
+  self._timeout = seconds > 0 and ceil(seconds * 1000) or nil
   return 1
 end
 
 function Socket:send(data, first, last)
-  data = sub(data, first or 1, last or -1)
+  data = sub(check(data, "string", "send"), first or 1, last or -1)
   return self._connection and host.socket_write(self._connection, data, self._timeout) and #data or -1
 end
 
 local function read_socket(socket) return socket._connection and host.socket_read(socket._connection, socket._timeout) end
 
 function Socket:receive(pattern, prefix)
-  local size, is_line = tonumber(pattern), pattern == nil or pattern == "*l"
-  if not (size or is_line or pattern == "*a") or size and size < 0 then error("Unsupported pattern.", 2) end
+  local size = tonumber(pattern) and check(pattern, "integer", "receive")
+  local is_line = not size and (type(pattern) ~= "string" or pattern == "*l")
+  prefix = check(prefix or "", "string", "receive")
+  if not (size or is_line or pattern == "*a") or size and size < 0 then raise("Unsupported pattern.") end
   -- As in LuaSocket, the prefix counts towards the size.
-  size = size and max(size - #(prefix or ""), 0)
+  size = size and max(size - #prefix, 0)
   local data = read(self, read_socket, size, is_line)
   if data == "" and size ~= 0 then return nil, "connection closed." end
-  return (prefix or "") .. (is_line and gsub(data, "\r?\n$", "") or data)
+  return prefix .. (is_line and gsub(data, "\r?\n$", "") or data)
 end
 
 local HttpClient = exports.class()
@@ -126,10 +139,11 @@ function core.httpclient() return setmetatable({}, HttpClient) end
 
 for _, method in pairs({ "get", "head", "put", "post", "delete" }) do
   HttpClient[method] = function(_, request)
-    if type(request) ~= "table" or not request.url then error("'" .. method .. "' needs a table with a 'url'", 2) end
+    if type(request) ~= "table" or not request.url then raise("'" .. method .. "' needs a table with a 'url'") end
     local fields, defaults = exports.flatten_headers(request.headers), { accept = "*/*", ["user-agent"] = "HAProxy" }
     for index = 1, #fields, 2 do defaults[lower(fields[index])] = nil end
     for name, value in pairs(defaults) do fields[#fields + 1], fields[#fields + 2] = name, value end
-    return host.http_request(upper(method), request.url, fields, request.body, request.dst, request.timeout)
+    local timeout = request.timeout and ceil(check(request.timeout, "number", "timeout"))
+    return host.http_request(upper(method), request.url, fields, request.body, request.dst, timeout)
   end
 end

@@ -1,6 +1,7 @@
 -- The classes TXN, Fetches, Converters, HTTP and Reply. Their methods act on the transaction that is calling.
 local host, exports = ...
-local ipairs, pairs, setmetatable, tonumber, type = ipairs, pairs, setmetatable, tonumber, type
+local ipairs, pairs, setmetatable, type = ipairs, pairs, setmetatable, type
+local check = exports.check
 local get_var, set_var, add_header, set_header = host.get_var, host.set_var, host.add_header, host.set_header
 
 -- Returns a table that has a method for each keyword, created on first use.
@@ -47,20 +48,24 @@ for _, part in ipairs({ "method", "path", "query", "uri" }) do
 end
 function http:res_set_status(status, reason) host.set_status(status, reason) end
 
+-- Invalid parts of a reply raise no error, which would skip the `done` that refuses a request. They make it a 500.
+local function text(value) return type(value) == "number" and value .. "" or value end
+local function table_or_empty(value) return type(value) == "table" and value or {} end
+
 local Reply = exports.class()
-function Reply:set_body(body) self.body = body return true end
+function Reply:set_body(body) self.body = text(body) return true end
 function Reply:del_header(name) self.headers[name] = nil return true end
 
 function Reply:set_status(status, reason)
-  status = tonumber(status)
+  status = check(status, "integer", "set_status")
   if status < 100 or status > 599 then return false end
-  self.status, self.reason = status, reason or host.reason(status)
+  self.status, self.reason = status, reason and text(reason) or host.reason(status)
   return true
 end
 
 function Reply:add_header(name, value)
   local values = self.headers[name] or {}
-  values[#values + 1], self.headers[name] = value, values
+  values[#values + 1], self.headers[name] = text(value), values
   return true
 end
 
@@ -82,9 +87,10 @@ for name, option in pairs(options) do
 end
 
 function Txn:reply(fields)
-  fields = fields or {}
+  fields = table_or_empty(fields)
   local reply = setmetatable({ status = fields.status or 200, reason = fields.reason, body = fields.body, headers = {} }, Reply)
-  for name, values in pairs(fields.headers or {}) do
+  reply.reason = reply.reason or host.reason(reply.status)
+  for name, values in pairs(table_or_empty(fields.headers)) do
     reply.headers[name] = type(values) == "table" and values or { values }
   end
   return reply
@@ -92,7 +98,7 @@ end
 
 function Txn:done(reply)
   if type(reply) == "table" then
-    host.end_txn(reply.status or 200, reply.reason, exports.flatten_headers(reply.headers), reply.body or "")
+    host.end_txn(reply.status or 200, reply.reason, exports.flatten_headers(table_or_empty(reply.headers)), reply.body or "")
   else
     host.end_txn()
   end

@@ -1,0 +1,53 @@
+//! What scripts allocate outside the interpreter is freed or bounded.
+
+use super::start;
+use crate::support::client::{Connection, get};
+use crate::support::site::Site;
+
+#[test]
+fn variable_names_are_freed_with_their_scope() {
+    let script = r#"core.register_action("fill", { "http-req" }, function(txn)
+          local scope, count, length = txn.f:path():match("/(%a+)/(%d+)/(%d+)")
+          local prefix = scope .. "." .. ("n"):rep(length) .. txn.f:rand() .. "_"
+          for number = 1, tonumber(count) do txn:set_var(prefix .. number, number) end
+          txn.c:set_var("v", prefix .. "last")
+          txn:set_var("txn.result", txn:get_var(prefix .. count) .. txn.f:var(prefix .. "last"))
+        end)"#;
+    let mut site = Site::new();
+    start(
+        &mut site,
+        script,
+        " tune.lua.session-timeout 0\n tune.lua.burst-timeout 0\nfrontend f\n bind <0>\n http-request lua.fill\n http-request return hdr x %[var(txn.result)]",
+    );
+    for is_http2 in [false, true] {
+        let mut connection = Connection::open(site.at[0], is_http2, None).unwrap();
+        for _ in 0..11 {
+            assert_eq!(connection.get("/txn/5000/1", &[]).unwrap().header("x"), Some("5000v"));
+        }
+        for path in ["/req/2/300", "/sess/2/300", "/proc/2/300"] {
+            assert_eq!(connection.get(path, &[]).unwrap().header("x"), Some("2v"));
+        }
+    }
+    assert_eq!(get(site.at[0], "/sess/17/1000000", &[]).status, 500, "a full scope fails closed");
+    assert_eq!(get(site.at[0], "/sess/1/1", &[]).header("x"), Some("1v"));
+}
+
+#[test]
+fn regular_expressions_count_towards_the_memory_limit() {
+    let script = r#"core.register_action("compile", { "http-req" }, function(txn)
+          local kept = {}
+          local _, result = pcall(function()
+            for number = 1, 100 do kept[txn.f:path() == "/keep" and number or 1] = select(2, Regex.new("^[ab]{500}" .. number, true)) end
+            return "compiled"
+          end)
+          txn:done({ body = result })
+        end)"#;
+    let mut site = Site::new();
+    start(
+        &mut site,
+        script,
+        " tune.lua.maxmem 4\n tune.lua.session-timeout 0\n tune.lua.burst-timeout 0\nfrontend f\n bind <0>\n http-request lua.compile",
+    );
+    assert_eq!(get(site.at[0], "/keep", &[]).text(), "not enough memory");
+    assert_eq!(get(site.at[0], "/discard", &[]).text(), "compiled");
+}
