@@ -55,7 +55,11 @@ impl Run<'_> {
     }
 
     /// Completes the head that a filter has written to `exchange.response`.
-    pub(super) fn substitute(&mut self, LocalResponse { name, body }: LocalResponse, source: &mut Source) -> Origin {
+    pub(super) fn substitute(
+        &mut self,
+        LocalResponse { name, body }: LocalResponse,
+        source: &mut Source,
+    ) -> Origin {
         self.exchange.service = Some(name);
         let response = &mut self.exchange.response;
         response.headers.remove_of(HeaderId::TransferEncoding);
