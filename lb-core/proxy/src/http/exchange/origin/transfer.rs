@@ -4,9 +4,9 @@ use super::server::{Attempt, Forwarded, Retry, aborts_on_close};
 use super::{Origin, Source};
 use crate::check::Event;
 use crate::clock;
-use crate::filter::ServerOutcome;
 use crate::connect::Upstream;
 use crate::exchange::{Cause, Exchange, Phase};
+use crate::filter::ServerOutcome;
 use crate::http::exchange::buffering::scan_body;
 use crate::http::exchange::{RequestBody, Run, Stop};
 use crate::http::h1::{Body, Connection, Lenience, Parsed, add_accept, is_accepted, parse_response_with};
@@ -391,8 +391,7 @@ impl Run<'_> {
             NoResponse::Killed if has_unread_body => return Err(self.finish_killed()),
             NoResponse::Empty | NoResponse::Killed if reused => {
                 if matches!(reason, NoResponse::Empty)
-                    && let Some(response) =
-                        self.exchange.filter_outcome(ServerOutcome::Failure)
+                    && let Some(response) = self.exchange.filter_outcome(ServerOutcome::Failure)
                 {
                     self.terminate(Cause::Server, Phase::Headers);
                     return Ok(self.substitute(response, source));
