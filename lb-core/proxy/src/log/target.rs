@@ -45,8 +45,12 @@ impl Target {
                         .map_err(|error| format!("'{name}': {error}"))?;
                 datagram(address)
             }
-            Address::Standard(StandardStream::Stdout) => descriptor(io::stdout().as_fd().try_clone_to_owned()),
-            Address::Standard(StandardStream::Stderr) => descriptor(io::stderr().as_fd().try_clone_to_owned()),
+            Address::Standard(StandardStream::Stdout) => {
+                descriptor(io::stdout().as_fd().try_clone_to_owned())
+            }
+            Address::Standard(StandardStream::Stderr) => {
+                descriptor(io::stderr().as_fd().try_clone_to_owned())
+            }
             Address::Fd(number) => descriptor(crate::sys::descriptors::duplicate(*number)),
             Address::Ring(name) => {
                 let ring = context.rings.iter().find(|ring| ring.name == *name);
