@@ -70,9 +70,14 @@ impl Detached {
                     continue;
                 }
                 result => {
-                    let has_failed =
-                        result.is_err() || matches!(self.exchange.response.status, 500 | 502..=504);
-                    self.backend.balance.record_latency(server, sent_at, has_failed);
+                    match &result {
+                        Ok(_) => self.backend.balance.record_response(
+                            server,
+                            sent_at,
+                            self.exchange.response.status,
+                        ),
+                        Err(_) => self.backend.balance.record_latency(server, sent_at, true),
+                    }
                     result.inspect_err(|_| server.counters.mine().eresp.inc())?
                 }
             };
