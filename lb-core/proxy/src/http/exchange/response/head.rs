@@ -115,6 +115,7 @@ impl Run<'_> {
 
     /// Processes the head of a local reply, which is already in `exchange.response`.
     pub(crate) fn process_reply_head(&mut self, message: &Message) {
+        self.exchange.vars.end_request();
         self.exchange.response_room = Room::default();
         if self.client.plan.shows_answers {
             self.exchange.response_body.clear();
