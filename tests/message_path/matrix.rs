@@ -138,7 +138,7 @@ fn summary(origin: &str, response: Option<Message>) -> String {
         text = text.bytes().any(|byte| byte.is_ascii_lowercase()).to_string();
     }
     format!(
-        "{} {:?} {:?} {text:.40?}",
+        "{} {:?} {:?} {text:.40}",
         response.status,
         response.header("x-seen"),
         response.header("content-encoding")
@@ -189,10 +189,11 @@ fn play(program: PathBuf, version: u8, bridge: &Bridge) -> Option<BTreeMap<Strin
     results.into_inner().ok()
 }
 
-/// Compares lb over HTTP/`version` with HAProxy over the same version.
+/// Compares lb over HTTP/`version` with HAProxy. HAProxy's HTTP/2 results also stand for HTTP/3, over which it
+/// loses a service's late body (`tests/versions.md`).
 fn compare(version: u8) -> Option<()> {
     let bridge = Bridge::start()?;
-    let expected = play(debian::HAPROXY.require()?, version, &bridge)?;
+    let expected = play(debian::HAPROXY.require()?, version.min(2), &bridge)?;
     let actual = play(crate::lb().into(), version, &bridge)?;
     let differences: Vec<String> = (expected.iter().filter(|(cell, result)| actual[*cell] != **result))
         .map(|(cell, result)| format!("{cell}\n  HAProxy: {result}\n  lb:      {}", actual[cell]))
