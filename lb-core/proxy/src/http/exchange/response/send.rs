@@ -61,9 +61,9 @@ impl Run<'_> {
         let upload = upload.as_deref_mut().filter(|upload| !upload.is_done());
         let is_whole =
             body.is_complete() && body.ready.len() <= MAX_WHOLE_BODY && self.work.server.is_empty();
-        if (is_whole && filters.is_none() && upload.is_none())
-            || FramingHeader::of_response(&self.exchange.response, self.original_method).1 == Framing::None
-        {
+        let (_, framing) = FramingHeader::of_response(&self.exchange.response, self.original_method);
+        let needs_relay = !is_whole || filters.is_some() || upload.is_some() || framing == Framing::Chunked;
+        if !needs_relay || framing == Framing::None {
             return self.send_whole(&body.ready).await;
         }
         match upload {
