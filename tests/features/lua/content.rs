@@ -56,13 +56,16 @@ fn a_response_action_waits_for_the_server_while_the_client_sends() {
           txn.res:send("ready.")
           local line = txn.res:line()
           if line == "deny\n" then return act.DENY elseif line == "done\n" then txn:done() end
-          txn.res:remove(0, #line)
-          txn.req:send("again " .. line)
+          if line == "ask\n" then txn.req:send("again " .. txn.res:getline()) end
           txn.res:set(txn.res:line():upper())
         end)"#;
     on_both(|mut site| {
         start_tcp(&mut site, script, "tcp-response inspect-delay 1h\n tcp-response content lua.banner");
-        for (line, expected) in [("deny\n", ""), ("done\n", ""), ("fine\n", "AGAIN FINE\n")] {
+        // HAProxy does not complete a dialogue with the server.
+        let dialogue = site.is_lb().then_some(("ask\n", "AGAIN ASK\n"));
+        for (line, expected) in
+            [("deny\n", ""), ("done\n", ""), ("fine\n", "FINE\n")].into_iter().chain(dialogue)
+        {
             let mut client = connect(site.at[0]);
             assert_eq!(read_until(&mut client, "."), "ready.");
             client.write_all(line.as_bytes()).unwrap();
@@ -82,6 +85,7 @@ const WAITS: &str = r#"
         act.wake_time(3600000)
         return act.YIELD
       end
+      return act.CONTINUE
     end)"#;
 
 #[test]
@@ -118,8 +122,8 @@ fn new_data_wakes_an_action_before_its_wake_time() {
 #[test]
 fn the_client_timeout_ends_a_wait_that_has_no_inspect_delay() {
     let mut site = Site::new();
-    for side in ["request", "response"] {
-        start_tcp(&mut site, WAITS, &format!("timeout client 100ms\n tcp-{side} content lua.sleep"));
+    for (side, action) in [("request", "sleep"), ("request", "yield"), ("response", "sleep")] {
+        start_tcp(&mut site, WAITS, &format!("timeout client 100ms\n tcp-{side} content lua.{action}"));
         assert_eq!(read_until(&mut connect(site.at[0]), "."), "");
         wait_until("the end of the session", || site.stat("t", "FRONTEND", "scur") == "0");
     }

@@ -33,6 +33,25 @@ fn variable_names_are_freed_with_their_scope() {
 }
 
 #[test]
+fn variables_of_scripts_are_listed_and_survive_writes_by_rules() {
+    let script = r#"core.register_action("fill", { "http-req" }, function(txn)
+          for _, name in ipairs({ "txn.kept", "txn.gone", "sess.kept", "proc.kept" }) do txn:set_var(name, 1) end
+          txn:unset_var("txn.gone")
+        end)"#;
+    let mut site = Site::new();
+    start(
+        &mut site,
+        script,
+        "frontend f\n bind <0>\n http-request lua.fill\n http-request set-var(txn.other) int(2)\n \
+         http-request return hdr x %[dump_all_vars(txn)];%[dump_all_vars(sess)];%[dump_all_vars(proc)]",
+    );
+    assert_eq!(
+        get(site.at[0], "/", &[]).header("x"),
+        Some("txn.kept=1, txn.other=2;sess.kept=1;proc.kept=1")
+    );
+}
+
+#[test]
 fn regular_expressions_count_towards_the_memory_limit() {
     let script = r#"core.register_action("compile", { "http-req" }, function(txn)
           local kept = {}

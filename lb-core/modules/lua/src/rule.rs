@@ -1,6 +1,6 @@
 //! The actions, fetches and converters that scripts register.
 
-use crate::run::{Access, Call, Effects, Inputs, Run};
+use crate::run::{Access, Call, Inputs, Run};
 use crate::value::{Datum, to_integer, to_sample};
 use crate::vm::{Callback, Scripts};
 use lb_proxy::exchange::{Cause, Exchange};
@@ -196,7 +196,7 @@ impl Action {
                 return Poll::Pending;
             };
             let verdict = match results.as_ref().map(code) {
-                Ok(Some(YIELD)) if can_wait && self.may_yield(&run.effects) => {
+                Ok(Some(YIELD)) if can_wait && run.effects.verdict.is_none() => {
                     let delay =
                         run.effects.wake_after.unwrap_or(DEFAULT_WAKE_TIME).max(Duration::from_millis(1));
                     *progress = Progress::Yielded(Box::pin(tokio::time::sleep(delay)), input_state(exchange));
@@ -208,14 +208,6 @@ impl Action {
             };
             return Poll::Ready(run.effects.verdict.take().unwrap_or(verdict));
         }
-    }
-
-    /// Returns whether `act.YIELD` is honoured. Without a wake time it waits for data, which content rules only do
-    /// during an inspect delay.
-    fn may_yield(&self, effects: &Effects) -> bool {
-        let is_content = matches!(self.kind, Kind::TcpContent | Kind::TcpResponse);
-        effects.verdict.is_none()
-            && (!is_content || self.inspect_delay.is_some() || effects.wake_after.is_some())
     }
 }
 
