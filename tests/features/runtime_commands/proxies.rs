@@ -22,7 +22,7 @@ fn commands_report_their_result() {
         site.start("listen l\n bind <0>\n balance static-rr\n server s <1>");
         for (command, message) in [
             ("del backend l", "Cannot delete a listen section."),
-            ("add server l/t 127.0.0.1:1", "backend 'l' uses a non dynamic load balancing method"),
+            ("add server l/t 127.0.0.1:1", "'l' uses a non dynamic load balancing method"),
             ("clear counters server l/s force", "Server counters cleared."),
         ] {
             assert!(site.cli(command).contains(message), "{command}");
@@ -37,7 +37,7 @@ fn default_servers_are_listed() {
              backend b\n default-server name y weight 4\nbackend c\n default-server check\n default-server from none");
         assert_eq!(site.cli("show default-server").trim(), "* a\n  a/x\n* b/y");
         assert_eq!(site.cli("show default-server b").trim(), "* b/y");
-        assert_eq!(site.cli("show default-server z").trim(), "No such backend.");
+        assert_eq!(site.cli("show default-server z").trim(), "Can't find backend.");
     });
 }
 

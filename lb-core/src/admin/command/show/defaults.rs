@@ -1,7 +1,6 @@
 //! The `show defaults` and `show default-server` commands.
 
 use super::{Call, Command, Level, Outcome};
-use crate::admin::change::backend;
 
 pub(in super::super) const DEFAULTS: Command = Command {
     words: &["show", "defaults"],
@@ -29,7 +28,7 @@ pub(in super::super) const DEFAULT_SERVERS: Command = Command {
 fn default_servers(call: &Call<'_>) -> Result<Outcome, String> {
     let backends = match call.arg(0) {
         "" => call.plan.backends.load().to_vec(),
-        name => vec![backend(call.plan, name)?],
+        name => vec![call.plan.backends.find(name).ok_or("Can't find backend.")?],
     };
     let mut text = String::new();
     for backend in backends {
