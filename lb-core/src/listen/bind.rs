@@ -231,7 +231,9 @@ fn bind_one(spec: &BindSpec, count: usize, offered: &Offered) -> Result<Vec<Sock
         }
         Address::Fd(fd) => {
             let socket = inherited(*fd, socket_type(spec))?;
+            spec.socket.sign(&socket).map_err(|error| ("cannot set the TCP MD5 key", error))?;
             if socket.protocol().is_ok_and(|protocol| protocol == Some(Protocol::TCP)) {
+                spec.socket.tune(&socket);
                 prepare(spec, &socket)?;
             }
             Ok(vec![socket])

@@ -2,6 +2,9 @@
 
 use crate::support::compare::{connect, exchange, on_newer};
 use crate::support::{client::get, message::response, origin::Origin, site::Site, wait_until};
+use nix::fcntl::{FcntlArg, FdFlag, fcntl};
+use std::net::{Ipv4Addr, TcpListener, TcpStream};
+use std::{os::fd::AsRawFd, time::Duration};
 
 #[test]
 fn rules_skip_a_disabled_backend() {
@@ -67,8 +70,16 @@ fn http2_preface_gets_405_where_only_http1_is_allowed() {
 }
 
 #[test]
-fn files_can_test_for_tcp_md5_signatures() {
-    Site::new()
-        .check(".if feature(HAVE_WORKING_TCP_MD5SIG)\nfrontend f\n bind <0> tcp-md5sig x\n.endif")
-        .unwrap();
+fn inherited_listener_requires_md5_signatures() {
+    let mut site = Site::new();
+    site.at[1].set_ip(Ipv4Addr::LOCALHOST.into());
+    let listener = TcpListener::bind(site.at[1]).unwrap();
+    fcntl(&listener, FcntlArg::F_SETFD(FdFlag::empty())).unwrap();
+    site.start(&format!(
+        ".if feature(HAVE_WORKING_TCP_MD5SIG)\nlisten l\n bind <0>\n server s <1> tcp-md5sig x\n\
+         frontend f\n bind fd@{} tcp-md5sig x\n http-request return status 204\n.endif",
+        listener.as_raw_fd()
+    ));
+    assert_eq!(get(site.at[0], "/", &[]).status, 204);
+    assert!(TcpStream::connect_timeout(&site.at[1], Duration::from_millis(300)).is_err());
 }

@@ -68,7 +68,9 @@ pub(super) fn set_socket_options(
             Ok(socket) if socket.namespace.is_some() && !matches!(spec.address, Address::Inet { .. }) => {
                 context.error(&spec.place, "'bind' : 'namespace' requires an IP address.");
             }
-            Ok(socket) if matches!(spec.address, Address::Inet { .. }) => spec.socket = socket,
+            Ok(socket) if matches!(spec.address, Address::Inet { .. } | Address::Fd(_)) => {
+                spec.socket = socket
+            }
             Ok(socket) if socket.md5_key.is_some() => {
                 context.error(&spec.place, "'bind' : 'tcp-md5sig' requires an IP address.");
             }

@@ -42,11 +42,18 @@ impl SocketOptions {
             multipath.flatten().map_or_else(|| Socket::new(domain, kind, None), Ok)
         };
         let socket = self.namespace.as_ref().map_or_else(create, |namespace| namespace.run(create))?;
-        if let Some(key) = &self.md5_key {
-            set_md5_key(&socket, domain, key.as_bytes())?;
-        }
+        self.sign(&socket)?;
         self.tune(&socket);
         Ok(socket)
+    }
+
+    /// Sets the MD5 key, if there is one.
+    ///
+    /// # Errors
+    /// Fails if the socket does not support TCP MD5 signatures.
+    #[doc(hidden)]
+    pub fn sign(&self, socket: &Socket) -> io::Result<()> {
+        self.md5_key.as_ref().map_or(Ok(()), |key| set_md5_key(socket, socket.domain()?, key.as_bytes()))
     }
 
     /// Applies the options that can also be changed on an existing socket. As in HAProxy, a value that the kernel
