@@ -106,6 +106,11 @@ impl CertificateDraft {
         })
     }
 
+    /// Returns whether there is a certificate but no private key.
+    pub(crate) fn is_public(&self) -> bool {
+        self.certificate.is_some() && self.key.is_none()
+    }
+
     /// Like [`Self::read`], for a file that the configuration names.
     fn read_cached(text: &[u8], file: &str) -> Result<Self, String> {
         parsed::get_or_parse(FileKind::Certificate, text, || Self::read(text, file))

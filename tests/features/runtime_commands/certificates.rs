@@ -10,6 +10,11 @@ use openssl::{ec::EcKey, ecdsa::EcdsaSig, sha::sha256};
 
 const OPENSSL: Tool = Tool { program: "openssl", package: "openssl" };
 
+fn without_key(path: &std::path::Path) -> String {
+    let certificate = openssl::x509::X509::from_pem(&std::fs::read(path).unwrap()).unwrap();
+    String::from_utf8(certificate.to_pem().unwrap()).unwrap()
+}
+
 #[test]
 fn commands_select_the_certificates_that_verify_tokens() {
     on_newer(|mut site| {
@@ -19,6 +24,7 @@ fn commands_select_the_certificates_that_verify_tokens() {
         let signature = EcdsaSig::sign(&sha256(signed.as_bytes()), &key).unwrap();
         let halves = [signature.r(), signature.s()].map(|half| half.to_vec_padded(32).unwrap());
         let token = format!("{signed}.{}", BASE64.encode(halves.concat()));
+        site.write("a.pem", without_key(&path));
         let stored = format!("@s{}", path.display());
         site.start(&format!("crt-store s\n load crt {}\nfrontend f\n bind <0>\n http-request set-var(txn.c) str({stored})\n \
              http-request return hdr x %[hdr(t),jwt_verify_cert(ES256,a.pem)]/%[hdr(t),jwt_verify_cert(ES256,txn.c)]", path.display()));
@@ -29,6 +35,11 @@ fn commands_select_the_certificates_that_verify_tokens() {
         assert_eq!(site.cli(&format!("add ssl jwt {stored}; del ssl jwt a.pem")), "\n\n");
         assert_eq!(verify(), "-7/1");
         assert_eq!(site.cli("show ssl jwt").trim(), format!("# filename\n{stored}"));
+        let other = without_key(&Ca::new(site.directory(), "ca.pem").issue("b", 2));
+        site.cli(&format!("set ssl cert {stored} <<\n{other}"));
+        assert!(site.cli(&format!("commit ssl cert {stored}")).contains("Success"));
+        assert_eq!(verify(), "-7/0");
+        assert!(site.check("frontend f\n bind <0> ssl crt a.pem").unwrap_err().contains("No Private Key"));
     });
 }
 

@@ -179,7 +179,7 @@ impl Store {
         let (name, part) = found.ok_or_else(|| Kind::Certificate.not_there(word))?;
         let mut draft = match &drafts.certificate {
             Some((_, draft)) => draft.clone(),
-            None => self.files().pair(&name).map(|pair| pair.parts.clone()).unwrap_or_default(),
+            None => self.files().parts(&name).cloned().unwrap_or_default(),
         };
         match part {
             None => {
@@ -252,14 +252,18 @@ impl Store {
         match kind {
             Kind::Certificate => {
                 let draft = drafts.certificate.as_ref().map(|(_, draft)| draft.clone()).unwrap_or_default();
-                if draft.certificate.is_none() || draft.key.is_none() {
+                let stored = if draft.is_public() && files.pair(name).is_none() {
+                    StoredCertificate::Public(Arc::new(draft))
+                } else if draft.certificate.is_none() || draft.key.is_none() {
                     return Err(
                         "The transaction must contain at least a certificate and a private key!".into()
                     );
-                }
-                let (pair, message) = draft.finish(name)?;
-                remark = message;
-                files.certificates.insert(path, StoredCertificate::Valid(Arc::new(pair)));
+                } else {
+                    let (pair, message) = draft.finish(name)?;
+                    remark = message;
+                    StoredCertificate::Valid(Arc::new(pair))
+                };
+                files.certificates.insert(path, stored);
             }
             Kind::Authorities => {
                 let draft = drafts.ca_file.as_ref().map(|(_, draft)| draft.clone());
@@ -374,6 +378,10 @@ impl Files {
 
     pub(super) fn pair(&self, name: &str) -> Option<&Arc<CertifiedKey>> {
         self.certificates.get(name)?.pair()
+    }
+
+    pub(super) fn parts(&self, name: &str) -> Option<&CertificateDraft> {
+        self.certificates.get(name)?.parts()
     }
 }
 

@@ -4,6 +4,7 @@ use super::edit::EditResult;
 use super::{Store, lock};
 use crate::pair::CertifiedKey;
 use haproxy_cfg_parser::{Severity, World};
+use openssl::x509::X509;
 use std::sync::Arc;
 
 impl Store {
@@ -31,10 +32,16 @@ impl Store {
         self.allows_jwt(name).then(|| self.files().pair(name).cloned()).flatten()
     }
 
+    /// Like [`Self::for_jwt`], for verification, which needs no private key.
+    #[doc(hidden)]
+    pub fn jwt_certificate(&self, name: &str) -> Option<X509> {
+        self.allows_jwt(name).then(|| self.files().parts(name)?.certificate.clone()).flatten()
+    }
+
     /// Returns whether the certificate `name` is loaded, but JWT converters may not use it.
     #[doc(hidden)]
     pub fn withholds_from_jwt(&self, name: &str) -> bool {
-        !self.allows_jwt(name) && self.files().pair(name).is_some()
+        !self.allows_jwt(name) && self.files().parts(name).is_some()
     }
 
     /// Loads the certificates that only converters name. Must run after all crt-lists have been read, because
@@ -43,8 +50,10 @@ impl Store {
     pub fn load_for_jwt(&self, world: &dyn World) {
         let names = lock(&self.for_jwt).clone();
         for name in names {
-            if let Err(why) = self.read(&name, world) {
-                self.remark(Severity::Warning, format!("JWT converters cannot use '{name}' : {why}"));
+            if let Err(why) = self.read(&name, world)
+                && self.jwt_certificate(&name).is_none()
+            {
+                self.remark(Severity::Notice, format!("JWT converters cannot use '{name}' : {why}"));
             }
         }
     }

@@ -130,6 +130,10 @@ impl Store {
     fn insert_certificate(&self, name: &str, draft: CertificateDraft) {
         let said = draft.certificate.iter().filter_map(|certificate| certificate.to_der().ok());
         self.record_file_hash(Kind::Certificate, name, said);
+        if draft.is_public() {
+            self.files().certificates.insert(name.into(), StoredCertificate::Public(Arc::new(draft)));
+            return;
+        }
         let known = match draft.finish(name) {
             Ok((pair, remark)) => {
                 remark.into_iter().for_each(|text| self.remark(Severity::Warning, text));
@@ -181,6 +185,9 @@ impl Store {
     fn is_loaded(&self, name: &str) -> Result<bool, String> {
         match self.files().certificates.get(name) {
             Some(StoredCertificate::Invalid(why)) => Err(why.clone()),
+            Some(StoredCertificate::Public(parts)) => {
+                CertificateDraft::clone(parts).finish(name).map(|_| true)
+            }
             known => Ok(known.is_some()),
         }
     }

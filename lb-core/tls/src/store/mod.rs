@@ -85,17 +85,27 @@ pub(crate) struct Files {
     pub(crate) lists: BTreeMap<Arc<str>, Arc<CrtList>>,
 }
 
-/// A certificate's entry in the store: empty, valid or invalid.
+/// A certificate's entry in the store.
 #[derive(Clone)]
 pub(crate) enum StoredCertificate {
     /// Created with `new ssl cert`, but has no content yet.
     Empty,
     Valid(Arc<CertifiedKey>),
+    /// A certificate without its private key, which can only verify tokens.
+    Public(Arc<CertificateDraft>),
     /// Unusable, for the given reason. Any line that refers to it is rejected.
     Invalid(String),
 }
 
 impl StoredCertificate {
+    fn parts(&self) -> Option<&CertificateDraft> {
+        match self {
+            Self::Valid(pair) => Some(&pair.parts),
+            Self::Public(parts) => Some(parts),
+            Self::Empty | Self::Invalid(_) => None,
+        }
+    }
+
     pub(crate) fn pair(&self) -> Option<&Arc<CertifiedKey>> {
         match self {
             Self::Valid(pair) => Some(pair),

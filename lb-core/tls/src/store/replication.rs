@@ -145,6 +145,9 @@ impl Store {
                     beside.extend(pair.ocsp.load_full().map(|ocsp| ("ocsp".to_owned(), ocsp.to_vec())));
                     Content::Certificate(Secret(text), beside)
                 }
+                Some(StoredCertificate::Public(parts)) => {
+                    Content::Certificate(Secret(parts.text().ok()?), parts.companion_files())
+                }
                 Some(_) => return None,
                 None => Content::Gone(kind),
             },
@@ -200,6 +203,10 @@ impl Store {
                     if !part.is_some_and(|(_, part)| draft.add_companion(*part, content)) {
                         return Err(format!("'{name}.{end}' cannot be read"));
                     }
+                }
+                if draft.is_public() && files.pair(name).is_none() {
+                    files.certificates.insert(name.into(), StoredCertificate::Public(Arc::new(draft)));
+                    return self.renew(files, Kind::Certificate, name).map(|()| true);
                 }
                 let (pair, _) = draft.finish(name)?;
                 if !is_new && own == 0 && files.pair(name).is_some_and(|known| known.supersedes(&pair)) {

@@ -55,16 +55,17 @@ impl Store {
             return Some(out);
         }
         let known = self.files().certificates.get(name).cloned()?;
-        let StoredCertificate::Valid(pair) = known else {
+        let Some(parts) = known.parts() else {
             out.push_str("Status: Empty\nOCSP Response Key: \n");
             return Some(out);
         };
-        let status = if self.uses(Kind::Certificate, name) > 0 { "Used" } else { "Unused" };
-        describe(&pair.parts, status, &mut out);
+        let status =
+            if self.uses(Kind::Certificate, name) > 0 || self.allows_jwt(name) { "Used" } else { "Unused" };
+        describe(parts, status, &mut out);
         let _ = writeln!(
             out,
             "OCSP Response Key: {}",
-            hex(pair.ocsp_id.get().map_or(&[][..], Vec::as_slice), false)
+            hex(known.pair().and_then(|pair| pair.ocsp_id.get()).map_or(&[][..], Vec::as_slice), false)
         );
         Some(out)
     }

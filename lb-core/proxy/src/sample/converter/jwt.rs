@@ -152,7 +152,7 @@ fn verify_by_certificate(args: &Args<'_>, context: &mut Context<'_>) -> Built {
             Err(code) => return Some(Sample::Int(code)),
         };
         let name = name.text(exchange)?;
-        let key = store.for_jwt(&name).and_then(|pair| Key::of(&pair.certificate));
+        let key = store.jwt_certificate(&name).and_then(|certificate| Key::of(&certificate));
         if key.is_none() && store.withholds_from_jwt(&name) {
             return Some(Sample::Int(UNAVAILABLE_CERTIFICATE));
         }
