@@ -3,9 +3,9 @@
 use super::{Event, Report, Status, Wake};
 use crate::clock;
 use crate::server::testing::servers;
-use crate::server::{Operational, Server};
+use crate::server::{Operational, Server, events};
 use haproxy_cfg_parser::model::{Observe, OnError};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::thread::sleep;
 use std::time::Duration;
 
@@ -72,4 +72,21 @@ fn agreed_state_is_adopted_with_its_report() {
     assert!(!server.adopt(probe, Operational::Stopped, &Report::default()), "the state is unchanged");
     assert!(server.adopt(probe, Operational::Running, &Report::new(Status::L4Ok, "")));
     assert!(server.state() == Operational::Running && probe.last().health.is_full());
+}
+
+#[test]
+fn check_is_reported_after_the_state_has_changed() {
+    struct Recorder(Arc<Server>, Mutex<Vec<(bool, Operational)>>);
+    impl events::Observer for Recorder {
+        fn on_event(&self, server: &Server, event: events::Event<'_>) {
+            if std::ptr::eq(server, &*self.0) {
+                let is_check = matches!(event, events::Event::Check { .. });
+                self.1.lock().unwrap().push((is_check, server.state()));
+            }
+        }
+    }
+    let recorder = Arc::new(Recorder(observed_server(), Mutex::default()));
+    events::observe(Arc::<Recorder>::downgrade(&recorder));
+    recorder.0.observe(Event::BadResponse);
+    assert_eq!(*recorder.1.lock().unwrap(), [(true, Operational::Stopped), (false, Operational::Stopped)]);
 }
