@@ -123,6 +123,7 @@ fn default_server_is_inherited_or_reported() {
     ] {
         assert_eq!(site.check(&config(options)).unwrap().contains("'default-server'"), warns, "{options}");
     }
+    assert!(site.check(&config("\nglobal\n zero-warning")).unwrap().contains("'default-server'"));
     let server = TcpListener::bind(site.at[1]).unwrap();
     site.write("servers", format!("s {}\n", site.at[1]));
     site.start(&config("server from be:"));

@@ -217,13 +217,10 @@ pub(super) fn check_discoveries(plan: &Plan) -> Vec<Diagnostic> {
                     backend.name
                 );
                 let place = Some(line.line.place.clone());
-                wrong.push(Diagnostic {
-                    severity: Severity::Warning,
-                    place,
-                    span: None,
-                    message,
-                    help: None,
-                });
+                // Earlier releases accept this line silently, so it must not become fatal.
+                let severity =
+                    if plan.config.global.zero_warning { Severity::Notice } else { Severity::Warning };
+                wrong.push(Diagnostic { severity, place, span: None, message, help: None });
             }
         }
     }
