@@ -34,10 +34,9 @@ fn check_proxy(proxy: &Proxy) -> Option<Diagnostic> {
                 proxy.place
             ),
         ),
-        Mode::LOG if !proxy.binds.is_empty() => (
-            Severity::Alert,
-            format!("in proxy '{name}': 'bind' cannot be used in 'mode log'; use a 'log-forward' section."),
-        ),
+        Mode::LOG if !proxy.binds.is_empty() => {
+            (Severity::Alert, format!("in proxy '{name}': {}.", crate::model::Refusal::LogListener))
+        }
         Mode::LOG if !matches!(algorithm, "roundrobin" | "random" | "sticky" | "log-hash") => (
             Severity::Alert,
             format!(

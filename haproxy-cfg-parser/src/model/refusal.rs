@@ -76,7 +76,7 @@ refusals! {
         "use one of those";
     CbcWithAad: "Samples", "'aes_cbc_enc' or 'aes_cbc_dec' with additional authenticated data",
         "use GCM";
-    RegexFeature: "Samples", "a regular expression with recursion, a branch reset or a '(*VERB)'",
+    RegexFeature: "Samples", "a regular expression with recursion, a branch reset, '(?J)', '\\X', '\\o' or a '(*VERB)'",
         "rewrite it";
     QuicInitialLog: "QUIC", "'quic-initial do-log'",
         "log in a 'tcp-request connection' rule";
@@ -84,6 +84,12 @@ refusals! {
         "use a backend in 'mode log'";
     ZeroSize: "Tuning", "a 'tune.maxrewrite', 'tune.http.cookielen' or 'tune.http.logurilen' of 0",
         "use 1 or more";
+    LogListener: "Logging", "'bind' in 'mode log'",
+        "use a 'log-forward' section";
+    PasswordScheme: "Samples", "a password hash of a rare scheme, such as '$gy$',",
+        "generate another with 'mkpasswd'";
+    PasswordCost: "Samples", "a password hash that needs more than 1 GiB of memory",
+        "lower its cost";
     OtelMetrics: "Tracing", "exporting OpenTelemetry metrics ('instrument')",
         "use the Prometheus exporter";
     OtelLogs: "Tracing", "exporting OpenTelemetry logs ('log-record')",

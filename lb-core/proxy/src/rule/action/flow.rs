@@ -29,7 +29,7 @@ pub(super) const ROWS: &[ActionSpec] = &[
         let protocol = match build.keyed("proto") {
             Some(ActionArg::Str(proto)) if proto == "h1" => Some(false),
             Some(ActionArg::Str(proto)) if proto == "h2" => Some(true),
-            Some(_) => return Err("only 'proto h1' and 'proto h2' are supported yet".into()),
+            Some(_) => return Err("'proto' expects 'h1' or 'h2'".into()),
             None => None,
         };
         act(protocol, |protocol, exchange| {
