@@ -43,7 +43,9 @@ pub(crate) fn lenient_integer(text: &str) -> i64 {
 pub(crate) fn prefixed_integer(text: &str) -> Option<i64> {
     match text.strip_prefix("0x").or_else(|| text.strip_prefix("0X")) {
         Some(digits) => i64::from_str_radix(digits, 16).ok(),
-        None => i64::from_str_radix(text, if text.starts_with('0') { 8 } else { 10 }).ok(),
+        None => i64::from_str_radix(text, if text.starts_with('0') { 8 } else { 10 })
+            .or_else(|_| text.parse())
+            .ok(),
     }
 }
 

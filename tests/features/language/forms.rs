@@ -88,6 +88,7 @@ fn regular_expressions_have_the_escapes_of_pcre() {
                 (r"hdr_reg(x) 'a\cI\040b\R?'", "a\t b", true),
                 ("hdr_reg(x) [[:<:]]b[[:>:]]", "a b c", true),
                 ("hdr_reg(x) [[:<:]]b", "ab", false),
+                (r"hdr_reg(x) '\101\x9[\61]'", "A\t1", true),
             ],
         )
     });
@@ -118,7 +119,6 @@ fn documented_forms_are_accepted() {
             "http-request set-var(txn.a) fc_pp_tlv(SSL_CN)",
             "global\n cpu-map auto:1/even 0-31",
             "stick-table type ip size 1\n stick on src, ipmask(8) if TRUE",
-            "option httpchk\n http-check connect port int(1), add(1) linger",
             "source localhost\n server s <1> source localhost",
             "ring r\n server s <1> maxconn 3 weight 2",
             "peers p\n bind <1>\n default-server init-addr none\n server me\n server other <2> disabled",

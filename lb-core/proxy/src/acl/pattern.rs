@@ -174,7 +174,7 @@ const ESCAPES: [(char, &str); 9] = [
 fn needs_pcre(text: &str) -> bool {
     let is_call =
         |group: &str| group.trim_start_matches(['+', '-']).starts_with(|c: char| c.is_ascii_digit());
-    ["(*", "(?|", "(?R", "(?&", "(?P>", "\\g<"].iter().any(|start| text.contains(start))
+    ["(*", "(?|", "(?J", "\\X", "\\o{", "(?R", "(?&", "(?P>", "\\g<"].iter().any(|start| text.contains(start))
         || text.split("(?").skip(1).any(is_call)
 }
 
@@ -204,11 +204,22 @@ fn translate(text: &str) -> Cow<'_, str> {
                             regex_syntax::escape_into(quoted.encode_utf8(&mut [0; 4]), &mut out);
                         }
                     }
-                    Some('0') => {
+                    Some('x') if rest.peek() != Some(&'{') => {
+                        let digits: String =
+                            std::iter::from_fn(|| rest.next_if(char::is_ascii_hexdigit)).take(2).collect();
+                        out.push_str(&format!("\\x{digits:0>2}"));
+                    }
+                    // Outside a class, one or two digits without a leading zero are a back-reference.
+                    Some(first @ '0'..='7')
+                        if first == '0'
+                            || class
+                            || rest.clone().take(2).filter(|digit| digit.is_digit(8)).count() == 2 =>
+                    {
                         let digits =
                             std::iter::from_fn(|| rest.next_if(|digit| digit.is_digit(8))?.to_digit(8));
-                        let byte = digits.take(2).fold(0, |byte, digit| byte * 8 + digit);
-                        out.push_str(&format!("\\x{byte:02x}"));
+                        let byte =
+                            digits.take(2).fold(first as u32 - '0' as u32, |byte, digit| byte * 8 + digit);
+                        out.push_str(&format!("\\x{:02x}", byte & 0xff));
                     }
                     Some('c') => match rest.next_if(char::is_ascii) {
                         Some(letter) => {

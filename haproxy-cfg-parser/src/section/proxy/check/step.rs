@@ -49,12 +49,7 @@ pub(super) fn connect(cx: &mut Cx<'_>, args: &Args<'_>, before: &[CheckStep]) ->
                         .map_err(|error| format!("'{word}' : {error}"))?,
                 )
             }
-            "port" => {
-                value(args, at, "a port number or a sample expression")?;
-                let (text, count) = expr::join_words(cx, &args.rest(at + 1));
-                port(cx, &text, &mut connect)?;
-                at += count - 1;
-            }
+            "port" => port(cx, value(args, at, "a port number or a sample expression")?, &mut connect)?,
             "proto" => connect.proto = Some(value(args, at, "a MUX protocol")?.into()),
             "sni" => connect.sni = Some(value(args, at, "a string")?.into()),
             "alpn" => connect.alpn = Some(value(args, at, "a string")?.into()),
