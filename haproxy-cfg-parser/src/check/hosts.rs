@@ -39,7 +39,7 @@ pub(super) fn check(cx: &Cx<'_>) -> Vec<Diagnostic> {
 
 /// Returns true if `init-addr` lists a fallback that needs no DNS lookup (`none` or an IP address).
 fn has_init_addr_fallback(server: &ServerLine) -> bool {
-    let methods = server.init_addr.as_deref().unwrap_or_default();
+    let Some(methods) = server.init_addr.as_deref() else { return server.resolve.resolvers.is_some() };
     methods.split(',').any(|method| !matches!(method, "" | "libc" | "last"))
 }
 

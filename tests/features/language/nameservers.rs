@@ -56,3 +56,13 @@ fn names_resolve_over_tls() {
     let lines = "tcp@<2> ssl ca-file ca.crt sni str(dns.test)\nlisten tls\n mode tcp\n bind <2> ssl crt dns.test.pem\n server s <1>";
     resolve(site, lines, usize::MAX);
 }
+
+#[test]
+fn server_with_resolvers_may_start_unresolved() {
+    on_both(|site| {
+        // The C library rejects a name with a leading hyphen without sending a query.
+        let config = "resolvers r\n nameserver n <1>\nlisten l\n bind <0>\n server s -a.test:1 resolvers r";
+        site.check(config).unwrap();
+        assert!(site.check(&format!("{config} init-addr libc")).is_err());
+    });
+}

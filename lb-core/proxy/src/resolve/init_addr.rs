@@ -41,7 +41,9 @@ pub(crate) fn initial_address(
         return InitialAddress::Deferred { port, tried: false };
     }
     let mut tried = false;
-    for method in line.init_addr.as_deref().unwrap_or(METHODS).split(',') {
+    // A server with `resolvers` can get its address later.
+    let default = if line.resolve.resolvers.is_some() { "last,libc,none" } else { METHODS };
+    for method in line.init_addr.as_deref().unwrap_or(default).split(',') {
         match method {
             "last" => {
                 if let Some(ip) = last {
