@@ -234,3 +234,19 @@ fn mysql_8_check_names_its_plugin() {
         );
     });
 }
+
+#[test]
+fn hash_keys_place_servers_as_haproxy_does() {
+    on_newer(|mut site| {
+        let origin = Origin::start(|_| response(200, "", ""));
+        for (key, recorded) in [("guid", "cbbcacababbcccab"), ("id32", "bcaccbcaccaabbbb")] {
+            let servers = ["a", "b", "c"]
+                .map(|name| format!(" server {name} {} guid {name} hash-key {key}\n", origin.address));
+            site.start(&format!("listen l\n bind <0>\n balance uri\n hash-type consistent\n http-response set-header x %s\n{}", servers.concat()));
+            let chosen: String = (0..16)
+                .map(|n| get(site.at[0], &format!("/{n}"), &[]).header("x").unwrap().to_owned())
+                .collect();
+            assert_eq!(chosen, recorded, "{key}");
+        }
+    });
+}

@@ -330,13 +330,16 @@ pub(crate) fn hash_key(
     value: &str,
 ) -> OptionResult {
     server.hash_key = match value {
-        // In HAProxy, `id32` differs from `id` by keeping all 32 bits of the server ID's hash. lb always
-        // keeps all 32 bits, so the two are equivalent.
-        "id" | "id32" => HashKey::Id,
+        "id" | "id32" | "guid" => HashKey::Id,
         "addr" => HashKey::Addr,
         "addr-port" => HashKey::AddrPort,
         _ => return Err(format!("'{name}' has to be 'id', 'addr', or 'addr-port'")),
     };
+    // `HashKey` has no variants for these two.
+    server.others.retain(|(other, _)| *other != name);
+    if matches!(value, "id32" | "guid") {
+        server.others.push((name, vec![value.to_owned()]));
+    }
     Ok(())
 }
 

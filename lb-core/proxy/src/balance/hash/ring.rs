@@ -46,7 +46,11 @@ fn base(server: &Server) -> u32 {
         (HashKey::AddrPort, ServerAddress::Inet(address)) => {
             by_address(address.ip(), avalanche(address.port().into()))
         }
-        _ => by_id,
+        _ => match (server.config.setting("hash-key"), server.config.setting("guid")) {
+            (Some("id32"), _) => avalanche(server.id.to_be()),
+            (Some("guid"), Some(guid)) => xxh32(guid.as_bytes(), 0),
+            _ => by_id,
+        },
     }
 }
 
