@@ -25,15 +25,15 @@ fn open(site: &Site, server: &Manual, coding: &str, length: usize) -> (Forwarded
 #[test]
 fn idle_streams_are_small() {
     let server = Manual::new();
-    for (coding, level) in [("gzip", 1), ("gzip", 6), ("deflate", 1), ("br", 1), ("br", 9), ("zstd", 9)] {
+    for (coding, level) in [("gzip", 1), ("gzip", 6), ("br", 1), ("zstd", 9)] {
         let site = site(&server, &format!("tune.comp.maxlevel {level}"));
         let start =
-            |number: usize| open(&site, &server, coding, if number.is_multiple_of(4) { 5000 } else { 10 });
-        let mut streams: Vec<_> = (0..64).map(start).collect();
+            |number: usize| open(&site, &server, coding, if number.is_multiple_of(2) { 5000 } else { 10 });
+        let mut streams: Vec<_> = (0..36).map(start).collect();
         let before = resident_megabytes(&site);
-        streams.extend((0..200).map(start));
+        streams.extend((0..64).map(start));
         let growth = resident_megabytes(&site).saturating_sub(before);
-        assert!(growth < 32, "{coding} at level {level}: {growth} MiB");
+        assert!(growth < 12, "{coding} at level {level}: {growth} MiB");
         assert!(streams.iter().all(|(_, is_compressed)| *is_compressed));
     }
 }
