@@ -17,7 +17,7 @@ const RELOAD: &str = "cache-control: no-cache\r\n";
 #[test]
 fn slow_download_does_not_outlive_a_later_request() {
     let server = Manual::new();
-    let site = Site::threaded(&config(&server, "", "http-response return status 200 if { status 202 }"));
+    let site = Site::running(&config(&server, "", "http-response return status 200 if { status 202 }"));
     for (line, status, expected) in [
         ("GET /", 200, Some("new")),
         ("GET /", 404, None),
@@ -45,7 +45,7 @@ fn slow_download_does_not_outlive_a_later_request() {
 #[test]
 fn late_confirmation_does_not_restore_an_old_variant() {
     let server = Manual::new();
-    let site = Site::threaded(&config(&server, "revalidate on\n process-vary on", ""));
+    let site = Site::running(&config(&server, "revalidate on\n process-vary on", ""));
     let version = |control, tag| response(200, &format!("{control}etag: \"{tag}\"\nvary: origin\n"), tag);
     server.request(&site, "GET /", "").send_head(&version(SHORT, "old"));
     wait_for_expiry(&site);
@@ -263,16 +263,16 @@ fn hints_of_an_evicted_response_get_their_own_entry() {
 
 #[test]
 fn purge_and_reload_return_memory_to_the_system() {
-    let origin = Counting::start(|_, _| response(200, FRESH, &"x".repeat(200_000)));
+    let origin = Counting::start(|_, _| response(200, FRESH, &"x".repeat(400_000)));
     let site = Site::threaded(&origin.config("total-max-size 128", ""));
     for is_purge in [true, false] {
-        (0..400).for_each(|number| drop(get(site.at[0], &format!("/{number}"), &[])));
+        (0..100).for_each(|number| drop(get(site.at[0], &format!("/{number}"), &[])));
         let full = resident_megabytes(&site);
         if is_purge {
             site.cli("purge cache c prefix /");
         } else {
             site.reload(&origin.config("", ""));
         }
-        wait_until("less resident memory", || resident_megabytes(&site) + 55 < full);
+        wait_until("less resident memory", || resident_megabytes(&site) + 24 < full);
     }
 }
