@@ -137,7 +137,8 @@ pub fn compile(
     let MessageLimits { bufsize, maxrewrite, max_headers } = MessageLimits::of(&config.global.tune);
     let (shows_bodies, shows_answers) = {
         let context = compiler.context(config, None, options.world);
-        (context.asks_any("req.body"), context.asks_any("res.body"))
+        let uses = |names: &[&str]| names.iter().any(|name| context.asks_any(name));
+        (uses(&["req.body", "req.len", "req_len"]), uses(&["res.body", "res.len"]))
     };
     let plan = Plan {
         threads: options.threads.max(1),

@@ -130,6 +130,7 @@ impl Stream {
             match verdict {
                 Some(Verdict::Wait(wait)) => {
                     let result = Box::pin(self.wait(wait, source)).await?;
+                    rules.record_waited(first, &result, &mut self.exchange);
                     verdict = (!matches!(result, Verdict::Continue)).then_some(result);
                 }
                 Some(_) => break,
