@@ -8,13 +8,13 @@ default:
 # Check formatting, run clippy and run the tests. Changes no files.
 verify:
     cargo fmt --all --check
-    cargo clippy --workspace --all-targets -- -D warnings
+    cargo clippy --workspace --all-targets --features lb-fuzz/engine -- -D warnings
     tests/run
 
 # Format the code and apply clippy's suggested fixes.
 fix:
     cargo fmt --all
-    cargo clippy --workspace --all-targets --fix --allow-dirty --allow-staged
+    cargo clippy --workspace --all-targets --features lb-fuzz/engine --fix --allow-dirty --allow-staged
 
 # Compare CPU time per request and memory with HAProxy and nginx (tests/performance/README.md).
 performance *ARGUMENTS:
@@ -78,12 +78,12 @@ vtc *ARGUMENTS:
 load *ARGUMENTS:
     LB_DEMAND_TOOLS=1 cargo bench --workspace --bench load -- {{ARGUMENTS}}
 
-# Run a fuzz target for SECONDS; `frames` is the HTTP/2 target (needs a nightly toolchain and cargo-fuzz).
+# Run a fuzz target for SECONDS; `frames` is the HTTP/2 target (needs cargo-fuzz).
 fuzz TARGET="configuration" SECONDS="3600" *ARGUMENTS:
     mkdir -p fuzz/corpus/{{TARGET}}
     [ {{TARGET}} != configuration ] || cp haproxy-cfg-parser/tests/cases/*.cfg fuzz/corpus/configuration/
     cargo run -q --release -p haproxy-cfg-parser --example words > fuzz/corpus/words.dict
-    cargo +nightly fuzz run -s none {{ if TARGET == "configuration" { "--no-default-features" } else if TARGET =~ "^(frames|http3)$" { "--no-default-features --features wire" } else { "" } }} {{TARGET}} -- \
+    RUSTC_BOOTSTRAP=1 cargo fuzz run -s none --features link,{{ if TARGET == "configuration" { "parser" } else if TARGET =~ "^(spop|fastcgi)$" { "engine" } else { "wire" } }} {{TARGET}} -- \
         -dict=fuzz/corpus/words.dict -max_len=20000 -timeout=60 -max_total_time={{SECONDS}} {{ARGUMENTS}}
 
 # The files are CORPUS/cases/NAME/haproxy.cfg. ARGUMENTS are [COUNT [SEED]]; COUNT 0 checks them unmodified.

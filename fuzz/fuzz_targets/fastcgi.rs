@@ -12,6 +12,10 @@ fuzz_target!(|bytes: &[u8]| {
     let _ = record::take_pair(&mut &bytes[..]);
     let mut head = Response::default();
     if response::parse(bytes, Method::Get, 101, &mut head).is_ok() {
-        assert!(head.headers.iter().all(|(name, value)| !name.iter().chain(value).any(|byte| b"\r\n".contains(byte))));
+        assert!(
+            head.headers
+                .iter()
+                .all(|(name, value)| !name.iter().chain(value).any(|byte| b"\r\n".contains(byte)))
+        );
     }
 });

@@ -2,7 +2,9 @@
 #![no_main]
 
 use lb_wire::http::Request;
-use lb_wire::http::h3::{Error, PeerStreams, RequestStream, Step, UniStream, decode_request, decode_trailers};
+use lb_wire::http::h3::{
+    Error, PeerStreams, RequestStream, Step, UniStream, decode_request, decode_trailers,
+};
 use libfuzzer_sys::fuzz_target;
 
 const MAX_HEAD: usize = 1000;

@@ -2,7 +2,7 @@
 //! panic, and a parsed PROXY header must not be longer than the input.
 #![no_main]
 
-use lb_core::{proxy_protocol, rdp, tls_hello};
+use lb_wire::{proxy_protocol, rdp, tls_hello};
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|bytes: &[u8]| {

@@ -2,9 +2,9 @@
 //! serialised and parsed again, and must keep the same body framing.
 #![no_main]
 
-use lb_core::http::Request;
-use lb_core::http::h1::{Body, Connection, ConnectionHeader, Parsed, Progress, parse_request, write_request};
-use lb_core::http::message::Framing;
+use lb_wire::http::Request;
+use lb_wire::http::h1::{Body, Connection, ConnectionHeader, Parsed, Progress, parse_request, write_request};
+use lb_wire::http::message::Framing;
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|bytes: &[u8]| {

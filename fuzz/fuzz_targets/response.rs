@@ -1,8 +1,8 @@
 //! Fuzzes HTTP/1 response heads: the parser must not panic.
 #![no_main]
 
-use lb_core::http::h1::{Connection, parse_response};
-use lb_core::http::{Method, Response};
+use lb_wire::http::h1::{Connection, parse_response};
+use lb_wire::http::{Method, Response};
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|bytes: &[u8]| {
