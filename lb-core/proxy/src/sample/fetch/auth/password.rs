@@ -43,12 +43,12 @@ impl Password {
                 context.found(Severity::Notice, &place, text);
                 Ok(Self::None)
             }
-            Err(Error::UnknownScheme) => Err(format!(
-                "user '{name}': the scheme of the password hash is not supported; generate another with 'mkpasswd'"
-            )),
-            Err(Error::TooMuchMemory) => Err(format!(
-                "user '{name}': the password hash needs more than 1 GiB of memory; lower its cost"
-            )),
+            Err(Error::UnknownScheme) => {
+                Err(format!("user '{name}': {}", haproxy_cfg_parser::model::Refusal::PasswordScheme))
+            }
+            Err(Error::TooMuchMemory) => {
+                Err(format!("user '{name}': {}", haproxy_cfg_parser::model::Refusal::PasswordCost))
+            }
         }
     }
 
