@@ -17,8 +17,7 @@ pub(super) const ROWS: &[FetchSpec] = &[
         plain(|exchange| some(exchange.request.path_and_query()).map(Sample::str))
     }),
     fetch("url", Type::Str, Request, |_, _| plain(|exchange| Some(Sample::str(exchange.request.target())))),
-    fetch("query", Type::Str, Request, |args, _| match args.text(0) {
-        None | Some("") => plain(|exchange| exchange.request.query().map(Sample::str)),
+    fetch("query", Type::Str, Request, |args, context| match args.text(0) {
         Some("with_qm") => plain(|exchange| {
             let query = exchange.request.query()?;
             Some(if query.is_empty() {
@@ -27,7 +26,15 @@ pub(super) const ROWS: &[FetchSpec] = &[
                 Sample::Str([b"?", query].concat().into())
             })
         }),
-        Some(_) => Err("supported options are: 'with_qm'".into()),
+        option => {
+            if let Some(option) = option {
+                context.warning(
+                    &context.here.clone(),
+                    format!("'query' ignores '{option}'; its only option is 'with_qm'."),
+                );
+            }
+            plain(|exchange| exchange.request.query().map(Sample::str))
+        }
     }),
     fetch("base", Type::Str, Request, |_, _| {
         plain(|exchange| base(exchange, path(exchange)).map(Sample::Str))
