@@ -94,15 +94,19 @@ fn unread_uploads_do_not_block_their_connection() {
 
 #[test]
 fn early_data_is_declined_after_its_limits_have_changed() {
-    let config =
-        |setting: &str| format!("global\n {setting}\nlisten l\n {BIND} allow-0rtt\n http-request return");
+    let config = |setting: &str| {
+        format!("global\n {setting}\nlisten l\n {BIND} allow-0rtt tls-ticket-keys keys\n http-request return")
+    };
     for (setting, expected) in [
         ("tune.quic.fe.max-idle-timeout 20s", "True"),
         ("tune.quic.fe.stream.max-concurrent 10", "False"),
         ("tune.quic.fe.stream.rxbuf 10k", "False"),
         ("tune.quic.fe.stream.data-ratio 1", "False"),
     ] {
-        let site = start(1, &config(""));
+        let mut site = Site::new();
+        certify(&site);
+        site.write("keys", ["a", "b", "c"].map(|letter| letter.repeat(64) + "\n").concat());
+        site.start(&config(""));
         let is_accepted = scenario("resumes_later", site.at[0], &[], || site.reload(&config(setting)));
         assert!(is_accepted.is_none_or(|text| text == expected), "{setting}");
     }
