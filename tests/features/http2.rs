@@ -163,11 +163,15 @@ fn curl_gets_responses_that_precede_its_upload() {
 }
 
 #[test]
-fn curl_gets_the_refusal_of_a_long_upload() {
+fn curl_gets_the_response_to_a_long_upload() {
     let Some(curl) = lb_harness::debian::CURL.require() else { return };
-    let site = Site::running("frontend f\n bind <0>\n http-request deny status 413");
+    let site = Site::running(
+        "frontend f\n bind <0>\n http-request return if { hdr(ok) -m found }\n http-request deny status 413",
+    );
     site.write("upload", vec![b'x'; 300_000]);
-    for header in ["expect:", "expect: 100-continue", "content-length:"].repeat(5) {
+    for (header, status) in
+        [("expect:", 413), ("expect: 100-continue", 413), ("content-length:", 413), ("ok: 1", 200)]
+    {
         let mut command = std::process::Command::new(&curl);
         command.args([
             "-sSim20",
@@ -181,7 +185,8 @@ fn curl_gets_the_refusal_of_a_long_upload() {
         ]);
         let output =
             command.arg(format!("http://{}/", site.at[0])).current_dir(site.directory()).output().unwrap();
-        assert!(output.stdout.starts_with(b"HTTP/2 413"), "{header}: {output:?}");
+        let has_status = output.stdout.starts_with(format!("HTTP/2 {status}").as_bytes());
+        assert!(has_status && output.status.success(), "{header}: {output:?}");
     }
 }
 

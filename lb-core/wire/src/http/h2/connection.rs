@@ -3,7 +3,8 @@
 use super::decode::Decoder;
 use super::draining::Draining;
 use super::frame::{
-    Code, DEFAULT_WINDOW, GOAWAY, MAX_PAYLOAD, MAX_WINDOW, RST_STREAM, WINDOW_UPDATE, write_u32_frame,
+    Code, DEFAULT_WINDOW, FrameHeader, GOAWAY, MAX_PAYLOAD, MAX_WINDOW, PING, RST_STREAM, WINDOW_UPDATE,
+    write_u32_frame,
 };
 use super::receive::Block;
 use super::settings::{Limits, PeerSettings};
@@ -423,11 +424,26 @@ impl Connection {
     pub(super) fn consumed(&mut self, bytes: usize) {
         self.unannounced += bytes as u32;
         if self.unannounced >= DEFAULT_WINDOW / 2 {
-            write_u32_frame(WINDOW_UPDATE, 0, &[self.unannounced], &mut self.out);
-            self.last_data = None;
-            self.recv_window += i64::from(std::mem::take(&mut self.unannounced));
-            self.stir();
+            self.announce_window();
         }
+    }
+
+    /// Sends the accumulated credit of the connection's receive window. Returns whether there was any.
+    pub(super) fn announce_window(&mut self) -> bool {
+        if self.unannounced == 0 {
+            return false;
+        }
+        write_u32_frame(WINDOW_UPDATE, 0, &[self.unannounced], &mut self.out);
+        self.last_data = None;
+        self.recv_window += i64::from(std::mem::take(&mut self.unannounced));
+        self.stir();
+        true
+    }
+
+    pub(super) fn send_ping(&mut self) {
+        FrameHeader { length: 8, kind: PING, flags: 0, stream: 0 }.write(&mut self.out);
+        self.out.extend_from_slice(&[0; 8]);
+        self.last_data = None;
     }
 
     /// Removes a stream. Its unread bytes are credited to the connection's receive window.

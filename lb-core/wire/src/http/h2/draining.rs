@@ -4,7 +4,8 @@
 //! discarded on arrival, and only a stream that cannot finish within its window is reset, after a delay.
 
 use super::connection::Connection;
-use super::frame::Code;
+use super::frame::{Code, WINDOW_UPDATE, write_u32_frame};
+use super::stream::StreamState;
 use crate::clock;
 use std::time::{Duration, Instant};
 
@@ -14,18 +15,54 @@ pub(super) const MAX_DRAINING: usize = 32;
 /// Time that a client gets to read its response before the stream is reset.
 const RESET_DELAY: Duration = Duration::from_millis(250);
 
+/// Time without data after which an upload that keeps getting credit is reset.
+const UPLOAD_TIMEOUT: Duration = Duration::from_secs(1);
+
 #[derive(Debug)]
 pub(super) struct Draining {
     id: u32,
     resets_at: Option<Instant>,
+    /// Whether the window is replenished. After a successful response, curl insists on completing its upload.
+    gets_credit: bool,
 }
 
 impl Connection {
-    /// Discards the rest of the request body of the answered stream `id`.
-    pub(super) fn start_draining(&mut self, id: u32, can_finish: bool) {
-        self.draining.push(Draining { id, resets_at: (!can_finish).then(|| clock::now() + RESET_DELAY) });
+    /// Discards the rest of the request body of an answered stream.
+    pub(super) fn start_draining(&mut self, state: &StreamState) {
+        let resets_at = (!state.can_finish_unaided()).then(|| clock::now() + RESET_DELAY);
+        let gets_credit = resets_at.is_some() && state.is_successful && state.has_length();
+        self.draining.push(Draining { id: state.id, resets_at, gets_credit });
+        self.credit_draining(state.id, state.window_size.saturating_sub(state.recv_window as u32));
         if self.draining.len() > MAX_DRAINING {
             self.reset_draining(0);
+        }
+    }
+
+    /// Handles a DATA frame of `length` bytes on the draining stream `id`.
+    pub(super) fn on_drained_data(&mut self, id: u32, length: usize, is_padded: bool, ends: bool) {
+        if ends {
+            self.stop_draining(id);
+            // curl 7.88 notices that it has closed the stream only when another frame arrives.
+            if !self.announce_window() {
+                self.send_ping();
+            }
+        } else if is_padded {
+            // Padding could use up the stream's window.
+            self.stop_draining(id);
+            self.reset(id, Code::NoError);
+        } else {
+            self.credit_draining(id, length as u32);
+        }
+    }
+
+    fn credit_draining(&mut self, id: u32, size: u32) {
+        if size > 0
+            && let Some(stream) =
+                self.draining.iter_mut().find(|stream| stream.id == id && stream.gets_credit)
+        {
+            stream.resets_at = Some(clock::now() + UPLOAD_TIMEOUT);
+            write_u32_frame(WINDOW_UPDATE, id, &[size], &mut self.out);
+            self.last_data = None;
         }
     }
 
@@ -43,13 +80,15 @@ impl Connection {
     #[doc(hidden)]
     #[inline]
     pub fn next_delayed_reset(&self) -> Option<Instant> {
-        self.draining.iter().find_map(|stream| stream.resets_at)
+        self.draining.iter().filter_map(|stream| stream.resets_at).min()
     }
 
-    /// Resets the oldest answered stream whose request body cannot finish.
+    /// Resets the answered stream that is due first.
     #[doc(hidden)]
     pub fn send_delayed_reset(&mut self) {
-        if let Some(position) = self.draining.iter().position(|stream| stream.resets_at.is_some()) {
+        if let Some(at) = self.next_delayed_reset()
+            && let Some(position) = self.draining.iter().position(|stream| stream.resets_at == Some(at))
+        {
             self.reset_draining(position);
         }
     }

@@ -1,7 +1,6 @@
 //! `idle-ping`: checks that the peer of an idle connection is alive (RFC 9113 section 6.7).
 
 use super::Shared;
-use super::frame::{FrameHeader, PING};
 use crate::net::Deadline;
 use std::task::Context;
 use std::time::{Duration, Instant};
@@ -47,9 +46,7 @@ impl IdlePing {
         if std::mem::replace(&mut connection.awaits_ping_ack, true) {
             return Liveness::Dead;
         }
-        FrameHeader { length: 8, kind: PING, flags: 0, stream: 0 }.write(&mut connection.out);
-        connection.out.extend_from_slice(&[0; 8]);
-        connection.last_data = None;
+        connection.send_ping();
         self.next.after(Instant::now(), Some(self.interval));
         Liveness::Pinged
     }

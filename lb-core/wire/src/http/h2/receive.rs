@@ -217,13 +217,7 @@ impl Connection {
             _ => {
                 self.consumed(length);
                 if self.is_draining(frame.stream) {
-                    if ends {
-                        self.stop_draining(frame.stream);
-                    } else if data.len() < length {
-                        // Padding could use up the stream's window, which lb no longer extends.
-                        self.stop_draining(frame.stream);
-                        self.reset(frame.stream, Code::NoError);
-                    }
+                    self.on_drained_data(frame.stream, length, data.len() < length, ends);
                 } else if !self.was_recently_reset(frame.stream) {
                     self.glitch()?;
                     self.send_reset(frame.stream, Code::StreamClosed);

@@ -31,6 +31,7 @@ impl Connection {
             return;
         };
         (state.is_response_started, state.local_ended) = (true, ends);
+        state.is_successful = response.status < 300;
         let id = state.id;
         self.write_block(id, ends, |out| encode::response(response, frame, out));
         self.stir();
@@ -208,7 +209,7 @@ impl Connection {
                 _ => Code::Cancel,
             };
             if code == Code::NoError {
-                self.start_draining(state.id, state.can_finish_unaided());
+                self.start_draining(&state);
             } else {
                 self.reset(state.id, code);
             }

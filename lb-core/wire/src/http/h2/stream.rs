@@ -42,6 +42,8 @@ pub(super) struct StreamState {
     pub(super) awaits_continue: bool,
     /// Whether a response head has been sent.
     pub(super) is_response_started: bool,
+    /// Whether the status of the response is below 300.
+    pub(super) is_successful: bool,
     /// Whether lb has finished sending on this stream.
     pub(super) local_ended: bool,
     /// State of the request that lb sent on this stream. `None` for a stream opened by a client.
@@ -75,6 +77,7 @@ impl StreamState {
             window_size: recv_window,
             awaits_continue: false,
             is_response_started: false,
+            is_successful: false,
             local_ended: false,
             sent_request: None,
             reader: None,
@@ -115,6 +118,10 @@ impl StreamState {
     pub(super) fn can_finish_unaided(&self) -> bool {
         let window = u64::try_from(self.recv_window).unwrap_or(0);
         !self.awaits_continue && self.expected.is_some_and(|rest| rest <= window)
+    }
+
+    pub(super) fn has_length(&self) -> bool {
+        self.expected.is_some()
     }
 
     /// Sets the number of payload bytes still expected.

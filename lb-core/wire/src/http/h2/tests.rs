@@ -363,7 +363,8 @@ fn early_response_resets_only_an_upload_that_cannot_finish() {
         client.shared.lock().send_delayed_reset();
         let is_reset = client.take_output().iter().any(|(kind, ..)| *kind == RST_STREAM);
         client.send(&frame(DATA, END_STREAM, 1, b"abc"));
-        assert_eq!((client.take_output(), client.shared.lock().glitches()), (vec![], 0));
+        assert!(client.take_output().iter().all(|(kind, ..)| *kind == WINDOW_UPDATE));
+        assert_eq!(client.shared.lock().glitches(), 0);
         assert!(client.shared.lock().is_idle());
         is_reset
     };
