@@ -316,6 +316,7 @@ fn streams_that_are_dropped_are_reset() {
     client.streams[1].send_head(&ok(), h1::FramingHeader::Silent, true);
     client.take_output();
     client.streams.clear();
+    client.shared.lock().send_delayed_reset();
     // Stream 1 was dropped without a response and gets REFUSED_STREAM, so that the client can retry. Stream
     // 3 had a complete response and gets NO_ERROR.
     assert_eq!(client.take_output(), [(RST_STREAM, 0, 1, vec![0, 0, 0, 7]), (RST_STREAM, 0, 3, vec![0; 4])]);
