@@ -69,6 +69,8 @@ thread_local! {
     /// Pool of unused read buffers, in (client, server) pairs. Requests put their buffers here while they
     /// wait for data.
     static SPARE: RefCell<FreeList<(Buffer, Buffer)>> = const { RefCell::new(FreeList::new()) };
+/// A client buffer that the blocked downloads of a busy thread use in turn.
+static LENT: Cell<Option<Buffer>> = const { Cell::new(None) };
     static LARGE: RefCell<Vec<Buffer>> = const { RefCell::new(Vec::new()) };
 static LARGE_PERMITS: Cell<usize> = const { Cell::new(MAX_LARGE_BODIES) };
     static IN_USE: Cell<usize> = const { Cell::new(0) };
@@ -147,17 +149,30 @@ impl Work {
     #[inline]
     pub fn release_idle_buffers(&mut self, bufsize: usize) {
         let is_free = |buffer: &Buffer| buffer.is_empty() && buffer.capacity() == bufsize;
-        if IN_USE.get() > MAX_POOLED_SETS && is_free(&self.client) && is_free(&self.server) {
+        if IN_USE.get() > MAX_POOLED_SETS && is_free(&self.client) {
             let client = std::mem::replace(&mut self.client, Buffer::none());
-            release_buffers(client, std::mem::replace(&mut self.server, Buffer::none()));
+            if is_free(&self.server) {
+                release_buffers(client, std::mem::replace(&mut self.server, Buffer::none()));
+            } else {
+                LENT.set(Some(client));
+            }
         }
     }
 
     /// Reacquires the buffers if they were released.
     #[inline]
     pub fn ensure_buffers(&mut self, bufsize: usize) {
-        if self.server.capacity() == 0 && self.client.capacity() == 0 {
+        if self.client.capacity() == 0 {
+            self.reacquire_buffers(bufsize);
+        }
+    }
+
+    fn reacquire_buffers(&mut self, bufsize: usize) {
+        if self.server.capacity() == 0 {
             (self.client, self.server) = buffers(bufsize);
+        } else {
+            let lent = LENT.take().filter(|buffer| buffer.capacity() == bufsize);
+            self.client = lent.unwrap_or_else(|| Buffer::new(bufsize));
         }
     }
 
@@ -253,6 +268,11 @@ mod tests {
         assert_eq!((few.client.capacity(), few.server.capacity()), (0, 0));
         few.ensure_buffers(100);
         assert_eq!((few.client.capacity(), few.server.capacity()), (100, 100));
+        few.server.fill(b"y");
+        few.release_idle_buffers(100);
+        assert_eq!(few.client.capacity(), 0);
+        few.ensure_buffers(100);
+        assert_eq!((few.client.capacity(), few.server.filled()), (100, &b"y"[..]));
         many.into_iter().for_each(give);
         give(few);
     }
