@@ -9,12 +9,13 @@ const MAX_FRAME_SIZE: usize = 32 << 10;
 /// Minimum amount that a response may write in its turn.
 const MIN_FRAME_SIZE: usize = 1 << 10;
 
-/// Number of congestion windows that QUIC may buffer: one in flight, and two that slow start sends in the next round trip.
-const BUFFERED_WINDOWS: u64 = 3;
+/// Number of congestion windows that QUIC may buffer: one in flight, and one to follow it.
+const BUFFERED_WINDOWS: u64 = 2;
 
 #[derive(Default)]
 pub(super) struct Flow {
-    send_window: u64,
+    /// Number of bytes that can be sent per round trip.
+    flight_size: u64,
     /// Whether an exchange has read or discarded request data since credit was last announced.
     pub(super) has_consumed: bool,
     /// Number of STREAM and RESET_STREAM frames that had arrived when credit was last announced.
@@ -24,18 +25,16 @@ pub(super) struct Flow {
 impl State {
     /// Buffers only as much as the path can deliver soon, so that a slow or stalled client needs little memory.
     pub(super) fn adjust_send_window(&mut self) {
-        let deliverable = self.quic.congestion_state().window().saturating_mul(BUFFERED_WINDOWS);
-        self.flow.send_window = deliverable.max(MAX_FRAME_SIZE as u64).min(self.limits.send_window);
-        self.quic.set_send_window(self.flow.send_window);
+        self.flow.flight_size = self.quic.congestion_state().window().min(self.limits.send_window);
+        let size = (BUFFERED_WINDOWS * self.flow.flight_size).max(MAX_FRAME_SIZE as u64);
+        self.quic.set_send_window(size.min(self.limits.send_window));
     }
 
     /// Returns how much a response may write at once. Responses that wait take turns, and each must progress within
-    /// `timeout client`, so one turn of all of them fits into the send window.
+    /// `timeout client`, so one turn of all of them takes about one round trip.
     pub(super) fn frame_size(&self) -> usize {
-        if !self.requests.is_congested {
-            return MAX_FRAME_SIZE;
-        }
-        (self.flow.send_window as usize / self.requests.active.max(1)).clamp(MIN_FRAME_SIZE, MAX_FRAME_SIZE)
+        let writers = if self.requests.is_congested { self.requests.active.max(1) } else { 1 };
+        (self.flow.flight_size as usize / writers).clamp(MIN_FRAME_SIZE, MAX_FRAME_SIZE)
     }
 
     /// Sends MAX_STREAMS and MAX_DATA early if waiting requests may hold nearly all of a limit.
