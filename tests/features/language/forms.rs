@@ -160,7 +160,7 @@ fn refused_forms_appear_in_the_report() {
             "listen l\n bind <0>\n http-request wait-for-body time 1s use-large-buffer\n server s sockpair@9",
         )
         .unwrap_err();
-    assert!(messages.contains("  HTTP: 1 line") && messages.contains("  Sockets: 1 line"), "{messages}");
+    assert!(messages.contains("(configuration rejected): 2 lines"), "{messages}");
 }
 
 #[test]
