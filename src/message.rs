@@ -1,6 +1,7 @@
 //! Messages to the user on stderr, in HAProxy's format: `[ALERT]    (pid) : text`.
 
 use crate::version;
+use haproxy_cfg_parser::diagnostic::ADVISORY;
 use haproxy_cfg_parser::{Diagnostic, Severity, raw};
 use nix::sys::stat::fstat;
 use std::io::Write;
@@ -58,7 +59,7 @@ impl Messages {
 
     /// Prints a message with the given severity.
     pub(crate) fn emit(&self, severity: Severity, text: &str) {
-        if severity == Severity::Warning {
+        if severity == Severity::Warning && !text.contains(ADVISORY) {
             self.warnings.fetch_add(1, Ordering::Relaxed);
         }
         self.emit_uncounted(severity, text);
@@ -135,7 +136,7 @@ impl Messages {
         self.quiet.load(Ordering::Relaxed)
     }
 
-    /// Returns the number of warnings so far, including suppressed ones.
+    /// Returns the number of warnings so far, including suppressed ones but not advisory ones.
     pub(crate) fn warnings(&self) -> usize {
         self.warnings.load(Ordering::Relaxed)
     }

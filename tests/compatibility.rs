@@ -136,6 +136,12 @@ fn list(kinds: &[Category]) -> String {
             (with_code_spans(refusal.form().trim_end_matches(',')), with_code_spans(refusal.remedy()));
         writeln!(text, "| {} | {form} | {remedy} |", refusal.subject()).unwrap();
     }
+    text.push_str(
+        "\nlb also rejects malformed values and undefined names that HAProxy tolerates, such as `sc-inc-gpc0()`,\n\
+         `timeout mail 0`, `expect custom`, a forward reference in a regular expression, TCP options on `dgram-bind`,\n\
+         `check-proto fcgi` without `use-fcgi-app`, and `max-frame-size 4096k` or `default option` in an SPOE file.\n\
+         The samples of the device detection add-ons (`51d.*`, `da-csv-conv`) are reported as unknown.\n",
+    );
     for Category { title, full, ignored, refused } in kinds {
         writeln!(text, "\n## {title}").unwrap();
         for (what, names) in [("Accepted", full), ("Ignored with a notice", ignored)] {

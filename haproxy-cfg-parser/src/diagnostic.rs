@@ -19,6 +19,10 @@ pub enum Severity {
 /// whole-configuration checks have no prefix.
 pub(crate) const PARSING_PREFIX: &str = "config : ";
 
+/// Suffix of the warnings that `zero-warning` tolerates, because HAProxy or an earlier lb accepts the file silently.
+#[doc(hidden)]
+pub const ADVISORY: &str = " (advisory)";
+
 /// An error, warning or notice about a configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Diagnostic {

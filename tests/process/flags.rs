@@ -156,6 +156,17 @@ fn dw_flag_makes_warnings_fatal() {
 }
 
 #[test]
+fn advisory_warnings_are_never_fatal() {
+    let site = crate::support::site::Site::new();
+    site.write("list", "/admin \n");
+    let messages =
+        site.check("global\n zero-warning\nlisten l\n bind <0>\n http-request deny if { path -f list }");
+    assert!(
+        messages.unwrap().lines().any(|line| line.starts_with("[WARNING]") && line.ends_with("(advisory)"))
+    );
+}
+
+#[test]
 fn cc_flag_exits_with_0_1_or_2() {
     let sandbox = Sandbox::new();
     let code = |condition: &str| sandbox.run(["-cc", condition]).exit;

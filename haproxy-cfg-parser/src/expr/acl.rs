@@ -3,6 +3,7 @@
 use super::sample::{self, ExprError};
 use crate::Severity;
 use crate::context::{Args, Cx};
+use crate::diagnostic::ADVISORY;
 use crate::language::{Type, acl, fetch};
 use crate::model::{AclTest, Class};
 use crate::raw::list;
@@ -146,7 +147,7 @@ fn expression(cx: &mut Cx<'_>, words: &[&str], is_keyword: bool) -> (String, usi
     }
     if has_comma {
         let text = format!(
-            "'{second}' after '{first}' is read as a pattern; remove the space if it is a converter."
+            "'{second}' after '{first}' is read as a pattern; remove the space if it is a converter.{ADVISORY}"
         );
         cx.warn(&Args::new(&[]), 0, text);
     }
@@ -181,7 +182,7 @@ fn pattern_file(cx: &mut Cx<'_>, name: &str, map: bool, deliberate: bool) -> Res
         cx.report(
             Severity::Warning,
             None,
-            format!("{here} : {warning}, or add '--' after the file name if this is intended."),
+            format!("{here} : {warning}, or add '--' after the file name if this is intended.{ADVISORY}"),
         );
     }
     Ok(patterns().map(|(_, pattern)| pattern.to_owned()).collect())

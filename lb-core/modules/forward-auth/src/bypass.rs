@@ -1,5 +1,6 @@
 //! Warns about caches that respond before a `forward-auth` rule can run.
 
+use haproxy_cfg_parser::diagnostic::ADVISORY;
 use haproxy_cfg_parser::model::{ActionArg, FormatPart, Proxy, Rule, UseBackend};
 use lb_proxy::module::ActionBuilder;
 
@@ -25,7 +26,7 @@ pub(crate) fn warn_about_caches(build: &mut ActionBuilder<'_, '_>) {
                      any client can read cached responses. Put 'forward-auth' and 'cache-use' in the same section.",
                     backend.name, frontend.name, lookup.place
                 );
-                build.context.warning(&place, text);
+                build.context.warning(&place, text + ADVISORY);
             }
         }
     }

@@ -11,6 +11,7 @@ use crate::process;
 use crate::proxy::Backend;
 use crate::server::events;
 use crate::server::{Server, ServerAddress};
+use haproxy_cfg_parser::diagnostic::ADVISORY;
 use haproxy_cfg_parser::model::{Address, Config, Host, ServerLine};
 use haproxy_cfg_parser::{Diagnostic, Severity, Source, SystemWorld, parse_added_server};
 use std::collections::{BTreeMap, HashMap, HashSet};
@@ -213,14 +214,17 @@ pub(super) fn check_discoveries(plan: &Plan) -> Vec<Diagnostic> {
             } else if misses_defaults(&plan.config, backend, &words) {
                 let message = format!(
                     "'discover' in backend '{}' : discovered servers do not inherit 'default-server', not even 'ssl'. \
-                     Write 'server from be:' to inherit it, or 'server from none' to confirm that they must not.",
+                     Write 'server from be:' to inherit it, or 'server from none' to confirm that they must not.{ADVISORY}",
                     backend.name
                 );
                 let place = Some(line.line.place.clone());
-                // Earlier releases accept this line silently, so it must not become fatal.
-                let severity =
-                    if plan.config.global.zero_warning { Severity::Notice } else { Severity::Warning };
-                wrong.push(Diagnostic { severity, place, span: None, message, help: None });
+                wrong.push(Diagnostic {
+                    severity: Severity::Warning,
+                    place,
+                    span: None,
+                    message,
+                    help: None,
+                });
             }
         }
     }

@@ -52,6 +52,7 @@ pub use vip::Vip;
 
 pub use crate::plan::{BindSpec, Context, Directory, Plan, Saved, States, Variables, fingerprint};
 
+use haproxy_cfg_parser::diagnostic::ADVISORY;
 use ids::IdAllocator;
 
 use crate::acl::{Condition, References};
@@ -138,7 +139,9 @@ pub fn compile(
     let (shows_bodies, shows_answers) = {
         let context = compiler.context(config, None, options.world);
         let uses = |names: &[&str]| names.iter().any(|name| context.asks_any(name));
-        (uses(&["req.body", "req.len", "req_len"]), uses(&["res.body", "res.len"]))
+        let mut algorithms = config.proxies.iter().filter_map(|proxy| proxy.balance.as_ref());
+        let hashes_forms = algorithms.any(|balance| balance.algorithm == "url_param");
+        (hashes_forms || uses(&["req.body", "req.len", "req_len"]), uses(&["res.body", "res.len"]))
     };
     let plan = Plan {
         threads: options.threads.max(1),
@@ -351,9 +354,14 @@ impl Compiler {
                 Ok(bytes) => {
                     for (line, entry) in list::entries(&list::decode(&bytes)) {
                         match entry.split_whitespace().nth(1) {
-Some(name) => names.push(name.to_owned()),
-None => context.warning(place, format!("h1-case-adjust-file: line {line} of file '{file}' is ignored; it needs two header names.")),
-}
+                            Some(name) => names.push(name.to_owned()),
+                            None => {
+                                let text =
+                                    format!("h1-case-adjust-file: line {line} of file '{file}' is ignored");
+                                context
+                                    .warning(place, format!("{text}; it needs two header names.{ADVISORY}"));
+                            }
+                        }
                     }
                 }
                 Err(_) => context.error(place, format!("h1-case-adjust-file: failed to load '{file}'.")),

@@ -7,6 +7,7 @@ use super::{Args, Built, ConverterSpec, Output, with};
 use crate::acl::{self, Map, MapView};
 use crate::plan::Context;
 use crate::sample::{Sample, Type};
+use haproxy_cfg_parser::diagnostic::ADVISORY;
 use haproxy_cfg_parser::raw;
 
 type Build = fn(&Args<'_>, &mut Context<'_>) -> Built;
@@ -61,7 +62,7 @@ fn build(args: &Args<'_>, context: &mut Context<'_>, matcher: &'static str, outp
     let place = context.here.clone();
     let (reference, warning) = acl::file::map(file, &place, context)?;
     if let Some(warning) = warning {
-        context.warning(&place, format!("{warning}."));
+        context.warning(&place, format!("{warning}.{ADVISORY}"));
     }
     if reference.versions().entries().any(|entry| entry.value.is_none()) {
         return Err(format!(
