@@ -167,6 +167,19 @@ fn advisory_warnings_are_never_fatal() {
 }
 
 #[test]
+fn acls_that_may_not_mean_what_they_say_load_with_a_warning() {
+    let site = crate::support::site::Site::new();
+    site.write("list", "/admin\n");
+    for (acl, warns) in
+        [("path -f list -i", true), ("req.hdr(a) hex abc", true), ("req.hdr(a) length width", false)]
+    {
+        let messages =
+            site.check(&format!("listen l\n bind <0>\n http-request deny if {{ {acl} }}")).unwrap();
+        assert_eq!(messages.contains("(advisory)"), warns, "{acl}");
+    }
+}
+
+#[test]
 fn cc_flag_exits_with_0_1_or_2() {
     let sandbox = Sandbox::new();
     let code = |condition: &str| sandbox.run(["-cc", condition]).exit;

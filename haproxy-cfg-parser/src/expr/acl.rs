@@ -56,6 +56,10 @@ pub(crate) fn acl_test(cx: &mut Cx<'_>, name: &str, words: &[&str]) -> Result<(A
                 test.ignore_case = true;
                 let earlier = files.iter().map(|file: &&str| (cx.place.clone(), (*file).to_owned()));
                 cx.config.modules.case_sensitive_files.extend(earlier);
+                if !files.is_empty() && !rest[index..].contains(&"-f") {
+                    let text = "'-i' does not apply to the files before it; put it first if it should.";
+                    cx.warn(&Args::new(&[]), 0, format!("{text}{ADVISORY}"));
+                }
             }
             "-n" => test.no_resolve = true,
             "-M" => test.map = true,
@@ -135,13 +139,18 @@ fn expression(cx: &mut Cx<'_>, words: &[&str], is_keyword: bool) -> (String, usi
     let (alone, has_comma) = (first.trim_end_matches(','), first.ends_with(','));
     // A lone word after a fetch that needs patterns is meant as a pattern, as in `ssl_fc_sni debug`.
     let is_boolean = fetch::find(sample::name(first)).is_some_and(|row| row.output == Type::Bool);
-    if !is_keyword && (has_comma || is_boolean || count < words.len() && sample::sample(cx, &joined).is_ok())
+    // A word that is also a pattern can only be a converter whose result is text.
+    let is_text = |output| output == Type::Str;
+    if !is_keyword
+        && (has_comma
+            || is_boolean
+            || count < words.len() && sample::sample(cx, &joined).is_ok_and(|typed| is_text(typed.output)))
     {
         if !has_comma && !is_boolean {
             let text = format!(
-                "'{second}' after '{first}' is read as a converter; put '--' before it if it is a pattern."
+                "'{second}' after '{first}' is read as a converter; put '--' before it if it is a pattern.{ADVISORY}"
             );
-            cx.report(Severity::Notice, None, format!("{} : {text}", cx.location_prefix()));
+            cx.warn(&Args::new(&[]), 0, text);
         }
         return (joined, if has_comma || is_boolean { count } else { 1 });
     }
