@@ -2,7 +2,7 @@
 
 use super::edit::EditResult;
 use super::{Store, lock};
-use crate::pair::CertifiedKey;
+use crate::pair::{self, CertifiedKey};
 use haproxy_cfg_parser::{Severity, World};
 use openssl::x509::X509;
 use std::sync::Arc;
@@ -50,10 +50,16 @@ impl Store {
     pub fn load_for_jwt(&self, world: &dyn World) {
         let names = lock(&self.for_jwt).clone();
         for name in names {
-            if let Err(why) = self.read(&name, world)
-                && self.jwt_certificate(&name).is_none()
-            {
-                self.remark(Severity::Notice, format!("JWT converters cannot use '{name}' : {why}"));
+            if self.files().certificates.contains_key(name.as_str()) {
+                continue;
+            }
+            // `pair::read` also finds the files beside the certificate, but requires a private key.
+            let read = pair::read(&name, &self.defaults, world);
+            match read.or_else(|_| pair::read_named(&name, &[], &self.defaults, world)) {
+                Ok(draft) => self.insert_certificate(&name, draft),
+                Err(why) => {
+                    self.remark(Severity::Notice, format!("JWT converters cannot use '{name}' : {why}"))
+                }
             }
         }
     }

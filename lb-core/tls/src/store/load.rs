@@ -127,7 +127,7 @@ impl Store {
     }
 
     /// Stores a certificate, or the error that makes it unusable.
-    fn insert_certificate(&self, name: &str, draft: CertificateDraft) {
+    pub(super) fn insert_certificate(&self, name: &str, draft: CertificateDraft) {
         let said = draft.certificate.iter().filter_map(|certificate| certificate.to_der().ok());
         self.record_file_hash(Kind::Certificate, name, said);
         if draft.is_public() {
@@ -192,7 +192,7 @@ impl Store {
         }
     }
 
-    pub(super) fn read(&self, file: &str, world: &dyn World) -> Result<(), String> {
+    fn read(&self, file: &str, world: &dyn World) -> Result<(), String> {
         if !self.is_loaded(file)? {
             self.insert_certificate(file, pair::read(file, &self.defaults, world)?);
         }
