@@ -8,6 +8,16 @@ use openssl::x509::X509;
 use std::sync::Arc;
 
 impl Store {
+    /// Returns the store's name for a converter's argument. As in HAProxy, `crt-base` does not apply.
+    #[doc(hidden)]
+    pub fn jwt_name(&self, written: &str) -> String {
+        if written.starts_with('@') && !self.files().certificates.contains_key(written) {
+            self.defaults.certificate_path(written)
+        } else {
+            written.to_owned()
+        }
+    }
+
     /// Allows JWT converters to use a certificate's key.
     #[doc(hidden)]
     pub fn allow_jwt(&self, name: &str) {

@@ -65,13 +65,7 @@ type CertificateName = Operand<String>;
 impl CertificateName {
     fn read(args: &Args<'_>, index: usize, context: &Context<'_>) -> Result<Self, String> {
         let text = args.required(index)?;
-        // As in HAProxy, `crt-base` does not apply to file names here.
-        let name = if text.starts_with('@') {
-            context.store.defaults.certificate_path(text)
-        } else {
-            text.to_owned()
-        };
-        Ok(VarKey::parse(text).map_or(Self::Fixed(name), Self::Variable))
+        Ok(VarKey::parse(text).map_or_else(|| Self::Fixed(context.store.jwt_name(text)), Self::Variable))
     }
 
     fn text(&self, exchange: &Exchange) -> Option<String> {
