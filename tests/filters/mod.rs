@@ -66,10 +66,12 @@ impl Forwarded {
     }
 }
 
-fn resident_megabytes(site: &Site) -> u64 {
+/// Returns a function that reads the resident memory in MiB. It does not contact lb, because any activity can
+/// make the allocator release memory.
+fn memory_gauge(site: &Site) -> impl Fn() -> u64 {
     let info = site.cli("show info");
-    let pid = info.lines().find_map(|line| line.strip_prefix("Pid: ")).unwrap();
-    lb_harness::cpu::Usage::of(pid.parse().unwrap()).unwrap().resident >> 20
+    let pid = info.lines().find_map(|line| line.strip_prefix("Pid: ")).unwrap().parse().unwrap();
+    move || lb_harness::cpu::Usage::of(pid).unwrap().resident >> 20
 }
 
 /// Formats a POST request with a `Content-Length`.

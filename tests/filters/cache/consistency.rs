@@ -1,7 +1,7 @@
 //! Tests that the cache follows the server when requests, invalidations, failures and reloads overlap.
 
 use super::*;
-use crate::filters::{Manual, resident_megabytes};
+use crate::filters::{Manual, memory_gauge};
 
 /// Returns a configuration with `rules` between `cache-use` and `cache-store`.
 fn config(server: &Manual, options: &str, rules: &str) -> String {
@@ -188,8 +188,11 @@ fn waiting_requests_get_the_stale_response_after_one_failure() {
 #[test]
 fn waiting_request_gets_the_stale_response_if_the_server_hangs() {
     let server = Manual::new();
-    let site =
-        Site::threaded(&config(&server, "stale-if-error 10m\n collapse-requests on timeout 200ms", ""));
+    let site = Site::threaded(&config(
+        &server,
+        "stale-if-error 10m\n collapse-requests on timeout 200ms",
+        "timeout server 10m",
+    ));
     server.request(&site, "GET /", "").send_head(&response(200, SHORT, "old"));
     wait_for_expiry(&site);
     let _unanswered = server.request(&site, "GET /", "");
@@ -265,14 +268,15 @@ fn hints_of_an_evicted_response_get_their_own_entry() {
 fn purge_and_reload_return_memory_to_the_system() {
     let origin = Counting::start(|_, _| response(200, FRESH, &"x".repeat(400_000)));
     let site = Site::threaded(&origin.config("total-max-size 128", ""));
+    let megabytes = memory_gauge(&site);
     for is_purge in [true, false] {
         (0..100).for_each(|number| drop(get(site.at[0], &format!("/{number}"), &[])));
-        let full = resident_megabytes(&site);
+        let full = megabytes();
         if is_purge {
             site.cli("purge cache c prefix /");
         } else {
             site.reload(&origin.config("", ""));
         }
-        wait_until("less resident memory", || resident_megabytes(&site) + 24 < full);
+        wait_until("less resident memory", || megabytes() + 24 < full);
     }
 }

@@ -1,6 +1,6 @@
 //! Tests the memory of compressed bodies that stay open.
 
-use crate::filters::{Forwarded, Manual, resident_megabytes, text};
+use crate::filters::{Forwarded, Manual, memory_gauge, text};
 use crate::support::site::Site;
 use crate::support::wait_until;
 use std::io::BufRead;
@@ -30,9 +30,10 @@ fn idle_streams_are_small() {
         let start =
             |number: usize| open(&site, &server, coding, if number.is_multiple_of(2) { 5000 } else { 10 });
         let mut streams: Vec<_> = (0..36).map(start).collect();
-        let before = resident_megabytes(&site);
+        let megabytes = memory_gauge(&site);
+        let before = megabytes();
         streams.extend((0..64).map(start));
-        let growth = resident_megabytes(&site).saturating_sub(before);
+        let growth = megabytes().saturating_sub(before);
         assert!(growth < 12, "{coding} at level {level}: {growth} MiB");
         assert!(streams.iter().all(|(_, is_compressed)| *is_compressed));
     }
