@@ -158,11 +158,11 @@ fn phase(kind: Kind) -> Phase {
 }
 
 /// An ordered list of rules of one type.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Ruleset {
-    rules: Box<[Rule]>,
+    rules: Arc<[Rule]>,
     /// Index that skips rules that cannot match. Only built for long rule lists.
-    selector: Option<Box<Selector>>,
+    selector: Option<Arc<Selector>>,
 }
 
 struct Rule {
@@ -205,7 +205,7 @@ impl Ruleset {
             compiled.extend(take_hash_rules(kind, context).into_iter().chain(rule));
         }
         let rules = compiled.into_boxed_slice();
-        let selector = Selector::new(rules.iter().map(|rule| rule.condition.as_ref()));
+        let selector = Selector::new(rules.iter().map(|rule| rule.condition.as_ref())).map(Arc::from);
         Self { rules, selector }
     }
 
