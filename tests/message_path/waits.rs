@@ -86,3 +86,35 @@ fn an_upload_continues_and_is_counted_after_the_response_head() {
     client.write_all(&[b'x'; 5000]).unwrap();
     assert!((5000..5200).contains(&log.next().parse::<u32>().unwrap()));
 }
+
+#[test]
+fn a_stalled_upload_ends_after_the_response_has_begun() {
+    on_both(|mut site| {
+        let (log, server) = (Collector::on(site.at[1]), TcpListener::bind(site.at[2]).unwrap());
+        site.start(
+            "listen l\n bind <0>\n log <1> format raw local0\n log-format %ts:%[req.timer.hdr,bool]\n timeout client 5s\n \
+             http-request pause 20\n server s <2>",
+        );
+        let mut client = connect(site.at[0]);
+        client.write_all(b"POST / HTTP/1.1\r\nhost: a\r\ncontent-length: 5\r\n\r\n").unwrap();
+        let mut server = server.accept().unwrap().0;
+        read_until(&mut server, "\r\n\r\n");
+        server.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 5\r\n\r\na").unwrap();
+        assert_eq!(log.next(), "cD:1", "the client timed out, and the pause counts as request time");
+    });
+}
+
+#[test]
+fn a_request_without_retries_left_gets_an_error_page() {
+    let mut site = Site::new();
+    let server = TcpListener::bind(site.at[1]).unwrap();
+    site.start("listen l\n bind <0>\n retries 0\n retry-on empty-response\n server s <1>");
+    let mut client = connect(site.at[0]);
+    client.write_all(GET.repeat(2).as_bytes()).unwrap();
+    let mut server = server.accept().unwrap().0;
+    read_until(&mut server, "\r\n\r\n");
+    server.write_all(&response(200, "", "")).unwrap();
+    read_until(&mut server, "\r\n\r\n");
+    drop(server);
+    assert!(read_until(&mut client, "</html>").contains("HTTP/1.1 502"));
+}

@@ -3,7 +3,7 @@
 //! The view is filled before the first rule and again during every wait, for every protocol and origin. Its bytes
 //! stay in the read buffer, from which they are forwarded later.
 
-use super::buffering::{Buffered, buffering_outcome, copy_data};
+use super::buffering::{Buffered, buffering_outcome, copy_data, delimit};
 use super::origin::{Peer, Source};
 use super::{RequestBody, Run, Stop};
 use crate::clock;
@@ -133,7 +133,7 @@ impl Run<'_> {
         let buffered = self.buffer(time.or(timeouts.http_request).or(timeouts.client), at_least, None).await;
         if buffered == Buffered::Whole && framing == Framing::UntilClose {
             // A stream without `Content-Length` has ended, so its length is now known.
-            self.exchange.request.framing = Framing::Length(self.work.client.len() as u64);
+            self.exchange.request.framing = delimit(&mut self.work.client, &self.client.link.take_trailers());
         }
         buffered
     }

@@ -115,6 +115,27 @@ fn join_chunks(buffer: &mut Buffer) -> bool {
     true
 }
 
+/// Returns a framing for the complete payload in `buffer`. If there are `trailers` and they fit, the body is
+/// rewritten in chunked encoding, which can carry them.
+pub(super) fn delimit(buffer: &mut Buffer, trailers: &[u8]) -> Framing {
+    let length = Framing::Length(buffer.len() as u64);
+    if trailers.is_empty() {
+        return length;
+    }
+    let mut body = Vec::new();
+    if !buffer.is_empty() {
+        chunk_header(buffer.len(), &mut body);
+        body.extend([buffer.filled(), b"\r\n"].concat());
+    }
+    body.extend([b"0\r\n", trailers, b"\r\n"].concat());
+    if body.len() > buffer.capacity() {
+        return length;
+    }
+    buffer.clear();
+    buffer.fill(&body);
+    Framing::Chunked
+}
+
 /// Discards a completely buffered body. Returns `false` if it is incomplete.
 pub(super) fn drain_buffered(body: &mut Body, buffer: &mut Buffer) -> bool {
     match scan_body(body, buffer) {
@@ -145,6 +166,15 @@ mod tests {
                 Err(_) => return b"broken".to_vec(),
             }
         }
+    }
+
+    #[test]
+    fn a_delimited_body_keeps_its_trailers() {
+        let mut buffer = Buffer::new(32);
+        buffer.fill(b"abc");
+        assert_eq!(delimit(&mut buffer, b""), Framing::Length(3));
+        assert_eq!(delimit(&mut buffer, b"x: y\r\n"), Framing::Chunked);
+        assert_eq!(buffer.filled(), b"3\r\nabc\r\n0\r\nx: y\r\n\r\n");
     }
 
     proptest! {

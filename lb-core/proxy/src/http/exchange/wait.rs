@@ -97,9 +97,10 @@ impl Run<'_> {
             false => Poll::Pending,
         };
         self.wait_until(true, source, has_changed).await?;
-        // HAProxy's timers include the inspect delay.
-        let times = &mut self.exchange.times;
-        *(if is_request { &mut times.request } else { &mut times.response }) = Some(clock::now());
+        // HAProxy's response time includes the inspect delay.
+        if !is_request {
+            self.exchange.times.response = Some(clock::now());
+        }
         Ok(())
     }
 
@@ -191,6 +192,10 @@ impl Run<'_> {
             }
         })
         .await;
+        // The time in request rules belongs to `%TR`, not to the queue.
+        if source.is_none() {
+            self.exchange.times.request = Some(clock::now());
+        }
         match verdict {
             _ if self.was_killed() => Err(self.finish_killed()),
             Some(verdict) => Ok(verdict),

@@ -143,11 +143,11 @@ impl Run<'_> {
                 }))
             }
             Err(reason) => {
-                let reused = upstream.reused;
+                let client_retries = upstream.reused && !(retry.repeatable && retry_on.empty_response);
                 // Release the server connection before logging, so that the logged connection counts
                 // exclude this exchange.
                 drop(upstream);
-                self.no_response(reason, reused, source).map(Attempt::Done)
+                self.no_response(reason, client_retries, source).map(Attempt::Done)
             }
         }
     }
@@ -371,9 +371,14 @@ impl Run<'_> {
         backend.stats.unread.put(capture);
     }
 
-    /// Ends an exchange that got no response, usually with an error page. `reused` means that the
-    /// server connection had carried an earlier exchange.
-    fn no_response(&mut self, reason: NoResponse, reused: bool, source: &mut Source) -> Result<Origin, Stop> {
+    /// Ends an exchange that got no response, usually with an error page. `client_retries` means that the
+    /// server connection had carried an earlier exchange, and that `retry-on` does not cover its loss.
+    fn no_response(
+        &mut self,
+        reason: NoResponse,
+        client_retries: bool,
+        source: &mut Source,
+    ) -> Result<Origin, Stop> {
         self.apply_abort_verdict()?;
         let backend = self.exchange.backend.clone();
         if let Some(backend) = &backend {
@@ -389,7 +394,7 @@ impl Run<'_> {
             // The exchange was killed before the request body was fully read, so close the connection
             // without a response.
             NoResponse::Killed if has_unread_body => return Err(self.finish_killed()),
-            NoResponse::Empty | NoResponse::Killed if reused => {
+            NoResponse::Empty | NoResponse::Killed if client_retries => {
                 if matches!(reason, NoResponse::Empty)
                     && let Some(response) = self.exchange.filter_outcome(ServerOutcome::Failure)
                 {

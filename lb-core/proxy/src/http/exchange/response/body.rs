@@ -13,6 +13,7 @@ use crate::sessions::Stage;
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 /// Result of relaying a response.
 pub(crate) struct Relayed {
@@ -117,10 +118,13 @@ impl Run<'_> {
         }
         let was_aborted =
             matches!(ended, Err(Abort::Stopped(PumpError::Aborted) | Abort::Client(PumpError::Aborted)));
+        let response = &self.exchange.response;
+        let hides_end =
+            sent == Framing::UntilClose && (response.framing != sent || response.version == Version::Http2);
         let relayed = Relayed {
             framing: sent,
             is_whole: ended.is_ok() && download.is_done(),
-            needs_reset: (P::IS_LOCAL || was_aborted || is_rewritten) && !download.is_done(),
+            needs_reset: (P::IS_LOCAL || was_aborted || is_rewritten || hides_end) && !download.is_done(),
         };
         self.close |= ended.is_err() || !upload.is_done();
         if let Err(abort) = ended {
@@ -158,7 +162,8 @@ impl Run<'_> {
                     {
                         return Poll::Ready(Err(Abort::Client(stop)));
                     }
-                    // Keep relaying a server's response even if the upload failed.
+                    Poll::Ready(Err(PumpError::ReadFailed)) => return Poll::Ready(Err(Abort::ClientClosed)),
+                    // Keep relaying a server's response even if the client has cut its body short.
                     polled => *upload_over = polled.is_ready(),
                 }
             }
@@ -180,21 +185,23 @@ impl Run<'_> {
             return Poll::Ready(Err(Abort::ClientClosed));
         }
         let last_progress = download.last_progress.max(upload.last_progress);
-        let (waiting, since) = match (*download_over, *upload_over) {
-            (true, _) => (Waiting::Write, upload.last_progress),
-            (false, true) => (download.waiting, download.last_progress),
-            (false, false) if P::IS_LOCAL && upload.waiting == Waiting::Read => {
-                (Waiting::Write, last_progress)
-            }
-            (false, false) => (download.waiting, last_progress),
-        };
         let (deadline, exchange) = (&mut self.client.deadline, &mut self.exchange);
-        let timeout = match waiting {
-            Waiting::Read => exchange.backend.as_ref().and_then(|backend| exchange.server_timeout(backend)),
-            Waiting::Write => exchange.client_timeout(),
+        let client = (exchange.client_timeout(), Waiting::Write);
+        let origin =
+            (exchange.backend.as_ref().and_then(|backend| exchange.server_timeout(backend)), Waiting::Read);
+        let (timeout, waiting) = match download.waiting {
+            _ if *download_over => client,
+            Waiting::Write => client,
+            // Both sides owe data, so the shorter timeout applies.
+            Waiting::Read if !*upload_over && upload.waiting == Waiting::Read => {
+                std::cmp::min_by_key(origin, client, |(timeout, _)| {
+                    timeout.filter(|time| !time.is_zero()).unwrap_or(Duration::MAX)
+                })
+            }
+            Waiting::Read => origin,
         };
         let is_throttled = download.is_throttled() || (!*upload_over && upload.is_throttled());
-        deadline.after(since, timeout.filter(|_| !is_throttled));
+        deadline.after(last_progress, timeout.filter(|_| !is_throttled));
         if deadline.poll(cx) {
             return Poll::Ready(Err(if deadline.was_cut() {
                 Abort::Killed
