@@ -182,6 +182,10 @@ pub struct Backend {
     pub page: Option<Arc<Page>>,
     /// Maximum time to wait for request data (`tcp-request inspect-delay`).
     pub inspect_delay: Option<Duration>,
+    /// The rules of a `listen` section, for the traffic that other frontends send to it. `rules` lacks those that its
+    /// own clients pass in the frontend.
+    #[doc(hidden)]
+    pub listen_rules: Option<Box<Rules>>,
     /// Maximum time to wait for response data (`tcp-response inspect-delay`).
     pub response_delay: Option<Duration>,
     /// Whether received data must be parsed as HTTP although the backend is in `mode tcp`, because an
@@ -238,6 +242,15 @@ pub struct Backend {
 }
 
 impl Backend {
+    /// Returns the rules for the traffic of `frontend`.
+    #[doc(hidden)]
+    #[inline]
+    pub fn rules_for(&self, frontend: &Frontend) -> &Rules {
+        self.listen_rules.as_deref().filter(|_| self.id != frontend.id).unwrap_or(&self.rules)
+    }
+}
+
+impl Backend {
     /// Returns whether rules may select this backend (see `unpublish backend`).
     #[inline]
     pub fn is_published(&self) -> bool {
@@ -279,7 +292,7 @@ impl Drop for InBackend {
 }
 
 /// Rulesets of a proxy.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 #[allow(missing_docs)] // each field is named after its configuration keyword
 pub struct Rules {
     pub tcp_request_connection: Ruleset,

@@ -114,6 +114,7 @@ fn backend(
         page: None,
         inspect_delay: None,
         response_delay: None,
+        listen_rules: None,
         reads_http: false,
         rdp_cookie: None,
         use_server: vec![],

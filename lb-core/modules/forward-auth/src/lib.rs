@@ -134,11 +134,14 @@ fn run(rule: &Arc<Rule>, exchange: &mut Exchange) -> Verdict {
 /// Passes the subrequest through the backend's rules and to one of its servers.
 async fn ask(mut detached: Detached, limits: Limits) -> Result<Arc<Message>, Failure> {
     let backend = Arc::clone(&detached.backend);
-    if let Some(answer) = decided(backend.rules.http_request.run(&mut detached.exchange))? {
+    if let Some(answer) =
+        decided(backend.rules_for(&detached.exchange.frontend).http_request.run(&mut detached.exchange))?
+    {
         return Ok(answer);
     }
     detached.send(b"", limits, true).await?;
-    let answer = decided(backend.rules.http_response.run(&mut detached.exchange))?;
+    let answer =
+        decided(backend.rules_for(&detached.exchange.frontend).http_response.run(&mut detached.exchange))?;
     Ok(answer.unwrap_or_else(|| Arc::new(headers::message_of(&mut detached.exchange))))
 }
 

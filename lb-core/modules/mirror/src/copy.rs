@@ -100,7 +100,10 @@ impl RequestCopy {
         if has_length {
             request.headers.append(b"content-length", self.body.len().to_string().as_bytes());
         }
-        if !matches!(backend.rules.http_request.run(exchange), Verdict::Continue | Verdict::Accept) {
+        if !matches!(
+            backend.rules_for(&exchange.frontend).http_request.run(exchange),
+            Verdict::Continue | Verdict::Accept
+        ) {
             return Outcome::Denied;
         }
         let is_repeatable = matches!(exchange.request.method, Method::Get | Method::Head | Method::Options);

@@ -222,7 +222,7 @@ impl Engine {
             return Err(Failure::TooBig);
         }
         let backend = Arc::clone(&detached.backend);
-        admit(&backend.rules.tcp_request_content, &mut detached.exchange)?;
+        admit(&backend.rules_for(&detached.exchange.frontend).tcp_request_content, &mut detached.exchange)?;
         let reply = self.send(&mut detached, id, &messages).await;
         // Like HAProxy, count the frame's type but not its other metadata.
         detached.count_query(messages.len() + 1, reply.as_ref().ok().map(Vec::len));

@@ -84,10 +84,9 @@ pub(super) fn backend(
         probes: proxy.options.tcpka.1.then(|| Probes::new(&proxy.server_probes)),
         options: proxy.options.clone(),
         forwarded: proxy.options.forwarded.as_ref().and_then(|option| Forwarded::compile(option, context)),
-        // In a `listen` section, the frontend side already applies `option forwardfor` and `option
-        // originalto`, so the backend must not repeat them.
-        forwardfor: proxy.options.forwardfor.as_ref().filter(|_| !listen).map(forward_for),
-        originalto: proxy.options.originalto.as_ref().filter(|_| !listen).map(forward_for),
+        listen_rules: None,
+        forwardfor: proxy.options.forwardfor.as_ref().map(forward_for),
+        originalto: proxy.options.originalto.as_ref().map(forward_for),
         rules: Rules {
             tcp_response_content: Ruleset::compile(&proxy.tcp_response_content, Kind::TcpResponse, context),
             ..if listen {

@@ -131,7 +131,7 @@ pub(super) fn forward_for(option: &model::ForwardFor) -> ForwardFor {
     }
 }
 
-/// Compiles a proxy's rulesets. A `listen` section runs them once, in its role as a frontend.
+/// Compiles a proxy's rulesets. Both sides of a `listen` section share them.
 pub(super) fn rules(proxy: &model::Proxy, context: &mut Context<'_>) -> Rules {
     // HTTP rules are dropped from proxies that never see HTTP; the parser has already warned about
     // them.

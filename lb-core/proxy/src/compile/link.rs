@@ -58,7 +58,8 @@ impl Compiler {
             let named = proxy.and_then(|proxy| proxy.default_backend.as_ref()).map(|(name, _)| name.as_str());
             // Without `default_backend`, a `listen` section is its own backend.
             let default = named.unwrap_or(&frontend.name);
-            if let Some(backend) = by_name.get(default) {
+            if let Some(backend) = by_name.get(default).filter(|one| named.is_some() || one.id == frontend.id)
+            {
                 let _ = frontend.default_backend.set(Arc::clone(backend));
             }
             for switch in &frontend.switching {

@@ -477,6 +477,11 @@ impl Compiler {
             let logger = logger.or_else(|| frontend::logger(proxy, &mut context));
             if let Some(mut backend) = backend::backend(proxy, id, options, &mut context) {
                 backend.logger = logger;
+                if let Some(frontend) = self.frontends.last().filter(|one| one.id == id) {
+                    backend.listen_rules = Some(Box::new(frontend.rules.clone()));
+                    backend.page.clone_from(&frontend.page);
+                    backend.reads_http |= frontend.reads_http;
+                }
                 self.backends.push(Arc::new(backend));
             }
         }

@@ -204,7 +204,7 @@ impl Ruleset {
             let rule = compile(rule, kind, context);
             compiled.extend(take_hash_rules(kind, context).into_iter().chain(rule));
         }
-        let rules = compiled.into_boxed_slice();
+        let rules: Arc<[Rule]> = compiled.into();
         let selector = Selector::new(rules.iter().map(|rule| rule.condition.as_ref())).map(Arc::from);
         Self { rules, selector }
     }

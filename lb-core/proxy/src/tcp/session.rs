@@ -177,7 +177,7 @@ impl Stream {
         if self.client_lost() {
             return Routed::Over;
         }
-        let rules = &backend.rules.tcp_request_content;
+        let rules = &backend.rules_for(&frontend).tcp_request_content;
         match self.inspect(rules, backend.inspect_delay, backend.reads_http).await {
             Inspected::Refused => Routed::Over,
             _ if self.client_lost() => Routed::Over,

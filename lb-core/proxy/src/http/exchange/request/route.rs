@@ -65,7 +65,8 @@ impl Run<'_> {
         if backend.options.http_buffer_request && !frontend.options.http_buffer_request {
             self.wait_for_request_body(None, 0).await?;
         }
-        self.request_rules(&backend.rules, backend.page.as_ref()).await?;
+        let page = backend.page.as_ref().filter(|_| backend.id != frontend.id);
+        self.request_rules(backend.rules_for(&frontend), page).await?;
         self.decide_keep_alive();
         self.add_unique_id();
         self.add_forwarded();

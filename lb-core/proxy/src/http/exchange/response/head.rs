@@ -58,9 +58,10 @@ impl Run<'_> {
         if is_ruled && self.has_rules(|rules| !rules.http_response.is_empty()) {
             let (backend, frontend) = (self.exchange.backend.clone(), Arc::clone(self.frontend()));
             // An `allow` action in the backend's rules ends only that ruleset; the frontend's rules still run.
-            for rules in
-                [backend.as_ref().map(|one| &one.rules.http_response), Some(&frontend.rules.http_response)]
-            {
+            for rules in [
+                backend.as_ref().map(|one| &one.rules_for(&frontend).http_response),
+                Some(&frontend.rules.http_response),
+            ] {
                 let Some(rules) = rules.filter(|rules| !rules.is_empty()) else { continue };
                 let verdict = self.run_rules(rules, Some(source)).await?;
                 self.apply_to_response(verdict, source)?;
@@ -139,7 +140,8 @@ impl Run<'_> {
 
     #[inline]
     fn has_rules(&self, test: impl Fn(&Rules) -> bool) -> bool {
-        test(&self.frontend().rules) || self.exchange.backend.as_ref().is_some_and(|one| test(&one.rules))
+        test(&self.frontend().rules)
+            || self.exchange.backend.as_ref().is_some_and(|one| test(one.rules_for(self.frontend())))
     }
 
     /// Runs the `http-after-response` rules. Returns `false` if a rewrite failed.
@@ -151,7 +153,7 @@ impl Run<'_> {
         let (backend, frontend) = (self.exchange.backend.clone(), Arc::clone(self.frontend()));
         let mut run =
             |rules: &Rules| !matches!(rules.http_after_response.run(&mut self.exchange), Verdict::Reply(_));
-        backend.is_none_or(|backend| run(&backend.rules)) && run(&frontend.rules)
+        backend.is_none_or(|backend| run(backend.rules_for(&frontend))) && run(&frontend.rules)
     }
 
     /// Applies the verdict of a rule or filter on the response.
