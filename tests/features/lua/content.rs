@@ -128,3 +128,20 @@ fn the_client_timeout_ends_a_wait_that_has_no_inspect_delay() {
         wait_until("the end of the session", || site.stat("t", "FRONTEND", "scur") == "0");
     }
 }
+
+#[test]
+fn an_action_can_wait_after_earlier_rules_have_used_up_the_delay() {
+    let script = r#"core.register_action("late", { "tcp-req", "tcp-res" }, function(txn)
+          core.msleep(5)
+          core.msleep(5)
+          txn.res:send("finished.")
+        end)"#;
+    let mut site = Site::new();
+    for side in ["request", "response"] {
+        let rules = format!("tcp-{side} inspect-delay 2s\n tcp-{side} content lua.late if WAIT_END");
+        start_tcp(&mut site, script, &rules);
+        let mut client = connect(site.at[0]);
+        client.write_all(b"skipped.").unwrap();
+        assert!(read_until(&mut client, ".").starts_with("finished."), "{side}");
+    }
+}

@@ -152,9 +152,10 @@ impl Action {
         if let Poll::Ready(verdict) = self.poll(&mut progress, None, self.function.call.can_wait, exchange) {
             return verdict;
         }
-        let deadline = match &exchange.peeked {
-            Some(peeked) => peeked.deadline,
-            None => self.inspect_delay.and_then(|delay| Instant::now().checked_add(delay)),
+        // The delay starts again for each action, or a client could skip one by stalling an earlier rule.
+        let deadline = match self.inspect_delay {
+            Some(delay) => Instant::now().checked_add(delay),
+            None => exchange.peeked.as_ref().and_then(|peeked| peeked.deadline),
         };
         let (action, mut timer) =
             (Arc::clone(self), deadline.map(|at| Box::pin(tokio::time::sleep_until(at.into()))));
