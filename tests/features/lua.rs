@@ -403,3 +403,22 @@ fn services_see_the_length_of_chunked_bodies_and_may_send_nothing() {
         assert_eq!((reply.status, reply.header("location"), reply.text().as_str()), (302, Some("/3"), ""));
     }
 }
+
+#[test]
+fn a_script_waits_inside_its_own_coroutines() {
+    let script = r#"core.register_action("nested", { "http-req" }, function(txn)
+          local inner = coroutine.wrap(function(first)
+            core.msleep(1)
+            local second = coroutine.yield(first)
+            core.yield()
+            error({ second })
+          end)
+          local _, text = coroutine.resume(coroutine.create(function()
+            return inner("a") .. select(2, pcall(inner, "b"))[1]
+          end))
+          coroutine.wrap(function() txn:done({ status = 200, body = text }) end)()
+        end)"#;
+    let mut site = Site::new();
+    start(&mut site, script, "frontend f\n bind <0>\n http-request lua.nested");
+    assert_eq!(get(site.at[0], "/", &[]).text(), "ab");
+}

@@ -13,9 +13,10 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 
 /// The parts of the API that are written in Lua, in the order in which they build on each other.
-const PRELUDE: [(&str, &str); 11] = [
+const PRELUDE: [(&str, &str); 12] = [
     ("base", include_str!("prelude/base.lua")),
     ("core", include_str!("prelude/core.lua")),
+    ("coroutines", include_str!("prelude/coroutines.lua")),
     ("dates", include_str!("prelude/dates.lua")),
     ("files", include_str!("prelude/files.lua")),
     ("channel", include_str!("prelude/channel.lua")),
