@@ -4,12 +4,17 @@ use crate::support::{compare::on_both, pki::Ca, site::Site, wait_until};
 use std::io::{self, Read, Write};
 use std::net::{TcpListener, TcpStream};
 
-/// Answers one query with the address 127.0.0.9, in two writes.
-fn answer(stream: &mut TcpStream) -> io::Result<()> {
+fn read_query(stream: &mut TcpStream) -> io::Result<Vec<u8>> {
     let mut length = [0; 2];
     stream.read_exact(&mut length)?;
     let mut query = vec![0; u16::from_be_bytes(length).into()];
     stream.read_exact(&mut query)?;
+    Ok(query)
+}
+
+/// Answers one query with the address 127.0.0.9, in two writes.
+fn answer(stream: &mut TcpStream) -> io::Result<()> {
+    let query = read_query(stream)?;
     let name_length = query[12..].iter().position(|byte| *byte == 0).unwrap();
     let (head, record) =
         (b"\x81\x80\0\x01\0\x01\0\0\0\0", b"\xc0\x0c\0\x01\0\x01\0\0\0\x3c\0\x04\x7f\0\0\x09");
@@ -47,6 +52,25 @@ fn names_resolve_over_tcp() {
 #[test]
 fn pipelined_queries_survive_a_closed_connection() {
     resolve(Site::new(), "tcp@<1>", 1);
+}
+
+#[test]
+fn unanswered_queries_do_not_block_later_ones() {
+    let mut site = Site::new();
+    let listener = TcpListener::bind(site.at[1]).unwrap();
+    lb_harness::spawn_detached(move || {
+        for mut stream in listener.incoming().flatten() {
+            let _ = (0..100).try_for_each(|_| read_query(&mut stream).map(drop));
+            while answer(&mut stream).is_ok() {}
+        }
+    });
+    let servers: Vec<String> = (0..120).map(|number| format!(" server s{number} n{number}.test:1")).collect();
+    site.start(&format!(
+        "resolvers r\n nameserver n tcp@<1>\nlisten l\n bind <0>\n \
+         default-server resolvers r resolve-prefer ipv4 resolve-opts allow-dup-ip init-addr none\n{}",
+        servers.join("\n")
+    ));
+    wait_until("an address", || site.cli("show servers state l").contains(" 127.0.0.9 "));
 }
 
 #[test]

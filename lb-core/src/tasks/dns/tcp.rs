@@ -11,9 +11,9 @@ use tokio::sync::mpsc;
 
 /// Maximum number of queries that wait to be written.
 pub(super) const MAX_QUEUED_QUERIES: usize = 4096;
-/// Maximum number of unanswered queries on a connection.
-const MAX_PIPELINED_QUERIES: usize = 64;
-/// Time after which a connection without responses is closed.
+/// Maximum number of unanswered queries that are kept to be repeated on the next connection.
+const MAX_REMEMBERED_QUERIES: usize = 1024;
+/// Time after which a connection without responses is closed, and an unanswered query is no longer repeated.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Size of the largest message with its length prefix.
 const MAX_FRAME_SIZE: usize = 2 + u16::MAX as usize;
@@ -32,9 +32,11 @@ impl Client {
     /// Sends queries and forwards their responses, connecting on demand.
     pub(super) async fn run(mut self) {
         while let Some(query) = self.queries.recv().await {
-            let mut unanswered = VecDeque::from([query]);
+            let mut unanswered = VecDeque::from([(Instant::now(), query)]);
             // A server may close after any response. Reconnect for as long as that makes progress.
-            while self.converse(&mut unanswered).await && !unanswered.is_empty() {}
+            while !unanswered.is_empty() && self.converse(&mut unanswered).await {
+                unanswered.retain(|(sent, _)| sent.elapsed() < IDLE_TIMEOUT);
+            }
             if !unanswered.is_empty() {
                 // The resolver repeats failed queries under new ids, so a backlog would only delay those.
                 while self.queries.try_recv().is_ok() {}
@@ -43,14 +45,14 @@ impl Client {
     }
 
     /// Runs one connection until it closes or times out. Returns whether any query was answered.
-    async fn converse(&mut self, unanswered: &mut VecDeque<Vec<u8>>) -> bool {
+    async fn converse(&mut self, unanswered: &mut VecDeque<(Instant, Vec<u8>)>) -> bool {
         let mut deadline = Deadline::default();
         deadline.after(Instant::now(), Some(IDLE_TIMEOUT));
         let StreamOptions { transport, sni } = &*self.options;
         let opening = transport.internal_connection(ServerAddress::Inet(self.address), sni.as_ref());
         let Ok((mut io, _)) = opening.connect(b"", &mut deadline).await else { return false };
         let mut input = Buffer::new(MAX_FRAME_SIZE);
-        let mut output: Vec<u8> = unanswered.iter().flat_map(|query| framed(query)).collect();
+        let mut output: Vec<u8> = unanswered.iter().flat_map(|(_, query)| framed(query)).collect();
         let mut has_answered = false;
         loop {
             // After a failed write, the responses that have already arrived are still read.
@@ -63,18 +65,23 @@ impl Client {
                 read = io.read(&mut input, &mut deadline) => if !matches!(read, Ok(1..)) {
                     return has_answered;
                 },
-                Some(query) = self.queries.recv(), if unanswered.len() < MAX_PIPELINED_QUERIES => {
+                Some(query) = self.queries.recv() => {
+                    // Queries that the server ignores must not hold up the others. A late response is still forwarded.
+                    if unanswered.len() >= MAX_REMEMBERED_QUERIES {
+                        unanswered.pop_front();
+                    }
                     output = framed(&query);
-                    unanswered.push_back(query);
+                    unanswered.push_back((Instant::now(), query));
                 }
             }
             while let Some(response) = take_message(&mut input) {
                 // A message starts with its id.
-                if let Some(at) = unanswered.iter().position(|query| query.get(..2) == response.get(..2)) {
+                if let Some(at) = unanswered.iter().position(|(_, query)| query.get(..2) == response.get(..2))
+                {
                     unanswered.remove(at);
                     has_answered = true;
-                    deadline.after(Instant::now(), Some(IDLE_TIMEOUT));
                 }
+                deadline.after(Instant::now(), Some(IDLE_TIMEOUT));
                 if self.responses.send((self.index, response)).await.is_err() {
                     return false;
                 }
