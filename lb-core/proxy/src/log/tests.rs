@@ -1,7 +1,8 @@
 //! Tests that compare log lines with output recorded from HAProxy.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
-use crate::exchange::{Cause, Exchange, Phase};
+use crate::exchange::{Cause, Exchange, Peeked, Phase};
+use crate::net::Buffer;
 use crate::testing::{exchange, http_frontend, respond};
 use std::time::{Duration, Instant};
 
@@ -86,6 +87,21 @@ fn timers_add_up() {
         exchange.times.first_byte -= Duration::ZERO;
     });
     assert_eq!(text, "1/1/2/5/0 70 70");
+}
+
+#[test]
+fn transfer_time_of_a_tcp_session_starts_at_the_connection() {
+    for (connected, expected) in [(Some(5), "25 -1"), (None, "-1 -1")] {
+        let text = line(" log-format '%Td %Tr'", |exchange| {
+            exchange.peeked = Some(Box::new(Peeked::new(Buffer::none())));
+            exchange.times.first_byte -= Duration::from_millis(30);
+            let start = exchange.times.first_byte;
+            let at = |millis| start + Duration::from_millis(millis);
+            (exchange.times.request, exchange.times.dequeued) = (Some(at(1)), Some(at(3)));
+            exchange.times.connected = connected.map(at);
+        });
+        assert_eq!(text, expected);
+    }
 }
 
 /// Benchmark, too noisy for shared machines. Run it with `./tests/run --release -p lb-proxy --lib

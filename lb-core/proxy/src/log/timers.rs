@@ -45,6 +45,14 @@ impl Timers {
             active: end,
         }
     }
+
+    /// Returns the transfer time of a TCP session, which starts when the server is connected.
+    pub(super) fn tcp_data(&self) -> i64 {
+        if self.connect < 0 {
+            return -1;
+        }
+        self.active - self.request.max(0) - self.queue.max(0) - self.connect
+    }
 }
 
 /// Converts a duration to whole milliseconds without 128-bit arithmetic.
