@@ -147,3 +147,12 @@ fn all_events_fire_in_the_same_order_as_in_haproxy() {
         }
     });
 }
+
+#[test]
+fn a_body_that_nothing_waits_for_causes_a_warning() {
+    let site = Site::new();
+    let config = configure(&site, "1s", &Origin::start(|_| response(200, "", "")));
+    let option = "option http-buffer-request";
+    assert!(!site.check(&config).unwrap().contains(option));
+    assert!(site.check(&config.replace(option, "")).unwrap().contains(option));
+}

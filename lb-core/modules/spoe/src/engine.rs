@@ -3,6 +3,7 @@
 use crate::connection::{Failure, Pool, Reply};
 use crate::filter::Spoe;
 use crate::frame::{self, FrameId, Status, Terms};
+use haproxy_cfg_parser::diagnostic::ADVISORY;
 use haproxy_cfg_parser::model::{Mode, ProxyKind, SpoeAgent, SpoeEngine, SpoeEvent, SpoeMessage};
 use haproxy_cfg_parser::{Severity, raw};
 use lb_proxy::acl::Condition;
@@ -61,6 +62,7 @@ impl Message {
         place: Place,
         context: &mut Context<'a>,
     ) -> Option<Self> {
+        warn_unless_buffered(message, context);
         context.with_acls(&message.acls, |context| {
             let condition = condition(message.condition.as_ref(), context, place).ok()?;
             let args = message.args.iter().map(|(name, expr)| {
@@ -72,6 +74,24 @@ impl Message {
                 args: args.collect::<Option<_>>()?,
             })
         })
+    }
+}
+
+/// Warns if `message` contains the request body, but no proxy that the request may have passed waits for it.
+fn warn_unless_buffered(message: &SpoeMessage, context: &mut Context<'_>) {
+    let has_body =
+        message.args.iter().any(|(_, expr)| matches!(expr.fetch.name, "req.body" | "req.body_param"));
+    let Some(own) = context.proxy.filter(|_| has_body) else { return };
+    let frontends =
+        context.config.proxies.iter().filter(|one| one.kind.is_frontend() && !own.kind.is_frontend());
+    let waits = frontends.chain([own]).any(|proxy| {
+        proxy.options.http_buffer_request
+            || proxy.http_request.iter().any(|rule| rule.action.name == "wait-for-body")
+    });
+    if !waits {
+        let text =
+            "sends only the part of the body that arrives with the head; add 'option http-buffer-request'.";
+        context.warning(&own.place, format!("SPOE message '{}' {text}{ADVISORY}", message.name));
     }
 }
 
