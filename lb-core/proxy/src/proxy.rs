@@ -248,9 +248,7 @@ impl Backend {
     pub fn rules_for(&self, frontend: &Frontend) -> &Rules {
         self.listen_rules.as_deref().filter(|_| self.id != frontend.id).unwrap_or(&self.rules)
     }
-}
 
-impl Backend {
     /// Returns whether rules may select this backend (see `unpublish backend`).
     #[inline]
     pub fn is_published(&self) -> bool {
