@@ -142,7 +142,7 @@ impl Run<'_> {
         let unusual = |name: &[u8]| !name.iter().all(|byte| byte.is_ascii_alphanumeric() || *byte == b'-');
         let headers = &mut self.exchange.request.headers;
         match names {
-            UnusualNames::Delete => _ = headers.remove_if(|name, _| unusual(name)),
+            UnusualNames::Delete => headers.remove_if(|name, _| unusual(name)),
             UnusualNames::Reject if headers.iter().any(|(name, _)| unusual(name)) => {
                 return Err(self.reply(Reply::denied(error_reply(&self.exchange, 403), Kind::HttpRequest)));
             }
