@@ -42,7 +42,7 @@ fn respond(stream: &Stream, number: usize) {
     }
     let mut response = Response::default();
     response.set_status(200, b"");
-    stream.send_head(&response, h1::FramingHeader::Chunked, number % 4 == 0);
+    stream.send_head(&response, h1::FramingHeader::Chunked, number.is_multiple_of(4));
     let _ = stream.poll_write(&mut cx, &[IoSlice::new(&space)]);
     stream.finish(if number % 4 == 2 { b"x-sum: 1\r\n" } else { b"" });
 }

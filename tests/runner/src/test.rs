@@ -25,6 +25,7 @@ const CPU_BOUND: &[&str] = &[
     "haproxy_cfg_parser::suites::messages::haproxy",
     "lb_cluster::health::tests::simulation::",
     "lb_cluster::sim::tests::",
+    "message_path::matrix::",
 ];
 
 /// Name prefixes of the tests that need a mostly idle machine:
