@@ -13,7 +13,7 @@ use std::sync::Arc;
 /// Number of conversations that run concurrently.
 const THREADS: usize = 4;
 /// Headers left out of the comparison, because they depend on timing or on how the body is framed.
-const IGNORED_HEADERS: [&str; 3] = ["age", "content-length", "transfer-encoding"];
+const IGNORED_HEADERS: [&str; 4] = [LATE.0, "age", "content-length", "transfer-encoding"];
 /// Over HTTP/3, HAProxy appends this page to the response of a rule that follows a cache hit. See
 /// `tests/versions.md`.
 const BAD_REQUEST_PAGE: &[u8] =
@@ -131,9 +131,7 @@ impl Conversation<'_> {
         for step in &self.script.steps[epoch] {
             for mut response in self.send(step, epoch) {
                 self.check_privacy(step, epoch, response.as_ref());
-                if let Some(response) =
-                    response.as_mut().filter(|_| self.design.caches_behind_compression(epoch))
-                {
+                if let Some(response) = response.as_mut().filter(|_| self.caches_differ(step, epoch)) {
                     response.headers.retain(|(name, _)| name != "x-serial");
                 }
                 let version = self.version(step.visitor);
@@ -145,6 +143,17 @@ impl Conversation<'_> {
                 self.transcript.lines.push(format!("{epoch} h{version} {step:?} => {}", summary(response)));
             }
         }
+    }
+
+    /// Returns whether one proxy may have a cache hit for `step` where the other has none (`tests/versions.md`).
+    fn caches_differ(&self, step: &Step, epoch: usize) -> bool {
+        // Without TLS, the cache keys of HTTP/1 and HTTP/2 requests have different schemes.
+        let is_invalidated = self.script.steps[epoch].iter().any(|other| {
+            other.method == "POST"
+                && other.path == step.path
+                && self.version(other.visitor) != self.version(step.visitor)
+        });
+        (is_invalidated && !self.design.has_tls) || self.design.caches_behind_compression(epoch)
     }
 
     fn version(&self, visitor: usize) -> u8 {
