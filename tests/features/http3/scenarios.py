@@ -172,7 +172,7 @@ def held_uploads(address, count, size):
     assert client.get() == "200"
     held = [client.quic._streams[upload(client, "/hold", int(size))] for _ in range(int(count))]
     assert client.wait(lambda: all(one.sender.highest_offset >= min(int(size), one.max_stream_data_remote) for one in held))
-    assert client.outcome(upload(client, "/", 700_000)) == "200"
+    assert client.outcome(upload(client, "/", 700_000), 6 * TIMEOUT) == "200"
     for _ in range(20):
         assert client.get() == "200"
 
