@@ -92,7 +92,7 @@ fn a_stalled_upload_ends_after_the_response_has_begun() {
     on_both(|mut site| {
         let (log, server) = (Collector::on(site.at[1]), TcpListener::bind(site.at[2]).unwrap());
         site.start(
-            "listen l\n bind <0>\n log <1> format raw local0\n log-format %ts:%[req.timer.hdr,bool]\n timeout client 5s\n \
+            "listen l\n bind <0>\n log <1> format raw local0\n log-format %ts:%TR\n timeout client 5s\n \
              http-request pause 20\n server s <2>",
         );
         let mut client = connect(site.at[0]);
@@ -100,7 +100,9 @@ fn a_stalled_upload_ends_after_the_response_has_begun() {
         let mut server = server.accept().unwrap().0;
         read_until(&mut server, "\r\n\r\n");
         server.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 5\r\n\r\na").unwrap();
-        assert_eq!(log.next(), "cD:1", "the client timed out, and the pause counts as request time");
+        let line = log.next();
+        assert!(line.starts_with("cD:"), "{line}");
+        assert_ne!(line, "cD:0", "the pause counts as request time");
     });
 }
 
