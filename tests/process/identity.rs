@@ -64,7 +64,7 @@ fn unknown_user_or_group_is_rejected() {
         let config = sandbox.config(&format!(" {keyword} no-such-name"));
         let ended = sandbox.run(["-c", "-f", config.to_str().unwrap()]);
         assert_eq!(ended.exit, Exit::Code(1));
-        let told = format!("lb.cfg:2] : cannot find {keyword} id for 'no-such-name' (0:Success)\n");
+        let told = format!("lb.cfg:2] : cannot find {keyword} id for 'no-such-name' (0:Success) (hint: ");
         assert!(ended.stderr.contains(&told), "{}", ended.stderr);
     }
 }
