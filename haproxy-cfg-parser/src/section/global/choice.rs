@@ -29,6 +29,13 @@ pub(crate) fn profiling(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     }
 }
 
+/// Validates `reload-state runtime|file`.
+pub(crate) fn reload_state(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
+    if !cx.too_many(args, 1) && !matches!(args.get(1), "runtime" | "file") {
+        cx.error(args, 1, "'reload-state' expects 'runtime' or 'file' as argument.");
+    }
+}
+
 /// Parses `h1-case-adjust FROM TO`, whose header names may differ only in case.
 pub(crate) fn case_adjust(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     if args.get(2).is_empty() {

@@ -123,6 +123,7 @@ pub(crate) const KEYWORDS: &[Keyword<()>] = &[
     row("profiling.tasks", choice::profiling, "Enables or disables per-task CPU profiling.", "profiling.tasks auto"),
     row("quick-exit", plain::flag, "Skips freeing memory when the process exits.", "quick-exit"),
     row("quiet", process::quiet, "Suppresses startup messages.", "quiet"),
+    row("reload-state", choice::reload_state, "Whether runtime changes survive a reload (runtime), or the files decide (file).", "reload-state file"),
     row("resetenv", environment::resetenv, "Removes all environment variables except the listed ones.", "resetenv PATH"),
     row("server-state-base", report::server_state_base, "Base directory for server state files.", "server-state-base /tmp"),
     row("server-state-file", report::server_state_file, "File from which server state is loaded.", "server-state-file f"),

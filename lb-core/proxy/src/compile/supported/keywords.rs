@@ -69,6 +69,7 @@ const GLOBAL: &[&str] = &[
     "pidfile",
     "presetenv",
     "quiet",
+    "reload-state",
     "resetenv",
     "server-state-base",
     "server-state-file",
