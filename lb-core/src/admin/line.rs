@@ -28,7 +28,7 @@ pub(crate) fn matches_command(words: &[&str], input: &[String]) -> bool {
 }
 
 /// Splits a command into words. A backslash escapes the next character.
-pub(super) fn words(command: &str) -> Vec<String> {
+pub fn words(command: &str) -> Vec<String> {
     let mut words = Vec::new();
     let mut word: Option<String> = None;
     let mut chars = command.chars();

@@ -22,6 +22,8 @@ pub use change::{
 };
 pub use haproxy_cfg_parser::model::Level;
 pub(crate) use line::matches_command;
+#[doc(hidden)]
+pub use line::words;
 pub use line::{commands, payload};
 pub use session::{ClientInfo, End, resume, serve};
 
@@ -51,13 +53,19 @@ pub struct Context {
     pub authority: Arc<dyn Authority>,
     /// Idle timeout of a session (`stats timeout`; HAProxy's default is 10 seconds).
     pub timeout: Duration,
-    /// Maximum length of a command line including its payload (`tune.bufsize`).
+    /// Maximum length of a command line including its payload (`tune.bufsize`), until the first reload.
     pub bufsize: usize,
     /// Commands and statistics added by the embedding program.
     pub extension: Arc<Extension>,
 }
 
 impl Context {
+    /// Returns the maximum length of a command line under the active configuration.
+    fn max_line(&self) -> usize {
+        let plan = self.stage.plan();
+        if plan.generation == 0 { self.bufsize } else { plan.bufsize }
+    }
+
     /// Terminates all sessions on `servers`. The request is sent to the threads immediately; the
     /// returned future completes once they have handled it.
     pub fn end_sessions(&self, servers: &[Arc<Server>]) -> impl Future<Output = ()> + Send + 'static {

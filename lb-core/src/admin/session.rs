@@ -63,6 +63,8 @@ struct Session<'a> {
     level: Level,
     cluster_write: bool,
     by: Requester,
+    /// Generation of the configuration that was active when the client connected.
+    connected_under: u64,
     mode: Mode,
     /// Whether the prompt shows the uptime.
     timed: bool,
@@ -102,6 +104,7 @@ where
         level: guest.level,
         cluster_write: guest.shares,
         by: guest.by,
+        connected_under: context.stage.plan().generation,
         mode: Mode::Once,
         timed: false,
         severity: Severity::None,
@@ -133,7 +136,7 @@ impl Session<'_> {
             while let Some(input) = self.next(&buffer) {
                 // One read can both exceed `tune.cli.max-payload-size` and complete the payload.
                 if lb_wire::tuning::CLI_MAX_PAYLOAD.is_set()
-                    && input.consumed > self.context.bufsize
+                    && input.consumed > self.context.max_line()
                     && let Some(text) = self.oversize_error(&buffer[..input.consumed])
                 {
                     stream.write_all(text.as_bytes()).await?;
@@ -158,7 +161,7 @@ impl Session<'_> {
                 stream.write_all(b"+ ").await?;
             }
             stream.flush().await?;
-            if buffer.len() >= self.context.bufsize
+            if buffer.len() >= self.context.max_line()
                 && let Some(text) = self.oversize_error(&buffer)
             {
                 stream.write_all(text.as_bytes()).await?;
@@ -285,6 +288,8 @@ impl Session<'_> {
         match outcome {
             Outcome::Dump(text) => out.push_str(&text),
             Outcome::Info(text) => self.message(6, &text, out),
+            Outcome::Notice(text) => self.message(5, &text, out),
+            Outcome::Warning(text) => self.message(4, &text, out),
             Outcome::Error(text) => self.message(3, &text, out),
             Outcome::Deferred(later) => match later.await {
                 Ok(text) => out.push_str(&text),
@@ -305,7 +310,10 @@ impl Session<'_> {
                 Err(text) => self.message(3, &text, out),
             },
             // Nothing to do here: `run_command` has already applied these state changes.
-            Outcome::Change(_) | Outcome::ChangeWithMessage(..) | Outcome::Changes(..) => {}
+            Outcome::Change(_)
+            | Outcome::ChangeWithMessage(..)
+            | Outcome::ChangeWithOutput(..)
+            | Outcome::Changes(..) => {}
         }
         Ok(false)
     }
@@ -345,13 +353,15 @@ impl Session<'_> {
         false
     }
 
-    /// Writes a message, prefixed with its syslog severity (3 for error, 6 for info) if
+    /// Writes a message, prefixed with its syslog severity (from 3 for error to 6 for info) if
     /// `set severity-output` is enabled.
     fn message(&self, severity: u8, text: &str, out: &mut String) {
         match (self.severity, severity) {
             (Severity::None, _) => {}
             (Severity::Number, number) => out.push_str(&format!("[{number}]: ")),
             (Severity::Word, 3) => out.push_str("[err]: "),
+            (Severity::Word, 4) => out.push_str("[warning]: "),
+            (Severity::Word, 5) => out.push_str("[notice]: "),
             (Severity::Word, _) => out.push_str("[info]: "),
         }
         out.push_str(text);
@@ -368,10 +378,16 @@ impl Session<'_> {
     }
 }
 
-/// Returns true for commands such as `expert-mode on -` and `experimental-mode on -`. The trailing `-`
-/// suppresses their output. The master CLI sends them to pass on its client's mode.
+/// Returns true for session settings with a trailing `-`, such as `expert-mode on -`, which suppresses their
+/// output. The master CLI sends them to pass on its client's settings.
 fn is_silent(words: &[String]) -> bool {
-    matches!(words, [mode, _, quiet] if quiet == "-" && matches!(mode.as_str(), "expert-mode" | "experimental-mode"))
+    let words: Vec<&str> = words.iter().map(String::as_str).collect();
+    matches!(
+        words.as_slice(),
+        ["expert-mode" | "experimental-mode", _, "-"]
+            | ["set", "severity-output", _, "-"]
+            | ["operator" | "user", "-"]
+    )
 }
 
 /// Closes a session. If the client may still be sending (`drain_input`), discards its input for a while:

@@ -515,7 +515,7 @@ async fn show_events_dumps_ring_contents() {
         ("show events r -z", "unknown option\n\n"),
         (
             "show events",
-            "Supported events sinks are listed below. Add -w(wait), -n(new). Any key to stop\n    \
+            "Supported events sinks are listed below. Add -0(zero), -w(wait), -n(new). Any key to stop.\n    \
              stdout     : type=fd, 0 dropped, standard output (fd#1)\n    \
              stderr     : type=fd, 0 dropped, standard output (fd#2)\n    \
              buf0       : type=buffer, 0 dropped, in-memory ring buffer\n    \

@@ -177,7 +177,7 @@ pub static FIELDS: &[Field] = &[
     field("Run_queue", b"MGP", "Tasks that are ready to run", |_| sum(&live().threads.queue)),
     field("Idle_pct", b"MaP", "Percentage of the last second spent idle", |s| Value::u32(live().threads.idle.load(Ordering::Relaxed) / s.plan.threads.max(1) as u64)),
     field("node", b"COS", "Node name", |s| text(&s.process.node)),
-    field("description", b"COS", "Node description", |s| s.process.description.as_deref().map_or(Value::None, text)),
+    field("description", b"COS", "Node description", |s| s.process.current_description(s.plan).map_or(Value::None, text)),
     field("Stopping", b"MGP", "1 while a soft stop is in progress", |_| Value::U32(live().stopping.load(Ordering::Relaxed).into())),
     field("Jobs", b"MGP", "Number of active connections and listeners", |s| {
         Value::u32(u64::from(s.plan.connections.current()) + s.plan.binds.len() as u64)

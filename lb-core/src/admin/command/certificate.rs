@@ -244,7 +244,14 @@ fn edit_named_file(call: &Call<'_>, missing: &str, of: fn(String) -> Edit) -> Ou
 fn edit(call: &Call<'_>, edit: Edit) -> Outcome {
     match call.plan.store.edit(&edit, false) {
         Ok(text) if text.is_empty() => Outcome::Change(Change::Tls(edit)),
-        Ok(text) => Outcome::ChangeWithMessage(Change::Tls(edit), text),
+        Ok(text) => {
+            let output = match edit {
+                Edit::Commit(..) | Edit::Enlist(..) => Outcome::Dump(text + "\n"),
+                Edit::Ticket(..) | Edit::Vouch(..) => Outcome::Info(text),
+                _ => Outcome::Notice(text),
+            };
+            Outcome::ChangeWithOutput(Change::Tls(edit), Box::new(output))
+        }
         Err(why) => Outcome::Error(why),
     }
 }

@@ -92,6 +92,8 @@ pub(super) struct Call<'a> {
     /// Whether changes apply cluster-wide, in which case another node may already have made the
     /// same change.
     pub(super) shared: bool,
+    /// Generation of the configuration that was active when the client connected.
+    pub(super) connected_under: u64,
     /// The arguments after the command name.
     pub(super) args: &'a [String],
     /// The payload that followed the command (`<<`), if any.
@@ -126,12 +128,18 @@ pub(super) enum Outcome {
     DeferredChunks(Deferred<Box<dyn Pieces>>),
     /// An informational message, prefixed according to `set severity-output`.
     Info(String),
+    /// A message with the severity `notice`.
+    Notice(String),
+    /// A message with the severity `warning`, which clients do not treat as a failure.
+    Warning(String),
     /// An error message.
     Error(String),
     /// A state change to apply, on this node or cluster-wide, with no output on success.
     Change(Change),
     /// A state change to apply, on this node or cluster-wide, and the message to print once it is applied.
     ChangeWithMessage(Change, String),
+    /// Like `ChangeWithMessage`, for output other than an informational message.
+    ChangeWithOutput(Change, Box<Outcome>),
     /// State changes to apply in order until one fails, and the message to print once all are applied.
     Changes(Vec<Change>, String),
     /// Verbatim output, or an error, that is produced asynchronously.

@@ -71,7 +71,7 @@ fn state(call: &Call<'_>, state: ServerState) -> Result<Outcome, String> {
 fn get_weight(call: &Call<'_>) -> Result<Outcome, String> {
     let (_, _, server) = server_arg(call)?;
     let weight = server.weight.load(Ordering::Relaxed);
-    Ok(Outcome::Info(format!("{weight} (initial {})", server.config.weight)))
+    Ok(Outcome::Dump(format!("{weight} (initial {})\n", server.config.weight)))
 }
 
 fn set_weight(call: &Call<'_>, word: &str) -> Result<Outcome, String> {
@@ -193,7 +193,8 @@ fn set_addr(call: &Call<'_>, backend: String, server: String, found: &Server) ->
         true => "nothing changed".to_owned(),
         false => format!("{} by 'stats socket command'", message.join(", ")),
     };
-    Ok(Outcome::ChangeWithMessage(Change::Address { backend, server, ip: Some(ip), port }, text))
+    let change = Change::Address { backend, server, ip: Some(ip), port };
+    Ok(Outcome::ChangeWithOutput(change, Box::new(Outcome::Warning(text))))
 }
 
 fn port(text: &str) -> Result<u16, String> {
@@ -225,5 +226,6 @@ fn set_fqdn(call: &Call<'_>, backend: String, server: String, found: &Server) ->
             format!("{backend}/{server} changed its FQDN from {before} to {name} {BY}")
         }
     };
-    Ok(Outcome::ChangeWithMessage(Change::Fqdn { backend, server, name: name.to_owned() }, message))
+    let change = Change::Fqdn { backend, server, name: name.to_owned() };
+    Ok(Outcome::ChangeWithOutput(change, Box::new(Outcome::Warning(message))))
 }

@@ -156,10 +156,19 @@ impl Session<'_> {
         let shared = options.shared;
         let plan = self.context.stage.plan();
         let args = words.get(command.words.len()..).unwrap_or_default();
-        let call = Call { context: self.context, plan: &plan, level: self.level, shared, args, payload };
+        let call = Call {
+            context: self.context,
+            plan: &plan,
+            level: self.level,
+            shared,
+            connected_under: self.connected_under,
+            args,
+            payload,
+        };
         let (changes, output) = match (command.run)(&call) {
             Outcome::Change(change) => (vec![change], Outcome::Dump(String::new())),
             Outcome::ChangeWithMessage(change, text) => (vec![change], Outcome::Info(text)),
+            Outcome::ChangeWithOutput(change, output) => (vec![change], *output),
             Outcome::Changes(changes, text) => (changes, Outcome::Info(text)),
             outcome => return outcome,
         };

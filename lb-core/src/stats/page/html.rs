@@ -143,7 +143,7 @@ impl Html {
         let page = &self.page;
         let named = page.node.as_ref().map(|name| name.as_deref().unwrap_or(&self.process.node));
         let described = match &page.description {
-            Some(own) => own.as_deref().or(self.process.description.as_deref()),
+            Some(own) => own.as_deref().or(self.process.current_description(&self.plan)),
             None => None,
         };
         let on = named.map_or_else(String::new, |node| format!(" on {}", escaped(node)));

@@ -29,7 +29,7 @@ fn level(call: &Call<'_>) -> Outcome {
 
 fn sockets(call: &Call<'_>) -> Outcome {
     let mut out = String::from("# socket lvl processes\n");
-    for (address, level) in &call.context.process.sockets {
+    for (address, level) in call.context.process.current_sockets(call.plan) {
         out.push_str(&format!("{address} {level} all\n"));
     }
     Outcome::Dump(out)

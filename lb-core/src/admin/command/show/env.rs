@@ -15,7 +15,7 @@ fn env(call: &Call<'_>) -> Outcome {
     let lines: Vec<_> = call
         .context
         .process
-        .environment
+        .current_environment(call.plan)
         .iter()
         .filter(|(name, _)| wanted.is_empty() || name == wanted)
         .map(|(name, value)| format!("{name}={value}\n"))

@@ -39,18 +39,18 @@ const STREAMS: [(&str, &str); 2] =
 fn events(call: &Call<'_>) -> Outcome {
     let name = call.arg(0);
     if name.is_empty() {
-        return Outcome::Dump(sinks(&call.plan.rings));
+        return Outcome::Warning(sinks(&call.plan.rings).trim_end_matches('\n').to_owned());
     }
     if STREAMS.iter().any(|(known, _)| *known == name) {
-        return Outcome::Dump("Nothing to report for this sink\n".into());
+        return Outcome::Notice("Nothing to report for this sink".into());
     }
     let Some(ring) = call.plan.rings.iter().find(|ring| ring.name == name) else {
-        return Outcome::Dump("No such event sink\n".into());
+        return Outcome::Error("No such event sink".into());
     };
     let letters =
         call.args.iter().skip(1).map(|word| word.strip_prefix('-').unwrap_or("?")).collect::<String>();
     if letters.contains(|letter| !matches!(letter, 'w' | 'n' | '0')) {
-        return Outcome::Dump("unknown option\n".into());
+        return Outcome::Error("unknown option".into());
     }
     let position = if letters.contains('n') { ring.end() } else { 0 };
     let (ring, zero) = (Arc::clone(ring), letters.contains('0'));
@@ -66,8 +66,9 @@ fn read(ring: &Ring, position: u64, zero: bool) -> (Vec<u8>, u64) {
 }
 
 fn sinks(rings: &[Arc<Ring>]) -> String {
-    let mut out =
-        String::from("Supported events sinks are listed below. Add -w(wait), -n(new). Any key to stop\n");
+    let mut out = String::from(
+        "Supported events sinks are listed below. Add -0(zero), -w(wait), -n(new). Any key to stop.\n",
+    );
     // Writing to a string cannot fail.
     for (name, description) in STREAMS {
         let _ = writeln!(out, "    {name:<10} : type=fd, 0 dropped, {description}");
