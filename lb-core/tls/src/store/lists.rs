@@ -54,6 +54,9 @@ impl Store {
                 return Err(refuse(format!("'{option}' : unable to load {path}")));
             }
         }
+        if list.is_directory && list.items.iter().any(|listed| listed.certificate == name) {
+            return Err(refuse("file already exists in this directory!".into()));
+        }
         if list.is_directory && !(item.options.is_empty() && item.names.is_empty()) {
             let why =
                 "this is a directory, SSL configuration, crt-store keywords and filters are not allowed";
