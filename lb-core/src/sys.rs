@@ -11,15 +11,18 @@ pub(crate) const MIN_TIME_SLICE: i64 = 100_000;
 /// Installs a handler for `signal` that yields the CPU.
 ///
 /// The handler does nothing until the thread has used [`MIN_TIME_SLICE`] of CPU time since its last yield.
-/// This stops a pending signal from making the thread yield again as soon as it resumes.
+/// This stops a pending signal from making the thread yield again as soon as it resumes. After a longer wait it
+/// may run for as long as it has waited, so that busy processes on its CPU cannot starve it.
 pub(crate) fn yield_on_signal(signal: Signal) -> nix::Result<()> {
-    thread_local!(static CPU_TIME_AT_YIELD: Cell<i64> = const { Cell::new(0) });
+    thread_local!(static NEXT_YIELD: Cell<i64> = const { Cell::new(0) });
     extern "C" fn on_signal(_: libc::c_int) {
-        if thread_cpu_time() - CPU_TIME_AT_YIELD.get() >= MIN_TIME_SLICE {
+        if read_clock(libc::CLOCK_THREAD_CPUTIME_ID) >= NEXT_YIELD.get() {
+            let before = read_clock(libc::CLOCK_MONOTONIC);
             // SAFETY: `sched_yield` takes no arguments and never fails on Linux, so `errno` is
             // preserved.
             unsafe { libc::sched_yield() };
-            CPU_TIME_AT_YIELD.set(thread_cpu_time());
+            let waited = read_clock(libc::CLOCK_MONOTONIC) - before;
+            NEXT_YIELD.set(read_clock(libc::CLOCK_THREAD_CPUTIME_ID) + waited.max(MIN_TIME_SLICE));
         }
     }
     let action = SigAction::new(SigHandler::Handler(on_signal), SaFlags::SA_RESTART, SigSet::empty());
@@ -28,11 +31,11 @@ pub(crate) fn yield_on_signal(signal: Signal) -> nix::Result<()> {
     unsafe { sigaction(signal, &action) }.map(drop)
 }
 
-/// Returns the CPU time used by this thread, in nanoseconds.
-fn thread_cpu_time() -> i64 {
+/// Returns the time of `clock`, in nanoseconds.
+fn read_clock(clock: libc::clockid_t) -> i64 {
     let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
     // SAFETY: the kernel writes to `time`, which outlives the call. The clock id is supported, so
     // the call cannot fail.
-    unsafe { libc::clock_gettime(libc::CLOCK_THREAD_CPUTIME_ID, &raw mut time) };
+    unsafe { libc::clock_gettime(clock, &raw mut time) };
     time.tv_sec * 1_000_000_000 + time.tv_nsec
 }

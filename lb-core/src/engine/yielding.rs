@@ -13,7 +13,7 @@ const SIGNAL: Signal = Signal::SIGURG;
 /// Interval between yields.
 const YIELD_INTERVAL: Duration = Duration::from_nanos(sys::MIN_TIME_SLICE.unsigned_abs());
 
-/// While this guard exists, the thread that created it yields the CPU every 0.1 ms.
+/// While this guard exists, the thread that created it yields the CPU every 0.1 ms, or less often on a busy CPU.
 ///
 /// This keeps background work, such as a reload, from delaying traffic. A low priority (nice(2)) is not
 /// enough: once scheduled, a thread runs until the next scheduler tick, which can be milliseconds away.
