@@ -40,3 +40,5 @@ pub use lb_wire::{clock, net, process, proxy_protocol, rdp, sessions, thread, tl
 #[cfg(test)]
 use lb_proxy::testing;
 use lb_proxy::{arrival, http_client, lease, mail, plan, task};
+#[doc(hidden)]
+pub use modules::scripts_use_system;

@@ -1,5 +1,7 @@
 //! Registers the feature modules that are built into lb. No other file lists them.
 
+pub use lb_lua::scripts_use_system;
+
 lb_proxy::register!(
     lb_acme::MODULE,
     lb_bandwidth::MODULE,

@@ -19,6 +19,9 @@ mod task;
 mod value;
 mod vm;
 
+#[doc(hidden)]
+pub use load::scripts_use_system;
+
 use lb_proxy::module::scripted::ScriptHooks;
 use lb_proxy::module::{FilterSpec, Module};
 

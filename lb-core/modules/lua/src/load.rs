@@ -57,7 +57,7 @@ pub(crate) fn compile(context: &mut Context<'_>, setup: &Setup<'_>) -> State {
     let count = if lines.iter().any(|line| line.is_per_thread) { setup.threads } else { 0 };
     let (mut vms, mut words, mut sends_alerts) = (Vec::new(), Words::new(), false);
     for number in 0..=count {
-        let vm = match Vm::new(&shared, number) {
+        let vm = match Vm::new(&shared, number).and_then(|vm| set_environment(&vm, context).map(|()| vm)) {
             Ok(vm) => vm,
             Err(error) => {
                 context.error(&first.place, format!("cannot start Lua: {error}"));
@@ -79,6 +79,23 @@ pub(crate) fn compile(context: &mut Context<'_>, setup: &Setup<'_>) -> State {
     let fetches = fetch::rows().map(|row| row.name).filter(is_named).collect();
     context.scripts = Some(Arc::new(ScriptNeeds { fetches, sends_alerts }));
     Arc::new(Scripts { shared, vms })
+}
+
+/// Supplies the variables for `os.getenv`.
+fn set_environment(vm: &Vm, context: &Context<'_>) -> mlua::Result<()> {
+    let variables = vm.lua.create_table()?;
+    for (name, value) in &context.config.environment {
+        variables.set(name.as_str(), vm.lua.create_string(&*raw::bytes(value))?)?;
+    }
+    vm.exports.set("environment", variables)
+}
+
+/// Returns whether a script of `plan` did more than read files while it loaded: it ran a program, wrote a file,
+/// opened a device or loaded a C module.
+#[doc(hidden)]
+pub fn scripts_use_system(plan: &Plan) -> bool {
+    let uses_system = |vm: &Arc<Vm>| vm.exports.get::<bool>("uses_system").unwrap_or(true);
+    plan.modules.get::<Scripts>().is_some_and(|scripts| scripts.vms.iter().any(uses_system))
 }
 
 /// Runs the body of one script. Returns whether it succeeded.

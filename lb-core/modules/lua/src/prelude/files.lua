@@ -12,6 +12,24 @@ package.path = package.path .. ";/usr/share/lua/5.4/?.lua;/usr/share/lua/5.4/?/i
 package.cpath = package.cpath .. ";/usr/lib/" .. host.architecture .. "-linux-gnu/lua/5.4/?.so"
   .. ";/usr/lib/lua/5.4/?.so;/usr/lib64/lua/5.4/?.so"
 
+-- Records that a loading script has bypassed `exports.loader`, unless `result` is false. A worker without privileges
+-- could then get another result than the monitor. Returns its arguments.
+local function note_system_use(result, ...)
+  if result and exports.loader then exports.uses_system = true end
+  return result, ...
+end
+
+for name, library in pairs({ remove = os, rename = os, tmpname = os, input = io, output = io, tmpfile = io, loadlib = package }) do
+  local call = library[name]
+  library[name] = function(...)
+    note_system_use(true)
+    return call(...)
+  end
+end
+
+-- A reload cannot change the variables of the process, so read those of the configuration.
+function os.getenv(name) return exports.environment[check(name, "string", "getenv")] end
+
 local function load_file(path, mode, ...)
   if not (exports.loader and path) then return native.loadfile(path, mode, ...) end
   local source = unwrap(exports.loader.source(check(path, "string", "loadfile")))
@@ -32,13 +50,14 @@ function dofile(path) return must_load(path)() end
 function io.open(path, mode)
   local file = exports.loader and type(path) == "string" and match(mode or "r", "^rb?$") and unwrap(exports.loader.open(path))
   if file then return file end
-  return native.open(path, mode)
+  if type(mode) == "string" and not match(mode, "^rb?$") then note_system_use(true) end
+  return note_system_use(native.open(path, mode))
 end
 
 function io.lines(path, ...)
   local file = exports.loader and type(path) == "string" and unwrap(exports.loader.open(path))
   if file then return file:lines(...) end
-  return native.lines(path, ...)
+  return note_system_use(native.lines(path, ...))
 end
 
 local function search(name, templates)
@@ -78,6 +97,7 @@ package.searchers[4] = c_searcher(function(name) return match(name, "^([^.]*)%."
 for name, library in pairs({ execute = os, popen = io }) do
   local start = library[name]
   library[name] = function(...)
+    note_system_use(true)
     if exports.loader or host.allows_fork then return start(...) end
     return nil, "starting a process needs 'insecure-fork-wanted'", 11
   end
