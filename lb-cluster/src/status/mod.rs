@@ -10,6 +10,7 @@ mod metrics;
 mod panel;
 mod push;
 mod report;
+mod restart;
 mod spread;
 
 pub use report::{About, Report};

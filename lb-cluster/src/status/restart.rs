@@ -1,0 +1,88 @@
+//! Makes nodes that restart for a reload take turns, so that a simultaneous reload keeps the quorum.
+//!
+//! A node sets its own flag in the Raft log and then reads the others' flags. Of two nodes that do so at once, at
+//! least one sees the other's flag and withdraws. The flags are maintenance flags of made-up nodes, which every
+//! released version can store.
+
+use super::Observer;
+use crate::control::DriverCommand;
+use crate::runtime::{now, since};
+use std::time::Duration;
+use tokio::sync::oneshot::{self, error::TryRecvError};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// Time after which a node assumes that there is no quorum to commit a flag.
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(3);
+/// Time after which a node that has not finished its restart loses its turn.
+const MAX_TURN: Duration = Duration::from_secs(45);
+
+fn flag(node: &str) -> String {
+    format!("{node} restarting")
+}
+
+impl Observer {
+    /// Blocks until no other node is restarting, or until `is_wanted` returns false. The restarted node must call
+    /// [`Self::end_restart_turn`].
+    #[doc(hidden)]
+    pub fn await_restart_turn(&self, is_wanted: impl Fn() -> bool) {
+        let me = &self.about.me.name;
+        // Nodes pause for different times, so that they do not collide again.
+        let position = self.about.listed.iter().filter(|member| member.name < *me).count();
+        let pause = POLL_INTERVAL * (1 + 3 * u32::try_from(position).unwrap_or(0));
+        let (mut awaited, mut began) = (None, now());
+        while is_wanted() {
+            let restarting = self.restarting_peer();
+            if restarting != awaited {
+                (awaited, began) = (restarting, now());
+            }
+            match &awaited {
+                Some(peer) if since(began) >= MAX_TURN && !self.set_restart_flag(peer, false) => return,
+                Some(_) => {}
+                None => {
+                    let is_set = self.set_restart_flag(me, true);
+                    if self.restarting_peer().is_some() {
+                        self.set_restart_flag(me, false);
+                    } else if is_set || since(began) >= COMMIT_TIMEOUT {
+                        return;
+                    }
+                }
+            }
+            std::thread::sleep(pause);
+        }
+    }
+
+    /// Blocks until this node has rejoined the cluster, and then lets the next node restart.
+    #[doc(hidden)]
+    pub fn end_restart_turn(&self) {
+        let began = now();
+        while since(began) < MAX_TURN {
+            let report = self.report();
+            if report.quorum && report.role != "silent" && self.set_restart_flag(&self.about.me.name, false) {
+                return;
+            }
+            std::thread::sleep(POLL_INTERVAL);
+        }
+    }
+
+    fn restarting_peer(&self) -> Option<String> {
+        let names = self.view()?.status.seats.into_iter().map(|seat| seat.member.name);
+        let mut peers = names.filter(|name| *name != self.about.me.name);
+        self.replica.look(|state, _| peers.find(|name| state.in_maintenance(&flag(name))))
+    }
+
+    /// Returns whether the flag was committed.
+    fn set_restart_flag(&self, node: &str, on: bool) -> bool {
+        let (reply, mut result) = oneshot::channel();
+        // A failure drops `reply`, which ends the wait below.
+        let _ = self.orders.try_send(DriverCommand::Maintenance(flag(node), on, reply));
+        let began = now();
+        loop {
+            match result.try_recv() {
+                Err(TryRecvError::Empty) if since(began) < COMMIT_TIMEOUT => {
+                    std::thread::sleep(POLL_INTERVAL)
+                }
+                result => return result == Ok(Ok(())),
+            }
+        }
+    }
+}
