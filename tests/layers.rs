@@ -69,6 +69,7 @@ const CRATES: &[(&str, &[&str])] = &[
     (
         "lb-core/proxy",
         &[
+            "transfer",
             "testing change",
             "compile",
             // Layer of the modules that run as tasks and perform network I/O.

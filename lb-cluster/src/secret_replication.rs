@@ -17,12 +17,13 @@ use crate::raft::{Line, Node, Role};
 use crate::runtime::{now, since, sleep, sleep_coarse, wall_millis};
 use crate::state::NodeId;
 use lb_core::admin::ActivePlan;
+use lb_core::compile::Plan;
 use lb_core::process::{self, Severity};
 use lb_core::tls::{FileCopy, Seeds};
 use records::Records;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
@@ -60,7 +61,7 @@ struct Inner {
     /// Value of `queued` up to which the records have been applied to the proxy or have failed.
     processed: AtomicU64,
     /// Wakes the thread that applies pending records.
-    bell: Mutex<Option<tokio::sync::mpsc::Sender<CompletionSender>>>,
+    bell: Mutex<Option<tokio::sync::mpsc::Sender<()>>>,
     written: watch::Sender<()>,
     is_leader: AtomicBool,
     /// Whether this node has fetched the existing certificates and ticket secrets from a peer since
@@ -69,9 +70,6 @@ struct Inner {
     /// Current peers with which this node has completed a sync since its start.
     synced_peers: Mutex<BTreeSet<NodeId>>,
 }
-
-/// Optional channel that is signalled once the pending records have been processed.
-type CompletionSender = Option<mpsc::SyncSender<()>>;
 
 /// Capacity of the channel that wakes the thread that applies replicated secrets. It can be small because it
 /// carries only wake-ups, not the secrets.
@@ -85,17 +83,15 @@ impl SecretReplicator {
     /// Starts the thread that applies replicated secret records, both existing and future ones, to the
     /// running proxy.
     pub(crate) fn attach_engine(&self, stage: &Arc<ActivePlan>) {
+        stage.with(|plan| self.prepare(plan));
         // A real-time sender could spin on a full `std` channel, waiting for the receiver that it has preempted.
-        let (wake_tx, mut wake_rx) = tokio::sync::mpsc::channel::<CompletionSender>(WAKE_CHANNEL_CAPACITY);
+        let (wake_tx, mut wake_rx) = tokio::sync::mpsc::channel::<()>(WAKE_CHANNEL_CAPACITY);
         let (inner, stage) = (Arc::downgrade(&self.0), Arc::clone(stage));
         let work = move || {
-            while let Some(done) = wake_rx.blocking_recv()
+            while wake_rx.blocking_recv().is_some()
                 && let Some(inner) = inner.upgrade()
             {
                 apply_pending(&inner, &stage);
-                if let Some(done) = done {
-                    let _ = done.send(());
-                }
             }
         };
         let started = std::thread::Builder::new().name("lb-cluster-tls".into()).spawn(work);
@@ -104,34 +100,41 @@ impl SecretReplicator {
             return process::report(Severity::Alert, &text);
         }
         *lock(&self.0.bell) = Some(wake_tx);
-        self.reapply_all(Duration::ZERO);
+        self.wake();
     }
 
-    /// Reapplies all replicated certificates and ticket secrets after a reload, because the newly loaded
-    /// configuration lacks the changes made at runtime. Blocks for at most `limit`.
-    pub(crate) fn reapply_all(&self, limit: Duration) {
-        {
-            let (records, mut pending) = (lock(&self.0.notes), lock(&self.0.due));
-            for (name, body) in records.bodies() {
-                pending.entry(name.clone()).or_insert_with(|| (body.clone(), false));
+    /// Applies all records to a newly loaded configuration, before it carries traffic.
+    pub(crate) fn prepare(&self, plan: &Plan) {
+        let records = self.export().into_iter().map(|(name, record)| (name, (record.body, false))).collect();
+        apply_records(&self.0, records, |body, is_new| apply(plan, body, is_new));
+        self.wake();
+    }
+
+    /// Returns all records.
+    pub(crate) fn export(&self) -> Vec<(String, Record)> {
+        lock(&self.0.notes).iter().map(|(name, record)| (name.clone(), record.clone())).collect()
+    }
+
+    /// Stores the records of the process that this one replaces. Call this before [`Self::attach_engine`].
+    pub(crate) fn import(&self, records: Vec<(String, Record)>) {
+        for (name, record) in records {
+            if lock(&self.0.notes).put(name, record) {
+                self.0.written.send_replace(());
             }
         }
-        let (done, done_rx) = mpsc::sync_channel(1);
-        self.wake(Some(done));
-        let _ = done_rx.recv_timeout(limit);
     }
 
     /// Queues a replicated secret record to be applied to the running proxy.
     fn enqueue(&self, name: String, body: Body, is_new: bool) {
         lock(&self.0.due).insert(name, (body, is_new));
         self.0.queued.fetch_add(1, Ordering::Release);
-        self.wake(None);
+        self.wake();
     }
 
-    fn wake(&self, done: CompletionSender) {
+    fn wake(&self) {
         if let Some(wake_tx) = &*lock(&self.0.bell) {
             // Ignore a send error: a full channel means that a wake-up is already pending.
-            let _ = wake_tx.try_send(done);
+            let _ = wake_tx.try_send(());
         }
     }
 
@@ -224,21 +227,35 @@ fn unix_seconds() -> i64 {
     i64::try_from(wall_millis() / 1000).unwrap_or(i64::MAX)
 }
 
-/// Applies the pending certificates, certificate lists and ticket secrets to the running proxy. Those that
-/// fail stay pending, because a certificate list may arrive before one of its certificates.
+/// Applies the pending certificates, certificate lists and ticket secrets to the running proxy.
 fn apply_pending(inner: &Inner, stage: &ActivePlan) {
     let queued = inner.queued.load(Ordering::Acquire);
-    let mut left = std::mem::take(&mut *lock(&inner.due));
+    let pending = std::mem::take(&mut *lock(&inner.due));
+    apply_records(inner, pending, |body, is_new| stage.with(|plan| apply(plan, body, is_new)));
+    inner.processed.store(queued, Ordering::Release);
+}
+
+fn apply(plan: &Plan, body: &Body, is_new: bool) -> Result<(), String> {
+    match body {
+        Body::File(copy) => plan.store.take(copy, is_new).map(drop),
+        Body::Seeds(seeds, _) => {
+            plan.store.seed(seeds);
+            Ok(())
+        }
+    }
+}
+
+/// Calls `apply` for each record. Those that fail become pending, because a certificate list may arrive before one
+/// of its certificates.
+fn apply_records(
+    inner: &Inner,
+    mut left: BTreeMap<String, (Body, bool)>,
+    apply: impl Fn(&Body, bool) -> Result<(), String>,
+) {
     loop {
         let before = left.len();
         left.retain(|name, (body, is_new)| {
-            let made = stage.with(|plan| match body {
-                Body::File(copy) => plan.store.take(copy, *is_new).map(drop),
-                Body::Seeds(seeds, _) => {
-                    plan.store.seed(seeds);
-                    Ok(())
-                }
-            });
+            let made = apply(body, *is_new);
             if let Err(why) = &made {
                 tracing::warn!("cluster: cannot apply the replicated change to {name}: {why}");
             }
@@ -254,7 +271,6 @@ fn apply_pending(inner: &Inner, stage: &ActivePlan) {
     for (name, body) in left {
         pending.entry(name).or_insert(body);
     }
-    inner.processed.store(queued, Ordering::Release);
 }
 
 /// Synchronises TLS records with all peers until the future is dropped.

@@ -4,33 +4,39 @@ use super::SharedState;
 use super::failure_log::FailureLog;
 use crate::state::{Entry, is_gone};
 use lb_core::admin::{self, ActivePlan, Applied, Change, PatternEdit};
-use lb_core::compile::{Plan, sections};
+use lb_core::compile::Plan;
 use lb_core::process::Severity;
-use std::collections::BTreeSet;
+use std::convert::Infallible;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::mpsc::SyncSender;
 use std::time::{Duration, Instant};
 use tokio::runtime::Builder;
-use tokio::sync::mpsc::UnboundedReceiver;
+use tokio::sync::oneshot;
 
 /// Interval between attempts to delete a server that still has connections.
 const DELETE_RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Command sent to the applier thread.
-pub(super) enum ApplierCommand {
-    /// Reapplies runtime changes to the newly loaded configuration after a reload.
-    Replay(SyncSender<()>),
-}
-
 /// State of the thread that applies runtime API changes to the running proxy once Raft has committed them.
 pub struct Applier {
     common: Arc<SharedState>,
-    stage: Arc<ActivePlan>,
+    /// Raft log index up to which the previous configuration or process had applied the changes.
+    inherited_index: u64,
     /// Changes deferred until a server's connections have closed, in log order.
     delayed: Vec<Entry>,
     complaint: FailureLog,
+}
+
+/// The relation of a stored change to this node. Only a new change is certain to be more recent than the node's
+/// configuration file.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Age {
+    /// Committed while this process was running.
+    New,
+    /// Committed before this process started, and not part of any state that it has inherited.
+    Missed,
+    /// Applied to the configuration that a reload has replaced.
+    Applied,
 }
 
 /// Result of applying one change.
@@ -43,23 +49,25 @@ enum ApplyResult {
 }
 
 impl Applier {
-    pub(super) fn new(common: Arc<SharedState>, stage: Arc<ActivePlan>) -> Self {
-        Self { common, stage, delayed: Vec::new(), complaint: FailureLog::default() }
+    pub(super) fn new(common: Arc<SharedState>, inherited_index: u64) -> Self {
+        Self { common, inherited_index, delayed: Vec::new(), complaint: FailureLog::default() }
     }
 
     /// Applies the changes already committed, then spawns the applier thread, which exits when
-    /// `orders` closes.
-    pub(super) fn start(mut self, mut orders: UnboundedReceiver<ApplierCommand>) -> io::Result<()> {
+    /// `stop` closes.
+    pub(super) fn start(
+        mut self,
+        stage: Arc<ActivePlan>,
+        mut stop: oneshot::Receiver<Infallible>,
+    ) -> io::Result<()> {
         let runtime = Builder::new_current_thread().enable_time().build()?;
-        self.apply_committed();
+        self.apply_committed(&stage);
         let work = async move {
             let mut places = self.common.replica.places();
             loop {
-                self.apply_committed();
-                self.retry();
-                if let Some(text) = self.complaint.take_warning() {
-                    self.common.events.tell(Severity::Warning, text);
-                }
+                self.apply_committed(&stage);
+                self.retry(&stage);
+                self.report_failures();
                 let retry = (!self.delayed.is_empty()).then(|| Instant::now() + DELETE_RETRY_INTERVAL);
                 let wake = retry.into_iter().chain(self.complaint.due()).min();
                 let sleep = async move {
@@ -69,13 +77,7 @@ impl Applier {
                     }
                 };
                 tokio::select! {
-                    order = orders.recv() => match order {
-                        Some(ApplierCommand::Replay(done)) => {
-                            self.replay();
-                            let _ = done.send(());
-                        }
-                        None => return,
-                    },
+                    _ = &mut stop => return,
                     Ok(()) = places.changed() => {}
                     () = sleep => {}
                 }
@@ -86,7 +88,7 @@ impl Applier {
     }
 
     /// Applies the entries committed since the last call.
-    fn apply_committed(&mut self) {
+    fn apply_committed(&mut self, stage: &ActivePlan) {
         let made = *self.common.applied_index.borrow();
         let replica = Arc::clone(&self.common.replica);
         let (entries, place, reaches) = replica.look(|state, place| {
@@ -95,7 +97,6 @@ impl Applier {
         if place == made {
             return;
         }
-        let stage = Arc::clone(&self.stage);
         stage.with(|plan| {
             if !reaches {
                 self.remove_unknown(plan);
@@ -104,37 +105,47 @@ impl Applier {
             // changes.
             let fresh = made == 0;
             let entries = entries.into_iter().filter(|(_, entry)| !fresh || !is_gone(entry));
-            let present_from = self.common.live_after_index.load(Ordering::Acquire);
-            self.apply_all(plan, entries.map(|(at, entry)| (entry, at > present_from)).collect());
+            let (present_from, inherited_index) =
+                (self.common.live_after_index.load(Ordering::Acquire), self.inherited_index);
+            let age = |at| {
+                if at > present_from {
+                    Age::New
+                } else if at > inherited_index {
+                    Age::Missed
+                } else {
+                    Age::Applied
+                }
+            };
+            self.apply_all(plan, entries.map(|(at, entry)| (entry, age(at))).collect());
+            // A reload reads the index under the same lock.
+            self.common.applied_index.send_replace(place);
         });
-        self.common.applied_index.send_replace(place);
     }
 
-    /// Reapplies the runtime API changes that were lost in a configuration reload.
-    fn replay(&mut self) {
-        let made = *self.common.applied_index.borrow();
-        let entries = self.common.replica.look(|state, _| state.changes().after(0));
-        let stage = Arc::clone(&self.stage);
-        stage.with(|plan| {
-            let pristine: BTreeSet<_> = admin::pristine_lists(plan).into_iter().collect();
-            let is_new = |entry: &Entry| match entry.change.as_patterns() {
-                Some((list, _)) => pristine.contains(list),
-                None => !is_gone(entry),
-            };
-            let entries = entries.into_iter().filter(|(at, entry)| *at <= made && is_new(entry));
-            self.apply_all(plan, entries.map(|(_, entry)| (entry, false)).collect());
-            self.common.sections.send_replace(Some(sections(plan)));
-        });
+    /// Applies the stored changes that a reloaded configuration has not inherited, before it carries traffic. The
+    /// applier thread remains responsible for later and for deferred changes.
+    pub(super) fn prepare(common: &Arc<SharedState>, plan: &Plan) {
+        let made = *common.applied_index.borrow();
+        let entries = common.replica.look(|state, _| state.changes().after(0));
+        let entries = entries.into_iter().filter(|(at, entry)| *at <= made && !is_gone(entry));
+        let mut applier = Self::new(Arc::clone(common), made);
+        applier.apply_all(plan, entries.map(|(_, entry)| (entry, Age::Applied)).collect());
+        applier.report_failures();
+    }
+
+    fn report_failures(&mut self) {
+        if let Some(text) = self.complaint.take_warning() {
+            self.common.events.tell(Severity::Warning, text);
+        }
     }
 
     /// Retries changes that were deferred because a server still had connections.
-    fn retry(&mut self) {
+    fn retry(&mut self, stage: &ActivePlan) {
         if self.delayed.is_empty() {
             return;
         }
         let delayed = std::mem::take(&mut self.delayed);
-        let stage = Arc::clone(&self.stage);
-        stage.with(|plan| self.apply_all(plan, delayed.into_iter().map(|entry| (entry, true)).collect()));
+        stage.with(|plan| self.apply_all(plan, delayed.into_iter().map(|entry| (entry, Age::New)).collect()));
     }
 
     /// Deletes dynamically added servers that no longer exist in the replicated state.
@@ -150,11 +161,15 @@ impl Applier {
     }
 
     /// Applies changes in order. Consecutive edits of the same ACL or map are applied as one batch.
-    ///
-    /// The `bool` is true for a newly committed change and false for a replayed one. A replayed change may
-    /// be older than this node's configuration file.
-    fn apply_all(&mut self, plan: &Plan, entries: Vec<(Entry, bool)>) {
-        let mut entries = entries.into_iter().peekable();
+    fn apply_all(&mut self, plan: &Plan, entries: Vec<(Entry, Age)>) {
+        let common = Arc::clone(&self.common);
+        // The filter must run lazily: an added server inherits its settings when `add server` is applied.
+        let mut entries = entries
+            .into_iter()
+            .filter(|(entry, age)| *age != Age::Applied || !entry.change.is_inherited(plan))
+            .inspect(|(entry, _)| common.edit_differences(|local| local.supersede(plan, &entry.change)))
+            .map(|(entry, age)| (entry, age == Age::New))
+            .peekable();
         while let Some((entry, is_new)) = entries.next() {
             let Some((list, _)) = entry.change.as_patterns() else {
                 let made = self.apply(plan, &entry, is_new);

@@ -13,6 +13,7 @@
 
 mod applier;
 mod config_drift;
+mod differences;
 mod dispatcher;
 mod failure_log;
 mod pending;
@@ -24,17 +25,21 @@ pub(crate) use dispatcher::{SessionRequest, serve};
 
 use crate::counts::Counts;
 use crate::events::Events;
+use crate::messages::secrets::Record;
 use crate::raft::{Replica, Undecided};
 use crate::runtime::{incarnation_id, wall_millis};
 use crate::secret_replication::SecretReplicator;
 use crate::state::{Decision, NodeId, Outcome, Proposal, RequestId};
 use crate::table_replication::TableReplicator;
-use applier::ApplierCommand;
 use async_trait::async_trait;
+use differences::{Differences, LocalChange};
 use lb_core::admin::{ActivePlan, Applied, Authority, Change, Requester};
-use lb_core::compile::{Plan, sections};
+use lb_core::compile::Plan;
 use lb_core::tls::FileCopy;
 use pending::PendingRequests;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -42,8 +47,8 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 /// Capacity of the request channel to the cluster thread.
 const REQUEST_QUEUE_CAPACITY: usize = 256;
-/// Maximum time a reload waits for runtime changes to be reapplied.
-const REPLAY_TIMEOUT: Duration = Duration::from_secs(10);
+/// Maximum time that a command waits for this node to apply its committed change.
+const APPLY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// State shared by the runtime API sessions, the cluster thread and the thread that applies committed
 /// changes to the running proxy.
@@ -62,9 +67,30 @@ pub(crate) struct SharedState {
     live_after_index: AtomicU64,
     /// Names and fingerprints of this node's configuration sections, or `None` until the proxy has started.
     sections: watch::Sender<Option<Vec<(String, u64)>>>,
+    /// The source of `sections`.
+    differences: Mutex<Differences>,
+}
+
+/// The state that a worker passes to the one that replaces it at a reload, as JSON.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+struct ExportedState {
+    applied_index: u64,
+    local_changes: BTreeMap<String, LocalChange>,
+    secrets: Vec<(String, Record)>,
 }
 
 impl SharedState {
+    /// Calls `edit`, and publishes the result for comparison with the other nodes.
+    fn edit_differences<T>(&self, edit: impl FnOnce(&mut Differences) -> T) -> T {
+        let mut differences = self.differences.lock().unwrap_or_else(PoisonError::into_inner);
+        let result = edit(&mut differences);
+        if let Some(update) = differences.take_update() {
+            self.sections.send_replace(Some(update));
+        }
+        result
+    }
+
     /// Records the Raft log index at which replayed history ends and new changes begin. Only the first call
     /// has an effect.
     fn set_live_after(&self, place: u64) {
@@ -82,7 +108,8 @@ impl SharedState {
 pub struct CommandReplicator {
     common: Arc<SharedState>,
     requests: mpsc::Sender<SessionRequest>,
-    applier_tx: Mutex<Option<mpsc::UnboundedSender<ApplierCommand>>>,
+    /// Stops the applier thread when dropped.
+    applier_tx: Mutex<Option<oneshot::Sender<Infallible>>>,
     /// Replicator of stick tables, secrets and configuration files. It is stored here so that it can be
     /// attached to the running proxy together with the command replicator.
     shares: TableReplicator,
@@ -112,6 +139,7 @@ impl CommandReplicator {
             applied_index: watch::Sender::new(0),
             live_after_index: AtomicU64::new(u64::MAX),
             sections: watch::Sender::new(None),
+            differences: Mutex::default(),
         });
         let questions = RequestQueue { common: Arc::clone(&common), requests: asked };
         (
@@ -181,7 +209,7 @@ impl CommandReplicator {
         })?;
         // Wait for this node to apply the log entry, even if the change was rejected. If the client
         // retries, this node then validates the change against up-to-date state.
-        let reached = self.wait_applied(at, deadline + REPLAY_TIMEOUT).await;
+        let reached = self.wait_applied(at, deadline + APPLY_TIMEOUT).await;
         if let Outcome::Refused(why) = outcome {
             return Err(Failure::Refused(why));
         }
@@ -266,28 +294,49 @@ impl Authority for CommandReplicator {
     }
 
     fn begin(&self, stage: &Arc<ActivePlan>) {
-        self.common.sections.send_replace(Some(stage.with(sections)));
+        let exported = std::mem::take(&mut stage.plan().inheritance().authority);
+        // Without a predecessor's state, all stored changes are applied and the secrets come from the peers.
+        let inherited: ExportedState = serde_json::from_slice(&exported).unwrap_or_default();
+        if let Some(secrets) = self.shares.secrets() {
+            secrets.import(inherited.secrets);
+        }
+        self.common.edit_differences(|differences| {
+            differences.load(&stage.plan());
+            differences.local = inherited.local_changes;
+        });
         self.shares.attach_engine(stage);
-        let (orders, ordered) = mpsc::unbounded_channel();
-        *self.applier_tx.lock().unwrap_or_else(PoisonError::into_inner) = Some(orders);
-        let maker = Applier::new(Arc::clone(&self.common), Arc::clone(stage));
-        if let Err(error) = maker.start(ordered) {
+        let (stop_tx, stop_rx) = oneshot::channel();
+        *self.applier_tx.lock().unwrap_or_else(PoisonError::into_inner) = Some(stop_tx);
+        let applier = Applier::new(Arc::clone(&self.common), inherited.applied_index);
+        if let Err(error) = applier.start(Arc::clone(stage), stop_rx) {
             let text = format!("cannot start the thread that applies replicated changes: {error}.");
             self.common.events.tell(lb_core::process::Severity::Alert, text);
         }
+        // Only now does the plan have its added servers.
+        stage.with(|plan| self.common.edit_differences(|differences| differences.keep_inherited(plan)));
     }
 
-    fn reloaded(&self) {
-        if let Some(mirror) = self.shares.secrets() {
-            mirror.reapply_all(REPLAY_TIMEOUT);
+    fn apply_locally(&self, stage: &ActivePlan, change: &Change) -> Applied {
+        stage.with(|plan| self.common.edit_differences(|differences| differences.apply(plan, change)))
+    }
+
+    fn prepare(&self, plan: &Plan) {
+        // An added server may use a replicated certificate, so those come first.
+        if let Some(secrets) = self.shares.secrets() {
+            secrets.prepare(plan);
         }
-        let (done, response) = std::sync::mpsc::sync_channel(1);
-        let orders = self.applier_tx.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        if orders.is_some_and(|orders| orders.send(ApplierCommand::Replay(done)).is_ok()) {
-            // Wait for the runtime API changes to be reapplied after the reload. A timeout is ignored,
-            // because the applier thread finishes the work in the background.
-            let _ = response.recv_timeout(REPLAY_TIMEOUT);
-        }
+        Applier::prepare(&self.common, plan);
+        self.common.edit_differences(|differences| differences.load(plan));
+    }
+
+    fn export_state(&self) -> Vec<u8> {
+        let applied_index = *self.common.applied_index.borrow();
+        let state = ExportedState {
+            applied_index,
+            local_changes: self.common.edit_differences(|differences| differences.local.clone()),
+            secrets: self.shares.secrets().map(SecretReplicator::export).unwrap_or_default(),
+        };
+        serde_json::to_vec(&state).unwrap_or_default()
     }
 }
 

@@ -77,8 +77,8 @@ impl Records {
         self.all.get(name).map(|(note, _)| &note.body)
     }
 
-    pub fn bodies(&self) -> impl Iterator<Item = (&String, &Body)> {
-        self.all.iter().map(|(name, (note, _))| (name, &note.body))
+    pub fn iter(&self) -> impl Iterator<Item = (&String, &Record)> {
+        self.all.iter().map(|(name, (note, _))| (name, note))
     }
 
     pub fn digest(&self) -> u64 {

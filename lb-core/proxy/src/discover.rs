@@ -7,12 +7,13 @@ use crate::tls::Connector;
 use arc_swap::ArcSwapOption;
 use haproxy_cfg_parser::Severity;
 use haproxy_cfg_parser::model;
+use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, HashSet};
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 
 /// A server reported by a discovery source.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DiscoveredServer {
     /// The server's name, unique within the source.
     pub name: String,
@@ -188,6 +189,16 @@ impl Discovery {
                 known.remove(&name);
             }
         }
+    }
+
+    /// Returns the servers that the source reported last and that the backend has.
+    pub(crate) fn serving(&self) -> Vec<DiscoveredServer> {
+        let known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        known
+            .values()
+            .filter(|(_, status)| *status == ServerStatus::Serving)
+            .map(|(found, _)| found.clone())
+            .collect()
     }
 
     /// Returns the discovered servers that must be carried over into a reloaded configuration.

@@ -52,6 +52,8 @@ pub mod task;
 pub mod tcp;
 #[doc(hidden)]
 pub mod testing;
+#[doc(hidden)]
+pub mod transfer;
 
 use lb_tls as tls;
 use lb_wire::{clock, net, process, proxy_protocol, rdp, sessions, sys, thread, tls_hello};

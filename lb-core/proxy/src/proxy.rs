@@ -11,6 +11,7 @@ mod listener;
 mod page;
 mod stick;
 mod switch;
+mod totals;
 
 pub use crate::clock::whole_millis as millis;
 pub use crate::thread::Rate;
@@ -26,6 +27,8 @@ pub use latency::Latency;
 pub use listener::{Calls, Listener};
 pub use page::{DEFAULT_REALM, DEFAULT_URI, Page};
 pub use stick::Stick;
+#[doc(hidden)]
+pub use totals::Totals;
 
 use crate::acl::{Condition, Selector};
 use crate::balance::Balance;
@@ -280,6 +283,15 @@ impl InBackend {
             backend.stats.current_max.fetch_max(now, Ordering::Relaxed);
         }
         Self(backend)
+    }
+
+    /// Moves the session to the backend that has replaced its own at a reload, and that shares its statistics.
+    pub(crate) fn follow(&mut self, backend: &Arc<Backend>) {
+        if Arc::ptr_eq(&self.0.stats, &backend.stats) {
+            self.0 = Arc::clone(backend);
+        } else {
+            *self = Self::new(Arc::clone(backend));
+        }
     }
 }
 

@@ -30,6 +30,7 @@ use crate::listen::{self, ForwardedSession, Sockets};
 use crate::thread::ThreadJob;
 use crate::{admin, clock, process, stats};
 use arc_swap::ArcSwap;
+use lb_proxy::transfer::State;
 use std::convert::Infallible;
 use std::io;
 use std::os::fd::OwnedFd;
@@ -92,6 +93,16 @@ pub(crate) struct Shared {
 /// Maximum number of runtime API sessions queued for a traffic thread.
 const MAX_PENDING_SESSIONS: usize = 64;
 
+/// Gives a newly compiled plan the result of another process's [`Engine::export_state`], by the rules of a reload.
+/// Call this before [`Engine::start`].
+///
+/// # Errors
+/// Fails if the data is malformed or has an unknown version. The plan is then unchanged.
+#[doc(hidden)]
+pub fn import_state(plan: &Plan, bytes: &[u8]) -> Result<(), String> {
+    State::decode(bytes).map(|state| state.restore(plan))
+}
+
 /// A running proxy.
 pub struct Engine {
     shared: Arc<Shared>,
@@ -147,6 +158,7 @@ impl Engine {
             plan,
         });
         shared.admin.authority.begin(&shared.stage);
+        shared.stage.with(compile::activate);
         let (control, service) = Control::new(probes);
         control.start(&shared, &shared.plan.load());
         let server = server::start(&shared, service)?;
@@ -224,8 +236,11 @@ impl Engine {
             slot.lock().unwrap_or_else(PoisonError::into_inner).extend(set);
         }
         lb_wire::tuning::apply(&plan.config.global);
-        let previous = shared.stage.replace(&plan, compile::succeed);
+        let previous = shared.stage.replace(&plan, |previous, plan| {
+            compile::prepare(previous, plan, &|plan| shared.admin.authority.prepare(plan));
+        });
         listen::hand_over(&previous, &plan);
+        compile::retire(&previous, &plan);
         shared.retired_plans.lock().unwrap_or_else(PoisonError::into_inner).push(previous);
         if hard {
             shared.min_generation.store(plan.generation, Ordering::Release);
@@ -233,6 +248,15 @@ impl Engine {
         shared.admin.authority.reloaded();
         shared.reloads.send_modify(|count| *count += 1);
         Ok(())
+    }
+
+    /// Encodes the state that a reload keeps, for [`import_state`] in the process that replaces this one. The result
+    /// includes secrets and must never reach a disk.
+    #[doc(hidden)]
+    pub fn export_state(&self) -> Vec<u8> {
+        let state =
+            self.shared.stage.with(|plan| State::capture(plan, &self.shared.admin.authority.export_state()));
+        state.encode(&self.plan())
     }
 
     /// Drops the compiled configurations that reloads have replaced and that are no longer in use. Returns

@@ -228,6 +228,7 @@ pub(crate) fn plan() -> Arc<Plan> {
         backends: Arc::new(Backends::new(backends)),
         checks: check_settings(&model::Config::default(), &crate::testing::options(None)),
         tracking: vec![],
+        inheritance: Default::default(),
         variables: Variables::default(),
         config: Arc::new(model::Config {
             proxies: [

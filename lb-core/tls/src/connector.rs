@@ -16,6 +16,7 @@ use openssl::dh::DhRef;
 use openssl::error::ErrorStack;
 use openssl::pkey::Params;
 use openssl::ssl::{Ssl, SslContext, SslRef, SslSession, SslSessionCacheMode};
+use openssl::x509::X509;
 use openssl::x509::verify::X509CheckFlags;
 use std::any::Any;
 use std::fmt;
@@ -69,6 +70,10 @@ struct ClientContext {
     context: SslContext,
     /// The most recent TLS session, kept for resumption. It is valid only with this `SslContext`.
     latest: LastSession,
+    /// The CAs and CRLs in the context.
+    trust: Trust,
+    /// The client certificates in the context, with their chains.
+    presented: Vec<X509>,
 }
 
 /// Creates TLS connections to one server.
@@ -181,6 +186,20 @@ impl Connector {
             check_protocols,
             host,
         })
+    }
+
+    /// Returns whether `other`, which was compiled from the same `server` line, has the same settings and file
+    /// contents. Connections that one connector has opened are then valid for both.
+    #[doc(hidden)]
+    pub fn connects_like(&self, other: &Self) -> bool {
+        let (own, theirs) = (self.ready.load(), other.ready.load());
+        self.settings == other.settings
+            && self.certificates == other.certificates
+            && self.captures == other.captures
+            && self.check_name == other.check_name
+            && self.use_for_traffic() == other.use_for_traffic()
+            && own.presented == theirs.presented
+            && own.trust.has_same_contents(&theirs.trust)
     }
 
     /// Returns whether traffic uses TLS.
@@ -343,10 +362,16 @@ fn ready(
     defaults: &Defaults,
     parameters: &DhRef<Params>,
 ) -> Result<ClientContext, String> {
-    let mut context = new_builder(settings, Role::Client, &Trust::find(settings, defaults, files))?;
+    let trust = Trust::find(settings, defaults, files);
+    let mut context = new_builder(settings, Role::Client, &trust)?;
+    let mut presented = Vec::new();
     if !certificates.is_empty() {
         let pair = |name: &String| files.certificates.get(name.as_str())?.pair().cloned();
         let pairs: Vec<_> = certificates.iter().filter_map(pair).collect();
+        for pair in &pairs {
+            presented.push(pair.certificate.clone());
+            presented.extend_from_slice(&pair.parts.chain);
+        }
         add_certificates(&mut context, &pairs, parameters).map_err(|error| {
             format!("unable to use '{}': {}", certificates.join(","), library_reason(&error))
         })?;
@@ -360,7 +385,7 @@ fn ready(
         let name = ssl.servername(openssl::ssl::NameType::HOST_NAME).map(str::to_owned);
         *kept.lock().unwrap_or_else(PoisonError::into_inner) = Some((name, session));
     });
-    Ok(ClientContext { context: context.build(), latest })
+    Ok(ClientContext { context: context.build(), latest, trust, presented })
 }
 
 /// Returns whether an SNI expression is a constant string.

@@ -60,6 +60,22 @@ impl Trust {
         }
     }
 
+    /// Returns whether `other` has the same CAs and CRLs.
+    pub(crate) fn has_same_contents(&self, other: &Self) -> bool {
+        let contents = |trust: &Self| {
+            let authorities = trust
+                .advertised_cas
+                .iter()
+                .chain(&*trust.verify_only_cas)
+                .map(|one| crate::sys::der_with_trust(one));
+            authorities
+                .chain(trust.revoked.iter().map(|list| list.to_der()))
+                .collect::<Result<Vec<_>, _>>()
+                .ok()
+        };
+        contents(self).is_some_and(|own| Some(own) == contents(other))
+    }
+
     /// Returns a digest of everything that determines whether a client certificate is accepted: the
     /// verification mode, the ignored errors and the contents of the CA and CRL files. `settings`
     /// must be those that `self` was created from.

@@ -77,7 +77,8 @@ pub struct ProtocolCounters {
     pub h3req: Counter,
     /// The parts of a frontend's `bin` and `bout` that HTTP/2 and HTTP/3 have carried.
     pub multiplexed_bytes: [Counter; 2],
-    h2_events: [Counter; H2_EVENT_COUNT],
+    #[doc(hidden)]
+    pub h2_events: [Counter; H2_EVENT_COUNT],
 }
 
 impl ProtocolCounters {

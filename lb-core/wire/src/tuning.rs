@@ -22,6 +22,12 @@ impl Setting {
         self.value.store(value, Relaxed);
     }
 
+    /// Returns the value in the configuration.
+    #[doc(hidden)]
+    pub fn configured(&self) -> u64 {
+        self.configured.load(Relaxed)
+    }
+
     /// Returns the value, or `None` if it is 0.
     #[inline]
     pub fn get(&self) -> Option<u64> {

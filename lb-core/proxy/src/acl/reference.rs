@@ -183,11 +183,14 @@ impl Reference {
         (self.file.as_deref(), &self.title, self.content_hash.load(Ordering::Relaxed))
     }
 
-    /// Replaces this list's entries with those of `known`, the same list in the previous configuration, so
+    /// Replaces this list's entries with `versions`, those of the same list in the previous configuration, so
     /// that runtime API changes survive a reload.
-    pub(crate) fn inherit(&self, known: &Self) {
+    pub(crate) fn inherit(&self, mut versions: Versions) {
+        if !lock(&self.observers).is_empty() {
+            versions.record_events();
+        }
         let _writing = lock(&self.write_lock);
-        let versions = known.versions().clone();
+
         *lock(&self.versions) = versions;
         self.edited.store(true, Ordering::Relaxed);
         self.all_views().iter().for_each(|view| view.rebuild());

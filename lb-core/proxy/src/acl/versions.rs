@@ -156,6 +156,18 @@ impl Versions {
             .flat_map(move |entries| entries.by_id.range(first..).map(|(_, entry)| entry))
     }
 
+    /// Iterates over the entries of all versions, each with its version.
+    pub(crate) fn all(&self) -> impl Iterator<Item = (u32, &Entry)> {
+        self.entries.keys().flat_map(|version| self.of(*version).map(move |entry| (*version, entry)))
+    }
+
+    /// Creates a list from its version numbers and the result of [`Self::all`].
+    pub(crate) fn from_entries(current: u32, next: u32, entries: &[(u32, String, Option<String>)]) -> Self {
+        let mut versions = Self { current, next, pending: PendingChanges::All, ..Self::default() };
+        entries.iter().for_each(|(version, key, value)| versions.push(*version, key, value.as_deref()));
+        Self { pending: PendingChanges::default(), ..versions }
+    }
+
     /// Returns the entry with this ID in the current version.
     pub(super) fn entry(&self, id: u64) -> Option<&Entry> {
         self.current_entries()?.by_id.get(&id)

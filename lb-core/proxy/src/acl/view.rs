@@ -371,7 +371,7 @@ mod tests {
                 });
             }
             let rebuilt = self::list();
-            rebuilt.inherit(&list);
+            rebuilt.inherit(list.versions().clone());
             for text in &texts {
                 let sample = Sample::str(text.as_bytes());
                 for (changed, read) in changed_maps.iter().zip(maps(&rebuilt)) {

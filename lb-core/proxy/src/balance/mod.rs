@@ -165,6 +165,13 @@ impl Balance {
         chosen.map_or(Choice::Full, |server| Choice::Server(server.clone()))
     }
 
+    /// Continues the rotation of `previous`, the balancer of the same servers before a reload.
+    pub(crate) fn resume(&self, previous: &Self) {
+        if self.name() == previous.name() {
+            self.cursor.store(previous.cursor.load(Ordering::Relaxed), Ordering::Relaxed);
+        }
+    }
+
     /// Returns whether the algorithm needs calls to [`Self::record_latency`].
     #[inline]
     pub(crate) fn uses_latency(&self) -> bool {

@@ -2,9 +2,9 @@
 
 use super::Applied;
 use super::clear::{clear, clear_server};
-use super::{Change, CheckTarget, PatternEdit, find, find_list};
+use super::{Change, PatternEdit, find, find_list};
 use crate::acl::Versions;
-use crate::check::{CheckSpec, Method, agent_script};
+use crate::check::apply_targets;
 use crate::compile::{self, Plan};
 use crate::lease::FrontendState;
 use crate::process;
@@ -84,8 +84,11 @@ impl Change {
                 super::backend(plan, backend)?.published.store(*published, Ordering::Relaxed);
             }
             Self::Aim { backend, server, agent, aim } => {
-                let uid = find(plan, backend, server)?.uid;
-                aim.apply(&*super::backend(plan, backend)?, uid, *agent);
+                let server = find(plan, backend, server)?;
+                if let Some(probe) = if *agent { &server.agent } else { &server.check } {
+                    probe.target().merge(aim);
+                }
+                apply_targets(&*super::backend(plan, backend)?);
                 plan.revised.send_replace(());
             }
             Self::Agent { backend, server, up } => {
@@ -154,26 +157,6 @@ impl PatternEdit {
     }
 }
 
-impl CheckTarget {
-    fn apply(&self, backend: &Backend, uid: usize, agent: bool) {
-        let aimed = |watch: &Arc<CheckSpec>| {
-            if watch.server.uid != uid || watch.agent != agent {
-                return Arc::clone(watch);
-            }
-            let mut watch = CheckSpec::clone(watch);
-            if let Some(ip) = self.ip {
-                watch.address = Some(ServerAddress::Inet(SocketAddr::new(ip, 0)));
-            }
-            watch.port = self.port.or(watch.port);
-            if let Some(text) = &self.send {
-                watch.method = Method::Script(Arc::new(agent_script(Some(text))));
-            }
-            Arc::new(watch)
-        };
-        backend.watches.rcu(|known| known.iter().map(aimed).collect::<Vec<_>>());
-    }
-}
-
 /// Resumes, pauses or stops a frontend and logs the transition.
 fn set_frontend_state(plan: &Plan, frontend: &Frontend, entrance: FrontendState) {
     if frontend.gate.get() == entrance {
@@ -206,6 +189,7 @@ fn set_server_address(
     let Some(to) = ip.or(before.ip()) else { return Err("The server has no address yet.".into()) };
     let address = SocketAddr::new(to, port.unwrap_or(before.port()));
     server.set_address(ServerAddress::Inet(address));
+    server.history.mark_readdressed();
     if server.set_admin(0, admin::RESOLUTION_MAINT) {
         report::resolves_again(backend, server);
     }

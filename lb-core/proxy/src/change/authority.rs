@@ -72,6 +72,27 @@ pub trait Authority: Send + Sync {
     /// to the running configuration.
     fn begin(&self, _stage: &Arc<ActivePlan>) {}
 
+    /// Applies a change to this node only.
+    ///
+    /// # Errors
+    /// Fails if the target does not exist or the change is not allowed.
+    #[doc(hidden)]
+    fn apply_locally(&self, stage: &ActivePlan, change: &Change) -> Applied {
+        stage.with(|plan| change.apply(plan))
+    }
+
+    /// Applies the stored changes that a reloaded configuration has not inherited, before it carries traffic. The
+    /// [`ActivePlan`] is locked during the call.
+    #[doc(hidden)]
+    fn prepare(&self, _plan: &Plan) {}
+
+    /// Returns the state that the successor of this process finds in its plan's inheritance. The [`ActivePlan`] is
+    /// locked during the call.
+    #[doc(hidden)]
+    fn export_state(&self) -> Vec<u8> {
+        Vec::new()
+    }
+
     /// Called after a reload has activated a new configuration.
     fn reloaded(&self) {}
 }

@@ -1,6 +1,7 @@
 //! Changes made through the runtime API, such as `set weight`, as serialisable values. They refer to backends
 //! and servers by name, so that they can be replicated to other cluster nodes before they are applied.
 
+pub use crate::check::CheckTarget;
 pub use apply::VERSION_CONFLICT;
 
 mod apply;
@@ -9,6 +10,7 @@ mod check;
 mod clear;
 mod file;
 mod replicated;
+mod setting;
 
 #[doc(hidden)]
 pub use authority::COMMIT_TIMEOUT;
@@ -253,15 +255,6 @@ impl From<&Value> for Sample<'static> {
             Value::Bin(bytes) => Self::Bin(bytes.clone().into()),
         }
     }
-}
-
-/// New destination and `agent-send` string of a check. `None` keeps the current setting.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[allow(missing_docs)] // The fields mirror the `set server` keywords.
-pub struct CheckTarget {
-    pub ip: Option<IpAddr>,
-    pub port: Option<u16>,
-    pub send: Option<String>,
 }
 
 /// An edit to a map or an ACL pattern list.

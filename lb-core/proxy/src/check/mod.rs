@@ -20,6 +20,7 @@ pub mod script;
 mod status;
 #[doc(hidden)]
 pub mod status_text;
+mod target;
 #[cfg(test)]
 mod tests;
 
@@ -34,12 +35,16 @@ pub use policy::{CheckContext, ProbePolicy, Unconditional};
 pub(crate) use probe::CheckLog;
 #[doc(hidden)]
 pub use probe::DEFAULT_RISE;
+pub(crate) use probe::ProbeRecord;
 pub use probe::{Last, Observed, Probe, Wake};
 pub use script::Script;
 pub(crate) use script::{agent as agent_script, checks as check_script};
 pub use status::{Outcome, Report, Status};
 #[doc(hidden)]
 pub use status_text::status_text;
+#[doc(hidden)]
+pub use target::CheckTarget;
+pub(crate) use target::apply_targets;
 
 use crate::exchange::{Exchange, Session, Times};
 use crate::plan::fingerprint;

@@ -4,10 +4,12 @@ use super::health::Health;
 use super::observe::{Event, Reaction};
 use super::pace::Pace;
 use super::status::{Outcome, Report, Status};
+use super::target::CheckTarget;
 use crate::clock;
 use crate::server::events;
 use crate::server::{Cause, Operational, Server};
 use haproxy_cfg_parser::model::CheckOptions;
+use serde::{Deserialize, Serialize};
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -47,6 +49,22 @@ pub struct Probe {
     /// Due time of the next check, once scheduled.
     due: Mutex<Option<Instant>>,
     last: Mutex<Last>,
+    target: Mutex<CheckTarget>,
+}
+
+/// The state of a check that a reload can carry over.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct ProbeRecord {
+    pub(crate) is_disabled: bool,
+    pub(crate) target: CheckTarget,
+    health: u32,
+    status: u8,
+    code: i32,
+    info: Vec<u8>,
+    duration: Option<u64>,
+    #[serde(skip)]
+    due: Option<Instant>,
 }
 
 /// A request to a check task.
@@ -98,6 +116,7 @@ impl Probe {
             observed: Mutex::default(),
             wakeup: Notify::new(),
             due: Mutex::default(),
+            target: Mutex::default(),
             last: Mutex::new(Last { health, report: Report::default(), outcome: Outcome::Unknown }),
         }
     }
@@ -180,18 +199,41 @@ impl Probe {
         *self.due.lock().unwrap_or_else(PoisonError::into_inner) = Some(due);
     }
 
-    /// Carries state over a reload from `previous`, the same check in the old configuration. `healthy` means
-    /// that the check's settings are unchanged. Only then are the last result and the next due time kept.
-    pub(crate) fn inherit(&self, previous: &Self, healthy: bool) {
-        self.enabled.store(previous.enabled.load(Relaxed), Relaxed);
-        self.failures.store(previous.failures.load(Relaxed), Relaxed);
-        if healthy {
-            self.paused.store(previous.paused.load(Relaxed), Relaxed);
-            *self.lock() = previous.last();
-            if let Some(due) = previous.due() {
-                self.set_due(due);
-            }
+    /// Locks the runtime changes to the check's destination.
+    #[doc(hidden)]
+    pub fn target(&self) -> MutexGuard<'_, CheckTarget> {
+        self.target.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the state that a reload can carry over.
+    pub(crate) fn to_record(&self) -> ProbeRecord {
+        let Last { health, report, .. } = self.last();
+        ProbeRecord {
+            is_disabled: !self.enabled.load(Relaxed),
+            target: self.target().clone(),
+            health: health.value(),
+            status: report.status as u8,
+            code: report.code,
+            info: report.info,
+            duration: report.duration,
+            due: self.due(),
         }
+    }
+
+    /// Continues from the last result of the same check in the previous configuration.
+    pub(crate) fn inherit_result(&self, record: &ProbeRecord) {
+        let status = Status::of(record.status).unwrap_or_default();
+        if let Some(due) = record.due {
+            self.set_due(due);
+        }
+        let mut last = self.lock();
+        last.health.set(record.health);
+        last.outcome = status.outcome();
+        last.report = Report {
+            code: record.code,
+            duration: record.duration,
+            ..Report::new(status, record.info.clone())
+        };
     }
 
     /// Records a result. Returns the updated counter and whether the result should be logged.

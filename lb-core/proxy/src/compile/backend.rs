@@ -12,6 +12,7 @@ use crate::connect::TransportOptions;
 use crate::forwarded::Forwarded;
 use crate::log::{Format, ServerQueue};
 use crate::net::Probes;
+use crate::plan::keeps_changes;
 
 use crate::proxy::{Backend, Compression, Extras, ProxyStats, RetryOn, Rules, Stick, UseServer};
 use crate::resolve::{self, InitialAddress};
@@ -22,6 +23,7 @@ use crate::tls::Connector;
 use arc_swap::ArcSwap;
 use haproxy_cfg_parser::Severity;
 use haproxy_cfg_parser::model::{self, Address, Directory, FormatPart, Host};
+use std::collections::HashSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -72,7 +74,7 @@ pub(super) fn backend(
     let extras = super::extras::of_backend(proxy, context);
     let stick = Stick::compile_all(proxy, context).into_iter().collect();
     Some(Backend {
-        published: published(&extras, previous),
+        published: published(&extras, previous.filter(|_| keeps_changes(context.config))),
         extras,
         dynamic_cookie: Box::new(dynamic_cookie),
         name: proxy.name.clone(),
@@ -172,13 +174,18 @@ fn servers(
     let known = registry::servers(previous);
     // On a reload, the existing servers are only reused if the backend's check settings are unchanged.
     let same_checks = previous.is_some_and(|previous| previous.checks == fingerprint(&proxy.checks));
+    let keeps_changes = keeps_changes(context.config);
+    let is_renumbered =
+        known.values().any(|known| known.history.is_readdressed()) && registry::moves_servers(proxy, &known);
+    let has_changes = |known: &Server| keeps_changes && !(is_renumbered && known.history.is_readdressed());
     let mut servers = Vec::new();
+    let mut connectors = HashSet::new();
     let mut ids = IdAllocator::new(proxy.servers.iter().filter_map(|line| line.id), 1);
     let lines = implicit_server(proxy, context).map_or_else(|| proxy.servers.clone(), |line| vec![line]);
     for line in &lines {
         let line = with_check_section(with_proxy_settings(line, proxy), proxy, context);
-        let socket = match transport_options(&line, context) {
-            Ok(transport) => transport.socket,
+        let transport = match transport_options(&line, context) {
+            Ok(transport) => transport,
             Err(reason) => {
                 context.error(&line.place, format!("'server {}' : {reason}", line.name));
                 continue;
@@ -196,7 +203,13 @@ fn servers(
                 continue;
             }
         };
-        let keeps = |name: &str| known.get(name).filter(|known| registry::keeps_address(known, &line));
+        let is_from_dns =
+            |known: &Server| line.resolve.resolvers.is_some() && !known.history.is_readdressed();
+        let keeps = |name: &str| {
+            known.get(name).filter(|known| {
+                (has_changes(known) || is_from_dns(known)) && registry::keeps_address(known, &line)
+            })
+        };
         // Skip DNS resolution if every server of this line keeps its current address.
         let at_start = if line.names().iter().all(|name| keeps(name).is_some()) {
             None
@@ -211,21 +224,24 @@ fn servers(
             let (known, kept) = (known.get(&*name), keeps(&name));
             if let Some(known) = known
                 && same_checks
-                && known.way.socket == socket
+                && has_changes(known)
+                && !known.dynamic
                 && previous.is_some_and(|previous| previous.mode == proxy.mode)
-                // A TLS server is always rebuilt on a reload, because its certificate files may have changed.
-                && tls.is_none()
-                // So is a FastCGI server, whose `fcgi-app` section may have changed.
-                && known.way.speech.gateway.is_none()
-                && known.way.speech.check_gateway.is_none()
                 && registry::is_unchanged(known, &config, id)
+                && registry::keeps_transport(known, &transport, tls.as_ref())
                 && (kept.is_some() || at_start.as_ref() == Some(&known.start))
             {
+                // The servers of a template share one connector.
+                if let Some(connector) = &known.way.tls
+                    && connectors.insert(Arc::as_ptr(connector))
+                {
+                    context.store.register_connector(connector);
+                }
                 servers.push(Arc::clone(known));
                 continue;
             }
-            // The state file only applies to new servers; a running server's state is more recent.
-            let saved = context.states.get(&name).filter(|_| known.is_none()).cloned();
+            // A running server's state is more recent than the state file's.
+            let saved = context.states.get(&name).filter(|_| known.is_none() || !keeps_changes).cloned();
             let last =
                 saved.as_ref().map(|saved| (saved, resolve::initial_address(&line, saved.ip, context)));
             let address = match (kept, last, &at_start) {
@@ -259,6 +275,7 @@ fn servers(
             if let Some(kept) = kept {
                 server.set_hostname(kept.hostname().map(|name| (*name).clone()));
             }
+            server.history.set_staged(options.previous.is_some());
             let server = Arc::new(server);
             if let Some(saved) = saved {
                 context.saved.push((saved, Arc::clone(&server)));

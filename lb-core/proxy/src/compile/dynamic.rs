@@ -3,14 +3,15 @@
 use super::ids::IdAllocator;
 use super::tls::connector;
 use super::transport::{pool_name, tlvs, transport_options};
-use super::{Context, Plan, check, fingerprint, guid, supported};
+use super::{Context, Plan, check, fingerprint, guid, registry, supported};
 use crate::check::CheckSpec;
 use crate::connect::TransportOptions;
 use crate::discover::{DiscoveredServer, Discovery, ServerChange};
+use crate::plan::keeps_changes;
 use crate::process;
 use crate::proxy::Backend;
 use crate::server::events;
-use crate::server::{Server, ServerAddress};
+use crate::server::{Heritage, Server, ServerAddress, ServerRecord, ServerSetting};
 use haproxy_cfg_parser::diagnostic::ADVISORY;
 use haproxy_cfg_parser::model::{Address, Config, Host, ServerLine};
 use haproxy_cfg_parser::{Diagnostic, Severity, Source, SystemWorld, parse_added_server};
@@ -52,16 +53,24 @@ struct PendingServer {
 /// The names and ids in use in a backend, collected once for a batch of new servers.
 struct NamesInUse {
     names: HashSet<String>,
+    used_ids: HashSet<u32>,
     ids: IdAllocator,
 }
 
 impl NamesInUse {
-    fn of(backend: &Backend) -> Self {
+    fn of(plan: &Plan, backend: &Backend) -> Self {
         let servers = backend.servers.load();
-        Self {
-            names: servers.iter().map(|server| server.name.clone()).collect(),
-            ids: IdAllocator::new(servers.iter().map(|server| server.id), 1),
-        }
+        let used_ids: HashSet<u32> = servers.iter().map(|server| server.id).collect();
+        let mut ids = IdAllocator::new(used_ids.iter().copied(), 1);
+        // The servers that a reload has yet to add keep their IDs.
+        ids.reserve(
+            plan.inheritance()
+                .dynamic_servers
+                .iter()
+                .filter(|((name, _), _)| *name == backend.name)
+                .map(|(_, record)| record.id),
+        );
+        Self { names: servers.iter().map(|server| server.name.clone()).collect(), used_ids, ids }
     }
 }
 
@@ -75,7 +84,7 @@ pub(crate) fn check_server(
     name: &str,
     words: &[String],
 ) -> Result<(), String> {
-    build_server(plan, backend, name, words, false, &mut NamesInUse::of(backend)).map(drop)
+    build_server(plan, backend, name, words, false, &mut NamesInUse::of(plan, backend)).map(drop)
 }
 
 /// Builds a server at run time from its name and `server` line arguments. It starts in maintenance with its
@@ -123,7 +132,13 @@ fn build_server(
     };
     let tlvs = tlvs(&line, &mut context).unwrap_or_default();
     let address = address(&line)?;
-    let id = id(backend, &line, taken)?;
+    let added_with: &[String] = if discovered { &[] } else { words };
+    let previous = plan.inheritance().dynamic_servers.get(&(backend.name.clone(), name.to_owned())).cloned();
+    let previous = previous.filter(|previous| previous.added_with == added_with);
+    let id = match &previous {
+        Some(previous) if line.id.is_none() && !taken.used_ids.contains(&previous.id) => previous.id,
+        _ => id(backend, &line, taken)?,
+    };
     guid::of_server(&line).map_or(Ok(()), |guid| guid::is_free(plan, guid))?;
     if discovered && line.check.track.is_some() {
         return Err("'track' cannot be used with discovered servers.".into());
@@ -133,19 +148,52 @@ fn build_server(
     let mut server = Server::new(line, &backend.name, id, address, Arc::clone(&backend.farm), threads);
     (server.way, server.tlvs) = (way, tlvs);
     server.dynamic = true;
-    if !discovered {
-        server.added_with = words.into();
-    }
+    server.added_with = added_with.into();
     server.discovered = discovered;
     if !discovered {
         server.init_dynamic();
     }
-    let server = Arc::new(server);
+    server.history.set_staged(plan.inheritance().is_preparing);
+    let server = match &previous {
+        Some(previous) => continue_server(plan, backend, server, previous),
+        None => Arc::new(server),
+    };
     let watches = check::watches(section, &[Arc::clone(&server)], &mut context);
     if let Some(error) = context.diagnostics.iter().find(|finding| finding.severity == Severity::Alert) {
         return Err(error.message.clone());
     }
     Ok(PendingServer { server, watches, find_tracked: tracked })
+}
+
+/// Returns the server that continues `previous` after a reload: the running instance if it is equivalent to
+/// `server`, or else `server` with the inherited state.
+fn continue_server(
+    plan: &Plan,
+    backend: &Backend,
+    mut server: Server,
+    previous: &ServerRecord,
+) -> Arc<Server> {
+    // No file describes a discovered server, so its state always carries over.
+    let heritage = Heritage {
+        has_changes: server.discovered || keeps_changes(&plan.config),
+        has_same_checks: previous.backend_checks == backend.checks,
+    };
+    if let Some(known) = &previous.instance {
+        if heritage.has_changes
+            && heritage.has_same_checks
+            && server.config.setting("healthcheck").is_none()
+            && registry::is_unchanged(known, &server.config, server.id)
+            && registry::keeps_transport(known, &server.way, server.way.tls.as_ref())
+        {
+            known.way.tls.iter().for_each(|connector| plan.store.register_connector(connector));
+            known.history.mark_reused();
+            return Arc::clone(known);
+        }
+        server.counters = Arc::clone(&known.counters);
+    }
+    let server = Arc::new(server);
+    server.inherit(previous, heritage);
+    server
 }
 
 /// Adds a server, given the arguments that follow its name.
@@ -156,7 +204,7 @@ pub(crate) fn add_server(plan: &Plan, backend: &Backend, name: &str, words: &[St
     insert_servers(
         plan,
         backend,
-        vec![build_server(plan, backend, name, words, false, &mut NamesInUse::of(backend))?],
+        vec![build_server(plan, backend, name, words, false, &mut NamesInUse::of(plan, backend))?],
     )
 }
 
@@ -171,11 +219,13 @@ pub fn add_discovered(
     if all.is_empty() {
         return Vec::new();
     }
-    let (mut taken, mut pending_servers, mut added) = (NamesInUse::of(backend), Vec::new(), Vec::new());
+    let (mut taken, mut pending_servers, mut added) = (NamesInUse::of(plan, backend), Vec::new(), Vec::new());
     let prepare = |found: &&DiscoveredServer| {
         let pending =
             build_server(plan, backend, &found.name, &words(line, found.address), true, &mut taken)?;
-        if let Some(weight) = found.weight {
+        if let Some(weight) = found.weight
+            && !pending.server.history.has_inherited(ServerSetting::Weight)
+        {
             pending.server.weight.store(weight.min(256), Relaxed);
         }
         added.push(Arc::clone(&pending.server));
@@ -205,7 +255,7 @@ pub(super) fn check_discoveries(plan: &Plan) -> Vec<Diagnostic> {
         for line in &backend.discoveries {
             let words = words(line, SocketAddr::from(([127, 0, 0, 1], 1)));
             if let Err(why) =
-                build_server(plan, backend, "discovered", &words, true, &mut NamesInUse::of(backend))
+                build_server(plan, backend, "discovered", &words, true, &mut NamesInUse::of(plan, backend))
                 && why != DUPLICATE_NAME
             {
                 let message = format!("'discover' in backend '{}' : {why}", backend.name);
@@ -247,11 +297,11 @@ fn misses_defaults(config: &Config, backend: &Backend, words: &[String]) -> bool
 }
 
 /// On a reload, adds the servers found by service discovery to the new configuration. A server is reused if
-/// its settings are unchanged. Otherwise it is rebuilt, and later inherits the old server's runtime state.
+/// its settings are unchanged. Otherwise it is rebuilt, and inherits the old server's runtime state.
 pub(super) fn carry_over_discovered(previous: &Plan, plan: &Plan) {
     for new in plan.backends.load().iter().filter(|new| !new.discoveries.is_empty()) {
         let Some(before) = previous.backends.find(&new.name) else { continue };
-        let servers = super::registry::servers(Some(&before));
+        let servers = registry::servers(Some(&before));
         let mut watches: HashMap<usize, Vec<CheckSpec>> = HashMap::new();
         for watch in before.watches.load().iter() {
             watches.entry(watch.server.uid).or_default().push(CheckSpec::clone(watch));
@@ -265,10 +315,19 @@ pub(super) fn carry_over_discovered(previous: &Plan, plan: &Plan) {
             line.commit_connector();
             let present = line.present();
             let (mut kept, mut rebuilt) = (Vec::new(), Vec::new());
-            let taken = NamesInUse::of(new);
+            let taken = NamesInUse::of(plan, new);
             for found in &present {
                 match servers.get(&found.name).filter(|server| server.discovered) {
-                    Some(known) if same && known.way.tls.is_none() && !taken.names.contains(&found.name) => {
+                    // Parsing the line again would be slow for thousands of servers.
+                    Some(known)
+                        if same
+                            && known.way.tls.is_none()
+                            && !known.way.speech.may_share
+                            && registry::is_self_contained(&known.config)
+                            && !taken.names.contains(&found.name)
+                            && !taken.used_ids.contains(&known.id) =>
+                    {
+                        known.history.mark_reused();
                         let watches = watches.remove(&known.uid).unwrap_or_default();
                         kept.push(PendingServer { server: Arc::clone(known), watches, find_tracked: None });
                     }
@@ -298,11 +357,15 @@ fn insert_servers(plan: &Plan, backend: &Backend, pending_servers: Vec<PendingSe
     if pending_servers.is_empty() {
         return Ok(());
     }
+    // The end of a preparation links all tracking servers, and a server that a reload keeps is not new.
+    let is_live = !plan.inheritance().is_preparing;
     for PendingServer { server, find_tracked: tracked, .. } in &pending_servers {
         if let Some(tracked) = tracked {
             server.set_tracked(Some(Arc::clone(tracked)));
-            tracked.add_tracker(server);
-            server.copy_tracked_state(tracked);
+            if is_live {
+                tracked.add_tracker(server);
+                server.copy_tracked_state(tracked);
+            }
         }
     }
     backend.servers.edit(|servers| {
@@ -314,7 +377,9 @@ fn insert_servers(plan: &Plan, backend: &Backend, pending_servers: Vec<PendingSe
         Ok(())
     })?;
     check::enable_session_shutdown(backend);
-    pending_servers.iter().for_each(|new| events::publish(&new.server, events::Event::Added));
+    if is_live {
+        pending_servers.iter().for_each(|new| events::publish(&new.server, events::Event::Added));
+    }
     backend.watches.rcu(|known| {
         let mut all = Vec::clone(known);
         all.extend(pending_servers.iter().flat_map(|new| &new.watches).cloned().map(Arc::new));

@@ -61,7 +61,10 @@ pub(super) fn frontend(
         id,
         mode: proxy.mode,
         connections: registry::frontend_connections(options.previous, &proxy.name, limit),
-        gate: registry::gate(options.previous, &proxy.name),
+        gate: registry::gate(
+            options.previous.filter(|_| crate::plan::keeps_changes(context.config)),
+            &proxy.name,
+        ),
         maxconn: limit,
         rate_limit: proxy.rate_limit_sessions.map_or(0, |max| u32::try_from(max).unwrap_or(u32::MAX)),
         timeouts: model::Timeouts {

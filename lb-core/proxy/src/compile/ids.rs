@@ -17,6 +17,11 @@ impl IdAllocator {
         Self { named: named.collect(), next: first }
     }
 
+    /// Keeps `ids` from being allocated.
+    pub(super) fn reserve(&mut self, ids: impl Iterator<Item = u32>) {
+        self.named.extend(ids);
+    }
+
     /// Allocates the next unused ID.
     pub(super) fn allocate(&mut self) -> u32 {
         while self.named.contains(&self.next) {

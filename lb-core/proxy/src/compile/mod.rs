@@ -44,6 +44,9 @@ pub(crate) use dynamic_backend::{add_backend, delete_backend};
 #[doc(hidden)]
 pub use http_client::connector as http_connector;
 pub use registry::succeed;
+pub(crate) use registry::{Snapshot, Tunable};
+#[doc(hidden)]
+pub use registry::{activate, prepare, retire};
 pub use sections::sections;
 pub use supported::{Gap, Kind, Support, gaps, supports};
 #[doc(hidden)]
@@ -62,7 +65,7 @@ use crate::lease::ListenLeases;
 use crate::log::{Outlet, Ring};
 use crate::module;
 use crate::peers::Section;
-use crate::plan::{MessageLimits, TrackingPairs, guid, server_address};
+use crate::plan::{MessageLimits, ReloadState, TrackingPairs, guid, server_address};
 use crate::proxy::{Backend, Backends, Frontend, Listener};
 use crate::resolve::Resolvers;
 use crate::sample::Place;
@@ -177,6 +180,7 @@ pub fn compile(
         tracking,
         config: Arc::clone(config),
         saved: Mutex::new(compiler.saved),
+        inheritance: Mutex::default(),
         pinned,
         referenced_backends,
         directory: compiler.directory,
@@ -298,6 +302,9 @@ impl Compiler {
         compiler.findings.extend(default_path::check(config, files));
         compiler.store = tls::store(config, options, &mut compiler.findings);
         let mut context = compiler.context(config, None, options.world);
+        if let Err(text) = ReloadState::of(config) {
+            context.alert(text);
+        }
         compiler.resolvers = registry::resolvers(options.previous, &mut context);
         compiler.findings.append(&mut context.diagnostics);
         compiler

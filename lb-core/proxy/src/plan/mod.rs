@@ -7,6 +7,7 @@ pub mod current;
 mod directory;
 #[doc(hidden)]
 pub mod guid;
+mod inheritance;
 mod limits;
 mod saved;
 mod variables;
@@ -17,6 +18,9 @@ pub use directory::Directory;
 #[doc(hidden)]
 pub use haproxy_cfg_parser::fingerprint::canonical_text;
 pub use haproxy_cfg_parser::fingerprint::fingerprint;
+#[doc(hidden)]
+pub use inheritance::{Inheritance, keeps_changes};
+pub(crate) use inheritance::{ReloadState, Setting};
 #[doc(hidden)]
 pub use limits::MessageLimits;
 pub use saved::{Saved, States};
@@ -122,6 +126,9 @@ pub struct Plan {
     /// Entries of server state files that have not been applied yet, each with its server.
     #[doc(hidden)]
     pub saved: Mutex<Vec<(Saved, Arc<Server>)>>,
+    /// What the plan has inherited at a reload.
+    #[doc(hidden)]
+    pub inheritance: Mutex<Inheritance>,
     /// UIDs of servers that the configuration references, which therefore cannot be deleted.
     #[doc(hidden)]
     pub pinned: HashSet<usize>,

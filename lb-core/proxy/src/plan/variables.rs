@@ -1,7 +1,7 @@
 //! The `set-var` and `set-var-fmt` lines of the `global` section, which set variables before the
 //! first connection.
 
-use super::{Context, fingerprint};
+use super::{Context, fingerprint, keeps_changes};
 use crate::check::Settings;
 use crate::exchange::Exchange;
 use crate::log::{Format, Style};
@@ -38,10 +38,28 @@ impl Variables {
     #[doc(hidden)]
     pub fn preview(config: &Config, previous: Option<&Self>, settings: &Settings) -> Assignments {
         let (variables, _) = Self::compile(config);
-        if previous.is_some_and(|previous| previous.config_hash == variables.config_hash) {
-            return Assignments::new();
-        }
-        stage_process_variables(|| variables.set(settings))
+        stage_process_variables(|| match previous {
+            Some(previous) => _ = variables.replace(previous, config, settings),
+            None => variables.set(settings),
+        })
+    }
+
+    /// Updates the process variables for a reload to `config`. Returns false if they all keep their values.
+    pub(crate) fn replace(&self, previous: &Self, config: &Config, settings: &Settings) -> bool {
+        let obsolete = match keeps_changes(config) {
+            true if previous.config_hash == self.config_hash => return false,
+            true => previous.values.iter().map(|(key, _)| *key).collect(),
+            false => VarKey::of_process(),
+        };
+        let mut exchange = settings.exchange();
+        obsolete.into_iter().for_each(|key| exchange.set_var(key, None));
+        self.set(settings);
+        true
+    }
+
+    /// Returns whether a `set-var` line assigns to `key`.
+    pub(crate) fn assigns(&self, key: VarKey) -> bool {
+        self.values.iter().any(|(assigned, _)| *assigned == key)
     }
 
     /// Makes the activation use the result of [`Self::preview`], so that a random value is drawn only once.

@@ -43,6 +43,16 @@ impl Latency {
         self.add(&times.stage_times(now));
     }
 
+    /// Calls `visit` with each counter and a name for it that stays valid if the bounds change.
+    pub(super) fn each_counter(&self, visit: &mut dyn FnMut(&str, &Counter)) {
+        for (stage, histogram) in self.histograms.iter().enumerate() {
+            visit(&format!("latency.{stage}.sum"), &histogram.sum);
+            for (bound, counter) in BOUNDS.iter().chain(&[u64::MAX]).zip(&histogram.buckets) {
+                visit(&format!("latency.{stage}.{bound}"), counter);
+            }
+        }
+    }
+
     /// Adds a request's queue, connect, response and total times to the histograms.
     pub(crate) fn add(&self, spent: &StageTimes) {
         for (histogram, stage) in self.histograms.iter().zip(spent.stages()) {

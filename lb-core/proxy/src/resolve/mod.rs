@@ -155,7 +155,11 @@ impl Resolvers {
         let Ok(permit) = self.requests.try_reserve() else { return false };
         let name = canonical(name);
         set_hostname(server, Some(&name));
-        permit.send(Request::Follow { backend, server: server.name.clone(), name, is_renamed: true });
+        server.history.mark_readdressed();
+        // The resolver reads a staged server's name once the server's plan is active.
+        if !server.history.is_staged() {
+            permit.send(Request::Follow { backend, server: server.name.clone(), name, is_renamed: true });
+        }
         true
     }
 }

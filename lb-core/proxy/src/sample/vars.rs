@@ -112,6 +112,11 @@ impl VarKey {
         if self.is_process() { process::get(self) } else { None }
     }
 
+    /// Returns the `proc` variables that have a value.
+    pub(crate) fn of_process() -> Vec<Self> {
+        process::keys()
+    }
+
     /// Sets a `proc` variable. Does nothing for other scopes.
     pub(crate) fn set_process(self, value: Sample<'static>) {
         if self.is_process() {

@@ -35,6 +35,9 @@ pub fn observe(observer: Weak<dyn Observer>) {
 }
 
 pub(crate) fn publish(server: &Server, event: Event<'_>) {
+    if server.history.is_staged() {
+        return;
+    }
     let observers = OBSERVERS.read().unwrap_or_else(PoisonError::into_inner).clone();
     observers.iter().filter_map(Weak::upgrade).for_each(|observer| observer.on_event(server, event));
 }

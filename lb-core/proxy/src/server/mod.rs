@@ -9,6 +9,7 @@ pub mod detached;
 #[doc(hidden)]
 #[allow(missing_docs)]
 pub mod events;
+mod history;
 mod inherit;
 mod kill;
 mod list;
@@ -32,6 +33,8 @@ pub use address::ServerAddress;
 pub use admission::{Acquired, Admission, Refusal, acquire, admit};
 pub use attempts::Attempts;
 pub(crate) use connect::{NoConnection, Waiter, connect_to_server};
+pub(crate) use history::ServerSetting;
+pub(crate) use inherit::{Heritage, ServerRecord};
 pub use kill::{KillHandle, KillRegistry, KillStatus};
 pub use list::ServerList;
 pub use pool_state::ServerPool;
@@ -156,6 +159,8 @@ pub struct Server {
     state_lock: Mutex<()>,
     /// Set once a reload has removed the server. Its connections are then not kept idle.
     pub retired: AtomicBool,
+    /// The server's relation to its instances in other plans.
+    pub(crate) history: history::History,
     /// Per-thread statistics counters.
     pub counters: Arc<PerThread<ProxyCounters>>,
 }
@@ -240,6 +245,7 @@ impl Server {
             ties: OnceLock::new(),
             state_lock: Mutex::new(()),
             retired: AtomicBool::new(false),
+            history: history::History::default(),
             counters: Arc::new(PerThread::new(threads)),
             config,
         };

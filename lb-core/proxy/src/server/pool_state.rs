@@ -119,9 +119,18 @@ impl ServerPool {
             self.flush_backend_queue();
         }
         for server in usable {
+            if server.history.ticket_limit.load(Ordering::Relaxed) != 0 {
+                // The request belongs to the same retired plan as the server.
+                self.close_to_newcomers(server);
+            }
             self.dispatch(server);
         }
         waiting
+    }
+
+    /// Keeps a retired server from taking the requests that enter the backend's queue from now on.
+    pub(crate) fn close_to_newcomers(&self, server: &Server) {
+        self.lock().close_to_newcomers(server);
     }
 
     fn enqueue(self: &Arc<Self>, place: QueueId, priority: Priority) -> Waiting {
@@ -164,6 +173,9 @@ impl ServerPool {
     /// both the server's queue and the backend's. Returns the number of requests dequeued.
     pub fn dispatch(&self, server: &Arc<Server>) -> u32 {
         if server.queued.load(Ordering::SeqCst) == 0 && self.stats.queued.load(Ordering::SeqCst) == 0 {
+            return 0;
+        }
+        if server.history.is_staged() {
             return 0;
         }
         let mut count = 0;

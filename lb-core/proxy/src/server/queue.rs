@@ -51,6 +51,9 @@ impl Drop for Slot {
         if let Some(server) = self.server.take() {
             server.served.fetch_sub(1, Ordering::SeqCst);
             server.farm.dispatch(&server);
+            if server.retired.load(Ordering::SeqCst) {
+                server.report_load();
+            }
         }
     }
 }
@@ -155,6 +158,11 @@ impl Queues {
         rank
     }
 
+    /// Restricts `server` to the requests that have been queued so far.
+    pub(super) fn close_to_newcomers(&self, server: &Server) {
+        server.history.ticket_limit.store(self.next_ticket + 1, Ordering::Relaxed);
+    }
+
     /// Drops the empty per-server queues.
     pub(crate) fn remove_empty(&mut self) {
         self.servers.retain(|_, line| !line.waiters.is_empty());
@@ -164,7 +172,8 @@ impl Queues {
     pub(crate) fn first(&self, server: &Arc<Server>, takes_any: bool) -> Option<QueueId> {
         let first = |line: &Queue| line.waiters.first_key_value().map(|(rank, _)| *rank);
         let own = self.servers.get(&server.uid).and_then(first);
-        let any = if takes_any { first(&self.backend) } else { None };
+        let limit = server.history.ticket_limit.load(Ordering::Relaxed);
+        let any = first(&self.backend).filter(|rank| takes_any && (limit == 0 || rank.ticket < limit));
         match (own, any) {
             (None, None) => None,
             (Some(own), Some(any)) if any < own => Some(QueueId::Backend),

@@ -107,7 +107,7 @@ impl Server {
     /// served.
     pub fn set_weight(self: &Arc<Self>, weight: u32) {
         let weight = weight.min(256);
-        let announcer = self.farm.announcer();
+        let announcer = self.announcer();
         let before = announcer.as_deref().map_or((0, 0), Announcer::in_use);
         if self.weight.swap(weight, Ordering::Relaxed) != weight {
             self.farm.changed();

@@ -55,11 +55,11 @@ impl Server {
         }
         let to = self.with_slow_start(to);
         let was_stopping = from == Operational::Stopping || self.admin.load(Relaxed) & admin::DRAIN != 0;
-        let announcer = self.farm.announcer();
+        let announcer = self.announcer();
         let before = announcer.as_deref().map_or((0, 0), Announcer::in_use);
         let requests = self.enter_state(from, to);
         if to == Operational::Stopped {
-            self.downs.fetch_add(1, Relaxed);
+            self.count_down();
         }
         drop(check);
         publish(self, Event::State { from, to, cause: Some(cause), requeued: requests });
@@ -119,7 +119,7 @@ impl Server {
     }
 
     fn change_admin(self: &Arc<Self>, from: u8, to: u8, cause: &str) {
-        let announcer = self.farm.announcer();
+        let announcer = self.announcer();
         let announcer = announcer.as_deref();
         let before = announcer.map_or((0, 0), Announcer::in_use);
         let state = self.state();
@@ -151,7 +151,7 @@ impl Server {
                     note(&format!("was DOWN and now enters maintenance{cause}{via}"));
                 } else {
                     let requests = self.enter_state(state, Operational::Stopped);
-                    self.downs.fetch_add(1, Relaxed);
+                    self.count_down();
                     let moved = Some((Operational::Stopped, Moved { requests, before }));
                     report(&format!("is going DOWN for maintenance{cause}{via}"), !was_stopping, moved);
                 }
@@ -218,6 +218,10 @@ impl Server {
         }
     }
 
+    fn count_down(&self) {
+        self.downs.fetch_add(u64::from(!self.history.is_staged()), Relaxed);
+    }
+
     fn up_or_down(&self) -> &'static str {
         if self.state() == Operational::Stopped { "DOWN" } else { "UP" }
     }
@@ -245,7 +249,7 @@ impl Server {
         let requests = self.update_queues();
         match (from, to) {
             (_, Operational::Stopped) => self.end_sessions(),
-            (Operational::Stopped, Operational::Starting | Operational::Running) => {
+            (Operational::Stopped, Operational::Starting | Operational::Running) if self.is_active() => {
                 self.end_backup_sessions()
             }
             _ => {}
@@ -263,7 +267,7 @@ impl Server {
         self.changed.store(clock::millis(), Relaxed);
         self.farm.changed();
         let requests = if self.up() { self.farm.dispatch(self) } else { self.farm.redistribute(self) };
-        match self.farm.announcer() {
+        match self.announcer() {
             Some(servers) if servers.in_use() == (0, 0) => requests + self.farm.flush_backend_queue(),
             _ => requests,
         }
@@ -277,7 +281,7 @@ impl Server {
     }
 
     /// Resumes health checks and resets the health counter (`rise`/`fall`) according to `init-state`.
-    fn resume_checks(&self) {
+    pub(super) fn resume_checks(&self) {
         if let Some(probe) = &self.check {
             probe.paused.store(false, Relaxed);
         }

@@ -16,6 +16,7 @@ mod shard;
 #[cfg(test)]
 mod tests;
 mod tracker;
+mod transfer;
 mod values;
 #[doc(hidden)]
 pub mod wire;
@@ -314,15 +315,7 @@ impl Table {
             }
         }
         self.make_room(index, now)?;
-        let entry = Arc::new(Entry {
-            key: Key::from_slice(key),
-            hash,
-            expires_at: AtomicU64::new(self.expires_at(now)),
-            trackers: AtomicU32::new(0),
-            removed: AtomicBool::new(false),
-            is_journaled: AtomicBool::new(false),
-            words: Mutex::new(vec![0; self.layout.words].into()),
-        });
+        let entry = self.new_entry(key, hash, self.expires_at(now));
         let mut part = lock(self.parts.get(index)?);
         match part.find(hash, key) {
             // Another thread inserted the key first.
@@ -335,6 +328,19 @@ impl Table {
                 Some(kept(entry))
             }
         }
+    }
+
+    #[inline]
+    fn new_entry(&self, key: &[u8], hash: u64, expires_at: u64) -> Arc<Entry> {
+        Arc::new(Entry {
+            key: Key::from_slice(key),
+            hash,
+            expires_at: AtomicU64::new(expires_at),
+            trackers: AtomicU32::new(0),
+            removed: AtomicBool::new(false),
+            is_journaled: AtomicBool::new(false),
+            words: Mutex::new(vec![0; self.layout.words].into()),
+        })
     }
 
     /// Reserves capacity for a new entry, evicting the oldest one if the table is full.

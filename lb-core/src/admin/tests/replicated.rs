@@ -143,7 +143,7 @@ async fn stale_reads_carry_a_warning_where_the_format_allows() {
     let context = site(&cluster);
     assert_eq!(
         ask(&context, true, "set weight b/s 5").await,
-        "Not committed: nobody leads. Nothing was changed.\n\n"
+        "Not committed: nobody leads. Nothing was changed. Prefix a command with '@local' to change this node only.\n\n"
     );
     assert_eq!(
         ask(&context, true, "get weight b/s").await,

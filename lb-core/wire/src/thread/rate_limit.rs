@@ -42,6 +42,12 @@ impl RateLimit {
         self.max.load(Relaxed)
     }
 
+    /// Returns the limit in the configuration.
+    #[doc(hidden)]
+    pub fn configured(&self) -> u32 {
+        self.configured
+    }
+
     /// Changes the limit.
     pub fn set_max(&self, max: u32) {
         self.max.store(max, Relaxed);

@@ -1,30 +1,36 @@
 //! Preserves runtime state across reloads. The new compiled configuration (`Plan`) takes over counters,
 //! limits, queues, servers, pattern lists and resolvers from the running one, matched by name.
 //!
-//! Compiling never modifies the running configuration, so a failed reload has no side effects. [`succeed`]
+//! Compiling never modifies the running configuration, so a failed reload has no side effects. `succession`
 //! applies the changes once the reload can no longer fail.
 //!
 //! A server whose line is unchanged is reused. If the line changed, a new server is created, and it inherits
 //! the runtime values of the unchanged settings (`server::inherit`). A pattern list keeps its runtime API
 //! edits as long as its file is unchanged.
 
+mod snapshot;
+mod succession;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use snapshot::{Snapshot, Tunable};
+pub use succession::{activate, prepare, retire, succeed};
+pub(super) use succession::{configure_backend, initialise};
+
 use super::{Options, Plan};
+use crate::connect::TransportOptions;
 use crate::discover::Discovery;
-use crate::lease::{FrontendState, Gate, ListenLeases, Probe};
-use crate::plan::canonical_text;
+use crate::lease::{Gate, ListenLeases, Probe};
+use crate::plan::{canonical_text, fingerprint};
 use crate::proxy::{Backend, Frontend, ProxyStats};
 use crate::resolve::{Families, Resolvers, StreamOptions};
 use crate::server::Server;
 use crate::thread::{Limit, RateLimit};
 use crate::tls::Connector;
-use haproxy_cfg_parser::model::{self, Address, Cluster, Config, Host, ServerLine};
-use std::collections::{HashMap, HashSet};
+use haproxy_cfg_parser::model::{self, Address, Cluster, Config, FormatPart, Host, ServerLine};
+use std::collections::HashMap;
 use std::net::SocketAddr;
-use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 /// Returns the process-wide connection limit. A reload reuses the existing one, so that open connections
 /// stay counted.
@@ -164,11 +170,6 @@ pub(super) fn servers(backend: Option<&Backend>) -> HashMap<String, Arc<Server>>
     servers.into_iter().map(|known| (known.name.clone(), known)).collect()
 }
 
-/// Returns the servers of all backends in `plan`.
-fn all_servers(plan: &Plan) -> Vec<Arc<Server>> {
-    plan.backends.load().iter().flat_map(|backend| Vec::clone(&backend.servers.load())).collect()
-}
-
 /// Compiles the `resolvers` sections. An unchanged section is reused with its cache and counters.
 pub(super) fn resolvers(previous: Option<&Plan>, context: &mut super::Context<'_>) -> Vec<Arc<Resolvers>> {
     let config = context.config;
@@ -200,7 +201,7 @@ pub(super) fn resolvers(previous: Option<&Plan>, context: &mut super::Context<'_
 /// Returns true if a server's line and ID are unchanged, so that it can be reused with all its
 /// runtime changes.
 pub(super) fn is_unchanged(known: &Server, line: &ServerLine, id: u32) -> bool {
-    known.id == id && canonical_text(&known.config) == canonical_text(line)
+    known.id == id && known.line_hash() == fingerprint(line)
 }
 
 /// Returns whether the running server `known` can keep its address when a reload changes its configuration to
@@ -213,134 +214,45 @@ pub(super) fn keeps_address(known: &Server, line: &ServerLine) -> bool {
         && (!is_name || line.resolve.resolvers.is_some())
 }
 
-/// Initialises the configuration loaded at start-up: restores saved server states, links tracking servers,
-/// configures backends and sets process variables.
-pub(super) fn initialise(plan: &Plan) {
-    restore(plan);
-    link_tracking(plan);
-    configure(plan);
-    plan.variables.set(&plan.checks);
+/// Returns whether `proxy` gives one of the running servers in `known` another address.
+pub(super) fn moves_servers(proxy: &model::Proxy, known: &HashMap<String, Arc<Server>>) -> bool {
+    proxy.servers.iter().any(|line| {
+        let names = line.names();
+        names
+            .iter()
+            .filter_map(|name| known.get(name))
+            .any(|known| canonical_text(&known.config.address) != canonical_text(&line.address))
+    })
 }
 
-/// Applies the states loaded from server state files.
-fn restore(plan: &Plan) {
-    let saved = std::mem::take(&mut *plan.saved.lock().unwrap_or_else(PoisonError::into_inner));
-    saved.iter().for_each(|(saved, server)| saved.restore(server));
+/// Returns whether `known`, whose line is unchanged, connects like a new server with `transport` and `tls`. Both
+/// also depend on other sections and on files.
+pub(super) fn keeps_transport(
+    known: &Server,
+    transport: &TransportOptions,
+    tls: Option<&Arc<Connector>>,
+) -> bool {
+    let has_gateway =
+        |way: &TransportOptions| way.speech.gateway.is_some() || way.speech.check_gateway.is_some();
+    // A gateway holds the compiled rules of its `fcgi-app` section.
+    !has_gateway(&known.way)
+        && !has_gateway(transport)
+        && known.way.socket == transport.socket
+        && known.way.socks == transport.socks
+        && (!(known.way.speech.may_share || transport.speech.may_share)
+            || canonical_text(&known.way.speech) == canonical_text(&transport.speech))
+        && is_self_contained(&known.config)
+        && match (&known.way.tls, tls) {
+            (Some(old), Some(new)) => old.connects_like(new),
+            (old, new) => old.is_none() && new.is_none(),
+        }
 }
 
-/// Completes a reload by transferring runtime state from the old configuration (`previous`) to the new one
-/// (`plan`). Reused objects, such as `maxconn` limiters, get their new settings. Each rebuilt server inherits
-/// the state of the old server with the same name. This cannot fail.
-pub fn succeed(previous: &Plan, plan: &Plan) {
-    if plan.maxconn != previous.maxconn {
-        plan.connections.set_max(plan.maxconn);
-    }
-    plan.connection_rate.inherit(&previous.connection_rate);
-    plan.session_rate.inherit(&previous.session_rate);
-    plan.tls_rate.inherit(&previous.tls_rate);
-    for new in &plan.frontends {
-        if frontend(Some(previous), &new.name).is_some_and(|known| known.maxconn != new.maxconn) {
-            new.connections.set_max(new.maxconn);
-        }
-    }
-    for shut in plan.frontends.iter().filter(|one| one.gate.get() == FrontendState::Shut) {
-        shut.gate.set(FrontendState::Open);
-    }
-    for spec in &plan.binds {
-        spec.listener
-            .connections
-            .set_max(spec.options.maxconn.map_or(0, |max| u32::try_from(max).unwrap_or(u32::MAX)));
-    }
-    super::dynamic::carry_over_discovered(previous, plan);
-    let kept: HashSet<usize> = all_servers(plan).iter().map(|one| one.uid).collect();
-    for new in plan.backends.load().iter() {
-        let before = backend(Some(previous), &new.name);
-        let known = servers(before.as_deref());
-        // A change made through the runtime API lasts until a reload changes the configured settings.
-        if before.as_ref().is_some_and(|before| before.dynamic_cookie != new.dynamic_cookie) {
-            new.farm.dynamic_cookie.store(Arc::new((*new.dynamic_cookie).clone()));
-        }
-        let same_checks = before.as_ref().is_some_and(|before| before.checks == new.checks);
-        for server in new.servers.load().iter() {
-            if let Some(known) = known.get(&*server.name).filter(|known| known.uid != server.uid) {
-                let stays = keeps_address(known, &server.config);
-                if stays {
-                    // Copy the old server's current address, because the runtime API or DNS may have
-                    // changed it since the new configuration was compiled.
-                    server.set_address(known.address());
-                    server.set_hostname(known.hostname().map(|name| (*name).clone()));
-                }
-                let healthy = same_checks
-                    && stays
-                    && canonical_text(&server.config.check) == canonical_text(&known.config.check);
-                server.inherit(known, healthy);
-            }
-        }
-    }
-    restore(plan);
-    for server in all_servers(previous) {
-        server.retired.store(!kept.contains(&server.uid), Relaxed);
-    }
-    // A `del server` command may have run while the reload was in progress. Clear the deleted flag
-    // (`retired`) on every server that the new configuration declares.
-    all_servers(plan).iter().for_each(|server| server.retired.store(false, Relaxed));
-    inherit_lists(previous, plan);
-    link_tracking(plan);
-    configure(plan);
-    for new in plan.backends.load().iter() {
-        // Dispatch queued requests again, since the server that they were waiting for may be gone.
-        for server in new.servers.load().iter() {
-            new.farm.dispatch(server);
-        }
-    }
-    if previous.variables.config_hash != plan.variables.config_hash {
-        plan.variables.set(&plan.checks);
-    }
-}
-
-/// Links tracking servers (`track`) and copies the state of each tracked server to its trackers.
-fn link_tracking(plan: &Plan) {
-    let mut trackers: HashMap<usize, Vec<_>> = HashMap::new();
-    let mut tracked: HashMap<usize, &Arc<Server>> = HashMap::new();
-    for (follower, leader) in &plan.tracking {
-        trackers.entry(leader.uid).or_default().push(Arc::downgrade(follower));
-        tracked.insert(follower.uid, leader);
-    }
-    for server in all_servers(plan) {
-        server.set_trackers(trackers.remove(&server.uid).unwrap_or_default());
-        server.set_tracked(tracked.get(&server.uid).map(|leader| Arc::clone(leader)));
-    }
-    // Copy each tracked server's state to the servers that track it, and repeat until nothing changes.
-    // Repeating handles chains (A tracks B, B tracks C), which need at most one round per `track` option.
-    for _ in 0..plan.tracking.len() {
-        let changes =
-            plan.tracking.iter().filter(|(follower, leader)| follower.copy_tracked_state(leader)).count();
-        if changes == 0 {
-            return;
-        }
-    }
-}
-
-/// On a reload, carries runtime API edits over to the maps and ACL pattern lists whose source and contents
-/// are unchanged. A list that the new configuration's scripts have already edited keeps those contents.
-fn inherit_lists(previous: &Plan, plan: &Plan) {
-    let mut known: HashMap<_, Vec<_>> = HashMap::new();
-    for list in previous.references.iter().rev().filter(|list| list.is_edited()) {
-        known.entry(list.origin()).or_default().push(list);
-    }
-    for list in &plan.references {
-        if let Some(known) = known.get_mut(&list.origin()).and_then(Vec::pop).filter(|_| !list.is_edited()) {
-            list.inherit(known);
-        }
-    }
-}
-
-fn configure(plan: &Plan) {
-    plan.backends.load().iter().for_each(|backend| configure_backend(backend));
-}
-
-/// Passes a backend's `fullconn`, redispatch and alert settings to its server pool (`farm`).
-pub(super) fn configure_backend(backend: &Backend) {
-    let redispatch = backend.options.redispatch.is_some_and(|interval| interval != 0);
-    backend.farm.configure(backend.fullconn, redispatch, &backend.announcer);
+/// Returns whether the expressions on `line` are certain to use no map, table, script or proxy of their plan.
+pub(super) fn is_self_contained(line: &ServerLine) -> bool {
+    const CALLS: &[&str] = &["field", "hdr", "host_only", "lower", "req.hdr", "ssl_fc_sni", "str", "var"];
+    let mut calls =
+        line.sni.iter().chain(&line.pool_name).flat_map(|expr| expr.converters.iter().chain([&expr.fetch]));
+    let mut parts = line.tlvs.iter().flat_map(|(_, format)| &format.parts);
+    calls.all(|call| CALLS.contains(&call.name)) && !parts.any(|part| matches!(part, FormatPart::Expr { .. }))
 }

@@ -4,6 +4,7 @@ use super::*;
 use crate::server::Operational;
 use crate::testing;
 use std::fs;
+use std::sync::atomic::Ordering::Relaxed;
 
 const HEAD: &str = "defaults\n mode http\n timeout client 2s\n timeout server 2s\n timeout connect 2s\n";
 
@@ -85,13 +86,13 @@ fn check_fingerprints_are_stable_across_builds() {
 
 #[test]
 fn health_resets_when_address_or_checks_change() {
-    for changed in [
-        TWO.replace("127.0.0.1:1", "127.0.0.1:9"),
-        TWO.replace("weight 5 check", "weight 5 check inter 9s"),
-        TWO.replace("backend b", "backend b\n option httpchk"),
+    for (weight, changed) in [
+        (5, TWO.replace("127.0.0.1:1", "127.0.0.1:9")),
+        (77, TWO.replace("weight 5 check", "weight 5 check inter 9s")),
+        (77, TWO.replace("backend b", "backend b\n option httpchk")),
     ] {
         let (_, new) = reload(TWO, touch, &changed);
-        assert_eq!(numbers(&find(&new, "s")), (77, 0, Operational::Running, 2), "{changed}");
+        assert_eq!(numbers(&find(&new, "s")), (weight, 0, Operational::Running, 2), "{changed}");
         assert_eq!(find(&new, "s").counters.mine().sess_tot.get(), 1);
     }
 }

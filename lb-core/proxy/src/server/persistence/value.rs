@@ -3,6 +3,7 @@
 
 use crate::server::{Server, ServerAddress, ServerPool};
 use haproxy_cfg_parser::model::Proxy;
+use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -12,7 +13,7 @@ use xxhash_rust::xxh64::xxh64;
 const KEY: &str = "dynamic-cookie-key";
 
 /// A backend's settings for dynamic cookies, which the runtime API can change.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DynamicCookie {
     /// Whether servers without a `cookie` get a value.
     pub is_enabled: bool,

@@ -1,0 +1,96 @@
+//! What may distinguish this node from the others: its configuration sections, and its `@local` changes. The nodes
+//! publish and compare hashes of both (`config_drift`).
+
+use lb_core::admin::{Applied, Change, PatternEdit, Value};
+use lb_core::compile::{Plan, sections};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// Maximum number of reported `@local` changes. Further ones apply, but are not listed.
+const MAX_LOCAL_CHANGES: usize = 256;
+
+#[derive(Debug, Default)]
+pub(super) struct Differences {
+    sections: Vec<(String, u64)>,
+    /// The settings that `@local` commands have changed, by name.
+    pub(super) local: BTreeMap<String, LocalChange>,
+    /// Whether [`Self::take_update`] has something to report.
+    is_changed: bool,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct LocalChange {
+    /// A change to the setting, without list entries or a variable's value.
+    change: Change,
+    /// Hashes of the value before the first `@local` command and after the last one.
+    original: Option<u64>,
+    current: Option<u64>,
+}
+
+impl Differences {
+    /// Adopts a newly loaded configuration, and forgets the changes that it has not inherited.
+    pub(super) fn load(&mut self, plan: &Plan) {
+        self.sections = sections(plan);
+        self.keep_inherited(plan);
+    }
+
+    pub(super) fn keep_inherited(&mut self, plan: &Plan) {
+        self.local.retain(|_, local| local.change.is_inherited(plan));
+        self.is_changed = true;
+    }
+
+    /// Applies and records a change that is not replicated.
+    pub(super) fn apply(&mut self, plan: &Plan, change: &Change) -> Applied {
+        let before = change.setting(plan);
+        change.apply(plan)?;
+        let (Some((name, before)), Some((_, current))) = (before, change.setting(plan)) else {
+            return Ok(());
+        };
+        let original = self.local.remove(&name).map_or(before, |local| local.original);
+        self.forget_deleted(change);
+        if (current.is_none() || current != original) && self.local.len() < MAX_LOCAL_CHANGES {
+            self.local.insert(name, LocalChange { change: without_data(change), original, current });
+        }
+        self.is_changed = true;
+        Ok(())
+    }
+
+    /// Forgets the local changes that the replicated `change` overrides.
+    pub(super) fn supersede(&mut self, plan: &Plan, change: &Change) {
+        let is_partial = change.as_patterns().is_some_and(|(_, edit)| {
+            !matches!(edit, PatternEdit::Clear { version: None } | PatternEdit::Commit { .. })
+        });
+        let count = self.local.len();
+        if count > 0
+            && !is_partial
+            && let Some((name, _)) = change.setting(plan)
+        {
+            self.local.remove(&name);
+            self.forget_deleted(change);
+            self.is_changed |= self.local.len() != count;
+        }
+    }
+
+    fn forget_deleted(&mut self, change: &Change) {
+        if let Change::DeleteServer { .. } = change {
+            self.local.retain(|_, local| local.change.server() != change.server());
+        }
+    }
+
+    /// Returns the names and hashes to publish, if they may have changed since the last call.
+    pub(super) fn take_update(&mut self) -> Option<Vec<(String, u64)>> {
+        let local =
+            self.local.iter().map(|(name, local)| (format!("@local {name}"), local.current.unwrap_or(0)));
+        std::mem::take(&mut self.is_changed).then(|| self.sections.iter().cloned().chain(local).collect())
+    }
+}
+
+fn without_data(change: &Change) -> Change {
+    match change {
+        Change::Patterns { list, .. } => {
+            Change::Patterns { list: list.clone(), edit: PatternEdit::Clear { version: None } }
+        }
+        Change::Variable { name, .. } => Change::Variable { name: name.clone(), value: Value::Bool(false) },
+        change => change.clone(),
+    }
+}

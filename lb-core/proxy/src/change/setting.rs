@@ -1,0 +1,101 @@
+//! Identifies the setting that a change overrides.
+
+use super::{Change, find};
+use crate::plan::{Plan, Setting, fingerprint};
+use crate::server::{Server, ServerSetting, admin};
+use std::sync::atomic::Ordering::Relaxed;
+
+impl Change {
+    /// Returns whether the reload that created `plan` carried over the runtime value of this change's setting. That
+    /// value includes the effect of all earlier changes, so none of them may be applied again.
+    #[doc(hidden)]
+    pub fn is_inherited(&self, plan: &Plan) -> bool {
+        let of_server =
+            |setting| self.read_server(plan, |server| server.history.has_inherited(setting)) == Some(true);
+        let of_plan = |setting| plan.inheritance().settings.contains(&setting);
+        match self {
+            Self::Weight { .. } => of_server(ServerSetting::Weight),
+            Self::State { .. } => of_server(ServerSetting::State),
+            Self::Health { .. } | Self::Agent { .. } => of_server(ServerSetting::Health),
+            Self::ServerMaxconn { .. } => of_server(ServerSetting::Maxconn),
+            Self::Address { .. } | Self::Fqdn { .. } => of_server(ServerSetting::Address),
+            Self::Checks { agent: false, .. } => of_server(ServerSetting::CheckEnabled),
+            Self::Checks { agent: true, .. } => of_server(ServerSetting::AgentEnabled),
+            Self::Aim { .. } => of_server(ServerSetting::CheckTargets),
+            Self::GlobalMaxconn { .. } => of_plan(Setting::GlobalMaxconn),
+            Self::RateLimit { sessions: false, .. } => of_plan(Setting::ConnectionRate),
+            Self::RateLimit { sessions: true, .. } => of_plan(Setting::SessionRate),
+            Self::Variable { .. } => of_plan(Setting::Variables),
+            Self::FrontendMaxconn { frontend, .. } => of_plan(Setting::FrontendMaxconn(frontend.clone())),
+            Self::Frontend { frontend, .. } => of_plan(Setting::FrontendState(frontend.clone())),
+            Self::Publish { backend, .. } => of_plan(Setting::Published(backend.clone())),
+            Self::Patterns { list, .. } => of_plan(Setting::List(
+                super::find_list(plan, list).map(|list| list.name()).unwrap_or_default(),
+            )),
+            _ => false,
+        }
+    }
+
+    /// Returns the name of the lasting setting that a replicable change overrides, and a hash of the setting's current
+    /// value. Lists and variables have no hash, because they may be large or secret.
+    #[doc(hidden)]
+    pub fn setting(&self, plan: &Plan) -> Option<(String, Option<u64>)> {
+        let of_server = |name: &str, read: &dyn Fn(&Server) -> u64| {
+            let (backend, server) = self.server()?;
+            Some((
+                format!("server {backend}/{server} {name}"),
+                Some(self.read_server(plan, read).unwrap_or(0)),
+            ))
+        };
+        let frontend = |name: &str| plan.frontends.iter().find(|known| known.name == name);
+        let number = |name: &str, value: u32| Some((name.to_owned(), Some(u64::from(value))));
+        match self {
+            Self::Weight { .. } => of_server("weight", &|server| server.weight.load(Relaxed).into()),
+            Self::State { .. } => of_server("state", &|server| {
+                (server.admin.load(Relaxed) & (admin::FORCED_MAINT | admin::FORCED_DRAIN)).into()
+            }),
+            Self::Health { .. } if !self.is_passing(plan) => {
+                of_server("health", &|server| server.up().into())
+            }
+            Self::ServerMaxconn { .. } => of_server("maxconn", &|server| server.maxconn.load(Relaxed).into()),
+            Self::Address { .. } => of_server("addr", &|server| fingerprint(&server.address())),
+            Self::Fqdn { .. } => of_server("fqdn", &|server| fingerprint(&server.hostname())),
+            Self::Checks { agent, .. } => of_server(if *agent { "agent" } else { "check" }, &|server| {
+                let probe = if *agent { &server.agent } else { &server.check };
+                probe.as_ref().is_some_and(|probe| probe.enabled.load(Relaxed)).into()
+            }),
+            Self::Aim { agent, .. } => {
+                of_server(if *agent { "agent-target" } else { "check-target" }, &|server| {
+                    let probe = if *agent { &server.agent } else { &server.check };
+                    fingerprint(&probe.as_ref().map(|probe| probe.target().clone()))
+                })
+            }
+            Self::AddServer { .. } | Self::DeleteServer { .. } => {
+                of_server("presence", &|server| fingerprint(&server.added_with))
+            }
+            Self::GlobalMaxconn { .. } => number("global maxconn", plan.connections.max()),
+            Self::RateLimit { sessions: false, .. } => {
+                number("global maxconnrate", plan.connection_rate.max())
+            }
+            Self::RateLimit { sessions: true, .. } => number("global maxsessrate", plan.session_rate.max()),
+            Self::FrontendMaxconn { frontend: name, .. } => {
+                number(&format!("frontend {name} maxconn"), frontend(name)?.connections.max())
+            }
+            Self::Frontend { frontend: name, .. } if self.is_shared() => {
+                number(&format!("frontend {name} state"), frontend(name)?.gate.is_open().into())
+            }
+            Self::Publish { backend, .. } => number(
+                &format!("backend {backend} state"),
+                plan.backends.find(backend)?.is_published().into(),
+            ),
+            Self::Variable { name, .. } => Some((format!("variable {name}"), None)),
+            Self::Patterns { list, .. } => Some((format!("list {list}"), None)),
+            _ => None,
+        }
+    }
+
+    fn read_server<T>(&self, plan: &Plan, read: impl FnOnce(&Server) -> T) -> Option<T> {
+        let (backend, server) = self.server()?;
+        find(plan, backend, server).ok().map(|server| read(&server))
+    }
+}

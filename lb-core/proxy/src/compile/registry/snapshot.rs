@@ -1,0 +1,187 @@
+//! The runtime settings of a plan, and the rules by which the next plan inherits them. Both kinds of reload use these
+//! rules: the one in place, and the one that sends the snapshot to a new process.
+
+use crate::lease::FrontendState;
+use crate::plan::{Plan, Setting, keeps_changes};
+use crate::proxy::{Backend, Frontend, Totals};
+use crate::server::persistence::DynamicCookie;
+use crate::server::{Heritage, Server, ServerRecord};
+use crate::thread::RateLimit;
+use serde::{Deserialize, Serialize};
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Snapshot {
+    maxconn: Tunable<u32>,
+    connection_rate: Tunable<u32>,
+    session_rate: Tunable<u32>,
+    tls_rate: Tunable<u32>,
+    frontends: HashMap<String, FrontendRecord>,
+    backends: HashMap<String, BackendRecord>,
+}
+
+/// A setting that the runtime API can override.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Tunable<T> {
+    pub(crate) configured: T,
+    pub(crate) current: T,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+struct FrontendRecord {
+    maxconn: Tunable<u32>,
+    is_paused: bool,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+struct BackendRecord {
+    is_published: Tunable<bool>,
+    dynamic_cookie: Tunable<DynamicCookie>,
+    servers: HashMap<String, ServerRecord>,
+}
+
+impl<T: PartialEq> Tunable<T> {
+    /// Returns the value for `plan`, which configures `configured`. If that is the runtime value, records `setting`
+    /// as inherited.
+    pub(crate) fn resolve(self, configured: T, plan: &Plan, setting: Option<Setting>) -> T {
+        if self.configured != configured || !keeps_changes(&plan.config) {
+            return configured;
+        }
+        plan.inheritance().settings.extend(setting);
+        self.current
+    }
+}
+
+impl Snapshot {
+    /// Records the settings of `plan`, and the servers that `includes` selects.
+    pub(crate) fn of(plan: &Plan, includes: impl Fn(&Server) -> bool) -> Self {
+        let rate = |limit: &RateLimit| Tunable { configured: limit.configured(), current: limit.max() };
+        Self {
+            maxconn: Tunable { configured: plan.maxconn, current: plan.connections.max() },
+            connection_rate: rate(&plan.connection_rate),
+            session_rate: rate(&plan.session_rate),
+            tls_rate: rate(&plan.tls_rate),
+            frontends: plan.frontends.iter().map(|one| (one.name.clone(), FrontendRecord::of(one))).collect(),
+            backends: plan
+                .backends
+                .load()
+                .iter()
+                .map(|one| (one.name.clone(), BackendRecord::of(one, &includes)))
+                .collect(),
+        }
+    }
+
+    /// Adds the servers' per-thread counters, which another process cannot share.
+    pub(crate) fn with_counters(mut self) -> Self {
+        for record in self.backends.values_mut().flat_map(|backend| backend.servers.values_mut()) {
+            if let Some(server) = record.instance.take() {
+                record.totals = Totals::of_server(&server);
+            }
+        }
+        self
+    }
+
+    /// Begins the preparation of `plan`, and gives it the recorded values that are still valid.
+    pub(crate) fn restore(mut self, plan: &Plan) {
+        plan.inheritance().is_preparing = true;
+        plan.connections.set_max(self.maxconn.resolve(plan.maxconn, plan, Some(Setting::GlobalMaxconn)));
+        for (record, limit, setting) in [
+            (self.connection_rate, &plan.connection_rate, Some(Setting::ConnectionRate)),
+            (self.session_rate, &plan.session_rate, Some(Setting::SessionRate)),
+            (self.tls_rate, &plan.tls_rate, None),
+        ] {
+            limit.set_max(record.resolve(limit.configured(), plan, setting));
+        }
+        for frontend in &plan.frontends {
+            if let Some(record) = self.frontends.remove(&frontend.name) {
+                record.restore(plan, frontend);
+            }
+        }
+        for backend in plan.backends.load().iter() {
+            if let Some(record) = self.backends.remove(&backend.name) {
+                record.restore(plan, backend);
+            }
+        }
+    }
+}
+
+impl FrontendRecord {
+    fn of(frontend: &Frontend) -> Self {
+        Self {
+            maxconn: Tunable { configured: frontend.maxconn, current: frontend.connections.max() },
+            is_paused: frontend.gate.get() == FrontendState::Paused,
+        }
+    }
+
+    fn restore(self, plan: &Plan, frontend: &Frontend) {
+        let name = || frontend.name.clone();
+        frontend.connections.set_max(self.maxconn.resolve(
+            frontend.maxconn,
+            plan,
+            Some(Setting::FrontendMaxconn(name())),
+        ));
+        let is_paused = Tunable { configured: false, current: self.is_paused };
+        // A reload reopens a frontend that was shut down.
+        frontend.gate.set(match is_paused.resolve(false, plan, Some(Setting::FrontendState(name()))) {
+            true => FrontendState::Paused,
+            false => FrontendState::Open,
+        });
+    }
+}
+
+impl BackendRecord {
+    fn of(backend: &Backend, includes: &impl Fn(&Server) -> bool) -> Self {
+        let servers = backend.servers.load();
+        let servers = servers.iter().filter(|server| includes(server));
+        Self {
+            is_published: Tunable { configured: starts_published(backend), current: backend.is_published() },
+            dynamic_cookie: Tunable {
+                configured: DynamicCookie::clone(&backend.dynamic_cookie),
+                current: DynamicCookie::clone(&backend.farm.dynamic_cookie.load()),
+            },
+            servers: servers
+                .map(|server| (server.name.clone(), ServerRecord::of(server, backend.checks)))
+                .collect(),
+        }
+    }
+
+    fn restore(self, plan: &Plan, backend: &Backend) {
+        let setting = Setting::Published(backend.name.clone());
+        backend
+            .published
+            .store(self.is_published.resolve(starts_published(backend), plan, Some(setting)), Relaxed);
+        let cookie = self.dynamic_cookie.resolve(DynamicCookie::clone(&backend.dynamic_cookie), plan, None);
+        backend.farm.dynamic_cookie.store(Arc::new(cookie));
+
+        let servers = backend.servers.load();
+        let pairs = || servers.iter().filter_map(|server| Some((server, self.servers.get(&server.name)?)));
+        // A tool that fills server slots at run time may have renumbered them in the file.
+        let is_renumbered = pairs().any(|(server, record)| record.is_moved_by(&server.config));
+        let keeps_changes = keeps_changes(&plan.config);
+        for (server, record) in pairs() {
+            let is_other_server =
+                is_renumbered && (record.is_readdressed || record.is_moved_by(&server.config));
+            server.history.set_staged(true);
+            server.inherit(
+                record,
+                Heritage {
+                    has_changes: keeps_changes && !is_other_server,
+                    has_same_checks: record.backend_checks == backend.checks,
+                },
+            );
+        }
+        let dynamic = self.servers.into_iter().filter(|(_, record)| record.is_dynamic);
+        plan.inheritance()
+            .dynamic_servers
+            .extend(dynamic.map(|(name, record)| ((backend.name.clone(), name), Arc::new(record))));
+    }
+}
+
+fn starts_published(backend: &Backend) -> bool {
+    !backend.extras.as_ref().is_some_and(|extras| extras.starts_unpublished)
+}

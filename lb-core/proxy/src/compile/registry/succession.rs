@@ -1,0 +1,173 @@
+//! The steps of a reload that follow compilation and cannot fail: [`prepare`] completes the new plan, the engine
+//! swaps it in, and [`retire`] detaches the old one.
+
+use super::{Snapshot, servers};
+use crate::check::apply_targets;
+use crate::compile::dynamic::carry_over_discovered;
+use crate::plan::{Plan, Setting, keeps_changes};
+use crate::proxy::Backend;
+use crate::sample::stage_process_variables;
+use crate::server::Server;
+use lb_wire::tuning::COMPRESSION_RATE;
+use std::collections::{HashMap, HashSet};
+use std::sync::atomic::Ordering::{Relaxed, SeqCst};
+use std::sync::{Arc, PoisonError};
+
+/// Initialises the configuration loaded at start-up: restores saved server states, links tracking servers,
+/// configures backends and sets process variables.
+pub(crate) fn initialise(plan: &Plan) {
+    restore(plan);
+    link_tracking(plan);
+    configure(plan);
+    plan.variables.set(&plan.checks);
+}
+
+/// Completes a reload by transferring runtime state from the old configuration (`previous`) to the new one
+/// (`plan`). Reused objects, such as `maxconn` limiters, get their new settings. Each rebuilt server inherits
+/// the state of the old server with the same name. This cannot fail.
+pub fn succeed(previous: &Plan, plan: &Plan) {
+    prepare(previous, plan, &|_| ());
+    retire(previous, plan);
+}
+
+/// Gives `plan` the state of the running plan `previous`. `complete` may then apply stored changes, whose
+/// intermediate states traffic never sees.
+pub fn prepare(previous: &Plan, plan: &Plan, complete: &dyn Fn(&Plan)) {
+    let reused: HashSet<usize> = all_servers(plan).iter().map(|server| server.uid).collect();
+    Snapshot::of(previous, |server| server.dynamic || !reused.contains(&server.uid)).restore(plan);
+    for server in all_servers(previous).iter().filter(|server| reused.contains(&server.uid)) {
+        server.history.mark_reused();
+    }
+    // A `del server` command may have run while the new configuration was compiled.
+    all_servers(plan).iter().for_each(|server| server.retired.store(false, Relaxed));
+    for spec in &plan.binds {
+        let maxconn = spec.options.maxconn.map_or(0, |max| u32::try_from(max).unwrap_or(u32::MAX));
+        spec.listener.connections.set_max(maxconn);
+    }
+    carry_over_discovered(previous, plan);
+    restore(plan);
+    if keeps_changes(&plan.config) {
+        inherit_lists(previous, plan);
+    } else {
+        COMPRESSION_RATE.set(COMPRESSION_RATE.configured());
+    }
+    let assignments = stage_process_variables(|| {
+        if !plan.variables.replace(&previous.variables, &plan.config, &plan.checks) {
+            plan.inheritance().settings.insert(Setting::Variables);
+        }
+        complete(plan);
+    });
+    let mut exchange = plan.checks.exchange();
+    assignments.into_iter().for_each(|(key, value)| exchange.set_var(key, value));
+    for backend in plan.backends.load().iter() {
+        if let Some(before) = previous.backends.find(&backend.name) {
+            continue_balancing(&before, backend);
+        }
+    }
+    activate(plan);
+}
+
+/// Ends the preparation of `plan`, if one has begun. Changes to its servers are visible from now on.
+pub fn activate(plan: &Plan) {
+    if !std::mem::take(&mut plan.inheritance().is_preparing) {
+        return;
+    }
+    plan.inheritance().dynamic_servers = HashMap::new();
+    plan.backends.load().iter().for_each(|backend| apply_targets(backend));
+    link_tracking(plan);
+    configure(plan);
+    all_servers(plan).iter().for_each(|server| server.history.set_staged(false));
+}
+
+/// Detaches the servers that only `previous` has, once `plan` is active. They finish the requests of their own plan.
+pub fn retire(previous: &Plan, plan: &Plan) {
+    let current = all_servers(plan);
+    let kept: HashSet<usize> = current.iter().map(|server| server.uid).collect();
+    for server in all_servers(previous).iter().filter(|server| !kept.contains(&server.uid)) {
+        server.retired.store(true, SeqCst);
+        server.set_trackers(Vec::new());
+        server.farm.close_to_newcomers(server);
+        server.report_load();
+    }
+    // New servers, or higher limits, may have room for queued requests.
+    for server in &current {
+        server.farm.dispatch(server);
+    }
+}
+
+/// Carries over the order of the servers, their load and the position in their rotation.
+fn continue_balancing(before: &Backend, backend: &Backend) {
+    let old = before.servers.load();
+    let positions: HashMap<&str, usize> = old.iter().map(|server| server.name.as_str()).zip(0..).collect();
+    // The closure cannot fail.
+    let _ = backend.servers.edit(|list| {
+        list.sort_by_key(|server| {
+            server.dynamic.then(|| positions.get(server.name.as_str()).copied().unwrap_or(usize::MAX))
+        });
+        Ok(())
+    });
+    let (new, known) = (backend.servers.load(), servers(Some(before)));
+    for server in new.iter() {
+        if let Some(known) = known.get(&server.name)
+            && known.uid != server.uid
+            && known.address() == server.address()
+        {
+            server.take_over_load(known);
+            server.picked.store(known.picked.load(Relaxed), Relaxed);
+        }
+    }
+    if old.iter().map(|server| &server.name).eq(new.iter().map(|server| &server.name)) {
+        backend.balance.resume(&before.balance);
+    }
+}
+
+fn inherit_lists(previous: &Plan, plan: &Plan) {
+    let lists = previous.references.iter().map(|list| (list.origin(), list.is_edited().then_some(list)));
+    plan.inherit_lists(lists, |list, known| list.inherit(known.versions().clone()));
+}
+
+/// Applies the states loaded from server state files.
+fn restore(plan: &Plan) {
+    let saved = std::mem::take(&mut *plan.saved.lock().unwrap_or_else(PoisonError::into_inner));
+    saved.iter().for_each(|(saved, server)| saved.restore(server));
+}
+
+/// Links tracking servers (`track`) and copies the state of each tracked server to its trackers.
+fn link_tracking(plan: &Plan) {
+    let added = all_servers(plan).into_iter().filter(|server| server.dynamic);
+    let added = added.filter_map(|server| server.tracked().map(|leader| (server, leader)));
+    let pairs: Vec<_> = plan.tracking.iter().cloned().chain(added).collect();
+    let mut trackers: HashMap<usize, Vec<_>> = HashMap::new();
+    let mut tracked: HashMap<usize, &Arc<Server>> = HashMap::new();
+    for (follower, leader) in &pairs {
+        trackers.entry(leader.uid).or_default().push(Arc::downgrade(follower));
+        tracked.insert(follower.uid, leader);
+    }
+    for server in all_servers(plan) {
+        server.set_trackers(trackers.remove(&server.uid).unwrap_or_default());
+        server.set_tracked(tracked.get(&server.uid).map(|leader| Arc::clone(leader)));
+    }
+    // Copy each tracked server's state to the servers that track it, and repeat until nothing changes.
+    // Repeating handles chains (A tracks B, B tracks C), which need at most one round per `track` option.
+    for _ in 0..pairs.len() {
+        let changes = pairs.iter().filter(|(follower, leader)| follower.copy_tracked_state(leader)).count();
+        if changes == 0 {
+            return;
+        }
+    }
+}
+
+fn configure(plan: &Plan) {
+    plan.backends.load().iter().for_each(|backend| configure_backend(backend));
+}
+
+/// Passes a backend's `fullconn`, redispatch and alert settings to its server pool (`farm`).
+pub(crate) fn configure_backend(backend: &Backend) {
+    let redispatch = backend.options.redispatch.is_some_and(|interval| interval != 0);
+    backend.farm.configure(backend.fullconn, redispatch, &backend.announcer);
+}
+
+/// Returns the servers of all backends in `plan`.
+fn all_servers(plan: &Plan) -> Vec<Arc<Server>> {
+    plan.backends.load().iter().flat_map(|backend| Vec::clone(&backend.servers.load())).collect()
+}

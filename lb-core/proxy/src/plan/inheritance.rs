@@ -1,0 +1,97 @@
+//! What a plan has inherited from the configuration that it replaces.
+
+use super::Plan;
+use crate::acl::Reference;
+use crate::server::ServerRecord;
+use haproxy_cfg_parser::model::Config;
+use std::collections::{HashMap, HashSet, VecDeque};
+use std::sync::{Arc, MutexGuard, PoisonError};
+
+/// The environment variable that supplies the default of `reload-state`.
+const VARIABLE: &str = "LB_RELOAD_STATE";
+
+/// The source of the settings after a reload (`reload-state`).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum ReloadState {
+    /// A runtime change lasts until the configured value changes.
+    #[default]
+    Runtime,
+    /// The configuration and the server state file decide, as in HAProxy.
+    File,
+}
+
+impl ReloadState {
+    /// Reads the `global` setting, or else the environment variable.
+    ///
+    /// # Errors
+    /// Fails if the variable has an unknown value. The parser has checked the setting.
+    pub(crate) fn of(config: &Config) -> Result<Self, String> {
+        let variable =
+            || config.environment.iter().find(|(name, _)| name == VARIABLE).map(|(_, value)| value.as_str());
+        match config.global.setting("reload-state").or_else(variable) {
+            None | Some("" | "runtime") => Ok(Self::Runtime),
+            Some("file") => Ok(Self::File),
+            Some(other) => Err(format!("config : {VARIABLE} must be 'runtime' or 'file', not '{other}'.")),
+        }
+    }
+}
+
+/// Returns whether a reload to `config` keeps runtime changes.
+pub fn keeps_changes(config: &Config) -> bool {
+    ReloadState::of(config) != Ok(ReloadState::File)
+}
+
+/// A setting that the runtime API can change, other than those of servers.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Setting {
+    GlobalMaxconn,
+    ConnectionRate,
+    SessionRate,
+    Variables,
+    FrontendMaxconn(String),
+    FrontendState(String),
+    Published(String),
+    List(String),
+}
+
+/// The record of a plan's preparation. It is empty after a start.
+#[derive(Debug, Default)]
+pub struct Inheritance {
+    /// Whether the plan is being prepared, and so carries no traffic yet.
+    pub(crate) is_preparing: bool,
+    /// The settings whose runtime values were carried over.
+    pub(crate) settings: HashSet<Setting>,
+    /// During preparation, the previous configuration's added and discovered servers, by backend and name.
+    pub(crate) dynamic_servers: HashMap<(String, String), Arc<ServerRecord>>,
+    /// The state that the previous process's `Authority` exported.
+    pub authority: Vec<u8>,
+}
+
+impl Plan {
+    /// Carries runtime edits over to the pattern lists whose source and contents are unchanged. A list that this
+    /// plan's scripts have already edited keeps those contents.
+    ///
+    /// `previous` yields each old list's [`Reference::origin`] and, if the list was edited, the value for `inherit`.
+    pub(crate) fn inherit_lists<'a, T>(
+        &'a self,
+        previous: impl Iterator<Item = ((Option<&'a str>, &'a str, u64), Option<T>)>,
+        inherit: impl Fn(&Reference, T),
+    ) {
+        let mut known: HashMap<_, VecDeque<_>> = HashMap::new();
+        previous.for_each(|(origin, edits)| known.entry(origin).or_default().push_back(edits));
+        for list in &self.references {
+            if let Some(Some(edits)) = known.get_mut(&list.origin()).and_then(VecDeque::pop_front)
+                && !list.is_edited()
+            {
+                inherit(list, edits);
+                self.inheritance().settings.insert(Setting::List(list.name()));
+            }
+        }
+    }
+
+    /// Locks the record of this plan's preparation.
+    #[doc(hidden)]
+    pub fn inheritance(&self) -> MutexGuard<'_, Inheritance> {
+        self.inheritance.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

@@ -1,0 +1,251 @@
+//! Carries a plan's state to the process that replaces this one.
+//!
+//! The format is a version line followed by JSON. The successor may be another version of lb, so it ignores unknown
+//! fields and accepts missing ones. Add fields freely, and change the version only if a field changes its meaning.
+//! The data includes secrets and must never reach a disk.
+
+use crate::acl::{Reference, Versions};
+use crate::change::Value;
+use crate::compile::{Snapshot, Tunable, add_discovered};
+use crate::discover::{DiscoveredServer, ServerChange};
+use crate::plan::{Plan, Setting, fingerprint, keeps_changes};
+use crate::proxy::{Backend, ProxyStats, Totals};
+use crate::sample::RuntimeName;
+use crate::tls::Seeds;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use haproxy_cfg_parser::model::Scope;
+use lb_wire::tuning::{self, COMPRESSION_RATE};
+use serde::{Deserialize, Serialize};
+use std::collections::HashMap;
+use std::sync::Arc;
+
+const HEADER: &[u8] = b"lb-state 1\n";
+
+/// The state of a plan, independent of its process.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct State {
+    settings: Snapshot,
+    compression_rate: Tunable<u64>,
+    /// The statistics of frontends, listeners and backends, by the names that [`statistics`] gives them.
+    totals: HashMap<String, Totals>,
+    /// The `discover` lines of each backend.
+    discoveries: HashMap<String, Vec<DiscoveryRecord>>,
+    lists: Vec<ListRecord>,
+    /// Hash of the `set-var` lines.
+    assignments: u64,
+    variables: Vec<VariableRecord>,
+    /// The stick tables by name, in base64.
+    tables: HashMap<String, String>,
+    ticket_seeds: Option<Seeds>,
+    /// The state of the `Authority`, in base64.
+    authority: String,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+struct DiscoveryRecord {
+    /// Hash of the line.
+    line: u64,
+    servers: Vec<DiscoveredServer>,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+struct ListRecord {
+    file: Option<String>,
+    title: String,
+    content_hash: u64,
+    is_edited: bool,
+    current: u32,
+    next: u32,
+    /// The version, key and value of each entry, if the list was edited.
+    entries: Vec<(u32, String, Option<String>)>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct VariableRecord {
+    name: String,
+    value: Value,
+    /// Whether a `set-var` line assigns to the variable.
+    is_configured: bool,
+}
+
+impl State {
+    /// Records the state that the runtime API can change. No change may be applied during the call.
+    pub fn capture(plan: &Plan, authority: &[u8]) -> Self {
+        let discoveries = |backend: &Arc<Backend>| {
+            let lines = backend
+                .discoveries
+                .iter()
+                .map(|one| DiscoveryRecord { line: fingerprint(&one.line), servers: one.serving() });
+            (backend.name.clone(), lines.collect::<Vec<_>>())
+        };
+        Self {
+            settings: Snapshot::of(plan, |_| true),
+            compression_rate: Tunable {
+                configured: COMPRESSION_RATE.configured(),
+                current: COMPRESSION_RATE.get().unwrap_or(0),
+            },
+            discoveries: plan.backends.load().iter().map(discoveries).collect(),
+            lists: plan.references.iter().map(|list| ListRecord::of(list)).collect(),
+            assignments: plan.variables.config_hash,
+            variables: variables(plan),
+            ticket_seeds: plan.store.derived_ticket_keys.seeds(),
+            authority: STANDARD.encode(authority),
+            ..Self::default()
+        }
+    }
+
+    /// Adds the stick tables and statistics of `plan`, and encodes the result. This is slow for large tables.
+    pub fn encode(mut self, plan: &Plan) -> Vec<u8> {
+        self.tables = plan
+            .tables
+            .all()
+            .iter()
+            .map(|table| (table.spec.name.clone(), STANDARD.encode(table.export())))
+            .collect();
+        self.settings = self.settings.with_counters();
+        self.totals =
+            statistics(plan).into_iter().map(|(name, stats)| (name, Totals::of_proxy(&stats))).collect();
+        let mut bytes = HEADER.to_vec();
+        // All keys are strings and the writer is a vector, so this cannot fail.
+        let _ = serde_json::to_writer(&mut bytes, &self);
+        bytes
+    }
+
+    /// Parses the result of [`Self::encode`].
+    ///
+    /// # Errors
+    /// Fails if the data is malformed or has an unknown version.
+    pub fn decode(bytes: &[u8]) -> Result<Self, String> {
+        let json = bytes.strip_prefix(HEADER).ok_or("the state has an unknown format")?;
+        // The parser's own message could quote a secret.
+        serde_json::from_slice(json)
+            .map_err(|error| format!("the state is malformed at byte {}", error.column()))
+    }
+
+    /// Prepares a newly compiled plan with this state. [`crate::compile::activate`] must follow.
+    pub fn restore(mut self, plan: &Plan) {
+        tuning::apply(&plan.config.global);
+        if keeps_changes(&plan.config) {
+            self.restore_variables(plan);
+            let lists = self.lists.iter().map(|list| {
+                (
+                    (list.file.as_deref(), list.title.as_str(), list.content_hash),
+                    list.is_edited.then_some(list),
+                )
+            });
+            plan.inherit_lists(lists, |list, record| {
+                list.inherit(Versions::from_entries(record.current, record.next, &record.entries))
+            });
+        }
+        COMPRESSION_RATE.set(self.compression_rate.resolve(COMPRESSION_RATE.configured(), plan, None));
+        self.settings.restore(plan);
+        for backend in plan.backends.load().iter() {
+            // This includes the servers without a predecessor, which a stored command may delete.
+            backend.servers.load().iter().for_each(|server| server.history.set_staged(true));
+            restore_discovered(plan, backend, &self.discoveries.remove(&backend.name).unwrap_or_default());
+        }
+        for (name, stats) in statistics(plan) {
+            if let Some(totals) = self.totals.get(&name) {
+                totals.restore_proxy(&stats);
+            }
+        }
+        for (name, text) in self.tables {
+            if let (Some(table), Ok(bytes)) = (plan.tables.get(&name), STANDARD.decode(text)) {
+                // A table with another kind of key starts empty.
+                let _ = table.import(&bytes);
+            }
+        }
+        // Only a cluster rotates the seeds.
+        if let Some(seeds) = self.ticket_seeds.filter(|_| plan.config.cluster.is_some()) {
+            plan.store.seed(&seeds);
+        }
+        plan.inheritance().authority = STANDARD.decode(self.authority).unwrap_or_default();
+    }
+
+    fn restore_variables(&self, plan: &Plan) {
+        let is_unchanged = self.assignments == plan.variables.config_hash;
+        let mut exchange = plan.checks.exchange();
+        for record in &self.variables {
+            if let Some(name) = RuntimeName::parse(&record.name)
+                && (is_unchanged || !(record.is_configured || plan.variables.assigns(name.key())))
+            {
+                // A variable beyond the new configuration's size limits is dropped.
+                let _ = exchange.set_named_var(&name, Some((&record.value).into()));
+            }
+        }
+        if is_unchanged {
+            plan.inheritance().settings.insert(Setting::Variables);
+        }
+    }
+}
+
+impl ListRecord {
+    fn of(list: &Reference) -> Self {
+        let ((file, title, content_hash), is_edited, versions) =
+            (list.origin(), list.is_edited(), list.versions());
+        let entries = versions
+            .all()
+            .take_while(|_| is_edited)
+            .map(|(version, entry)| {
+                (version, entry.key.to_string(), entry.value.as_deref().map(str::to_owned))
+            })
+            .collect();
+        Self {
+            file: file.map(str::to_owned),
+            title: title.to_owned(),
+            content_hash,
+            is_edited,
+            current: versions.current(),
+            next: versions.next(),
+            entries,
+        }
+    }
+}
+
+fn variables(plan: &Plan) -> Vec<VariableRecord> {
+    let exchange = plan.checks.exchange();
+    let records = exchange.vars_in(Scope::Proc).into_iter().map(|(name, value)| {
+        let name = format!("proc.{name}");
+        let is_configured = RuntimeName::parse(&name).is_some_and(|name| plan.variables.assigns(name.key()));
+        VariableRecord { name, value: value.into(), is_configured }
+    });
+    records.collect()
+}
+
+/// Returns the statistics of the frontends, listeners and backends, with names that identify them across reloads.
+fn statistics(plan: &Plan) -> Vec<(String, Arc<ProxyStats>)> {
+    let backends = plan.backends.load();
+    let backends = backends.iter().map(|one| (format!("backend {}", one.name), Arc::clone(&one.stats)));
+    let frontends =
+        plan.frontends.iter().map(|one| (format!("frontend {}", one.name), Arc::clone(&one.stats)));
+    let listeners = plan.binds.iter().filter_map(|spec| {
+        let listener = &spec.listener;
+        Some((
+            format!("listener {} {} {}", spec.proxy, listener.name, listener.address),
+            listener.stats.clone()?,
+        ))
+    });
+    frontends.chain(listeners).chain(backends).collect()
+}
+
+/// Gives each `discover` line the servers of the same line, or else of the line that had its position.
+fn restore_discovered(plan: &Plan, backend: &Backend, records: &[DiscoveryRecord]) {
+    for (position, discovery) in backend.discoveries.iter().enumerate() {
+        let line = fingerprint(&discovery.line);
+        let Some(record) = records.iter().find(|record| record.line == line).or(records.get(position)) else {
+            continue;
+        };
+        let servers: Vec<_> = record.servers.iter().collect();
+        // The source's first report repeats a failed addition, and logs the reason.
+        for (server, result) in record.servers.iter().zip(add_discovered(plan, backend, discovery, &servers))
+        {
+            if result.is_ok() {
+                discovery.record(ServerChange::Add(server.clone()), true);
+            }
+        }
+    }
+}
