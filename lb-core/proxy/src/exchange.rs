@@ -500,6 +500,7 @@ impl Exchange {
 
     /// Assigns the backend. This discards the timeouts and retries that frontend rules have set, except the
     /// client and tarpit timeouts. Nothing is discarded if both sides are the same `listen` section.
+    #[inline(always)]
     pub fn enter(&mut self, backend: Arc<Backend>) {
         if backend.name != self.frontend.name {
             self.limits =

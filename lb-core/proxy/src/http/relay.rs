@@ -321,6 +321,7 @@ impl Pump {
     }
 
     /// Returns the large buffer to the pool and puts the sender's regular buffer back in its place.
+    #[inline(always)]
     fn restore_buffer(&mut self, buffer: &mut Buffer) {
         if let Some((mut own, _)) = self.saved_buffer.take() {
             // Move any bytes that follow the body into the regular buffer. A client's extra bytes are a
@@ -426,7 +427,7 @@ impl Pump {
 
     /// Copies a small payload to the end of the message head's buffer. Writing one buffer is faster than a
     /// vectored write.
-    #[inline]
+    #[inline(always)]
     fn coalesce(&mut self, buffer: &mut Buffer) {
         let is_little = (1..=MAX_COALESCED_LEN).contains(&(self.data + self.after.len()));
         if is_little && self.before_at < self.before.len() && self.trailers.is_empty() {

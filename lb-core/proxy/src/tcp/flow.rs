@@ -330,6 +330,7 @@ impl Flow {
     }
 
     /// Writes buffered data until the receiver blocks. Returns whether anything was written.
+    #[inline(always)]
     fn write(&mut self, cx: &mut Context<'_>, to: &mut Io) -> io::Result<bool> {
         let mut wrote = false;
         while let Some(buffer) = self.buffer.as_mut().filter(|buffer| !buffer.is_empty()) {

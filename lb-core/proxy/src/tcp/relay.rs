@@ -157,7 +157,7 @@ impl Relay {
         .await;
     }
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn poll(
         &mut self,
         cx: &mut Context<'_>,
@@ -209,7 +209,10 @@ impl Relay {
                 // Let the filters process the end of the data.
                 continue;
             }
-            self.propagate_shutdowns(cx, client, server);
+            let is_open = |flow: &Flow| !flow.ended && !flow.shut;
+            if !(is_open(&self.up.flow) && is_open(&self.down.flow)) {
+                self.propagate_shutdowns(cx, client, server);
+            }
             if self.is_over() {
                 return Poll::Ready(());
             }
@@ -268,10 +271,6 @@ impl Relay {
 
     /// Propagates each sender's EOF to its receiver once all pending data is written.
     fn propagate_shutdowns(&mut self, cx: &mut Context<'_>, client: &mut Io, server: &mut Io) {
-        let is_open = |flow: &Flow| !flow.ended && !flow.shut;
-        if is_open(&self.up.flow) && is_open(&self.down.flow) {
-            return;
-        }
         for _ in 0..2 {
             if self.up.flow.ended && !self.up.flow.shut && !self.up.flow.is_pending() {
                 // If the shutdown fails, the peer is gone and the next read reports that.

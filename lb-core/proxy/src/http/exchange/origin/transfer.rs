@@ -173,6 +173,7 @@ impl Run<'_> {
     }
 
     /// Reports the outcome to the server's passive health check (`observe layer7`).
+    #[inline(always)]
     fn observe(&self, got: &Result<Connection, NoResponse>) {
         let event = match got {
             Ok(_) if matches!(self.exchange.response.status, 0..=499 | 501 | 505) => Event::GoodResponse,
