@@ -5,6 +5,7 @@
 mod answers;
 mod cluster;
 mod compatibility;
+mod controllers;
 mod conversations;
 mod discover;
 mod docs;

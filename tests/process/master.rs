@@ -205,3 +205,29 @@ fn the_master_socket_may_be_inherited() {
     let ended = running.stop_with(Signal::SIGINT);
     assert_eq!(ended.exit, Exit::Code(130));
 }
+
+#[test]
+fn reload_flag_reports_the_outcome() {
+    if !crate::process::program::needs_lb() {
+        return;
+    }
+    let sandbox = Sandbox::new();
+    let (config, socket) = (sandbox.config(""), sandbox.path("reload.sock"));
+    let environment = [("LB_RELOAD_SOCKET", socket.as_path())];
+    let running = sandbox.spawn_with(["-Ws", "-f", config.to_str().unwrap()], &environment);
+    running.wait_for_stderr("Loading success.", 1);
+    let reload = |environment| {
+        let mut client = sandbox.spawn_with(["--reload", &running.pid().to_string()], environment);
+        let exit = client.wait();
+        client.output(exit)
+    };
+    let busy = std::net::TcpListener::bind((sandbox.front.ip(), 0)).unwrap();
+    sandbox.config(&format!("frontend busy\n bind {}", busy.local_addr().unwrap()));
+    let failed = reload(&environment[..]);
+    assert!(failed.exit == Exit::Code(1) && failed.stderr.contains("Address already in use"), "{failed:?}");
+    sandbox.config("");
+    assert_eq!(reload(&environment[..]).exit, Exit::Code(0));
+    let signalled = reload(&[]);
+    assert!(signalled.exit == Exit::Code(0) && signalled.stderr.contains("SIGUSR2"), "{signalled:?}");
+    running.wait_for_stderr("Loading success.", 3);
+}
