@@ -5,6 +5,7 @@
 
 mod handover;
 mod load;
+mod random;
 mod site;
 
 use load::{Load, LoadProfile};
