@@ -3,7 +3,7 @@
 use crate::lease::ListenLease;
 use crate::plan::current;
 use crate::proxy::Listener;
-use crate::thread::{Phase, phase, watch_phase};
+use crate::thread::{Phase, is_superseded, phase, watch_phase};
 use socket2::Socket;
 use std::future::poll_fn;
 use std::io;
@@ -60,8 +60,9 @@ async fn run(mut listener: Arc<Listener>, receiver: Receiver) {
     let mut final_messages = 0;
     poll_fn(|cx| {
         let Some(frontend) = Listener::current(&mut listener) else { return Poll::Ready(()) };
-        let is_closing =
-            listener.is_retired() || (phase() >= Phase::Draining && !listener.outlasts_draining());
+        let is_closing = listener.is_retired()
+            || is_superseded()
+            || (phase() >= Phase::Draining && !listener.outlasts_draining());
         for _ in 0..MAX_BATCH {
             let mut buffer = ReadBuf::new(&mut storage);
             match receiver.poll_receive(cx, &mut buffer) {

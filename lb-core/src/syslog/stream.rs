@@ -29,6 +29,7 @@ async fn run(arrival: Box<Arrival>) {
         buffer: Buffer::new(plan.bufsize),
         sender: session.src.map(|address| address.ip()),
         listener: Arc::clone(&session.listener),
+        is_half_closed: false,
     };
     // The connection follows reloads, so it must not keep the configuration that accepted it.
     drop((plan, frontend, session));
@@ -41,6 +42,7 @@ struct Connection {
     buffer: Buffer,
     sender: Option<IpAddr>,
     listener: Arc<Listener>,
+    is_half_closed: bool,
 }
 
 impl Connection {
@@ -71,7 +73,13 @@ impl Connection {
                 // Follow any reload that has happened while this task was waiting.
                 Listener::serving(&mut self.listener);
                 let is_stopping = phase() >= Phase::Draining || self.listener.is_closing();
-                let closes = (is_stopping && self.buffer.is_empty()) || self.deadline.poll(cx);
+                let is_lingering = crate::thread::is_in_grace_period();
+                if is_lingering && !self.is_half_closed {
+                    // Make the sender reconnect to the new worker, but still read the messages in transit.
+                    self.is_half_closed = self.io.poll_shutdown(cx).is_ready();
+                }
+                let closes =
+                    (is_stopping && !is_lingering && self.buffer.is_empty()) || self.deadline.poll(cx);
                 if closes { Poll::Ready(false) } else { Poll::Pending }
             }
         })

@@ -5,7 +5,7 @@ use lb_proxy::datagram::Standby;
 use lb_proxy::proxy::Listener;
 use lb_wire::net::Deadline;
 use lb_wire::sys::datagram::{Batch, Epoll, register, report_destinations, set_receiving};
-use lb_wire::thread::watch_phase;
+use lb_wire::thread::{Phase, is_in_grace_period, is_superseded, phase, watch_phase};
 use socket2::Socket;
 use std::cell::RefCell;
 use std::future::poll_fn;
@@ -18,6 +18,9 @@ use tokio::io::unix::AsyncFd;
 
 /// Maximum time for which a closing listener still relays outstanding responses.
 const CLOSING_TIME: Duration = Duration::from_secs(1);
+
+/// Maximum time for which a worker still relays outstanding responses after a reload has replaced it.
+const SUPERSEDED_CLOSING_TIME: Duration = Duration::from_secs(10);
 
 thread_local! {
     /// The receive buffers, which all UDP listeners of a thread share.
@@ -85,7 +88,14 @@ impl Task {
         let (now, relay) = (Instant::now(), &mut self.relay);
         let (socket, epoll) = (self.clients.get_ref(), self.servers.get_ref());
         relay.follow_reload();
-        if self.closes_at.is_none() && relay.must_close() {
+        // A superseded worker leaves the socket's input to its successor, and only sends responses on it.
+        let is_reading = !is_superseded();
+        if !is_reading {
+            self.closes_at.get_or_insert(now + SUPERSEDED_CLOSING_TIME);
+            if phase() == Phase::Stopped {
+                return Poll::Ready(Progress::Finished);
+            }
+        } else if self.closes_at.is_none() && relay.must_close() {
             // A process that shares the port now gets all clients.
             set_receiving(socket, false);
             self.closes_at = Some(now + CLOSING_TIME);
@@ -94,10 +104,13 @@ impl Task {
         }
         let is_busy = BATCH.with_borrow_mut(|batch| {
             read_once(&self.servers, cx, || relay.forward_responses(socket, epoll, batch, now))
-                | read_once(&self.clients, cx, || relay.forward_requests(socket, epoll, batch, now))
+                | (is_reading
+                    && read_once(&self.clients, cx, || relay.forward_requests(socket, epoll, batch, now)))
         });
         let next_sweep = relay.sweep(epoll, now);
-        if self.closes_at.is_some_and(|at| now >= at || !is_busy && !relay.awaits_responses()) {
+        // Without `proxy-responses`, one response does not prove that all requests have been answered.
+        let may_get_responses = || relay.awaits_responses() || is_in_grace_period() && next_sweep.is_some();
+        if self.closes_at.is_some_and(|at| now >= at || !is_busy && !may_get_responses()) {
             return Poll::Ready(Progress::Finished);
         }
         self.timer.set(next_sweep.into_iter().chain(self.closes_at).min());

@@ -430,7 +430,9 @@ async fn wait_for_request(client: &mut Client, tenure: Option<&LeaseTerm>) -> Wa
             return Poll::Ready(Wake::TimedOut);
         }
         let is_closing = listener.is_closing();
-        let stops = ((is_closing || crate::thread::must_close(session.number)) && !keeps_idle)
+        let stops = ((is_closing || crate::thread::must_close(session.number))
+            && !keeps_idle
+            && !crate::thread::is_in_grace_period())
             || phase() == Phase::Stopped;
         // A soft stop closes idle keep-alive connections. A new connection may still send its first request
         // until `hard-stop-after`, because clients do not retry when a new connection is closed.

@@ -22,10 +22,14 @@ use std::future::{Future, poll_fn};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 /// Maximum frame size, including the 9-byte frame header.
 const MAX_FRAME_LEN: usize = 16_384 + 9;
+
+/// Idle time after which a superseded worker sends GOAWAY without waiting for another request. A GOAWAY that directly
+/// follows a response makes some clients fail the request that they have just queued.
+const GOAWAY_IDLE_TIME: Duration = Duration::from_millis(500);
 
 /// An HTTP/2 client connection and the state that its streams inherit.
 struct H2Client {
@@ -47,7 +51,7 @@ struct H2Client {
     /// Time since which the socket has accepted none of the pending output.
     stalled: Option<Instant>,
     ping: Option<Box<IdlePing>>,
-    /// Timer for resetting uploads that have been answered.
+    /// Timer for resetting uploads that have been answered, and for [`GOAWAY_IDLE_TIME`].
     reset_timer: Option<Box<Deadline>>,
     /// Statistics of the frontend that accepted the connection.
     stats: Option<Arc<ProxyStats>>,
@@ -213,8 +217,17 @@ impl H2Client {
                     || is_handing_over()
             };
             if !connection.is_left() && is_leaving() {
-                connection.leave();
-                continue;
+                if !thread::is_in_grace_period() {
+                    connection.leave();
+                    continue;
+                }
+                let timer = self.reset_timer.get_or_insert_default();
+                timer.after(self.idle.unwrap_or_else(Instant::now), Some(GOAWAY_IDLE_TIME));
+                let is_due = !connection.is_idle() || timer.poll(cx);
+                // Clients do not retry if a new connection closes before their first request.
+                if is_due && self.session.requests > 1 && connection.announce_shutdown() {
+                    continue;
+                }
             }
             if let Some(at) = connection.next_delayed_reset() {
                 let timer = self.reset_timer.get_or_insert_default();

@@ -46,6 +46,46 @@ pub fn must_close(connection: u64) -> bool {
     phase() >= Phase::Draining && (phase() == Phase::Stopped || batch() < u64::from(DUE_STEPS.get()))
 }
 
+/// Time for which a superseded worker keeps idle connections open, because a request may already be in transit.
+const GRACE_PERIOD: std::time::Duration = std::time::Duration::from_secs(2);
+
+thread_local! {
+    static IS_SUPERSEDED: Cell<bool> = const { Cell::new(false) };
+    static IS_IN_GRACE_PERIOD: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Records that a new worker serves the calling thread's listening sockets, and starts the grace period.
+#[doc(hidden)]
+pub fn supersede() {
+    if !IS_SUPERSEDED.replace(true)
+        && let Ok(runtime) = tokio::runtime::Handle::try_current()
+    {
+        IS_IN_GRACE_PERIOD.set(true);
+        runtime.spawn(async {
+            tokio::time::sleep(GRACE_PERIOD).await;
+            IS_IN_GRACE_PERIOD.set(false);
+            wake_all();
+        });
+    }
+    wake_all();
+}
+
+/// Returns whether a new worker serves the listening sockets. The sockets are shared, so this worker must no longer
+/// change their state.
+#[inline]
+#[doc(hidden)]
+pub fn is_superseded() -> bool {
+    IS_SUPERSEDED.get()
+}
+
+/// Returns whether a connection that must close may still start a request, because this worker was only just
+/// superseded.
+#[inline]
+#[doc(hidden)]
+pub fn is_in_grace_period() -> bool {
+    IS_IN_GRACE_PERIOD.get()
+}
+
 /// Starts the timer that releases one batch of connections after another.
 fn begin_spread() {
     let window = crate::tuning::CLOSE_SPREAD_MILLIS.get();

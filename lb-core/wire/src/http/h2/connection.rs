@@ -314,6 +314,18 @@ impl Connection {
         }
     }
 
+    /// Sends a GOAWAY that rejects no stream, so that the client stops opening streams while those in transit are
+    /// still served (RFC 9113, section 6.8). Returns false if a GOAWAY was sent before.
+    #[doc(hidden)]
+    pub fn announce_shutdown(&mut self) -> bool {
+        let is_first = self.goaway_stream_id.is_none();
+        if is_first {
+            self.goaway_stream_id = Some(MAX_WINDOW as u32);
+            self.send_goaway(MAX_WINDOW as u32, Code::NoError);
+        }
+        is_first
+    }
+
     /// Sends a graceful GOAWAY once the connection has opened its maximum total number of streams. The frame
     /// announces a higher stream ID than any seen so far, so that requests already in flight are still
     /// served.
