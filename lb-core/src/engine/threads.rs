@@ -132,7 +132,8 @@ async fn event_loop(index: usize, shared: &Arc<Shared>, acceptors: &mut Acceptor
             changed = phases.changed() => match changed {
                 Ok(()) => {
                     set_phase(*phases.borrow_and_update());
-                    if phase() >= Phase::Draining && process::live().handed_over.load(Ordering::Relaxed) {
+                    let has_successor = thread::is_superseded() || process::live().handed_over.load(Ordering::Relaxed);
+                    if phase() >= Phase::Draining && has_successor {
                         acceptors.leave_admin();
                     }
                 }

@@ -1,7 +1,7 @@
 //! Accepts connections within the limits of the process, the frontend and the `bind` line.
 
 use super::lease_binding::LeaseBinding;
-use super::stats_socket::admin_loop;
+use super::stats_socket::{admin_loop, is_held};
 use super::{Arrival, LeaseTerm, ListenLease, Sockets, reverse};
 use crate::admin;
 use crate::clock;
@@ -9,10 +9,10 @@ use crate::http::client;
 use crate::net::{Deadline, Io, TcpAcceptor};
 use crate::plan::{Plan, current};
 use crate::proxy::{Frontend, Listener};
-use crate::thread::{Phase, RateLimit, phase, watch_phase};
+use crate::thread::{Phase, RateLimit, is_superseded, phase, watch_phase};
 use crate::{syslog, tcp};
 use haproxy_cfg_parser::model::Mode;
-use socket2::Socket;
+use socket2::{SockRef, Socket};
 use std::cell::RefCell;
 use std::future::poll_fn;
 use std::io;
@@ -30,6 +30,16 @@ type Accepted = (Io, Option<SocketAddr>);
 thread_local! {
     /// This thread's active acceptors, excluding those bound to VIPs.
     static LISTENING: RefCell<Vec<Weak<Acceptor>>> = const { RefCell::new(Vec::new()) };
+    /// Each accept loop of a frontend holds one reference.
+    static RUNNING: Arc<()> = Arc::default();
+}
+
+/// Maximum number of queued connections that a superseded worker still accepts on one socket.
+const MAX_FINAL_ACCEPTS: usize = 1024;
+
+/// Returns whether the calling thread still runs an accept loop for a frontend.
+pub(crate) fn is_accepting() -> bool {
+    RUNNING.with(Arc::strong_count) > 1
 }
 
 /// The accept loops of one thread.
@@ -150,8 +160,11 @@ impl Acceptor {
         loop {
             resumed(|| {
                 let obstacle = pause_reason(listener);
+                // The worker that is taking over may already be listening on this socket.
+                let is_left_alone = is_held() && obstacle == last_obstacle;
                 last_obstacle = obstacle.or(last_obstacle);
                 match obstacle {
+                    _ if is_left_alone => {}
                     Some(PauseReason::NoLease) => lease.await_lease(&socket),
                     Some(PauseReason::Pause) => lease.stop_listening(&socket),
                     // The lease is already back. Stopping the socket now would refuse clients.
@@ -163,10 +176,13 @@ impl Acceptor {
             // A soft stop does not end a pause. But it may coincide with the grant of a lease, which has already made
             // the socket listen.
             let was_paused = last_obstacle == Some(PauseReason::Pause);
-            if !is_serving(listener) || was_paused && phase() != Phase::Running {
+            if is_superseded() || !is_serving(listener) || was_paused && phase() != Phase::Running {
                 return Ok(None);
             }
             if lease.listen(&socket)? {
+                if let Some(backlog) = backlog(listener) {
+                    socket.listen(backlog)?;
+                }
                 return Self::new(socket).map(Some);
             }
         }
@@ -195,6 +211,12 @@ pub(super) fn listening() -> Vec<Socket> {
     })
 }
 
+/// Returns the configured backlog, except for a VIP, on which only the lease may call `listen`.
+fn backlog(listener: &Arc<Listener>) -> Option<i32> {
+    let plan = current::plan().filter(|_| listener.permit.is_none())?;
+    plan.binds.iter().find(|spec| Arc::ptr_eq(&spec.listener, listener)).map(|spec| spec.backlog)
+}
+
 /// Waits until `is_paused` returns false. Any code that changes the condition must wake this task.
 async fn resumed(mut is_paused: impl FnMut() -> bool) {
     poll_fn(|_| if is_paused() { Poll::Pending } else { Poll::Ready(()) }).await;
@@ -209,10 +231,30 @@ async fn accept_loop(mut listener: Arc<Listener>, acceptor: Acceptor) {
     let mut lease = LeaseBinding::new(listener.permit.clone());
     let _woken = poll_fn(|cx| Poll::Ready(watch_phase(cx.waker()))).await;
     let mut pause = Deadline::default();
+    let _running = RUNNING.with(Arc::clone);
+    // After a takeover, the socket of a disabled frontend is not listening.
+    let mut is_listening =
+        listener.permit.is_some() || SockRef::from(&acceptor.fd()).is_listener().unwrap_or(true);
+    let mut final_accepts = 0..MAX_FINAL_ACCEPTS;
     loop {
-        let accepted = poll_fn(|cx| poll_connection(&mut listener, &acceptor, &lease, &mut pause, cx)).await;
+        let accepted = poll_fn(|cx| {
+            if !is_listening || is_superseded() && final_accepts.next().is_none() {
+                return Poll::Ready(None);
+            }
+            match poll_connection(&mut listener, &acceptor, &lease, &mut pause, cx) {
+                // The new worker may not have this socket, so the queue is emptied as far as the limits allow.
+                Poll::Pending if is_superseded() => Poll::Ready(None),
+                polled => polled,
+            }
+        })
+        .await;
         match accepted {
-            None if is_paused(&mut listener) || is_serving(&listener) && !lease.is_valid() => {
+            None | Some(Err(_)) if is_superseded() => return,
+            None if !is_listening
+                || is_paused(&mut listener)
+                || is_serving(&listener) && !lease.is_valid() =>
+            {
+                is_listening = true;
                 // Pausing consumes the acceptor, so take it out of its `Arc`. The only other user,
                 // `listening()`, holds its reference just long enough to duplicate the socket.
                 let Some(paused) = Arc::into_inner(acceptor) else { return };
@@ -340,7 +382,7 @@ async fn peers_loop(mut listener: Arc<Listener>, acceptor: Acceptor) {
             }
             // Stop accepting if a reload has removed the listener. Also stop during a soft stop, so that
             // peers reach the new process, which listens on the same address.
-            if phase() >= Phase::Draining || listener.is_retired() {
+            if phase() >= Phase::Draining || is_superseded() || listener.is_retired() {
                 return Poll::Ready(None);
             }
             acceptor.poll_accept(cx).map(Some)
@@ -396,7 +438,9 @@ enum PauseReason {
 fn pause_reason(listener: &mut Arc<Listener>) -> Option<PauseReason> {
     let frontend = Listener::current(listener);
     let is_closed = frontend.is_some_and(|frontend| !frontend.gate.is_open());
-    if phase() == Phase::Paused || is_closed && is_running(listener) {
+    if is_superseded() {
+        None
+    } else if phase() == Phase::Paused || is_closed && is_running(listener) {
         Some(PauseReason::Pause)
     } else if !has_lease(listener) && is_running(listener) {
         Some(PauseReason::NoLease)
@@ -442,5 +486,8 @@ pub(super) async fn on_accept_error(listener: &Listener, error: &io::Error) {
     if matches!(error.raw_os_error(), Some(libc::EMFILE | libc::ENFILE | libc::ENOBUFS | libc::ENOMEM)) {
         tracing::warn!(address = listener.address, %error, "temporarily unable to accept connections");
         tokio::time::sleep(Duration::from_millis(100)).await;
+    } else if error.raw_os_error() == Some(libc::EINVAL) {
+        // Another thread or process that shares the socket has stopped listening on it.
+        tokio::time::sleep(Duration::from_millis(1)).await;
     }
 }

@@ -4,20 +4,20 @@
 //! distributes connections. Unix sockets and inherited descriptors are shared: each thread gets a
 //! duplicate. The ports of a large range have one socket each, and are divided among the threads.
 
-use super::{Offered, reload};
+use super::handover::is_bound_to;
+use super::succession::Takeover;
+use super::{Offered, inventory, options, reload, socket_file};
 use crate::compile::{BindSpec, Plan};
 use crate::net::{abstract_name, marked_name};
 use crate::proxy::Listener;
 use haproxy_cfg_parser::model::{Address, BindOptions, Host, Place};
-use nix::sys::stat::Mode;
-use nix::unistd::{Group, User};
 use socket2::{Domain, Protocol, SockAddr, Socket, Type};
 use std::ffi::OsStr;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::fd::OwnedFd;
 use std::os::unix::ffi::OsStrExt;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::Arc;
 
 /// A failure to create the socket of a `bind` line.
 #[derive(Debug, thiserror::Error)]
@@ -40,10 +40,26 @@ pub struct BindError {
     pub address: String,
 }
 
+impl BindError {
+    pub(super) fn new(spec: &BindSpec, (what, error): Failure) -> Self {
+        Self {
+            kind: spec.kind,
+            proxy: spec.proxy.clone(),
+            place: spec.place.clone(),
+            protocol: protocol(&spec.address),
+            what,
+            error: plain(error),
+            address: spec.listener.address.clone(),
+        }
+    }
+}
+
 /// The listening sockets of a whole configuration or of one thread, grouped by listener.
 #[derive(Debug, Default)]
 pub struct Sockets {
     pub(super) all: Vec<(Arc<Listener>, Vec<Socket>)>,
+    /// The changes that wait for the engine's start, because the previous worker still serves.
+    takeover: Option<Takeover>,
 }
 
 impl Sockets {
@@ -76,7 +92,7 @@ impl Sockets {
     pub fn received(known: &[String], plan: &Plan, fds: Vec<OwnedFd>) -> io::Result<Self> {
         let mut fds = fds.into_iter();
         let mut sockets = Self::default();
-        for spec in reload::added_binds(known, plan) {
+        for spec in reload::added_and_kept(known, plan).0 {
             let count = match spec.address {
                 Address::Inet { .. } => socket_count(spec, plan.threads),
                 _ if spec.listener.reverse_http.is_some() => 0,
@@ -88,76 +104,109 @@ impl Sockets {
             }
             sockets.all.push((Arc::clone(&spec.listener), own));
         }
-        if fds.next().is_some() {
-            return Err(io::Error::other("received more sockets than the listeners need"));
+        // The remaining sockets replace those whose file was deleted.
+        for socket in fds.map(Socket::from) {
+            let address = socket.local_addr()?;
+            let spec = plan
+                .binds
+                .iter()
+                .rfind(|spec| socket_file::path(spec).is_some_and(|path| is_bound_to(&address, path)));
+            let spec =
+                spec.ok_or_else(|| io::Error::other("received more sockets than the listeners need"))?;
+            sockets.all.push((Arc::clone(&spec.listener), vec![socket]));
         }
         Ok(sockets)
     }
 
-    /// Splits the sockets into one set per thread, duplicating those that are shared.
+    /// Splits the sockets into one set per thread, duplicating those that are shared, and records them in the
+    /// [`inventory`].
     pub(crate) fn split(self, threads: usize) -> io::Result<Vec<Self>> {
         let mut sets: Vec<Self> = (0..threads).map(|_| Self::default()).collect();
         let mut turns = (0..threads).cycle();
+        inventory::record(&self.all)?;
         for (listener, mut sockets) in self.all {
             if listener.has_one_socket {
                 for (socket, turn) in sockets.into_iter().zip(&mut turns) {
                     sets[turn].all.push((Arc::clone(&listener), vec![socket]));
                 }
-            } else if sockets.len() == threads {
-                for set in &mut sets {
-                    set.all.push((Arc::clone(&listener), sockets.pop().into_iter().collect()));
+                continue;
+            }
+            // Sockets that cannot be divided evenly are shared, unless that would spread the datagrams of one
+            // client over several threads needlessly.
+            let is_divided = listener.is_datagram && sockets.len() >= threads;
+            let mut shared =
+                sockets.split_off(sockets.len() - if is_divided { 0 } else { sockets.len() % threads });
+            for (set, remaining) in sets.iter_mut().zip((1..=threads).rev()) {
+                let mut own = sockets.split_off(sockets.len() - sockets.len() / remaining);
+                if remaining == 1 {
+                    own.append(&mut shared);
                 }
-            } else {
-                for (index, set) in sets.iter_mut().enumerate() {
-                    let mut own = Vec::new();
-                    for socket in &sockets {
-                        own.push(socket.try_clone()?);
-                    }
-                    if index + 1 == threads {
-                        own = std::mem::take(&mut sockets);
-                    }
-                    set.all.push((Arc::clone(&listener), own));
+                for socket in &shared {
+                    own.push(socket.try_clone()?);
                 }
+                set.all.push((Arc::clone(&listener), own));
             }
         }
+        if let Some(first) = sets.first_mut() {
+            first.takeover = self.takeover;
+        }
         Ok(sets)
+    }
+
+    /// Completes the takeover of a previous worker's sockets, if there is one. Must follow [`Self::split`].
+    pub(crate) fn activate(&mut self, plan: &Plan) -> io::Result<()> {
+        self.takeover.take().map_or(Ok(()), |takeover| takeover.complete(plan))
     }
 }
 
 /// Binds every listening address in the configuration, reusing the sockets `offered` by another process. On
 /// failure, returns one error per address that could not be bound.
 pub fn bind(plan: &Plan, offered: &Offered) -> Result<Sockets, Vec<BindError>> {
-    bind_specs(plan.binds.iter(), plan.threads, offered)
+    let specs = plan.binds.iter().collect();
+    let Some(offer) = &offered.predecessor else {
+        return bind_specs(specs, |spec| bind_one(spec, socket_count(spec, plan.threads), offered));
+    };
+    let mut takeover = Takeover::default();
+    let sockets = bind_specs(specs, |spec| takeover.bind(spec, socket_count(spec, plan.threads), offer))?;
+    Ok(Sockets { takeover: Some(takeover), ..sockets })
 }
 
-/// Binds the addresses that a reload adds. `plan` is the new configuration, and `known` is the result of
-/// [`super::addresses`] for the old one. On failure, returns one error per address that could not be bound.
+/// Binds the addresses that a reload adds, and Unix sockets whose file was deleted. `plan` is the new
+/// configuration, and `known` is the result of [`super::addresses`] for the old one. On failure, returns one error
+/// per address that could not be bound.
 pub fn bind_new(known: &[String], plan: &Plan) -> Result<Sockets, Vec<BindError>> {
-    bind_specs(reload::added_binds(known, plan).into_iter(), plan.threads, &Offered::default())
+    let (mut added, kept) = reload::added_and_kept(known, plan);
+    let invalid = kept.iter().filter_map(|spec| Some(BindError::new(spec, options::validate(spec).err()?)));
+    let invalid: Vec<_> = invalid.collect();
+    if !invalid.is_empty() {
+        return Err(invalid);
+    }
+    added.extend(kept.into_iter().filter(|spec| socket_file::is_lost(spec)));
+    bind_specs(added, |spec| bind_one(spec, socket_count(spec, plan.threads), &Offered::default()))
 }
 
-fn bind_specs<'a>(
-    specs: impl Iterator<Item = &'a BindSpec>,
-    threads: usize,
-    offered: &Offered,
+fn bind_specs(
+    specs: Vec<&BindSpec>,
+    mut bind: impl FnMut(&BindSpec) -> Result<Vec<Socket>, Failure>,
 ) -> Result<Sockets, Vec<BindError>> {
-    let mut sockets = Sockets::default();
-    let mut errors = Vec::new();
-    for spec in specs {
-        match bind_one(spec, socket_count(spec, threads), offered) {
+    // Socket files may be in use by a running process, so they are only tested until all else has succeeded.
+    let (mut sockets, mut errors) = (Sockets::default(), Vec::new());
+    for spec in &specs {
+        let test = |path| socket_file::test(spec, path).map(|_| Vec::new());
+        match socket_file::path(spec).map_or_else(|| bind(spec), test) {
             Ok(made) => sockets.all.push((Arc::clone(&spec.listener), made)),
-            Err((what, error)) => errors.push(BindError {
-                kind: spec.kind,
-                proxy: spec.proxy.clone(),
-                place: spec.place.clone(),
-                protocol: protocol(&spec.address),
-                what,
-                error: plain(error),
-                address: spec.listener.address.clone(),
-            }),
+            Err(failure) => errors.push(BindError::new(spec, failure)),
         }
     }
-    if errors.is_empty() { Ok(sockets) } else { Err(errors) }
+    if !errors.is_empty() {
+        return Err(errors);
+    }
+    for (spec, (_, made)) in specs.into_iter().zip(&mut sockets.all) {
+        if socket_file::path(spec).is_some() {
+            *made = bind(spec).map_err(|failure| vec![BindError::new(spec, failure)])?;
+        }
+    }
+    Ok(sockets)
 }
 
 fn protocol(address: &Address) -> &'static str {
@@ -177,7 +226,7 @@ fn plain(error: io::Error) -> io::Error {
     }
 }
 
-type Failure = (&'static str, io::Error);
+pub(super) type Failure = (&'static str, io::Error);
 
 /// Returns the number of sockets for an IP address.
 fn socket_count(spec: &BindSpec, threads: usize) -> usize {
@@ -189,13 +238,11 @@ pub(super) fn v6_only(options: &BindOptions) -> Option<bool> {
     (options.v6only || options.v4v6).then_some(options.v6only)
 }
 
-fn bind_one(spec: &BindSpec, count: usize, offered: &Offered) -> Result<Vec<Socket>, Failure> {
+pub(super) fn bind_one(spec: &BindSpec, count: usize, offered: &Offered) -> Result<Vec<Socket>, Failure> {
     let given = |found: io::Result<Vec<Socket>>| found.map_err(|error| ("cannot take over socket", error));
     match &spec.address {
         Address::Inet { host, ports, .. } => {
-            let addresses = inet_addresses(host, ports.0)?;
-            let address =
-                addresses.first().copied().ok_or(("invalid address", io::ErrorKind::InvalidInput.into()))?;
+            let address = resolve(host, ports.0)?;
             let listener = &spec.listener;
             if listener.permit.is_none() && listener.is_transferable && !listener.is_datagram {
                 let given = given(offered.inet(spec, address))?;
@@ -203,18 +250,21 @@ fn bind_one(spec: &BindSpec, count: usize, offered: &Offered) -> Result<Vec<Sock
                     return given.into_iter().map(|socket| adopt_inet(spec, socket)).collect();
                 }
             }
-            if spec.shares_port {
-                return (0..count).map(|_| inet(spec, address)).collect();
+            let sockets = inet_group(spec, address, count)?;
+            if listener.permit.is_some() {
+                // Do not listen yet: the accepting thread calls `listen` once this node holds the VIP lease.
+                return Ok(sockets);
             }
-            let socket = inet(spec, address)?;
-            (0..count)
-                .map(|_| socket.try_clone().map_err(|error| ("cannot duplicate socket", error)))
-                .collect()
+            sockets.into_iter().map(|socket| listen(spec, socket)).collect()
         }
-        Address::Unix(path) => match given(offered.unix(path))? {
-            given if given.is_empty() => unix(spec, path).map(|socket| vec![socket]),
-            given => given.into_iter().map(|socket| listen(spec, socket)).collect(),
-        },
+        Address::Unix(path) => {
+            let given = given(offered.unix(path))?;
+            if given.is_empty() || socket_file::is_lost(spec) {
+                return socket_file::bind(spec, path).map(|socket| vec![socket]);
+            }
+            socket_file::test(spec, path)?.apply(path)?;
+            given.into_iter().map(|socket| listen(spec, socket)).collect()
+        }
         Address::Abstract(name, is_exact) => {
             let name = abstract_name(&marked_name(name, *is_exact));
             let given = given(offered.named(&name))?;
@@ -234,7 +284,7 @@ fn bind_one(spec: &BindSpec, count: usize, offered: &Offered) -> Result<Vec<Sock
             spec.socket.sign(&socket).map_err(|error| ("cannot set the TCP MD5 key", error))?;
             if socket.protocol().is_ok_and(|protocol| protocol == Some(Protocol::TCP)) {
                 spec.socket.tune(&socket);
-                prepare(spec, &socket)?;
+                options::prepare(spec, &socket)?;
             }
             Ok(vec![socket])
         }
@@ -244,16 +294,26 @@ fn bind_one(spec: &BindSpec, count: usize, offered: &Offered) -> Result<Vec<Sock
     }
 }
 
-/// Resolves a host to socket addresses. Hostnames are resolved only once, at bind time.
-fn inet_addresses(host: &Host, port: u16) -> Result<Vec<SocketAddr>, Failure> {
+/// Resolves a host to a socket address. Hostnames are resolved only once, at bind time.
+pub(super) fn resolve(host: &Host, port: u16) -> Result<SocketAddr, Failure> {
     Ok(match host {
-        Host::Any | Host::AnyV4 => vec![SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), port)],
-        Host::AnyV6 => vec![SocketAddr::new(IpAddr::V6(Ipv6Addr::UNSPECIFIED), port)],
-        Host::Ip(ip) => vec![SocketAddr::new(*ip, port)],
+        Host::Any | Host::AnyV4 => SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), port),
+        Host::AnyV6 => SocketAddr::new(IpAddr::V6(Ipv6Addr::UNSPECIFIED), port),
+        Host::Ip(ip) => SocketAddr::new(*ip, port),
         Host::Name(name) => std::net::ToSocketAddrs::to_socket_addrs(&(name.as_str(), port))
             .map_err(|error| ("could not resolve address", error))?
-            .collect(),
+            .next()
+            .ok_or(("invalid address", io::ErrorKind::InvalidInput.into()))?,
     })
+}
+
+/// Binds `count` sockets without listening on them. With `noreuseport`, they are duplicates of one socket.
+pub(super) fn inet_group(spec: &BindSpec, address: SocketAddr, count: usize) -> Result<Vec<Socket>, Failure> {
+    if spec.shares_port {
+        return (0..count).map(|_| inet(spec, address)).collect();
+    }
+    let socket = inet(spec, address)?;
+    (0..count).map(|_| socket.try_clone().map_err(|error| ("cannot duplicate socket", error))).collect()
 }
 
 fn inet(spec: &BindSpec, address: SocketAddr) -> Result<Socket, Failure> {
@@ -264,12 +324,6 @@ fn inet(spec: &BindSpec, address: SocketAddr) -> Result<Socket, Failure> {
     // On a datagram socket, `SO_REUSEADDR` would let any other user bind the same port.
     socket.set_reuse_address(!spec.listener.is_datagram).map_err(create)?;
     socket.set_reuse_port(spec.shares_port).map_err(create)?;
-    if let Some(name) = &spec.socket.congestion
-        && socket.tcp_congestion().is_ok_and(|used| !used.starts_with(name.as_bytes()))
-    {
-        let text = format!("[{}] : cannot set TCP congestion control algorithm '{name}'.", spec.place);
-        warn_once(spec, text);
-    }
     if let Some(only) = v6_only(options).filter(|_| address.is_ipv6()) {
         socket.set_only_v6(only).map_err(|error| ("cannot set IPV6_V6ONLY", error))?;
     }
@@ -278,142 +332,38 @@ fn inet(spec: &BindSpec, address: SocketAddr) -> Result<Socket, Failure> {
             .bind_device(Some(interface.as_bytes()))
             .map_err(|error| ("cannot bind listener to device", error))?;
     }
-    if options.transparent {
-        let transparent = if address.is_ipv4() { socket.set_ip_transparent_v4(true) } else { Ok(()) };
-        transparent.map_err(|error| ("cannot make listening socket transparent", error))?;
-    }
-    let held = spec.listener.permit.is_some();
-    if held {
+    options::set_privileged(spec, &socket)?;
+    if spec.listener.permit.is_some() {
         // Enable `IP_FREEBIND`, because the VIP may not be assigned to any local interface yet.
         let free =
             if address.is_ipv4() { socket.set_freebind_v4(true) } else { socket.set_freebind_v6(true) };
         free.map_err(|error| ("cannot bind to the VIP with IP_FREEBIND", error))?;
     }
     if !spec.listener.is_datagram {
-        prepare(spec, &socket)?;
+        options::prepare(spec, &socket)?;
     }
     socket.bind(&address.into()).map_err(|error| ("cannot bind socket", error))?;
-    if held {
-        // Do not listen yet: the accepting thread calls `listen` once this node holds the VIP lease.
-        socket.set_nonblocking(true).map_err(|error| ("cannot make socket non-blocking", error))?;
-        return Ok(socket);
-    }
-    listen(spec, socket)
+    socket.set_nonblocking(true).map_err(|error| ("cannot make socket non-blocking", error))?;
+    Ok(socket)
 }
 
 /// Applies the `bind` options to a socket inherited from another process. Also calls `listen` again,
 /// because that process may have paused the listener.
 fn adopt_inet(spec: &BindSpec, socket: Socket) -> Result<Socket, Failure> {
-    spec.socket.tune(&socket);
-    prepare(spec, &socket)?;
+    options::update(spec, &socket, options::ASSUMED)?;
     listen(spec, socket)
 }
 
-/// Sets the socket options that can also be changed after binding.
-fn prepare(spec: &BindSpec, socket: &Socket) -> Result<(), Failure> {
-    let options = &spec.options;
-    // Set `TCP_NODELAY` on the listener, because accepted connections inherit it.
-    socket.set_tcp_nodelay(true).map_err(|error| ("cannot create receiving socket", error))?;
-    if let Some(mss) = options.mss.and_then(|mss| u32::try_from(mss.abs()).ok()) {
-        socket.set_tcp_mss(mss).or_else(|error| tolerate_on_mptcp(spec, "cannot set MSS", error))?;
-    }
-    if let Some((_, args)) = options.others.iter().rfind(|(name, _)| *name == "tcp-ss") {
-        let mode = args.first().and_then(|mode| mode.parse().ok()).unwrap_or(0);
-        crate::sys::set_tcp_option(socket, libc::TCP_SAVE_SYN, mode)
-            .or_else(|error| tolerate_on_mptcp(spec, "cannot enable TCP Save SYN", error))?;
-    }
-    if let Some(timeout) = options.tcp_user_timeout {
-        socket
-            .set_tcp_user_timeout(Some(std::time::Duration::from_millis(timeout)))
-            .or_else(|error| tolerate_on_mptcp(spec, "cannot set TCP User Timeout", error))?;
-    }
-    if options.defer_accept {
-        crate::sys::set_tcp_option(socket, libc::TCP_DEFER_ACCEPT, 1)
-            .map_err(|error| ("cannot enable DEFER_ACCEPT", error))?;
-    }
-    if options.tfo {
-        crate::sys::set_tcp_option(socket, libc::TCP_FASTOPEN, 256)
-            .map_err(|error| ("cannot enable TCP_FASTOPEN", error))?;
-    }
-    Ok(())
-}
-
-/// Turns the failure to set an option into a warning for MPTCP sockets, which lack some TCP options.
-fn tolerate_on_mptcp(spec: &BindSpec, action: &'static str, error: std::io::Error) -> Result<(), Failure> {
-    if !spec.socket.is_multipath {
-        return Err((action, error));
-    }
-    warn_once(spec, format!("[{}] : MPTCP listener: {action}: {error}.", spec.place));
-    Ok(())
-}
-
-/// Logs a warning only once, although each thread has its own socket and binding may be retried.
-fn warn_once(spec: &BindSpec, text: String) {
-    static LOGGED: Mutex<Vec<(Weak<Listener>, String)>> = Mutex::new(Vec::new());
-    let mut logged = LOGGED.lock().unwrap_or_else(PoisonError::into_inner);
-    // Forget the listeners of earlier configurations.
-    logged.retain(|(listener, _)| listener.strong_count() > 0);
-    if logged.iter().all(|(_, known)| *known != text) {
-        crate::process::report(crate::process::Severity::Warning, &text);
-        logged.push((Arc::downgrade(&spec.listener), text));
-    }
-}
-
-fn socket_type(spec: &BindSpec) -> Type {
+pub(super) fn socket_type(spec: &BindSpec) -> Type {
     if spec.listener.is_datagram { Type::DGRAM } else { Type::STREAM }
 }
 
-fn listen(spec: &BindSpec, socket: Socket) -> Result<Socket, Failure> {
+pub(super) fn listen(spec: &BindSpec, socket: Socket) -> Result<Socket, Failure> {
     if !spec.listener.is_datagram {
         socket.listen(spec.backlog).map_err(|error| ("cannot listen to socket", error))?;
     }
     socket.set_nonblocking(true).map_err(|error| ("cannot make socket non-blocking", error))?;
     Ok(socket)
-}
-
-/// Binds to a temporary path and renames it into place, so that clients never find the socket
-/// missing.
-fn unix(spec: &BindSpec, path: &str) -> Result<Socket, Failure> {
-    let options = &spec.options;
-    let temporary = format!("{path}.{}.tmp", std::process::id());
-    let _ = std::fs::remove_file(&temporary);
-    let address = SockAddr::unix(&temporary).map_err(|error| ("socket path too long", error))?;
-    let socket = Socket::new(Domain::UNIX, socket_type(spec), None)
-        .map_err(|error| ("cannot create receiving socket", error))?;
-    socket.bind(&address).map_err(|error| ("cannot bind UNIX socket", error))?;
-    let finish = || -> io::Result<()> {
-        let uid = match (&options.user, options.uid) {
-            (Some(name), _) => User::from_name(name)?.map(|user| user.uid),
-            (None, uid) => uid.map(Into::into),
-        };
-        let gid = match (&options.group, options.gid) {
-            (Some(name), _) => Group::from_name(name)?.map(|group| group.gid),
-            (None, gid) => gid.map(Into::into),
-        };
-        if uid.is_some() || gid.is_some() {
-            nix::unistd::chown(temporary.as_str(), uid, gid)?;
-        }
-        if let Some(mode) = options.mode {
-            let mode = Mode::from_bits_truncate(mode);
-            nix::sys::stat::fchmodat(
-                nix::fcntl::AT_FDCWD,
-                temporary.as_str(),
-                mode,
-                nix::sys::stat::FchmodatFlags::FollowSymlink,
-            )?;
-        }
-        Ok(())
-    };
-    let finished = finish().map_err(|error| ("cannot change UNIX socket ownership", error));
-    let listening = finished.and_then(|()| listen(spec, socket)).and_then(|socket| {
-        std::fs::rename(&temporary, path)
-            .map_err(|error| ("cannot switch final and temporary UNIX sockets", error))?;
-        Ok(socket)
-    });
-    if listening.is_err() {
-        let _ = std::fs::remove_file(&temporary);
-    }
-    listening
 }
 
 /// Adopts a socket inherited from the parent process (`fd@N`).

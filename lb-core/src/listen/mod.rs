@@ -4,11 +4,16 @@ mod accept;
 mod admission;
 mod bind;
 mod handover;
+mod inventory;
 mod lease_binding;
+mod options;
 mod probe;
 mod reload;
 mod reverse;
+mod socket_file;
 mod stats_socket;
+mod steering;
+mod succession;
 
 pub use crate::arrival::{Arrival, Counted, admit};
 #[doc(hidden)]
@@ -17,8 +22,12 @@ pub use crate::compat::listen::*;
 pub use crate::lease::ListenLeases;
 pub use crate::lease::{Covered, FrontendState, Gate, LeaseTerm, ListenLease, Probe};
 pub use accept::Acceptors;
+pub(crate) use accept::is_accepting;
 pub use bind::{BindError, Sockets, bind, bind_new};
 pub use handover::{Offered, take as take_over};
 pub(crate) use probe::{ListenerProber, ProbeTarget, probe_targets};
 pub use reload::{addresses, hand_over};
-pub(crate) use stats_socket::{ForwardedSession, serve_forwarded};
+#[doc(hidden)]
+pub use socket_file::SocketFiles;
+pub(crate) use stats_socket::{ForwardedSession, has_new_sessions, hold_stats_sockets, serve_forwarded};
+pub(crate) use succession::{offer, reclaim};

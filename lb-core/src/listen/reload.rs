@@ -4,8 +4,10 @@
 //! is removed, its queued connections are accepted and then its socket is closed.
 
 use super::admission::Admission;
+use super::{inventory, options};
 use crate::compile::{BindSpec, Plan};
 use crate::proxy::Listener;
+use haproxy_cfg_parser::model::Address;
 use std::collections::HashMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
@@ -30,7 +32,10 @@ impl<'a> ListenerDiff<'a> {
         }
         let mut all = Self::default();
         for spec in &plan.binds {
-            if let Some(old) = before.get_mut(&key(spec)).and_then(Vec::pop) {
+            // A listener that has sockets already has been bound again, because its socket file was deleted.
+            if !inventory::contains(&spec.listener)
+                && let Some(old) = before.get_mut(&key(spec)).and_then(Vec::pop)
+            {
                 all.kept.push((old, spec));
             }
         }
@@ -45,21 +50,21 @@ pub fn addresses(plan: &Plan) -> Vec<String> {
     plan.binds.iter().map(key).collect()
 }
 
-/// Returns the `bind` lines that a reload adds. `known` lists the addresses of the old configuration, and
-/// `plan` is the new configuration.
-pub(super) fn added_binds<'a>(known: &[String], plan: &'a Plan) -> Vec<&'a BindSpec> {
+/// Returns the `bind` lines that a reload adds, and those that it keeps. `known` lists the addresses of the old
+/// configuration, and `plan` is the new configuration.
+pub(super) fn added_and_kept<'a>(known: &[String], plan: &'a Plan) -> (Vec<&'a BindSpec>, Vec<&'a BindSpec>) {
     let mut before: HashMap<&str, usize> = HashMap::new();
     for address in known {
         *before.entry(address).or_default() += 1;
     }
-    let mut is_new = |spec: &&BindSpec| match before.get_mut(&*key(spec)) {
+    let is_new = |spec: &&BindSpec| match before.get_mut(&*key(spec)) {
         Some(count) if *count > 0 => {
             *count -= 1;
             false
         }
         _ => true,
     };
-    plan.binds.iter().filter(|spec| is_new(spec)).collect()
+    plan.binds.iter().partition(is_new)
 }
 
 /// Returns the key that matches `bind` lines across a reload. Lines with equal keys can use the same socket.
@@ -68,14 +73,26 @@ fn key(spec: &BindSpec) -> String {
     let options = &spec.options;
     let family = (options.v6only, options.v4v6);
     let (level, peers) = (spec.listener.level.is_some(), spec.listener.peers.is_some());
-    // The options in `socket` apply only when a socket is created, so changing one replaces the socket.
+    // A worker cannot change these options on a bound socket, so changing one replaces the socket.
     let mut socket = DefaultHasher::new();
-    (&spec.socket, options.setting("dgram")).hash(&mut socket);
+    options.setting("dgram").hash(&mut socket);
+    if matches!(spec.address, Address::Inet { .. }) {
+        (&spec.socket.namespace, spec.socket.is_multipath, &spec.socket.congestion).hash(&mut socket);
+        (options.transparent, spec.listener.permit.is_some()).hash(&mut socket);
+        // A QUIC listener measures its buffers only when it starts.
+        options.is_quic().then_some(&spec.socket).hash(&mut socket);
+    }
     let socket = socket.finish();
     format!(
         "{:?} {:?} {family:?} {level} {peers} {:?} {socket}",
         spec.address, options.interface, options.nbconn
     )
+}
+
+/// Returns whether one of the keys in `known` has the address of `spec`.
+pub(super) fn has_address(known: &[String], spec: &BindSpec) -> bool {
+    let prefix = format!("{:?} ", spec.address);
+    known.iter().any(|key| key.starts_with(&prefix))
 }
 
 /// Links each listener of the `running` configuration to its replacement in the new configuration `plan`,
@@ -85,6 +102,8 @@ pub fn hand_over(running: &Plan, plan: &Plan) {
     let (admitted, admitting) = (Admission::of(running), Admission::of(plan));
     for (old, spec) in all.kept {
         let before = &old.listener;
+        inventory::transfer(before, &spec.listener);
+        update_sockets(old, spec);
         if !admitted.carries_over(old, &admitting, spec)
             && let Some(frontend) = before.frontend.load_full()
         {
@@ -99,5 +118,19 @@ pub fn hand_over(running: &Plan, plan: &Plan) {
     for gone in all.gone {
         gone.closing.store(true, Ordering::Release);
         gone.retired.store(true, Ordering::Release);
+    }
+}
+
+/// Applies the options of `spec` to the sockets that it has taken over from `old`.
+fn update_sockets(old: &BindSpec, spec: &BindSpec) {
+    let previous = options::names(old);
+    if previous.is_empty() && options::names(spec).is_empty() && old.backlog == spec.backlog {
+        return;
+    }
+    match inventory::sockets(&spec.listener) {
+        Ok(sockets) => sockets.iter().for_each(|socket| options::update_or_warn(spec, socket, &previous)),
+        Err(error) => {
+            tracing::warn!(address = spec.listener.address, %error, "cannot update the socket options")
+        }
     }
 }

@@ -9,12 +9,60 @@ use crate::process;
 use crate::proxy::Listener;
 use crate::sessions::{self, Entry};
 use socket2::Socket;
+use std::cell::RefCell;
 use std::future::poll_fn;
 use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
+use std::task::{Context, Poll, Waker, ready};
+use std::time::{Duration, Instant};
 use tokio::net::UnixStream;
+
+/// Age from which a session is assumed to be interactive, so that a reload does not wait for its end.
+const INTERACTIVE_AGE: Duration = Duration::from_millis(500);
+
+thread_local! {
+    /// While the stats sockets are on hold, the accept loops that wait for the hold to end.
+    static HELD: RefCell<Option<Vec<Waker>>> = const { RefCell::new(None) };
+    /// The start times of this thread's open sessions.
+    static SESSIONS: RefCell<Vec<Weak<Instant>>> = const { RefCell::new(Vec::new()) };
+}
+
+/// Suspends or resumes accepting on the calling thread's stats sockets.
+pub(crate) fn hold_stats_sockets(is_held: bool) {
+    HELD.replace(is_held.then(Vec::new)).into_iter().flatten().for_each(Waker::wake);
+}
+
+/// Returns whether the stats sockets are on hold, which means that a new worker is about to take over.
+pub(super) fn is_held() -> bool {
+    HELD.with_borrow(Option::is_some)
+}
+
+/// Returns whether the calling thread has a recently accepted session, whose command may not have run yet.
+pub(crate) fn has_new_sessions() -> bool {
+    SESSIONS.with_borrow(|all| {
+        all.iter().filter_map(Weak::upgrade).any(|start| start.elapsed() < INTERACTIVE_AGE)
+    })
+}
+
+/// Lists a session in [`SESSIONS`] until the result is dropped.
+fn track_session() -> Arc<Instant> {
+    let start = Arc::new(Instant::now());
+    SESSIONS.with_borrow_mut(|all| {
+        all.retain(|start| start.strong_count() > 0);
+        all.push(Arc::downgrade(&start));
+    });
+    start
+}
+
+fn poll_hold(cx: &Context<'_>) -> Poll<()> {
+    HELD.with_borrow_mut(|held| {
+        let Some(waiting) = held else { return Poll::Ready(()) };
+        waiting.push(cx.waker().clone());
+        Poll::Pending
+    })
+}
 
 /// A runtime API session forwarded from the master CLI: its socket, its privilege level and the bytes already
 /// read.
@@ -93,7 +141,11 @@ pub(super) async fn admin_loop(
 ) {
     let acceptor = acceptor.register(&listener);
     loop {
-        let accepted = poll_fn(|cx| acceptor.poll_accept(cx)).await;
+        let accepted = poll_fn(|cx| {
+            ready!(poll_hold(cx));
+            acceptor.poll_accept(cx)
+        })
+        .await;
         while let Some(next) = listener.successor.load_full() {
             listener = next;
         }
@@ -103,15 +155,11 @@ pub(super) async fn admin_loop(
                 let level = listener.level.unwrap_or_default();
                 let client = ClientInfo { level, shares: listener.shares, by };
                 let context = Arc::clone(&context);
-                crate::task::spawn(session(
-                    io,
-                    source,
-                    listener.id,
-                    client,
-                    listener.exposes,
-                    context,
-                    Vec::new(),
-                ));
+                let (id, exposes, tracked) = (listener.id, listener.exposes, track_session());
+                crate::task::spawn(async move {
+                    session(io, source, id, client, exposes, context, Vec::new()).await;
+                    drop(tracked);
+                });
             }
             Err(error) => on_accept_error(&listener, &error).await,
         }

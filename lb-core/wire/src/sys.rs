@@ -26,11 +26,22 @@ pub fn set_tcp_option(socket: &impl AsFd, name: libc::c_int, value: libc::c_int)
 
 /// Sets a TCP socket option to the bytes of `value`.
 pub(crate) fn set_tcp_bytes(socket: &impl AsFd, name: libc::c_int, value: &[u8]) -> io::Result<()> {
+    set_option(socket, libc::IPPROTO_TCP, name, value)
+}
+
+/// Restores the automatic sizing of a socket's buffers, which setting a size disables. Requires Linux 5.15.
+#[doc(hidden)]
+pub fn unlock_buffer_sizes(socket: &impl AsFd) -> io::Result<()> {
+    const SO_BUF_LOCK: libc::c_int = 72;
+    set_option(socket, libc::SOL_SOCKET, SO_BUF_LOCK, &0_i32.to_ne_bytes())
+}
+
+fn set_option(socket: &impl AsFd, level: libc::c_int, name: libc::c_int, value: &[u8]) -> io::Result<()> {
     // SAFETY: the pointer and the size are those of `value`, which outlives the call; the descriptor is borrowed.
     let done = unsafe {
         libc::setsockopt(
             socket.as_fd().as_raw_fd(),
-            libc::IPPROTO_TCP,
+            level,
             name,
             value.as_ptr().cast::<libc::c_void>(),
             value.len() as libc::socklen_t,

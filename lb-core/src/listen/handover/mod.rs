@@ -15,6 +15,7 @@ mod wire;
 
 pub(super) use give::give;
 pub use offered::Offered;
+pub(super) use offered::is_bound_to;
 pub use take::take;
 
 /// Maximum number of file descriptors passed in one message.

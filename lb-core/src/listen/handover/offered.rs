@@ -2,14 +2,21 @@
 
 use super::wire::SocketMetadata;
 use crate::compile::BindSpec;
+use crate::listen::succession::Offer;
 use haproxy_cfg_parser::model::BindOptions;
 use socket2::{SockAddr, Socket, Type};
 use std::io;
 use std::net::SocketAddr;
+use std::os::fd::OwnedFd;
 
 /// Listening sockets received from another process.
 #[derive(Debug, Default)]
-pub struct Offered(Vec<OfferedSocket>);
+pub struct Offered {
+    /// The sockets received through `-x`.
+    sockets: Vec<OfferedSocket>,
+    /// The sockets of the worker that this process replaces in a reload.
+    pub(in super::super) predecessor: Option<Offer>,
+}
 
 #[derive(Debug)]
 struct OfferedSocket {
@@ -25,17 +32,23 @@ impl Offered {
             let address = socket.local_addr().ok().filter(|_| stream && label.namespace.is_empty())?;
             Some(OfferedSocket { socket, address, interface: label.interface })
         };
-        Self(sockets.filter_map(known).collect())
+        Self { sockets: sockets.filter_map(known).collect(), predecessor: None }
+    }
+
+    /// Wraps the descriptors that `Engine::offer_sockets` returned in the previous worker, in their original order.
+    #[doc(hidden)]
+    pub fn from_predecessor(fds: Vec<OwnedFd>) -> Self {
+        Self { sockets: Vec::new(), predecessor: Some(Offer::parse(fds)) }
     }
 
     /// Returns the number of sockets.
     pub fn len(&self) -> usize {
-        self.0.len()
+        self.sockets.len()
     }
 
     /// Returns true if no sockets were received.
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.sockets.is_empty()
     }
 
     /// Returns the sockets that match a TCP `bind` line's address and options.
@@ -50,10 +63,7 @@ impl Offered {
 
     /// Returns the sockets bound to `path`, or to the temporary path that was renamed to it.
     pub(in super::super) fn unix(&self, path: &str) -> io::Result<Vec<Socket>> {
-        self.matching(|one| {
-            let bound = one.address.as_pathname().and_then(|bound| bound.to_str());
-            bound.is_some_and(|bound| bound == path || is_temporary_path(bound, path))
-        })
+        self.matching(|one| is_bound_to(&one.address, path))
     }
 
     /// Returns the sockets bound to the abstract address `name`.
@@ -64,7 +74,7 @@ impl Offered {
     /// Returns duplicates of the received sockets that satisfy `suits`. The originals are kept for a retry:
     /// if one address fails to bind, all addresses are bound again.
     fn matching(&self, suits: impl Fn(&OfferedSocket) -> bool) -> io::Result<Vec<Socket>> {
-        self.0.iter().filter(|one| suits(one)).map(|one| one.socket.try_clone()).collect()
+        self.sockets.iter().filter(|one| suits(one)).map(|one| one.socket.try_clone()).collect()
     }
 }
 
@@ -82,6 +92,12 @@ impl OfferedSocket {
             || self.socket.only_v6().ok() == crate::listen::bind::v6_only(options).or_else(by_default);
         interface == self.interface && transparent && family
     }
+}
+
+/// Returns true if `address` is `path`, or the temporary path that was renamed to it.
+pub(in super::super) fn is_bound_to(address: &SockAddr, path: &str) -> bool {
+    let bound = address.as_pathname().and_then(|bound| bound.to_str());
+    bound.is_some_and(|bound| bound == path || is_temporary_path(bound, path))
 }
 
 /// Returns true if `bound` has the form `<path>.<pid>.tmp`.

@@ -143,6 +143,12 @@ impl Namespace {
         Ok(Self { inode, file, home: open("/proc/thread-self/ns/net".into())? })
     }
 
+    /// Returns the number that identifies the namespace in any process.
+    #[doc(hidden)]
+    pub fn inode(&self) -> u64 {
+        self.inode
+    }
+
     /// Calls `create` with the current thread in this namespace.
     fn run(&self, create: impl FnOnce() -> io::Result<Socket>) -> io::Result<Socket> {
         setns(&*self.file, CloneFlags::CLONE_NEWNET)?;

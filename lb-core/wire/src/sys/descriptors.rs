@@ -17,6 +17,19 @@ pub fn duplicate(number: RawFd) -> io::Result<OwnedFd> {
     Ok(unsafe { OwnedFd::from_raw_fd(copy) })
 }
 
+/// Returns the inode number of a socket, which all its descriptors have in common, in any process.
+///
+/// # Errors
+/// Fails if `socket` is another kind of file.
+#[doc(hidden)]
+pub fn socket_inode(socket: &impl std::os::fd::AsFd) -> io::Result<u64> {
+    let status = nix::sys::stat::fstat(socket)?;
+    if status.st_mode & libc::S_IFMT != libc::S_IFSOCK {
+        return Err(nix::errno::Errno::ENOTSOCK.into());
+    }
+    Ok(status.st_ino)
+}
+
 /// Receives one message of up to `max_bytes` bytes with up to `max_fds` file descriptors. The result
 /// also reports whether descriptors were dropped, for example at the descriptor limit.
 ///

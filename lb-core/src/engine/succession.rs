@@ -1,0 +1,74 @@
+//! The old worker's side of a reload that starts a new worker.
+//!
+//! These methods block, so they must be called outside a runtime.
+
+use super::Engine;
+use crate::{listen, thread};
+use std::io;
+use std::os::fd::OwnedFd;
+use std::sync::mpsc;
+use std::time::{Duration, Instant};
+
+/// Maximum time for which a reload waits for a traffic thread that is stuck.
+const THREAD_TIMEOUT: Duration = Duration::from_secs(5);
+
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
+
+impl Engine {
+    /// Returns the descriptors for [`listen::Offered::from_predecessor`]. The engine keeps serving. Every process
+    /// that relays the descriptors must close its copies.
+    ///
+    /// # Errors
+    /// Fails at the descriptor limit.
+    #[doc(hidden)]
+    pub fn offer_sockets(&self) -> io::Result<Vec<OwnedFd>> {
+        listen::offer(&self.plan())
+    }
+
+    /// Makes new clients of the stats sockets queue, and waits briefly for the commands of accepted ones. With
+    /// `false`, resumes normal service after the successor has failed.
+    #[doc(hidden)]
+    pub fn hold_runtime_api(&self, is_held: bool) {
+        if !is_held {
+            listen::reclaim(&self.plan());
+        }
+        self.repeat_on_threads(move || {
+            listen::hold_stats_sockets(is_held);
+            if !is_held {
+                // Paused listeners stop their sockets again, in case the successor has listened on them.
+                thread::wake_all();
+            }
+            !(is_held && listen::has_new_sessions())
+        });
+    }
+
+    /// Leaves the listening sockets to the successor and starts a soft stop. Unlike in [`Self::soft_stop`], idle
+    /// connections get a grace period for one more request.
+    #[doc(hidden)]
+    pub fn retire(&self) {
+        self.repeat_on_threads(|| {
+            if !thread::is_superseded() {
+                listen::hold_stats_sockets(true);
+                thread::supersede();
+            }
+            !listen::is_accepting()
+        });
+        self.soft_stop();
+    }
+
+    /// Runs `step` on all traffic threads until it returns true on each.
+    fn repeat_on_threads(&self, step: impl Fn() -> bool + Copy + Send + 'static) {
+        let deadline = Instant::now() + THREAD_TIMEOUT;
+        let remaining = || deadline.checked_duration_since(Instant::now());
+        while remaining().is_some() && !self.is_finished() {
+            let (sender, results) = mpsc::channel();
+            // The jobs are queued at once. The returned future would need a runtime.
+            drop(self.shared.admin.errands.ask(move || sender.send(step())));
+            let results = std::iter::from_fn(|| results.recv_timeout(remaining()?).ok());
+            if results.filter(|is_done| *is_done).count() == self.shared.threads {
+                return;
+            }
+            std::thread::sleep(POLL_INTERVAL);
+        }
+    }
+}

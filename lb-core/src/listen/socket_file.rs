@@ -1,0 +1,212 @@
+//! Creates the files of Unix sockets, and updates or restores them in a reload.
+
+use super::bind::{BindError, Failure, listen, socket_type};
+use super::reload;
+use crate::compile::{BindSpec, Plan};
+use haproxy_cfg_parser::model::Address;
+use nix::errno::Errno;
+use nix::fcntl::AT_FDCWD;
+use nix::sys::stat::{FchmodatFlags, Mode, fchmodat};
+use nix::unistd::{Group, User};
+use socket2::{Domain, SockAddr, Socket, Type};
+use std::os::unix::fs::{FileTypeExt, MetadataExt, lchown};
+use std::{fs, io};
+
+/// The socket files of a reload in progress. Dropping this value restores them to their state before the reload.
+///
+/// A worker may be unprivileged or in a `chroot`, so the value belongs in the process that reads the configuration.
+#[derive(Debug)]
+#[must_use]
+pub struct SocketFiles(Vec<Change>);
+
+#[derive(Debug)]
+struct Change {
+    path: String,
+    /// A hard link to the file from before the reload.
+    backup: Temporary,
+    has_existed: bool,
+    /// The permissions before the reload, if the running configuration listens on the file.
+    before: Option<Access>,
+    after: Access,
+}
+
+impl SocketFiles {
+    /// Saves the files that binding `plan` may replace. `known` is the result of [`super::addresses`] for the running
+    /// configuration. Until the reload ends, a file admits only the users that both configurations admit.
+    ///
+    /// # Errors
+    /// Fails if a file could not be created with its configured permissions.
+    pub fn prepare(known: &[String], plan: &Plan) -> Result<Self, BindError> {
+        let mut files = Self(Vec::new());
+        // Of several lines with one path, the last one owns the file.
+        for spec in plan.binds.iter().rev() {
+            if let Some(path) = path(spec).filter(|path| files.0.iter().all(|change| change.path != *path)) {
+                files.add(known, spec, path).map_err(|failure| BindError::new(spec, failure))?;
+            }
+        }
+        Ok(files)
+    }
+
+    fn add(&mut self, known: &[String], spec: &BindSpec, path: &str) -> Result<(), Failure> {
+        let (after, backup) = (test(spec, path)?, Temporary::beside(path, "bak"));
+        // On a file system without hard links, the reload proceeds without a backup.
+        let has_existed = fs::hard_link(path, &backup.0).is_ok() || fs::symlink_metadata(path).is_ok();
+        let before = Access::of(path).ok().filter(|_| reload::has_address(known, spec));
+        self.0.push(Change { path: path.to_owned(), backup, has_existed, before, after });
+        before.map_or(Ok(()), |before| before.restricted_to(after).apply(path))
+    }
+
+    /// Gives the files their new permissions, once the new configuration serves.
+    pub fn commit(mut self) {
+        self.0.drain(..).for_each(|change| change.after.apply_or_warn(&change.path));
+    }
+}
+
+impl Drop for SocketFiles {
+    fn drop(&mut self) {
+        for Change { path, backup, has_existed, before, .. } in &self.0 {
+            let _ = if *has_existed { fs::rename(&backup.0, path) } else { fs::remove_file(path) };
+            if let Some(before) = before {
+                before.apply_or_warn(path);
+            }
+        }
+    }
+}
+
+/// Returns the path of the socket file, if `spec` has one.
+pub(super) fn path(spec: &BindSpec) -> Option<&str> {
+    match &spec.address {
+        Address::Unix(path) => Some(path),
+        _ => None,
+    }
+}
+
+/// Returns whether `spec` has a path that leads to no open socket.
+pub(super) fn is_lost(spec: &BindSpec) -> bool {
+    // Connecting with the wrong type fails with `EPROTOTYPE` if the socket is open, and starts no session.
+    let probe = |path: &str| {
+        let socket = Socket::new(Domain::UNIX, Type::SEQPACKET.nonblocking(), None)?;
+        socket.connect(&SockAddr::unix(path)?)
+    };
+    let error = path(spec).and_then(|path| probe(path).err());
+    error.is_some_and(|error| {
+        matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused)
+    })
+}
+
+/// Binds to a temporary path and renames it into place, so that clients never find the socket missing.
+pub(super) fn bind(spec: &BindSpec, path: &str) -> Result<Socket, Failure> {
+    let (socket, file, _) = create(spec, path)?;
+    let socket = listen(spec, socket)?;
+    fs::rename(&file.0, path).map_err(|error| ("cannot switch final and temporary UNIX sockets", error))?;
+    Ok(socket)
+}
+
+/// Checks that the file can be created, and returns the permissions that it would get.
+pub(super) fn test(spec: &BindSpec, path: &str) -> Result<Access, Failure> {
+    create(spec, path).map(|(.., access)| access)
+}
+
+fn create(spec: &BindSpec, path: &str) -> Result<(Socket, Temporary, Access), Failure> {
+    let file = Temporary::beside(path, "tmp");
+    let address = SockAddr::unix(&file.0).map_err(|error| ("socket path too long", error))?;
+    let socket = Socket::new(Domain::UNIX, socket_type(spec), None)
+        .map_err(|error| ("cannot create receiving socket", error))?;
+    socket.bind(&address).map_err(|error| ("cannot bind UNIX socket", error))?;
+    let access =
+        Access::of(&file.0).and_then(|defaults| defaults.configured(spec)).map_err(ownership_failure)?;
+    access.apply(&file.0)?;
+    Ok((socket, file, access))
+}
+
+fn ownership_failure(error: io::Error) -> Failure {
+    ("cannot change UNIX socket ownership", error)
+}
+
+/// The owner and mode of a socket file.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Access {
+    uid: u32,
+    gid: u32,
+    mode: u32,
+}
+
+impl Access {
+    fn of(path: &str) -> io::Result<Self> {
+        let file = fs::symlink_metadata(path)?;
+        if !file.file_type().is_socket() {
+            return Err(Errno::ENOTSOCK.into());
+        }
+        Ok(Self { uid: file.uid(), gid: file.gid(), mode: file.mode() & 0o7777 })
+    }
+
+    /// Overrides these defaults with the options of `spec`.
+    fn configured(self, spec: &BindSpec) -> io::Result<Self> {
+        let options = &spec.options;
+        let uid = match &options.user {
+            Some(name) => User::from_name(name)?.map(|user| user.uid.as_raw()),
+            None => options.uid,
+        };
+        let gid = match &options.group {
+            Some(name) => Group::from_name(name)?.map(|group| group.gid.as_raw()),
+            None => options.gid,
+        };
+        Ok(Self {
+            uid: uid.unwrap_or(self.uid),
+            gid: gid.unwrap_or(self.gid),
+            mode: options.mode.unwrap_or(self.mode),
+        })
+    }
+
+    /// Removes the permissions that `other` does not grant to the same users.
+    fn restricted_to(self, other: Self) -> Self {
+        let everyone = other.mode & 0o007;
+        let owner = if self.uid == other.uid { other.mode & 0o700 } else { everyone << 6 };
+        let group = if self.gid == other.gid { other.mode & 0o070 } else { everyone << 3 };
+        Self { mode: self.mode & (owner | group | everyone), ..self }
+    }
+
+    pub(super) fn apply(self, path: &str) -> Result<(), Failure> {
+        let current = Self::of(path).map_err(ownership_failure)?;
+        if (current.uid, current.gid) != (self.uid, self.gid) {
+            lchown(path, Some(self.uid), Some(self.gid)).map_err(ownership_failure)?;
+        }
+        if current.mode == self.mode {
+            return Ok(());
+        }
+        let chmod = |flags| fchmodat(AT_FDCWD, path, Mode::from_bits_truncate(self.mode), flags);
+        let changed = match chmod(FchmodatFlags::NoFollowSymlink) {
+            // The flag requires a recent C library, and `/proc`.
+            Err(Errno::EOPNOTSUPP) if Self::of(path).is_ok() => chmod(FchmodatFlags::FollowSymlink),
+            changed => changed,
+        };
+        changed.map_err(|error| ownership_failure(error.into()))
+    }
+
+    fn apply_or_warn(self, path: &str) {
+        if let Err((action, error)) = self.apply(path) {
+            crate::process::report(
+                crate::process::Severity::Warning,
+                &format!("{action} ({error}) [{path}]."),
+            );
+        }
+    }
+}
+
+/// A path whose file is removed when the value is dropped.
+#[derive(Debug)]
+struct Temporary(String);
+
+impl Temporary {
+    fn beside(path: &str, extension: &str) -> Self {
+        let path = format!("{path}.{}.{extension}", std::process::id());
+        let _ = fs::remove_file(&path);
+        Self(path)
+    }
+}
+
+impl Drop for Temporary {
+    fn drop(&mut self) {
+        let _ = fs::remove_file(&self.0);
+    }
+}
