@@ -11,12 +11,15 @@
 //! | Kind | Descriptors | Fields |
 //! |---|---|---|
 //! | `listener`, `vip` | The sockets of one listener | [`identity`], [`options::names`] |
+//! | `quic` | The channel of a [`Link`] | Its inode, its number, `true` if it is released |
 
 use super::bind::{self, BindError, Failure};
 use super::{Offered, inventory, options, socket_file, steering};
 use crate::compile::{BindSpec, Plan};
 use crate::net::{is_dual_stack_by_default, marked_name};
+use crate::sys::descriptors::socket_inode;
 use haproxy_cfg_parser::model::Address;
+use lb_quic::succession::{self as quic, Link};
 use nix::sys::memfd::{MFdFlags, memfd_create};
 use socket2::Socket;
 use std::collections::HashMap;
@@ -39,6 +42,10 @@ pub(crate) fn offer(plan: &Plan) -> io::Result<Vec<OwnedFd>> {
         let kind = if spec.listener.permit.is_some() { "vip" } else { "listener" };
         writeln!(manifest, "{kind}\t{}\t{identity}\t{}", sockets.len(), options::names(spec))?;
         fds.extend(sockets.into_iter().map(OwnedFd::from));
+    }
+    for Link { channel, inode, number, is_released } in quic::offer()? {
+        writeln!(manifest, "quic\t1\t{inode}\t{number}\t{is_released}")?;
+        fds.push(channel.into());
     }
     let mut file = File::from(memfd_create(c"lb-sockets", MFdFlags::MFD_CLOEXEC)?);
     file.write_all(&manifest)?;
@@ -84,6 +91,7 @@ fn identity(spec: &BindSpec, address: Option<SocketAddr>) -> String {
 pub(super) struct Offer {
     /// The listeners by [`identity`], in the order of their configuration.
     listeners: HashMap<String, Vec<OfferedListener>>,
+    links: Vec<Link>,
 }
 
 #[derive(Debug)]
@@ -111,6 +119,11 @@ impl Offer {
                 let listener =
                     OfferedListener { sockets, options: options.to_owned(), is_vip: kind == "vip" };
                 offer.listeners.entry(identity.to_owned()).or_default().push(listener);
+            } else if let ["quic", _, inode, number, is_released, ..] = fields[..]
+                && let (Ok(inode), Ok(number)) = (inode.parse(), number.parse())
+                && let Some(channel) = sockets.into_iter().next()
+            {
+                offer.links.push(Link { channel, inode, number, is_released: is_released == "true" });
             }
         }
         offer
@@ -135,8 +148,14 @@ impl OfferedListener {
 pub(super) struct Takeover {
     /// Number of listeners bound so far, by [`identity`].
     occurrences: HashMap<String, usize>,
-    /// The earlier options of adopted sockets, by the memory address of their listener.
-    previous_options: HashMap<usize, String>,
+    /// The listeners that have adopted sockets, by memory address.
+    adopted: HashMap<usize, Adopted>,
+}
+
+#[derive(Debug)]
+struct Adopted {
+    previous_options: String,
+    links: Vec<Link>,
 }
 
 impl Takeover {
@@ -162,7 +181,8 @@ impl Takeover {
             };
         };
         options::validate(spec)?;
-        let mut sockets = self.adopt(spec, offered).map_err(|error| ("cannot take over socket", error))?;
+        let mut sockets =
+            self.adopt(spec, offered, offer).map_err(|error| ("cannot take over socket", error))?;
         let Some(address) = address else { return Ok(sockets) };
         sockets.iter().try_for_each(|socket| options::set_privileged(spec, socket))?;
         if sockets.len() < count && spec.shares_port && offered.shares_port() {
@@ -174,13 +194,23 @@ impl Takeover {
         Ok(sockets)
     }
 
-    fn adopt(&mut self, spec: &BindSpec, offered: &OfferedListener) -> io::Result<Vec<Socket>> {
-        self.previous_options.insert(Arc::as_ptr(&spec.listener).addr(), offered.options.clone());
+    fn adopt(
+        &mut self,
+        spec: &BindSpec,
+        offered: &OfferedListener,
+        offer: &Offer,
+    ) -> io::Result<Vec<Socket>> {
+        let inodes = offered.sockets.iter().map(socket_inode).collect::<io::Result<Vec<_>>>()?;
+        let mut adopted = Adopted { previous_options: offered.options.clone(), links: Vec::new() };
+        for link in offer.links.iter().filter(|link| inodes.contains(&link.inode)) {
+            adopted.links.push(Link { channel: link.channel.try_clone()?, ..*link });
+        }
+        self.adopted.insert(Arc::as_ptr(&spec.listener).addr(), adopted);
         offered.sockets.iter().map(Socket::try_clone).collect()
     }
 
     /// Opens all sockets for traffic and applies their new options.
-    pub(super) fn complete(self, plan: &Plan) -> io::Result<()> {
+    pub(super) fn complete(mut self, plan: &Plan) -> io::Result<()> {
         for spec in plan.binds.iter().filter(|spec| must_listen(spec)) {
             for socket in inventory::sockets(&spec.listener)? {
                 bind::listen(spec, socket)
@@ -188,17 +218,20 @@ impl Takeover {
             }
         }
         for spec in &plan.binds {
-            let Some(previous) = self.previous_options.get(&Arc::as_ptr(&spec.listener).addr()) else {
+            let Some(adopted) = self.adopted.remove(&Arc::as_ptr(&spec.listener).addr()) else {
                 continue;
             };
             let sockets = inventory::sockets(&spec.listener)?;
             for socket in &sockets {
-                options::update_or_warn(spec, socket, previous);
+                options::update_or_warn(spec, socket, &adopted.previous_options);
                 if matches!(spec.address, Address::Inet { .. }) {
                     // Several sockets on one port need the option in order to resume after a pause.
                     let _ = socket.set_reuse_port(spec.shares_port || sockets.len() > 1);
                     unblock(spec, socket);
                 }
+            }
+            if let Some(local) = sockets.first().and_then(|socket| socket.local_addr().ok()?.as_socket()) {
+                adopted.links.into_iter().for_each(|link| quic::inherit(link, local, &spec.options));
             }
         }
         Ok(())

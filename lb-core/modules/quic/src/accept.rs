@@ -9,8 +9,9 @@ use haproxy_cfg_parser::model::BindOptions;
 use lb_proxy::http::carried::{Candidate, has_room};
 use lb_proxy::plan::{Plan, current};
 use lb_proxy::proxy::{Frontend, InitialAction, Listener};
-use lb_wire::thread::{Phase, phase};
+use lb_wire::thread::{Phase, is_in_grace_period, is_superseded, phase};
 use quinn_proto::{Connection, ConnectionHandle, Endpoint, Incoming, ServerConfig, Transmit};
+use std::cell::Cell;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -29,6 +30,7 @@ pub(crate) struct Acceptor {
     pub(crate) local: SocketAddr,
     token_key: Arc<Secret>,
     pressure: Pressure,
+    has_sent_retry: Cell<bool>,
 }
 
 pub(crate) enum Decision {
@@ -57,7 +59,16 @@ impl Acceptor {
     ) -> Option<Self> {
         let (frontend, plan) = (Listener::current(&mut listener)?, current::plan()?);
         let settings = settings_of(&plan, &listener, &pressure)?;
-        Some(Self { settings, listener, frontend, plan, local, token_key, pressure })
+        Some(Self {
+            settings,
+            listener,
+            frontend,
+            plan,
+            local,
+            token_key,
+            pressure,
+            has_sent_retry: Cell::new(false),
+        })
     }
 
     /// Adopts the configuration of a reload. Returns whether there was one.
@@ -76,9 +87,13 @@ impl Acceptor {
     /// Returns whether a reload has removed the listener, or the process is stopping.
     pub(crate) fn is_closing(&self) -> bool {
         let phase = phase();
-        self.listener.is_retired()
-            || phase == Phase::Stopped
-            || phase == Phase::Draining && !self.listener.outlasts_draining()
+        let is_stopping = if is_superseded() {
+            // A client returns its Retry token to the worker that issued it.
+            !(self.has_sent_retry.get() && is_in_grace_period())
+        } else {
+            phase == Phase::Draining && !self.listener.outlasts_draining()
+        };
+        self.listener.is_retired() || phase == Phase::Stopped || is_stopping
     }
 
     fn is_paused(&self) -> bool {
@@ -138,6 +153,7 @@ impl Acceptor {
             InitialAction::Accept => return self.accept(endpoint, incoming, candidate, buffer, now),
             InitialAction::Reject => (Event::Refused, Some(endpoint.refuse(incoming, buffer))),
             InitialAction::Retry => {
+                self.has_sent_retry.set(true);
                 let response = endpoint.retry(incoming, buffer);
                 (Event::Retry, response.map_err(|error| endpoint.ignore(error.into_incoming())).ok())
             }

@@ -7,6 +7,7 @@ use crate::outbox::Outbox;
 use crate::report::Event;
 use crate::routing::{Datagram, IdGenerator, Inbox, Message, scope};
 use crate::send_buffer::Gauge;
+use crate::succession::Succession;
 use lb_proxy::datagram::Standby;
 use lb_proxy::http::carried::{NewRequest, watch_room};
 use lb_proxy::lease::{Covered, ListenLease};
@@ -79,6 +80,7 @@ struct Task {
     /// The leases of the listener's VIPs, each with its last seen term and whether it was being handed over.
     leases: Vec<(ListenLease, (Option<u64>, bool))>,
     standby: Standby,
+    succession: Succession,
     /// Whether the last batch was not a small one.
     is_loaded: bool,
     phase: Phase,
@@ -108,6 +110,7 @@ pub(crate) fn spawn(listener: Arc<Listener>, socket: Socket) -> io::Result<()> {
     config.cid_generator(move || Box::new(IdGenerator(number)));
     let (mut seed, token_key, socket) = ([0; 32], key("token")?, register(socket)?);
     getrandom::fill(&mut seed)?;
+    let succession = Succession::new(socket.get_ref(), &inbox)?;
     tokio::spawn(async move {
         let _watch = poll_fn(|cx| Poll::Ready(watch_phase(cx.waker()))).await;
         let covered = listener.covered.iter().flat_map(Covered::permits);
@@ -135,6 +138,7 @@ pub(crate) fn spawn(listener: Arc<Listener>, socket: Socket) -> io::Result<()> {
             timer: Deadline::default(),
             leases,
             standby: Standby::default(),
+            succession,
             is_loaded: false,
             phase: phase(),
             reviewed_at: Instant::now(),
@@ -152,7 +156,9 @@ impl Task {
     fn poll_round(&mut self, socket: &AsyncFd<Socket>, cx: &mut Context<'_>) -> Poll<bool> {
         let now = Instant::now();
         self.review(now);
-        self.standby.update(&self.acceptor.listener, socket.get_ref());
+        if self.succession.is_reader() {
+            self.standby.update(&self.acceptor.listener, socket.get_ref());
+        }
         self.admit_backlog(cx, now);
         let mut is_busy = BATCH.with_borrow_mut(|batch| self.receive(socket, batch, cx, now));
         is_busy |= self.read_inbox(socket.get_ref(), cx, now);
@@ -236,6 +242,9 @@ impl Task {
         cx: &mut Context<'_>,
         now: Instant,
     ) -> bool {
+        if !self.succession.is_reader() {
+            return false;
+        }
         let Poll::Ready(Ok(mut readiness)) = socket.poll_read_ready(cx) else { return false };
         // Preparing a large batch costs time even if it stays empty.
         let limit = if self.is_loaded { BATCH_SIZE } else { SMALL_BATCH_SIZE };
@@ -298,6 +307,7 @@ impl Task {
         // connection to the VIP's holder (RFC 9000, section 21.11).
         let may_reset = lease.is_some() || acceptor.listener.covered.is_none();
         let (is_short, size) = (payload.first().is_some_and(|byte| byte & 0x80 == 0), payload.len());
+        let may_reset = may_reset && !self.succession.has_successor();
         if outbox.is_full() {
             outbox.send(socket);
         }

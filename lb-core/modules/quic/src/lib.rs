@@ -15,6 +15,8 @@ mod report;
 mod routing;
 mod send_buffer;
 mod settings;
+#[doc(hidden)]
+pub mod succession;
 
 use haproxy_cfg_parser::model::Mode;
 use lb_proxy::module::Module;

@@ -68,14 +68,22 @@ impl Inbox {
     /// # Errors
     /// Fails if all numbers are in use.
     pub(crate) fn new(scope: String) -> io::Result<Self> {
+        Self::starting_at(fastrand::u16(..), scope)
+    }
+
+    /// Takes the first free number from `start` on.
+    pub(crate) fn starting_at(start: u16, scope: String) -> io::Result<Self> {
         let (sender, messages) = mpsc::channel(INBOX_CAPACITY);
-        let (mut sockets, start) =
-            (SOCKETS.write().unwrap_or_else(PoisonError::into_inner), fastrand::u16(..));
+        let mut sockets = SOCKETS.write().unwrap_or_else(PoisonError::into_inner);
         let mut numbers = (0..=u16::MAX).map(|offset| start.wrapping_add(offset));
         let number =
             numbers.find(|number| !sockets.contains_key(number)).ok_or(io::ErrorKind::OutOfMemory)?;
         sockets.insert(number, Registration { scope: scope.clone(), is_retired: false, sender });
         Ok(Self { number, scope, is_retired: false, messages })
+    }
+
+    pub(crate) fn sender(&self) -> Option<mpsc::Sender<Message>> {
+        SOCKETS.read().unwrap_or_else(PoisonError::into_inner).get(&self.number).map(|own| own.sender.clone())
     }
 
     /// Makes new connections go to the socket that a reload has opened in place of this one, if there is any.

@@ -3,7 +3,8 @@
 use super::{Closure, State};
 use haproxy_cfg_parser::model::Timeouts;
 use lb_wire::http::h3::Code;
-use lb_wire::thread::{Phase, phase};
+use lb_wire::thread::{Phase, is_in_grace_period, phase};
+use quinn_proto::{Dir, Side, StreamId};
 use std::time::{Duration, Instant};
 
 /// Time, in addition to three round trips, that a client gets to receive the GOAWAY frame and to read its responses.
@@ -11,6 +12,9 @@ const LINGER_TIME: Duration = Duration::from_millis(50);
 
 /// The client's idle timeout may be shorter than lb's.
 const MAX_PING_INTERVAL: Duration = Duration::from_secs(3);
+
+/// Index of the last stream that a client can open.
+const MAX_STREAM_INDEX: u64 = (1 << 60) - 1;
 
 #[derive(Default)]
 pub(super) struct Lifetime {
@@ -22,6 +26,7 @@ pub(super) struct Lifetime {
     progress: Option<(u64, Instant)>,
     pinged_at: Option<Instant>,
     closes_at: Option<Instant>,
+    is_shutdown_announced: bool,
 }
 
 impl Lifetime {
@@ -38,12 +43,21 @@ impl State {
         }
     }
 
+    /// Sends a GOAWAY that rejects no stream, so that requests in transit are still served (RFC 9114, section 5.2).
+    fn announce_shutdown(&mut self) {
+        if !std::mem::replace(&mut self.lifetime.is_shutdown_announced, true)
+            && !self.requests.is_entrance_closed()
+        {
+            self.control.send_goaway(StreamId::new(Side::Client, Dir::Bi, MAX_STREAM_INDEX));
+        }
+    }
+
     /// Applies timeouts and, with `needs_review`, reloads and stops. Returns when to check again.
     pub(super) fn check_lifetime(&mut self, needs_review: bool, now: Instant) -> Option<Instant> {
         if let Some(handshake) = &self.handshake {
             let is_stopped = phase() == Phase::Stopped;
             let Some(deadline) = handshake.deadline else {
-                if is_stopped || handshake.candidate.must_leave() {
+                if is_stopped || handshake.candidate.must_leave() && !is_in_grace_period() {
                     self.closure = Some(Closure::With(Code::RequestRejected));
                 }
                 return Some(self.keep_alive(now));
@@ -64,7 +78,11 @@ impl State {
                 return self.close_at(Some(now), now);
             }
             if client.must_leave() {
-                self.leave();
+                if !is_in_grace_period() {
+                    self.leave();
+                } else if !is_unused {
+                    self.announce_shutdown();
+                }
             }
         }
         let [client_timeout, head_timeout, keep_alive_timeout] = self.lifetime.timeouts.unwrap_or_default();
