@@ -71,8 +71,8 @@ pub(crate) struct Options {
     pub(crate) directory: Option<PathBuf>,
     /// `-p`: path of the PID file.
     pub(crate) pidfile: Option<PathBuf>,
-    /// `-S`: bind address of the master CLI.
-    pub(crate) master_socket: Option<String>,
+    /// `-S`: bind addresses of the master CLI, each with its options.
+    pub(crate) master_sockets: Vec<String>,
     /// `-x`: stats socket of the old process from which to take over the listening sockets.
     pub(crate) old_socket: Option<PathBuf>,
     /// `-sf` and `-st`: old processes to stop once this one is ready.
@@ -93,6 +93,8 @@ pub(crate) enum Action {
     Modernise,
     /// `--print`: print a man page or a shell completion script.
     Print(Page),
+    /// `--reload`: reload the master process with this PID.
+    Reload(i32),
     /// `-v` and its variants.
     Version(VersionForm),
     /// `-dMhelp`: explain that memory debugging options have no effect.
@@ -167,7 +169,7 @@ pub(crate) fn parse(words: impl IntoIterator<Item = String>) -> Result<Options, 
             return Ok(options);
         }
     }
-    if options.files.is_empty() && !matches!(options.action, Action::Condition(_)) {
+    if options.files.is_empty() && !matches!(options.action, Action::Condition(_) | Action::Reload(_)) {
         return Err(CliError::Usage);
     }
     Ok(options)

@@ -110,6 +110,17 @@ pub(crate) const FLAGS: &[Flag] = &[
         argument: "",
         doc: Some("like --report, but print a JSON object to stdout"),
     },
+    value(
+        "-reload",
+        "<pid>",
+        "reload this master through $LB_RELOAD_SOCKET: exit 1 if the reload fails",
+        |o, v| {
+            let wrong =
+                || CliError::Invalid(format!("'--reload' expects the PID of a master process, not '{v}'."));
+            o.action = Action::Reload(v.parse().ok().filter(|pid| *pid > 0).ok_or_else(wrong)?);
+            Ok(())
+        },
+    ),
     value("-print", "<page>", "print lb.1, haproxy.cfg.5, lb.bash, _lb (zsh) or lb.fish", |o, v| {
         let wrong = || CliError::Invalid(format!("'--print' expects one of {}, not '{v}'.", manual::names()));
         o.action = Action::Print(Page::find(&v).ok_or_else(wrong)?);
@@ -197,10 +208,15 @@ pub(crate) const FLAGS: &[Flag] = &[
         o.old_socket = (v != "/dev/null").then(|| PathBuf::from(v));
         Ok(())
     }),
-    value("S", "<bind>[,<option>...]", "bind the master CLI to this address (requires -W)", |o, v| {
-        o.master_socket = Some(v);
-        Ok(())
-    }),
+    value(
+        "S",
+        "<bind>[,<option>...]",
+        "bind the master CLI to this address (requires -W); repeatable",
+        |o, v| {
+            o.master_sockets.push(v);
+            Ok(())
+        },
+    ),
     value("p", "<file>", "write the PID to this file", |o, v| {
         o.pidfile = Some(PathBuf::from(v));
         Ok(())

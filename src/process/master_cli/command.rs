@@ -1,7 +1,7 @@
 //! Commands of the master CLI.
 
-use super::CommandContext;
-use super::session::Session;
+use super::session::{Session, Severity};
+use super::{CommandContext, WorkerInfo};
 use lb_core::admin::Level;
 
 /// Specification of one master CLI command.
@@ -11,6 +11,8 @@ pub(super) struct Command {
     pub(super) usage: &'static str,
     pub(super) level: Level,
     pub(super) doc: &'static str,
+    /// Whether the command acts on the session, and so runs in the master even if a worker is selected.
+    pub(super) is_setting: bool,
     pub(super) run: fn(&mut Session, &mut CommandContext<'_>, &[&str]) -> CommandOutput,
 }
 
@@ -20,6 +22,11 @@ pub(super) enum CommandOutput {
     Text(String),
     /// No output, not even the terminating empty line.
     Silent,
+    /// An error message, without a newline.
+    Error(&'static str),
+    /// An error that also cancels the commands received after it, which would otherwise run with the wrong
+    /// target or settings.
+    Abort(String),
     Close,
 }
 
@@ -29,11 +36,27 @@ const fn row(
     doc: &'static str,
     run: fn(&mut Session, &mut CommandContext<'_>, &[&str]) -> CommandOutput,
 ) -> Command {
-    Command { words, usage: "", level, doc, run }
+    Command { words, usage: "", level, doc, is_setting: false, run }
+}
+
+const fn setting(
+    words: &'static [&'static str],
+    level: Level,
+    doc: &'static str,
+    run: fn(&mut Session, &mut CommandContext<'_>, &[&str]) -> CommandOutput,
+) -> Command {
+    Command { words, usage: "", level, doc, is_setting: true, run }
 }
 
 const fn prefix(usage: &'static str, doc: &'static str) -> Command {
-    Command { words: &[], usage, level: Level::User, doc, run: |_, _, _| CommandOutput::Silent }
+    Command {
+        words: &[],
+        usage,
+        level: Level::User,
+        doc,
+        is_setting: false,
+        run: |_, _, _| CommandOutput::Silent,
+    }
 }
 
 /// All commands, in the order that `help` lists them. The `@` entries only provide help text; the `@`
@@ -46,22 +69,36 @@ pub(super) const COMMANDS: &[Command] = &[
     row(&["echo"], Level::User, "print text to the output", |_, _, args| {
         CommandOutput::Text(args.join(" ") + "\n")
     }),
+    setting(
+        &["experimental-mode"],
+        Level::Admin,
+        "allow a worker's experimental commands",
+        |session, _, args| {
+            session.is_experimental = args.first() == Some(&"on");
+            CommandOutput::Silent
+        },
+    ),
+    setting(&["expert-mode"], Level::Admin, "allow a worker's expert commands", |session, _, args| {
+        session.is_expert = args.first() == Some(&"on");
+        CommandOutput::Silent
+    }),
     row(
         &["hard-reload"],
         Level::Admin,
         "reload and immediately close the previous configuration's connections",
-        |_, view, _| reload(view, true),
+        |session, view, _| reload(session, view, true),
     ),
-    row(
+    setting(
         &["operator"],
-        Level::User,
+        Level::Operator,
         "lower the level of the current CLI session to operator",
         |session, _, _| {
-            session.level = session.level.min(Level::Operator);
-            CommandOutput::Text(String::new())
+            session.level = Level::Operator;
+            CommandOutput::Silent
         },
     ),
-    row(&["reload"], Level::Admin, "reload haproxy", |_, view, _| reload(view, false)),
+    row(&["reload"], Level::Admin, "reload haproxy", |session, view, _| reload(session, view, false)),
+    setting(&["set", "severity-output"], Level::User, "prefix messages with their severity", set_severity),
     row(
         &["show", "cli", "level"],
         Level::User,
@@ -69,7 +106,7 @@ pub(super) const COMMANDS: &[Command] = &[
         |session, _, _| CommandOutput::Text(format!("{}\n", level_name(session.level))),
     ),
     row(&["show", "cli", "sockets"], Level::Operator, "dump list of cli sockets", |_, view, _| {
-        CommandOutput::Text(format!("# socket lvl processes\n{} all\n", view.socket))
+        CommandOutput::Text(format!("# socket lvl processes\n{}", view.sockets))
     }),
     row(
         &["show", "env"],
@@ -80,11 +117,16 @@ pub(super) const COMMANDS: &[Command] = &[
                 std::env::vars_os().filter(|(name, _)| args.first().is_none_or(|wanted| name == wanted));
             let text: String =
                 wanted.map(|(name, value)| format!("{}={}\n", name.display(), value.display())).collect();
-            CommandOutput::Text(if text.is_empty() { "Variable not found\n".to_owned() } else { text })
+            if text.is_empty() {
+                CommandOutput::Error("Variable not found")
+            } else {
+                CommandOutput::Text(text)
+            }
         },
     ),
-    row(&["show", "proc"], Level::Operator, "show processes status", |_, view, _| {
-        CommandOutput::Text(processes(view))
+    row(&["show", "proc"], Level::Operator, "show processes status", |_, view, args| match args {
+        [] | ["debug", ..] => CommandOutput::Text(processes(view)),
+        _ => CommandOutput::Error("'show proc' only supports 'debug' as argument"),
     }),
     row(
         &["show", "startup-logs"],
@@ -95,9 +137,9 @@ pub(super) const COMMANDS: &[Command] = &[
     row(&["show", "version"], Level::User, "show version of the current process", |_, view, _| {
         CommandOutput::Text(format!("{}\n", view.version))
     }),
-    row(&["user"], Level::User, "lower the level of the current CLI session to user", |session, _, _| {
+    setting(&["user"], Level::User, "lower the level of the current CLI session to user", |session, _, _| {
         session.level = Level::User;
-        CommandOutput::Text(String::new())
+        CommandOutput::Silent
     }),
     row(&["help"], Level::User, "list matching or all commands", |session, _, args| {
         let matching = list(session.level, &args.join(" "));
@@ -106,11 +148,8 @@ pub(super) const COMMANDS: &[Command] = &[
             _ => format!("The following commands are valid at this level:\n{}", list(session.level, "")),
         })
     }),
-    row(&["prompt"], Level::User, "toggle interactive mode with prompt", |session, _, _| {
-        session.prompt = !session.prompt;
-        CommandOutput::Silent
-    }),
-    row(&["quit"], Level::User, "disconnect", |_, _, _| CommandOutput::Close),
+    setting(&["prompt"], Level::User, "toggle interactive mode with prompt", set_prompt),
+    setting(&["quit"], Level::User, "disconnect", |_, _, _| CommandOutput::Close),
 ];
 
 /// Formats the commands available at `level`, as `help` prints them.
@@ -123,10 +162,34 @@ pub(super) fn list(level: Level, prefix: &str) -> String {
     .collect()
 }
 
-fn reload(context: &mut CommandContext<'_>, hard: bool) -> CommandOutput {
+fn reload(session: &mut Session, context: &mut CommandContext<'_>, hard: bool) -> CommandOutput {
     let outcome = context.master.reload(hard);
     context.reloads.count(&outcome);
+    session.has_reloaded = true;
     CommandOutput::Text(format!("Success={}\n--\n{}", u8::from(outcome.success), outcome.logs))
+}
+
+fn set_severity(session: &mut Session, _: &mut CommandContext<'_>, args: &[&str]) -> CommandOutput {
+    session.severity = match args {
+        ["none", ..] => Severity::None,
+        ["number", ..] => Severity::Number,
+        ["string", ..] => Severity::Word,
+        _ => return CommandOutput::Abort("one of 'none', 'number', 'string' is a required argument".into()),
+    };
+    CommandOutput::Silent
+}
+
+fn set_prompt(session: &mut Session, _: &mut CommandContext<'_>, args: &[&str]) -> CommandOutput {
+    if args.iter().any(|word| !matches!(*word, "i" | "p" | "timed")) {
+        return CommandOutput::Abort("Usage: prompt [help | i | p | timed]*".into());
+    }
+    let toggles_time = args.contains(&"timed");
+    session.is_timed ^= toggles_time;
+    session.has_prompt = match args.iter().rfind(|word| **word != "timed") {
+        Some(mode) => *mode == "p",
+        None => toggles_time || !session.has_prompt,
+    };
+    CommandOutput::Silent
 }
 
 fn processes(context: &CommandContext<'_>) -> String {
@@ -141,14 +204,19 @@ fn processes(context: &CommandContext<'_>) -> String {
         row(&pid.to_string(), &name, "0", &format_uptime(uptime), "-")
     };
     let programs: String = context.master.programs().into_iter().map(program).collect();
-    let reloads = format!("{} [failed: {}]", context.reloads.done, context.reloads.failed);
+    let mut workers =
+        context.master.workers().into_iter().map(|WorkerInfo { pid, version, uptime, reloads }| {
+            row(&pid.to_string(), "worker", &reloads.to_string(), &format_uptime(uptime), &version)
+        });
+    let current = workers.next().unwrap_or_default();
+    let old: String = workers.collect();
+    let reloads = format!("{} [failed: {}]", context.reloads.total, context.reloads.failed);
     [
         row("#<PID>", "<type>", "<reloads>", "<uptime>", "<version>"),
         row(&context.monitor.to_string(), "master", &reloads, &uptime, context.version),
         "# workers\n".to_owned(),
-        // lb reloads inside its single worker process, so `show proc` never lists old workers and the
-        // worker's reload count is always 0.
-        row(&context.master.worker().to_string(), "worker", "0", &uptime, context.version),
+        current,
+        if old.is_empty() { old } else { format!("# old workers\n{old}") },
         if programs.is_empty() { programs } else { format!("# programs\n{programs}") },
     ]
     .concat()
