@@ -57,7 +57,7 @@ fn haproxy_unit_matches_lb_unit_except_for_names() {
 }
 
 /// Checks that lb accepts the `ExecReload` command line of the systemd unit. With an invalid configuration,
-/// that command must print an error and fail before the reload signal is sent.
+/// that command must print an error and fail before the reload is requested.
 #[test]
 fn systemd_unit_validates_the_config_before_reloading() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
@@ -67,7 +67,7 @@ fn systemd_unit_validates_the_config_before_reloading() {
     std::fs::write(&wrong, "frontend f\n nonsense\n").unwrap();
     let reloads: Vec<_> =
         unit.lines().filter_map(|line| line.strip_prefix("ExecReload=/usr/sbin/lb ")).collect();
-    assert_eq!(reloads.len(), 1, "{unit}");
+    assert_eq!(reloads[1..], ["--reload $MAINPID"], "{unit}");
     for (file, success) in [(root.join("examples/haproxy.cfg"), true), (wrong, false)] {
         let words = reloads[0].replace("$CONFIG", file.to_str().unwrap());
         let words = words.replace("$EXTRAOPTS", "-S /run/lb-master.sock");
