@@ -25,6 +25,7 @@ use cli::{Action, CliError, Options};
 use cluster::push::PushOutcome;
 use load::{Failure, HostWorld};
 use message::Messages;
+use process::{Invocation, Role, Successor};
 use std::io::Write;
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -37,14 +38,18 @@ static ALLOCATOR: sys::memory::Allocator = sys::memory::Allocator;
 /// started, because lb may fork.
 pub fn main() -> ExitCode {
     lb_core::clock::start();
-    let words: Vec<_> = std::env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned()).collect();
+    let mut words: Vec<_> =
+        std::env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned()).collect();
     if let [first, rest @ ..] = words.as_slice()
         && first == "cluster"
     {
         return ExitCode::from(cluster_command(rest));
     }
+    let master =
+        words.first().and_then(|first| first.strip_prefix(process::SUCCESSOR_FLAG)).map(str::to_owned);
+    words.drain(..master.iter().len());
     let code = match cli::parse(words) {
-        Ok(options) => run_action(&Arc::new(options)),
+        Ok(options) => run_action(&Arc::new(options), master.as_deref()),
         Err(CliError::Usage) => show_usage(),
         Err(CliError::Invalid(text)) => {
             Messages::default().alert(&text);
@@ -97,7 +102,8 @@ fn push(words: &[String]) -> u8 {
     code
 }
 
-fn run_action(options: &Arc<Options>) -> u8 {
+/// `master` is the descriptor of the channel to the master, if this process is to replace a worker.
+fn run_action(options: &Arc<Options>, master: Option<&str>) -> u8 {
     let messages = Arc::new(Messages::new(options.is_quiet(), options.diagnostic));
     match &options.action {
         Action::Version(form) => show(&version::text(*form)),
@@ -106,13 +112,14 @@ fn run_action(options: &Arc<Options>) -> u8 {
         ),
         Action::Print(page) => show(&page.text()),
         Action::Condition(text) => return condition::evaluate(text, &HostWorld::new(options), &messages),
+        Action::Reload(pid) => return process::request_reload(*pid, &messages),
         Action::Modernise => return modernise::print(options, &messages),
-        Action::Check | Action::Run => return load_and_run(options, &messages),
+        Action::Check | Action::Run => return load_and_run(options, master, &messages),
     }
     0
 }
 
-fn load_and_run(options: &Arc<Options>, messages: &Arc<Messages>) -> u8 {
+fn load_and_run(options: &Arc<Options>, master: Option<&str>, messages: &Arc<Messages>) -> u8 {
     if options.memory_mib.is_some() {
         process::limits::start_without_reserve();
     }
@@ -120,7 +127,14 @@ fn load_and_run(options: &Arc<Options>, messages: &Arc<Messages>) -> u8 {
     if let Some(trace) = options.trace.or(all) {
         trace.start();
     }
-    let loaded = match load::load(options, messages) {
+    // For `show startup-logs`.
+    messages.begin_record();
+    let role = match master.map(|number| Successor::connect(number, messages)) {
+        None => Role::First(Invocation::record()),
+        Some(Some(successor)) => Role::Successor(successor),
+        Some(None) => return show_usage(),
+    };
+    let loaded = match load::load(options, messages, role.saved_sources()) {
         Ok(loaded) => loaded,
         Err(Failure::NoFiles) => return show_usage(),
         Err(failure) if options.action == Action::Check => {
@@ -150,7 +164,7 @@ fn load_and_run(options: &Arc<Options>, messages: &Arc<Messages>) -> u8 {
             std::mem::forget(loaded);
             code
         }
-        _ => process::run(options, loaded, messages),
+        _ => process::run(options, role, loaded, messages),
     }
 }
 

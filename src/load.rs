@@ -16,6 +16,9 @@ use std::net::IpAddr;
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
 
+/// The name and content of a configuration file.
+pub(crate) type SavedFile = (String, Vec<u8>);
+
 /// A valid configuration and everything derived from it.
 pub(crate) struct Loaded {
     /// The parsed configuration, with command-line overrides applied.
@@ -32,6 +35,9 @@ pub(crate) struct Loaded {
     pub(crate) renewed_credentials: Option<lb_cluster::transport::Identity>,
     /// Whether the process is a cluster witness, which only votes.
     pub(crate) is_witness: bool,
+    /// On a cluster node, the configuration files. If the node stops for a new worker that
+    /// then fails, the master restarts it from these.
+    pub(crate) cluster_sources: Vec<SavedFile>,
 }
 
 impl Loaded {
@@ -82,14 +88,20 @@ pub(crate) enum Stage<'a> {
 /// not see the `setenv` lines of an earlier configuration.
 static ENVIRONMENT: OnceLock<Vec<(String, String)>> = OnceLock::new();
 
-/// Reads, validates and compiles the configuration at startup, printing all diagnostics.
+/// Reads, validates and compiles the configuration at startup, printing all diagnostics. Unless `saved` is empty,
+/// it replaces the files on the disk.
 ///
 /// # Errors
 /// Fails if there is no configuration file, or if the configuration is unreadable or invalid. The process
 /// then exits with code 1.
-pub(crate) fn load(options: &Options, messages: &Messages) -> Result<Loaded, Failure> {
+pub(crate) fn load(options: &Options, messages: &Messages, saved: &[SavedFile]) -> Result<Loaded, Failure> {
     prepare(options)?;
-    load_in(options, messages, &HostWorld::new(options), Stage::Start)
+    let world = &HostWorld::new(options);
+    let sources = match saved {
+        [] => sources(options, world)?,
+        _ => saved.iter().map(|(name, text)| parser::Source::new(name.as_str(), text.clone())).collect(),
+    };
+    compile(parse(options, sources, world), options, messages, world, Stage::Start)
 }
 
 /// Performs the one-time setup: changes the working directory and sets the predefined environment
@@ -109,35 +121,55 @@ fn prepare(options: &Options) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Reads, validates and compiles the configuration, printing all diagnostics. `world` provides access to
-/// files and the environment.
+/// A configuration that has been read, but whose diagnostics have not been printed.
+pub(crate) struct Parsed {
+    pub(crate) config: Config,
+    diagnostics: Vec<Diagnostic>,
+    cluster_sources: Vec<SavedFile>,
+}
+
+impl Parsed {
+    pub(crate) fn is_valid(&self) -> bool {
+        self.diagnostics.iter().all(|diagnostic| diagnostic.severity != Severity::Alert)
+    }
+}
+
+/// Parses `sources` and applies the command-line options. `world` provides access to files and the environment.
+pub(crate) fn parse(options: &Options, mut sources: Vec<parser::Source>, world: &dyn World) -> Parsed {
+    if options.skips_verification {
+        sources.insert(0, parser::Source::new("-dV", "global\n ssl-server-verify none\n"));
+    }
+    let (mut config, diagnostics) = parser::parse(&sources, world);
+    for (_, files) in config.environment.iter_mut().filter(|(name, _)| name == "HAPROXY_CFGFILES") {
+        *files = files.trim_start_matches("-dV;").to_owned();
+    }
+    apply_overrides(&mut config, options);
+    let files = sources.iter().skip(options.skips_verification.into()).filter(|_| config.cluster.is_some());
+    let cluster_sources = files.map(|file| (file.name.to_string(), file.bytes.clone())).collect();
+    Parsed { config, diagnostics, cluster_sources }
+}
+
+/// Validates and compiles a configuration, printing all diagnostics.
 ///
 /// # Errors
-/// Fails if there is no configuration file, or if the configuration is unreadable or invalid.
-pub(crate) fn load_in(
+/// Fails if the configuration is invalid.
+pub(crate) fn compile(
+    parsed: Parsed,
     options: &Options,
     messages: &Messages,
     world: &dyn World,
     stage: Stage<'_>,
 ) -> Result<Loaded, Failure> {
-    let mut sources = sources(options, world)?;
-    if options.skips_verification {
-        sources.insert(0, parser::Source::new("-dV", "global\n ssl-server-verify none\n"));
-    }
-    let (mut config, mut diagnostics) = parser::parse(&sources, world);
-    for (_, files) in config.environment.iter_mut().filter(|(name, _)| name == "HAPROXY_CFGFILES") {
-        *files = files.trim_start_matches("-dV;").to_owned();
-    }
+    let Parsed { mut config, mut diagnostics, cluster_sources } = parsed;
     messages.set_quiet(config.global.quiet && !options.verbose && !options.debug);
 
     let identity = match stage {
         Stage::Start => {
             Identity::resolve(&config).map_err(|error| diagnostics.push(error)).unwrap_or_default()
         }
-        // A reload cannot change the user or group.
+        // A reload in place cannot change the user or group.
         Stage::Reload { .. } => Identity::default(),
     };
-    apply_overrides(&mut config, options);
     let program_error =
         if !config.programs.is_empty() && !options.worker && config.global.master_worker.is_none() {
             Some("config : Can't use a 'program' section without master worker mode.".to_owned())
@@ -226,10 +258,19 @@ pub(crate) fn load_in(
         let text = "config : Some warnings were found and 'zero-warning' is set. Aborting.";
         return Err(Failure::Refused(text, config));
     }
-    Ok(Loaded { config, identity, limits, plan: Arc::new(plan), membership, renewed_credentials, is_witness })
+    Ok(Loaded {
+        config,
+        identity,
+        limits,
+        plan: Arc::new(plan),
+        membership,
+        renewed_credentials,
+        is_witness,
+        cluster_sources,
+    })
 }
 
-/// Checks the settings that a reload ignores but the next start depends on: the user and group, the
+/// Checks the settings that only a start depends on: the user and group, the
 /// cluster credentials and the interfaces.
 ///
 /// # Errors
@@ -244,7 +285,7 @@ pub(crate) fn check_restart(config: &Config, world: &dyn World) -> Result<(), St
         .chain(membership.iter().flat_map(Membership::missing_interfaces))
         .chain(missing_root.map(|root| format!("Cannot chroot({root}).")))
         .collect();
-    if errors.is_empty() { Ok(()) } else { Err(format!("this node could not restart: {}", errors.join(" "))) }
+    if errors.is_empty() { Ok(()) } else { Err(errors.join(" ")) }
 }
 
 /// Returns a warning for each VIP that no frontend listens on.
@@ -294,12 +335,10 @@ fn set_predefined_variables(options: &Options) -> io::Result<()> {
     if options.worker {
         added.push(("HAPROXY_MWORKER", "1".to_owned()));
     }
-    added.extend(
-        options
-            .master_socket
-            .iter()
-            .map(|socket| ("HAPROXY_MASTER_CLI", socket.split(',').next().unwrap_or_default().to_owned())),
-    );
+    if !options.master_sockets.is_empty() {
+        let addresses = options.master_sockets.iter().filter_map(|socket| socket.split(',').next());
+        added.push(("HAPROXY_MASTER_CLI", addresses.collect::<Vec<_>>().join(";")));
+    }
     sys::add_environment(&added)
 }
 

@@ -4,7 +4,8 @@ use crate::version;
 use haproxy_cfg_parser::diagnostic::ADVISORY;
 use haproxy_cfg_parser::{Diagnostic, Severity, raw};
 use nix::sys::stat::fstat;
-use std::io::Write;
+use std::fs::File;
+use std::io::{Seek, Write};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{LazyLock, Mutex};
 
@@ -14,19 +15,24 @@ use std::sync::{LazyLock, Mutex};
 /// with the version and the path of the executable.
 #[derive(Debug, Default)]
 pub(crate) struct Messages {
-    quiet: AtomicBool,
+    /// Set by `-q`.
+    quiet: bool,
+    /// Set by the `quiet` keyword.
+    quiet_by_config: AtomicBool,
     show_diag: bool,
     banner_printed: AtomicBool,
     warnings: AtomicUsize,
     /// Messages captured during [`Messages::record`]; `None` when not recording.
     record: Mutex<Option<String>>,
+    /// See [`Messages::copy_until_started`].
+    copy: Mutex<Option<File>>,
 }
 
 impl Messages {
     /// Creates a printer. `quiet` suppresses all output; `show_diag` enables `[DIAG]` messages
     /// (`-dD`).
     pub(crate) fn new(quiet: bool, show_diag: bool) -> Self {
-        Self { quiet: AtomicBool::new(quiet), show_diag, ..Self::default() }
+        Self { quiet, show_diag, ..Self::default() }
     }
 
     /// Prints an `[ALERT]`, for an error that prevents the requested operation.
@@ -71,11 +77,12 @@ impl Messages {
             return;
         }
         let formatted = line(severity, text);
-        if let Ok(mut record) = self.record.lock()
-            && let Some(record) = &mut *record
-            && record.len() < MAX_RECORD_BYTES
+        self.add_to_record(&formatted);
+        if let Ok(mut copy) = self.copy.lock()
+            && let Some(file) = &mut *copy
+            && file.stream_position().is_ok_and(|length| length < MAX_RECORD_BYTES as u64)
         {
-            record.push_str(&formatted);
+            let _ = file.write_all(formatted.as_bytes()); // the message still goes to stderr
         }
         if self.is_quiet() {
             return;
@@ -94,11 +101,37 @@ impl Messages {
     /// Runs `act` and returns its result together with the messages that it logged. Messages are captured
     /// even in quiet mode, up to about `MAX_RECORD_BYTES` bytes.
     pub(crate) fn record<T>(&self, act: impl FnOnce() -> T) -> (T, String) {
-        let set =
-            |value| self.record.lock().ok().and_then(|mut record| std::mem::replace(&mut *record, value));
-        set(Some(String::new()));
-        let result = act();
-        (result, set(None).unwrap_or_default())
+        self.begin_record();
+        (act(), self.end_record())
+    }
+
+    /// Starts capturing messages, and discards those captured before.
+    pub(crate) fn begin_record(&self) {
+        if let Ok(mut record) = self.record.lock() {
+            *record = Some(String::new());
+        }
+    }
+
+    /// Stops capturing, and returns the messages since [`Self::begin_record`].
+    pub(crate) fn end_record(&self) -> String {
+        self.record.lock().ok().and_then(|mut record| record.take()).unwrap_or_default()
+    }
+
+    /// Adds formatted messages, such as those of another process, to what [`Self::record`] is capturing.
+    pub(crate) fn add_to_record(&self, formatted: &str) {
+        if let Ok(mut record) = self.record.lock()
+            && let Some(record) = &mut *record
+            && record.len() < MAX_RECORD_BYTES
+        {
+            record.push_str(formatted);
+        }
+    }
+
+    /// Also writes the messages to `file`, even in quiet mode, until [`Self::started`] is called.
+    pub(crate) fn copy_until_started(&self, file: File) {
+        if let Ok(mut copy) = self.copy.lock() {
+            *copy = Some(file);
+        }
     }
 
     /// Resets the warning count before another configuration is loaded.
@@ -124,16 +157,19 @@ impl Messages {
     /// or alert; this call turns that off.
     pub(crate) fn started(&self) {
         self.banner_printed.store(true, Ordering::Relaxed);
+        if let Ok(mut copy) = self.copy.lock() {
+            *copy = None;
+        }
     }
 
     /// Suppresses all further output if `quiet` is set (the `quiet` keyword of the `global`
     /// section).
     pub(crate) fn set_quiet(&self, quiet: bool) {
-        self.quiet.fetch_or(quiet, Ordering::Relaxed);
+        self.quiet_by_config.store(quiet, Ordering::Relaxed);
     }
 
     fn is_quiet(&self) -> bool {
-        self.quiet.load(Ordering::Relaxed)
+        self.quiet || self.quiet_by_config.load(Ordering::Relaxed)
     }
 
     /// Returns the number of warnings so far, including suppressed ones but not advisory ones.

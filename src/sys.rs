@@ -174,24 +174,44 @@ pub(crate) fn isolate_child(command: &mut std::process::Command) {
     unsafe { std::os::unix::process::CommandExt::pre_exec(command, prepare) };
 }
 
-/// Irreversibly lowers the calling thread's priority (nice(2)) and shortens its time slice to 0.1
-/// ms, so that it yields quickly to waking threads.
-pub(crate) fn lower_priority(by: i32) {
+/// Makes the child of `command` inherit the descriptor `channel`, start with the given CPUs and soft and hard
+/// descriptor limits, and be killed if the calling thread dies. Signals wait until it unblocks them.
+pub(crate) fn prepare_successor(
+    command: &mut std::process::Command,
+    channel: std::os::fd::RawFd,
+    cpus: Option<nix::sched::CpuSet>,
+    descriptors: Option<(u64, u64)>,
+) {
+    use nix::sys::resource::{Resource, setrlimit};
+    use nix::sys::signal::{SigSet, Signal};
+    let prepare = move || {
+        // SAFETY: the call takes only integers.
+        nix::Error::result(unsafe { libc::fcntl(channel, libc::F_SETFD, 0) })?;
+        // These fail if an administrator has restricted the process since its start. That restriction then stays.
+        let _ = cpus.map(|cpus| nix::sched::sched_setaffinity(nix::unistd::Pid::from_raw(0), &cpus));
+        let _ = descriptors.map(|(soft, hard)| setrlimit(Resource::RLIMIT_NOFILE, soft, hard));
+        SigSet::all().thread_block()?;
+        Ok(nix::sys::prctl::set_pdeathsig(Signal::SIGKILL)?)
+    };
+    // SAFETY: between `fork` and `exec` the closure only makes system calls, and neither allocates nor locks.
+    unsafe { std::os::unix::process::CommandExt::pre_exec(command, prepare) };
+}
+
+/// Shortens the calling thread's time slice to 0.1 ms, so that it yields quickly to waking threads. Its share of a
+/// busy CPU stays the same.
+pub(crate) fn shorten_time_slice() {
     // Linux 6.12 and later uses `sched_runtime` as the time slice of a non-real-time thread;
     // earlier kernels ignore it. The default slice is several milliseconds at any priority.
     let attributes = libc::sched_attr {
         size: size_of::<libc::sched_attr>() as u32,
         sched_policy: libc::SCHED_OTHER as u32,
         sched_flags: 0,
-        sched_nice: by,
+        sched_nice: nice(),
         sched_priority: 0,
         sched_runtime: 100_000,
         sched_deadline: 0,
         sched_period: 0,
     };
-    // SAFETY: `setpriority` takes only integers. Failure is ignored, because the thread then keeps
-    // its priority.
-    unsafe { libc::setpriority(libc::PRIO_PROCESS, 0, by) };
     // SAFETY: the kernel only reads `attributes`, whose `size` field is correct, during the call.
     // Failure is harmless and ignored.
     unsafe { libc::syscall(libc::SYS_sched_setattr, 0, &raw const attributes, 0) };

@@ -1,14 +1,13 @@
 //! Lets the unprivileged worker load a configuration whose files it cannot read. The privileged parent
 //! process records the file contents and DNS results in a bundle, and sends that to the worker.
 
+use super::memory_file;
 use crate::load::HostWorld;
 use haproxy_cfg_parser::World;
-use nix::sys::memfd::{MFdFlags, memfd_create};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::ffi::OsString;
-use std::fs::File;
-use std::io::{self, Read, Seek, Write};
+use std::io;
 use std::net::IpAddr;
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
@@ -29,25 +28,15 @@ enum Entry {
     Directory(Vec<u8>),
 }
 
-/// Maximum size of an encoded bundle, in bytes.
-const MAX_BUNDLE_BYTES: u64 = 1 << 30;
-
 impl Bundle {
     /// Encodes the bundle into a memfd.
     pub(crate) fn into_file(self) -> io::Result<OwnedFd> {
-        let fd = memfd_create(c"lb-reload", MFdFlags::MFD_CLOEXEC)?;
-        let mut file = File::from(fd);
-        file.write_all(&self.encode())?;
-        Ok(file.into())
+        memory_file::create(&self.encode())
     }
 
     /// Decodes a bundle from a memfd written by `into_file`.
     pub(crate) fn from_file(fd: OwnedFd) -> io::Result<Self> {
-        let mut file = File::from(fd);
-        file.rewind()?;
-        let mut bytes = Vec::new();
-        file.take(MAX_BUNDLE_BYTES).read_to_end(&mut bytes)?;
-        Self::decode(&bytes).ok_or_else(|| io::ErrorKind::InvalidData.into())
+        Self::decode(&memory_file::read(fd)?).ok_or_else(|| io::ErrorKind::InvalidData.into())
     }
 
     /// Encodes each entry as a type byte followed by the length-prefixed key and content.

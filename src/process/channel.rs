@@ -1,211 +1,171 @@
-//! Channel between the monitor and the worker. Each packet is one message, and either side sees EOF
-//! when its peer exits.
+//! Carries [`Message`]s and file descriptors between two processes. Either side sees EOF when its peer exits.
 
+use super::protocol::Message;
+use super::signals::{Signals, wait};
+use crate::load::reason;
 use crate::sys;
-use lb_core::admin::Level;
 use nix::sys::socket::{
-    AddressFamily, ControlMessage, MsgFlags, SockFlag, SockType, send, sendmsg, socketpair,
+    AddressFamily, ControlMessage, MsgFlags, SockFlag, SockType, sendmsg, setsockopt, socketpair, sockopt,
 };
+use nix::sys::time::TimeVal;
+use serde::{Deserialize, Serialize};
+use std::cell::Cell;
 use std::io::{self, IoSlice};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
-
-/// One end of the `SOCK_SEQPACKET` socket pair between two processes.
-#[derive(Debug)]
-pub(crate) struct Channel(OwnedFd);
-
-/// A message between the monitor and the worker.
-#[derive(Debug)]
-pub(crate) enum ChannelMessage {
-    /// The worker has started accepting connections.
-    Ready,
-    /// Asks the worker to reload. The first field is a memfd with the contents of the configuration files.
-    /// The second holds the newly bound sockets. The third is `true` for a hard reload, which closes
-    /// existing sessions immediately.
-    Reload(OwnedFd, Vec<OwnedFd>, bool),
-    /// The worker has applied the reload.
-    Reloaded,
-    /// The worker has rejected the reload, with the reason.
-    Refused(String),
-    /// A message arrived without some of its file descriptors, for example because this process has reached
-    /// its descriptor limit. `expects_reply` is set if the sender is waiting for a response.
-    DescriptorsLost { expects_reply: bool },
-    /// Hands a runtime API session over to the worker.
-    Session(Session),
-}
-
-/// A runtime API session that started on the master socket.
-#[derive(Debug)]
-pub(crate) struct Session {
-    pub(crate) socket: OwnedFd,
-    /// Access level of the session.
-    pub(crate) level: Level,
-    /// Input already read from the runtime API client, which the worker must process first.
-    pub(crate) buffered: Vec<u8>,
-}
-
-const READY: &[u8] = b"ready";
-const RELOADED: &[u8] = b"reloaded";
-const REFUSED: &[u8] = b"refused ";
-/// A reload request may need several packets for its file descriptors. This marks every packet except the
-/// last, which is [`GO`] or [`HARD`].
-const PART: &[u8] = b"part";
-const GO: &[u8] = b"go";
-/// Final packet of a hard reload, which closes existing sessions immediately.
-const HARD: &[u8] = b"hard";
-/// Prefix of a packet that hands a runtime API session to the worker. One byte with the access level
-/// follows, then the input already read from the client.
-const SESSION: &[u8] = b"session ";
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::{Duration, Instant};
 
 /// Maximum descriptors per packet; the kernel's limit is 253.
 const MAX_FDS_PER_PACKET: usize = 200;
-/// Maximum length of a reload error message, in bytes.
-const MAX_REASON_BYTES: usize = 16 * 1024;
-/// Maximum packet size, in bytes. Bounds error messages and a session's buffered input.
-const MAX_PACKET_BYTES: usize = MAX_REASON_BYTES + 64;
+/// Maximum bytes of a message per packet. They follow one byte, which is 1 in the message's last packet.
+const MAX_PACKET_BYTES: usize = 32 << 10;
+const MAX_MESSAGE_BYTES: usize = 256 << 20;
+/// Time for which a process waits for a peer that does not read, in seconds.
+const SEND_TIMEOUT: i64 = 30;
+
+/// One end of a `SOCK_SEQPACKET` socket pair.
+pub(crate) struct Channel {
+    socket: OwnedFd,
+    /// A request that arrived while this side was waiting for a reply.
+    deferred: Cell<Option<Envelope>>,
+}
+
+/// The sender's PID and a serial number. The master shares a later worker's channel with that worker's monitor.
+pub(crate) type RequestId = (u32, u32);
+
+/// A message with its descriptors.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Envelope {
+    pub(crate) id: RequestId,
+    is_reply: bool,
+    pub(crate) message: Message,
+    #[serde(skip)]
+    pub(crate) fds: Vec<OwnedFd>,
+}
 
 impl Channel {
-    /// Creates a connected pair of channels.
-    ///
-    /// # Errors
-    /// Returns the error from `socketpair`.
     pub(crate) fn pair() -> io::Result<(Self, Self)> {
         let (one, other) =
             socketpair(AddressFamily::Unix, SockType::SeqPacket, None, SockFlag::SOCK_CLOEXEC)?;
-        Ok((Self(one), Self(other)))
-    }
-
-    /// Reports that the worker accepts connections.
-    ///
-    /// # Errors
-    /// Fails if the send fails, for example because the peer has exited.
-    pub(crate) fn send_ready(&self) -> io::Result<()> {
-        self.send(READY)
-    }
-
-    /// Sends the result of a reload.
-    ///
-    /// # Errors
-    /// As for [`Self::send_ready`].
-    pub(crate) fn send_reload_result(&self, outcome: &Result<(), String>) -> io::Result<()> {
-        match outcome {
-            Ok(()) => self.send(RELOADED),
-            Err(why) => {
-                let text = why.as_bytes();
-                self.send(&[REFUSED, text.get(..MAX_REASON_BYTES).unwrap_or(text)].concat())
-            }
+        for socket in [&one, &other] {
+            setsockopt(socket, sockopt::SendTimeout, &TimeVal::new(SEND_TIMEOUT, 0))?;
         }
+        Ok((one.into(), other.into()))
     }
 
-    /// Hands a runtime API session over to the worker.
+    /// Sends a notification, or a request without waiting for the reply.
+    pub(crate) fn send(&self, message: Message, fds: Vec<OwnedFd>) -> io::Result<RequestId> {
+        static SERIAL: AtomicU32 = AtomicU32::new(0);
+        let id = (std::process::id(), SERIAL.fetch_add(1, Ordering::Relaxed));
+        self.write(&Envelope { id, is_reply: false, message, fds }).map(|()| id)
+    }
+
+    pub(crate) fn reply(&self, id: RequestId, message: Message, fds: Vec<OwnedFd>) -> io::Result<()> {
+        self.write(&Envelope { id, is_reply: true, message, fds })
+    }
+
+    /// Sends a request and waits for its reply. Late replies to earlier requests are discarded.
     ///
     /// # Errors
-    /// As for [`Self::send_ready`], or if the buffered input does not fit in one packet.
-    pub(crate) fn send_session(&self, session: Session) -> io::Result<()> {
-        let level = match session.level {
-            Level::User => b'u',
-            Level::Operator => b'o',
-            Level::Admin => b'a',
+    /// Fails if the peer reports a failure or exits, after `timeout`, and at a stop signal.
+    pub(crate) fn call(
+        &self,
+        message: Message,
+        fds: Vec<OwnedFd>,
+        timeout: Duration,
+        signals: &mut Signals,
+    ) -> Result<Envelope, String> {
+        const EXITED: &str = "The worker has exited.";
+        let failed = |error: io::Error| match error.kind() {
+            io::ErrorKind::BrokenPipe | io::ErrorKind::ConnectionReset => EXITED.to_owned(),
+            _ => format!("Cannot communicate with the worker: {}.", reason(&error)),
         };
-        let packet = [SESSION, &[level], &session.buffered].concat();
-        if packet.len() > MAX_PACKET_BYTES {
-            return Err(io::ErrorKind::InvalidInput.into());
+        let id = self.send(message, fds).map_err(failed)?;
+        let deadline = Instant::now() + timeout;
+        while Instant::now() < deadline {
+            if signals.has_stop_signal() {
+                return Err("The process is stopping.".to_owned());
+            }
+            let readable =
+                wait(&[Some(self.as_fd()), Some(signals.as_fd())], Some(deadline)).map_err(failed)?;
+            if readable.first() != Some(&true) {
+                continue;
+            }
+            match self.read().map_err(failed)?.ok_or(EXITED)? {
+                request if !request.is_reply => self.deferred.set(Some(request)),
+                late if late.id != id => {}
+                Envelope { message: Message::Failed(why), .. } => return Err(why),
+                reply => return Ok(reply),
+            }
         }
-        let fds = [session.socket.as_raw_fd()];
-        let control = [ControlMessage::ScmRights(&fds)];
-        sendmsg::<()>(self.0.as_raw_fd(), &[IoSlice::new(&packet)], &control, MsgFlags::MSG_NOSIGNAL, None)?;
-        Ok(())
+        Err(format!("The worker has not responded in {} s.", timeout.as_secs()))
     }
 
-    fn send(&self, packet: &[u8]) -> io::Result<()> {
-        send(self.0.as_raw_fd(), packet, MsgFlags::MSG_NOSIGNAL)?;
-        Ok(())
+    /// Returns the request that arrived during a [`Self::call`], if any.
+    pub(crate) fn take_deferred(&self) -> Option<Envelope> {
+        self.deferred.take()
     }
 
-    /// Sends a reload request to the worker. `bundle` is a memfd with the contents of the configuration
-    /// files, and `sockets` are the listening sockets.
-    ///
-    /// # Errors
-    /// As for [`Self::send_ready`].
-    pub(crate) fn send_reload(&self, bundle: OwnedFd, sockets: Vec<OwnedFd>, hard: bool) -> io::Result<()> {
-        let all: Vec<OwnedFd> = std::iter::once(bundle).chain(sockets).collect();
-        let raw: Vec<_> = all.iter().map(AsRawFd::as_raw_fd).collect();
-        let last = raw.len().div_ceil(MAX_FDS_PER_PACKET);
-        for (number, fds) in raw.chunks(MAX_FDS_PER_PACKET).enumerate() {
-            let word = match (number + 1 == last, hard) {
-                (false, _) => PART,
-                (true, false) => GO,
-                (true, true) => HARD,
-            };
-            let control = [ControlMessage::ScmRights(fds)];
-            let bytes = [IoSlice::new(word)];
-            sendmsg::<()>(self.0.as_raw_fd(), &bytes, &control, MsgFlags::MSG_NOSIGNAL, None)?;
-        }
-        Ok(())
-    }
-
-    /// Blocks until a message arrives. Returns `None` if the peer has closed the channel.
-    ///
-    /// # Errors
-    /// Fails on an I/O error or a malformed packet.
-    pub(crate) fn receive(&self) -> io::Result<Option<ChannelMessage>> {
-        let (mut fds, mut cut) = (Vec::new(), false);
-        loop {
-            let packet = self.packet(&mut fds, &mut cut)?;
-            return match &*packet {
-                b"" => Ok(None),
-                PART => continue,
-                READY => Ok(Some(ChannelMessage::Ready)),
-                RELOADED => Ok(Some(ChannelMessage::Reloaded)),
-                GO | HARD if cut => Ok(Some(ChannelMessage::DescriptorsLost { expects_reply: true })),
-                other if cut && other.starts_with(SESSION) => {
-                    Ok(Some(ChannelMessage::DescriptorsLost { expects_reply: false }))
-                }
-                word @ (GO | HARD) if !fds.is_empty() => {
-                    let bundle = fds.remove(0);
-                    Ok(Some(ChannelMessage::Reload(bundle, fds, word == HARD)))
-                }
-                other => match (other.strip_prefix(REFUSED), session(other, &mut fds)) {
-                    (Some(why), _) => {
-                        Ok(Some(ChannelMessage::Refused(String::from_utf8_lossy(why).into_owned())))
-                    }
-                    (None, Some(session)) => Ok(Some(ChannelMessage::Session(session))),
-                    (None, None) => Err(io::ErrorKind::InvalidData.into()),
-                },
-            };
-        }
-    }
-
-    /// Receives one packet and appends its file descriptors to `fds`. Sets `cut` if the kernel could not
-    /// deliver all of them.
-    fn packet(&self, fds: &mut Vec<OwnedFd>, cut: &mut bool) -> io::Result<Vec<u8>> {
-        loop {
-            match sys::receive(self.0.as_fd(), MAX_PACKET_BYTES, MAX_FDS_PER_PACKET) {
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                Err(error) => return Err(error),
-                Ok(received) => {
-                    fds.extend(received.fds);
-                    *cut |= received.fds_truncated;
-                    return Ok(received.bytes);
+    fn write(&self, envelope: &Envelope) -> io::Result<()> {
+        let bytes = serde_json::to_vec(envelope)?;
+        let fds: Vec<_> = envelope.fds.iter().map(AsRawFd::as_raw_fd).collect();
+        let (mut bytes, mut fds) = (bytes.chunks(MAX_PACKET_BYTES), fds.chunks(MAX_FDS_PER_PACKET));
+        for remaining in (0..bytes.len().max(fds.len())).rev() {
+            let is_last = [u8::from(remaining == 0)];
+            let packet = [IoSlice::new(&is_last), IoSlice::new(bytes.next().unwrap_or_default())];
+            let control = fds.next().map(ControlMessage::ScmRights);
+            let socket = self.socket.as_raw_fd();
+            while let Err(error) =
+                sendmsg::<()>(socket, &packet, control.as_slice(), MsgFlags::MSG_NOSIGNAL, None)
+            {
+                if error != nix::Error::EINTR {
+                    return Err(error.into());
                 }
             }
         }
+        Ok(())
+    }
+
+    /// Blocks until a message arrives. Returns `None` if the peer has closed the channel. A message whose
+    /// descriptors exceed this process's limit arrives as [`Message::Failed`].
+    pub(crate) fn read(&self) -> io::Result<Option<Envelope>> {
+        let (mut bytes, mut fds, mut has_lost_fds) = (Vec::new(), Vec::new(), false);
+        while bytes.len() <= MAX_MESSAGE_BYTES {
+            let packet = match sys::receive(self.as_fd(), 1 + MAX_PACKET_BYTES, MAX_FDS_PER_PACKET) {
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
+                packet => packet?,
+            };
+            let Some((is_last, part)) = packet.bytes.split_first() else { return Ok(None) };
+            bytes.extend_from_slice(part);
+            fds.extend(packet.fds);
+            has_lost_fds |= packet.fds_truncated;
+            if *is_last == 1 {
+                let envelope: Envelope = serde_json::from_slice(&bytes)?;
+                if has_lost_fds {
+                    let why = format!("Process {} ran out of file descriptors.", std::process::id());
+                    return Ok(Some(Envelope { message: Message::Failed(why), ..envelope }));
+                }
+                return Ok(Some(Envelope { fds, ..envelope }));
+            }
+        }
+        Err(io::ErrorKind::InvalidData.into())
+    }
+
+    /// Blocks until the peer has started. Returns false if it has exited instead.
+    pub(crate) fn await_ready(&self) -> bool {
+        matches!(self.read(), Ok(Some(Envelope { message: Message::Ready, .. })))
     }
 }
 
-fn session(packet: &[u8], fds: &mut Vec<OwnedFd>) -> Option<Session> {
-    let (level, buffered) = packet.strip_prefix(SESSION)?.split_first()?;
-    let level = match level {
-        b'u' => Level::User,
-        b'o' => Level::Operator,
-        b'a' => Level::Admin,
-        _ => return None,
-    };
-    Some(Session { socket: fds.pop()?, level, buffered: buffered.to_vec() })
+impl From<OwnedFd> for Channel {
+    fn from(socket: OwnedFd) -> Self {
+        Self { socket, deferred: Cell::new(None) }
+    }
 }
 
 impl AsFd for Channel {
     fn as_fd(&self) -> BorrowedFd<'_> {
-        self.0.as_fd()
+        self.socket.as_fd()
     }
 }
 
@@ -215,48 +175,43 @@ mod tests {
     use super::*;
 
     #[test]
-    fn messages_arrive_and_close_is_detected() {
+    fn long_messages_arrive_and_close_is_detected() {
         let (one, other) = Channel::pair().unwrap();
-        one.send_ready().unwrap();
-        one.send_reload_result(&Err("why".into())).unwrap();
+        let long = "x".repeat(2 * MAX_PACKET_BYTES);
+        one.send(Message::Ready, Vec::new()).unwrap();
+        one.send(Message::Failed(long.clone()), Vec::new()).unwrap();
         drop(one);
-        assert!(matches!(other.receive().unwrap(), Some(ChannelMessage::Ready)));
-        assert!(matches!(other.receive().unwrap(), Some(ChannelMessage::Refused(why)) if why == "why"));
-        assert!(other.receive().unwrap().is_none());
-        assert!(other.send_ready().is_err());
+        assert!(other.await_ready());
+        assert!(matches!(other.read().unwrap().unwrap().message, Message::Failed(why) if why == long));
+        assert!(other.read().unwrap().is_none());
+        assert!(other.send(Message::Ready, Vec::new()).is_err());
     }
 
     #[test]
-    fn sessions_arrive_with_their_buffered_input() {
+    fn a_call_skips_late_replies_and_defers_requests() {
         let (one, other) = Channel::pair().unwrap();
-        let (near, far) = std::os::unix::net::UnixStream::pair().unwrap();
-        let buffered = b"show info\nshow".to_vec();
-        one.send_session(Session { socket: far.into(), level: Level::Operator, buffered: buffered.clone() })
-            .unwrap();
-        let Some(ChannelMessage::Session(session)) = other.receive().unwrap() else { panic!("no session") };
-        assert_eq!((session.level, session.buffered), (Level::Operator, buffered));
-        drop(session.socket);
-        assert_eq!(std::io::Read::read(&mut &near, &mut [0; 8]).unwrap(), 0);
-        let (_near, far) = std::os::unix::net::UnixStream::pair().unwrap();
-        let long =
-            Session { socket: far.into(), level: Level::Operator, buffered: vec![b'x'; MAX_PACKET_BYTES] };
-        assert!(one.send_session(long).is_err(), "a message that would be truncated is rejected");
+        let mut signals = Signals::install(&[]).unwrap();
+        one.call(Message::Bind, Vec::new(), Duration::ZERO, &mut signals).unwrap_err();
+        let peer = std::thread::spawn(move || {
+            other.send(Message::ReloadWanted, Vec::new()).unwrap();
+            for reply in [Message::Failed("late".into()), Message::Done] {
+                other.reply(other.read().unwrap().unwrap().id, reply, Vec::new()).unwrap();
+            }
+        });
+        one.call(Message::Start, Vec::new(), Duration::from_secs(60), &mut signals).unwrap();
+        assert!(matches!(one.take_deferred().unwrap().message, Message::ReloadWanted));
+        peer.join().unwrap();
     }
 
     #[test]
     fn many_descriptors_arrive_in_order() {
         let (one, other) = Channel::pair().unwrap();
-        let pipes: Vec<_> = (0..450).map(|_| std::io::pipe().unwrap().0).collect();
-        let inode = |fd: &OwnedFd| nix::sys::stat::fstat(fd).unwrap().st_ino;
-        let fds: Vec<OwnedFd> = pipes.into_iter().map(OwnedFd::from).collect();
-        let expected: Vec<_> = fds.iter().map(inode).collect();
-        let mut fds = fds.into_iter();
-        let bundle = fds.next().unwrap();
-        one.send_reload(bundle, fds.collect(), true).unwrap();
-        let Some(ChannelMessage::Reload(bundle, sockets, true)) = other.receive().unwrap() else {
-            panic!("no reload")
+        let fds: Vec<OwnedFd> = (0..450).map(|_| std::io::pipe().unwrap().0.into()).collect();
+        let inodes = |fds: &[OwnedFd]| -> Vec<_> {
+            fds.iter().map(|fd| nix::sys::stat::fstat(fd).unwrap().st_ino).collect()
         };
-        let found: Vec<_> = std::iter::once(&bundle).chain(&sockets).map(inode).collect();
-        assert_eq!(found, expected);
+        let expected = inodes(&fds);
+        one.send(Message::Bind, fds).unwrap();
+        assert_eq!(inodes(&other.read().unwrap().unwrap().fds), expected);
     }
 }

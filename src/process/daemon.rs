@@ -1,7 +1,8 @@
 //! Daemon mode (`-D`, `daemon`): forks into the background while the parent waits for the proxy to
 //! become ready.
 
-use super::channel::{Channel, ChannelMessage};
+use super::channel::Channel;
+use super::protocol::Message;
 use crate::sys;
 use nix::sys::wait::{WaitStatus, waitpid};
 use nix::unistd::{ForkResult, dup2_stderr, dup2_stdin, dup2_stdout, setsid};
@@ -17,7 +18,7 @@ pub(crate) enum Side {
 }
 
 /// The daemon's handle to the parent that waits for it to become ready.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(crate) struct Starter(Option<Channel>);
 
 impl Starter {
@@ -41,9 +42,9 @@ pub(crate) fn detach() -> io::Result<Side> {
         }
         ForkResult::Parent { child } => {
             drop(theirs);
-            Ok(Side::Parent(match ours.receive() {
-                Ok(Some(ChannelMessage::Ready)) => 0,
-                _ => match waitpid(child, None) {
+            Ok(Side::Parent(match ours.await_ready() {
+                true => 0,
+                false => match waitpid(child, None) {
                     Ok(WaitStatus::Exited(_, code)) => u8::try_from(code).unwrap_or(1).max(1),
                     _ => 1,
                 },
@@ -58,7 +59,7 @@ impl Starter {
     pub(crate) fn ready(&mut self) {
         if let Some(channel) = self.0.take() {
             close_standard_streams();
-            let _ = channel.send_ready(); // fails only if the parent was killed
+            let _ = channel.send(Message::Ready, Vec::new()); // fails only if the parent was killed
         }
     }
 

@@ -3,20 +3,23 @@
 
 use super::channel::Channel;
 use super::daemon::{self, Side, Starter};
+use super::fixed::FixedSettings;
 use super::helpers::HelperHandles;
-use super::monitor::{Monitor, MonitorMode};
+use super::monitor::{Generation, Monitor, MonitorMode, Privileged, SIGNALS};
 use super::notify::Notify;
 use super::pidfile::PidFile;
 use super::reload::Reloader;
-use super::{Startup, affinity, cannot, in_main, limits, predecessors, signals, worker};
+use super::signals::Signals;
+use super::supervisor::Supervisor;
+use super::{Role, Startup, affinity, cannot, in_main, limits, memory_file, predecessors, signals, worker};
 use crate::cli::Options;
 use crate::cluster::{self, Membership};
 use crate::message::Messages;
 use crate::{sys, version};
-use haproxy_cfg_parser::model::{Address, Host, Level};
 use lb_cluster::raft::Prepared;
 use lb_cluster::vip::{DefaultVipBackend, VipBackend};
 use lb_cluster::{Cluster, files, urgency};
+use lb_core::compile::Plan;
 use lb_core::engine::{Engine, Hooks};
 use lb_core::privileged::{self, Broker};
 use lb_core::process::{self, Facts};
@@ -24,7 +27,7 @@ use lb_core::{admin, check, clock, listen, log, stats};
 use nix::sys::prctl;
 use nix::sys::signal::Signal;
 use nix::unistd::{ForkResult, Pid, getppid};
-use std::net::IpAddr;
+use std::os::fd::OwnedFd;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 
@@ -34,7 +37,12 @@ const DEFAULT_STATS_TIMEOUT: Duration = Duration::from_secs(10);
 impl Startup {
     /// Starts lb, forking first for daemon or master-worker mode. Each resulting process returns from this
     /// function with its own exit code.
-    pub(super) fn launch(self, options: &Arc<Options>, messages: &Arc<Messages>) -> Result<u8, String> {
+    pub(super) fn launch(
+        self,
+        role: Role,
+        options: &Arc<Options>,
+        messages: &Arc<Messages>,
+    ) -> Result<u8, String> {
         log::date::zone(); // load the time zone before the worker can chroot
         signals::block_all();
         let mut starter = Starter::default();
@@ -45,7 +53,7 @@ impl Startup {
             }
         }
         match self.layout.monitor {
-            Some(mode) => self.fork_worker(mode, starter, options, messages),
+            Some(mode) => self.fork_worker(role, mode, starter, options, messages),
             None => self.serve(starter, options, messages),
         }
     }
@@ -57,14 +65,14 @@ impl Startup {
         options: &Arc<Options>,
         messages: &Arc<Messages>,
     ) -> Result<u8, String> {
-        let reloader = self.reloader(options, messages);
+        let mut reloader = self.reloader(options, messages);
         let (ours, clerk) = self.config_writer.take().unzip();
         let node = self.prepare_node(ours)?;
         self.drop_privileges(messages)?;
         let mut pidfile = self.pidfile.take();
         let ends = std::mem::take(&mut self.helpers).start_in_process()?;
         let cluster = self.start_node(node, ends)?;
-        let engine = self.start_engine(cluster.as_ref(), messages)?;
+        let engine = self.start_engine(cluster.as_ref(), &mut reloader)?;
         let ready = || {
             if let Some(Err(error)) = pidfile.as_mut().map(PidFile::write) {
                 messages.alert(&in_main(&cannot("write the pidfile", &error)));
@@ -78,6 +86,7 @@ impl Startup {
     /// Forks into a monitor and a worker process.
     fn fork_worker(
         mut self,
+        role: Role,
         mode: MonitorMode,
         mut starter: Starter,
         options: &Arc<Options>,
@@ -91,6 +100,7 @@ impl Startup {
         match sys::fork().map_err(|error| cannot("fork", &error))? {
             ForkResult::Child => {
                 drop((ours, broker));
+                role.leave_to_parent();
                 privileged::connect(to_broker);
                 (self.pidfile, self.master) = (None, None);
                 // The privileged helper threads run in the parent process, so the worker keeps only the
@@ -106,7 +116,7 @@ impl Startup {
                     return Ok(1);
                 }
                 let cluster = self.start_node(node, ends)?;
-                let engine = self.start_engine(cluster.as_ref(), messages)?;
+                let engine = self.start_engine(cluster.as_ref(), &mut reloader)?;
                 worker::serve(engine, cluster, reloader, Some(theirs), None, || starter.detach_worker())
                     .map_err(|error| cannot("serve", &error))
             }
@@ -116,40 +126,68 @@ impl Startup {
                     .extend(&lb_core::compile::grants(&self.plan))
                     .map_err(|error| cannot("start a thread", &error))?;
                 reloader.broker = Some(broker);
-                let Self { mut pidfile, master, sockets, plan, helpers, config_writer, .. } = self;
+                let Self {
+                    mut pidfile,
+                    master,
+                    sockets,
+                    plan,
+                    helpers,
+                    config_writer,
+                    settings,
+                    layout,
+                    inherited_state,
+                    config,
+                    ..
+                } = self;
                 // The worker's cluster node sends configuration files over a channel to this privileged
                 // process, which writes them to disk. Keep the receiving end and close the worker's end.
                 let config_writer = config_writer.map(|(_, config_writer)| config_writer);
                 let addresses = listen::addresses(&plan);
                 // Close this process's copies of the listening sockets. Otherwise they would stay open
                 // after the worker closes its own.
-                drop((sockets, plan));
-                if mode != MonitorMode::Plain {
+                drop((sockets, plan, inherited_state, config));
+                if mode != MonitorMode::Plain || matches!(role, Role::Successor(_)) {
                     messages.notice(&format!("Initializing new worker ({child})"));
                 }
-                let notify = Notify { enabled: options.notify };
                 super::scheduling::undo_startup_renice(messages);
-                let helpers = helpers.start_threads()?;
+                let supervisor =
+                    Supervisor { reloader, addresses, helpers: helpers.start_threads()?, config_writer };
+                let failed = |error| cannot("supervise the worker", &error);
+                let invocation = match role {
+                    Role::First(invocation) => invocation,
+                    Role::Successor(successor) => {
+                        return successor
+                            .supervise(child, ours, supervisor, settings, messages)
+                            .map_err(failed);
+                    }
+                };
                 let monitor = Monitor {
                     messages,
                     mode,
-                    notify,
-                    worker: child,
-                    channel: ours,
+                    current: Generation::new(
+                        child,
+                        ours,
+                        Privileged::Local(Box::new(supervisor)),
+                        invocation.binary,
+                    ),
+                    former: Vec::new(),
+                    invocation,
+                    settings,
+                    follows_pidfile: layout.has_pidfile() && options.pidfile.is_none(),
+                    notify: Notify { enabled: options.notify },
+                    signals: Signals::install(SIGNALS).map_err(failed)?,
+                    stop_signal: None,
+                    program_failure: None,
                     master,
                     starter,
-                    reloader,
-                    addresses,
-                    helpers,
-                    config_writer,
-                    programs: super::programs::Programs::default(),
+                    programs: Default::default(),
                 };
                 let ready = || {
                     predecessors::stop(options.predecessors.as_ref());
                     let written = pidfile.as_mut().map_or(Ok(()), PidFile::write);
                     written.map_err(|error| cannot("write the pidfile", &error))
                 };
-                monitor.run(ready).map_err(|error| cannot("supervise the worker", &error))
+                monitor.run(ready).map_err(failed)
             }
         }
     }
@@ -159,10 +197,11 @@ impl Startup {
         Reloader {
             options: Arc::clone(options),
             messages: Arc::clone(messages),
-            config: Arc::clone(&self.config),
-            threads: self.plan.threads,
-            cluster: self.config.cluster.clone(),
-            cluster_options: self.config.cluster_options.clone(),
+            fixed: FixedSettings::new(&self.config, self.plan.threads),
+            has_monitor: self.layout.monitor.is_some(),
+            is_confined: !self.identity.is_unchanged(),
+            scripts_use_system: lb_core::scripts_use_system(&self.plan),
+            process: None,
             identity: self.membership.as_ref().map(Membership::identity),
             broker: None,
         }
@@ -196,14 +235,6 @@ impl Startup {
     /// Builds the process information that the runtime API reports.
     fn process_info(&self, messages: &Messages) -> stats::Process {
         let global = &self.config.global;
-        let sockets = global.stats_sockets.iter().flat_map(|socket| {
-            let level = match socket.bind.options.level.unwrap_or_default() {
-                Level::User => "user",
-                Level::Operator => "operator",
-                Level::Admin => "admin",
-            };
-            socket.bind.addresses.iter().map(move |(address, text)| (with_family(address, text), level))
-        });
         let files = limits::current().map_or(0, |limit| limit.soft);
         stats::Process {
             product: "HAProxy".to_owned(),
@@ -216,9 +247,9 @@ impl Startup {
             files: u32::try_from(files).unwrap_or(u32::MAX).into(),
             hard_maxconn: self.plan.connections.max().into(),
             warnings: u32::try_from(messages.warnings()).unwrap_or(u32::MAX).into(),
-            startup_logs: String::new(),
+            startup_logs: messages.end_record(),
             environment: self.config.environment.clone(),
-            sockets: sockets.collect(),
+            sockets: stats::Process::sockets_of(&self.config),
         }
     }
 
@@ -241,11 +272,9 @@ impl Startup {
         node.map(start).transpose().map_err(|error| cannot("start the cluster thread", &error))
     }
 
-    fn start_engine(
-        self,
-        cluster: Option<&Cluster>,
-        messages: &Arc<Messages>,
-    ) -> Result<Arc<Engine>, String> {
+    fn start_engine(self, cluster: Option<&Cluster>, reloader: &mut Reloader) -> Result<Arc<Engine>, String> {
+        let messages = &reloader.messages;
+        let process = reloader.process.insert(Arc::new(self.process_info(messages)));
         let config = Arc::clone(&self.config);
         let for_threads = Arc::clone(messages);
         let hooks = Hooks {
@@ -259,7 +288,7 @@ impl Startup {
             }),
             authority: cluster
                 .map_or_else(|| Arc::new(admin::Local) as Arc<dyn admin::Authority>, Cluster::authority),
-            process: Arc::new(self.process_info(messages)),
+            process: Arc::clone(process),
             probes: cluster.map_or_else(|| Arc::new(check::Unconditional) as _, Cluster::probes),
             admin_timeout: self.config.global.stats_timeout.unwrap_or(DEFAULT_STATS_TIMEOUT),
             extension: cluster.map(|cluster| cluster.observer().extension()).unwrap_or_default(),
@@ -272,18 +301,23 @@ impl Startup {
             started: clock::start(),
             threads: self.plan.threads,
         });
+        if let Some(state) = self.inherited_state {
+            inherit(&self.plan, state, cluster, messages);
+        }
         let engine = Engine::start(self.plan, self.sockets, hooks);
         engine.map(Arc::new).map_err(|error| cannot("start the traffic threads", &error))
     }
 }
 
-/// Formats an address with its family prefix, as `show cli sockets` does.
-fn with_family(address: &Address, text: &str) -> String {
-    let family = match address {
-        Address::Unix(_) => "unix@",
-        Address::Inet { host: Host::Ip(IpAddr::V6(_)) | Host::AnyV6, .. } => "ipv6@",
-        Address::Inet { .. } => "ipv4@",
-        _ => "",
-    };
-    if text.starts_with(family) { text.to_owned() } else { format!("{family}{text}") }
+/// Continues from the `state` of the previous worker. This runs without privileges, as that worker did.
+fn inherit(plan: &Plan, state: OwnedFd, cluster: Option<&Cluster>, messages: &Messages) {
+    let state = memory_file::read(state).map_err(|error| error.to_string());
+    if let Err(why) = state.and_then(|state| lb_core::engine::import_state(plan, &state)) {
+        messages.warning(&format!("Cannot take over the state of the previous worker: {why}"));
+    }
+    if let Some(observer) = cluster.map(|cluster| cluster.observer().clone()) {
+        // Without this thread, the turn ends by a timeout.
+        let _ =
+            std::thread::Builder::new().name("lb-rejoin".into()).spawn(move || observer.end_restart_turn());
+    }
 }

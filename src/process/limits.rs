@@ -150,6 +150,11 @@ impl Limits {
     }
 }
 
+/// Raises the soft descriptor limit as far as possible without privileges.
+pub(super) fn raise_to_hard_limit() {
+    let _ = current().and_then(|limit| set_descriptors(limit.hard, limit.hard)); // a shortage is reported later
+}
+
 fn set_descriptors(soft: rlim_t, hard: rlim_t) -> nix::Result<()> {
     setrlimit(Resource::RLIMIT_NOFILE, soft, hard)
 }

@@ -4,6 +4,8 @@
 //! - a [`monitor`] and a [`worker`], with `-W` or when the configuration makes the worker drop
 //!   privileges.
 //!
+//! A reload that needs a new worker executes lb again, as a [`successor`].
+//!
 //! Every privileged step that can fail (limits, sockets, the PID file) happens before any fork, and
 //! every fork happens before any thread is spawned.
 //!
@@ -16,46 +18,59 @@ mod bundle;
 mod channel;
 mod config_writer;
 mod daemon;
+mod exit;
+mod fixed;
 mod helpers;
 mod identity;
+mod invocation;
 mod launch;
 pub(crate) mod limits;
 mod master_cli;
+mod memory_file;
 mod monitor;
 mod notify;
 mod pidfile;
 mod postponed_stop;
 mod predecessors;
 pub(crate) mod programs;
+mod protocol;
 mod reclaimer;
 mod reload;
 mod report;
 pub(crate) mod scheduling;
 mod signals;
+mod successor;
+mod supervisor;
+mod vacate;
 mod worker;
 
 use crate::cli::Options;
 use crate::cluster::Membership;
-use crate::load::{self, Loaded};
+use crate::load::{self, Loaded, SavedFile};
 use crate::message::Messages;
 use crate::sys;
 use config_writer::ConfigWriter;
 use haproxy_cfg_parser::model::Config;
 use helpers::PrivilegedHelpers;
 pub(crate) use identity::Identity;
+pub(crate) use invocation::{Invocation, SUCCESSOR_FLAG};
 use lb_cluster::files;
 use lb_core::compile::Plan;
 use lb_core::listen::{self, Offered, Sockets};
 use lb_core::process;
 use limits::Limits;
 use master_cli::MasterSocket;
+pub(crate) use master_cli::request_reload;
 use monitor::MonitorMode;
 use nix::sys::prctl;
 use pidfile::PidFile;
+use protocol::MasterSettings;
 use std::io;
+use std::os::fd::OwnedFd;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+pub(crate) use successor::Successor;
 
 /// Process layout: foreground or daemon, with or without a monitor process that supervises the worker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -66,6 +81,9 @@ struct Layout {
 }
 
 impl Layout {
+    /// A successor leaves the terminal, the PID file and the master socket to its master.
+    const SUCCESSOR: Self = Self { background: false, monitor: Some(MonitorMode::Plain) };
+
     fn of(options: &Options, config: &Config, identity: &Identity) -> Self {
         // `-Ws` overrides the `daemon` keyword, because systemd waits for the process that it started.
         // Debian's package combines the two: `daemon` in its configuration and `-Ws` in its unit file.
@@ -87,14 +105,42 @@ impl Layout {
     }
 }
 
+/// Who has started this process.
+pub(crate) enum Role {
+    /// A user or a service manager.
+    First(Invocation),
+    /// A master, in order to replace its worker.
+    Successor(Successor),
+}
+
+impl Role {
+    /// Releases a forked worker's copy of this value, without undoing what its parent has prepared.
+    fn leave_to_parent(self) {
+        if let Self::Successor(successor) = self {
+            std::mem::forget(successor.socket_files);
+        }
+    }
+
+    /// Returns the configuration files that replace those on the disk, if any.
+    pub(crate) fn saved_sources(&self) -> &[SavedFile] {
+        match self {
+            Self::First(_) => &[],
+            Self::Successor(successor) => &successor.sources,
+        }
+    }
+}
+
 /// Runs the proxy and returns the exit code.
-pub(crate) fn run(options: &Arc<Options>, loaded: Loaded, messages: &Arc<Messages>) -> u8 {
+pub(crate) fn run(options: &Arc<Options>, mut role: Role, loaded: Loaded, messages: &Arc<Messages>) -> u8 {
     // Binding can already produce warnings. `process::report` counts them itself.
     let operator = Arc::clone(messages);
     process::set_reporter(move |severity, text| operator.emit_uncounted(severity, text));
     process::trimming::set_trimmer(crate::sys::memory::release_freed);
-    let Some(offered) = predecessors::sockets(options.old_socket.as_deref(), messages) else { return 1 };
-    match prepare(options, loaded, offered, messages).and_then(|start| start.launch(options, messages)) {
+    let old_socket = options.old_socket.as_deref().filter(|_| matches!(role, Role::First(_)));
+    let Some(offered) = predecessors::sockets(old_socket, messages) else { return 1 };
+    match prepare(options, &mut role, loaded, offered, messages)
+        .and_then(|start| start.launch(role, options, messages))
+    {
         Ok(code) => code,
         Err(text) => {
             messages.alert(&in_main(&text));
@@ -110,6 +156,9 @@ struct Startup {
     layout: Layout,
     plan: Arc<Plan>,
     sockets: Sockets,
+    settings: MasterSettings,
+    /// The state of the worker that this one replaces.
+    inherited_state: Option<OwnedFd>,
     pidfile: Option<PidFile>,
     master: Option<MasterSocket>,
     membership: Option<Membership>,
@@ -123,6 +172,7 @@ struct Startup {
 /// it occurs, and returns a summary for the caller to print last. The messages match HAProxy's.
 fn prepare(
     options: &Options,
+    role: &mut Role,
     loaded: Loaded,
     offered: Offered,
     messages: &Messages,
@@ -130,7 +180,8 @@ fn prepare(
     if !loaded.listens() {
         return Err("No enabled listener found (check for 'bind' directives) ! Exiting.".into());
     }
-    let Loaded { config, identity, plan, limits, membership, renewed_credentials: _, is_witness } = loaded;
+    let settings = MasterSettings::of(&loaded);
+    let Loaded { config, identity, plan, limits, membership, is_witness, .. } = loaded;
     if let Some(mib) = options.memory_mib {
         limits::limit_memory(mib)
             .map_err(|error| format!("Cannot limit the memory to {mib} megs: {error}."))?;
@@ -139,11 +190,21 @@ fn prepare(
     // Raise the limits before binding: with many addresses or threads, the listeners alone may
     // exceed them.
     raise_limits(&limits, config.global.strict_limits.unwrap_or(true), messages)?;
-    let sockets = predecessors::take_over(options.predecessors.as_ref(), || listen::bind(&plan, &offered))
-        .map_err(|errors| {
-            errors.iter().for_each(|error| messages.alert(&error.to_string()));
-            "Some protocols failed to start their listeners! Exiting.".to_owned()
-        })?;
+    let (offered, old) = match role {
+        Role::First(_) => (offered, options.predecessors.as_ref()),
+        Role::Successor(successor) => {
+            // Find the errors of the later steps now, before the running cluster node stops.
+            load::check_restart(&config, &load::HostWorld::new(options))?;
+            let files = listen::SocketFiles::prepare(&listen::addresses(&plan), &plan);
+            successor.socket_files = Some(files.map_err(|error| error.to_string())?);
+            (Offered::from_predecessor(successor.next_step()?), None)
+        }
+    };
+    let sockets = predecessors::take_over(old, || listen::bind(&plan, &offered)).map_err(|errors| {
+        errors.iter().for_each(|error| messages.alert(&error.to_string()));
+        "Some protocols failed to start their listeners! Exiting.".to_owned()
+    })?;
+    drop(offered);
     reclaimer::trim_memory(&config);
     if membership.is_some() {
         // Disable transparent huge pages, which saves 18 MB on an idle node. Most cluster nodes are idle
@@ -153,26 +214,29 @@ fn prepare(
         // Return it to the kernel. Failure is harmless.
         let _ = sys::release_zero_pages();
     }
+    let (layout, inherited_state, master_sockets) = match role {
+        Role::First(_) => (Layout::of(options, &config, &identity), None, MasterSocket::arguments(options)),
+        Role::Successor(successor) => (Layout::SUCCESSOR, successor.next_step()?.pop(), Vec::new()),
+    };
     let helpers = membership.as_ref().map(PrivilegedHelpers::new).transpose()?.unwrap_or_default();
     let config_writer = match &membership {
         Some(_) if !is_witness => ConfigWriter::create(options, &config),
         _ => Ok(None),
     };
     let config_writer = config_writer.map_err(|error| cannot("create a socket pair", &error))?;
-    let layout = Layout::of(options, &config, &identity);
-    let master = match (&options.master_socket, layout.monitor) {
-        (Some(words), Some(MonitorMode::Master)) => Some(MasterSocket::open(words).map_err(|error| {
+    let master = match (&master_sockets[..], layout.monitor) {
+        ([], _) => None,
+        (words, Some(MonitorMode::Master)) => Some(MasterSocket::open(words).map_err(|error| {
             messages.alert("config : Cannot create the listener of the master CLI");
             messages.alert(&format!("config : {error}"));
             "Can't create the master's CLI.".to_owned()
         })?),
-        (Some(_), _) => {
+        _ => {
             messages.warning(
                 "config : a master CLI socket was defined, but master-worker mode (-W) is not enabled.",
             );
             None
         }
-        (None, _) => None,
     };
     let path = options.pidfile.clone().or_else(|| config.global.pidfile.as_ref().map(PathBuf::from));
     let pidfile = match path.filter(|_| layout.has_pidfile()) {
@@ -187,6 +251,8 @@ fn prepare(
         layout,
         plan,
         sockets,
+        settings,
+        inherited_state,
         pidfile,
         master,
         membership,

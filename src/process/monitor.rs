@@ -1,26 +1,34 @@
-//! The monitor process: it carries no traffic, keeps its privileges, forwards signals to the worker
-//! and exits when the worker does.
+//! The monitor process, or master: it carries no traffic, keeps its privileges, reloads or replaces the worker,
+//! forwards signals to it and exits when it does.
 
-use super::channel::{Channel, ChannelMessage, Session};
-use super::config_writer::{ConfigHost, ConfigWriter};
+mod generation;
+mod replace;
+
+pub(super) use generation::{Generation, Privileged};
+
+use super::config_writer::ConfigHost;
 use super::daemon::Starter;
-use super::helpers::HelperThreads;
-use super::master_cli::{Master, MasterSocket, ReloadOutcome};
+use super::exit::{MonitorExit, WorkerExit};
+use super::invocation::{Invocation, file_id};
+use super::master_cli::{Master, MasterSocket, ReloadOutcome, WorkerInfo};
 use super::notify::Notify;
-use super::reload::Reloader;
-use super::signals::{Signals, die_by, wait_for};
+use super::pidfile::PidFile;
+use super::programs::Programs;
+use super::protocol::{Attempt, MasterSettings, Message};
+use super::signals::{Signals, die_by, is_readable, wait_for};
 use crate::message::Messages;
-use crate::sys;
 use lb_core::admin::Level;
 use nix::poll::PollFlags;
-use nix::sys::signal::{Signal, kill};
-use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
-use nix::unistd::Pid;
+use nix::sys::signal::Signal;
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
+use std::path::Path;
+
+/// Number of old workers above which the oldest is terminated, unless `mworker-max-reloads` is set.
+const MAX_FORMER_WORKERS: usize = 50;
 
 /// Signals that the monitor handles.
-const SIGNALS: &[Signal] = &[
+pub(super) const SIGNALS: &[Signal] = &[
     Signal::SIGCHLD,
     Signal::SIGINT,
     Signal::SIGTERM,
@@ -43,118 +51,137 @@ pub(crate) enum MonitorMode {
     Plain,
 }
 
-/// State of the monitor process, which supervises one worker.
-pub(crate) struct Monitor<'a> {
-    pub(crate) messages: &'a Messages,
-    /// Whether the monitor behaves as a master or as a single process.
-    pub(crate) mode: MonitorMode,
+/// State of the monitor process.
+pub(super) struct Monitor<'a> {
+    pub(super) messages: &'a Messages,
+    pub(super) mode: MonitorMode,
+    pub(super) invocation: Invocation,
+    pub(super) settings: MasterSettings,
+    /// Whether the `pidfile` keyword applies.
+    pub(super) follows_pidfile: bool,
     /// Sender of systemd status notifications.
-    pub(crate) notify: Notify,
-    pub(crate) worker: Pid,
-    /// Channel to the worker.
-    pub(crate) channel: Channel,
+    pub(super) notify: Notify,
+    pub(super) signals: Signals,
+    /// The last stop signal received.
+    pub(super) stop_signal: Option<Signal>,
+    /// The exit code of a `program` whose failure is stopping lb.
+    pub(super) program_failure: Option<u8>,
+    pub(super) current: Generation,
+    /// Replaced workers that are finishing their connections, newest first.
+    pub(super) former: Vec<Generation>,
     /// The master CLI socket (`-S`).
-    pub(crate) master: Option<MasterSocket>,
+    pub(super) master: Option<MasterSocket>,
     /// In daemon mode, the parent that waits for the worker to become ready.
-    pub(crate) starter: Starter,
-    pub(crate) reloader: Reloader,
-    /// Addresses that the worker currently listens on.
-    pub(crate) addresses: Vec<String>,
-    /// Threads that do privileged work for the worker, such as adding and removing VIPs. They are joined
-    /// after the worker exits.
-    pub(crate) helpers: HelperThreads,
-    /// Replaces the configuration file when another cluster node pushes a new one. Only set with
-    /// `shared-config`.
-    pub(crate) config_writer: Option<ConfigWriter>,
-    pub(super) programs: super::programs::Programs,
+    pub(super) starter: Starter,
+    pub(super) programs: Programs,
 }
 
 impl Monitor<'_> {
-    /// Runs until the worker exits and returns the exit code. Calls `ready` once the worker accepts
+    /// Runs until all workers have exited and returns the exit code. Calls `ready` once the first worker accepts
     /// connections.
     ///
     /// # Errors
-    /// Fails if setting up signal handling or waiting fails.
-    pub(crate) fn run(mut self, ready: impl FnOnce() -> Result<(), String>) -> io::Result<u8> {
-        let mut signals = Signals::install(SIGNALS)?;
+    /// Fails if waiting fails.
+    pub(super) fn run(mut self, ready: impl FnOnce() -> Result<(), String>) -> io::Result<u8> {
         let mut ready = Some(ready);
-        let mut stop_signal = None; // the last stop signal received
-        let mut program_failure = None;
+        // A reload that is requested during start-up waits until the worker is ready, as do commands and pushes.
         let (mut is_worker_ready, mut is_reload_requested) = (false, false);
-        if !self.programs.apply(&self.reloader.config, self.starter.is_waiting(), self.messages) {
-            program_failure = self.on_program_failure(1);
+        if !self.programs.apply(&self.settings, self.starter.is_waiting(), self.messages) {
+            self.on_program_failure(1);
         }
         loop {
-            // Poll the channel to the worker only until the worker has sent `Ready`. All its later messages
-            // are replies, and the code that sends a request reads the reply itself.
-            let channel = ready.as_ref().map(|_| self.channel.as_fd());
-            let read = |fd| (fd, PollFlags::POLLIN);
-            // Until the worker is ready, do not read requests to rewrite the configuration file.
-            let clerk =
-                self.config_writer.as_ref().filter(|_| ready.is_none()).map(|clerk| read(clerk.as_fd()));
-            let mut sources = vec![Some(read(signals.as_fd())), channel.map(read), clerk];
-            // Defer master CLI commands until the worker is ready.
-            let master = self.master.iter().filter(|_| ready.is_none());
-            sources.extend(master.flat_map(MasterSocket::sources).map(Some));
-            let readable = wait_for(&sources, None)?;
-            let (worker_readable, writer_readable) =
-                (readable.get(1) == Some(&true), readable.get(2) == Some(&true));
-            drop(sources);
-            if writer_readable && let Some(mut clerk) = self.config_writer.take() {
-                let is_open = clerk.serve(&mut MonitorHost { monitor: &mut self });
-                self.config_writer = Some(clerk).filter(|_| is_open);
-            }
-            if worker_readable
-                && let Some(ready) = ready.take()
-                && let Ok(Some(ChannelMessage::Ready)) = self.channel.receive()
+            self.wait(ready.is_some(), is_worker_ready)?;
+            if let Some(ready) = ready.take_if(|_| is_readable(self.current.channel.as_fd()))
+                && self.current.channel.await_ready()
             {
                 self.on_worker_ready(ready);
                 is_worker_ready = true;
             }
-            if ready.is_none()
-                && let Some(mut master) = self.master.take()
-            {
-                master.serve(&mut MonitorHost { monitor: &mut self });
-                self.master = Some(master);
+            is_reload_requested |= self.handle_signals();
+            if is_worker_ready {
+                if std::mem::take(&mut is_reload_requested) {
+                    ConfigHost::reload(&mut self);
+                }
+                if let Some(mut master) = self.master.take() {
+                    master.serve(&mut self);
+                    self.master = Some(master);
+                }
+                self.serve_pushes();
             }
-            for signal in signals.pending() {
-                match signal {
-                    Signal::SIGCHLD => {}
-                    Signal::SIGINT | Signal::SIGTERM | Signal::SIGUSR1 => {
-                        if stop_signal.is_none() && self.mode != MonitorMode::Plain {
-                            self.messages.warning("Exiting Master process...");
-                        }
-                        stop_signal = Some(signal);
-                        self.notify.stopping();
-                        self.programs.signal(signal);
-                        self.forward_signal(signal);
+            if let Some(code) = self.programs.reap(self.messages).filter(|_| !self.is_stopping()) {
+                self.on_program_failure(code);
+            }
+            self.reap_workers()?;
+            if let Some(exit) = self.current.exit.filter(|_| self.former.is_empty()) {
+                return Ok(self.finish(exit));
+            }
+        }
+    }
+
+    fn workers(&self) -> impl Iterator<Item = &Generation> {
+        std::iter::once(&self.current).chain(&self.former)
+    }
+
+    fn is_stopping(&self) -> bool {
+        self.stop_signal.is_some() || self.program_failure.is_some() || self.current.exit.is_some()
+    }
+
+    /// Blocks until there is something to do.
+    fn wait(&self, is_worker_starting: bool, is_worker_ready: bool) -> io::Result<()> {
+        let read = |fd| (fd, PollFlags::POLLIN);
+        // After `Ready` a worker only sends replies, which the code that made the request reads.
+        let worker = is_worker_starting.then(|| read(self.current.channel.as_fd()));
+        let mut sources = vec![Some(read(self.signals.as_fd())), worker];
+        if is_worker_ready {
+            sources.extend(self.workers().map(|worker| worker.pushes().map(read)));
+            sources.extend(self.master.iter().flat_map(MasterSocket::sources).map(Some));
+        }
+        wait_for(&sources, self.signals.deadline()).map(drop)
+    }
+
+    /// Handles the pending signals. Returns whether one requests a reload.
+    fn handle_signals(&mut self) -> bool {
+        let mut is_reload_requested = false;
+        for signal in self.signals.pending() {
+            match signal {
+                Signal::SIGCHLD => {}
+                Signal::SIGINT | Signal::SIGTERM | Signal::SIGUSR1 => {
+                    if self.stop_signal.replace(signal).is_none() && self.mode != MonitorMode::Plain {
+                        self.messages.warning("Exiting Master process...");
                     }
-                    Signal::SIGUSR2 => is_reload_requested = true,
-                    Signal::SIGHUP if self.mode != MonitorMode::Plain => is_reload_requested = true,
-                    _ => self.forward_signal(signal),
+                    self.notify.stopping();
+                    self.programs.signal(signal);
+                    self.workers().for_each(|worker| worker.signal(signal));
                 }
+                Signal::SIGUSR2 => is_reload_requested = true,
+                Signal::SIGHUP if self.mode != MonitorMode::Plain => is_reload_requested = true,
+                _ => self.current.signal(signal),
             }
-            // A reload that is requested during start-up waits until the worker is ready. One during a stop is
-            // dropped, because it would restart the programs and report the service as ready.
-            if is_worker_ready && std::mem::take(&mut is_reload_requested) {
-                if stop_signal.is_some() || program_failure.is_some() {
-                    self.messages.warning("Ignoring the reload signal, because the process is stopping.");
-                } else {
-                    self.reload_and_record();
-                }
-            }
-            if let Some(code) = self.programs.reap(self.messages).filter(|_| stop_signal.is_none()) {
-                program_failure = program_failure.or_else(|| self.on_program_failure(code));
-            }
-            if let Some(ending) = self.reap()? {
-                self.programs.stop(self.messages);
-                // Wait for the privileged helpers to remove the VIPs, so that the addresses are gone by the
-                // time the monitor exits.
-                std::mem::take(&mut self.helpers).wait();
-                match self.decide_exit(ending, stop_signal) {
-                    MonitorExit::End(code) => return Ok(program_failure.unwrap_or(code)),
-                    MonitorExit::DieBy(signal) => die_by(signal),
-                }
+        }
+        is_reload_requested
+    }
+
+    /// Serves the requests that follow from `lb cluster push`.
+    fn serve_pushes(&mut self) {
+        let writer = self.current.supervisor().map(|supervisor| &mut supervisor.config_writer);
+        if let Some(mut writer) =
+            writer.and_then(|writer| writer.take_if(|writer| is_readable(writer.as_fd())))
+            && writer.serve(self)
+            && let Some(supervisor) = self.current.supervisor()
+        {
+            supervisor.config_writer = Some(writer);
+        }
+        loop {
+            let mut workers = std::iter::once(&mut self.current).chain(&mut self.former);
+            let Some((request, sender)) = workers.find_map(|one| Some((one.take_request()?, one.child)))
+            else {
+                return;
+            };
+            let ReloadOutcome { success, logs } = ConfigHost::reload(self);
+            let sender = self.workers().find(|worker| worker.child == sender);
+            if let Some(Privileged::Remote(monitor)) = sender.map(|worker| &worker.privileged) {
+                // This fails only if the monitor has exited.
+                let _ = monitor.reply(request.id, Message::Reloaded { success, logs }, Vec::new());
             }
         }
     }
@@ -166,51 +193,128 @@ impl Monitor<'_> {
         if let Err(text) = ready() {
             self.messages.alert(&super::in_main(&text));
         }
+        let logs = self.messages.end_record();
+        if let Some(master) = &mut self.master {
+            master.record_start(logs);
+        }
         self.notify.ready();
         self.starter.ready();
     }
 
-    /// Stops the worker because a program has failed with `code`, unless `no-exit-on-failure` is set. Returns the
-    /// monitor's exit code if it stops.
-    fn on_program_failure(&self, code: u8) -> Option<u8> {
-        if self.reloader.config.global.master_worker.as_ref().is_some_and(|mode| mode.no_exit_on_failure) {
-            return None;
+    /// Stops the workers because a program has failed with `code`, unless `no-exit-on-failure` is set.
+    fn on_program_failure(&mut self, code: u8) {
+        if !self.settings.no_exit_on_failure {
+            self.program_failure = Some(code);
+            self.exit_on_failure();
         }
-        self.messages.alert("exit-on-failure: killing every processes with SIGTERM");
-        self.forward_signal(Signal::SIGTERM);
-        Some(code)
     }
 
-    /// Reloads the configuration, and records the outcome for the master CLI.
-    fn reload_and_record(&mut self) -> ReloadOutcome {
-        let outcome = self.reload(false);
-        if let Some(master) = &mut self.master {
-            master.record_reload(&outcome);
+    fn exit_on_failure(&self) {
+        if self.mode != MonitorMode::Plain {
+            self.messages.alert("exit-on-failure: killing every processes with SIGTERM");
         }
-        outcome
+        self.workers().for_each(|worker| worker.signal(Signal::SIGTERM));
     }
 
-    /// Reloads the configuration. Returns whether the worker applied it, and the messages logged.
-    fn reload(&mut self, hard: bool) -> ReloadOutcome {
-        self.notify.reloading();
-        self.messages.notice("Reloading HAProxy");
-        let (success, logs) = self.messages.record(|| {
-            match self.reloader.reload_in_monitor(&self.channel, &mut self.addresses, hard) {
-                Ok(()) => {
-                    self.messages.notice("Loading success.");
-                    true
-                }
-                Err(why) => {
-                    self.messages.alert(&why);
-                    self.messages.warning("Loading failure!");
-                    false
-                }
+    /// Reloads in place if that gives the result of a start, and otherwise with a new worker.
+    fn load(&mut self, hard: bool) -> Result<MasterSettings, String> {
+        let attempt = if file_id(&self.invocation.program).is_some_and(|id| Some(id) != self.current.binary) {
+            Attempt::NeedsWorker("the binary has changed".to_owned())
+        } else if self.current.has_left_cluster {
+            Attempt::NeedsWorker("the cluster node has stopped".to_owned())
+        } else {
+            self.current.reload(hard, &mut self.signals, self.messages)?
+        };
+        match attempt {
+            Attempt::Applied(settings) => Ok(settings),
+            Attempt::NeedsWorker(why) => {
+                self.messages.notice(&format!("Starting a new worker, because {why}."));
+                self.replace_worker(hard)
             }
+        }
+    }
+
+    /// Applies the master's part of a configuration that the worker now runs. Failures are only reported.
+    fn apply(&mut self, settings: MasterSettings, hard: bool) {
+        let old = std::mem::replace(&mut self.settings, settings);
+        if let Some(path) = &self.settings.pidfile
+            && self.follows_pidfile
+            && old.pidfile.as_ref() != Some(path)
+            && let Err(error) = PidFile::open(Path::new(path)).and_then(|mut file| file.write())
+        {
+            self.messages.alert(&super::cannot(&format!("create pidfile {path}"), &error));
+        }
+        for (newer, worker) in self.former.iter_mut().enumerate() {
+            worker.reloads = worker.reloads.saturating_add(1);
+            if hard
+                || self.settings.max_reloads.map_or(newer >= MAX_FORMER_WORKERS, |max| worker.reloads > max)
+            {
+                worker.signal(Signal::SIGTERM);
+            }
+        }
+        self.programs.apply(&self.settings, self.starter.is_waiting(), self.messages);
+    }
+
+    /// Logs and forgets the workers that have exited.
+    fn reap_workers(&mut self) -> io::Result<()> {
+        for worker in &mut self.former {
+            if let Some(exit) = worker.reap()? {
+                self.messages.warning(&exit.describe("Former", worker.worker));
+            }
+        }
+        self.former.retain(|worker| worker.exit.is_none());
+        let Some(exit) = self.current.reap()? else { return Ok(()) };
+        let text = exit.describe("Current", self.current.worker);
+        match (self.mode, exit) {
+            (MonitorMode::Plain, WorkerExit::Exit(_)) => {}
+            (MonitorMode::Plain, WorkerExit::Signal(signal)) if self.stop_signal == Some(signal) => {}
+            (_, WorkerExit::Signal(_)) => self.messages.alert(&text),
+            (_, WorkerExit::Exit(_)) => self.messages.warning(&text),
+        }
+        if self.stop_signal.is_none() && exit.is_stop_signal() {
+            self.former.iter().for_each(|worker| worker.signal(Signal::SIGTERM));
+        } else if self.stop_signal.is_none() && exit.code() != 0 {
+            self.exit_on_failure();
+        }
+        Ok(())
+    }
+
+    /// Stops the programs and returns the exit code, unless the process must end by a signal.
+    fn finish(mut self, exit: WorkerExit) -> u8 {
+        self.programs.stop(self.messages);
+        let code = match MonitorExit::after(self.mode, exit, self.stop_signal) {
+            MonitorExit::End(code) => code,
+            MonitorExit::DieBy(signal) => die_by(signal),
+        };
+        if self.mode != MonitorMode::Plain {
+            self.messages.warning(&format!("All workers exited. Exiting... ({code})"));
+        }
+        self.program_failure.unwrap_or(code)
+    }
+}
+
+impl Master for Monitor<'_> {
+    fn workers(&self) -> Vec<WorkerInfo> {
+        Monitor::workers(self).map(Generation::info).collect()
+    }
+
+    fn reload(&mut self, hard: bool) -> ReloadOutcome {
+        let messages = self.messages;
+        if self.is_stopping() {
+            // A reload would restart the programs and report the service as ready.
+            let refuse = || messages.warning("Ignoring the reload signal, because the process is stopping.");
+            return ReloadOutcome { success: false, logs: messages.record(refuse).1 };
+        }
+        self.notify.reloading();
+        messages.notice("Reloading HAProxy");
+        let (result, logs) = messages.record(|| {
+            self.load(hard).inspect(|_| messages.notice("Loading success.")).map_err(|why| {
+                messages.alert(&why);
+                messages.warning("Loading failure!");
+            })
         });
+        let success = result.map(|settings| self.apply(settings, hard)).is_ok();
         if success {
-            // A program that cannot be started is reported, but must not stop the running proxy.
-            self.programs.apply(&self.reloader.config, self.starter.is_waiting(), self.messages);
-            self.config_writer.iter_mut().for_each(ConfigWriter::loaded);
             self.notify.ready();
         } else {
             self.notify.reload_failed();
@@ -218,194 +322,31 @@ impl Monitor<'_> {
         ReloadOutcome { success, logs }
     }
 
-    fn forward_signal(&self, signal: Signal) {
-        let _ = kill(self.worker, signal); // fails if the worker has exited, in which case it is reaped next
-    }
-
-    fn reap(&self) -> io::Result<Option<WorkerExit>> {
-        match waitpid(self.worker, Some(WaitPidFlag::WNOHANG)) {
-            Ok(WaitStatus::Exited(_, code)) => Ok(Some(WorkerExit::Exit(u8::try_from(code).unwrap_or(1)))),
-            Ok(WaitStatus::Signaled(_, signal, _)) => Ok(Some(WorkerExit::Signal(signal))),
-            Ok(_) | Err(nix::Error::EINTR) => Ok(None),
-            Err(error) => Err(error.into()),
-        }
-    }
-
-    /// Logs how the worker exited. Returns the exit code or signal with which the monitor process must end.
-    fn decide_exit(&self, ending: WorkerExit, stop_signal: Option<Signal>) -> MonitorExit {
-        let failed = ending.code() != 0 && !ending.is_stop_signal();
-        if let MonitorMode::Plain = self.mode {
-            return match ending {
-                WorkerExit::Exit(code) => MonitorExit::End(code),
-                WorkerExit::Signal(signal) if stop_signal == Some(signal) => MonitorExit::DieBy(signal),
-                WorkerExit::Signal(_) => {
-                    self.messages.alert(&ending.describe(self.worker));
-                    MonitorExit::End(ending.code())
-                }
-            };
-        }
-        match ending {
-            WorkerExit::Signal(_) => self.messages.alert(&ending.describe(self.worker)),
-            WorkerExit::Exit(_) => self.messages.warning(&ending.describe(self.worker)),
-        }
-        if failed && stop_signal.is_none() {
-            self.messages.alert("exit-on-failure: killing every processes with SIGTERM");
-        }
-        // As in HAProxy, termination by SIGTERM counts as success, but SIGINT does not.
-        let code = if ending == WorkerExit::Signal(Signal::SIGTERM) { 0 } else { ending.code() };
-        self.messages.warning(&format!("All workers exited. Exiting... ({code})"));
-        MonitorExit::End(code)
-    }
-}
-
-/// How the worker process exited.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum WorkerExit {
-    Exit(u8),
-    Signal(Signal),
-}
-
-impl WorkerExit {
-    /// Returns the exit code as a shell reports it, with 128 + N for signal N.
-    fn code(self) -> u8 {
-        match self {
-            Self::Exit(code) => code,
-            Self::Signal(signal) => u8::try_from(128 + signal as i32).unwrap_or(255),
-        }
-    }
-
-    fn is_stop_signal(self) -> bool {
-        matches!(self, Self::Signal(Signal::SIGINT | Signal::SIGTERM))
-    }
-
-    fn describe(self, worker: Pid) -> String {
-        let name = match self {
-            Self::Exit(_) => "Exit".to_owned(),
-            Self::Signal(signal) => sys::signal_name(signal as i32),
-        };
-        format!("Current worker ({worker}) exited with code {} ({name})", self.code())
-    }
-}
-
-/// How the monitor exits: with a code, or by raising a signal.
-#[derive(Debug, PartialEq, Eq)]
-enum MonitorExit {
-    End(u8),
-    DieBy(Signal),
-}
-
-/// Wrapper through which master CLI commands and configuration pushes call the monitor process, for example
-/// to reload.
-struct MonitorHost<'a, 'b> {
-    monitor: &'a mut Monitor<'b>,
-}
-
-impl Master for MonitorHost<'_, '_> {
-    fn worker(&self) -> i32 {
-        self.monitor.worker.as_raw()
-    }
-
-    fn reload(&mut self, hard: bool) -> ReloadOutcome {
-        self.monitor.reload(hard)
-    }
-
     fn programs(&self) -> Vec<(u32, String, std::time::Duration)> {
-        self.monitor.programs.list()
+        self.programs.list()
     }
 
-    fn pass(&mut self, socket: OwnedFd, level: Level, buffered: Vec<u8>) -> io::Result<()> {
-        self.monitor.channel.send_session(Session { socket, level, buffered })
+    fn pass(&mut self, worker: i32, socket: OwnedFd, level: Level, buffered: Vec<u8>) -> io::Result<()> {
+        let found = Monitor::workers(self).find(|one| one.worker.as_raw() == worker);
+        found
+            .ok_or(io::ErrorKind::NotFound)?
+            .channel
+            .send(Message::Session { level, buffered }, vec![socket])
+            .map(drop)
     }
 }
 
-impl ConfigHost for MonitorHost<'_, '_> {
+impl ConfigHost for Monitor<'_> {
     fn check(&mut self, text: Vec<u8>) -> Result<String, String> {
-        self.monitor.reloader.check(text, None)
+        self.current.supervisor().ok_or("the worker has been replaced")?.reloader.check(text, None)
     }
 
+    /// Reloads, and records the outcome for the master CLI.
     fn reload(&mut self) -> ReloadOutcome {
-        self.monitor.reload_and_record()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    #![allow(clippy::unwrap_used)]
-    use super::*;
-    use std::sync::Arc;
-
-    fn judge(mode: MonitorMode, ending: WorkerExit, stop_signal: Option<Signal>) -> MonitorExit {
-        let messages = Messages::new(true, false);
-        let (channel, _) = Channel::pair().unwrap();
-        let notify = Notify { enabled: false };
-        let starter = Starter::default();
-        let reloader = Reloader {
-            options: Arc::default(),
-            messages: Arc::default(),
-            config: Arc::default(),
-            threads: 1,
-            cluster: None,
-            cluster_options: Default::default(),
-            identity: None,
-            broker: None,
-        };
-        let monitor = Monitor {
-            messages: &messages,
-            mode,
-            notify,
-            worker: Pid::this(),
-            channel,
-            master: None,
-            starter,
-            reloader,
-            addresses: Vec::new(),
-            helpers: HelperThreads::default(),
-            config_writer: None,
-            programs: Default::default(),
-        };
-        monitor.decide_exit(ending, stop_signal)
-    }
-
-    #[test]
-    fn a_master_ends_with_the_code_of_its_worker() {
-        assert_eq!(
-            judge(MonitorMode::Master, WorkerExit::Signal(Signal::SIGKILL), None),
-            MonitorExit::End(137)
-        );
-        assert_eq!(
-            judge(MonitorMode::Master, WorkerExit::Signal(Signal::SIGTERM), Some(Signal::SIGTERM)),
-            MonitorExit::End(0)
-        );
-        assert_eq!(
-            judge(MonitorMode::Master, WorkerExit::Signal(Signal::SIGINT), Some(Signal::SIGINT)),
-            MonitorExit::End(130)
-        );
-        assert_eq!(judge(MonitorMode::Master, WorkerExit::Exit(1), None), MonitorExit::End(1));
-        assert_eq!(judge(MonitorMode::Master, WorkerExit::Exit(0), None), MonitorExit::End(0));
-    }
-
-    #[test]
-    fn a_plain_monitor_dies_as_the_single_process_would() {
-        let sigint = Signal::SIGINT;
-        assert_eq!(
-            judge(MonitorMode::Plain, WorkerExit::Signal(sigint), Some(sigint)),
-            MonitorExit::DieBy(sigint)
-        );
-        assert_eq!(
-            judge(MonitorMode::Plain, WorkerExit::Signal(Signal::SIGKILL), None),
-            MonitorExit::End(137)
-        );
-        assert_eq!(
-            judge(MonitorMode::Plain, WorkerExit::Exit(0), Some(Signal::SIGUSR1)),
-            MonitorExit::End(0)
-        );
-    }
-
-    #[test]
-    fn worker_exit_uses_haproxys_wording() {
-        let pid = Pid::from_raw(7);
-        assert_eq!(WorkerExit::Exit(0).describe(pid), "Current worker (7) exited with code 0 (Exit)");
-        let killed = WorkerExit::Signal(Signal::SIGKILL).describe(pid);
-        assert_eq!(killed, "Current worker (7) exited with code 137 (Killed)");
+        let outcome = Master::reload(self, false);
+        if let Some(master) = &mut self.master {
+            master.record_reload(&outcome);
+        }
+        outcome
     }
 }

@@ -1,10 +1,12 @@
 //! `program` sections: external programs that the monitor starts and stops together with the worker.
 
+use super::protocol::MasterSettings;
 use crate::message::Messages;
 use crate::sys;
 use haproxy_cfg_parser::model::{Config, Program};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::{Group, Pid, User};
+use serde::{Deserialize, Serialize};
 use std::io;
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::process::{Child, Command, Stdio};
@@ -15,6 +17,23 @@ const EXIT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Maximum number of programs from before a reload that may still be running. Beyond it, the oldest is killed.
 const MAX_FORMER: usize = 50;
+
+/// A `program` section, as the master receives it.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct ProgramSettings {
+    name: String,
+    command: Vec<String>,
+    user: Option<String>,
+    group: Option<String>,
+    kept_on_reload: bool,
+}
+
+impl From<&Program> for ProgramSettings {
+    fn from(section: &Program) -> Self {
+        let Program { name, command, user, group, kept_on_reload, .. } = section.clone();
+        Self { name, command, user, group, kept_on_reload }
+    }
+}
 
 /// The running programs.
 #[derive(Default)]
@@ -38,7 +57,7 @@ impl Running {
 impl Programs {
     /// Starts the programs of `config`. On a reload, their earlier instances receive SIGUSR1, except those with
     /// `no option start-on-reload`, which keep running. Returns false if a program could not be started.
-    pub(super) fn apply(&mut self, config: &Config, is_detaching: bool, messages: &Messages) -> bool {
+    pub(super) fn apply(&mut self, config: &MasterSettings, is_detaching: bool, messages: &Messages) -> bool {
         let sections = &config.programs;
         let is_kept =
             |name: &str| sections.iter().any(|section| section.name == name && section.kept_on_reload);
@@ -126,11 +145,13 @@ impl Programs {
 /// Checks that the user and group of each program exist.
 pub(crate) fn check_identities(config: &Config) -> Result<(), String> {
     config.programs.iter().try_for_each(|section| {
-        command(section).map(drop).map_err(|error| format!("config : program '{}' : {error}.", section.name))
+        command(&section.into())
+            .map(drop)
+            .map_err(|error| format!("config : program '{}' : {error}.", section.name))
     })
 }
 
-fn spawn(section: &Program, config: &Config, is_detaching: bool) -> io::Result<Child> {
+fn spawn(section: &ProgramSettings, config: &MasterSettings, is_detaching: bool) -> io::Result<Child> {
     let mut command = command(section)?;
     command.env_clear().envs(config.environment.iter().map(|(name, value)| (name, value)));
     if is_detaching {
@@ -141,7 +162,7 @@ fn spawn(section: &Program, config: &Config, is_detaching: bool) -> io::Result<C
     command.spawn()
 }
 
-fn command(section: &Program) -> io::Result<Command> {
+fn command(section: &ProgramSettings) -> io::Result<Command> {
     let (program, args) = section.command.split_first().ok_or(io::ErrorKind::InvalidInput)?;
     let mut command = lb_core::process::program(program);
     command.args(args);

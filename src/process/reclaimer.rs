@@ -1,6 +1,5 @@
 //! Frees the compiled configurations (plans) that reloads have replaced, once no session uses them.
 
-use super::reload::NICENESS;
 use crate::sys;
 use haproxy_cfg_parser::model::Config;
 use lb_core::engine::{Engine, Yielding};
@@ -11,7 +10,7 @@ use std::time::Duration;
 /// Interval between checks of whether a configuration replaced by a reload is still in use.
 const RECLAIM_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Low-priority thread that frees the compiled configurations that reloads have replaced. It is started by
+/// Background thread that frees the compiled configurations that reloads have replaced. It is started by
 /// the first reload and sleeps while there is nothing to free.
 pub(super) struct PlanReclaimer {
     engine: Arc<Engine>,
@@ -33,7 +32,7 @@ impl PlanReclaimer {
         let (wake, woken) = sync_channel(1);
         let engine = Arc::clone(&self.engine);
         let thread = std::thread::Builder::new().name("lb-sweep".into()).spawn(move || {
-            sys::lower_priority(NICENESS);
+            sys::shorten_time_slice();
             let sweep = || {
                 let _yielding = Yielding::begin();
                 let is_in_use = engine.sweep();
@@ -53,9 +52,22 @@ impl PlanReclaimer {
     }
 }
 
+/// Frees a configuration that the monitor has only validated.
+pub(super) fn free(loaded: crate::load::Loaded) {
+    let trims = trims_memory(&loaded.config);
+    drop(loaded);
+    if trims {
+        sys::memory::release_freed();
+    }
+}
+
+fn trims_memory(config: &Config) -> bool {
+    config.global.setting("no-memory-trimming").is_none()
+}
+
 /// Returns freed memory to the kernel, unless the configuration has `no-memory-trimming`.
 pub(super) fn trim_memory(config: &Config) {
-    if config.global.setting("no-memory-trimming").is_none() {
+    if trims_memory(config) {
         sys::memory::release_freed();
     }
 }

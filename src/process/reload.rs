@@ -1,54 +1,59 @@
-//! Configuration reload while the proxy is running.
+//! Reloads the configuration inside the running worker.
 //!
 //! Every fallible step happens before any state changes. The privileged process reads the files and binds
 //! the sockets. If that is a separate monitor process, it sends the files ([`Bundle`]) and sockets to the
 //! worker. The worker then compiles the new configuration, reusing state from the running one.
 //!
-//! Reading and compiling run on a low-priority thread that yields the CPU at short intervals
-//! (`lb_core::engine::Yielding`), so that a reload does not add latency to requests. A change to a setting
-//! that a running process cannot apply produces a warning.
+//! Reading and compiling run on a thread that yields the CPU at short intervals (`lb_core::engine::Yielding`), so
+//! that a reload does not add latency to requests.
 
 use super::bundle::{Bundle, Overlay, Recorder, Replay};
-use super::channel::{Channel, ChannelMessage};
-use super::signals::wait;
+use super::channel::Channel;
+use super::fixed::FixedSettings;
+use super::protocol::{Attempt, MasterSettings, Message};
+use super::signals::Signals;
 use crate::cli::Options;
 use crate::cluster;
-use crate::load::{self, Failure, HostWorld, Loaded, Stage};
+use crate::load::{self, Failure, HostWorld, Loaded, Parsed, Stage};
 use crate::message::Messages;
 use crate::sys;
 use haproxy_cfg_parser::World;
-use haproxy_cfg_parser::model::{Cluster, Config, Global};
+use haproxy_cfg_parser::model::Config;
 use lb_cluster::transport::Identity;
 use lb_core::compile::Plan;
 use lb_core::engine::{Engine, Yielding};
-use lb_core::listen::{self, Sockets};
+use lb_core::listen::{self, SocketFiles, Sockets};
 use lb_core::privileged::Broker;
-use std::os::fd::{AsFd, OwnedFd};
+use lb_core::stats;
+use std::ops::ControlFlow;
+use std::os::fd::OwnedFd;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-/// The running configuration and the settings needed to reload it.
+/// What a process needs in order to reload the configuration.
 pub(crate) struct Reloader {
     pub(crate) options: Arc<Options>,
     pub(crate) messages: Arc<Messages>,
-    pub(crate) config: Arc<Config>,
-    /// Number of traffic threads, which a reload cannot change.
-    pub(crate) threads: usize,
-    /// The `cluster` section that this node was started with.
-    pub(crate) cluster: Option<Cluster>,
-    pub(crate) cluster_options: haproxy_cfg_parser::model::ClusterOptions,
+    pub(crate) fixed: FixedSettings,
+    /// Whether there is a monitor, which can start a new worker.
+    pub(crate) has_monitor: bool,
+    /// Whether the worker has changed its user, group or root directory.
+    pub(crate) is_confined: bool,
+    /// Whether the scripts used the system directly when the worker started.
+    pub(crate) scripts_use_system: bool,
+    /// The figures of `show info`. Only set in the process that carries traffic.
+    pub(crate) process: Option<Arc<stats::Process>>,
     /// The running node's cluster credentials, which a reload renews.
     pub(crate) identity: Option<Identity>,
     /// Service that accesses files on behalf of the unprivileged worker. Only set in the monitor process.
     pub(crate) broker: Option<Broker>,
 }
 
-/// Time that the monitor waits for the worker's reload result.
-const WORKER_RELOAD_TIMEOUT: Duration = Duration::from_secs(300);
+/// Time that another process gets to load a configuration.
+pub(super) const LOAD_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// Nice value of the thread that loads a new configuration. When it competes with a traffic thread for a CPU,
-/// it gets about a tenth of the time.
-pub(super) const NICENESS: i32 = 10;
+const PRIVILEGED_SCRIPT: &str = "a Lua script needs privileges while it loads";
 
 /// Stack size of the reload thread. It matches the main thread's default, so that a configuration that loads
 /// at startup also loads on a reload.
@@ -61,52 +66,46 @@ const NO_LISTENER_MESSAGE: &str = "No enabled listener found (check for 'bind' d
 type ReloadError = String;
 
 impl Reloader {
-    fn stage<'a>(&'a self, previous: Option<&'a Plan>) -> Stage<'a> {
-        let cluster = self.cluster.as_ref().map(|cluster| (cluster, &self.cluster_options));
-        Stage::Reload { threads: self.threads, previous, cluster }
+    fn parse(&self, world: &dyn World) -> Result<Parsed, ReloadError> {
+        let sources = load::sources(&self.options, world).map_err(|failure| failure_message(&failure))?;
+        Ok(load::parse(&self.options, sources, world))
     }
 
-    /// Reads and compiles the configuration. With `report`, prints the diagnostics and warns about
-    /// changes that need a restart.
-    fn load(&self, world: &dyn World, previous: Option<&Plan>, report: bool) -> Result<Loaded, ReloadError> {
-        self.messages.reset_warnings();
-        let stage = self.stage(previous);
-        let silent = Messages::new(true, false);
-        let messages = if report { &*self.messages } else { &silent };
-        let load = || load::load_in(&self.options, messages, world, stage);
-        let (loaded, logs) = if report { (load(), String::new()) } else { silent.record(load) };
-        let loaded = loaded.map_err(|failure| logs + &failure_message(&failure))?;
+    /// Compiles a configuration for the running worker, whose plan is `previous`.
+    fn compile(
+        &self,
+        parsed: Parsed,
+        world: &dyn World,
+        previous: Option<&Plan>,
+        messages: &Messages,
+    ) -> Result<Loaded, ReloadError> {
+        messages.reset_warnings();
+        let cluster = self.fixed.cluster.as_ref().map(|cluster| (cluster, &self.fixed.cluster_options));
+        let stage = Stage::Reload { threads: self.fixed.threads, previous, cluster };
+        let loaded = load::compile(parsed, &self.options, messages, world, stage)
+            .map_err(|why| failure_message(&why))?;
         if !loaded.listens() {
             return Err(NO_LISTENER_MESSAGE.to_owned());
         }
-        if report {
-            self.warn_restart_only(&loaded, messages);
+        if !self.has_monitor {
+            let config = &loaded.config;
+            for change in [self.fixed.changes(config), self.fixed.layout_changes(config)].concat() {
+                messages.warning(&format!("config : {change}; restart lb to apply it."));
+            }
         }
         Ok(loaded)
     }
 
-    /// Warns about changed keywords that take effect only after a restart.
-    fn warn_restart_only(&self, loaded: &Loaded, messages: &Messages) {
-        let changed = cluster::changed(self.cluster.as_ref(), loaded.config.cluster.as_ref());
-        for name in changed
-            .into_iter()
-            .chain(cluster::changed_options(&self.cluster_options, &loaded.config.cluster_options))
-        {
-            let text = format!("config : cluster setting '{name}' has changed; restart lb to apply it.");
-            messages.warning(&text);
+    /// Returns the reason why `config` needs a new worker, as far as that shows before it is compiled.
+    fn needs_worker(&self, config: &Config) -> Option<String> {
+        let mut reasons = self.fixed.changes(config);
+        reasons.extend(
+            self.fixed.excess_descriptors(config).map(|count| format!("it needs {count} file descriptors")),
+        );
+        if self.is_confined && self.scripts_use_system && !config.modules.lua.is_empty() {
+            reasons.push(PRIVILEGED_SCRIPT.to_owned());
         }
-        let has_udp =
-            loaded.config.proxies.iter().any(|proxy| proxy.mode == haproxy_cfg_parser::model::Mode::UDP);
-        if has_udp && super::limits::current().is_ok_and(|limit| limit.soft < loaded.limits.descriptors) {
-            messages.warning(
-                "config : the file descriptor limit is too low for the 'maxconn' of the 'udp-lb' sections; \
-                 restart lb to raise it.",
-            );
-        }
-        for name in restart_only_changes(&self.config.global, &loaded.config.global) {
-            let text = format!("config : '{name}' has changed; restart lb to apply it.");
-            messages.warning(&text);
-        }
+        (!reasons.is_empty()).then(|| reasons.join(" and "))
     }
 
     /// Validates `text` as a replacement for the first configuration file, without changing
@@ -117,26 +116,19 @@ impl Reloader {
     pub(crate) fn check(&self, text: Vec<u8>, previous: Option<&Plan>) -> Result<String, String> {
         let path = self.options.files.first().cloned().unwrap_or_default();
         let world = Overlay::new(HostWorld::new(&self.options), path, text);
-        let stage = self.stage(previous);
         let messages = Messages::new(true, false);
         let check = || {
-            let loaded = load::load_in(&self.options, &messages, &world, stage)
-                .map_err(|why| failure_message(&why))?;
-            if !loaded.listens() {
-                return Err(NO_LISTENER_MESSAGE.to_owned());
-            }
-            if self.cluster.is_some() && !cluster::lists_local_node(&loaded.config) {
+            let loaded = self.compile(self.parse(&world)?, &world, previous, &messages)?;
+            if self.fixed.cluster.is_some() && !cluster::lists_local_node(&loaded.config) {
                 return Err(
                     "config : this node has no 'node' line and would not rejoin after a restart.".to_owned()
                 );
             }
-            load::check_restart(&loaded.config, &world)?;
-            super::programs::check_identities(&loaded.config)?;
-            self.warn_restart_only(&loaded, &messages);
-            Ok(())
+            load::check_restart(&loaded.config, &world)
+                .map_err(|why| format!("this node could not restart: {why}"))?;
+            super::programs::check_identities(&loaded.config)
         };
-        let (checked, logs) =
-            messages.record(|| run_at_low_priority(check).map_err(|why| messages.alert(&why)));
+        let (checked, logs) = messages.record(|| run_yielding(check).map_err(|why| messages.alert(&why)));
         checked.map_or_else(|()| Err(logs.clone()), |()| Ok(logs.clone()))
     }
 
@@ -144,9 +136,14 @@ impl Reloader {
     /// running proxy (`engine`) to the new configuration.
     pub(crate) fn reload_in_process(&mut self, engine: &Engine) -> Result<(), ReloadError> {
         let running = engine.plan();
-        let loaded = run_at_low_priority(|| self.load(&HostWorld::new(&self.options), Some(&running), true))?;
-        let sockets = self.bind(&listen::addresses(&running), &loaded.plan)?;
+        let loaded = run_yielding(|| {
+            let world = &HostWorld::new(&self.options);
+            self.compile(self.parse(world)?, world, Some(&running), &self.messages)
+        })?;
+        raise_limits(&loaded, &self.messages)?;
+        let (sockets, files) = self.bind(&listen::addresses(&running), &loaded.plan)?;
         engine.reload(Arc::clone(&loaded.plan), sockets, false).map_err(|error| error.to_string())?;
+        files.commit();
         self.commit(loaded);
         Ok(())
     }
@@ -159,40 +156,44 @@ impl Reloader {
         channel: &Channel,
         known: &mut Vec<String>,
         hard: bool,
-    ) -> Result<(), ReloadError> {
+        signals: &mut Signals,
+    ) -> Result<Attempt, ReloadError> {
         let failed = |error: std::io::Error| format!("Cannot pass the configuration to the worker: {error}.");
-        let (loaded, bundle) = run_at_low_priority(|| {
-            let recorder = Recorder::new(HostWorld::new(&self.options));
-            let loaded = self.load(&recorder, None, true)?;
-            super::programs::check_identities(&loaded.config)?;
-            Ok::<_, ReloadError>((loaded, recorder.finish().into_file().map_err(failed)?))
-        })?;
-        let sockets = self.bind(known, &loaded.plan)?;
+        let (loaded, bundle) = match run_yielding(|| self.record())? {
+            ControlFlow::Continue(recorded) => recorded,
+            ControlFlow::Break(why) => return Ok(Attempt::NeedsWorker(why)),
+        };
+        self.messages.notice("Reloading in place.");
+        raise_limits(&loaded, &self.messages)?;
+        let mut fds = vec![bundle.into_file().map_err(failed)?];
+        let (sockets, files) = self.bind(known, &loaded.plan)?;
+        fds.extend(sockets.into_fds());
         let grants = lb_core::compile::grants(&loaded.plan);
         self.broker.as_mut().map_or(Ok(()), |broker| broker.extend(&grants)).map_err(failed)?;
-        channel.send_reload(bundle, sockets.into_fds(), hard).map_err(failed)?;
-        let deadline = Instant::now().checked_add(WORKER_RELOAD_TIMEOUT);
-        if wait(&[Some(channel.as_fd())], deadline).map_err(failed)? != [true] {
-            return Err("Timed out waiting for the worker; it may still apply the configuration.".to_owned());
+        channel.call(Message::Reload { hard }, fds, LOAD_TIMEOUT, signals)?;
+        files.commit();
+        *known = listen::addresses(&loaded.plan);
+        if let Some(broker) = &self.broker {
+            broker.restrict(grants);
         }
-        match channel.receive() {
-            Ok(Some(ChannelMessage::Reloaded)) => {
-                *known = listen::addresses(&loaded.plan);
-                if let Some(broker) = &self.broker {
-                    broker.restrict(grants);
-                }
-                let before = std::mem::replace(&mut self.config, Arc::clone(&loaded.config));
-                // Freeing a large configuration is slow, so do it on a low-priority thread.
-                run_at_low_priority(|| {
-                    drop((before, loaded));
-                    super::reclaimer::trim_memory(&self.config);
-                });
-                Ok(())
-            }
-            Ok(Some(ChannelMessage::Refused(why))) => Err(why),
-            Ok(_) => Err("The worker did not report the result of the reload.".to_owned()),
-            Err(error) => Err(failed(error)),
+        let settings = MasterSettings::of(&loaded);
+        run_yielding(|| super::reclaimer::free(loaded));
+        Ok(Attempt::Applied(settings))
+    }
+
+    /// Loads the configuration and records what it reads. Breaks off with the reason if it needs a new worker.
+    fn record(&self) -> Result<ControlFlow<String, (Loaded, Bundle)>, ReloadError> {
+        let recorder = Recorder::new(HostWorld::new(&self.options));
+        let parsed = self.parse(&recorder)?;
+        if let Some(why) = self.needs_worker(&parsed.config).filter(|_| parsed.is_valid()) {
+            return Ok(ControlFlow::Break(why));
         }
+        let loaded = self.compile(parsed, &recorder, None, &self.messages)?;
+        super::programs::check_identities(&loaded.config)?;
+        if self.is_confined && lb_core::scripts_use_system(&loaded.plan) {
+            return Ok(ControlFlow::Break(PRIVILEGED_SCRIPT.to_owned()));
+        }
+        Ok(ControlFlow::Continue((loaded, recorder.finish())))
     }
 
     /// Performs the worker's side of a reload: compiles the new configuration and switches to it, reusing
@@ -205,11 +206,16 @@ impl Reloader {
         hard: bool,
     ) -> Result<(), ReloadError> {
         let running = engine.plan();
-        let loaded = run_at_low_priority(|| {
+        let loaded = run_yielding(|| {
             let bundle = Bundle::from_file(file).map_err(|error| error.to_string())?;
             let replay = Replay::new(bundle, HostWorld::new(&self.options));
             // The monitor has already printed the diagnostics.
-            self.load(&replay, Some(&running), false)
+            let silent = Messages::new(true, false);
+            let (loaded, logs) = silent.record(|| {
+                let loaded = self.compile(self.parse(&replay)?, &replay, Some(&running), &silent)?;
+                raise_limits(&loaded, &silent).map(|()| loaded)
+            });
+            loaded.map_err(|why| logs + &why)
         })?;
         let sockets = Sockets::received(&listen::addresses(&running), &loaded.plan, fds)
             .and_then(|sockets| engine.reload(Arc::clone(&loaded.plan), sockets, hard));
@@ -218,20 +224,31 @@ impl Reloader {
         Ok(())
     }
 
-    /// Records `loaded` as the running configuration and renews the cluster credentials.
+    /// Applies the parts of the now running configuration that are outside the engine.
     fn commit(&mut self, loaded: Loaded) {
         if let (Some(identity), Some(renewed)) = (&self.identity, &loaded.renewed_credentials) {
             identity.renew(renewed);
         }
-        self.config = loaded.config;
+        let options = &self.options;
+        self.messages.set_quiet(loaded.config.global.quiet && !options.verbose && !options.debug);
+        if let Some(process) = &self.process {
+            let files = super::limits::current().map_or(0, |limit| limit.soft);
+            process.files.store(u32::try_from(files).unwrap_or(u32::MAX), Ordering::Relaxed);
+            process.hard_maxconn.store(loaded.plan.maxconn, Ordering::Relaxed);
+        }
     }
 
-    fn bind(&self, known: &[String], plan: &Plan) -> Result<Sockets, ReloadError> {
-        listen::bind_new(known, plan).map_err(|errors| {
+    fn bind(&self, known: &[String], plan: &Plan) -> Result<(Sockets, SocketFiles), ReloadError> {
+        let files = SocketFiles::prepare(known, plan).map_err(|error| vec![error]);
+        files.and_then(|files| Ok((listen::bind_new(known, plan)?, files))).map_err(|errors| {
             errors.iter().for_each(|error| self.messages.alert(&error.to_string()));
             "Some protocols failed to start their listeners!".to_owned()
         })
     }
+}
+
+fn raise_limits(loaded: &Loaded, messages: &Messages) -> Result<(), ReloadError> {
+    super::raise_limits(&loaded.limits, loaded.config.global.strict_limits.unwrap_or(true), messages)
 }
 
 /// Returns the final error message for a configuration that failed to load.
@@ -242,15 +259,15 @@ fn failure_message(failure: &Failure) -> String {
     }
 }
 
-/// Runs slow work on a low-priority thread and waits for the result. Falls back to the calling
+/// Runs slow work on a thread that yields to traffic, and waits for the result. Falls back to the calling
 /// thread if none can be spawned.
-fn run_at_low_priority<T: Send>(work: impl FnOnce() -> T + Send) -> T {
+fn run_yielding<T: Send>(work: impl FnOnce() -> T + Send) -> T {
     let work = Mutex::new(Some(work));
     let take = || work.lock().unwrap_or_else(PoisonError::into_inner).take();
     let done = std::thread::scope(|scope| {
         let builder = std::thread::Builder::new().name("lb-reload".into()).stack_size(RELOAD_STACK_SIZE);
         let thread = builder.spawn_scoped(scope, || {
-            sys::lower_priority(NICENESS);
+            sys::shorten_time_slice();
             let _yielding = Yielding::begin();
             take().map(|work| work())
         });
@@ -265,35 +282,6 @@ fn run_at_low_priority<T: Send>(work: impl FnOnce() -> T + Send) -> T {
     }
 }
 
-/// Returns the `global` keywords that have changed but take effect only after a restart.
-fn restart_only_changes(before: &Global, now: &Global) -> Vec<&'static str> {
-    let differs =
-        |name: &'static str, read: fn(&Global) -> String| (read(before) != read(now)).then_some(name);
-    [
-        differs("nbthread", |global| format!("{:?}", global.nbthread)),
-        differs("user", |global| format!("{:?}", (&global.user, global.uid))),
-        differs("group", |global| format!("{:?}", (&global.group, global.gid))),
-        differs("chroot", |global| format!("{:?}", global.chroot)),
-        differs("cluster-secret", |global| format!("{:?}", global.setting("cluster-secret"))),
-        differs("daemon", |global| format!("{:?}", global.daemon)),
-        differs("master-worker", |global| format!("{:?}", global.master_worker.is_some())),
-        differs("pidfile", |global| format!("{:?}", global.pidfile)),
-        differs("cpu-map", |global| format!("{:?}", global.cpu_map)),
-        differs("cpu-set", |global| format!("{:?}", global.arguments("cpu-set").collect::<Vec<_>>())),
-        differs("setcap", |global| format!("{:?}", global.arguments("setcap").collect::<Vec<_>>())),
-        differs("set-dumpable", |global| format!("{:?}", global.setting("set-dumpable"))),
-        differs("noreuseport", |global| format!("{:?}", global.setting("noreuseport"))),
-        differs("thread-hard-limit", |global| format!("{:?}", global.setting("thread-hard-limit"))),
-        differs("tune.renice.runtime", |global| format!("{:?}", global.setting("tune.renice.runtime"))),
-        differs("ulimit-n", |global| format!("{:?}", global.ulimit_n)),
-        differs("node", |global| format!("{:?}", global.node)),
-        differs("stats timeout", |global| format!("{:?}", global.stats_timeout)),
-    ]
-    .into_iter()
-    .flatten()
-    .collect()
-}
-
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
@@ -303,15 +291,15 @@ mod tests {
     use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
     #[test]
-    fn low_priority_work_returns_its_result() {
+    fn yielding_work_returns_its_result() {
         let text = String::from("a");
-        assert_eq!(run_at_low_priority(|| text.len()), 1);
-        let name = run_at_low_priority(|| std::thread::current().name().map(str::to_owned));
+        assert_eq!(run_yielding(|| text.len()), 1);
+        let name = run_yielding(|| std::thread::current().name().map(str::to_owned));
         assert_eq!(name.as_deref(), Some("lb-reload"));
     }
 
     #[test]
-    fn low_priority_work_progresses_under_cpu_contention() {
+    fn yielding_work_progresses_under_cpu_contention() {
         // Count how many calls of `work_unit` fit into 10 ms of CPU time.
         let (begun, mut pieces) = (run_time(), 0);
         while run_time() < begun + Duration::from_millis(10) {
@@ -327,7 +315,7 @@ mod tests {
                     }
                 });
             }
-            let turns = run_at_low_priority(|| {
+            let turns = run_yielding(|| {
                 let before = context_switches();
                 (0..pieces).for_each(|_| work_unit());
                 context_switches() - before
@@ -353,14 +341,5 @@ mod tests {
     /// Returns the number of involuntary context switches of this thread.
     fn context_switches() -> i64 {
         getrusage(UsageWho::RUSAGE_THREAD).unwrap().involuntary_context_switches()
-    }
-
-    #[test]
-    fn restart_only_changes_are_listed() {
-        let before = Global::default();
-        let now =
-            Global { nbthread: Some(3), chroot: Some("/".into()), maxconn: Some(7), ..Global::default() };
-        assert_eq!(restart_only_changes(&before, &now), ["nbthread", "chroot"]);
-        assert!(restart_only_changes(&before, &before).is_empty());
     }
 }

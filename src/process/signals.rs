@@ -16,7 +16,11 @@ pub(crate) fn block_all() {
 }
 
 /// Pollable receiver of the signals that the process handles.
-pub(crate) struct Signals(SignalDelivery<UnixStream, SignalOnly>);
+pub(crate) struct Signals {
+    delivery: SignalDelivery<UnixStream, SignalOnly>,
+    /// Signals that have been read from the descriptor, but not yet handled.
+    held: Vec<Signal>,
+}
 
 impl Signals {
     /// Installs handlers for `signals` and unblocks all signals on the calling thread.
@@ -28,18 +32,38 @@ impl Signals {
         let numbers = signals.iter().map(|&signal| signal as i32);
         let delivery = SignalDelivery::with_pipe(read, write, SignalOnly, numbers)?;
         SigSet::all().thread_unblock()?;
-        Ok(Self(delivery))
+        Ok(Self { delivery, held: Vec::new() })
     }
 
     /// Returns the signals received since the last call.
     pub(crate) fn pending(&mut self) -> Vec<Signal> {
-        self.0.pending().filter_map(|number| Signal::try_from(number).ok()).collect()
+        self.collect();
+        std::mem::take(&mut self.held)
+    }
+
+    /// Returns whether a stop signal is pending. The signals stay pending, but no longer make the descriptor readable.
+    pub(crate) fn has_stop_signal(&mut self) -> bool {
+        self.collect();
+        self.held.iter().any(|signal| matches!(signal, Signal::SIGINT | Signal::SIGTERM | Signal::SIGUSR1))
+    }
+
+    /// Returns a deadline that keeps an event loop from blocking while [`Self::has_stop_signal`] holds signals back.
+    pub(crate) fn deadline(&self) -> Option<Instant> {
+        self.held.first().map(|_| Instant::now())
+    }
+
+    fn collect(&mut self) {
+        for signal in self.delivery.pending().filter_map(|number| Signal::try_from(number).ok()) {
+            if !self.held.contains(&signal) {
+                self.held.push(signal);
+            }
+        }
     }
 }
 
 impl AsFd for Signals {
     fn as_fd(&self) -> BorrowedFd<'_> {
-        self.0.get_read().as_fd()
+        self.delivery.get_read().as_fd()
     }
 }
 
@@ -51,6 +75,11 @@ impl AsFd for Signals {
 pub(crate) fn wait(sources: &[Option<BorrowedFd<'_>>], deadline: Option<Instant>) -> io::Result<Vec<bool>> {
     let sources: Vec<_> = sources.iter().map(|source| source.map(|fd| (fd, PollFlags::POLLIN))).collect();
     wait_for(&sources, deadline)
+}
+
+/// Returns whether reading `fd` would not block.
+pub(crate) fn is_readable(fd: BorrowedFd<'_>) -> bool {
+    poll(&mut [PollFd::new(fd, PollFlags::POLLIN)], PollTimeout::ZERO) == Ok(1)
 }
 
 /// A descriptor and the events to poll it for.

@@ -1,21 +1,23 @@
 //! The worker process, which carries traffic: runs the proxy and handles signals until its connections have
 //! drained.
 
-use super::channel::{Channel, ChannelMessage, Session};
+use super::channel::{Channel, Envelope};
 use super::config_writer::{ConfigHost, ConfigWriter};
 use super::master_cli::ReloadOutcome;
 use super::postponed_stop::PostponedStop;
+use super::protocol::Message;
 use super::reclaimer::PlanReclaimer;
 use super::reload::Reloader;
-use super::report;
 use super::signals::{Signals, die_by, wait};
+use super::vacate::vacate;
+use super::{cannot, memory_file, report};
 use crate::message::Messages;
 use lb_cluster::Cluster;
 use lb_core::engine::Engine;
 use lb_core::process::live;
 use nix::sys::signal::Signal;
 use std::io;
-use std::os::fd::AsFd;
+use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -65,7 +67,7 @@ pub(crate) fn serve(
     tracing::info!(threads = engine.plan().threads, "started");
     ready();
     if let Some(monitor) = &monitor {
-        monitor.send_ready()?;
+        monitor.send(Message::Ready, Vec::new())?;
     }
     let mut postponed = PostponedStop::default();
     let mut worker = Worker {
@@ -85,7 +87,7 @@ pub(crate) fn serve(
         let sources = [Some(signals.as_fd()), Some(ended.as_fd()), monitor_fd, clerk_fd];
         let readable = wait(&sources, postponed.next_check().or(worker.stopping.deadline()))?;
         let (finished, monitor_readable) = (readable.get(1) == Some(&true), readable.get(2) == Some(&true));
-        if monitor_readable && !worker.serve_monitor()? {
+        if monitor_readable && !worker.serve_monitor(&mut signals) {
             return Ok(1);
         }
         if readable.get(3) == Some(&true) {
@@ -121,30 +123,57 @@ struct Worker<'a> {
 
 impl Worker<'_> {
     /// Handles one message from the monitor. Returns `false` if the worker must exit.
-    fn serve_monitor(&mut self) -> io::Result<bool> {
-        let Some(monitor) = self.monitor else { return Ok(true) };
-        match monitor.receive() {
-            Ok(Some(ChannelMessage::Reload(bundle, sockets, hard))) => {
-                let outcome = self.reloader.reload_in_worker(self.engine, bundle, sockets, hard);
+    fn serve_monitor(&mut self, signals: &mut Signals) -> bool {
+        let Some(monitor) = self.monitor else { return true };
+        let Ok(Some(Envelope { id, message, mut fds, .. })) = monitor.read() else { return false };
+        let result = match message {
+            Message::Reload { hard } if !fds.is_empty() => {
+                let outcome = self.reloader.reload_in_worker(self.engine, fds.remove(0), fds, hard);
                 trace_reload(&outcome);
-                monitor.send_reload_result(&outcome)?;
                 self.reclaimer.reloaded();
+                outcome.map(|()| Vec::new())
             }
-            Ok(Some(ChannelMessage::Session(Session { socket, level, buffered }))) => {
-                self.engine.serve_session(socket, level, buffered);
+            Message::Session { level, buffered } if !fds.is_empty() => {
+                self.engine.serve_session(fds.remove(0), level, buffered);
+                return true;
             }
-            Ok(Some(ChannelMessage::DescriptorsLost { expects_reply })) => {
-                let text =
-                    "The worker ran out of file descriptors while receiving from the monitor.".to_owned();
-                tracing::error!("{text}");
-                if expects_reply {
-                    monitor.send_reload_result(&Err(text))?;
-                }
+            Message::OfferSockets => {
+                self.engine.offer_sockets().map_err(|error| cannot("pass the sockets", &error))
             }
-            // The monitor has exited or sent an unexpected message.
-            _ => return Ok(false),
+            Message::Release { hard } => self.release(hard, signals).map(|state| vec![state]),
+            Message::Resume => {
+                self.engine.hold_runtime_api(false);
+                return true;
+            }
+            Message::Retire => {
+                self.engine.retire();
+                self.on_signal(Signal::SIGUSR1);
+                Ok(Vec::new())
+            }
+            Message::Failed(why) => {
+                tracing::error!("{why}");
+                Err(why)
+            }
+            _ => Err("The worker received an unexpected request.".to_owned()),
+        };
+        // Traffic continues even if the monitor cannot take the reply.
+        let sent = result
+            .and_then(|fds| monitor.reply(id, Message::Done, fds).map_err(|error| cannot("reply", &error)));
+        let _ = sent.or_else(|why| monitor.reply(id, Message::Failed(why), Vec::new()));
+        true
+    }
+
+    /// Makes way for a successor, and returns a file with the state for it. Traffic continues, except to the VIPs.
+    fn release(&mut self, hard: bool, signals: &mut Signals) -> Result<OwnedFd, String> {
+        if let Some(cluster) = self.cluster.as_ref() {
+            vacate(cluster, self.engine, hard, signals);
+            if signals.has_stop_signal() {
+                return Err("The worker is stopping.".to_owned());
+            }
         }
-        Ok(true)
+        self.engine.hold_runtime_api(true);
+        drop(self.cluster.take());
+        memory_file::create(&self.engine.export_state()).map_err(|error| cannot("save the state", &error))
     }
 
     /// Handles the cluster node's requests to write configuration files.

@@ -4,6 +4,7 @@
 mod failures;
 mod load;
 mod state;
+mod worker;
 
 use crate::process::program::{Running, Sandbox, TIMEOUT, needs_lb};
 use lb_harness::{eventually, loopback};

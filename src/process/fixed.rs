@@ -1,0 +1,134 @@
+//! The settings that a running worker cannot change. With a master, changing one starts a new worker.
+
+use super::limits;
+use crate::cluster;
+use haproxy_cfg_parser::model::{Cluster, ClusterOptions, Config, Global};
+
+/// `global` keywords that are compared by their arguments.
+const KEYWORDS: [&str; 8] = [
+    "cluster-secret",
+    "cpu-set",
+    "insecure-setuid-wanted",
+    "noreuseport",
+    "set-dumpable",
+    "setcap",
+    "thread-hard-limit",
+    "tune.renice.runtime",
+];
+
+/// Prefixes of the environment variables that libraries read.
+const LIBRARY_VARIABLES: [&str; 3] = ["TZ", "SSL_CERT_", "OPENSSL_"];
+
+/// The values with which a worker was started.
+#[derive(Default)]
+pub(crate) struct FixedSettings {
+    global: Global,
+    environment: Vec<(String, String)>,
+    pub(super) threads: usize,
+    pub(super) cluster: Option<Cluster>,
+    pub(super) cluster_options: ClusterOptions,
+}
+
+impl FixedSettings {
+    pub(super) fn new(config: &Config, threads: usize) -> Self {
+        Self {
+            global: config.global.clone(),
+            environment: config.environment.clone(),
+            threads,
+            cluster: config.cluster.clone(),
+            cluster_options: config.cluster_options.clone(),
+        }
+    }
+
+    /// Returns a clause such as "'user' has changed" for each setting of `config` that the worker cannot adopt.
+    pub(super) fn changes(&self, config: &Config) -> Vec<String> {
+        let (old, new) = (&self.global, &config.global);
+        let typed = [
+            ("nbthread", old.nbthread != new.nbthread),
+            ("user", (&old.user, old.uid) != (&new.user, new.uid)),
+            ("group", (&old.group, old.gid) != (&new.group, new.gid)),
+            ("chroot", old.chroot != new.chroot),
+            ("cpu-map", format!("{:?}", old.cpu_map) != format!("{:?}", new.cpu_map)),
+            ("ulimit-n", old.ulimit_n != new.ulimit_n),
+            ("node", old.node != new.node),
+            ("stats timeout", old.stats_timeout != new.stats_timeout),
+            ("localpeer", self.cluster.is_some() && old.localpeer != new.localpeer),
+            ("setenv", self.changes_process_environment(config)),
+        ];
+        let untyped = KEYWORDS.map(|name| (name, !old.arguments(name).eq(new.arguments(name))));
+        let mut changes = clauses(typed.into_iter().chain(untyped));
+        let of_cluster = cluster::changed(self.cluster.as_ref(), config.cluster.as_ref())
+            .into_iter()
+            .chain(cluster::changed_options(&self.cluster_options, &config.cluster_options));
+        changes.extend(of_cluster.map(|name| format!("cluster setting '{name}' has changed")));
+        changes
+    }
+
+    /// Like [`Self::changes`], for the settings that only matter without a master.
+    pub(super) fn layout_changes(&self, config: &Config) -> Vec<String> {
+        let (old, new) = (&self.global, &config.global);
+        clauses([
+            ("daemon", old.daemon != new.daemon),
+            ("master-worker", old.master_worker.is_some() != new.master_worker.is_some()),
+            ("pidfile", old.pidfile != new.pidfile),
+        ])
+    }
+
+    /// Returns the number of descriptors that `config` needs, if that exceeds the hard limit of this process.
+    pub(super) fn excess_descriptors(&self, config: &Config) -> Option<u64> {
+        let present = limits::current().ok()?;
+        let limits = limits::plan(config, config.global.maxconn, self.threads as u64, present);
+        Some(limits.wanted).filter(|wanted| *wanted > present.hard)
+    }
+
+    /// Returns whether a variable has changed that a library, a C module or a child process could read. lb's own
+    /// code reads variables from the configuration.
+    fn changes_process_environment(&self, config: &Config) -> bool {
+        let has_scripts = |cluster: &Cluster| cluster.notify.is_some() || !cluster.scripts.is_empty();
+        let runs_foreign_code = !config.modules.lua.is_empty()
+            || config.global.external_check == Some(true)
+            || config.global.setting("ssl-passphrase-cmd").is_some()
+            || config.cluster.as_ref().is_some_and(has_scripts);
+        let (old, new) = (&self.environment, &config.environment);
+        let removed = old.iter().filter(|variable| !new.contains(variable));
+        let mut changed = removed.chain(new.iter().filter(|variable| !old.contains(variable)));
+        changed.any(|(name, _)| {
+            runs_foreign_code && name != "HAPROXY_CFGFILES"
+                || LIBRARY_VARIABLES.iter().any(|prefix| name.starts_with(prefix))
+        })
+    }
+}
+
+fn clauses(settings: impl IntoIterator<Item = (&'static str, bool)>) -> Vec<String> {
+    let changed = settings.into_iter().filter(|(_, has_changed)| *has_changed);
+    changed.map(|(name, _)| format!("'{name}' has changed")).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use haproxy_cfg_parser::{Source, SystemWorld, parse};
+
+    fn changes(old: &str, new: &str) -> Vec<String> {
+        let config =
+            |lines| parse(&[Source::new("a.cfg", format!("global\n{lines}\n"))], &SystemWorld::default()).0;
+        FixedSettings::new(&config(old), 1).changes(&config(new))
+    }
+
+    #[test]
+    fn only_fixed_settings_are_listed() {
+        let all = "nbthread 3\nmaxconn 7\ncpu-map 1/1 0\nset-dumpable";
+        assert_eq!(
+            changes("", all),
+            ["nbthread", "cpu-map", "set-dumpable"].map(|name| format!("'{name}' has changed"))
+        );
+        assert!(changes(all, &format!("\n\n{all}")).is_empty());
+    }
+
+    #[test]
+    fn variables_matter_only_if_other_code_can_read_them() {
+        assert!(changes("setenv KEY a", "setenv KEY b").is_empty());
+        assert_eq!(changes("setenv KEY a", "external-check preserve-env"), ["'setenv' has changed"]);
+        assert_eq!(changes("", "setenv TZ Antarctica/Troll"), ["'setenv' has changed"]);
+    }
+}

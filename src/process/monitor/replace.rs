@@ -1,0 +1,134 @@
+//! Replaces the worker with a new one, while the old one keeps serving.
+//!
+//! 1. A successor loads the configuration, and binds with the old worker's sockets.
+//! 2. The old worker exports its state. In a cluster it also stops its node, because a machine can run only one.
+//! 3. The successor starts its worker with that state.
+//! 4. The old worker stops accepting, and exits when its connections have ended.
+
+use super::Monitor;
+use super::generation::{Generation, Privileged};
+use crate::load::SavedFile;
+use crate::process::channel::{Channel, Envelope};
+use crate::process::exit::WorkerExit;
+use crate::process::invocation::file_id;
+use crate::process::protocol::{MasterSettings, Message};
+use crate::process::reload::LOAD_TIMEOUT;
+use crate::process::{cannot, limits, memory_file};
+use nix::sys::signal::{Signal, kill};
+use nix::sys::wait::waitpid;
+use nix::unistd::Pid;
+use std::os::fd::{AsFd, OwnedFd};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+/// Time for a worker to respond to a request that needs no slow work.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(30);
+/// Time for a failed successor to print its messages and exit.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
+
+impl Monitor<'_> {
+    /// Replaces the worker with one that runs the binary and the configuration on the disk.
+    pub(super) fn replace_worker(&mut self, hard: bool) -> Result<MasterSettings, String> {
+        let running_pid =
+            if self.current.child == self.current.worker { Pid::this() } else { self.current.child };
+        let (running, running_id) = (PathBuf::from(format!("/proc/{running_pid}/exe")), self.current.binary);
+        let installed_id = file_id(&self.invocation.program);
+        let program = installed_id.map_or(&running, |_| &self.invocation.program).clone();
+        let result = self.hand_over_to(&program, Vec::new(), hard);
+        if result.is_ok() {
+            self.current.binary = installed_id.or(running_id);
+        } else if self.current.has_left_cluster && !self.signals.has_stop_signal() {
+            self.messages.warning("Restarting the cluster node with the previous configuration.");
+            let program = if installed_id == running_id { program } else { running };
+            match self.hand_over_to(&program, self.settings.cluster_sources.clone(), false) {
+                Ok(_) => self.current.binary = running_id,
+                Err(why) => self
+                    .messages
+                    .alert(&format!("{why} This node stays out of the cluster until a reload succeeds.")),
+            }
+        }
+        result
+    }
+
+    fn hand_over_to(
+        &mut self,
+        program: &Path,
+        sources: Vec<SavedFile>,
+        hard: bool,
+    ) -> Result<MasterSettings, String> {
+        let failed = |error| cannot(&format!("execute {}", program.display()), &error);
+        // All listening sockets pass through this process.
+        limits::raise_to_hard_limit();
+        let log = memory_file::create(&[]).map_err(failed)?;
+        let their_log = log.try_clone().map_err(failed)?;
+        let (successor, theirs) = Channel::pair().map_err(failed)?;
+        let child = self.invocation.repeat(program, theirs.as_fd()).map_err(failed)?;
+        drop(theirs);
+        let result = match self.run_steps(&successor, their_log, sources, hard) {
+            Ok(Envelope { message: Message::Started { worker, version, settings }, mut fds, .. })
+                if !fds.is_empty() =>
+            {
+                let (channel, monitor) = (fds.remove(0).into(), Privileged::Remote(successor));
+                let mut generation = Generation::new(Pid::from_raw(worker), channel, monitor, None);
+                (generation.child, generation.version) = (child, version);
+                self.retire_for(generation);
+                Ok(settings)
+            }
+            other => {
+                let has_exited = crate::process::signals::is_readable(successor.as_fd());
+                drop(successor);
+                let code = end_successor(child).code();
+                let _ = self.current.channel.send(Message::Resume, Vec::new()); // fails if the worker has exited
+                let why = other.err().filter(|_| !has_exited);
+                Err(why.unwrap_or_else(|| {
+                    format!("The new worker ({child}) failed to start, with code {code}.")
+                }))
+            }
+        };
+        self.messages.add_to_record(&String::from_utf8_lossy(&memory_file::read(log).unwrap_or_default()));
+        result
+    }
+
+    /// Takes the successor through its startup, and returns its last reply.
+    fn run_steps(
+        &mut self,
+        successor: &Channel,
+        log: OwnedFd,
+        sources: Vec<SavedFile>,
+        hard: bool,
+    ) -> Result<Envelope, String> {
+        let (old, signals) = (&mut self.current, &mut self.signals);
+        successor.call(Message::Load { sources }, vec![log], LOAD_TIMEOUT, signals)?;
+        let sockets = old.channel.call(Message::OfferSockets, Vec::new(), REPLY_TIMEOUT, signals)?;
+        successor.call(Message::Bind, sockets.fds, LOAD_TIMEOUT, signals)?;
+        old.has_left_cluster = !self.settings.cluster_sources.is_empty();
+        let state = old.channel.call(Message::Release { hard }, Vec::new(), LOAD_TIMEOUT, signals)?;
+        old.join_helpers(signals)?;
+        successor.call(Message::Start, state.fds, LOAD_TIMEOUT, signals)
+    }
+
+    /// Makes `new` the current worker, and stops the previous one.
+    fn retire_for(&mut self, new: Generation) {
+        let mut old = std::mem::replace(&mut self.current, new);
+        if old.channel.call(Message::Retire, Vec::new(), REPLY_TIMEOUT, &mut self.signals).is_err() {
+            old.signal(Signal::SIGUSR1);
+        }
+        if let Some(supervisor) = old.supervisor() {
+            supervisor.config_writer = None;
+        }
+        self.former.insert(0, old);
+    }
+}
+
+/// Reaps a successor whose channel is closed, killing it if necessary.
+fn end_successor(child: Pid) -> WorkerExit {
+    let deadline = Instant::now() + EXIT_TIMEOUT;
+    while Instant::now() < deadline {
+        if let Ok(Some(exit)) = WorkerExit::reap(child) {
+            return exit;
+        }
+        std::thread::sleep(Duration::from_millis(2));
+    }
+    let _ = kill(child, Signal::SIGKILL).and_then(|()| waitpid(child, None)); // nothing else can be done
+    WorkerExit::Signal(Signal::SIGKILL)
+}
