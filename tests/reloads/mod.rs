@@ -7,6 +7,8 @@ mod handover;
 mod load;
 mod random;
 mod site;
+mod sockets;
+mod succession;
 
 use load::{Load, LoadProfile};
 use site::{Footprint, Site};

@@ -39,6 +39,18 @@ def migration(address):
         client.rebind()
 
 
+def interrupted_uploads(address):
+    clients = [Client(address) for _ in range(6)]
+    streams = [client.open(headers(target("/", "POST")) + frame(DATA, b"a")) for client in clients]
+    assert all(client.get() == "200" for client in clients)
+    pause()
+    for client, stream in zip(clients, streams):
+        client.quic.send_stream_data(stream, frame(DATA, b"b"), True)
+        assert client.outcome(stream) == "200"
+        assert client.wait(lambda: client.goaway() is not None)
+        client.close()
+
+
 def early_data(address, is_allowed):
     first = Client(address)
     assert first.get() == "200" and first.wait(lambda: first.tickets)

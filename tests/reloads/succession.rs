@@ -1,0 +1,171 @@
+//! Clients do not notice a reload that starts a new worker.
+
+use super::load::{Load, LoadProfile};
+use crate::features::http3::{certify, scenario};
+use crate::support::client::{Connection, get};
+use crate::support::compare::jail;
+use crate::support::{TIMEOUT, site::Site, wait_until};
+use lb_harness::{OkServer, command};
+use std::collections::BTreeSet;
+use std::fs;
+use std::net::{TcpStream, UdpSocket};
+use std::time::Duration;
+
+const RESPOND: &str = " http-request return status 200\n";
+
+fn worker(site: &Site) -> u64 {
+    site.cli("show info").lines().find_map(|line| line.strip_prefix("Pid: ")?.parse().ok()).unwrap()
+}
+
+/// Returns a numeric field of a process's status.
+fn status(pid: u64, field: &str) -> u64 {
+    let text = fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
+    text.lines().find_map(|line| line.strip_prefix(field)?.split_whitespace().next()?.parse().ok()).unwrap()
+}
+
+/// Reloads with another number of threads, and returns the PID of the replaced worker.
+#[track_caller]
+fn replace_worker(site: &mut Site, threads: usize, config: &str) -> u64 {
+    let old = worker(site);
+    site.threads = threads;
+    site.reload(config);
+    assert_ne!(worker(site), old);
+    old
+}
+
+fn await_exit(pid: u64) {
+    wait_until("the exit of an old worker", || !fs::exists(format!("/proc/{pid}")).unwrap());
+}
+
+/// Replaces the worker under load, in two halves of `cycles` cycles through three thread counts. Returns the
+/// anonymous memory of the master and the worker after each half, in kilobytes.
+fn replace_under_load(rate: usize, cycles: usize, pause: Duration) -> [u64; 2] {
+    let (mut site, server) = (Site::new(), OkServer::start().unwrap().address());
+    certify(&site);
+    let config = format!(
+        "{}listen l\n bind <0>\n bind quic4@<0> ssl crt site.test.pem\n bind unix@l.sock\n server s {server}",
+        jail(&site)
+    );
+    site.start_with(&config, |launch| launch.env("MIMALLOC_PURGE_DELAY", "0"));
+    let master = status(worker(&site), "PPid:");
+    let mut level = None;
+    [(); 2].map(|()| {
+        let load =
+            Load::start(LoadProfile { to: site.at[0], keep_alive_clients: 8, one_shot_clients: 4, rate });
+        let mut replaced = Vec::new();
+        for threads in [3, 2, 1].repeat(cycles) {
+            std::thread::sleep(pause);
+            replaced.push(replace_worker(&mut site, threads, &config));
+        }
+        let outcome = load.finish();
+        assert!(outcome.failures.is_empty() && !outcome.samples.is_empty(), "{:?}", outcome.failures);
+        // Measure a worker that has no pooled connections.
+        replaced.extend([2, 1].map(|threads| replace_worker(&mut site, threads, &config)));
+        replaced.into_iter().for_each(await_exit);
+        let processes = [master, worker(&site)];
+        let descriptors =
+            || processes.iter().flat_map(|pid| fs::read_dir(format!("/proc/{pid}/fd")).unwrap()).count();
+        let level = *level.get_or_insert_with(descriptors);
+        wait_until("the earlier number of descriptors", || descriptors() <= level);
+        let memory = processes.iter().map(|pid| status(*pid, "RssAnon:")).sum();
+        let (requests, p99) = (outcome.samples.len(), outcome.p99(|_| true));
+        println!(
+            "{} new workers, {requests} requests: p99 {p99:?}; {} descriptors, {memory} kB",
+            3 * cycles,
+            descriptors()
+        );
+        memory
+    })
+}
+
+#[test]
+fn no_request_fails_and_no_descriptor_leaks() {
+    replace_under_load(400, 2, Duration::from_millis(40));
+}
+
+#[test]
+#[ignore = "takes a minute and the whole machine: `just reloads`"]
+fn a_hundred_new_workers_fail_no_request_and_leak_no_memory() {
+    let [before, after] = replace_under_load(5_000, 17, Duration::from_millis(200));
+    assert!(after <= before * 115 / 100, "{before} kB, then {after} kB");
+}
+
+#[test]
+fn exclusive_addresses_pass_to_the_new_worker_and_idle_clients_release_the_old_one() {
+    let config = format!(
+        "global\n noreuseport\n localpeer a\npeers p\n peer a <1>\n table t type ip size 10\n\
+         log-forward logs\n bind <2>\n dgram-bind <2>\n dgram-bind unix@log.sock\n log stderr local0\n\
+         frontend f\n bind <0>\n bind abns@lb-<0>\n{RESPOND}frontend off\n bind <3>\n{RESPOND}"
+    );
+    let mut site = Site::running(&config);
+    site.cli("disable frontend off");
+    let mut idle = [false, true].map(|is_http2| Connection::open(site.at[0], is_http2, None).unwrap());
+    idle.iter_mut().for_each(|client| assert_eq!(client.get("/", &[]).unwrap().status, 200));
+    let _sender = TcpStream::connect(site.at[2]).unwrap();
+    [3, 2].map(|threads| replace_worker(&mut site, threads, &config)).into_iter().for_each(await_exit);
+    assert_eq!(get(site.at[0], "/", &[]).status, 200);
+    UdpSocket::bind("127.0.0.1:0").unwrap().send_to(b"<134>relayed", site.at[2]).unwrap();
+    wait_until("the message", || site.messages().contains("relayed"));
+    assert!(TcpStream::connect(site.at[3]).is_err());
+    site.cli("enable frontend off");
+    wait_until("the enabled frontend", || TcpStream::connect(site.at[3]).is_ok());
+}
+
+#[test]
+fn a_worker_that_fails_after_binding_costs_no_request() {
+    let config = format!("frontend f\n bind <0>\n{RESPOND}");
+    let mut site = Site::running(&config);
+    let old = worker(&site);
+    let load =
+        Load::start(LoadProfile { to: site.at[0], keep_alive_clients: 1, one_shot_clients: 4, rate: 1_000 });
+    site.threads = 4;
+    site.configure(&format!("global\n chroot missing\n{config}"));
+    for _ in 0..5 {
+        assert!(command(&site.path("master.sock"), "reload", TIMEOUT).unwrap().contains("Success=0"));
+    }
+    let failures = load.finish().failures;
+    assert!(failures.is_empty(), "{failures:?}");
+    assert_eq!(worker(&site), old);
+}
+
+#[test]
+fn udp_requests_in_flight_get_their_responses() {
+    let open = || {
+        let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
+        socket.set_read_timeout(Some(TIMEOUT)).unwrap();
+        socket
+    };
+    let (server, clients) = (open(), [(); 16].map(|()| open()));
+    let config = format!(
+        "udp-lb u\n dgram-bind <0>\n maxconn 100\n proxy-responses 1\n timeout server 60s\n server s {}",
+        server.local_addr().unwrap()
+    );
+    let mut site = Site::running(&config);
+    for threads in [3, 2, 1] {
+        clients.iter().for_each(|client| _ = client.send_to(b"?", site.at[0]).unwrap());
+        let sessions: BTreeSet<_> = clients.iter().map(|_| server.recv_from(&mut [0]).unwrap().1).collect();
+        replace_worker(&mut site, threads, &config);
+        sessions.iter().for_each(|session| _ = server.send_to(b"!", session).unwrap());
+        clients.iter().for_each(|client| assert_eq!(client.recv_from(&mut [0]).unwrap(), (1, site.at[0])));
+    }
+}
+
+#[test]
+fn http3_requests_outlive_several_workers_and_their_listener() {
+    let mut site = Site::new();
+    certify(&site);
+    let without = format!(
+        "{}global\n cluster-secret s\nfrontend f\n bind <0>\n option http-buffer-request\n{RESPOND}",
+        jail(&site)
+    );
+    let with = format!("{without} bind quic4@<0> ssl crt site.test.pem alpn h3");
+    site.start(&with);
+    for last in [&with, &without] {
+        let mut replaced = Vec::new();
+        scenario("interrupted_uploads", site.at[0], &[], || {
+            replaced.extend([3, 2].map(|threads| replace_worker(&mut site, threads, &with)));
+            replaced.push(replace_worker(&mut site, 1, last));
+        });
+        replaced.into_iter().for_each(await_exit);
+    }
+}
