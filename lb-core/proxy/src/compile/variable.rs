@@ -26,7 +26,8 @@ pub fn evaluate(plan: &Plan, name: &str, words: &[String]) -> Result<Option<Samp
     let words: Vec<String> =
         std::iter::once(name).chain(words.iter().map(String::as_str)).map(quoted).collect();
     let text = format!("global\n {keyword} {}\n", words.join(" "));
-    let (config, found) = parse(&[Source::new("CLI", text)], &SystemWorld::default());
+    let (mut config, found) = parse(&[Source::new("CLI", text)], &SystemWorld::default());
+    config.environment.clone_from(&plan.config.environment);
     let (variables, compiled) = Variables::compile(&config);
     let unmet = supported::check(&config);
     let mut all = found.iter().chain(&unmet).chain(&compiled);

@@ -42,9 +42,8 @@ pub(super) const ROWS: &[FetchSpec] = &[
     fetch("env", Type::Str, Nothing, |args, context| {
         let name = args.required(0)?;
         let from_file = context.config.environment.iter().rev().find(|(known, _)| known == name);
-        let value = from_file.map(|(_, value)| value.clone()).or_else(|| std::env::var(name).ok());
-        match value {
-            Some(value) => constant(Sample::owned(raw::bytes(&value).into_owned())),
+        match from_file {
+            Some((_, value)) => constant(Sample::owned(raw::bytes(value).into_owned())),
             None => Ok(never()),
         }
     }),
