@@ -11,9 +11,14 @@ use std::sync::{Arc, Weak};
 pub(crate) struct ProcessConsole(pub(crate) Weak<Context>);
 
 impl Console for ProcessConsole {
-    fn apply(&self, change: &dyn std::any::Any) -> Applied {
+    fn apply(&self, generation: u64, change: &dyn std::any::Any) -> Applied {
         let change: &Change = change.downcast_ref().ok_or("not a change")?;
-        self.0.upgrade().ok_or("The process is stopping.")?.stage.with(|plan| change.apply(plan))
+        self.0.upgrade().ok_or("The process is stopping.")?.stage.with(|plan| {
+            if plan.generation != generation {
+                return Err("A reload has replaced this script's configuration.".into());
+            }
+            change.apply(plan)
+        })
     }
 
     fn info(&self) -> Fields {

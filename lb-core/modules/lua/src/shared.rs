@@ -62,6 +62,8 @@ pub(crate) struct Linked {
 pub(crate) struct Control {
     /// Set when the configuration becomes active.
     pub(crate) console: Option<Arc<dyn Console>>,
+    /// The generation of the configuration, set together with `console`.
+    pub(crate) generation: u64,
     /// Whether the scripts have finished loading.
     pub(crate) is_loaded: bool,
     pub(crate) changes: Vec<Change>,
@@ -79,6 +81,13 @@ impl Shared {
         lock(&self.control).console.clone()
     }
 
+    /// Returns the console unless a reload has replaced the configuration.
+    pub(crate) fn active_console(&self) -> Option<Arc<dyn Console>> {
+        let console = self.console()?;
+        let active = console.plan()?.generation;
+        (active == lock(&self.control).generation).then_some(console)
+    }
+
     /// Returns a `proc` variable. While the scripts load, this is the value that their configuration will start with.
     pub(crate) fn process_variable(&self, key: VarKey) -> Option<Sample<'static>> {
         match self.assignments.iter().find(|(assigned, _)| *assigned == key) {
@@ -92,8 +101,9 @@ impl Shared {
         let mut control = lock(&self.control);
         match control.console.clone() {
             Some(console) => {
+                let generation = control.generation;
                 drop(control);
-                console.apply(&change)
+                console.apply(generation, &change)
             }
             None if control.changes.len() >= MAX_DEFERRED => Err("too many changes while loading".to_owned()),
             None => {

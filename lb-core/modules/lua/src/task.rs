@@ -42,13 +42,14 @@ impl Task for Activator {
         scripts.vms.iter().for_each(|vm| vm.environment.events.activate());
         let (messages, changes) = {
             let mut control = lock(&shared.control);
+            control.generation = plan.generation;
             control.console = Some(Arc::clone(&console));
             (std::mem::take(&mut control.messages), std::mem::take(&mut control.changes))
         };
         for logger in shared.logger.iter().filter(|_| shared.settings.uses_loggers) {
             messages.iter().for_each(|(level, text)| logger.send(*level, text.as_bytes()));
         }
-        for reason in changes.iter().filter_map(|change| console.apply(change).err()) {
+        for reason in changes.iter().filter_map(|change| console.apply(plan.generation, change).err()) {
             shared.log(LEVEL_ERR, format!("Lua init: {reason}").as_bytes(), None);
         }
         spawn_local(run_tasks(Arc::clone(shared), scripts.vms.clone()));

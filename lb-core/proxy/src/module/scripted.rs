@@ -80,8 +80,8 @@ pub trait Console: Send + Sync {
     /// Applies a `Change` on this node only. That type belongs to a higher layer, so it is erased here.
     ///
     /// # Errors
-    /// Returns the message that the runtime API would print.
-    fn apply(&self, change: &dyn std::any::Any) -> Result<(), String>;
+    /// Returns the message that the runtime API would print. Also fails unless `generation` is that of the active plan.
+    fn apply(&self, generation: u64, change: &dyn std::any::Any) -> Result<(), String>;
 
     /// Returns the fields of `show info`.
     fn info(&self) -> Fields;

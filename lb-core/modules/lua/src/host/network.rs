@@ -122,9 +122,18 @@ async fn destination(text: &str, port: Option<u16>) -> Result<Option<ServerAddre
     Ok(ip.map(|ip| ServerAddress::Inet(SocketAddr::new(ip, port))))
 }
 
+/// Selects the active configuration's client settings. They apply to the whole thread, so a replaced configuration's
+/// script must not restore its own.
+fn configure_client(environment: &Environment) -> Result<(), String> {
+    let (own, active) =
+        (environment.linked()?, environment.shared.console().and_then(|console| console.plan()));
+    http_client::configure(active.as_ref().map_or(&own.http_client, |plan| &plan.http_client));
+    Ok(())
+}
+
 /// Takes an address, a port, whether to use TLS and a timeout. Returns `nil` if the connection fails.
 async fn connect(environment: Arc<Environment>, args: Args) -> Outcome {
-    http_client::configure(&environment.linked()?.http_client);
+    configure_client(&environment)?;
     let Some(address) = destination(&args.word(0)?, args.optional(1, Args::int)?).await? else {
         return Ok(Datum::Nil);
     };
@@ -152,7 +161,7 @@ async fn connect(environment: Arc<Environment>, args: Args) -> Outcome {
 
 /// Takes a method, a URL, a list of header names and values, a body, a destination and an inactivity timeout.
 async fn http_request(environment: Arc<Environment>, args: Args) -> Outcome {
-    http_client::configure(&environment.linked()?.http_client);
+    configure_client(&environment)?;
     let (method, url, destination) = (args.word(0)?, args.word(1)?, args.optional(4, Args::word)?);
     if !http_client::is_url(&url) {
         return Err("Can't generate the HTTP request".to_owned());

@@ -61,7 +61,7 @@ pub(super) const IMMEDIATE: &[Immediate] = &[
     ("end_sessions", |environment, _, args| {
         let servers: Vec<Arc<Server>> =
             find_server(environment, args)?.into_iter().map(|(_, server)| server).collect();
-        environment.shared.console().inspect(|console| console.end_sessions(&servers));
+        environment.shared.active_console().inspect(|console| console.end_sessions(&servers));
         Ok(Datum::Nil)
     }),
     ("confirm_challenge", |environment, _, args| {
