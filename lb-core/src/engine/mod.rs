@@ -10,6 +10,7 @@ mod control;
 mod host;
 mod local;
 mod server;
+mod succession;
 mod threads;
 mod yielding;
 

@@ -35,6 +35,9 @@ pub(super) type Running = mpsc::Sender<Infallible>;
 /// Fails if the process may not create enough threads or file descriptors.
 pub(super) fn start(shared: &Arc<Shared>, control: ControlService) -> io::Result<JoinHandle<()>> {
     check_limits(shared.threads + SUPPORT_THREADS)?;
+    for sockets in &shared.sockets {
+        sockets.lock().unwrap_or_else(PoisonError::into_inner).activate(&shared.plan.load())?;
+    }
     let shared = Arc::clone(shared);
     thread::Builder::new().name("lb-server".into()).spawn(move || {
         if catch_unwind(AssertUnwindSafe(|| run(&shared, control))).is_err() {
