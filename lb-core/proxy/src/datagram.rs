@@ -6,7 +6,7 @@ use crate::clock;
 use crate::connect::Route;
 use crate::exchange::{Cause, Exchange, Meter, Phase, Session, Times};
 use crate::process;
-use crate::proxy::{Frontend, InBackend, Listener};
+use crate::proxy::{Backend, Frontend, InBackend, Listener};
 use crate::rule::Verdict;
 use crate::server::{Admission, Attempts, Server, Slot, admit};
 use crate::sessions::{Entry, Stage};
@@ -54,8 +54,10 @@ pub struct DatagramSession {
     meter: Meter,
     entry: Entry,
     _slot: Slot,
-    _in_backend: InBackend,
-    _counted: Counted,
+    in_backend: InBackend,
+    counted: Counted,
+    /// Value of [`Entrance::tracking`] when the session started.
+    tracking: u64,
 }
 
 /// Counts a session for its listener and frontend. Sessions do not count against the global `maxconn`, so that a
@@ -91,6 +93,8 @@ pub struct Entrance<'a> {
     pub frontend: &'a Arc<Frontend>,
     /// Generation of the configuration, for `show sess`.
     pub generation: u64,
+    /// Hash of the `track-sc` rules and the identities of their tables.
+    pub tracking: u64,
     /// The task to wake when an operator ends a session.
     pub task: &'a PhaseWatch,
 }
@@ -102,11 +106,15 @@ impl Entrance<'_> {
         let session = Box::new(Session::new(Arc::clone(self.listener), (Some(src), Some(dst)), now, wall));
         let mut exchange = Exchange::new(session, Arc::clone(self.frontend), Times::begin(now, wall));
         exchange.number = process::live().next_exchange();
-        let verdict = self.frontend.rules.tcp_request_connection.run(&mut exchange);
+        self.run_rules(&mut exchange).map(|()| exchange)
+    }
+
+    fn run_rules(&self, exchange: &mut Exchange) -> Result<(), Refusal> {
+        let verdict = self.frontend.rules.tcp_request_connection.run(exchange);
         // No datagram carries a PROXY header, so a rule that demands one refuses the client.
         let expects = exchange.session.expects;
         if matches!(verdict, Verdict::Continue | Verdict::Accept) && !expects.proxy && !expects.netscaler {
-            return Ok(exchange);
+            return Ok(());
         }
         self.frontend.stats.counters.mine().dcon.inc();
         self.listener.count(|counters| counters.dcon.inc());
@@ -163,10 +171,7 @@ impl Entrance<'_> {
         exchange.server = Some(Arc::clone(&server));
         (exchange.times.dequeued, exchange.times.connected) = (Some(now), Some(now));
         backend.store_sticky_server(&mut exchange);
-        let entry = Entry::of(exchange.row(self.generation), self.task);
-        entry.in_backend(&backend);
-        entry.at_server(&server, 0);
-        entry.enter(Stage::Data);
+        let entry = self.list(&exchange, &backend, &server);
         Ok(DatagramSession {
             exchange,
             server_moves: server.moves(),
@@ -174,9 +179,56 @@ impl Entrance<'_> {
             meter: Meter::default(),
             entry,
             _slot: slot,
-            _in_backend: in_backend,
-            _counted: counted,
+            in_backend,
+            counted,
+            tracking: self.tracking,
         })
+    }
+
+    /// Moves a session of a replaced configuration to this one, without counting or logging it. Returns false if its
+    /// server or the keys that it tracks have changed, so that it must start again.
+    ///
+    /// # Errors
+    /// Fails if the reload has changed the rules, and they reject the client.
+    pub fn adopt(
+        &self,
+        session: &mut DatagramSession,
+        (src, dst): (SocketAddr, SocketAddr),
+    ) -> Result<bool, Refusal> {
+        let (old, exchange) = (&session.server, &mut session.exchange);
+        let is_continued = session.tracking == self.tracking
+            && old.moves() == session.server_moves
+            && Arc::ptr_eq(&exchange.frontend.stats, &self.frontend.stats)
+            && Arc::ptr_eq(&session.counted.listener, &self.listener.connections);
+        let Some(backend) = self.frontend.switch(exchange).filter(|_| is_continued) else { return Ok(false) };
+        let is_same = |server: &Arc<Server>| server.up() && server.address() == old.address();
+        let Some(server) = backend.servers.find(&old.name).filter(is_same) else { return Ok(false) };
+        let listener = std::mem::replace(&mut exchange.session.listener, Arc::clone(self.listener));
+        exchange.frontend = Arc::clone(self.frontend);
+        if std::iter::successors(Some(listener), |one| one.successor.load_full()).any(|one| one.is_closing())
+        {
+            // The session keeps its sticky counters, so `track-sc` does not count it again.
+            exchange.session.ends = (Some(src), Some(dst));
+            (exchange.session.src, exchange.session.dst) = exchange.session.ends;
+            exchange.session.vars.clear();
+            self.run_rules(exchange)?;
+        }
+        session.entry = self.list(exchange, &backend, &server);
+        session.in_backend.follow(&backend);
+        session.counted.frontend = Arc::clone(self.frontend);
+        (exchange.backend, exchange.server) = (Some(backend), Some(Arc::clone(&server)));
+        // The slot stays with the old server, whose load counts against the one that replaces it.
+        (session.server_moves, session.server) = (server.moves(), server);
+        Ok(true)
+    }
+
+    /// Adds a session to the table of `show sess`.
+    fn list(&self, exchange: &Exchange, backend: &Arc<Backend>, server: &Arc<Server>) -> Entry {
+        let entry = Entry::of(exchange.row(self.generation), self.task);
+        entry.in_backend(backend);
+        entry.at_server(server, 0);
+        entry.enter(Stage::Data);
+        entry
     }
 }
 

@@ -28,6 +28,11 @@ const MAX_SHARED_SOCKETS: usize = 16;
 /// The client's address and the local address to which it sends.
 type Flow = (SocketAddr, SocketAddr);
 
+/// Restores the IPv4 addresses that a socket of both families reports in their IPv6 form.
+fn canonical(flow: Flow) -> Flow {
+    [flow.0, flow.1].map(|address| SocketAddr::new(address.ip().to_canonical(), address.port())).into()
+}
+
 struct Session {
     flow: Flow,
     state: DatagramSession,
@@ -75,7 +80,7 @@ impl Relay {
         })
     }
 
-    /// Adopts the configuration of a reload. Each session is admitted again at its next request or the next sweep.
+    /// Adopts the configuration of a reload. Each session follows at its next request or the next sweep.
     pub(crate) fn follow_reload(&mut self) {
         let (Some(frontend), Some(plan)) = (Listener::current(&mut self.listener), current::plan()) else {
             return;
@@ -175,15 +180,16 @@ impl Relay {
         Ok(socket)
     }
 
+    fn entrance(&self) -> Entrance<'_> {
+        let Self { listener, frontend, generation, section, watch, .. } = self;
+        Entrance { listener, frontend, generation: *generation, tracking: section.tracking, task: watch }
+    }
+
     fn admit(&self, flow: Flow, server: Option<&str>, now: Instant) -> Result<DatagramSession, Fate> {
         if server.is_none() && (!self.frontend.gate.is_open() || phase() == Phase::Paused) {
             return Err(Fate::NotServing);
         }
-        let Self { listener, frontend, generation, watch, .. } = self;
-        // A socket of both families reports IPv4 addresses in their IPv6 form.
-        let canonical = |address: SocketAddr| SocketAddr::new(address.ip().to_canonical(), address.port());
-        let entrance = Entrance { listener, frontend, generation: *generation, task: watch };
-        entrance.open((canonical(flow.0), canonical(flow.1)), server, now).map_err(|refusal| match refusal {
+        self.entrance().open(canonical(flow), server, now).map_err(|refusal| match refusal {
             Refusal::Full => Fate::SessionLimit,
             Refusal::Denied => Fate::Denied,
             Refusal::NoServer => Fate::NoServer,
@@ -195,12 +201,12 @@ impl Relay {
         self.connect(flow, state, epoll, now)
     }
 
-    /// Admits a session again after a reload or a change of its server. If it keeps its destination, it also keeps its
+    /// Continues a session after a reload or a change of its server. If it keeps its destination, it also keeps its
     /// socket, so that the server sees no change.
     fn renew(&mut self, key: usize, epoll: &Epoll, now: Instant) -> Result<usize, Fate> {
         let Session {
             flow,
-            state,
+            mut state,
             socket,
             destination,
             is_polled,
@@ -210,9 +216,13 @@ impl Relay {
             ..
         } = self.sessions.try_remove(key).ok_or(Fate::SocketError)?;
         self.unlist(flow, key);
-        let server = Arc::clone(state.server());
-        state.close(if server.up() { Cause::Normal } else { Cause::Down }, now);
-        let state = self.admit(flow, Some(&server.name), now)?;
+        let adopted = self.entrance().adopt(&mut state, canonical(flow));
+        if adopted != Ok(true) {
+            let server = Arc::clone(state.server());
+            state.close(if server.up() { Cause::Normal } else { Cause::Down }, now);
+            adopted.map_err(|_| Fate::Denied)?;
+            state = self.admit(flow, Some(&server.name), now)?;
+        }
         if state.route().to != destination || is_polled != (self.section.responses != Some(0)) {
             return self.connect(flow, state, epoll, now);
         }

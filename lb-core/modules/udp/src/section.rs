@@ -2,7 +2,8 @@
 
 use haproxy_cfg_parser::model::{Mode, Proxy};
 use lb_proxy::module::{Metric, Reading, Setup, State};
-use lb_proxy::plan::{Context, Plan};
+use lb_proxy::plan::{Context, Plan, canonical_text, fingerprint};
+use lb_proxy::table::Tables;
 use lb_wire::thread::{Counter, PerThread};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -46,11 +47,13 @@ pub(crate) struct Section {
     pub(crate) responses: Option<u32>,
     pub(crate) client_timeout: Duration,
     pub(crate) server_timeout: Duration,
+    /// Hash of the `track-sc` rules and the identities of their tables.
+    pub(crate) tracking: u64,
     counters: Arc<PerThread<[Counter; LABELS.len()]>>,
 }
 
 impl Section {
-    fn new(proxy: &Proxy, setup: &Setup<'_>) -> Self {
+    fn new(proxy: &Proxy, tables: &Tables, setup: &Setup<'_>) -> Self {
         let number = |keyword: &str| proxy.setting(keyword).and_then(|(text, _)| text.parse::<u32>().ok());
         let previous = setup.previous.and_then(|plan| find(plan, &proxy.name));
         Self {
@@ -59,6 +62,7 @@ impl Section {
             responses: number("proxy-responses"),
             client_timeout: proxy.timeouts.client.unwrap_or_default(),
             server_timeout: proxy.timeouts.server.unwrap_or_default(),
+            tracking: tracking(proxy, tables),
             counters: previous
                 .map_or_else(|| Arc::new(PerThread::new(setup.threads)), |old| Arc::clone(&old.counters)),
         }
@@ -71,6 +75,15 @@ impl Section {
     }
 }
 
+fn tracking(proxy: &Proxy, tables: &Tables) -> u64 {
+    let rules = proxy.tcp_request_connection.iter().filter(|rule| rule.action.name.starts_with("track-sc"));
+    let text = canonical_text(&rules.collect::<Vec<_>>());
+    // A changed `stick-table` line creates a new table, while sessions keep the old one at its address.
+    let used =
+        tables.all().iter().filter(|table| table.spec.name == proxy.name || text.contains(&table.spec.name));
+    fingerprint(&(&text, used.map(|table| Arc::as_ptr(table).addr()).collect::<Vec<_>>()))
+}
+
 struct Sections(BTreeMap<String, Arc<Section>>);
 
 pub(crate) fn find(plan: &Plan, name: &str) -> Option<Arc<Section>> {
@@ -80,7 +93,9 @@ pub(crate) fn find(plan: &Plan, name: &str) -> Option<Arc<Section>> {
 pub(crate) fn compile(context: &mut Context<'_>, setup: &Setup<'_>) -> State {
     let proxies = context.config.proxies.iter().filter(|proxy| proxy.mode == Mode::UDP && !proxy.disabled);
     Arc::new(Sections(
-        proxies.map(|proxy| (proxy.name.clone(), Arc::new(Section::new(proxy, setup)))).collect(),
+        proxies
+            .map(|proxy| (proxy.name.clone(), Arc::new(Section::new(proxy, &context.tables, setup))))
+            .collect(),
     ))
 }
 
