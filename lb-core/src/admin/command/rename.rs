@@ -3,6 +3,10 @@
 //! The replacement consists of changes that every cluster version can store and replay.
 
 use super::{Call, Change, Outcome};
+use crate::admin::change::find;
+use crate::check::CheckTarget;
+use crate::compile::Plan;
+use crate::proxy::Totals;
 use crate::server::{Server, ServerAddress};
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -25,7 +29,7 @@ pub(super) fn rename(call: &Call<'_>, old: &Server) -> Result<Outcome, String> {
     if name == old.name {
         return Ok(Outcome::Info(RENAMED.into()));
     }
-    if super::super::change::find(call.plan, &old.backend, name).is_ok() {
+    if find(call.plan, &old.backend, name).is_ok() {
         return Err("A server with the same name already exists in this backend.".into());
     }
     let (backend, server) = (|| old.backend.clone(), || name.to_owned());
@@ -44,6 +48,10 @@ pub(super) fn rename(call: &Call<'_>, old: &Server) -> Result<Outcome, String> {
 
     let mut changes = vec![Change::DeleteServer { backend: backend(), server: old.name.clone() }, add(words)];
     for (agent, probe) in [(false, &old.check), (true, &old.agent)] {
+        let aim = probe.as_ref().map(|probe| probe.target().clone()).unwrap_or_default();
+        if aim != CheckTarget::default() {
+            changes.push(Change::Aim { backend: backend(), server: server(), agent, aim });
+        }
         if probe.as_ref().is_some_and(|probe| probe.enabled.load(Relaxed)) {
             changes.push(Change::Checks { backend: backend(), server: server(), agent, enabled: true });
         }
@@ -59,6 +67,32 @@ pub(super) fn rename(call: &Call<'_>, old: &Server) -> Result<Outcome, String> {
         changes.push(Change::ServerMaxconn { backend: backend(), server: server(), maxconn });
     }
     Ok(Outcome::Changes(changes, RENAMED.into()))
+}
+
+/// The statistics of a server that is being renamed. They belong to this node, so no change carries them.
+pub(in crate::admin) struct RenamedStatistics {
+    backend: String,
+    new_name: String,
+    totals: Totals,
+}
+
+impl RenamedStatistics {
+    /// Copies the old server's statistics, if `changes` are the result of [`rename`].
+    pub(in crate::admin) fn of(plan: &Plan, changes: &[Change]) -> Option<Self> {
+        let [Change::DeleteServer { backend, server }, Change::AddServer { server: name, .. }, ..] = changes
+        else {
+            return None;
+        };
+        let old = find(plan, backend, server).ok()?;
+        Some(Self { backend: backend.clone(), new_name: name.clone(), totals: Totals::of_server(&old) })
+    }
+
+    /// Gives the statistics to the new server, which is still in maintenance.
+    pub(in crate::admin) fn restore(self, plan: &Plan) {
+        if let Ok(server) = find(plan, &self.backend, &self.new_name) {
+            self.totals.restore_server(&server);
+        }
+    }
 }
 
 /// Returns the arguments of an `add server` command that recreates `server` without its `id` and `guid`.
