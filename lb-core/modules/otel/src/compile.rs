@@ -18,7 +18,13 @@ pub(crate) fn build(
 ) -> Option<Box<dyn lb_proxy::filter::Filter>> {
     let proxy = context.proxy?;
     let line = proxy.otel.iter().find(|otel| otel.place == *line.place)?;
-    Some(Box::new(Tracer(Arc::new(filter(proxy, line, context)?))))
+    let mut filter = filter(proxy, line, context)?;
+    if let Some(all) = context.modules.get::<crate::queue::AllCounts>()
+        && let Some(counts) = all.0.get(&(proxy.name.clone(), line.id.clone()))
+    {
+        filter.queue.counts = Arc::clone(counts);
+    }
+    Some(Box::new(Tracer(Arc::new(filter))))
 }
 
 fn filter<'a>(proxy: &'a Proxy, line: &'a Otel, context: &mut Context<'a>) -> Option<Filter> {

@@ -35,6 +35,7 @@ pub static MODULE: Module = Module {
     name: "otel",
     filters: &[FilterSpec { name: "opentelemetry", label: "OTEL", build: compile::build, is_implied: None }],
     actions: &[action::GROUP],
+    compile: Some(queue::compile_counts),
     commands: &[command::STATUS],
     task: Some(TaskSpec { is_needed: deliver::is_needed, start: |_| Box::<deliver::Tasks>::default() }),
     ..Module::EMPTY

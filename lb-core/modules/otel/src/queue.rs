@@ -2,6 +2,9 @@
 
 use super::setup::BatchConfig;
 use super::span::Span;
+use lb_proxy::module::{Setup, State};
+use lb_proxy::plan::Context;
+use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::Notify;
@@ -13,6 +16,24 @@ pub(super) struct Counts {
     pub(super) sent: AtomicU64,
     /// Spans lost to a full queue or rejected by the collector.
     pub(super) dropped: AtomicU64,
+    /// Number of dropped spans already reported in the log.
+    pub(super) reported_drops: AtomicU64,
+}
+
+/// The counters of a configuration's filters, by proxy name and filter ID.
+pub(super) struct AllCounts(pub(super) HashMap<(String, String), Arc<Counts>>);
+
+/// Creates the counters of all filters. A filter that a reload keeps continues to count.
+pub(super) fn compile_counts(context: &mut Context<'_>, setup: &Setup<'_>) -> State {
+    let previous = setup.previous.and_then(|plan| plan.modules.get::<AllCounts>());
+    let mut all = HashMap::new();
+    for proxy in &context.config.proxies {
+        for key in proxy.otel.iter().map(|line| (proxy.name.clone(), line.id.clone())) {
+            let counts = previous.as_ref().and_then(|previous| previous.0.get(&key).cloned());
+            all.insert(key, counts.unwrap_or_default());
+        }
+    }
+    Arc::new(AllCounts(all))
 }
 
 /// Sending half of the span queue, used by traffic threads. Never blocks.

@@ -109,8 +109,6 @@ struct Task {
     batch: Vec<Span>,
     /// Whether the current export failure has been logged.
     is_failure_logged: bool,
-    /// Number of dropped spans already reported in the log.
-    reported_drops: u64,
 }
 
 impl Task {
@@ -122,7 +120,6 @@ impl Task {
             files: RotatingFile::default(),
             batch: Vec::new(),
             is_failure_logged: false,
-            reported_drops: 0,
         }
     }
 
@@ -221,9 +218,8 @@ impl Task {
     /// Logs a recovery from export failures and the number of spans dropped.
     fn log_recovery(&mut self) {
         let dropped = self.receiver.counts.dropped.load(Relaxed);
-        let lost = dropped - self.reported_drops;
+        let lost = dropped - self.receiver.counts.reported_drops.swap(dropped, Relaxed);
         if std::mem::take(&mut self.is_failure_logged) || lost > 0 {
-            self.reported_drops = dropped;
             let (id, target) = (&self.outlet.id, self.outlet.target());
             process::report(
                 Severity::Notice,
