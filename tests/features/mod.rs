@@ -20,6 +20,7 @@ mod packaged;
 mod process_counters;
 mod process_settings;
 mod registries;
+mod reload_state;
 mod runtime_commands;
 mod server_settings;
 mod sockets;

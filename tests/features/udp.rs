@@ -122,6 +122,22 @@ fn sessions_keep_their_server_and_port_across_reloads_until_a_rule_rejects_them(
 }
 
 #[test]
+fn reloads_do_not_count_sessions_again() {
+    let echo = Echo::start("a");
+    let rules = " timeout client 1h\n stick-table type ip size 9 store conn_cnt\n \
+                 tcp-request connection track-sc0 src\n tcp-request connection reject if { sc0_conn_cnt gt 9 }\n";
+    let site = Site::running(&config(rules, &[&echo]));
+    let client = Client::to(site.at[0]);
+    let first = client.ask("");
+    for more in ["", " default-server weight 7", " tcp-request connection reject if { src 127.0.0.3 }"] {
+        site.reload(&config(&format!("{rules}{more}"), &[&echo]));
+        assert_eq!(client.ask(""), first);
+        assert!(site.cli("show table u").contains("conn_cnt=1\n"), "{more}");
+        assert_eq!(["stot", "scur"].map(|field| site.stat("u", "a", field)), ["1", "1"]);
+    }
+}
+
+#[test]
 fn proxy_requests_and_responses_end_sessions_and_each_is_logged() {
     let (a, b) = (Echo::start("a"), Echo::start("b"));
     let site = Site::running(&config(

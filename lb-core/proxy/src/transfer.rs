@@ -249,3 +249,30 @@ fn restore_discovered(plan: &Plan, backend: &Backend, records: &[DiscoveryRecord
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+    use crate::testing::plan;
+
+    #[test]
+    fn other_versions_and_damaged_data_are_tolerated_or_rejected() {
+        let text = "backend b\n stick-table type ip size 9 store gpc0\n server s 127.0.0.1:1\n";
+        let (old, new) = (plan(text, None).unwrap(), plan(text, None).unwrap());
+        old.tables.all()[0].enter(&[127, 0, 0, 1]).unwrap();
+        let bytes = State::capture(&old, b"").encode(&old);
+        assert!(State::decode(&bytes).is_ok());
+        assert!(
+            State::decode(&bytes[..bytes.len() - 1]).is_err() && State::decode(b"lb-state 2\n{}").is_err()
+        );
+        assert!(
+            State::decode(b"lb-state 1\n{\"future\":[1],\"settings\":{\"backends\":{\"b\":{}}}}").is_ok()
+        );
+        let table = old.tables.all()[0].export();
+        for length in 0..=table.len() {
+            let _ = new.tables.all()[0].import(&table[..length]);
+            assert_eq!(new.tables.all()[0].used(), usize::from(length == table.len()));
+        }
+    }
+}
