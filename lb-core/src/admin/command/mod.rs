@@ -13,7 +13,7 @@ mod http_client;
 mod limits;
 mod pattern;
 mod publish;
-mod rename;
+pub(super) mod rename;
 mod replicated;
 mod server;
 mod session;

@@ -3,7 +3,7 @@
 use super::{DENIED, NEEDS_CLUSTER_WRITE, Session};
 use crate::admin::change::{Applied, COMMIT_TIMEOUT, VERSION_CONFLICT};
 use crate::admin::command::{self, Call, Command, Outcome};
-use crate::admin::{Authority, Change, Local, suggest};
+use crate::admin::{Change, suggest};
 use crate::compile::Plan;
 use crate::extension;
 use crate::module::{CommandOutput, CommandSpec};
@@ -24,6 +24,10 @@ struct ExecOptions<'a> {
 
 /// Prefix that restricts a command to this node.
 const LOCAL_PREFIX: &str = "@local";
+/// The remedy for a change that cannot be replicated.
+const LOCAL_HINT: &str = "Prefix a command with '@local' to change this node only.";
+/// Start of the response to a change that the cluster has certainly not stored.
+const NOT_COMMITTED: &str = "Not committed:";
 /// Maximum number of words in a command.
 const MAX_ARGS: usize = 64;
 /// Maximum attempts of `prepare map` or `prepare acl` to allocate a new version number. An attempt can fail
@@ -123,9 +127,7 @@ impl Session<'_> {
             return Outcome::Error(DENIED.into());
         }
         if is_broadcast && !self.cluster_write {
-            return Outcome::Error(format!(
-                "{NEEDS_CLUSTER_WRITE} Prefix a command with '{LOCAL_PREFIX}' to change this node only."
-            ));
+            return Outcome::Error(format!("{NEEDS_CLUSTER_WRITE} {LOCAL_HINT}"));
         }
         let output = (spec.run)(&self.context.stage.plan(), args);
         let outcome = match output {
@@ -172,10 +174,14 @@ impl Session<'_> {
             Outcome::Changes(changes, text) => (changes, Outcome::Info(text)),
             outcome => return outcome,
         };
+        let renamed = command::rename::RenamedStatistics::of(&plan, &changes);
         for change in changes {
             if let Err(text) = self.propose(&plan, change, options).await {
                 return Outcome::Error(text);
             }
+        }
+        if let Some(statistics) = renamed {
+            statistics.restore(&self.context.stage.plan());
         }
         output
     }
@@ -189,21 +195,22 @@ impl Session<'_> {
                 Change::Tls(edit) if shared && self.cluster_write => Some(edit.clone()),
                 _ => None,
             };
-            Local.propose(stage, change, &self.by, deadline).await?;
+            self.context.authority.apply_locally(stage, &change)?;
             if let Some(edit) = edit {
                 self.context.authority.spread(stage.plan().store.copies(&edit));
             }
             return Ok(());
         }
         if !self.cluster_write {
-            return Err(format!(
-                "{NEEDS_CLUSTER_WRITE} Prefix a command with '{LOCAL_PREFIX}' to change this node only."
-            ));
+            return Err(format!("{NEEDS_CLUSTER_WRITE} {LOCAL_HINT}"));
         }
-        if let Some(why) = stale {
-            return Err(format!("Not committed: {why}. Nothing was changed."));
-        }
-        self.context.authority.propose(stage, change.portable(plan)?, &self.by, deadline).await
+        let result = match stale {
+            Some(why) => Err(format!("{NOT_COMMITTED} {why}. Nothing was changed.")),
+            None => self.context.authority.propose(stage, change.portable(plan)?, &self.by, deadline).await,
+        };
+        result.map_err(
+            |text| if text.starts_with(NOT_COMMITTED) { format!("{text} {LOCAL_HINT}") } else { text },
+        )
     }
 
     /// Runs a command added by the embedding program.
