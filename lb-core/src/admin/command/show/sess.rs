@@ -109,10 +109,15 @@ fn sess(call: &Call<'_>) -> Outcome {
     };
     let shows_uri = filter.shows_uri;
     let replies = call.context.errands.ask(move || sessions::list(shows_uri));
+    // In HAProxy, a connection from before a reload still reaches the old worker. haproxy-ingress relies on that
+    // when it shuts down every session that such a connection lists.
+    let is_old =
+        call.connected_under < call.plan.generation && !crate::plan::keeps_changes(&call.plan.config);
+    let newest = if is_old { call.connected_under } else { u64::MAX };
     let plans = (call.context.plans)();
     Outcome::DeferredChunks(Box::pin(async move {
         let mut rows: Vec<Listed> = replies.await.into_iter().flatten().flatten().collect();
-        rows.retain(|Listed { row, .. }| filter.id.is_none_or(|id| row.id == id));
+        rows.retain(|Listed { row, .. }| row.generation <= newest && filter.id.is_none_or(|id| row.id == id));
         if rows.is_empty() && filter.id.is_some() {
             return Err("Session not found.".into());
         }
