@@ -80,10 +80,8 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl SecretReplicator {
-    /// Starts the thread that applies replicated secret records, both existing and future ones, to the
-    /// running proxy.
+    /// Starts the thread that applies replicated secret records to the running proxy as they arrive.
     pub(crate) fn attach_engine(&self, stage: &Arc<ActivePlan>) {
-        stage.with(|plan| self.prepare(plan));
         // A real-time sender could spin on a full `std` channel, waiting for the receiver that it has preempted.
         let (wake_tx, mut wake_rx) = tokio::sync::mpsc::channel::<()>(WAKE_CHANNEL_CAPACITY);
         let (inner, stage) = (Arc::downgrade(&self.0), Arc::clone(stage));
@@ -115,7 +113,7 @@ impl SecretReplicator {
         lock(&self.0.notes).iter().map(|(name, record)| (name.clone(), record.clone())).collect()
     }
 
-    /// Stores the records of the process that this one replaces. Call this before [`Self::attach_engine`].
+    /// Stores the records of the process that this one replaces. Call this before [`Self::prepare`].
     pub(crate) fn import(&self, records: Vec<(String, Record)>) {
         for (name, record) in records {
             if lock(&self.0.notes).put(name, record) {

@@ -20,8 +20,6 @@ const DELETE_RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// State of the thread that applies runtime API changes to the running proxy once Raft has committed them.
 pub struct Applier {
     common: Arc<SharedState>,
-    /// Raft log index up to which the previous configuration or process had applied the changes.
-    inherited_index: u64,
     /// Changes deferred until a server's connections have closed, in log order.
     delayed: Vec<Entry>,
     complaint: FailureLog,
@@ -49,8 +47,8 @@ enum ApplyResult {
 }
 
 impl Applier {
-    pub(super) fn new(common: Arc<SharedState>, inherited_index: u64) -> Self {
-        Self { common, inherited_index, delayed: Vec::new(), complaint: FailureLog::default() }
+    pub(super) fn new(common: Arc<SharedState>) -> Self {
+        Self { common, delayed: Vec::new(), complaint: FailureLog::default() }
     }
 
     /// Applies the changes already committed, then spawns the applier thread, which exits when
@@ -94,7 +92,8 @@ impl Applier {
         let (entries, place, reaches) = replica.look(|state, place| {
             (state.changes().after(made), place, made == 0 || state.changes().reaches(made))
         });
-        if place == made {
+        // A worker that has replaced another is ahead of its replica until it has contacted the leader.
+        if place <= made {
             return;
         }
         stage.with(|plan| {
@@ -105,31 +104,23 @@ impl Applier {
             // changes.
             let fresh = made == 0;
             let entries = entries.into_iter().filter(|(_, entry)| !fresh || !is_gone(entry));
-            let (present_from, inherited_index) =
-                (self.common.live_after_index.load(Ordering::Acquire), self.inherited_index);
-            let age = |at| {
-                if at > present_from {
-                    Age::New
-                } else if at > inherited_index {
-                    Age::Missed
-                } else {
-                    Age::Applied
-                }
-            };
+            let present_from = self.common.live_after_index.load(Ordering::Acquire);
+            let age = |at| if at > present_from { Age::New } else { Age::Missed };
             self.apply_all(plan, entries.map(|(at, entry)| (entry, age(at))).collect());
             // A reload reads the index under the same lock.
             self.common.applied_index.send_replace(place);
+            *self.common.inherited_entries() = None;
         });
     }
 
     /// Applies the stored changes that a reloaded configuration has not inherited, before it carries traffic. The
     /// applier thread remains responsible for later and for deferred changes.
     pub(super) fn prepare(common: &Arc<SharedState>, plan: &Plan) {
-        let made = *common.applied_index.borrow();
-        let entries = common.replica.look(|state, _| state.changes().after(0));
-        let entries = entries.into_iter().filter(|(at, entry)| *at <= made && !is_gone(entry));
-        let mut applier = Self::new(Arc::clone(common), made);
-        applier.apply_all(plan, entries.map(|(_, entry)| (entry, Age::Applied)).collect());
+        let mut applier = Self::new(Arc::clone(common));
+        applier.apply_all(
+            plan,
+            common.applied_entries().into_iter().map(|entry| (entry, Age::Applied)).collect(),
+        );
         applier.report_failures();
     }
 

@@ -31,10 +31,6 @@ impl Differences {
     /// Adopts a newly loaded configuration, and forgets the changes that it has not inherited.
     pub(super) fn load(&mut self, plan: &Plan) {
         self.sections = sections(plan);
-        self.keep_inherited(plan);
-    }
-
-    pub(super) fn keep_inherited(&mut self, plan: &Plan) {
         self.local.retain(|_, local| local.change.is_inherited(plan));
         self.is_changed = true;
     }

@@ -29,7 +29,7 @@ use crate::messages::secrets::Record;
 use crate::raft::{Replica, Undecided};
 use crate::runtime::{incarnation_id, wall_millis};
 use crate::secret_replication::SecretReplicator;
-use crate::state::{Decision, NodeId, Outcome, Proposal, RequestId};
+use crate::state::{Decision, Entry, NodeId, Outcome, Proposal, RequestId, is_gone};
 use crate::table_replication::TableReplicator;
 use async_trait::async_trait;
 use differences::{Differences, LocalChange};
@@ -41,7 +41,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::sync::{mpsc, oneshot, watch};
 
@@ -69,18 +69,36 @@ pub(crate) struct SharedState {
     sections: watch::Sender<Option<Vec<(String, u64)>>>,
     /// The source of `sections`.
     differences: Mutex<Differences>,
+    /// The changes that the previous worker had applied, until the replica has passed them.
+    inherited_entries: Mutex<Option<Vec<Entry>>>,
 }
 
 /// The state that a worker passes to the one that replaces it at a reload, as JSON.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
 struct ExportedState {
+    node: Option<NodeId>,
     applied_index: u64,
+    entries: Vec<Entry>,
     local_changes: BTreeMap<String, LocalChange>,
     secrets: Vec<(String, Record)>,
 }
 
 impl SharedState {
+    /// Returns the stored changes that this node has applied, without tombstones. The active plan must be locked.
+    fn applied_entries(&self) -> Vec<Entry> {
+        if let Some(entries) = &*self.inherited_entries() {
+            return entries.clone();
+        }
+        let applied = *self.applied_index.borrow();
+        let entries = self.replica.look(|state, _| state.changes().after(0)).into_iter();
+        entries.filter(|(at, entry)| *at <= applied && !is_gone(entry)).map(|(_, entry)| entry).collect()
+    }
+
+    fn inherited_entries(&self) -> MutexGuard<'_, Option<Vec<Entry>>> {
+        self.inherited_entries.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// Calls `edit`, and publishes the result for comparison with the other nodes.
     fn edit_differences<T>(&self, edit: impl FnOnce(&mut Differences) -> T) -> T {
         let mut differences = self.differences.lock().unwrap_or_else(PoisonError::into_inner);
@@ -140,6 +158,7 @@ impl CommandReplicator {
             live_after_index: AtomicU64::new(u64::MAX),
             sections: watch::Sender::new(None),
             differences: Mutex::default(),
+            inherited_entries: Mutex::default(),
         });
         let questions = RequestQueue { common: Arc::clone(&common), requests: asked };
         (
@@ -300,20 +319,21 @@ impl Authority for CommandReplicator {
         if let Some(secrets) = self.shares.secrets() {
             secrets.import(inherited.secrets);
         }
-        self.common.edit_differences(|differences| {
-            differences.load(&stage.plan());
-            differences.local = inherited.local_changes;
-        });
+        // A node with another ID has another log.
+        if inherited.node == Some(self.common.me.0) {
+            *self.common.inherited_entries() = Some(inherited.entries);
+            self.common.applied_index.send_replace(inherited.applied_index);
+        }
+        self.common.edit_differences(|differences| differences.local = inherited.local_changes);
+        stage.with(|plan| self.prepare(plan));
         self.shares.attach_engine(stage);
         let (stop_tx, stop_rx) = oneshot::channel();
         *self.applier_tx.lock().unwrap_or_else(PoisonError::into_inner) = Some(stop_tx);
-        let applier = Applier::new(Arc::clone(&self.common), inherited.applied_index);
+        let applier = Applier::new(Arc::clone(&self.common));
         if let Err(error) = applier.start(Arc::clone(stage), stop_rx) {
             let text = format!("cannot start the thread that applies replicated changes: {error}.");
             self.common.events.tell(lb_core::process::Severity::Alert, text);
         }
-        // Only now does the plan have its added servers.
-        stage.with(|plan| self.common.edit_differences(|differences| differences.keep_inherited(plan)));
     }
 
     fn apply_locally(&self, stage: &ActivePlan, change: &Change) -> Applied {
@@ -332,7 +352,9 @@ impl Authority for CommandReplicator {
     fn export_state(&self) -> Vec<u8> {
         let applied_index = *self.common.applied_index.borrow();
         let state = ExportedState {
+            node: Some(self.common.me.0),
             applied_index,
+            entries: self.common.applied_entries(),
             local_changes: self.common.edit_differences(|differences| differences.local.clone()),
             secrets: self.shares.secrets().map(SecretReplicator::export).unwrap_or_default(),
         };
