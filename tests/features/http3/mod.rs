@@ -76,6 +76,11 @@ fn start(threads: usize, config: &str) -> Site {
     site
 }
 
+/// Reloads a site from [`start`] in place.
+fn reload(site: &Site, config: &str) {
+    site.reload(&format!("{}{config}", jail(site)));
+}
+
 fn events(site: &Site, event: &str) -> u64 {
     metric(site, &format!("lb_quic_events_total{{event=\"{event}\"}}"))
 }
@@ -132,9 +137,9 @@ fn connection_and_session_rules_refuse_clients() {
     let config = |rule: &str| format!("listen l\n {BIND}\n {rule}\n http-request return status 200");
     let site = start(1, &config(""));
     for rule in ["connection reject", "connection expect-proxy layer4", "session reject", "content reject"] {
-        site.reload(&config(&format!("tcp-request {rule} if {{ src 127.0.0.0/8 }}")));
+        reload(&site, &config(&format!("tcp-request {rule} if {{ src 127.0.0.0/8 }}")));
         assert!(bridge.get(&site, "", "/").is_none(), "{rule}");
-        site.reload(&config(&format!("tcp-request {rule} if {{ src 10.0.0.0/8 }}")));
+        reload(&site, &config(&format!("tcp-request {rule} if {{ src 10.0.0.0/8 }}")));
         assert_eq!(bridge.get(&site, "", "/").unwrap().status, 200, "{rule}");
     }
     wait_until("the end of the sessions", || site.stat("l", "FRONTEND", "scur") == "0");
@@ -235,13 +240,13 @@ fn downloads_finish_across_reloads_and_soft_stops() {
     let origin = Origin::start(|_| response(200, "", &"a".repeat(SIZE.parse().unwrap())));
     let config = |lines: &str| format!("listen l\n {BIND}{lines}\n server s {}", origin.address);
     let site = start(2, &config(""));
-    scenario("download", site.at[0], &[SIZE, "403"], || site.reload(&config("\n http-request deny")));
-    site.reload(&config(""));
+    scenario("download", site.at[0], &[SIZE, "403"], || reload(&site, &config("\n http-request deny")));
+    reload(&site, &config(""));
     // A client that has passed other checks than the new ones must not send further requests.
     scenario("download", site.at[0], &[SIZE, "closes"], || {
-        site.reload(&config(" ca-file ca.crt verify required"))
+        reload(&site, &config(" ca-file ca.crt verify required"))
     });
-    site.reload(&config(""));
+    reload(&site, &config(""));
     let stop = || kill(Pid::from_raw(site.pid_of("master")), Signal::SIGUSR1).unwrap();
     if scenario("download", site.at[0], &[SIZE, "closes"], stop).is_some() {
         wait_until("the end of the process", || std::net::UdpSocket::bind(site.at[0]).is_ok());
