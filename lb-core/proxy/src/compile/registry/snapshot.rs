@@ -15,6 +15,8 @@ use std::sync::atomic::Ordering::Relaxed;
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Snapshot {
+    /// Whether the global `maxconn` is computed rather than configured.
+    is_maxconn_automatic: bool,
     maxconn: Tunable<u32>,
     connection_rate: Tunable<u32>,
     session_rate: Tunable<u32>,
@@ -62,6 +64,7 @@ impl Snapshot {
     pub(crate) fn of(plan: &Plan, includes: impl Fn(&Server) -> bool) -> Self {
         let rate = |limit: &RateLimit| Tunable { configured: limit.configured(), current: limit.max() };
         Self {
+            is_maxconn_automatic: plan.config.global.maxconn.is_none(),
             maxconn: Tunable { configured: plan.maxconn, current: plan.connections.max() },
             connection_rate: rate(&plan.connection_rate),
             session_rate: rate(&plan.session_rate),
@@ -86,9 +89,24 @@ impl Snapshot {
         self
     }
 
+    /// Keeps the runtime limits that override an automatic `maxconn`. That value varies with the number of threads,
+    /// listeners and checks, which is no change of the setting.
+    fn follow_automatic_maxconn(&mut self, new: u32) {
+        let old = self.maxconn.configured;
+        let limits = self.frontends.values_mut().map(|frontend| &mut frontend.maxconn);
+        for limit in limits.chain([&mut self.maxconn]) {
+            if limit.configured == old && limit.current != old && limit.current <= new {
+                limit.configured = new;
+            }
+        }
+    }
+
     /// Begins the preparation of `plan`, and gives it the recorded values that are still valid.
     pub(crate) fn restore(mut self, plan: &Plan) {
         plan.inheritance().is_preparing = true;
+        if self.is_maxconn_automatic && plan.config.global.maxconn.is_none() {
+            self.follow_automatic_maxconn(plan.maxconn);
+        }
         plan.connections.set_max(self.maxconn.resolve(plan.maxconn, plan, Some(Setting::GlobalMaxconn)));
         for (record, limit, setting) in [
             (self.connection_rate, &plan.connection_rate, Some(Setting::ConnectionRate)),
