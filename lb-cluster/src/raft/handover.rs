@@ -4,8 +4,10 @@
 //! a VIP at once. openraft skips that rule for any candidate that sets the transfer flag in its vote request.
 //! lb adds a condition: the leader must have named that candidate as its successor.
 
+use super::Types;
 use crate::runtime::{now, since, timeout};
 use crate::state::NodeId;
+use openraft::alias::VoteOf;
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
@@ -13,10 +15,17 @@ use tokio::sync::watch;
 /// transfer. The request waits at most this long for the announcement.
 const ANNOUNCEMENT_WAIT: Duration = Duration::from_millis(50);
 
+#[derive(Clone, Copy, Debug)]
+struct Announcement {
+    leader: VoteOf<Types>,
+    successor: NodeId,
+    at: Instant,
+}
+
 /// Most recent leadership transfer announced by a leader.
 #[derive(Debug)]
 pub(super) struct Handover {
-    named: watch::Sender<Option<(NodeId, Instant)>>,
+    named: watch::Sender<Option<Announcement>>,
     valid: Duration,
 }
 
@@ -28,18 +37,19 @@ impl Handover {
     }
 
     /// Records the successor named by the leader.
-    pub(super) fn announce(&self, successor: NodeId) {
-        self.named.send_replace(Some((successor, now())));
+    pub(super) fn announce(&self, leader: VoteOf<Types>, successor: NodeId) {
+        self.named.send_replace(Some(Announcement { leader, successor, at: now() }));
     }
 
-    /// Returns whether the leader has recently named `candidate` as the target of a leadership transfer.
-    /// Waits briefly, because the candidate's vote request may arrive before the leader's message.
-    pub(super) async fn allows(&self, candidate: NodeId) -> bool {
+    /// Returns the leader that has recently named `candidate` as the target of a leadership transfer. Waits
+    /// briefly, because the candidate's vote request may arrive before the leader's message.
+    pub(super) async fn named_by(&self, candidate: NodeId) -> Option<VoteOf<Types>> {
         let mut named = self.named.subscribe();
-        let is_it = |named: &Option<(NodeId, Instant)>| {
-            named.is_some_and(|(successor, at)| successor == candidate && since(at) < self.valid)
+        let matches = |named: &Option<Announcement>| {
+            named.is_some_and(|named| named.successor == candidate && since(named.at) < self.valid)
         };
-        timeout(ANNOUNCEMENT_WAIT, named.wait_for(is_it)).await.is_ok_and(|allowed| allowed.is_ok())
+        let found = *timeout(ANNOUNCEMENT_WAIT, named.wait_for(matches)).await.ok()?.ok()?;
+        found.map(|named| named.leader)
     }
 }
 
@@ -47,25 +57,29 @@ impl Handover {
 mod tests {
     use super::*;
 
+    fn leader() -> VoteOf<Types> {
+        openraft::Vote::new_committed(4, NodeId(3))
+    }
+
     #[tokio::test]
     async fn only_the_named_successor_is_allowed_until_expiry() {
         let handover = Handover::new(Duration::from_secs(60));
-        assert!(!handover.allows(NodeId(1)).await);
-        handover.announce(NodeId(1));
-        assert!(handover.allows(NodeId(1)).await);
-        assert!(!handover.allows(NodeId(2)).await);
+        assert_eq!(handover.named_by(NodeId(1)).await, None);
+        handover.announce(leader(), NodeId(1));
+        assert_eq!(handover.named_by(NodeId(1)).await, Some(leader()));
+        assert_eq!(handover.named_by(NodeId(2)).await, None);
         let expired = Handover::new(Duration::ZERO);
-        expired.announce(NodeId(1));
-        assert!(!expired.allows(NodeId(1)).await);
+        expired.announce(leader(), NodeId(1));
+        assert_eq!(expired.named_by(NodeId(1)).await, None);
     }
 
     #[tokio::test]
     async fn announcement_may_arrive_after_the_vote_request() {
         let handover = Handover::new(Duration::from_secs(60));
-        let (allowed, ()) = tokio::join!(handover.allows(NodeId(1)), async {
+        let (allowed, ()) = tokio::join!(handover.named_by(NodeId(1)), async {
             tokio::task::yield_now().await;
-            handover.announce(NodeId(1));
+            handover.announce(leader(), NodeId(1));
         });
-        assert!(allowed);
+        assert_eq!(allowed, Some(leader()));
     }
 }

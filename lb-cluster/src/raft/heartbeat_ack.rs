@@ -9,12 +9,13 @@
 //! has still accepted the leader and renewed its promise not to elect another. That is all that a heartbeat
 //! needs, so this module sends the leader a success response.
 
+use super::wire::AppendResponse;
 use super::{Raft, Types};
 use crate::store::Writer;
 use openraft::LogId;
 use openraft::alias::{LogIdOf, VoteOf};
 use openraft::errors::RaftError;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
+use openraft::raft::AppendEntriesRequest;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -44,22 +45,22 @@ impl HeartbeatAck {
         raft: &Raft,
         writer: &Writer,
         request: AppendEntriesRequest<Types>,
-    ) -> Result<AppendEntriesResponse<Types>, RaftError<Types>> {
+    ) -> Result<AppendResponse, RaftError<Types>> {
         let vote = request.vote;
-        let last = request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id);
+        let last = request.last_log_id();
         let is_durable = self.durable().is_some_and(|(leader, durable)| leader == vote && last <= durable);
         if is_durable && writer.stalled() > SLOW_WRITE {
             let prev_log_id = Some(LogId::new(*vote.leader_id(), UNREACHABLE_INDEX));
             let probe = AppendEntriesRequest { vote, prev_log_id, entries: Vec::new(), leader_commit: None };
-            return Ok(match raft.append_entries(probe).await? {
-                AppendEntriesResponse::Conflict => AppendEntriesResponse::Success,
+            return Ok(match raft.append_entries(probe).await?.into() {
+                AppendResponse::Conflict => AppendResponse::Success,
                 response => response,
             });
         }
         let response = raft.append_entries(request).await?;
-        if response.is_success() && !is_durable {
+        if response.is_ok() && !is_durable {
             *self.durable() = Some((vote, last));
         }
-        Ok(response)
+        Ok(response.into())
     }
 }

@@ -37,8 +37,15 @@ impl Log {
     /// Fails if an entry or its metadata cannot be decoded.
     pub(super) fn new(contents: &Contents, writer: Writer) -> io::Result<Self> {
         let entry = |(index, bytes): (&u64, &Vec<u8>)| Ok((*index, decode(bytes)?));
+        let vote: Option<VoteOf<Types>> = fact(contents, Fact::Vote)?;
+        // At start-up, openraft renews the lease of a committed vote. That would hide a missing quarantine.
+        #[cfg(test)]
+        let vote = vote.map(|vote| openraft::Vote {
+            committed: vote.committed && !crate::sim::is_rule_disabled(5),
+            ..vote
+        });
         let cache = LogCache {
-            vote: fact(contents, Fact::Vote)?,
+            vote,
             committed: fact::<Option<_>>(contents, Fact::Committed)?.flatten(),
             purged: fact(contents, Fact::Purged)?,
             entries: contents.log.iter().map(entry).collect::<io::Result<_>>()?,

@@ -2,9 +2,7 @@
 //! on this crate's store and state.
 //!
 //! The openraft version is pinned exactly, because its types are part of the stored and transmitted formats
-//! and its leader leases keep the VIPs on one node. lb uses a 0.10 pre-release because it needs two
-//! features that 0.9 lacks: pre-vote, so that a rejoining node does not depose a healthy leader, and the
-//! time of the last quorum acknowledgement, from which the VIP lease is computed.
+//! and its leader leases keep the VIPs on one node.
 //!
 //! `prepared`, `group`, `node::startup` and `service` connect a node to health sharing and the replicators.
 //! The other submodules lie below those services and do not refer to them.
@@ -31,6 +29,7 @@ mod relay_inbox;
 mod replica;
 mod service;
 mod status;
+mod wire;
 
 pub(crate) use crate::messages::rank::Rank;
 pub(crate) use eligibility::{PeerReport, SelfReport};

@@ -6,6 +6,7 @@ use super::encoding::{decode, encode, encoded_size};
 use super::heartbeat_schedule::HeartbeatSchedule;
 use super::recovery::Fence;
 use super::relay_inbox::HandoverMessage;
+use super::wire::{AppendResponse, Candidacy};
 use crate::counts::Counts;
 use crate::messages::config::{ConfigRequest, ConfigResponse};
 use crate::messages::health::Frame;
@@ -20,8 +21,8 @@ use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError
 use openraft::network::v2::RaftNetworkV2;
 use openraft::network::{RPCOption, RaftNetworkFactory};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
+    VoteRequest, VoteResponse,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -52,8 +53,8 @@ pub(super) struct Envelope {
 #[derive(Serialize, Deserialize)]
 pub(super) enum Request {
     Append(AppendEntriesRequest<Types>),
-    Vote(VoteRequest<Types>),
-    PreVote(VoteRequest<Types>),
+    Vote(Candidacy),
+    PreVote(Candidacy),
     Snapshot(SnapshotChunk),
     Transfer(TransferLeaderRequest<Types>),
     /// Requests the node's ID, its configured members and whether it is in a cluster.
@@ -100,7 +101,7 @@ pub(super) enum Request {
 /// Response to a `Request`.
 #[derive(Serialize, Deserialize)]
 pub(super) enum Response {
-    Append(AppendEntriesResponse<Types>),
+    Append(AppendResponse),
     Vote(VoteResponse<Types>),
     /// Result of installing a snapshot, or `None` if more chunks are expected.
     Snapshot(Option<SnapshotResponse<Types>>),
@@ -267,11 +268,12 @@ impl RaftNetworkV2<Types> for Peer {
         &mut self,
         request: AppendEntriesRequest<Types>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
+    ) -> Result<AppendResult<Types>, RPCError<Types>> {
         if self.schedule.as_ref().is_some_and(|rota| rota.should_skip(self.node)) {
             return Err(RPCError::Network(NetworkError::from_string("heartbeat skipped by the schedule")));
         }
         let limit = option.soft_ttl() + self.transfer_time(encoded_size(&request.entries));
+        let (previous, last) = (request.prev_log_id, request.last_log_id());
         let answer = self.raft(Request::Append(request), limit).await;
         if let Some(rota) = &self.schedule {
             match &answer {
@@ -282,7 +284,7 @@ impl RaftNetworkV2<Types> for Peer {
             }
         }
         match answer? {
-            Response::Append(answer) => Ok(answer),
+            Response::Append(answer) => answer.into_result(previous, last).map_or_else(unexpected, Ok),
             _ => unexpected(),
         }
     }
@@ -292,7 +294,7 @@ impl RaftNetworkV2<Types> for Peer {
         request: VoteRequest<Types>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        match self.raft(Request::Vote(request), option.soft_ttl()).await? {
+        match self.raft(Request::Vote(request.into()), option.soft_ttl()).await? {
             Response::Vote(answer) => Ok(answer),
             _ => unexpected(),
         }
@@ -303,7 +305,7 @@ impl RaftNetworkV2<Types> for Peer {
         request: VoteRequest<Types>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        match self.raft(Request::PreVote(request), option.soft_ttl()).await? {
+        match self.raft(Request::PreVote(request.into()), option.soft_ttl()).await? {
             Response::Vote(answer) => Ok(answer),
             _ => unexpected(),
         }

@@ -17,11 +17,11 @@ use crate::state::{Decision, LeaseTerm, Member, NodeId, Outcome, State, Verdicts
 use crate::store::{Directory, Writer};
 use crate::transport::{Caller, Counters, Link, Roster};
 use futures_util::FutureExt;
-use openraft::RaftMetrics;
 use openraft::alias::{LogIdOf, WatchReceiverOf};
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ClientWriteError, RaftError};
 use openraft::metrics::{RaftDataMetrics, RaftServerMetrics};
+use openraft::{RaftMetrics, Vote};
 use std::io;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -314,12 +314,13 @@ impl Node {
     /// # Errors
     /// Fails if this node is not the leader or has stopped.
     pub async fn transfer(&self, to: NodeId) -> Result<(), Error> {
-        if self.status().role != Role::Leader {
+        let status = self.status();
+        if status.role != Role::Leader {
             return Err(Error::NotCommitted("this node is not the leader".to_owned()));
         }
         // Record `to` as the designated successor on this node too. The successor will also request this
         // node's vote, and the vote handler checks this record.
-        self.handover.announce(to);
+        self.handover.announce(Vote::new_committed(status.term, status.node), to);
         self.raft.trigger().transfer_leader(to).await.map_err(stopped)
     }
 

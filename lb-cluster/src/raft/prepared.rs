@@ -208,7 +208,7 @@ fn config(settings: &Settings) -> Result<Config, Error> {
         election_timeout_max: millis(max),
         enable_pre_vote: Some(true),
         enable_leader_restore: Some(false),
-        backoff: "20ms 50ms 100ms ...200ms".to_owned(),
+        backoff: Some("20ms 50ms 100ms ...200ms".to_owned()),
         // Make a leader without a quorum pause its heartbeats periodically. If it can send but not receive,
         // its heartbeats would otherwise keep the followers from ever electing a new leader.
         quorum_loss_probe_interval: Some(2 * millis(max)),

@@ -124,7 +124,7 @@ async fn force_membership(
     let leader_commit = entries.last().map(|entry| entry.log_id).filter(|_| commits);
     let request = AppendEntriesRequest { vote, prev_log_id, entries, leader_commit };
     match raft.append_entries(request).await {
-        Ok(response) if response.is_success() => Ok(()),
+        Ok(Ok(_)) => Ok(()),
         Ok(_) => Err("the log changed in the meantime; try again".to_owned()),
         Err(error) => Err(error.to_string()),
     }

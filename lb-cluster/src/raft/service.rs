@@ -8,6 +8,7 @@ use super::network::{Envelope, NodeInfo, Request, Response, SNAPSHOT_CHUNK_SIZE,
 use super::node::{LeaderContact, fits_in_entry};
 use super::proposals::{DISK_STALLED, handle_proposal, handle_read_index};
 use super::relay_inbox::RelayInbox;
+use super::wire::Candidacy;
 use super::{Raft, Rank, Status, Types, membership, recovery};
 use crate::health::Health;
 use crate::messages::config::ConfigResponse;
@@ -18,8 +19,8 @@ use crate::table_replication::TableReplicator;
 use crate::transport::{Caller, Handler};
 use lb_core::module::CommandSpec;
 use openraft::Snapshot;
+use openraft::alias::VoteOf;
 use openraft::async_runtime::WatchReceiver;
-use openraft::raft::VoteRequest;
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -85,22 +86,20 @@ impl Service {
                 let append = self.heartbeat_ack.append_entries(raft, &self.writer, request);
                 unless_stalled(append).await?.map(Response::Append).map_err(text)
             }
-            Request::Vote(request)
-                if request.leadership_transfer && !self.is_named_successor(&request).await =>
-            {
-                Err("The candidate is not the leader's designated successor.".to_owned())
-            }
-            Request::Vote(request) => {
+            Request::Vote(candidacy) => {
+                let transfer_from = self.authorize_transfer(&candidacy).await?;
+                let request = candidacy.into_request(transfer_from);
                 unless_stalled(raft.vote(request)).await?.map(Response::Vote).map_err(text)
             }
-            Request::PreVote(request) => {
-                unless_stalled(raft.pre_vote(request)).await?.map(Response::Vote).map_err(text)
-            }
+            Request::PreVote(request) => unless_stalled(raft.pre_vote(request.into_request(None)))
+                .await?
+                .map(Response::Vote)
+                .map_err(text),
             Request::Transfer(request) => {
                 if !self.is_leader(peer) {
                     return Err("Only the leader can transfer leadership.".to_owned());
                 }
-                self.handover.announce(*request.to_node_id());
+                self.handover.announce(*request.from_leader(), *request.to_node_id());
                 raft.handle_transfer_leader(request).await.map(Response::Transfer).map_err(text)
             }
             Request::Snapshot(piece) => self.receive_snapshot_chunk(peer, piece).await,
@@ -163,8 +162,13 @@ impl Service {
         }
     }
 
-    async fn is_named_successor(&self, request: &VoteRequest<Types>) -> bool {
-        self.handover.allows(request.vote.leader_id().node_id).await
+    /// Returns the leader that named the candidate as its successor, or `None` in an ordinary election.
+    async fn authorize_transfer(&self, candidacy: &Candidacy) -> Result<Option<VoteOf<Types>>, String> {
+        if !candidacy.leadership_transfer {
+            return Ok(None);
+        }
+        let leader = self.handover.named_by(candidacy.vote.leader_id().node_id).await;
+        leader.map(Some).ok_or_else(|| "The candidate is not the leader's designated successor.".to_owned())
     }
 
     fn is_voter(&self, peer: &Member) -> bool {
