@@ -1,18 +1,36 @@
 //! Detects changes to the `cluster` section on reload. Such changes need a restart to take effect, because
 //! all nodes must agree on these settings.
 
-use haproxy_cfg_parser::model::{Cluster, ClusterOptions, VirtualAddress};
+use haproxy_cfg_parser::model::{Cluster, ClusterOptions, GroupState, VirtualAddress};
 
 /// Returns the keywords of `ClusterOptions` whose values differ.
 pub(crate) fn changed_options(
     before: &ClusterOptions,
     now: &ClusterOptions,
 ) -> impl Iterator<Item = &'static str> + use<> {
+    let scripts_differ = |state: GroupState| {
+        let [before, now] = [before, now]
+            .map(|options| options.state_scripts.iter().filter(move |script| script.value.state == state));
+        before.ne(now)
+    };
     let differs = [
         ("pair", before.pair != now.pair),
         ("tie-breaker", before.tie_breaker != now.tie_breaker),
         ("virtual-ip", (&before.routed, &before.anycast) != (&now.routed, &now.anycast)),
         ("notify-verify", before.verify != now.verify),
+        ("virtual-ip", before.labels != now.labels),
+        ("virtual-mac", before.macs != now.macs),
+        ("virtual-route", before.routes != now.routes),
+        ("preempt-delay", before.preempt_delays != now.preempt_delays),
+        ("script-user", before.script_user != now.script_user),
+        // `changed` reports a different number of scripts.
+        ("track-script", before.script_scopes.iter().zip(&now.script_scopes).any(|(old, new)| old != new)),
+        ("track-interface", before.group_interfaces != now.group_interfaces),
+        ("track-bgp", before.track_bgp != now.track_bgp),
+        ("notify-master", scripts_differ(GroupState::Master)),
+        ("notify-backup", scripts_differ(GroupState::Backup)),
+        ("notify-fault", scripts_differ(GroupState::Fault)),
+        ("notify-stop", scripts_differ(GroupState::Stop)),
     ];
     differs.into_iter().filter_map(|(name, differs)| differs.then_some(name))
 }

@@ -63,6 +63,84 @@ pub struct ClusterOptions {
     pub routed: Vec<IpAddr>,
     /// The `anycast` addresses. They have no holder, so [`Cluster::addresses`] does not list them.
     pub anycast: Vec<IpAddr>,
+    /// `script-user`: the account of every script that does not name its own.
+    pub script_user: Option<ScriptUser>,
+    /// The group and account of each entry of [`Cluster::scripts`].
+    pub script_scopes: Vec<Scoped<Option<ScriptUser>>>,
+    /// `notify-master`, `notify-backup`, `notify-fault` and `notify-stop` lines, in order.
+    pub state_scripts: Vec<Scoped<StateScript>>,
+    /// `track-interface ... for VIP`. [`Cluster::interfaces`] lists the interfaces that all groups track.
+    pub group_interfaces: Vec<Scoped<String>>,
+    /// `track-bgp on` or `off`; `None` for `auto`.
+    pub track_bgp: Option<bool>,
+    /// `preempt-delay` lines, in order.
+    pub preempt_delays: Vec<Scoped<Duration>>,
+    /// `virtual-mac` lines. Each applies to exactly one group.
+    pub macs: Vec<Scoped<[u8; 6]>>,
+    /// `virtual-route` lines, in order. Each applies to exactly one group.
+    pub routes: Vec<Scoped<VirtualRoute>>,
+    /// The IPv4 VIPs that have a `label`.
+    pub labels: Vec<(IpAddr, String)>,
+}
+
+/// A setting that applies to one VIP group, or to all.
+#[doc(hidden)]
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Scoped<T> {
+    /// The argument of `for`: any VIP of the group.
+    pub vip: Option<IpAddr>,
+    pub value: T,
+}
+
+impl<T> Scoped<T> {
+    /// Returns the value if it applies to the group that consists of `vips`.
+    pub fn of(&self, vips: &[IpAddr]) -> Option<&T> {
+        self.vip.is_none_or(|vip| vips.contains(&vip)).then_some(&self.value)
+    }
+}
+
+/// The account under which a script runs.
+#[doc(hidden)]
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ScriptUser {
+    pub user: String,
+    /// Defaults to the user's primary group.
+    pub group: Option<String>,
+}
+
+/// The state of a VIP group on one node, in keepalived's terms.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum GroupState {
+    Master,
+    Backup,
+    Fault,
+    Stop,
+}
+
+/// A command that runs when a VIP group enters a state.
+#[doc(hidden)]
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StateScript {
+    pub state: GroupState,
+    /// Executable and its arguments.
+    pub words: Vec<String>,
+    pub timeout: Duration,
+    pub user: Option<ScriptUser>,
+}
+
+/// A kernel route that exists only on the holder of a VIP group. Without a gateway and an interface, it is
+/// a blackhole route.
+#[doc(hidden)]
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct VirtualRoute {
+    pub destination: IpAddr,
+    pub prefix: u8,
+    pub gateway: Option<IpAddr>,
+    pub interface: Option<String>,
+    pub source: Option<IpAddr>,
+    pub metric: Option<u32>,
+    pub table: Option<u32>,
 }
 
 /// A member of a [`Cluster`].

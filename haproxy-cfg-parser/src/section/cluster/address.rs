@@ -1,6 +1,7 @@
 //! `virtual-ip` lines.
 
 use super::Draft;
+use super::group::is_interface_name;
 use crate::context::{Args, Cx};
 use crate::model::{Holding, VirtualAddress};
 use std::net::IpAddr;
@@ -8,8 +9,8 @@ use std::net::IpAddr;
 /// Maximum number of `routed` and `anycast` addresses together.
 const MAX_ROUTED_ADDRESSES: usize = 64;
 
-/// Parses `virtual-ip IP anycast`, or `virtual-ip IP[/BITS]` with `interface NAME`, `routed` or `bind-only`,
-/// optionally followed by `with IP` or `prefer NODE...`.
+/// Parses `virtual-ip IP anycast`, or `virtual-ip IP[/BITS]` with `interface NAME [label LABEL]`, `routed` or
+/// `bind-only`, optionally followed by `with IP` or `prefer NODE...`.
 pub(crate) fn virtual_ip(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     let text = args.get(1);
     let (ip, bits) = text.split_once('/').map_or((text, None), |(ip, bits)| (ip, Some(bits)));
@@ -55,10 +56,17 @@ pub(crate) fn virtual_ip(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
             }
             (Holding::BindOnly, 2)
         }
-        // The kernel limits interface names to 15 bytes.
-        ("interface", name) if name.is_empty() || name.len() > 15 || name.contains(['/', ' ']) => {
+        ("interface", name) if !is_interface_name(name) => {
             cx.error(args, 3, format!("'virtual-ip {text}' : '{name}' is not a valid interface name."));
             return;
+        }
+        ("interface", name) if args.get(4) == "label" => {
+            if ip.is_ipv6() || !is_interface_name(args.get(5)) {
+                let rule = "'label' needs an IPv4 address and a name of at most 15 characters";
+                return cx.error(args, 4, format!("'virtual-ip {text}' : {rule}."));
+            }
+            draft.options.labels.push((ip, args.get(5).to_owned()));
+            (Holding::Interface(name.to_owned()), 5)
         }
         ("interface", name) => (Holding::Interface(name.to_owned()), 3),
         (other, _) => {

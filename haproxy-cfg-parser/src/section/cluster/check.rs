@@ -1,12 +1,18 @@
 //! Checks that need the whole `cluster` section.
 
-use crate::model::{Cluster, ClusterOptions, Guard, Holding, Place, VirtualAddress};
+use crate::model::{Cluster, ClusterOptions, Guard, Holding, Place, Scoped, VirtualAddress};
 use crate::{Diagnostic, Severity};
+use std::collections::BTreeSet;
+use std::net::IpAddr;
 use std::time::Duration;
 
 /// Lowest allowed `MAX` in `election-timeout MIN MAX`. The leader's lease on a VIP lasts slightly less than
-/// 0.8 times `MAX`. With a lower `MAX`, a few lost heartbeats would let the lease expire.
-const MIN_ELECTION_TIMEOUT_UPPER: Duration = Duration::from_millis(300);
+/// 0.8 times `MAX`. With a lower `MAX`, it would be about as short as a tick of the kernel's clock.
+const MIN_ELECTION_TIMEOUT_UPPER: Duration = Duration::from_millis(60);
+/// Lowest allowed `MAX` in a pair, whose holder must probe the tie-breaker before its lease ends.
+const MIN_PAIR_ELECTION_TIMEOUT: Duration = Duration::from_millis(300);
+/// Maximum number of VIPs on interfaces in one group.
+const MAX_GROUP_SIZE: usize = 2048;
 /// Highest allowed `MAX` in `election-timeout MIN MAX`. With a longer timeout, a leaderless cluster would
 /// appear to hang.
 const MAX_ELECTION_TIMEOUT: Duration = Duration::from_secs(60);
@@ -30,6 +36,8 @@ pub(super) fn check(cluster: &Cluster, options: &ClusterOptions) -> Vec<Diagnost
     checker.timeouts();
     checker.preferred();
     checker.tracked_interfaces();
+    checker.scopes();
+    checker.group_settings();
     checker.list
 }
 
@@ -60,6 +68,80 @@ impl ClusterChecker<'_> {
         {
             let text = "uses 'track-interface', which requires a 'virtual-ip' on an interface.".to_owned();
             self.error(text, Some("check the interface with a `track-script` instead"));
+        }
+    }
+
+    /// Checks that each `for` names a VIP, and that a setting which cannot apply to several groups has one.
+    fn scopes(&mut self) {
+        fn vips<T>(settings: &[Scoped<T>]) -> Vec<Option<IpAddr>> {
+            settings.iter().map(|setting| setting.vip).collect()
+        }
+        let options = self.options;
+        let exclusive = [vips(&options.macs), vips(&options.routes)].concat();
+        if exclusive.contains(&None) && self.cluster.groups().len() != 1 {
+            let text =
+                "has a 'virtual-mac' or 'virtual-route' that does not belong to exactly one VIP group.";
+            self.error(text.to_owned(), Some("end the line with `for VIP`"));
+        }
+        let all = [
+            exclusive,
+            vips(&options.script_scopes),
+            vips(&options.state_scripts),
+            vips(&options.group_interfaces),
+            vips(&options.preempt_delays),
+        ];
+        for vip in all.into_iter().flatten().flatten() {
+            if !self.cluster.addresses.iter().any(|address| address.ip == vip) {
+                self.error(format!("has a setting 'for {vip}', which is not a VIP with a holder."), None);
+            }
+        }
+    }
+
+    /// Rejects settings that would have no effect on their group, or that contradict each other.
+    fn group_settings(&mut self) {
+        fn count<T>(settings: &[Scoped<T>], vips: &[IpAddr]) -> usize {
+            settings.iter().filter_map(|setting| setting.of(vips)).count()
+        }
+        let (cluster, options) = (self.cluster, self.options);
+        if options.track_bgp == Some(true) && options.routed.is_empty() && options.anycast.is_empty() {
+            self.error("has 'track-bgp on', but no 'routed' or 'anycast' address.".to_owned(), None);
+        }
+        let mut macs = BTreeSet::new();
+        for group in cluster.groups() {
+            let vips: Vec<IpAddr> = group.addresses.iter().map(|address| address.ip).collect();
+            let interfaces = group.addresses.iter().filter_map(|address| match &address.holding {
+                Holding::Interface(name) => Some(name),
+                Holding::BindOnly => None,
+            });
+            let size = interfaces.clone().count();
+            let interfaces: BTreeSet<_> = interfaces.collect();
+            let is_routed = vips.iter().any(|vip| options.routed.contains(vip));
+            let mac = options.macs.iter().find_map(|mac| mac.of(&vips));
+            let problem = match () {
+                () if interfaces.is_empty() && (mac.is_some() || count(&options.routes, &vips) > 0) => {
+                    "a 'virtual-mac' or 'virtual-route', but no VIP on an interface"
+                }
+                () if interfaces.is_empty() && !is_routed && count(&options.group_interfaces, &vips) > 0 => {
+                    "a 'track-interface', but only 'bind-only' VIPs"
+                }
+                () if count(&options.macs, &vips) > 1 => "more than one 'virtual-mac'",
+                () if mac.is_some() && cluster.guard == Guard::Weak => {
+                    "a 'virtual-mac', which requires 'guard kernel'"
+                }
+                () if mac.is_some_and(|mac| !interfaces.iter().all(|name| macs.insert((*mac, *name)))) => {
+                    "the 'virtual-mac' of another group on the same interface"
+                }
+                () if size > MAX_GROUP_SIZE => &format!("more than {MAX_GROUP_SIZE} VIPs on interfaces"),
+                () => continue,
+            };
+            if let Some(head) = group.addresses.first() {
+                self.report(
+                    Severity::Alert,
+                    &head.place,
+                    format!("gives the group of {} {problem}.", head.ip),
+                    None,
+                );
+            }
         }
     }
 
@@ -173,11 +255,12 @@ impl ClusterChecker<'_> {
         let (shortest, longest) = self.cluster.election;
         let heartbeat = self.cluster.heartbeat;
         let ms = |time: Duration| time.as_millis();
-        if longest < MIN_ELECTION_TIMEOUT_UPPER || longest > MAX_ELECTION_TIMEOUT {
+        let lowest = if self.options.pair { MIN_PAIR_ELECTION_TIMEOUT } else { MIN_ELECTION_TIMEOUT_UPPER };
+        if longest < lowest || longest > MAX_ELECTION_TIMEOUT {
             let text = format!(
                 "has a maximum 'election-timeout' of {} ms; it must be between {} ms and {} s.",
                 ms(longest),
-                ms(MIN_ELECTION_TIMEOUT_UPPER),
+                ms(lowest),
                 MAX_ELECTION_TIMEOUT.as_secs()
             );
             self.error(text, None);

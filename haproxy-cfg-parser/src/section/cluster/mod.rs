@@ -2,16 +2,19 @@
 
 mod address;
 mod check;
+mod group;
 mod script;
 
 use crate::context::{Args, Cx};
-use crate::model::{Class, Cluster, ClusterOptions, Guard, Node, Notify, TrackedScript, Trust};
+use crate::model::{Class, Cluster, ClusterOptions, Guard, Node, Notify, Trust};
 use crate::section::keywords::cluster as table;
 use crate::suggest;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 pub(crate) use address::virtual_ip;
+pub(crate) use group::{preempt_delay, track_interface, virtual_mac, virtual_route};
+pub(crate) use script::{script_user, state_script, track_script};
 
 /// Default `MIN` and `MAX` of `election-timeout`. With these values, electing a new leader after a failure
 /// was measured to take about half a second.
@@ -22,10 +25,6 @@ const NOTIFY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Default interval between runs of the `notify-verify` command.
 const VERIFY_INTERVAL: Duration = Duration::from_secs(30);
-/// Default interval between runs of a `track-script`.
-const SCRIPT_INTERVAL: Duration = Duration::from_secs(1);
-/// Maximum number of `track-script` lines; each script needs its own thread.
-const MAX_SCRIPTS: usize = 16;
 
 /// A `cluster` section that is still being parsed.
 pub(crate) struct Draft {
@@ -352,62 +351,16 @@ pub(crate) fn notify(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     }
 }
 
-/// Parses `track-interface NAME...`.
-pub(crate) fn track_interface(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
-    if args.get(1).is_empty() {
-        cx.error(args, 0, "'track-interface' expects one or more interface names.");
-        return;
-    }
-    draft.cluster.interfaces.extend(args.owned(1));
-}
-
-/// Parses `track-script COMMAND [interval TIME] [timeout TIME] [rise NUMBER] [fall NUMBER]`.
-pub(crate) fn track_script(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
-    let words = script::split(args.get(1));
-    if words.is_empty() {
-        cx.error(args, 0, "'track-script' expects a command, in quotes if it has arguments.");
-        return;
-    }
-    if draft.cluster.scripts.len() == MAX_SCRIPTS {
-        cx.error(args, 0, format!("'track-script' : at most {MAX_SCRIPTS} scripts are allowed."));
-        return;
-    }
-    let (mut interval, mut timeout, mut rise, mut fall) = (SCRIPT_INTERVAL, None, 1, 1);
-    let mut at = 2;
-    while args.has(at) {
-        let word = args.get(at);
-        match word {
-            "interval" | "timeout" => {
-                let Some(time) = cx.time(args, at + 1, "ms", "'track-script'") else { return };
-                if time.is_zero() {
-                    cx.error(args, at + 1, format!("'track-script' : '{word}' must be greater than 0."));
-                    return;
-                }
-                if word == "interval" { interval = time } else { timeout = Some(time) }
-            }
-            "rise" | "fall" => match args.get(at + 1).parse() {
-                Ok(number @ 1..=1000) => *(if word == "rise" { &mut rise } else { &mut fall }) = number,
-                _ => {
-                    cx.error(
-                        args,
-                        at + 1,
-                        format!("'track-script' : '{word}' expects a number from 1 to 1000."),
-                    );
-                    return;
-                }
-            },
-            _ => {
-                let text = format!(
-                    "'track-script' : unexpected '{word}'; expected 'interval', 'timeout', 'rise' or 'fall'."
-                );
-                cx.error(args, at, text);
-                return;
-            }
+/// Parses `track-bgp auto|on|off`.
+pub(crate) fn track_bgp(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
+    match single_argument(cx, args, "'auto', 'on' or 'off'") {
+        Some("auto") => draft.options.track_bgp = None,
+        Some(word @ ("on" | "off")) => draft.options.track_bgp = Some(word == "on"),
+        Some(other) => {
+            cx.error(args, 1, format!("'track-bgp' expects 'auto', 'on' or 'off', not '{other}'."))
         }
-        at += 2;
+        None => {}
     }
-    let timeout = timeout.unwrap_or(interval);
-    draft.cluster.scripts.push(TrackedScript { words, interval, timeout, rise, fall });
 }
 
 #[cfg(test)]

@@ -1,0 +1,146 @@
+//! Settings that a trailing `for VIP` can restrict to one VIP group.
+
+use super::Draft;
+use crate::context::{Args, Cx};
+use crate::model::{Scoped, VirtualRoute};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+
+/// Maximum number of `virtual-route` lines.
+const MAX_ROUTES: usize = 256;
+
+/// Parses the optional `for VIP` at the end of a line. Returns the VIP and the number of words before the
+/// clause, or `None` after reporting an error.
+pub(super) fn scope(cx: &mut Cx<'_>, args: &Args<'_>) -> Option<(Option<IpAddr>, usize)> {
+    let Some(at) = (2..args.len()).find(|at| args.get(*at) == "for") else { return Some((None, args.len())) };
+    let vip = args.get(at + 1).parse().ok().filter(|_| !args.has(at + 2));
+    if vip.is_none() {
+        cx.error(args, at, format!("'{}' : 'for' expects one VIP, and must end the line.", args.get(0)));
+    }
+    vip.map(|vip| (Some(vip), at))
+}
+
+/// Parses a line of the form `KEYWORD ARGUMENT [for VIP]`, and returns the argument.
+fn scoped_argument<'a>(cx: &mut Cx<'_>, args: &Args<'a>, what: &str) -> Option<Scoped<&'a str>> {
+    let (vip, end) = scope(cx, args)?;
+    if end != 2 {
+        cx.error(args, 0, format!("'{}' expects {what}, optionally followed by 'for <vip>'.", args.get(0)));
+        return None;
+    }
+    Some(Scoped { vip, value: args.get(1) })
+}
+
+/// Returns whether the kernel accepts `name` for an interface or an address label.
+pub(super) fn is_interface_name(name: &str) -> bool {
+    (1..=15).contains(&name.len()) && !name.contains(['/', ' '])
+}
+
+/// Parses `track-interface NAME... [for VIP]`.
+pub(crate) fn track_interface(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
+    if args.get(1).is_empty() {
+        return cx.error(args, 0, "'track-interface' expects one or more interface names.");
+    }
+    let Some((vip, end)) = scope(cx, args) else { return };
+    let names = (1..end).map(|at| args.get(at).to_owned());
+    match vip {
+        None => draft.cluster.interfaces.extend(names),
+        Some(_) => draft.options.group_interfaces.extend(names.map(|value| Scoped { vip, value })),
+    }
+}
+
+/// Parses `preempt-delay TIME [for VIP]`.
+pub(crate) fn preempt_delay(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
+    if let Some(Scoped { vip, .. }) = scoped_argument(cx, args, "a time")
+        && let Some(value) = cx.time(args, 1, "ms", "'preempt-delay'")
+    {
+        draft.options.preempt_delays.push(Scoped { vip, value });
+    }
+}
+
+/// Parses `virtual-mac MAC [for VIP]`.
+pub(crate) fn virtual_mac(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
+    let Some(Scoped { vip, value: text }) = scoped_argument(cx, args, "a MAC address") else { return };
+    match unicast_mac(text) {
+        Some(value) => draft.options.macs.push(Scoped { vip, value }),
+        None => cx.error(
+            args,
+            1,
+            format!("'virtual-mac' expects a unicast MAC address such as 00:00:5e:00:01:33, not '{text}'."),
+        ),
+    }
+}
+
+fn unicast_mac(text: &str) -> Option<[u8; 6]> {
+    let octet = |digits: &str| {
+        u8::from_str_radix(digits, 16).ok().filter(|_| digits.len() == 2 && !digits.starts_with('+'))
+    };
+    let mac @ [first, ..]: [u8; 6] =
+        text.split(':').map(octet).collect::<Option<Vec<_>>>()?.try_into().ok()?;
+    (first & 1 == 0 && mac != [0; 6]).then_some(mac)
+}
+
+/// Parses `virtual-route PREFIX|default [blackhole] [via IP] [dev NAME] [src IP] [metric N] [table N]
+/// [for VIP]`.
+pub(crate) fn virtual_route(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
+    let Some((vip, end)) = scope(cx, args) else { return };
+    let known = &mut draft.options.routes;
+    let key = |route: &VirtualRoute| (route.destination, route.prefix, route.metric, route.table);
+    let problem = match route(args, end) {
+        Err(problem) => problem,
+        Ok(_) if known.len() == MAX_ROUTES => format!("at most {MAX_ROUTES} routes are allowed"),
+        Ok(route) if known.iter().any(|other| key(&other.value) == key(&route)) => {
+            "another route has the same destination, metric and table".to_owned()
+        }
+        Ok(value) => return known.push(Scoped { vip, value }),
+    };
+    cx.error(args, 1, format!("'virtual-route {}' : {problem}.", args.get(1)));
+}
+
+/// Parses the words of a `virtual-route` line before index `end`.
+fn route(args: &Args<'_>, end: usize) -> Result<VirtualRoute, String> {
+    let (mut gateway, mut interface, mut source, mut metric, mut table) = (None, None, None, None, None);
+    let is_blackhole = args.get(2) == "blackhole";
+    for at in (2 + usize::from(is_blackhole)..end).step_by(2) {
+        let (word, text) = (args.get(at), if at + 1 < end { args.get(at + 1) } else { "" });
+        let ip = || text.parse::<IpAddr>().map_err(|_| format!("'{word}' expects an IP address"));
+        let number = || text.parse::<u32>().map_err(|_| format!("'{word}' expects a number"));
+        match word {
+            "via" => gateway = Some(ip()?),
+            "src" => source = Some(ip()?),
+            "metric" => metric = Some(number()?),
+            "table" => table = Some(number()?),
+            "dev" if is_interface_name(text) => interface = Some(text.to_owned()),
+            "dev" => return Err(format!("'{text}' is not a valid interface name")),
+            _ => {
+                return Err(format!(
+                    "unexpected '{word}'; expected 'via', 'dev', 'src', 'metric', 'table' or 'for'"
+                ));
+            }
+        }
+    }
+    let (destination, prefix) = match (args.get(1), gateway.or(source)) {
+        ("default", Some(IpAddr::V6(_))) => (Ipv6Addr::UNSPECIFIED.into(), 0),
+        ("default", _) => (Ipv4Addr::UNSPECIFIED.into(), 0),
+        (text, _) => {
+            network(text).ok_or("expects 'default', or a network without host bits such as 192.0.2.0/24")?
+        }
+    };
+    if (gateway.is_some() || interface.is_some()) == is_blackhole {
+        return Err("needs 'via' or 'dev', or else 'blackhole'".to_owned());
+    }
+    if gateway.iter().chain(&source).any(|ip| ip.is_ipv4() != IpAddr::is_ipv4(&destination)) {
+        return Err("mixes IPv4 and IPv6".to_owned());
+    }
+    Ok(VirtualRoute { destination, prefix, gateway, interface, source, metric, table })
+}
+
+/// Parses `IP[/BITS]`, whose host bits must be zero.
+fn network(text: &str) -> Option<(IpAddr, u8)> {
+    let (ip, bits) = text.split_once('/').map_or((text, None), |(ip, bits)| (ip, Some(bits)));
+    let ip: IpAddr = ip.parse().ok()?;
+    let (length, zeros) = match ip {
+        IpAddr::V4(ip) => (32u8, ip.to_bits().trailing_zeros()),
+        IpAddr::V6(ip) => (128, ip.to_bits().trailing_zeros()),
+    };
+    let prefix = bits.map_or(Some(length), |bits| bits.parse().ok())?;
+    (u32::from(length.checked_sub(prefix)?) <= zeros).then_some((ip, prefix))
+}
