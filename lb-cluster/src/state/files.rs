@@ -100,7 +100,11 @@ impl Files {
             let mut add = |section: &String, how| {
                 found.push(Difference { node: other.name.clone(), section: section.clone(), how });
             };
-            for (section, number) in &own.sections {
+            let is_vip = |section: &str| section.starts_with("virtual-ip ");
+            // Releases up to 0.3 do not publish their VIPs.
+            let lists_vips = other.sections.keys().any(|section| is_vip(section));
+            for (section, number) in own.sections.iter().filter(|(section, _)| lists_vips || !is_vip(section))
+            {
                 match other.sections.get(section) {
                     None => add(section, How::Missing),
                     Some(theirs) if theirs != number => add(section, How::Differs),

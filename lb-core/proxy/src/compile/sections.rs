@@ -2,12 +2,12 @@
 
 use super::Plan;
 use crate::plan::canonical_text;
-use haproxy_cfg_parser::model::ProxyKind;
+use haproxy_cfg_parser::model::{Config, Holding, ProxyKind};
 use xxhash_rust::xxh3::xxh3_64;
 
-/// Returns the name and hash of each proxy section and pattern file, so that cluster nodes can compare their
-/// configurations. The hashes ignore listening addresses and node names (for example from `$NODE`), because
-/// these differ between nodes.
+/// Returns the name and hash of each proxy section, pattern file and VIP, so that cluster nodes can compare
+/// their configurations. The hashes ignore listening addresses and node names (for example from `$NODE`),
+/// because these differ between nodes.
 pub fn sections(plan: &Plan) -> Vec<(String, u64)> {
     let nodes: Vec<&str> =
         plan.config.cluster.iter().flat_map(|cluster| &cluster.nodes).map(|node| &*node.name).collect();
@@ -23,7 +23,32 @@ pub fn sections(plan: &Plan) -> Vec<(String, u64)> {
         (format!("{kind} {}", proxy.name), xxh3_64(without_names(&text, &nodes).as_bytes()))
     });
     let lists = plan.references.iter().filter_map(|list| Some((list.file.clone()?, list.origin().2)));
-    proxies.chain(lists).collect()
+    proxies.chain(lists).chain(vips(&plan.config)).collect()
+}
+
+/// Returns an entry per VIP, whose hash covers the settings on which the nodes must agree. Interface names
+/// may differ. A witness has no proxies, and is not compared.
+fn vips(config: &Config) -> Vec<(String, u64)> {
+    let Some(cluster) = config.cluster.as_ref().filter(|_| !config.proxies.is_empty()) else {
+        return Vec::new();
+    };
+    let options = &config.cluster_options;
+    let mut entries: Vec<_> = options.anycast.iter().map(|ip| (*ip, "anycast".to_owned())).collect();
+    for (index, group) in cluster.groups().iter().enumerate() {
+        let ips: Vec<_> = group.addresses.iter().map(|address| address.ip).collect();
+        let mac = options.macs.iter().find_map(|mac| mac.of(&ips));
+        // Every group but the first is identified by its lowest VIP.
+        let identity = ips.iter().min().filter(|_| index > 0);
+        entries.extend(group.addresses.iter().map(|address| {
+            let kind = match address.holding {
+                Holding::Interface(_) => "interface",
+                Holding::BindOnly if options.routed.contains(&address.ip) => "routed",
+                Holding::BindOnly => "bind-only",
+            };
+            (address.ip, format!("{kind} {} {identity:?} {mac:?}", address.prefix))
+        }));
+    }
+    entries.into_iter().map(|(ip, text)| (format!("virtual-ip {ip}"), xxh3_64(text.as_bytes()))).collect()
 }
 
 /// Replaces every node name in `text` with the same placeholder.
