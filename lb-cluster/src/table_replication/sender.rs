@@ -53,7 +53,8 @@ pub(crate) async fn run(node: Arc<Node>, shares: TableReplicator, view: watch::R
             last_poll = Some(now());
             let view = view.borrow().clone();
             if let Some(view) = view {
-                if view.quorum {
+                // A node that holds the VIPs without a quorum carries all traffic, so it gets the whole limit.
+                if view.quorum || view.until.is_some() {
                     last_quorum = now();
                 }
                 if std::mem::replace(&mut isolated, since(last_quorum) > QUORUM_LOSS_TIMEOUT) != isolated {
@@ -169,7 +170,7 @@ async fn sync_peer(mut line: Line, me: NodeId, inner: Arc<Inner>, outbox: Arc<Ou
 
 impl Inner {
     /// Returns the number of the last batch of this node's updates that all peers have acknowledged. An
-    /// unresponsive peer is excluded after `PEER_TIMEOUT`, but only while this node has a quorum.
+    /// unresponsive peer is excluded after `PEER_TIMEOUT`, but only while this node has a quorum or the VIPs.
     fn acked_by_all(&self, peers: &PeerTasks<PeerSender>, quorum: bool, made: u64) -> u64 {
         let nodes = lock(&self.nodes);
         let heard = |(id, sender): (NodeId, &PeerSender)| {
