@@ -35,7 +35,7 @@ pub(super) async fn follow(node: &Node, files: &Files, me: &str) {
             files.staging().set_result(candidate.push, checked);
             continue;
         }
-        let register = files.register();
+        let register = files.local_register();
         let mut again = false;
         if settled.as_ref() != Some(&register) {
             match reconcile(node, files, me, replica, &register, &mut last_logged).await {
@@ -97,11 +97,14 @@ async fn reconcile(
         return Progress::Done;
     }
     // A restarted node replays old Raft log entries, which may name an outdated configuration version.
-    // Apply all committed entries before changing the configuration file.
-    if catch_up(node, replica).await.is_err() {
+    // Apply all committed entries before changing the configuration file. A rollback of the installed
+    // version needs no quorum, because version numbers are never reused.
+    let is_undone =
+        step == Step::Restore && register.undone.as_ref().is_some_and(|undone| undone.number == version);
+    if !is_undone && catch_up(node, replica).await.is_err() {
         return Progress::RetryLater;
     }
-    if files.register() != *register {
+    if files.local_register() != *register {
         return Progress::More;
     }
     match step {

@@ -7,7 +7,8 @@
 //! - [`step`] compares that record with a node's file on disk to choose the node's next action.
 //! - [`config_file`] and [`writer`] write the file and trigger the reload, in the privileged process.
 //! - [`push`] coordinates the validation and the commit, on the node that received the command.
-//! - [`trial`] decides, on the leader, whether to keep the version or roll it back.
+//! - [`trial`] decides, on the leader, whether to keep the version or roll it back. Without a quorum, each
+//!   node can still roll back its own file.
 //!
 //! The file's content is sent directly between nodes. It may be too large for a Raft log entry, and every
 //! node stores it on disk anyway. A node acts only on the Raft state and its own disk, so it recovers from
@@ -106,6 +107,23 @@ impl Files {
             .unwrap_or_default()
     }
 
+    /// Returns the record that this node follows: the replicated one, except that a trial that has failed here
+    /// without a quorum counts as rolled back. The cluster's own verdict replaces that once it is committed.
+    fn local_register(&self) -> Register {
+        let register = self.register();
+        match (&self.staging().abandoned, &register.trial) {
+            (Some((number, why)), Some(trial)) if trial.version.number == *number => register.taken_back(why),
+            _ => register,
+        }
+    }
+
+    /// Rolls back the trial of version `number` on this node only. The next leader reads the reason from
+    /// [`Self::condition`], and rolls back the other nodes.
+    fn abandon_trial(&self, number: u64, why: String) {
+        self.staging().abandoned = Some((number, why));
+        self.0.wake.notify_one();
+    }
+
     /// Returns the configuration version running on this node.
     pub(crate) fn version(&self) -> u64 {
         self.staging().version
@@ -200,7 +218,7 @@ impl Files {
         // Compare the available servers with those before the new configuration was loaded. A node that has
         // restarted since then has lost that baseline, and assumes that all servers were up.
         let low = now.and_then(|now| now.find_regression(&desk.before.clone().unwrap_or_default(), min_up));
-        TrialStatus { version: desk.version, failed: desk.failed.clone(), low }
+        TrialStatus { version: desk.version, failed: desk.failed.clone().max(desk.abandoned.clone()), low }
     }
 }
 

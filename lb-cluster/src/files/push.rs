@@ -229,7 +229,7 @@ async fn outcome(node: &Node, files: &Files, me: &str, trial: &Trial) -> Result<
     let number = trial.version.number;
     let deadline = now() + Duration::from_secs(trial.watch) + TRIAL_EXTRA_TIME;
     while now() < deadline {
-        let register = files.register();
+        let register = files.local_register();
         let is = |version: &Version| *version == trial.version;
         if register.trial.as_ref().is_some_and(|trial| is(&trial.version)) {
             sleep(POLL_INTERVAL).await;

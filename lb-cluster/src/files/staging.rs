@@ -41,6 +41,8 @@ pub struct StagingArea {
     pub version: u64,
     /// Version number of a pushed configuration that this node failed to load, with the error message.
     pub failed: Option<(u64, String)>,
+    /// Version whose trial failed on this node while there was no quorum to roll it back, with the reason.
+    pub abandoned: Option<(u64, String)>,
     /// Availability of the backend servers just before the running configuration was installed.
     pub before: Option<Availability>,
 }

@@ -1,10 +1,11 @@
-//! Leader task that monitors a pushed configuration during its trial period, then keeps it or rolls it
+//! Task that monitors a pushed configuration during its trial period, then keeps it or rolls it
 //! back.
 
 use super::endpoint::{Endpoints, send_request, voter_endpoints};
 use super::{COMMIT_TIMEOUT, POLL_INTERVAL};
 use crate::control::View;
 use crate::files::Files;
+use crate::files::register::Trial;
 use crate::files::trial::{TrialMonitor, Verdict};
 use crate::messages::config::{ConfigRequest, ConfigResponse};
 use crate::raft::{Node, Role};
@@ -18,7 +19,7 @@ use tokio::sync::watch;
 const TRIAL_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// While this node is the leader, monitors each pushed configuration during its trial period and commits
-/// the decision to keep it or roll it back.
+/// the decision to keep it or roll it back. Without a quorum, monitors only this node.
 pub(in crate::files) async fn supervise_trials(
     node: &Arc<Node>,
     files: &Files,
@@ -26,6 +27,7 @@ pub(in crate::files) async fn supervise_trials(
     mut view: watch::Receiver<Option<View>>,
 ) {
     let mut bench: Option<(u64, TrialMonitor, Endpoints)> = None;
+    let mut local: Option<LocalTrial> = None;
     let Some((replica, _)) = files.0.place.get() else { return };
     let mut places = replica.places();
     loop {
@@ -38,16 +40,17 @@ pub(in crate::files) async fn supervise_trials(
             sleep(POLL_INTERVAL).await;
             continue;
         };
-        let leads = view
-            .borrow_and_update()
-            .as_ref()
-            .is_some_and(|view| view.status.role == Role::Leader && view.quorum);
-        if !leads {
+        let number = trial.version.number;
+        let role = view.borrow_and_update().as_ref().filter(|view| view.quorum).map(|view| view.status.role);
+        local = local.filter(|local| role.is_none() && local.number == number);
+        if role.is_none() && files.version() == number {
+            local.get_or_insert_with(|| LocalTrial::new(number)).evaluate(files, me, &trial);
+        }
+        if role != Some(Role::Leader) {
             bench = None;
             sleep(TRIAL_POLL_INTERVAL).await;
             continue;
         }
-        let number = trial.version.number;
         let (_, bench, endpoints) = match &mut bench {
             Some(known) if known.0 == number => known,
             other => {
@@ -75,5 +78,28 @@ pub(in crate::files) async fn supervise_trials(
             let _ = node.agree(next.decision(), now() + COMMIT_TIMEOUT).await;
         }
         sleep(TRIAL_POLL_INTERVAL).await;
+    }
+}
+
+/// The part of a trial that a node runs without a quorum. It can fail, but only the cluster accepts a version.
+struct LocalTrial {
+    number: u64,
+    /// `None` once there is a verdict, so that a later outage of the servers rolls nothing back.
+    monitor: Option<TrialMonitor>,
+}
+
+impl LocalTrial {
+    fn new(number: u64) -> Self {
+        Self { number, monitor: Some(TrialMonitor::new(now())) }
+    }
+
+    fn evaluate(&mut self, files: &Files, me: &str, trial: &Trial) {
+        let Some(monitor) = &mut self.monitor else { return };
+        let reports = [(me.to_owned(), Some(files.condition()))];
+        let Some(verdict) = monitor.evaluate(trial, &reports, now()) else { return };
+        self.monitor = None;
+        if let Verdict::Undo(why) = verdict {
+            files.abandon_trial(self.number, why);
+        }
     }
 }
