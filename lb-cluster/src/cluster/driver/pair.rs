@@ -45,6 +45,11 @@ pub(super) fn only_peer(status: &Status) -> Option<NodeId> {
 }
 
 impl Driver {
+    /// Returns whether this node may be serving the VIPs without a Raft lease.
+    pub(super) fn holds_alone(&self) -> bool {
+        self.pair.as_ref().is_some_and(|pair| pair.holds_alone)
+    }
+
     /// Adjusts the inputs of the VIP state machine for a cluster of two nodes.
     pub(super) fn apply_pair_rules(&mut self, status: &Status, backend: &VipStatus, inputs: &mut Inputs) {
         let holds = self.holder.held_until().is_some_and(|until| inputs.now < until);
@@ -91,7 +96,7 @@ impl Driver {
     /// Returns true if the peer holds the VIPs. This node must then transfer the leadership to the peer.
     fn await_clearance(&self, status: &Status, holds: bool, inputs: &mut Inputs) -> bool {
         let Some(peer) = only_peer(status).filter(|_| inputs.leads.is_some()) else { return false };
-        if holds && self.pair.as_ref().is_none_or(|pair| !pair.holds_alone) {
+        if holds && !self.holds_alone() {
             return false;
         }
         let peer =
