@@ -176,7 +176,7 @@ impl Driver {
             Rank::Healthy if self.is_catching_up() => Rank::Degraded,
             rank => rank,
         };
-        let holds_alone = self.pair.as_ref().is_some_and(|pair| pair.holds_alone);
+        let holds_alone = self.holds_alone();
         let serving =
             self.holds() && standing.notify.is_none_or(|(_, progress)| progress == Progress::Succeeded);
         let urgent = rank != Rank::Healthy || !self.holds() || holds_alone || self.step_down.is_some();
