@@ -5,6 +5,7 @@ mod changes;
 mod import;
 pub(crate) mod keygen;
 pub(crate) mod push;
+mod scripts;
 mod section;
 
 pub(crate) use changes::{changed, changed_options};

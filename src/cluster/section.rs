@@ -1,9 +1,9 @@
 //! Converts the `cluster` section into the settings that a node starts with.
 
+use super::scripts::Scripts;
 use crate::load::reason;
 use haproxy_cfg_parser::model::{
-    AddressGroup, Cluster, ClusterOptions, Config, Guard, Holding, Node, Place, TrackedScript, Trust,
-    VirtualAddress,
+    AddressGroup, Cluster, ClusterOptions, Config, Guard, Holding, Node, Place, Trust, VirtualAddress,
 };
 use haproxy_cfg_parser::{Diagnostic, Severity, World};
 use lb_cluster::Events;
@@ -13,7 +13,8 @@ use lb_cluster::notify::{Command, Verification};
 use lb_cluster::raft::{Error, Group, Prepared, Settings};
 use lb_cluster::state::Member;
 use lb_cluster::table_replication::TableReplicator;
-use lb_cluster::track::Script;
+use lb_cluster::track::policy::PolicySettings;
+use lb_cluster::track::{Account, Script};
 use lb_cluster::transport::{Credentials, Identity};
 use lb_cluster::vip::Lease;
 use lb_cluster::vip::kernel::{GuardKind, InterfaceAddress, Linux};
@@ -44,7 +45,7 @@ pub(crate) struct Membership {
     preserves_connections: bool,
     notify: Option<Command>,
     options: ClusterOptions,
-    scripts: Vec<Script>,
+    scripts: Scripts,
     /// Interfaces from `track-interface`, monitored in addition to those of the VIPs.
     interfaces: Vec<String>,
     /// The addresses that this node announces by a route, if it has any.
@@ -178,20 +179,23 @@ impl Membership {
             preferred: group.preferred,
         };
         let groups = groups.into_iter().map(group).collect();
-        let script = |script: &TrackedScript| Script {
-            words: script.words.clone(),
-            interval: script.interval,
-            limit: script.timeout,
-            rise: script.rise,
-            fall: script.fall,
-        };
-        let scripts = cluster.scripts.iter().filter(|_| !me.witness).map(script).collect();
         let interfaces = cluster.interfaces.clone();
         let options = &config.cluster_options;
+        let scripts = if me.witness { Ok(Scripts::default()) } else { Scripts::resolve(cluster, options) };
+        let refuse = |problem| {
+            let text = format!("cannot run a script as {problem}; create it or correct the name.");
+            found.push(diagnostic(Severity::Alert, cluster, place, &text));
+        };
+        let scripts = scripts.map_err(refuse).ok()?;
+        let scoped = options.group_interfaces.iter();
         let routes = RouteSettings {
             routed: options.routed.clone(),
             anycast: options.anycast.clone(),
             interfaces: interfaces.clone(),
+            group_interfaces: scoped.filter_map(|name| Some((name.vip?, name.value.clone()))).collect(),
+            track_bgp: options.track_bgp,
+            has_holder: !cluster.addresses.is_empty(),
+            last_resort: Arc::default(),
         };
         let has_routes = !me.witness && routes.addresses().next().is_some();
         Some(Self {
@@ -215,7 +219,8 @@ impl Membership {
         let placed = || self.placed.iter().flatten();
         let missing = placed().filter(|placed| !is_there(&placed.interface));
         let is_tracking = placed().next().is_some() || self.routes.is_some();
-        let tracked = self.interfaces.iter().filter(|name| is_tracking && !is_there(name));
+        let scoped = self.options.group_interfaces.iter().map(|name| &name.value);
+        let tracked = self.interfaces.iter().chain(scoped).filter(|name| is_tracking && !is_there(name));
         let tracked = tracked.map(|name| {
             let (cluster, place) = (&self.settings.cluster, &self.place);
             format!("cluster '{cluster}' at [{place}]: there is no interface '{name}' to track.")
@@ -243,11 +248,10 @@ impl Membership {
         };
         let notify = self.notify.iter().map(|notify| ("notify", &notify.program));
         let verify = self.options.verify.iter().filter(|_| self.notify.is_some());
-        let tracked = self.scripts.iter().filter_map(|script| Some(("track-script", script.words.first()?)));
         let (cluster, place) = (&self.settings.cluster, &self.place);
         notify
             .chain(verify.map(|(program, _)| ("notify-verify", program)))
-            .chain(tracked)
+            .chain(self.scripts.programs())
             .filter(|(_, program)| !exists(program))
             .map(|(keyword, program)| {
                 format!(
@@ -272,8 +276,10 @@ impl Membership {
         let Some(placed) = self.placed.get(group).filter(|placed| !placed.is_empty()) else {
             return Ok(None);
         };
+        let own = self.options.group_interfaces.iter().filter_map(|name| name.of(self.vips(group)));
+        let tracked: Vec<String> = self.interfaces.iter().chain(own).cloned().collect();
         let opened = Linux::open(&self.table(group), placed.clone(), self.guard);
-        opened.map(|linux| Some(linux.watching(&self.interfaces))).map_err(|error| {
+        opened.map(|linux| Some(linux.watching(&tracked))).map_err(|error| {
             let advice = match self.guard {
                 GuardKind::Kernel => {
                     " (`guard weak` works without nftables, but delays each failover by 2 s)"
@@ -313,7 +319,7 @@ impl Membership {
 
     /// Returns the `notify` command to run when a group's VIPs are acquired or released.
     pub(crate) fn notify(&self, group: usize) -> Option<Command> {
-        let addresses = self.groups.get(group).map(|group| group.addresses.clone()).unwrap_or_default();
+        let addresses = self.vips(group).to_vec();
         self.notify.clone().map(|notify| Command { addresses, ..notify })
     }
 
@@ -350,9 +356,39 @@ impl Membership {
         })
     }
 
-    /// Returns the `track-script` checks that decide whether this node may hold VIPs.
-    pub(crate) fn scripts(&self) -> &[Script] {
-        &self.scripts
+    pub(crate) fn scripts(&self) -> Vec<Script> {
+        self.shared_scripts().into_iter().map(|(script, _)| script).collect()
+    }
+
+    /// Returns the `track-script` checks that apply to all VIP groups.
+    pub(crate) fn shared_scripts(&self) -> Vec<(Script, Option<Account>)> {
+        self.scripts.tracked_by_all()
+    }
+
+    /// Returns the account under which `notify` and `notify-verify` run.
+    pub(crate) fn script_account(&self) -> Option<Account> {
+        self.scripts.account.clone()
+    }
+
+    /// Returns a group's own scripts and its preemption delay.
+    pub(crate) fn policy(&self, group: usize) -> PolicySettings {
+        let vips = self.vips(group);
+        // The last line wins, but one with `for` overrides those without.
+        let delays = self.options.preempt_delays.iter().filter(|delay| delay.of(vips).is_some());
+        PolicySettings {
+            tracked: self.scripts.tracked_by(vips),
+            state_scripts: self.scripts.states_of(vips),
+            preempt_delay: delays.max_by_key(|delay| delay.vip.is_some()).map(|delay| delay.value),
+            last_resort: self
+                .routes
+                .as_ref()
+                .filter(|_| group == 0)
+                .map(|routes| Arc::clone(&routes.last_resort)),
+        }
+    }
+
+    fn vips(&self, group: usize) -> &[IpAddr] {
+        self.groups.get(group).map(|group| group.addresses.as_slice()).unwrap_or_default()
     }
 
     /// Returns the lease length: how long this node may hold the VIPs after a majority has

@@ -5,16 +5,24 @@
 //! events.
 //!
 //! If the command fails after the VIPs were acquired, it is retried. In a cloud, it may be the step that
-//! routes the VIPs to this node.
+//! routes the VIPs to this node. For the same reason, a release cancels it.
 
 mod attempts;
 mod queue;
 mod runner;
+mod state;
+mod state_scripts;
 
 pub(crate) use attempts::Progress;
 pub use queue::Notice;
 pub(crate) use runner::RunnerEvent;
 pub use runner::{Runner, Sender, pair};
+pub(crate) use state::Observation;
+#[doc(hidden)]
+pub use state::State;
+#[doc(hidden)]
+pub use state_scripts::StateScript;
+pub(crate) use state_scripts::{StateRunner, StateSender};
 
 use std::net::IpAddr;
 use std::time::Duration;

@@ -3,23 +3,22 @@
 use super::attempts::{Attempts, Job};
 use super::queue::Queue;
 use super::{Command, Notice, Progress, Verification};
+use crate::track::{Account, child};
 use lb_core::process::{self, Severity};
 use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
-use nix::sys::signal::{Signal, killpg};
 use nix::sys::socket::{
     AddressFamily, MsgFlags, Shutdown, SockFlag, SockType, recv, send, shutdown, socketpair,
 };
-use nix::unistd::Pid;
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
-use std::os::unix::process::CommandExt;
-use std::process::Stdio;
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-/// Interval at which a running command is polled for exit.
-const CHILD_POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// Time that a `notify` call is given to take effect, beyond its timeout.
+const SETTLE_TIME: Duration = Duration::from_secs(1);
+/// Time for which a call may continue after the release, so that a script that only logs is not cut short.
+const CANCEL_DELAY: Duration = Duration::from_millis(50);
 /// Maximum size of a notification packet, in bytes.
 const MAX_PACKET_SIZE: usize = 32;
 
@@ -34,6 +33,13 @@ pub(crate) enum RunnerEvent {
     /// The command runs only once the node has resent its "acquired" notification, to confirm that it still
     /// holds the VIPs. Otherwise a node that was paused could take them back from the new holder.
     Due(u64),
+}
+
+/// Message from the cluster node to the thread that runs the `notify` command.
+#[derive(Clone, Copy, Debug, serde::Serialize, serde::Deserialize)]
+enum NodeEvent {
+    Notice(Notice),
+    StrayCall,
 }
 
 /// Creates the notification channel. Its two ends may be used in different processes.
@@ -71,7 +77,17 @@ impl Sender {
 
     /// Sends a notification without blocking.
     pub fn tell(&self, notice: Notice) {
-        let packet = postcard::to_allocvec(&notice).unwrap_or_default();
+        self.send(NodeEvent::Notice(notice));
+    }
+
+    /// Reports that another node lost the VIPs while its `acquired` call may have been running. If this node
+    /// holds them when that call must have ended, it repeats or verifies its own.
+    pub(crate) fn report_stray_call(&self) {
+        self.send(NodeEvent::StrayCall);
+    }
+
+    fn send(&self, event: NodeEvent) {
+        let packet = postcard::to_allocvec(&event).unwrap_or_default();
         if let Err(error) = send(self.socket.as_raw_fd(), &packet, MsgFlags::MSG_NOSIGNAL) {
             tracing::debug!("cluster: cannot send a notification: {error}");
         }
@@ -109,7 +125,18 @@ impl Runner {
         command: Command,
         verify: Option<Verification>,
     ) -> io::Result<Self> {
-        let work = move || run(&notices, &command, verify.as_ref());
+        Self::start_as(notices, command, verify, None)
+    }
+
+    /// Like [`Self::start_verified`], with the account under which both commands run.
+    #[doc(hidden)]
+    pub fn start_as(
+        notices: OwnedFd,
+        command: Command,
+        verify: Option<Verification>,
+        account: Option<Account>,
+    ) -> io::Result<Self> {
+        let work = move || run(&notices, &command, verify.as_ref(), account.as_ref());
         Ok(Self(thread::Builder::new().name("lb-notify".into()).spawn(work)?))
     }
 
@@ -121,8 +148,9 @@ impl Runner {
 
 /// Runs the `notify` command for each notification received on `notices`, and the `notify-verify` command
 /// if one is configured. Returns once the sender has disconnected and no notification is queued.
-fn run(notices: &OwnedFd, command: &Command, verify: Option<&Verification>) {
-    let mut inbox = Inbox { notices, queue: Queue::default(), is_open: true, has_received: false };
+fn run(notices: &OwnedFd, command: &Command, verify: Option<&Verification>, account: Option<&Account>) {
+    let mut inbox =
+        Inbox { notices, queue: Queue::default(), is_open: true, has_received: false, stray_call: None };
     let report = |event: RunnerEvent| {
         // Ignore errors: sending fails only if the cluster node at the other end of the socket has stopped.
         let _ = send(
@@ -133,8 +161,15 @@ fn run(notices: &OwnedFd, command: &Command, verify: Option<&Verification>) {
     };
     let mut attempts = Attempts::new(verify.map(|verify| verify.interval));
     let mut scheduled: Option<(Job, Instant)> = None;
+    // After a successful move: the job that undoes the effect of another node's stray call.
+    let mut settled: Option<Job> = None;
+    let stray_time = command.limit + SETTLE_TIME;
     loop {
-        let job = match (inbox.queue.pop(), scheduled) {
+        let repair = settled.zip(inbox.stray_call.map(|seen| seen + stray_time));
+        let upcoming = scheduled.into_iter().chain(repair).min_by_key(|(_, due)| *due);
+        let job = match (inbox.queue.pop(), upcoming) {
+            // The lease ended before its call could start.
+            (Some(Notice { acquired: true, .. }), _) if !inbox.queue.is_empty() => continue,
             (Some(notice), _) => {
                 attempts.reset();
                 Job::Notify(notice)
@@ -152,24 +187,21 @@ fn run(notices: &OwnedFd, command: &Command, verify: Option<&Verification>) {
                 job
             }
             (None, _) => {
-                inbox.wait(scheduled.map(|(_, due)| due.saturating_duration_since(Instant::now())));
+                inbox.wait(upcoming.map(|(_, due)| due.saturating_duration_since(Instant::now())));
                 continue;
             }
         };
-        let (program, event, term) = match (job, verify) {
-            (Job::Notify(notice), _) => (&command.program, notice.name(), notice.term),
-            (Job::Verify(term), verify) => {
-                (verify.map_or(&command.program, |verify| &verify.program), "verify", term)
-            }
+        let program = match (job, verify) {
+            (Job::Verify(_), Some(verify)) => &verify.program,
+            _ => &command.program,
         };
-        let result = execute(program, event, term, command, &mut inbox);
-        if let Err(problem) = &result {
-            process::report(
-                Severity::Warning,
-                &format!("cluster: notify '{program} {event} {term} ...' {problem}."),
-            );
+        inbox.stray_call.take_if(|seen| Instant::now() >= *seen + stray_time);
+        (scheduled, settled) = (None, None);
+        let Some(succeeded) = execute(program, job, command, account, &mut inbox) else { continue };
+        let (progress, next) = attempts.finish(job, succeeded);
+        if let Some((term, Progress::Succeeded)) = progress {
+            settled = Some(next.map_or(Job::Notify(Notice { acquired: true, term }), |(verify, _)| verify));
         }
-        let (progress, next) = attempts.finish(job, result.is_ok());
         scheduled = next.map(|(job, delay)| (job, Instant::now() + delay));
         if let Some((term, progress)) = progress {
             report(RunnerEvent::Progress(term, progress));
@@ -185,6 +217,8 @@ struct Inbox<'a> {
     /// Whether any notification has arrived. A duplicate notification also sets this flag, although it is
     /// not queued.
     has_received: bool,
+    /// Time at which another node was last reported to have left a call unfinished.
+    stray_call: Option<Instant>,
 }
 
 impl Inbox<'_> {
@@ -197,8 +231,7 @@ impl Inbox<'_> {
             |limit: Duration| PollTimeout::try_from(limit.as_millis() + 1).unwrap_or(PollTimeout::MAX);
         let mut sources = [PollFd::new(self.notices.as_fd(), PollFlags::POLLIN)];
         if poll(&mut sources, limit.map_or(PollTimeout::NONE, to_timeout)).is_ok_and(|ready| ready > 0) {
-            self.has_received = true;
-            self.is_open = receive(self.notices, &mut self.queue);
+            self.is_open = receive(self);
             if !self.is_open {
                 self.queue.end();
             }
@@ -206,14 +239,18 @@ impl Inbox<'_> {
     }
 }
 
-/// Queues all received notifications. Returns false if the channel is closed or broken.
-fn receive(notices: &OwnedFd, queue: &mut Queue) -> bool {
+/// Stores all received messages. Returns false if the channel is closed or broken.
+fn receive(inbox: &mut Inbox<'_>) -> bool {
     let mut packet = [0; MAX_PACKET_SIZE];
     loop {
-        match recv(notices.as_raw_fd(), &mut packet, MsgFlags::empty()) {
+        match recv(inbox.notices.as_raw_fd(), &mut packet, MsgFlags::empty()) {
             Ok(0) => return false,
             Ok(length) => match postcard::from_bytes(packet.get(..length).unwrap_or_default()) {
-                Ok(notice) => queue.push(notice),
+                Ok(NodeEvent::Notice(notice)) => {
+                    inbox.has_received = true;
+                    inbox.queue.push(notice);
+                }
+                Ok(NodeEvent::StrayCall) => inbox.stray_call = Some(Instant::now()),
                 Err(_) => return false,
             },
             Err(Errno::EINTR) => {}
@@ -223,39 +260,37 @@ fn receive(notices: &OwnedFd, queue: &mut Queue) -> bool {
     }
 }
 
-/// Runs `program` until it exits, or kills it on timeout. Notifications of VIP changes that arrive in the
-/// meantime are queued.
+/// Runs `program` for `job`, and queues the notifications that arrive in the meantime. Returns whether the
+/// call succeeded, or `None` if it was stopped because it concerns a lease that has ended.
 fn execute(
     program: &str,
-    event: &str,
-    term: u64,
+    job: Job,
     command: &Command,
+    account: Option<&Account>,
     inbox: &mut Inbox<'_>,
-) -> Result<(), String> {
-    let mut child = process::program(program)
-        .args([event, &term.to_string()])
-        .args(command.addresses.iter().map(ToString::to_string))
-        .env("LB_CLUSTER", &command.cluster)
-        .env("LB_NODE", &command.node)
-        .stdin(Stdio::null())
-        .process_group(0)
-        .spawn()
-        .map_err(|error| format!("could not be started: {error}"))?;
-    let deadline = Instant::now() + command.limit;
-    loop {
-        match child.try_wait().map_err(|error| format!("could not be waited for: {error}"))? {
-            Some(status) if status.success() => return Ok(()),
-            Some(status) => return Err(format!("failed ({status})")),
-            None if Instant::now() < deadline => inbox.wait(Some(CHILD_POLL_INTERVAL)),
-            None => break,
-        }
-    }
-    // Kill the whole process group, including the command's children.
-    if let Ok(group) = i32::try_from(child.id()) {
-        let _ = killpg(Pid::from_raw(group), Signal::SIGKILL);
-    }
-    let _ = child.wait();
-    Err(format!("timed out and was killed after {} ms", command.limit.as_millis()))
+) -> Option<bool> {
+    let (event, needs_lease) = match job {
+        Job::Notify(notice) => (notice.name(), notice.acquired),
+        Job::Verify(_) => ("verify", true),
+    };
+    let term = job.term().to_string();
+    let mut call = child::command(program, account);
+    call.args([event, &term]).args(command.addresses.iter().map(ToString::to_string));
+    call.env("LB_CLUSTER", &command.cluster).env("LB_NODE", &command.node);
+    let mut released: Option<Instant> = None;
+    let result = child::run(&mut call, command.limit, |pause| {
+        inbox.wait(Some(pause));
+        !needs_lease
+            || inbox.queue.is_empty()
+            || released.get_or_insert_with(Instant::now).elapsed() < CANCEL_DELAY
+    });
+    let problem = match &result {
+        Some(Ok(())) => return Some(true),
+        Some(Err(problem)) => problem.as_str(),
+        None => "was killed, because this node released the VIPs",
+    };
+    process::report(Severity::Warning, &format!("cluster: notify '{program} {event} {term} ...' {problem}."));
+    result.map(|_| false)
 }
 
 #[cfg(test)]
@@ -282,7 +317,27 @@ mod tests {
     fn tell(command: Command, notices: &[(bool, u64)]) {
         let (sender, socket) = pair().unwrap();
         let sender = sender.with(Runner::start(socket, command).unwrap());
-        notices.iter().for_each(|(acquired, term)| sender.tell(Notice { acquired: *acquired, term: *term }));
+        for &(acquired, term) in notices {
+            sender.tell(Notice { acquired, term });
+            wait_until(|| !acquired || sender.event().is_some());
+        }
+    }
+
+    fn wait_until(condition: impl FnMut() -> bool) {
+        assert!(lb_harness::eventually(Duration::from_secs(30), condition));
+    }
+
+    #[test]
+    fn release_kills_the_running_call() {
+        let home = tempfile::tempdir().unwrap();
+        let log = home.path().join("log");
+        let script = format!("echo $1 >> {}; [ $1 = released ] || sleep 600", log.display());
+        let (sender, socket) = pair().unwrap();
+        Runner::start(socket, command(home.path(), &script, Duration::from_secs(600))).unwrap();
+        for (acquired, expected) in [(true, "acquired\n"), (false, "acquired\nreleased\n")] {
+            sender.tell(Notice { acquired, term: 3 });
+            wait_until(|| fs::read_to_string(&log).is_ok_and(|text| text == expected));
+        }
     }
 
     #[test]
@@ -327,7 +382,7 @@ mod tests {
         for _ in 0..2 {
             sender.tell(Notice { acquired: true, term: 3 });
             while sender.event() != Some(RunnerEvent::Due(3)) {
-                thread::sleep(CHILD_POLL_INTERVAL);
+                thread::sleep(child::MAX_POLL_INTERVAL);
             }
         }
         drop(sender);

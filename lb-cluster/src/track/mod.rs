@@ -3,9 +3,14 @@
 //! The scripts run in lb's privileged process, the monitor, which reads their command lines from the
 //! configuration. The cluster thread receives only the number of failing scripts.
 
+pub(crate) mod child;
+#[doc(hidden)]
+pub mod policy;
 mod rise_fall;
 mod runner;
 
+#[doc(hidden)]
+pub use child::Account;
 pub use runner::{Tracker, Watch, pair};
 
 use std::time::Duration;

@@ -1,26 +1,21 @@
 //! Runs each `track-script` on its own thread and reports the results to the node.
 
 use super::Script;
+use super::child::{self, Account, MAX_POLL_INTERVAL};
 use super::rise_fall::RiseFall;
 use lb_core::process::{self, Severity};
 use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
-use nix::sys::signal::{Signal, killpg};
 use nix::sys::socket::{
     AddressFamily, MsgFlags, Shutdown, SockFlag, SockType, recv, send, shutdown, socketpair,
 };
-use nix::unistd::Pid;
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
-use std::os::unix::process::CommandExt;
 use std::process::Stdio;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
-
-/// Maximum interval at which a running script is polled for exit.
-const MAX_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Packet which reports that every script has succeeded once. Other packets have one byte: the number of failing
 /// scripts.
@@ -93,12 +88,18 @@ impl Tracker {
     /// # Errors
     /// Fails if a thread cannot be spawned.
     pub fn start(watch: OwnedFd, scripts: Vec<Script>) -> io::Result<Self> {
+        Self::start_as(watch, scripts.into_iter().map(|script| (script, None)).collect())
+    }
+
+    /// Like [`Self::start`], with the account under which each script runs.
+    #[doc(hidden)]
+    pub fn start_as(watch: OwnedFd, scripts: Vec<(Script, Option<Account>)>) -> io::Result<Self> {
         let (watch, failing) = (Arc::new(watch), Arc::<Mutex<u8>>::default());
         let unproven = Arc::new(AtomicUsize::new(scripts.len()));
-        let start = |script| {
+        let start = |(script, account): (Script, Option<Account>)| {
             let (watch, failing, unproven) =
                 (Arc::clone(&watch), Arc::clone(&failing), Arc::clone(&unproven));
-            let work = move || run(&script, &watch, &failing, &unproven);
+            let work = move || run(&script, account.as_ref(), &watch, &failing, &unproven);
             thread::Builder::new().name("lb-track".into()).spawn(work)
         };
         scripts.into_iter().map(start).collect::<io::Result<_>>().map(Self)
@@ -119,11 +120,17 @@ fn is_disconnected(watch: &OwnedFd) -> bool {
 }
 
 /// Runs a script periodically. `unproven` is the number of scripts that have never succeeded.
-fn run(script: &Script, watch: &OwnedFd, failing: &Mutex<u8>, unproven: &AtomicUsize) {
+fn run(
+    script: &Script,
+    account: Option<&Account>,
+    watch: &OwnedFd,
+    failing: &Mutex<u8>,
+    unproven: &AtomicUsize,
+) {
     let (mut count, mut has_passed) = (RiseFall::default(), false);
     while !is_disconnected(watch) {
         let begun = Instant::now();
-        let Some(result) = run_once(script, watch) else { return };
+        let Some(result) = run_once(script, account, watch) else { return };
         let is_first_success = result.is_ok() && !std::mem::replace(&mut has_passed, true);
         if is_first_success && unproven.fetch_sub(1, Ordering::Relaxed) == 1 {
             let _ = send(watch.as_raw_fd(), &ALL_PASSED, MsgFlags::MSG_NOSIGNAL);
@@ -160,41 +167,14 @@ fn run(script: &Script, watch: &OwnedFd, failing: &Mutex<u8>, unproven: &AtomicU
 
 /// Runs the script once. Returns `Some(Err(reason))` if it fails, or `None` if the node has closed the
 /// `watch` socket to stop the scripts.
-fn run_once(script: &Script, watch: &OwnedFd) -> Option<Result<(), String>> {
+fn run_once(script: &Script, account: Option<&Account>, watch: &OwnedFd) -> Option<Result<(), String>> {
     let (program, arguments) = script.words.split_first()?;
-    let started = process::program(program)
-        .args(arguments)
-        .stdin(Stdio::null())
-        .stdout(Stdio::null())
-        .stderr(Stdio::null())
-        .process_group(0)
-        .spawn();
-    let mut child = match started {
-        Ok(child) => child,
-        Err(error) => return Some(Err(format!("could not be started ({error})"))),
-    };
-    let ends = Instant::now() + script.limit;
-    let mut pause = Duration::from_millis(1);
-    loop {
-        match child.try_wait() {
-            Ok(Some(status)) if status.success() => return Some(Ok(())),
-            Ok(Some(status)) => return Some(Err(format!("failed ({status})"))),
-            Err(error) => return Some(Err(format!("could not be waited for ({error})"))),
-            Ok(None) => {}
-        }
-        let disconnected = is_disconnected(watch);
-        if disconnected || Instant::now() >= ends {
-            // Kill the whole process group, including the script's children.
-            if let Ok(group) = i32::try_from(child.id()) {
-                let _ = killpg(Pid::from_raw(group), Signal::SIGKILL);
-            }
-            let _ = child.wait();
-            let late = format!("timed out after {} ms", script.limit.as_millis());
-            return (!disconnected).then_some(Err(late));
-        }
+    let mut command = child::command(program, account);
+    command.args(arguments).stdout(Stdio::null()).stderr(Stdio::null());
+    child::run(&mut command, script.limit, |pause| {
         thread::sleep(pause);
-        pause = (pause * 2).min(MAX_POLL_INTERVAL);
-    }
+        !is_disconnected(watch)
+    })
 }
 
 #[cfg(test)]

@@ -16,6 +16,8 @@ use nix::sys::socket::{AddressFamily, SockFlag, SockType, socketpair};
 use std::io;
 use std::net::IpAddr;
 use std::os::fd::OwnedFd;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 /// A node's routed addresses. There are at most 64, so that a selection fits into a [`Selection`].
 #[derive(Clone, Debug)]
@@ -24,8 +26,16 @@ pub struct RouteSettings {
     pub routed: Vec<IpAddr>,
     /// Addresses that every healthy node announces.
     pub anycast: Vec<IpAddr>,
-    /// The `track-interface` names.
+    /// The `track-interface` names that apply to all addresses.
     pub interfaces: Vec<String>,
+    /// The other `track-interface` names, each with a VIP of its group.
+    pub group_interfaces: Vec<(IpAddr, String)>,
+    /// `track-bgp on` or `off`; `None` for `auto`.
+    pub track_bgp: Option<bool>,
+    /// Whether the cluster has any VIP that is not an anycast address.
+    pub has_holder: bool,
+    /// Set by the cluster thread while this node is not healthy, but is the best that remains.
+    pub last_resort: Arc<AtomicBool>,
 }
 
 /// A bit for each address, in the order of [`RouteSettings::addresses`].

@@ -1,0 +1,72 @@
+//! Runs an operator's script as a child process, with a timeout and optionally as another user.
+
+use lb_core::process;
+use nix::sys::signal::{Signal, killpg};
+use nix::unistd::{Group, Pid, User};
+use std::os::unix::process::CommandExt;
+use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
+
+/// Maximum interval at which a running script is polled for exit.
+pub(crate) const MAX_POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// The user and group under which a script runs. The script has no supplementary groups.
+#[doc(hidden)]
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Account(User);
+
+impl Account {
+    /// Looks up a user, and a group that replaces the user's primary group.
+    ///
+    /// # Errors
+    /// Returns a message that names the unknown user or group.
+    pub fn find(user: &str, group: Option<&str>) -> Result<Self, String> {
+        let mut user =
+            User::from_name(user).ok().flatten().ok_or_else(|| format!("unknown user '{user}'"))?;
+        if let Some(name) = group {
+            user.gid =
+                Group::from_name(name).ok().flatten().ok_or_else(|| format!("unknown group '{name}'"))?.gid;
+        }
+        Ok(Self(user))
+    }
+}
+
+/// Prepares a script to run in a process group of its own.
+pub(crate) fn command(program: &str, account: Option<&Account>) -> Command {
+    let mut command = process::program(program);
+    command.stdin(Stdio::null()).process_group(0);
+    if let Some(Account(user)) = account {
+        command.uid(user.uid.as_raw()).gid(user.gid.as_raw());
+        command.env("HOME", &user.dir).env("USER", &user.name).env("LOGNAME", &user.name);
+    }
+    command
+}
+
+/// Runs `command`, and returns its result or `None` if it was cancelled. Between polls, `wait` pauses for at
+/// most the given time and returns false to cancel. A timeout or cancellation kills the whole process group.
+pub(crate) fn run(
+    command: &mut Command,
+    limit: Duration,
+    mut wait: impl FnMut(Duration) -> bool,
+) -> Option<Result<(), String>> {
+    let mut child = match command.spawn() {
+        Ok(child) => child,
+        Err(error) => return Some(Err(format!("could not be started ({error})"))),
+    };
+    let (begun, mut pause) = (Instant::now(), Duration::from_millis(1));
+    let outcome = loop {
+        match child.try_wait() {
+            Ok(Some(status)) if status.success() => return Some(Ok(())),
+            Ok(Some(status)) => return Some(Err(format!("failed ({status})"))),
+            Err(error) => return Some(Err(format!("could not be waited for ({error})"))),
+            Ok(None) if begun.elapsed() >= limit => {
+                break Some(Err(format!("timed out after {} ms", limit.as_millis())));
+            }
+            Ok(None) if !wait(pause) => break None,
+            Ok(None) => pause = (pause * 2).min(MAX_POLL_INTERVAL),
+        }
+    };
+    let _ = killpg(Pid::from_raw(child.id().cast_signed()), Signal::SIGKILL);
+    let _ = child.wait();
+    outcome
+}
