@@ -6,6 +6,8 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
 mod checker;
+mod group;
+mod process_check;
 mod script;
 mod syntax;
 mod virtual_server;
@@ -80,10 +82,12 @@ fn section(text: &str) -> Result<String, String> {
         let mut head = GroupHead { spread: groups.len() > 1, first: None, preferred };
         group.iter().for_each(|instance| addresses(instance, &mut head, &mut out, &mut notes));
     }
-    tracked(&file, &instances, &mut out, &mut notes);
-    if groups.len() > 1 && out.contains("\n    track-") {
-        notes.push("'track_script', 'track_interface': in lb they apply to all VIPs of a node".to_owned());
+    let globals = file.iter().filter(|entry| entry.name() == "global_defs");
+    for user in globals.flat_map(|block| block.all("script_user")).filter(|user| user.words.len() > 1) {
+        let _ = writeln!(out, "    script-user {}", script::account(user, 1));
     }
+    group::write_settings(&file, &groups, &mut out, &mut notes);
+    timeouts(&instances, known, &mut out);
     out.push_str("    data-dir /var/lib/lb\n    crt /etc/lb/lb1.pem ca-file /etc/lb/ca.pem\n");
     notes.push("certificates: generate them with `lb cluster keygen`".to_owned());
     notes.push(
@@ -223,11 +227,15 @@ fn addresses(instance: &Entry, head: &mut GroupHead, out: &mut String, notes: &m
             (None, None) => String::new(),
         };
         head.first.get_or_insert_with(|| ip.to_owned());
-        let interface = after("dev").unwrap_or(interface);
-        let _ = writeln!(out, "    virtual-ip {address} interface {interface}{suffix}");
+        let interface = after("dev").map_or(interface, |name| group::device(instance, name));
+        let label = after("label").filter(|_| !ip.contains(':'));
+        let labelled = label.map(|label| format!(" label {label}")).unwrap_or_default();
+        let _ = writeln!(out, "    virtual-ip {address} interface {interface}{labelled}{suffix}");
         let mut options = line.words.get(1..).unwrap_or_default().to_vec();
-        if let Some(at) = options.iter().position(|word| word == "dev") {
-            options.drain(at..options.len().min(at + 2));
+        for converted in label.map(|_| "label").into_iter().chain(["dev"]) {
+            if let Some(at) = options.iter().position(|word| word == converted) {
+                options.drain(at..options.len().min(at + 2));
+            }
         }
         if !options.is_empty() {
             notes.push(format!("'{}': not supported for {ip}", options.join(" ")));
@@ -235,33 +243,14 @@ fn addresses(instance: &Entry, head: &mut GroupHead, out: &mut String, notes: &m
     }
 }
 
-/// Writes the `track-interface` and `track-script` lines that decide whether a node may hold VIPs.
-fn tracked(file: &[Entry], instances: &[&Entry], out: &mut String, notes: &mut Vec<String>) {
-    let sync_groups = file.iter().filter(|entry| entry.name() == "vrrp_sync_group");
-    let owners: Vec<&Entry> = instances.iter().copied().chain(sync_groups).collect();
-    let within = |name| owners.iter().flat_map(move |one| one.all(name)).flat_map(|list| &list.block);
-    let mut written: Vec<String> = Vec::new();
-    let mut write = |line: String| {
-        if !written.contains(&line) {
-            let _ = writeln!(out, "    {line}");
-            written.push(line);
-        }
-    };
-    for line in within("track_interface") {
-        write(format!("track-interface {}", line.name()));
-        if line.words.len() > 1 {
-            notes.push(format!(
-                "'{}': lb has no priorities; a node without carrier comes last",
-                line.words.join(" ")
-            ));
-        }
-    }
-    for reference in within("track_script") {
-        let name = reference.name();
-        match file.iter().find(|entry| entry.name() == "vrrp_script" && entry.value() == name) {
-            Some(script) => script::convert(script, reference, notes).into_iter().for_each(&mut write),
-            None => notes.push(format!("'track_script {name}': this file has no such 'vrrp_script'")),
-        }
+/// Writes an `election-timeout` if `advert_int` makes keepalived faster than lb's default. A VRRP backup
+/// waits for three advertisements. A pair cannot be made faster.
+fn timeouts(instances: &[&Entry], nodes: usize, out: &mut String) {
+    let intervals =
+        instances.iter().filter_map(|instance| instance.setting("advert_int")?.parse::<f64>().ok());
+    if let Some(seconds) = intervals.reduce(f64::min).filter(|seconds| *seconds < 0.1 && nodes > 2) {
+        let longest = (seconds * 3000.0).max(60.0);
+        let _ = writeln!(out, "    election-timeout {:.0}ms {longest:.0}ms", longest / 2.0);
     }
 }
 
@@ -272,12 +261,8 @@ fn note_unconverted(instance: &Entry, notes: &mut Vec<String>) {
             "authentication" => "nodes authenticate with certificates",
             "virtual_router_id" => "a cluster is identified by its nodes",
             "advert_int" => "'election-timeout' sets the failover time, about half a second by default",
-            "preempt_delay" => "a preferred node takes the VIPs back after it has been healthy for 10 s",
-            "track_process" => "check the process with a 'track-script'",
-            "notify" | "notify_master" | "notify_backup" | "notify_fault" | "notify_stop" => {
-                "use 'notify COMMAND'; its arguments are 'acquired' or 'released', the term and the VIPs"
-            }
-            "virtual_routes" | "virtual_rules" => "lb moves only VIPs: set routes in a 'notify' command",
+            "track_process" => "check any process other than HAProxy with a 'track-script'",
+            "virtual_rules" => "set rules in 'notify-master' and 'notify-backup' scripts",
             "garp_master_delay" | "garp_master_refresh" | "garp_master_repeat" => {
                 "VIPs are announced continuously"
             }
@@ -286,6 +271,15 @@ fn note_unconverted(instance: &Entry, notes: &mut Vec<String>) {
             | "state"
             | "priority"
             | "nopreempt"
+            | "preempt_delay"
+            | "notify"
+            | "notify_master"
+            | "notify_backup"
+            | "notify_fault"
+            | "notify_stop"
+            | "use_vmac"
+            | "vmac_xmit_base"
+            | "virtual_routes"
             | "track_interface"
             | "track_script"
             | "virtual_ipaddress"
@@ -301,7 +295,8 @@ fn note_unconverted(instance: &Entry, notes: &mut Vec<String>) {
 /// Returns the note for a top-level directive that is not converted.
 fn top_level_note(entry: &Entry) -> String {
     let why = match entry.name() {
-        "vrrp_track_process" => "check the process with a 'track-script'",
+        "vrrp_track_process" => "check any process other than HAProxy with a 'track-script'",
+        "global_defs" => "only 'script_user' has an equivalent in lb",
         "include" => "import that file as well",
         _ => "no equivalent in lb",
     };
@@ -331,7 +326,7 @@ mod tests {
                 "node lb2 10.0.0.2:7000",
                 "node lb3 10.0.0.3:7000",
                 "prefer lb1",
-                "virtual-ip 10.0.0.100/24 interface eth1",
+                "virtual-ip 10.0.0.100/24 interface eth1 label eth1:0",
                 "virtual-ip 10.0.0.101 interface eth0",
                 "track-interface eth2",
                 "track-script \"/usr/bin/ping -c1 10.0.0.254\" interval 2s fall 3",
@@ -339,7 +334,7 @@ mod tests {
                 "crt /etc/lb/lb1.pem ca-file /etc/lb/ca.pem",
             ]
         );
-        for left in ["'authentication'", "'vrrp_script chk'", "'virtual_router_id 51'", "'label eth1:0'"] {
+        for left in ["'authentication'", "'vrrp_script chk'", "'virtual_router_id 51'"] {
             assert!(text.contains(left), "{left}\n{text}");
         }
         assert!(!text.contains("auth_pass"), "secrets are not copied to the output");
@@ -423,11 +418,43 @@ mod tests {
             (r#"script "sh -c \"a | b\"""#, r#"track-script "/bin/sh -c 'sh -c \"a | b\"'""#),
             ("script a\n weight -2", "# 'vrrp_script s': 'weight -2': "),
             ("script a\n weight 2 reverse", "track-script \"/bin/sh -c '! ( a )'\""),
-            ("script a\n user nobody", "# 'vrrp_script s': 'user nobody': "),
+            ("script a\n user nobody", "track-script \"a\" user nobody"),
             ("script a", "# 'track_script gone': "),
         ] {
             assert!(import(script).contains(expected), "{expected}\n{}", import(script));
         }
+    }
+
+    #[test]
+    fn settings_stay_with_their_group_and_are_valid() {
+        let file = "global_defs {\n script_user a b\n}\nvrrp_script s {\n script check\n}\n\
+            vrrp_instance one {\n interface eth0\n use_vmac\n virtual_router_id 51\n priority 150\n advert_int 0.03\n\
+            preempt_delay 2.5\n unicast_src_ip 10.0.0.1\n unicast_peer {\n 10.0.0.2\n 10.0.0.3\n}\n\
+            virtual_ipaddress {\n 10.0.0.8\n}\n track_script {\n s\n}\n track_interface {\n eth2\n}\n\
+            notify_master \"up now\" c d\n notify_backup \"systemctl stop haproxy\"\n notify any\n\
+            virtual_routes {\n src 10.0.0.8 to 10.1.0.0/16 via 10.0.0.254 dev vrrp.51\n blackhole 10.2.0.0/16\n\
+            10.3.0.0/16 dev eth0 mtu 900\n}\n}\n\
+            vrrp_instance two {\n virtual_ipaddress {\n 10.0.0.9\n}\n track_interface {\n eth2\n}\n}\n";
+        let text = section(file).unwrap();
+        for line in [
+            "script-user a:b",
+            "virtual-mac 00:00:5e:00:01:33 for 10.0.0.8",
+            "virtual-route 10.1.0.0/16 src 10.0.0.8 via 10.0.0.254 dev eth0 for 10.0.0.8",
+            "virtual-route 10.2.0.0/16 blackhole for 10.0.0.8",
+            "preempt-delay 2500ms for 10.0.0.8",
+            "track-interface eth2",
+            "track-script \"check\" for 10.0.0.8",
+            "notify-master \"up now\" user c:d for 10.0.0.8",
+            "notify-fault \"any INSTANCE one FAULT 150\" for 10.0.0.8",
+            "election-timeout 45ms 90ms",
+            "# '10.3.0.0/16 dev eth0 mtu 900': add this route in a 'notify-master' script",
+            "# 'notify_backup systemctl stop haproxy': not needed, lb runs on all nodes",
+        ] {
+            assert!(text.lines().any(|found| found.trim() == line), "{line}\n{text}");
+        }
+        let sources = [haproxy_cfg_parser::Source::new("a.cfg", text)];
+        let (_, found) = haproxy_cfg_parser::parse(&sources, &haproxy_cfg_parser::SystemWorld::default());
+        assert!(found.is_empty(), "{found:?}");
     }
 
     #[test]
