@@ -4,6 +4,7 @@
 mod driver;
 mod expiry;
 mod members;
+mod permit;
 
 use crate::command_replication::CommandReplicator;
 use crate::control::{DriverCommand, DriverFlags, View};

@@ -40,12 +40,40 @@ pub(crate) enum DriverCommand {
     Maintenance(String, bool, CommandReply),
     /// Makes this node the only Raft voter, to recover the cluster after the other nodes have been lost.
     Recover(CommandReply),
+    /// Checks that the node is running and has no Raft state.
+    RequireEmpty(Member, CommandReply),
+    /// Checks that no other machine answers for a VIP.
+    CheckVacancy(CheckReply),
+    /// Lets this node hold the VIPs until the quorum returns. `is_forced` ignores other machines.
+    ServeAlone { is_forced: bool, reply: CheckReply },
+    /// Revokes `ServeAlone`.
+    EndServeAlone(oneshot::Sender<()>),
     /// Stops the node.
     Stop,
 }
 
 /// Channel that receives the result of a command.
 pub(crate) type CommandReply = oneshot::Sender<Result<(), String>>;
+
+/// Channel that receives whether this node may serve the VIPs without a quorum.
+pub(crate) type CheckReply = oneshot::Sender<Result<(), Obstacle>>;
+
+/// Reason why `cluster serve-alone on` is refused or ends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Obstacle {
+    #[error("another machine answers for a VIP")]
+    OtherHolder,
+    #[error("the cluster has a quorum")]
+    Quorum,
+    #[error(
+        "lb cannot query whether another machine has the VIPs; make sure that none does, and add 'force'"
+    )]
+    CannotProbe,
+    #[error("this node is a witness, is stopping, is not a member, or cannot use a VIP's interface")]
+    Unable,
+    #[error("an operator has turned it off")]
+    Revoked,
+}
 
 /// Status flags that a VIP group's event loop publishes to other threads.
 #[derive(Debug, Default)]
@@ -59,8 +87,10 @@ pub(crate) struct DriverFlags {
     /// tables.
     pub(crate) catching_up: AtomicBool,
     pub(crate) is_pair: AtomicBool,
-    /// Whether this node holds the VIPs without a quorum, which only a two-node cluster allows.
+    /// Whether this node holds the VIPs without a quorum.
     pub(crate) holds_alone: AtomicBool,
+    /// Whether `cluster serve-alone on` is in effect.
+    pub(crate) has_permit: AtomicBool,
     pub(crate) tie_breaker_down: AtomicBool,
 }
 

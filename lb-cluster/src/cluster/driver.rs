@@ -1,6 +1,8 @@
 //! Event loop of the cluster thread: polls Raft, steps the VIP state machines and applies their
 //! actions.
 
+mod alone;
+mod clearance;
 mod commands;
 mod config;
 mod handover;
@@ -22,11 +24,12 @@ use crate::control::{DriverCommand, View};
 use crate::raft::{Node, Role, Status};
 use crate::runtime::{self, Tasks, now, since};
 use crate::state::{Decision, LeaseTerm};
+use crate::vip::pair::Pair;
 use crate::vip::{Holder, Lease, VipStatus};
 use crate::{command_replication, files, health, secret_replication, table_replication};
+use alone::Alone;
 use handover::Outgoing;
 use lb_core::process::Severity;
-use pair::PairMode;
 use ranking::Standing;
 use relay::Relay;
 use reporting::ReportedState;
@@ -54,7 +57,8 @@ pub(super) struct Driver {
     outgoing: Outgoing,
     /// Previous VIP holders to which this node relays the packets of established connections, by node name.
     relays: BTreeMap<String, Relay>,
-    pair: Option<PairMode>,
+    pair: Option<Pair>,
+    alone: Alone,
     /// Leadership transfer that is due because this node has given up the VIPs.
     transfer: Option<Transfer>,
     /// VIP lease that this node has lost without recording the loss in the Raft log yet.
@@ -116,6 +120,7 @@ fn spawn_services(node: &Arc<Node>, config: &mut DriverConfig) -> Tasks {
 impl Driver {
     pub(super) fn new(node: Arc<Node>, mut config: DriverConfig) -> Self {
         let origin = now();
+        let is_pair = config.flags.is_pair.load(Ordering::Relaxed);
         Self {
             commands: config.requests.as_ref().map(|requests| Arc::clone(&requests.common)),
             tasks: spawn_services(&node, &mut config),
@@ -125,7 +130,8 @@ impl Driver {
             ),
             outgoing: Outgoing::default(),
             relays: BTreeMap::new(),
-            pair: config.backend.prober().is_some().then(|| PairMode::new(origin, &config)),
+            pair: is_pair.then(|| Pair::new(origin, config.is_senior, config.heartbeat, config.election)),
+            alone: Alone::default(),
             transfer: None,
             unrecorded_release: None,
             step_down: None,
@@ -224,7 +230,7 @@ impl Driver {
         }
         self.advance_handover(status, leads);
         let mut inputs = self.holder_inputs(status, leads, &backend);
-        self.apply_pair_rules(status, &backend, &mut inputs);
+        self.apply_alone_rules(status, &backend, &mut inputs);
         self.step_holder(status, &inputs);
         self.publish(status);
     }

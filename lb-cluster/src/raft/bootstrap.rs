@@ -1,13 +1,16 @@
 //! Cluster bootstrap. A cluster is created only when all configured nodes are reachable, have empty
 //! state and list the same members.
 
-use super::Raft;
 use super::network::{NodeInfo, Request, Response, send_request};
+use super::{Error, Node, Raft};
 use crate::events::Events;
 use crate::runtime::sleep;
 use crate::state::{Member, NodeId};
 use crate::transport::{Caller, Link};
 use lb_core::process::Severity;
+use openraft::Vote;
+use openraft::async_runtime::WatchReceiver;
+use openraft::raft::VoteRequest;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -120,5 +123,32 @@ pub(super) async fn bootstrap_cluster(
             events.tell(Severity::Warning, format!("{why}."));
         }
         sleep(POLL_INTERVAL).await;
+    }
+}
+
+impl Node {
+    /// Checks that `member` is running and has no Raft state, so that it can be added.
+    pub(crate) async fn require_empty(&self, member: Member) -> Result<(), Error> {
+        let mut link = Link::new(self.caller.clone(), member.clone());
+        let why = match send_request(&mut link, None, Request::Census, REQUEST_TIMEOUT).await {
+            Ok(Response::NodeInfo(info)) if info.empty => return Ok(()),
+            Ok(_) => "it still belongs to a cluster".to_owned(),
+            Err(error) => error.to_string(),
+        };
+        let name = member.name;
+        Err(Error::Settings(format!(
+            "Cannot add {name}: {why}; start it with an empty data-dir. Nothing was changed."
+        )))
+    }
+
+    /// Uses up `term`, so that any leader that needs this node's vote has a higher one. Does nothing during a
+    /// leader's lease.
+    ///
+    /// The node votes for a candidate that does not exist, which to Raft is an ordinary failed election. The ID is
+    /// the highest because openraft orders the votes of one term by it.
+    pub(crate) async fn raise_term(&self, term: u64) {
+        let last_log = self.raft.data_metrics().borrow_watched().last_log;
+        // An error means that the node has stopped.
+        let _ = self.raft.vote(VoteRequest::new(Vote::new(term, NodeId(u64::MAX)), last_log)).await;
     }
 }

@@ -9,12 +9,26 @@
 //!
 //! If neither node holds the VIPs, a fixed one of the two has priority. It announces with each probe that it
 //! intends to take them, and the other node waits.
+//!
+//! A standby that finds the VIPs taken *offers* its rank. A holder of a lower rank then releases them.
 
 use super::Moment;
 use crate::messages::rank::Rank;
+use serde::{Deserialize, Serialize};
 use std::time::{Duration, Instant};
 
-const PROBE_INTERVAL: Duration = Duration::from_millis(50);
+pub(crate) const PROBE_INTERVAL: Duration = Duration::from_millis(50);
+/// Number of probes over which a sweep spreads the queries for all VIPs. They fit into `QUIET_WINDOW`.
+pub(crate) const PROBES_PER_SWEEP: usize = 8;
+/// Time for which a holder broadcasts with every probe, after it has lost or detected its peer.
+const ALERT_TIME: Duration = Duration::from_secs(1);
+/// Interval between a lone holder's signals after that. Two fit into the `QUIET_WINDOW` of a returning peer.
+const SIGNAL_INTERVAL: Duration = Duration::from_millis(200);
+/// Interval between a lone holder's queries for the VIPs after `ALERT_TIME`.
+const QUERY_INTERVAL: Duration = Duration::from_secs(2);
+/// Initial and maximum time for which the peer must offer a higher rank before the holder releases the VIPs. It
+/// doubles with each release, in case a check fails on whichever node holds them.
+const OFFER_PATIENCE: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(600));
 /// Interval between pings to the tie-breaker host while the peer is reachable. These pings do not affect
 /// which node holds the VIPs. They only detect an unreachable tie-breaker.
 const MONITOR_INTERVAL: Duration = Duration::from_secs(1);
@@ -27,8 +41,11 @@ const ECHO_VALIDITY: Duration = Duration::from_millis(400);
 /// An isolated holder has released them by then, because it keeps them only for `ECHO_VALIDITY`. The
 /// difference covers clock drift and the delay in blocking VIP traffic.
 const QUIET_WINDOW: Duration = Duration::from_millis(500);
-/// Maximum gap between two events that count as one continuous series. It applies to ping replies from the
-/// tie-breaker host, and to another host's claims to the VIPs.
+/// Maximum gap in a continuous series of the tie-breaker's replies or the peer's offers. It tolerates a router
+/// that answers five pings a second.
+const MAX_REPLY_GAP: Duration = Duration::from_millis(300);
+/// Maximum gap in a continuous series of claims by another host, and maximum age of the reply on which a node
+/// acquires the VIPs.
 const MAX_GAP: Duration = Duration::from_millis(160);
 /// Additional time for which the peer must be silent before an unhealthy node starts probing, so that a
 /// healthy peer acquires the VIPs first.
@@ -36,27 +53,40 @@ const UNHEALTHY_DELAY: Duration = Duration::from_secs(1);
 const MAINTENANCE_DELAY: Duration = Duration::from_secs(3);
 
 /// Packets that one probe sends in addition to the ICMP echo request to the tie-breaker host.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Probe {
     /// Whether to send ARP or NDP queries that check if another host has the VIPs.
     pub vips: bool,
+    /// Whether the queries cover a share of all VIPs instead of one or two.
+    pub sweep: bool,
     /// Whether to announce to the peer that this node is about to acquire the VIPs, so that both do not
     /// acquire them at once.
     pub intent: bool,
     /// Whether to announce that this node holds the VIPs. The peer then learns this even if its own ARP or
     /// NDP queries get lost.
     pub holds: bool,
+    /// Term in which this node holds the VIPs.
+    pub term: u64,
+    /// This node's rank, if it could take over the VIPs from their holder.
+    pub offer: Option<u8>,
 }
 
 /// Event that a [`Prober`] received: a reply from the tie-breaker host, or a competing claim to the VIPs.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ProbeEvent {
-    /// The tie-breaker answered the probe sent at this time.
-    Answered(Instant),
     /// Another host answers for a VIP, or the peer has announced that it holds them.
     Conflict,
     /// The peer is about to acquire the VIPs.
     Intent,
+    /// The peer holds the VIPs in this term.
+    Term(u64),
+    /// The peer has this rank and could take over.
+    Offer(u8),
+    /// The queries of a probe with [`Probe::sweep`] have been sent.
+    Swept,
+    /// The tie-breaker answered the probe sent at this time.
+    #[serde(skip)]
+    Answered(Instant),
 }
 
 /// Sends the ARP, NDP and ICMP probes with which two nodes that have lost contact decide which of them
@@ -66,6 +96,36 @@ pub trait Prober: Send + std::fmt::Debug {
     fn send(&mut self, probe: Probe);
     /// Returns the next received echo reply or competing claim to the VIPs, in the order of arrival.
     fn receive(&mut self) -> Option<ProbeEvent>;
+    /// Returns whether the cluster is a pair. Otherwise there is no tie-breaker, and only operators' commands probe.
+    fn is_pair(&self) -> bool {
+        true
+    }
+}
+
+/// Limits the broadcasts of a node that holds the VIPs alone, which it may do for days.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct HolderPacing {
+    alert_until: Moment,
+    next_signal: Moment,
+    next_query: Moment,
+}
+
+impl HolderPacing {
+    fn alert(&mut self, now: Moment) {
+        self.alert_until = now + ALERT_TIME;
+    }
+
+    pub(crate) fn probe(&mut self, now: Moment) -> Probe {
+        let holds = now < self.alert_until || now >= self.next_signal;
+        let vips = now < self.alert_until || holds && now >= self.next_query;
+        if holds {
+            self.next_signal = now + SIGNAL_INTERVAL;
+        }
+        if vips {
+            self.next_query = now + QUERY_INTERVAL;
+        }
+        Probe { vips, holds, ..Probe::default() }
+    }
 }
 
 /// Inputs to one step of the state machine that decides which node of a two-node cluster holds the VIPs
@@ -112,6 +172,13 @@ pub(crate) struct Pair {
     /// Times of the first and the latest claim to the VIPs by another host during the ongoing address
     /// conflict. A gap longer than `MAX_GAP` between claims starts a new conflict.
     conflict: Option<(Moment, Moment)>,
+    /// Send time of the latest reply that came soon enough after the previous one to allow a failover.
+    responsive: Moment,
+    /// The rank that the peer last offered, and the time of that offer.
+    offer: Option<(u8, Moment)>,
+    outranked_since: Option<Moment>,
+    offer_patience: Duration,
+    pacing: HolderPacing,
 }
 
 impl Pair {
@@ -130,6 +197,11 @@ impl Pair {
             quiet_since: None,
             contested: Moment::ZERO,
             conflict: None,
+            responsive: Moment::ZERO,
+            offer: None,
+            outranked_since: None,
+            offer_patience: OFFER_PATIENCE.0,
+            pacing: HolderPacing::default(),
         }
     }
 
@@ -145,14 +217,22 @@ impl Pair {
     }
 
     pub(crate) fn tie_breaker_responds(&self, now: Moment) -> bool {
-        now < self.answered.unwrap_or_default() + MONITOR_TIMEOUT
+        now < self.responsive + MONITOR_TIMEOUT
     }
 
     pub(crate) fn observe(&mut self, event: ProbeEvent, now: Moment) {
+        if matches!(event, ProbeEvent::Conflict | ProbeEvent::Intent | ProbeEvent::Offer(_)) {
+            self.pacing.alert(now);
+        }
         match event {
+            ProbeEvent::Term(_) | ProbeEvent::Swept => {}
+            ProbeEvent::Offer(rank) => self.offer = Some((rank, now)),
             ProbeEvent::Answered(sent) => {
                 let sent = sent.saturating_duration_since(self.origin);
-                let continues = self.answered.is_some_and(|before| sent <= before + MAX_GAP);
+                let continues = self.answered.is_some_and(|before| sent <= before + MAX_REPLY_GAP);
+                if !self.is_probing() || continues && self.answered < Some(sent) {
+                    self.responsive = self.responsive.max(sent);
+                }
                 let counts = sent > self.contested && self.probing_since.is_some_and(|since| sent >= since);
                 self.quiet_since = self.quiet_since.filter(|_| continues).or(counts.then_some(sent));
                 self.answered = self.answered.max(Some(sent));
@@ -183,10 +263,16 @@ impl Pair {
         if probes != self.is_probing() {
             (self.probing_since, self.quiet_since) = (probes.then_some(now), None);
             self.last_probe = self.last_probe.filter(|_| !probes);
+            self.pacing.alert(now);
         }
+        if silence < self.probe_after {
+            self.offer_patience = OFFER_PATIENCE.0;
+        }
+        let defers = self.defers_to_peer(inputs);
 
         let answered_within = |time| self.answered.is_some_and(|answered| now < answered + time);
         self.alone = probes
+            && !defers
             && if inputs.holds {
                 answered_within(ECHO_VALIDITY) && !self.must_yield(now)
             } else {
@@ -194,7 +280,7 @@ impl Pair {
                 let is_quiet = quiet.is_some_and(|(first, last)| last >= first + QUIET_WINDOW);
                 is_quiet && answered_within(MAX_GAP) && silence >= self.election
             };
-        if inputs.holds {
+        if inputs.holds || defers {
             // Keep the quiet timer reset while this node holds the VIPs. If it loses them, it must again
             // probe for a full `QUIET_WINDOW`, and announce its intent, before it takes them back.
             self.quiet_since = None;
@@ -204,9 +290,44 @@ impl Pair {
         if self.last_probe.is_some_and(|last| now < last + interval) {
             return None;
         }
-        let intent = probes && self.is_senior && !inputs.holds && answered_within(MAX_GAP);
         self.last_probe = Some(now);
-        Some(Probe { vips: probes, intent, holds: probes && inputs.holds })
+        Some(match (probes, inputs.holds) {
+            (false, _) => Probe::default(),
+            (true, true) => self.pacing.probe(now),
+            (true, false) => self.standby_probe(inputs, defers),
+        })
+    }
+
+    fn standby_probe(&mut self, inputs: &Inputs, defers: bool) -> Probe {
+        let now = inputs.now;
+        self.pacing.alert(now);
+        let is_connected = self.answered.is_some_and(|answered| now < answered + MAX_REPLY_GAP);
+        let is_steady = now < self.responsive + MAX_REPLY_GAP;
+        // The offer outlasts the conflict, so that the former holder waits until this node has acquired the VIPs.
+        let has_rival = self.conflict.is_some_and(|(_, last)| now < last + QUIET_WINDOW * 2);
+        Probe {
+            vips: is_connected || self.tie_breaker_responds(now),
+            sweep: is_steady && self.quiet_since.is_some_and(|since| now <= since + QUIET_WINDOW),
+            intent: self.is_senior && is_connected && !defers,
+            offer: (is_steady && has_rival).then_some(inputs.rank as u8),
+            ..Probe::default()
+        }
+    }
+
+    /// Returns whether this node must leave the VIPs to a peer that offers a higher rank.
+    fn defers_to_peer(&mut self, inputs: &Inputs) -> bool {
+        let now = inputs.now;
+        let is_outranked =
+            self.offer.is_some_and(|(rank, at)| rank > inputs.rank as u8 && now <= at + MAX_REPLY_GAP);
+        self.outranked_since = self.outranked_since.or(Some(now)).filter(|_| is_outranked);
+        if !inputs.holds {
+            return is_outranked;
+        }
+        let yields = self.outranked_since.is_some_and(|since| now >= since + self.offer_patience);
+        if yields {
+            self.offer_patience = (self.offer_patience * 2).min(OFFER_PATIENCE.1);
+        }
+        yields
     }
 
     /// Returns whether a holder must release the VIPs because another host answers for them. The node with
@@ -266,6 +387,48 @@ mod tests {
     #[test]
     fn lost_echoes_restart_the_window() {
         assert_eq!(run(false, false, |millis| (!(300..600).contains(&millis), None)), [1101]);
+    }
+
+    #[test]
+    fn five_replies_a_second_are_enough() {
+        assert_eq!(run(false, false, |millis| (millis % 200 == 0, None)), [801]);
+    }
+
+    /// Runs two nodes that share a LAN but have no contact, and returns who acquired the VIPs when, in seconds.
+    /// `rank` gets a node's index and whether it holds them.
+    fn holders(first: usize, rank: impl Fn(usize, bool) -> Rank) -> Vec<(usize, u64)> {
+        let (origin, millis) = (Instant::now(), Duration::from_millis);
+        let mut nodes = [true, false].map(|is_senior| Pair::new(origin, is_senior, millis(50), millis(300)));
+        let (mut holds, mut acquired) = ([first == 0, first == 1], Vec::new());
+        for (now, me) in (0..12_000).flat_map(|step| [0, 1].map(|me| (millis(step * 5), me))) {
+            let (held, rank) = (holds[me], rank(me, holds[me]));
+            let inputs = Inputs { now, contact: Moment::ZERO, rank, holds: held, raft_decides: false };
+            if let Some(probe) = nodes[me].step(&inputs) {
+                let signals = [
+                    probe.holds.then_some(ProbeEvent::Conflict),
+                    probe.intent.then_some(ProbeEvent::Intent),
+                    probe.offer.map(ProbeEvent::Offer),
+                ];
+                signals.into_iter().flatten().for_each(|event| nodes[1 - me].observe(event, now));
+                nodes[me].observe(ProbeEvent::Answered(origin + now), now);
+            }
+            holds[me] = nodes[me].alone || held && now < millis(225);
+            acquired.extend((holds[me] && !held).then_some((me, now.as_secs())));
+            assert_ne!(holds, [true, true]);
+        }
+        assert!(holds.contains(&true));
+        acquired
+    }
+
+    #[test]
+    fn holder_yields_only_to_a_higher_rank() {
+        let degraded_if = |fails| if fails { Rank::Degraded } else { Rank::Healthy };
+        for first in [0, 1] {
+            assert_eq!(holders(first, |node, _| degraded_if(node == first)), [(1 - first, 1)]);
+            assert_eq!(holders(first, |node, _| degraded_if(node != first)), []);
+            assert_eq!(holders(first, |_, _| Rank::Degraded), []);
+            assert!(holders(first, |_, holds| degraded_if(holds)).len() < 14, "the moves back off");
+        }
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Executes operators' commands on the cluster thread.
 
 use super::Driver;
-use crate::control::{CommandReply, DriverCommand};
+use crate::control::{CommandReply, DriverCommand, Obstacle};
 use crate::raft::{Error, Node, Role};
 use crate::runtime::{now, timeout};
 use crate::state::{Decision, State};
@@ -12,6 +12,8 @@ use std::time::Duration;
 
 /// Maximum wait for the local replica to apply a committed command.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(2);
+/// Maximum wait for the only member of a cluster to elect itself.
+const SELF_ELECTION_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl Driver {
     pub(super) fn execute(&mut self, command: DriverCommand) {
@@ -21,11 +23,23 @@ impl Driver {
             DriverCommand::Retire => self.retire(),
             DriverCommand::Stop => self.stopping = Some(now()),
             DriverCommand::Admit(member, reply) => {
-                self.reply_with(reply, async move { node.admit(member).await.map(drop) });
+                self.reply_with(reply, async move {
+                    await_own_election(&node).await;
+                    node.admit(member).await.map(drop)
+                });
             }
             DriverCommand::Remove(id, reply) => self.reply_with(reply, async move { node.remove(id).await }),
             DriverCommand::Maintenance(name, on, reply) => {
                 self.reply_with(reply, async move { set_maintenance(&node, &name, on).await });
+            }
+            DriverCommand::RequireEmpty(member, reply) => {
+                self.reply_with(reply, async move { node.require_empty(member).await });
+            }
+            DriverCommand::CheckVacancy(reply) => self.check_vacancy(reply),
+            DriverCommand::ServeAlone { is_forced, reply } => self.request_permit(is_forced, reply),
+            DriverCommand::EndServeAlone(reply) => {
+                self.end_permit(Obstacle::Revoked);
+                let _ = reply.send(());
             }
             DriverCommand::Recover(reply) => self.reply_with(reply, async move { node.recover().await }),
         }
@@ -60,6 +74,17 @@ impl Driver {
             let _ = reply.send(work.await.map_err(|error| error.to_string()));
         });
     }
+}
+
+/// Waits until a node that has just become the only member leads its cluster.
+async fn await_own_election(node: &Node) {
+    let is_pending = || {
+        let status = node.status();
+        status.seats.len() == 1 && !status.removed && !(status.role == Role::Leader && status.settled)
+    };
+    let mut changes = node.changes();
+    // After a timeout, the caller's request fails with the reason.
+    let _ = timeout(SELF_ELECTION_TIMEOUT, async { while is_pending() && changes.next().await {} }).await;
 }
 
 /// Commits the maintenance flag of node `name`, and waits until this node has applied it.

@@ -73,7 +73,7 @@ impl DriverConfig {
         // change.
         let senior = settings.listed.iter().min_by_key(|member| &member.name);
         let mut backend = BackendHandle::new(backend);
-        let is_pair = backend.prober().is_some().into();
+        let is_pair = backend.prober().is_some_and(|prober| prober.is_pair()).into();
         Self {
             witness: settings.me.witness,
             name: settings.me.name.clone(),

@@ -84,7 +84,9 @@ impl Driver {
         let needs_new_term = transfer.last_attempt.is_none() && self.standing.rank > Rank::Unable;
         let any_voter =
             || status.seats.iter().find(|seat| needs_new_term && seat.voter && seat.node != status.node);
-        let successor = prepared
+        let successor = self
+            .best_peer(status, |peer| peer.report.holds_alone)
+            .or(prepared)
             .or_else(|| self.best_peer(status, |_| true))
             .or_else(|| any_voter().map(|seat| seat.node));
         let Some(successor) = successor else { return };

@@ -121,7 +121,7 @@ impl Driver {
     /// Returns whether this node is probing the VIPs and the `tie-breaker` address. In a two-node cluster,
     /// a node sends these probes when its peer stops responding.
     fn is_probing(&self) -> bool {
-        self.pair.as_ref().is_some_and(|pair| pair.machine.is_probing())
+        self.alone.is_probing() || self.pair.as_ref().is_some_and(|pair| pair.is_probing())
     }
 
     /// Returns whether no VIP handover involves this node: it is neither handing the VIPs over, draining

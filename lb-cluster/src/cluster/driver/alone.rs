@@ -1,0 +1,276 @@
+//! Holds the VIPs *alone*, without a quorum, while a pair's tie-breaker or an operator's permit allows it.
+
+use super::Driver;
+use crate::cluster::permit::{self, Permit, VacancyCheck};
+use crate::control::{CheckReply, Obstacle};
+use crate::raft::{Rank, Status};
+use crate::runtime::since;
+use crate::state::{Decision, LeaseTerm};
+use crate::vip::pair::{Probe, ProbeEvent};
+use crate::vip::{Inputs, Lease, Moment, VipStatus};
+use lb_core::process::Severity;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+/// Maximum interval at which a node that holds the VIPs alone renews the guard.
+const RENEWAL_INTERVAL: Duration = Duration::from_millis(40);
+/// Time for which a holder carries on although its VIP agent is slow or an interface has no carrier.
+const UNABLE_GRACE: Duration = Duration::from_secs(1);
+/// Maximum amount by which the term in a peer's unauthenticated signal can raise this node's.
+const MAX_TERM_LEAD: u64 = 16;
+
+#[derive(Default)]
+pub(super) struct Alone {
+    /// Whether this node may be serving the VIPs without a Raft lease.
+    holds: bool,
+    renewed: Moment,
+    /// Term in which this node is about to acquire the VIPs alone.
+    next_term: Option<u64>,
+    /// Highest term in which this or another node is known to have held the VIPs alone.
+    highest_term: u64,
+    unable_since: Option<Moment>,
+    /// Start of the current contact with a leader or, on a leader, with a quorum.
+    pub(super) quorum_since: Option<Moment>,
+    /// Time of the latest such contact.
+    pub(super) contact: Option<Moment>,
+    /// Whether the quorum was lost for long enough that another node may have a permit, and no lease has begun since.
+    pub(super) follows_outage: bool,
+    permit: Option<Permit>,
+    /// The `cluster serve-alone` commands that wait for the permit to take effect.
+    applicants: Vec<CheckReply>,
+    check: Option<(VacancyCheck, Vec<CheckReply>)>,
+}
+
+impl Alone {
+    pub(super) fn is_probing(&self) -> bool {
+        self.permit.is_some() || self.check.is_some()
+    }
+}
+
+fn reply_all(replies: &mut Vec<CheckReply>, result: Result<(), Obstacle>) {
+    // A requester may have disconnected.
+    replies.drain(..).for_each(|reply| _ = reply.send(result));
+}
+
+impl Driver {
+    /// Returns whether this node may be serving the VIPs without a Raft lease.
+    pub(super) fn holds_alone(&self) -> bool {
+        self.alone.holds
+    }
+
+    /// Adjusts the inputs of the VIP state machine for this or another node holding the VIPs alone.
+    pub(super) fn apply_alone_rules(&mut self, status: &Status, backend: &VipStatus, inputs: &mut Inputs) {
+        let now = inputs.now;
+        let holds = self.holder.held_until().is_some_and(|until| now < until);
+        self.track_contact(status, inputs);
+        let must_yield = self.await_clearance(status, holds, inputs);
+        let lease = Lease::new(self.config.election);
+        let is_transferring = self.is_transferring(status);
+        let has_lease = inputs.leads.is_some()
+            && !is_transferring
+            && inputs.acked.is_some_and(|acked| now < lease.end(acked));
+        let is_other = |holder: LeaseTerm| holder.node != status.node && holder.term == status.term;
+        let is_leased =
+            has_lease && holds || self.has_quorum(status) && self.node.holder().is_some_and(is_other);
+        self.alone.follows_outage &= !is_leased;
+
+        if self.pair.is_some() || self.alone.is_probing() {
+            self.receive_probe_events(status.term, now);
+        }
+        self.step_check(now, holds);
+        let rank = self.rank_alone(holds, now);
+        let by_tie_breaker = self.step_pair(status, now, rank, holds, has_lease || must_yield);
+        let (quorum_since, is_able) = (self.alone.quorum_since, rank != Rank::Unable);
+        let by_permit =
+            self.step_permit(status, &permit::Inputs { now, quorum_since, is_leased, is_able, holds });
+
+        let next_term = self.alone.next_term.take();
+        if let Some(limit) = by_permit.then_some(Moment::MAX).or(by_tie_breaker) {
+            let term = self.holder.held_term().or(next_term).unwrap_or_else(|| self.start_term(status));
+            self.alone.next_term = (!self.holds()).then_some(term);
+            self.hold_alone(term, limit, inputs);
+        } else if self.alone.holds && holds && has_lease {
+            self.alone.holds = false;
+            self.holder.continue_in(status.term);
+            self.propose_in_background(Decision::Acquired(LeaseTerm {
+                node: status.node,
+                term: status.term,
+            }));
+        } else {
+            self.alone.holds &= self.holds() || !backend.settled;
+            // During a leadership transfer, the VIP state machine must treat this node as a non-leader.
+            // Otherwise it could reacquire the VIPs, because `Holder::continue_in` erases its record of the
+            // transfer.
+            inputs.leads = inputs.leads.filter(|_| !is_transferring);
+        }
+        self.report_alone(has_lease);
+    }
+
+    fn track_contact(&mut self, status: &Status, inputs: &Inputs) {
+        let acked = status.quorum_acked.filter(|_| inputs.leads.is_some());
+        let contact = acked.max(self.node.leader_heard()).max(self.node.eligibility().last_query());
+        let (alone, election) = (&mut self.alone, self.config.election);
+        let is_older =
+            |contact: Option<Moment>, age: Duration| contact.is_none_or(|at| inputs.now > at + age);
+        // An ordinary failover is over sooner, so it does not wait for the members' reports. An idle follower
+        // skips steps, so its stored contact can be old without an outage.
+        let was_cut_off = alone.quorum_since.is_none() || inputs.leads.is_some();
+        if was_cut_off && is_older(alone.contact, election * (permit::QUIET_TIMEOUTS - 1)) {
+            (alone.follows_outage, alone.quorum_since) = (true, None);
+        }
+        alone.contact = alone.contact.max(contact.map(|at| at.saturating_duration_since(self.origin)));
+        alone.quorum_since =
+            alone.quorum_since.or(Some(inputs.now)).filter(|_| !is_older(alone.contact, election));
+    }
+
+    /// Returns this node's rank, except that a holder is not `Unable` because of a brief fault. No other node
+    /// could take over sooner.
+    fn rank_alone(&mut self, holds: bool, now: Moment) -> Rank {
+        let rank = self.standing.rank;
+        self.alone.unable_since = self.alone.unable_since.or(Some(now)).filter(|_| rank == Rank::Unable);
+        let is_brief = self.alone.unable_since.is_some_and(|since| now < since + UNABLE_GRACE);
+        if holds && is_brief && !self.ineligible && self.stopping.is_none() { Rank::Degraded } else { rank }
+    }
+
+    /// Returns a term above that of every known holder, and makes Raft continue from there. `notify` programs
+    /// order the holders by their terms.
+    fn start_term(&mut self, status: &Status) -> u64 {
+        // A node that has voted could no longer create a cluster.
+        if status.seats.is_empty() {
+            return status.term;
+        }
+        let term = status.term.max(self.alone.highest_term).saturating_add(1);
+        self.alone.highest_term = term;
+        let node = Arc::clone(&self.node);
+        self.tasks.spawn(async move { node.raise_term(term).await });
+        term
+    }
+
+    /// Presents the VIP state machine with a lease in `term` that ends no later than `limit`.
+    fn hold_alone(&mut self, term: u64, limit: Moment, inputs: &mut Inputs) {
+        let lease = Lease::new(self.config.election);
+        self.alone.holds = true;
+        self.holder.continue_in(term);
+        if inputs.now >= self.alone.renewed + RENEWAL_INTERVAL.min(lease.length() / 8) {
+            self.alone.renewed = inputs.now;
+        }
+        let until =
+            lease.end(self.alone.renewed).min(limit).max(self.holder.held_until().unwrap_or_default());
+        let acked = until.checked_sub(lease.length());
+        *inputs = Inputs { leads: Some(term), acked, fit: true, other_fit: false, ..*inputs };
+    }
+
+    pub(super) fn send_probe(&mut self, probe: Option<Probe>) {
+        if let Some((probe, prober)) = probe.zip(self.config.backend.prober()) {
+            prober.send(Probe { term: self.holder.held_term().unwrap_or_default(), ..probe });
+        }
+    }
+
+    fn receive_probe_events(&mut self, own_term: u64, now: Moment) {
+        let Some(prober) = self.config.backend.prober() else { return };
+        let alone = &mut self.alone;
+        while let Some(event) = prober.receive() {
+            if let ProbeEvent::Term(term) = event {
+                alone.highest_term = alone.highest_term.max(term.min(own_term.saturating_add(MAX_TERM_LEAD)));
+            }
+            self.pair.iter_mut().for_each(|pair| pair.observe(event, now));
+            alone.permit.iter_mut().for_each(|permit| permit.observe(event));
+            alone.check.iter_mut().for_each(|(check, _)| check.observe(event));
+        }
+    }
+
+    /// Starts checking whether another machine has a VIP.
+    pub(super) fn check_vacancy(&mut self, reply: CheckReply) {
+        if self.config.backend.prober().is_none() {
+            let _ = reply.send(Err(Obstacle::CannotProbe));
+            return;
+        }
+        let now = since(self.origin);
+        // Earlier events must not count.
+        self.receive_probe_events(self.node.status().term, now);
+        self.alone.check.get_or_insert_with(|| (VacancyCheck::new(now), Vec::new())).1.push(reply);
+    }
+
+    fn step_check(&mut self, now: Moment, holds: bool) {
+        let Some((check, replies)) = &mut self.alone.check else { return };
+        if let Some(result) = check.result(now) {
+            reply_all(replies, result);
+            self.alone.check = None;
+        } else {
+            let probe = check.probe(now).map(|probe| Probe { holds, ..probe });
+            self.send_probe(probe);
+        }
+    }
+
+    /// Handles `cluster serve-alone on`. The reply follows once this node holds the VIPs or is refused.
+    pub(super) fn request_permit(&mut self, is_forced: bool, reply: CheckReply) {
+        let (status, now) = (self.node.status(), since(self.origin));
+        if self.alone.permit.is_none() && !is_forced && self.config.backend.prober().is_none() {
+            let obstacle = match () {
+                () if self.has_quorum(&status) => Obstacle::Quorum,
+                () if self.ineligible => Obstacle::Unable,
+                () => Obstacle::CannotProbe,
+            };
+            let _ = reply.send(Err(obstacle));
+            return;
+        }
+        // Earlier events must not count.
+        self.receive_probe_events(status.term, now);
+        self.alone.permit.get_or_insert_with(|| Permit::new(now, self.config.election, is_forced));
+        self.alone.applicants.push(reply);
+    }
+
+    /// Returns whether an operator's permit lets this node hold the VIPs.
+    fn step_permit(&mut self, status: &Status, inputs: &permit::Inputs) -> bool {
+        let Some(permit) = &mut self.alone.permit else { return false };
+        let is_outsider = status.removed
+            || status.seats.is_empty()
+                && !inputs.holds
+                && self.node.has_found_cluster.load(Ordering::Relaxed);
+        let is_refused = is_outsider || !inputs.is_able && !self.alone.applicants.is_empty();
+        let result = if is_refused { Err(Obstacle::Unable) } else { permit.step(inputs) };
+        let probe = permit.probe(inputs).filter(|_| result.is_ok());
+        self.send_probe(probe);
+        match result {
+            Err(obstacle) => self.end_permit(obstacle),
+            Ok(true) if inputs.holds => {
+                self.config.flags.has_permit.store(true, Ordering::Relaxed);
+                reply_all(&mut self.alone.applicants, Ok(()));
+            }
+            Ok(_) => {}
+        }
+        result == Ok(true)
+    }
+
+    pub(super) fn end_permit(&mut self, obstacle: Obstacle) {
+        self.alone.permit = None;
+        reply_all(&mut self.alone.applicants, Err(obstacle));
+        if self.config.flags.has_permit.swap(false, Ordering::Relaxed) {
+            let is_expected = matches!(obstacle, Obstacle::Quorum | Obstacle::Revoked);
+            let text = format!("'cluster serve-alone' has ended for {}: {obstacle}.", self.config.addresses);
+            self.config.events.tell(if is_expected { Severity::Notice } else { Severity::Warning }, text);
+        }
+    }
+
+    fn report_alone(&self, has_lease: bool) {
+        let (flags, events, addresses) = (&self.config.flags, &self.config.events, &self.config.addresses);
+        // Warn about serving without a quorum only after the VIP lease has expired. A shorter loss of
+        // contact is not worth a warning.
+        let was_alone = flags.holds_alone.load(Ordering::Relaxed);
+        let is_alone = self.alone.holds && (was_alone || !has_lease);
+        flags.holds_alone.store(is_alone, Ordering::Relaxed);
+        if is_alone && !was_alone {
+            let cause = match self.alone.permit {
+                Some(_) => "the quorum is lost, but an operator has run 'cluster serve-alone on'",
+                None => "the other node does not respond, but the tie-breaker does",
+            };
+            let text = format!(
+                "{cause}: serving {addresses} alone. Cluster-wide changes are refused until it is back."
+            );
+            events.tell(Severity::Warning, text);
+        } else if was_alone && !is_alone {
+            events.tell(Severity::Notice, format!("no longer serving {addresses} alone."));
+        }
+    }
+}

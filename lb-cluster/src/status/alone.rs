@@ -1,0 +1,162 @@
+//! Commands and status of a node without a quorum: `cluster serve-alone`, and the replacement of a pair's peer.
+
+use super::command::ResponseFuture;
+use super::metrics::{bool_value, gauge, one};
+use super::report::PairStatus;
+use super::{Observer, Report, send_order};
+use crate::control::{DriverCommand, DriverFlags, Obstacle};
+use crate::state::Member;
+use futures_util::future::{join_all, try_join_all};
+use lb_core::extension::{Metric, Reading};
+use lb_core::process::Severity;
+use std::net::IpAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
+use tokio::sync::{mpsc, oneshot};
+
+/// Sends a command to one VIP group's event loop and waits for the reply.
+async fn request<T>(
+    commands: &mpsc::Sender<DriverCommand>,
+    command: impl FnOnce(oneshot::Sender<T>) -> DriverCommand,
+) -> Result<T, String> {
+    let (reply, result) = oneshot::channel();
+    send_order(commands, command(reply))?;
+    result.await.map_err(|_| "This node is starting or stopping; try again.".to_owned())
+}
+
+/// Returns whether another machine answers ARP or NDP queries for a VIP. Takes about a second.
+pub(super) async fn other_holder(observer: &Observer) -> Result<bool, String> {
+    let checks: Vec<_> =
+        observer.command_senders().map(|commands| request(commands, DriverCommand::CheckVacancy)).collect();
+    Ok(try_join_all(checks).await?.contains(&Err(Obstacle::OtherHolder)))
+}
+
+/// Handles `cluster serve-alone on [force]` and `cluster serve-alone off`.
+pub(super) fn serve_alone(observer: &Observer, args: &[String]) -> Result<ResponseFuture, String> {
+    let observer = observer.clone();
+    match args.iter().map(String::as_str).collect::<Vec<_>>()[..] {
+        ["on"] => Ok(Box::pin(grant_all(observer, false))),
+        ["on", "force"] => Ok(Box::pin(grant_all(observer, true))),
+        ["off"] => Ok(Box::pin(async move { revoke_all(&observer).await.map(|()| String::new()) })),
+        _ => Err("Expects 'on', 'on force' or 'off'.".to_owned()),
+    }
+}
+
+async fn grant_all(observer: Observer, is_forced: bool) -> Result<String, String> {
+    let was_on = has_permit(&observer);
+    let grants: Vec<_> = observer.command_senders().map(|commands| grant(commands, is_forced)).collect();
+    if let Err(refusal) = try_join_all(grants).await {
+        if !was_on {
+            revoke_all(&observer).await?;
+        }
+        return Err(refusal);
+    }
+    let name = &observer.about.me.name;
+    Ok(format!(
+        "{name} serves the VIPs alone until the quorum returns, or until 'cluster serve-alone off'.\n"
+    ))
+}
+
+async fn grant(commands: &mpsc::Sender<DriverCommand>, is_forced: bool) -> Result<(), String> {
+    let result = request(commands, |reply| DriverCommand::ServeAlone { is_forced, reply }).await?;
+    result.map_err(|obstacle| format!("Cannot serve alone: {obstacle}."))
+}
+
+async fn revoke_all(observer: &Observer) -> Result<(), String> {
+    let requests: Vec<_> =
+        observer.command_senders().map(|commands| request(commands, DriverCommand::EndServeAlone)).collect();
+    join_all(requests).await.into_iter().collect()
+}
+
+/// Returns whether `cluster add-node` would replace the lost peer of a pair.
+pub(super) fn is_lost_peer(report: &Report, name: &str) -> bool {
+    let is_peer = name != report.node && report.nodes.iter().any(|node| node.name == name);
+    is_peer && !report.quorum && report.pair.is_some() && report.nodes.len() == 2
+}
+
+/// Replaces the lost peer of a pair with the empty node `member`. The lost peer cannot vote for that, so this node
+/// first becomes the only member, as with `cluster recover`.
+pub(super) async fn replace_peer(observer: Observer, member: Member) -> Result<String, String> {
+    request(&observer.orders, |reply| DriverCommand::RequireEmpty(member.clone(), reply)).await??;
+    if other_holder(&observer).await? {
+        return Err("Another machine answers for a VIP; stop it first. Nothing was changed.".to_owned());
+    }
+    let groups: Vec<_> = observer.command_senders().collect();
+    for commands in groups {
+        request(commands, DriverCommand::Recover).await??;
+    }
+    let text = format!("an operator is replacing the lost node {} with an empty one.", member.name);
+    observer.events.tell(Severity::Warning, text);
+    request(&observer.orders, |reply| DriverCommand::Admit(member, reply)).await??;
+    Ok(String::new())
+}
+
+fn is_set(flag: &AtomicBool) -> bool {
+    flag.load(Ordering::Relaxed)
+}
+
+fn all_flags(observer: &Observer) -> impl Iterator<Item = &DriverFlags> {
+    std::iter::once(&*observer.flags).chain(observer.groups.iter().map(|group| &*group.flags))
+}
+
+/// Returns whether `cluster serve-alone on` is in effect.
+fn has_permit(observer: &Observer) -> bool {
+    all_flags(observer).any(|flags| is_set(&flags.has_permit))
+}
+
+/// Returns whether a pair's node serves any VIP group alone, and whether the tie-breakers of all groups respond.
+pub(super) fn pair_status(observer: &Observer) -> Option<PairStatus> {
+    is_set(&observer.flags.is_pair).then(|| PairStatus {
+        alone: all_flags(observer).any(|flags| is_set(&flags.holds_alone)),
+        tie_breaker: !all_flags(observer).any(|flags| is_set(&flags.tie_breaker_down)),
+    })
+}
+
+/// Returns the status of the pair's VIP group that contains `ip`.
+fn group_status(observer: &Observer, ip: IpAddr) -> Option<PairStatus> {
+    let group = observer.groups.iter().find(|group| group.addresses.contains(&ip));
+    let flags = group.map_or(&observer.flags, |group| &group.flags);
+    is_set(&flags.is_pair).then(|| PairStatus {
+        alone: is_set(&flags.holds_alone),
+        tie_breaker: !is_set(&flags.tie_breaker_down),
+    })
+}
+
+/// Returns the lines of `show cluster` for `serve-alone`, and for the VIPs that differ from a pair's summary.
+pub(super) fn status_lines(report: &Report, observer: &Observer) -> String {
+    let differing = report.addresses.iter().filter_map(|address| {
+        let status = group_status(observer, address.ip).filter(|status| Some(*status) != report.pair)?;
+        let mode = if status.alone { "serving alone" } else { "not serving alone" };
+        let tie_breaker = if status.tie_breaker { "responds" } else { "does not respond" };
+        Some(format!("pair {}: {mode}, tie-breaker {tie_breaker}\n", address.ip))
+    });
+    differing
+        .chain(has_permit(observer).then(|| "serve-alone: on, until the quorum returns\n".to_owned()))
+        .collect()
+}
+
+pub(super) fn metrics(report: &Report, observer: &Observer) -> [Metric; 3] {
+    let by_address = |read: fn(PairStatus) -> bool| {
+        let samples = report.addresses.iter().filter_map(|address| {
+            let value = bool_value(read(group_status(observer, address.ip)?));
+            Some((vec![("address", address.ip.to_string())], Reading::Number(value)))
+        });
+        samples.collect()
+    };
+    [
+        gauge(
+            "lb_cluster_serve_alone",
+            "Whether 'cluster serve-alone on' is in effect",
+            one(bool_value(has_permit(observer))),
+        ),
+        gauge(
+            "lb_cluster_pair_address_alone",
+            "Whether this node of a pair holds the given VIP without its peer",
+            by_address(|status| status.alone),
+        ),
+        gauge(
+            "lb_cluster_pair_address_tie_breaker_up",
+            "Whether the tie-breaker of the given VIP responds to this node",
+            by_address(|status| status.tie_breaker),
+        ),
+    ]
+}

@@ -1,0 +1,168 @@
+//! Tests one path to the tie-breaker: by ping and, because routers limit or filter pings, by ARP or NDP.
+
+use super::topology::{Link, Mac, Path, ip_of};
+use crate::vip::kernel::frames;
+use nix::sys::socket::{SockaddrStorage, recvfrom};
+use socket2::{Domain, Protocol, SockFilter, Socket, Type};
+use std::io;
+use std::net::{IpAddr, Ipv6Addr, SocketAddr};
+use std::os::fd::AsRawFd;
+use std::time::{Duration, Instant};
+
+/// ICMP types of echo requests and replies.
+const ECHO_V4: (u8, u8) = (8, 0);
+const ECHO_V6: (u8, u8) = (128, 129);
+/// Time for which ARP or NDP requests accompany the pings after one went unanswered.
+const FALLBACK_TIME: Duration = Duration::from_secs(10);
+/// Minimum interval between broadcasts for a tie-breaker whose MAC address is unknown or may have changed.
+const BROADCAST_INTERVAL: Duration = Duration::from_millis(200);
+
+#[derive(Debug)]
+pub(super) struct Target {
+    pub(super) path: Path,
+    pub(super) link: Link,
+    pub(super) socket: Socket,
+    /// Identifies this socket's echo requests.
+    identifier: [u8; 2],
+    awaits_echo: bool,
+    last_lost_echo: Instant,
+    /// Sequence number of the latest ARP or NDP request, until it is answered.
+    solicited: Option<u16>,
+    mac: Option<Mac>,
+    last_broadcast: Option<Instant>,
+}
+
+impl Target {
+    pub(super) fn open(path: Path, link: Link) -> io::Result<Self> {
+        let [identifier @ .., _, _] = getrandom::u32().unwrap_or_else(|_| std::process::id()).to_le_bytes();
+        Ok(Self {
+            socket: icmp_socket(path.ip, &path.interface)?,
+            path,
+            link,
+            identifier,
+            awaits_echo: false,
+            last_lost_echo: Instant::now(),
+            solicited: None,
+            mac: None,
+            last_broadcast: None,
+        })
+    }
+
+    pub(super) fn ping(&mut self, sequence: u16) -> io::Result<()> {
+        if std::mem::replace(&mut self.awaits_echo, true) {
+            self.last_lost_echo = Instant::now();
+        }
+        let (kind, _) = if self.path.ip.is_ipv4() { ECHO_V4 } else { ECHO_V6 };
+        let mut request = [[kind, 0], [0, 0], self.identifier, sequence.to_be_bytes()];
+        // For ICMPv6, the kernel overwrites this checksum.
+        request[1] = frames::checksum(request.as_flattened()).to_be_bytes();
+        self.socket.send_to(request.as_flattened(), &SocketAddr::new(self.path.ip, 0).into()).map(drop)
+    }
+
+    /// Reads up to `limit` packets and returns the sequence numbers of the echo replies among them.
+    pub(super) fn read_echoes(&mut self, limit: usize) -> Vec<u16> {
+        let (mut packet, mut answered) = ([0; 128], Vec::new());
+        for _ in 0..limit {
+            let Ok((length, from)) = recvfrom::<SockaddrStorage>(self.socket.as_raw_fd(), &mut packet) else {
+                break;
+            };
+            // A raw IPv4 socket includes the IP header.
+            let start = if self.path.ip.is_ipv4() { usize::from(packet[0] & 0x0f) * 4 } else { 0 };
+            if let Some([_, _, _, _, a, b, high, low, ..]) = packet.get(start..length)
+                && from.as_ref().and_then(ip_of) == Some(self.path.ip)
+                && [*a, *b] == self.identifier
+            {
+                self.awaits_echo = false;
+                answered.push(u16::from_be_bytes([*high, *low]));
+            }
+        }
+        answered
+    }
+
+    /// Returns an ARP request or neighbour solicitation with its EtherType, if pings have been lost lately.
+    pub(super) fn solicit(&mut self, sequence: u16) -> Option<(u16, Vec<u8>)> {
+        let is_doubtful = self.solicited.take().is_some() || self.mac.is_none();
+        if !self.path.is_neighbour || self.last_lost_echo.elapsed() > FALLBACK_TIME {
+            return None;
+        }
+        let to = if is_doubtful && self.last_broadcast.is_none_or(|at| at.elapsed() >= BROADCAST_INTERVAL) {
+            self.last_broadcast = Some(Instant::now());
+            None
+        } else {
+            Some(self.mac?)
+        };
+        let request = solicitation(&self.link, to, self.path.ip)?;
+        self.solicited = Some(sequence);
+        Some(request)
+    }
+
+    /// Returns the sequence number of the latest request if `frame` is a reply. ARP and NDP have no sequence
+    /// numbers, but the reply has at least arrived after that request was made.
+    pub(super) fn match_reply(&mut self, frame: &[u8]) -> Option<u16> {
+        const ARP_REPLY: u8 = 2;
+        const SOLICITED: u8 = 0x40;
+        let (mac, ip) = frames::claim(frame)?;
+        let is_reply =
+            if ip.is_ipv4() { *frame.get(21)? == ARP_REPLY } else { frame.get(58)? & SOLICITED != 0 };
+        if !is_reply || ip != self.path.ip || !frame.starts_with(&self.link.mac) {
+            return None;
+        }
+        self.mac = Some(mac);
+        self.solicited.take()
+    }
+}
+
+/// Builds a request for the MAC address of `ip`, sent to `to` or else broadcast. It has a sender address, so that
+/// the router does not mistake it for duplicate address detection.
+fn solicitation(link: &Link, to: Option<Mac>, ip: IpAddr) -> Option<(u16, Vec<u8>)> {
+    link.addresses.iter().find_map(|own| match (*own, ip) {
+        (IpAddr::V4(own), IpAddr::V4(ip)) => {
+            let (to, header) = (to.unwrap_or([0xff; 6]), [8, 6, 0, 1, 8, 0, 6, 4, 0, 1]);
+            let parts: [&[u8]; 7] =
+                [&to, &link.mac, &header, &link.mac, &own.octets(), &[0; 6], &ip.octets()];
+            Some((frames::ARP, parts.concat()))
+        }
+        (IpAddr::V6(own), IpAddr::V6(ip)) if own.is_unicast_link_local() => {
+            Some((frames::IPV6, neighbour_solicitation(link.mac, own, to, ip)))
+        }
+        _ => None,
+    })
+}
+
+/// Builds a neighbour solicitation with the source link-layer address option (RFC 4861, section 4.3).
+fn neighbour_solicitation(mac: Mac, own: Ipv6Addr, to: Option<Mac>, ip: Ipv6Addr) -> Vec<u8> {
+    const ICMPV6: u8 = 58;
+    const LENGTH: u8 = 32;
+    let (own, ip @ [.., a, b, c]) = (own.octets(), ip.octets());
+    let group = ([0x33, 0x33, 0xff, a, b, c], [0xff, 2, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1, 0xff, a, b, c]);
+    let (to, destination) = to.map_or(group, |to| (to, ip));
+    let mut message = [&[135, 0, 0, 0, 0, 0, 0, 0][..], &ip, &[1, 1], &mac].concat();
+    let pseudo = [&own[..], &destination, &[0, 0, 0, LENGTH, 0, 0, 0, ICMPV6], &message].concat();
+    message.splice(2..4, frames::checksum(&pseudo).to_be_bytes());
+    let header = [0x60, 0, 0, 0, 0, LENGTH, ICMPV6, 255];
+    [&to[..], &mac, &frames::IPV6.to_be_bytes(), &header, &own, &destination, &message].concat()
+}
+
+/// Opens a raw socket on `interface` that receives only echo replies.
+fn icmp_socket(target: IpAddr, interface: &str) -> io::Result<Socket> {
+    const HEADER_LENGTH: u16 = 0xb1;
+    const ZERO_INDEX: u16 = 0x01;
+    const BYTE_AT_INDEX: u16 = 0x50;
+    const EQUAL: u16 = 0x15;
+    const RETURN: u16 = 0x06;
+    let (domain, protocol, (_, reply), find_header) = match target {
+        IpAddr::V4(_) => (Domain::IPV4, Protocol::ICMPV4, ECHO_V4, HEADER_LENGTH),
+        IpAddr::V6(_) => (Domain::IPV6, Protocol::ICMPV6, ECHO_V6, ZERO_INDEX),
+    };
+    let socket = Socket::new(domain, Type::RAW, Some(protocol))?;
+    socket.attach_filter(&[
+        SockFilter::new(find_header, 0, 0, 0),
+        SockFilter::new(BYTE_AT_INDEX, 0, 0, 0),
+        SockFilter::new(EQUAL, 0, 1, reply.into()),
+        SockFilter::new(RETURN, 0, 0, u32::MAX),
+        SockFilter::new(RETURN, 0, 0, 0),
+    ])?;
+    socket.bind_device(Some(interface.as_bytes()))?;
+    socket.set_nonblocking(true)?;
+    Ok(socket)
+}

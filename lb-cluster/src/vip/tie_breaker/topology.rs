@@ -1,0 +1,170 @@
+//! Looks up the local interfaces and the path to the tie-breaker, which may change while lb runs.
+
+use std::collections::{BTreeMap, HashSet};
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+
+pub(super) type Mac = [u8; 6];
+
+/// `RTF_REJECT`, the flag of `unreachable` and `prohibit` routes.
+const REJECT: u32 = 0x200;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Link {
+    pub(super) index: u32,
+    pub(super) mac: Mac,
+    /// The interface's addresses, except the group's VIPs.
+    pub(super) addresses: Vec<IpAddr>,
+}
+
+/// A way to reach the tie-breaker.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Path {
+    pub(super) ip: IpAddr,
+    pub(super) interface: String,
+    /// Whether the tie-breaker is on the interface's LAN. Otherwise an ARP reply could only be a proxy's.
+    pub(super) is_neighbour: bool,
+}
+
+/// The settings that a lookup needs.
+#[derive(Debug)]
+pub(super) struct Lookup {
+    pub(super) vips: HashSet<IpAddr>,
+    /// The interface of the first VIP, or `None` outside a pair, where there is no tie-breaker.
+    pub(super) interface: Option<String>,
+    pub(super) tie_breaker: Option<IpAddr>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Topology {
+    /// All local interfaces, by name.
+    pub(super) links: BTreeMap<String, Link>,
+    pub(super) paths: Vec<Path>,
+}
+
+impl Lookup {
+    /// Reads the interfaces and routes. Can block for as long as another program holds the routing lock.
+    pub(super) fn run(&self) -> io::Result<Topology> {
+        let mut links = BTreeMap::<String, Link>::new();
+        for entry in nix::ifaddrs::getifaddrs()? {
+            let Some(address) = entry.address else { continue };
+            let link = links.entry(entry.interface_name).or_default();
+            if let Some(hardware) = address.as_link_addr() {
+                link.index = u32::try_from(hardware.ifindex()).unwrap_or_default();
+                link.mac = hardware.addr().unwrap_or_default();
+            }
+            link.addresses.extend(ip_of(&address).filter(|ip| !self.vips.contains(ip)));
+        }
+        let paths = self.interface.as_ref().map(|interface| {
+            let read = |file| std::fs::read_to_string(file).unwrap_or_default();
+            let routes = parse_routes(&read("/proc/net/route"), &read("/proc/net/ipv6_route"));
+            select_paths(&routes, interface, self.tie_breaker)
+        });
+        Ok(Topology { links, paths: paths.unwrap_or_default() })
+    }
+}
+
+pub(super) fn ip_of(address: &nix::sys::socket::SockaddrStorage) -> Option<IpAddr> {
+    let v4 = address.as_sockaddr_in().map(|address| IpAddr::V4(address.ip()));
+    v4.or_else(|| address.as_sockaddr_in6().map(|address| IpAddr::V6(address.ip())))
+}
+
+#[derive(Debug)]
+struct Route {
+    destination: IpAddr,
+    prefix: u32,
+    /// The unspecified address for a directly connected network.
+    gateway: IpAddr,
+    interface: String,
+}
+
+impl Route {
+    fn contains(&self, ip: IpAddr) -> bool {
+        match (self.destination, ip) {
+            (IpAddr::V4(net), IpAddr::V4(ip)) => {
+                (net.to_bits() ^ ip.to_bits()).leading_zeros() >= self.prefix
+            }
+            (IpAddr::V6(net), IpAddr::V6(ip)) => {
+                (net.to_bits() ^ ip.to_bits()).leading_zeros() >= self.prefix
+            }
+            _ => false,
+        }
+    }
+}
+
+/// Selects the paths to `tie_breaker`, or else to a default gateway. Uses another interface than the VIP's only if
+/// that has no such route, as on an inside LAN.
+fn select_paths(routes: &[Route], interface: &str, tie_breaker: Option<IpAddr>) -> Vec<Path> {
+    let is_usable = |route: &&Route| match tie_breaker {
+        Some(ip) => route.contains(ip),
+        None => route.prefix == 0 && !route.gateway.is_unspecified(),
+    };
+    let usable = routes.iter().filter(is_usable);
+    let best = usable.min_by_key(|route| (route.interface != interface, std::cmp::Reverse(route.prefix)));
+    let routed = best.map(|route| Path {
+        ip: tie_breaker.unwrap_or(route.gateway),
+        interface: route.interface.clone(),
+        is_neighbour: route.gateway.is_unspecified() || tie_breaker.is_none_or(|ip| ip == route.gateway),
+    });
+    // Policy routing may reach the tie-breaker through the VIP's interface although the main table does not.
+    let unrouted = tie_breaker.filter(|_| best.is_none_or(|route| route.interface != interface));
+    let unrouted = unrouted.map(|ip| Path { ip, interface: interface.to_owned(), is_neighbour: false });
+    routed.into_iter().chain(unrouted).collect()
+}
+
+/// Parses `/proc/net/route` and `/proc/net/ipv6_route`, which list equal destinations by ascending metric.
+fn parse_routes(ipv4: &str, ipv6: &str) -> Vec<Route> {
+    let hex = |text: &str| u32::from_str_radix(text, 16).ok();
+    let v4 = |text: &str| Some(IpAddr::V4(Ipv4Addr::from(hex(text)?.to_ne_bytes())));
+    let v6 = |text: &str| Some(IpAddr::V6(Ipv6Addr::from(u128::from_str_radix(text, 16).ok()?)));
+    let parse = |line: &str| {
+        let (name, flags, destination, prefix, gateway) = match line.split_whitespace().collect::<Vec<_>>()[..]
+        {
+            [name, net, via, flags, _, _, _, mask, _, _, _] => {
+                (name, flags, v4(net)?, hex(mask)?.count_ones(), v4(via)?)
+            }
+            [net, prefix, _, _, via, _, _, _, flags, name] => (name, flags, v6(net)?, hex(prefix)?, v6(via)?),
+            _ => return None,
+        };
+        (hex(flags)? & REJECT == 0).then(|| Route {
+            destination,
+            prefix,
+            gateway,
+            interface: name.to_owned(),
+        })
+    };
+    ipv4.lines().chain(ipv6.lines()).filter_map(parse).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn paths(interface: &str, tie_breaker: &str) -> Vec<String> {
+        let route = |name: &str, parts: [[u8; 4]; 3]| {
+            let [net, via, mask] = parts.map(u32::from_ne_bytes);
+            format!("{name}\t{net:08X}\t{via:08X}\t0001\t0\t0\t0\t{mask:08X}\t0\t0\t0\n")
+        };
+        let ipv4 = route("eth0", [[0; 4], [10, 0, 0, 254], [0; 4]])
+            + &route("eth0", [[10, 0, 0, 0], [0; 4], [255, 255, 255, 0]])
+            + &route("eth1", [[10, 1, 0, 0], [0; 4], [255, 255, 255, 0]]);
+        let any = "0".repeat(32);
+        let ipv6 = format!("{any} 00 {any} 00 fe800000000000000000000000000001 00000400 1 0 00000003 eth2\n");
+        let paths = select_paths(&parse_routes(&ipv4, &ipv6), interface, tie_breaker.parse().ok());
+        paths.iter().map(|path| format!("{} {} {}", path.ip, path.interface, path.is_neighbour)).collect()
+    }
+
+    #[test]
+    fn gateway_of_the_vips_interface_comes_first() {
+        assert_eq!(paths("eth0", ""), ["10.0.0.254 eth0 true"]);
+        assert_eq!(paths("eth2", ""), ["fe80::1 eth2 true"]);
+        assert_eq!(paths("eth1", ""), ["10.0.0.254 eth0 true"]);
+    }
+
+    #[test]
+    fn configured_tie_breaker_follows_the_routes() {
+        assert_eq!(paths("eth0", "10.0.0.9"), ["10.0.0.9 eth0 true"]);
+        assert_eq!(paths("eth0", "192.0.2.1"), ["192.0.2.1 eth0 false"]);
+        assert_eq!(paths("eth1", "10.0.0.9"), ["10.0.0.9 eth0 true", "10.0.0.9 eth1 false"]);
+    }
+}
