@@ -31,6 +31,9 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::{Duration, Instant};
 use tokio::sync::{Notify, watch};
 
+/// The port of a QUIC socket, and the first bytes of all connection IDs that it issues.
+type QuicSocket = (u16, [u8; 4]);
+
 /// A lease to listen on a group of VIPs. Clones share the same state. A new lease starts out not
 /// granted.
 #[derive(Clone, Debug)]
@@ -56,6 +59,7 @@ struct Inner {
     /// Sockets bound to a wildcard address such as `0.0.0.0`. Each is paired with the VIPs of this lease that
     /// it serves.
     shared: Mutex<Vec<(Weak<SharedSocket>, Vec<IpAddr>)>>,
+    quic_sockets: Mutex<Vec<Weak<QuicSocket>>>,
     /// Numbers of open client connections on the lease's VIPs, counted by their `LeaseTerm` guards: those
     /// accepted before a handover drain began, and those accepted during it.
     running: [AtomicUsize; 2],
@@ -81,6 +85,7 @@ impl Default for ListenLease {
             sockets: Mutex::default(),
             waiting: Mutex::default(),
             shared: Mutex::default(),
+            quic_sockets: Mutex::default(),
             running: Default::default(),
             parts: AtomicBool::new(false),
             refuses: AtomicBool::new(false),
@@ -236,6 +241,22 @@ impl ListenLease {
         let mut shared = self.0.shared.lock().unwrap_or_else(PoisonError::into_inner);
         shared.retain(|(socket, _)| socket.strong_count() > 0);
         shared.push((Arc::downgrade(socket), ips));
+    }
+
+    /// Records a QUIC socket that serves this lease's VIPs, until `socket` is dropped. After a handover, the new
+    /// holder relays that socket's packets.
+    #[doc(hidden)]
+    pub fn register_quic_socket(&self, socket: &Arc<QuicSocket>) {
+        let mut sockets = self.0.quic_sockets.lock().unwrap_or_else(PoisonError::into_inner);
+        sockets.retain(|socket| socket.strong_count() > 0);
+        sockets.push(Arc::downgrade(socket));
+    }
+
+    /// Returns the registered QUIC sockets.
+    #[doc(hidden)]
+    pub fn quic_sockets(&self) -> Vec<QuicSocket> {
+        let sockets = self.0.quic_sockets.lock().unwrap_or_else(PoisonError::into_inner);
+        sockets.iter().filter_map(|socket| Some(*socket.upgrade()?)).collect()
     }
 
     /// Returns true if both handles refer to the same lease.

@@ -51,7 +51,7 @@ impl Drop for LeaseTerm {
 /// The VIPs served by a listener on a wildcard address such as `0.0.0.0`, each with its listen lease.
 #[derive(Clone, Debug)]
 pub struct Covered {
-    /// Each VIP with its listen lease.
+    /// Each VIP with its listen lease, sorted by address.
     ips: Arc<[(IpAddr, ListenLease)]>,
     /// The first VIP's listen lease, which permits this node to accept connections to that VIP.
     permit: ListenLease,
@@ -60,14 +60,19 @@ pub struct Covered {
 impl Covered {
     /// Creates a set of VIPs that all use the same lease.
     pub fn new(ips: impl IntoIterator<Item = IpAddr>, permit: &ListenLease) -> Self {
-        Self { ips: ips.into_iter().map(|ip| (ip, permit.clone())).collect(), permit: permit.clone() }
+        Self::sorted(ips.into_iter().map(|ip| (ip, permit.clone())).collect(), permit.clone())
     }
 
     /// Creates a set of VIPs that each use their own group's lease.
     pub(crate) fn each(ips: impl IntoIterator<Item = IpAddr>, permits: &ListenLeases) -> Self {
-        let ips: Arc<[_]> = ips.into_iter().map(|ip| (ip, permits.of(ip))).collect();
+        let ips: Vec<_> = ips.into_iter().map(|ip| (ip, permits.of(ip))).collect();
         let permit = ips.first().map(|(_, permit)| permit.clone()).unwrap_or_default();
-        Self { ips, permit }
+        Self::sorted(ips, permit)
+    }
+
+    fn sorted(mut ips: Vec<(IpAddr, ListenLease)>, permit: ListenLease) -> Self {
+        ips.sort_by_key(|(ip, _)| *ip);
+        Self { ips: ips.into(), permit }
     }
 
     /// Returns the first VIP's listen lease, which permits this node to accept connections to that VIP.
@@ -112,7 +117,7 @@ impl Covered {
     pub fn at(&self, reached: SocketAddr) -> Option<&ListenLease> {
         // A dual-stack socket reports IPv4 addresses as IPv4-mapped IPv6.
         let reached = reached.ip().to_canonical();
-        self.ips.iter().find(|(ip, _)| *ip == reached).map(|(_, permit)| permit)
+        self.ips.get(self.ips.binary_search_by_key(&reached, |(ip, _)| *ip).ok()?).map(|(_, permit)| permit)
     }
 }
 
