@@ -4,7 +4,7 @@
 use nix::sys::socket::{LinkAddr, SockaddrLike};
 use std::fs::File;
 use std::io;
-use std::os::fd::AsRawFd;
+use std::os::fd::{AsRawFd, BorrowedFd};
 
 /// Ethernet broadcast address, padded to the size of `sll_addr`.
 const BROADCAST_MAC: [u8; 8] = [0xff; 8];
@@ -26,6 +26,23 @@ pub(crate) fn link_address(index: u32, protocol: u16) -> Option<LinkAddr> {
     let length = libc::socklen_t::try_from(size_of::<libc::sockaddr_ll>()).ok()?;
     // SAFETY: the pointer and length describe a fully initialised `sockaddr_ll`, which is copied.
     unsafe { LinkAddr::from_raw((&raw const address).cast(), Some(length)) }
+}
+
+/// Makes interface `index` receive frames to `mac` for as long as the packet socket `socket` is open.
+pub(crate) fn receive_unicast(socket: BorrowedFd<'_>, index: u32, mac: [u8; 6]) -> io::Result<()> {
+    const PACKET_MR_UNICAST: u16 = 3;
+    let [a, b, c, d, e, f] = mac;
+    let request = libc::packet_mreq {
+        mr_ifindex: i32::try_from(index).map_err(io::Error::other)?,
+        mr_type: PACKET_MR_UNICAST,
+        mr_alen: MAC_LENGTH.into(),
+        mr_address: [a, b, c, d, e, f, 0, 0],
+    };
+    let (value, length) = ((&raw const request).cast(), size_of_val(&request) as libc::socklen_t);
+    // SAFETY: the pointer and length describe a fully initialised `packet_mreq`, which is only read.
+    check_errno(unsafe {
+        libc::setsockopt(socket.as_raw_fd(), libc::SOL_PACKET, libc::PACKET_ADD_MEMBERSHIP, value, length)
+    })
 }
 
 /// Switches the calling thread to `SCHED_RR`. Child threads and processes do not inherit the

@@ -27,7 +27,6 @@ pub use wire::{Order, Report};
 use super::Moment;
 use super::kernel::{Connection, Kernel, KernelEvents, VipLocation};
 use rate_limit::RateLimiter;
-use std::collections::VecDeque;
 use std::time::Duration;
 
 /// Time limit for `Kernel::open`, which admits VIP traffic for a given duration. A call that is 3 ms late
@@ -59,13 +58,14 @@ pub struct VipAgent<K> {
     drains: Option<Moment>,
     /// Whether the guard (the VIP packet filter) is installed.
     built: bool,
-    /// Whether the last command for the guard (the VIP packet filter) failed, or the agent released the
-    /// VIPs by itself.
+    /// Whether the last command for the guard (the VIP packet filter) failed, or the guard was lost.
     failed: bool,
     /// Time of the next attempt to install the guard (the VIP packet filter), after a failure.
     retry: Option<Moment>,
     pace: RateLimiter,
-    pending: VecDeque<usize>,
+    must_announce: bool,
+    /// Whether the VIPs were withdrawn only because a renewal was late. The next valid renewal restores them.
+    lapsed: bool,
     report: Report,
 }
 
@@ -82,7 +82,8 @@ impl<K: Kernel> VipAgent<K> {
             failed: false,
             retry: None,
             pace: RateLimiter::default(),
-            pending: VecDeque::new(),
+            must_announce: false,
+            lapsed: false,
             report,
         }
     }
@@ -108,16 +109,13 @@ impl<K: Kernel> VipAgent<K> {
                 }
             }
             Order::Announce if self.is_open() => {
-                // Queue every frame that announces the VIPs to the neighbours. This replaces any frames
-                // still queued from an earlier announcement.
-                self.pending = (0..self.kernel.frames()).collect();
+                self.must_announce = true;
                 self.send();
             }
-            // The packet filter is blocking VIP traffic, so ignore the command. The agent's status report
-            // shows that the filter has failed, and the node then releases the VIPs.
+            // The guard is closed. A later renewal that opens it adds and announces the VIPs.
             Order::Address | Order::Announce => {}
             Order::Remove => {
-                self.pending.clear();
+                self.must_announce = false;
                 self.kernel.remove();
             }
             Order::Drain(until) => self.drain(until),
@@ -139,11 +137,18 @@ impl<K: Kernel> VipAgent<K> {
         log_relay_error("update the connection relay", self.kernel.route(places, connections, relays));
     }
 
+    fn set_quic_ports(&mut self, ports: Vec<u16>) {
+        self.report.done += 1;
+        self.kernel.set_quic_ports(ports);
+    }
+
     /// Handles kernel events: removal of the VIP packet filter or of a VIP, link changes and address
     /// conflicts.
     pub fn hear(&mut self, told: KernelEvents) {
         let held = self.until.is_some();
-        if told.guard_lost {
+        if told.guard_lost && (self.kernel.guard_may_be_intact() || self.drains.is_some()) {
+            self.reinstall();
+        } else if told.guard_lost {
             self.force_release();
             self.build();
             self.failed = true;
@@ -163,7 +168,7 @@ impl<K: Kernel> VipAgent<K> {
     pub fn tick(&mut self) {
         let now = self.kernel.now();
         if self.until.is_some_and(|until| now >= until) {
-            self.force_release();
+            self.lapse();
         }
         if self.drains.is_some_and(|until| now >= until) {
             self.close();
@@ -178,7 +183,7 @@ impl<K: Kernel> VipAgent<K> {
 
     /// Returns the time at which `tick` must be called next.
     pub fn due(&self) -> Option<Moment> {
-        let frames = (!self.pending.is_empty()).then(|| self.pace.next());
+        let frames = self.must_announce.then(|| self.pace.next());
         [self.until, self.drains, self.retry, frames].into_iter().flatten().min()
     }
 
@@ -186,7 +191,6 @@ impl<K: Kernel> VipAgent<K> {
     /// If a VIP cannot be removed, the guard stays and keeps blocking its traffic.
     pub fn end(&mut self) {
         self.close();
-        self.pending.clear();
         self.kernel.relay_no_more(&[]);
         if self.kernel.remove() {
             self.kernel.demolish();
@@ -218,30 +222,77 @@ impl<K: Kernel> VipAgent<K> {
         self.report.carrier = self.kernel.carrier();
     }
 
+    /// Replaces the guard without giving up the lease or the drain.
+    fn reinstall(&mut self) {
+        let (until, drains, failed) = (self.until, self.drains, self.failed);
+        self.build();
+        self.failed = failed;
+        if !self.built {
+            self.force_release();
+        } else if let Some(until) = until {
+            self.open(until);
+            self.restore();
+        } else if let Some(until) = drains {
+            self.drain(until);
+        }
+    }
+
     fn open(&mut self, until: Moment) {
         if !self.built || self.failed {
             return;
         }
-        for _ in 0..MAX_OPEN_ATTEMPTS {
+        // The guard opens for a duration, not until a fixed time, so a slow call admits traffic beyond `until`.
+        // The next attempt corrects that, and deducts an allowance in case it is as slow.
+        let mut allowance = Duration::ZERO;
+        for attempt in 0..MAX_OPEN_ATTEMPTS {
             let now = self.kernel.now();
-            let Some(time) = until.checked_sub(now).filter(|time| *time >= MIN_GUARD_TIMEOUT) else { break };
-            if time > self.lease || self.kernel.open(time).is_err() {
+            let Some(time) = until.checked_sub(now).filter(|time| *time >= MIN_GUARD_TIMEOUT) else {
+                if attempt > 0 || !self.lapsed {
+                    self.report.fenced += 1;
+                    self.lapse();
+                }
+                return;
+            };
+            allowance = allowance.min(time / 2);
+            if time > self.lease || self.kernel.open(time - allowance).is_err() {
                 break;
             }
-            // The VIP packet filter admits traffic for a duration, not until a fixed time. If the process
-            // was paused during the `open` call, traffic would be admitted beyond `until`, so the loop
-            // recomputes the duration and tries again.
-            if self.kernel.now() <= now + MAX_OPEN_DURATION {
-                (self.until, self.drains) = (Some(until), None);
+            let elapsed = self.kernel.now().saturating_sub(now);
+            if elapsed <= allowance + MAX_OPEN_DURATION {
+                if self.until.replace(until).is_none() {
+                    (self.drains, self.pace) = (None, RateLimiter::default());
+                }
+                if std::mem::take(&mut self.lapsed) {
+                    self.restore();
+                }
                 return;
             }
+            allowance = elapsed * 2;
         }
         self.report.fenced += 1;
         self.force_release();
     }
 
+    /// Withdraws the VIPs until a renewal arrives in time.
+    fn lapse(&mut self) {
+        self.close();
+        self.kernel.remove();
+        self.lapsed = true;
+    }
+
+    /// Adds and announces the VIPs if the guard is open.
+    fn restore(&mut self) {
+        if self.is_open() && self.kernel.add().is_err() {
+            self.force_release();
+        }
+        self.report.stirred += u64::from(self.is_open());
+        self.must_announce = true;
+        self.send();
+    }
+
     fn close(&mut self) {
         (self.until, self.drains) = (None, None);
+        (self.lapsed, self.must_announce) = (false, false);
         self.kernel.close();
     }
 
@@ -252,29 +303,31 @@ impl<K: Kernel> VipAgent<K> {
             return;
         }
         let time = until.saturating_sub(self.kernel.now()).min(MAX_DRAIN_EXTENSION);
-        if time >= MIN_GUARD_TIMEOUT && self.kernel.drain(time).is_ok() && self.kernel.add().is_ok() {
+        if time < MIN_GUARD_TIMEOUT {
+            self.lapse();
+        } else if self.kernel.drain(time).is_ok() && self.kernel.add().is_ok() {
             (self.until, self.drains) = (None, Some(until));
-            self.pending.clear();
+            (self.lapsed, self.must_announce) = (false, false);
         } else {
             self.force_release();
         }
     }
 
-    /// Blocks VIP traffic and removes the VIPs after an error or an expired lease. The next status report
+    /// Blocks VIP traffic and removes the VIPs after an error. The next status report
     /// tells the cluster thread that the VIP packet filter has failed.
     fn force_release(&mut self) {
         self.close();
-        self.pending.clear();
         self.kernel.remove();
         self.failed = true;
     }
 
     fn send(&mut self) {
         let now = self.kernel.now();
-        while !self.pending.is_empty() && self.pace.take(now) {
-            if let Some(frame) = self.pending.pop_front() {
-                self.kernel.announce(frame);
-            }
+        self.must_announce &= self.is_open();
+        if self.must_announce && now >= self.pace.next() {
+            self.must_announce = false;
+            self.pace.record(now, self.kernel.frames());
+            self.kernel.announce_all();
         }
     }
 }

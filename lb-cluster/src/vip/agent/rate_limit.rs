@@ -1,34 +1,32 @@
-//! Limits VIP announcements to fifty frames per second.
+//! Limits the rate of VIP announcements. All VIPs are always announced together, as one round.
 
 use crate::vip::Moment;
 use std::time::Duration;
 
-/// Number of frames that may be sent back to back.
-const BURST: u32 = 10;
-/// Interval between VIP announcement frames once the `BURST` allowance is used up. The two constants
-/// together allow at most fifty frames in any second.
+/// Number of rounds that may be sent back to back.
+const BURST: u32 = 3;
+/// Interval between later rounds, per frame of a round.
 const FRAME_INTERVAL: Duration = Duration::from_millis(25);
+const MAX_ROUND_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Token bucket for announcement frames.
+/// Token bucket for rounds of announcements.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct RateLimiter {
     /// Time at which the bucket is full again.
     full_at: Moment,
+    interval: Duration,
 }
 
 impl RateLimiter {
-    /// Returns whether a VIP announcement frame may be sent now. If so, counts it against the rate limit.
-    pub(super) fn take(&mut self, now: Moment) -> bool {
-        let may = now >= self.next();
-        if may {
-            self.full_at = self.full_at.max(now) + FRAME_INTERVAL;
-        }
-        may
+    /// Counts a round of `frames` frames.
+    pub(super) fn record(&mut self, now: Moment, frames: usize) {
+        self.interval = (FRAME_INTERVAL * u32::try_from(frames).unwrap_or(u32::MAX)).min(MAX_ROUND_INTERVAL);
+        self.full_at = self.full_at.max(now) + self.interval;
     }
 
-    /// Returns the earliest time at which the next frame may be sent.
+    /// Returns the earliest time of the next round.
     pub(super) fn next(&self) -> Moment {
-        self.full_at.saturating_sub(FRAME_INTERVAL * (BURST - 1))
+        self.full_at.saturating_sub(self.interval * (BURST - 1))
     }
 }
 
@@ -37,19 +35,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn at_most_fifty_frames_per_second() {
-        let mut pace = RateLimiter::default();
-        let moments = (10_000..20_000).map(Duration::from_millis);
-        let sent: Vec<Moment> = moments.filter(|now| pace.take(*now)).collect();
-        assert!(sent.windows(51).all(|window| window[50] - window[0] > Duration::from_secs(1)));
-        assert!(sent.len() > 390, "{}", sent.len());
-    }
-
-    #[test]
-    fn burst_is_sent_without_delay() {
-        let mut pace = RateLimiter::default();
-        let now = Duration::from_secs(5);
-        assert_eq!((0..20).filter(|_| pace.take(now)).count(), 10);
-        assert_eq!(pace.next(), now + FRAME_INTERVAL);
+    fn rounds_after_the_burst_are_spaced_by_their_size() {
+        for (frames, expected) in [(2, [0, 0, 0, 50, 100]), (2000, [0, 0, 0, 500, 1000])] {
+            let (mut pace, start) = (RateLimiter::default(), Duration::from_secs(5));
+            for delay in expected {
+                let now = pace.next().max(start);
+                assert_eq!((now - start).as_millis(), delay);
+                pace.record(now, frames);
+            }
+        }
     }
 }

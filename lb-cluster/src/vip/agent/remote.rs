@@ -4,20 +4,24 @@
 use super::wire::{CONNECTIONS_PER_COMMAND, Command, MAX_REPORT_SIZE, encode};
 use super::{Order, Report, Service};
 use crate::runtime::{now, since};
+use crate::vip::kernel::quic::MAX_QUIC_LOCATIONS;
 use crate::vip::kernel::{
-    Connection, InterfaceAddress, MAX_RELAYED_CONNECTIONS, VipLocation, connections, on_clock, places,
+    Connection, InterfaceAddress, MAX_RELAYED_CONNECTIONS, MAX_VIPS, VipLocation, connections, on_clock,
+    places,
 };
 use crate::vip::lease::MAX_GUARD_DELAY;
 use crate::vip::{VipBackend, VipStatus};
 use nix::errno::Errno;
 use nix::sys::socket::{MsgFlags, Shutdown, recv, send, shutdown};
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::time::{Duration, Instant};
 
-/// Time that the agent has to confirm a command to install the VIP packet filter. During this time, the
-/// client assumes that the command succeeded.
-const BUILD_GRACE: Duration = Duration::from_millis(100);
+/// Time for which the agent may wait for a kernel lock before this node is unable to hold the VIPs. Until then, a
+/// command to install the guard is assumed to succeed.
+const STALL_TIMEOUT: Duration = Duration::from_millis(500);
+/// Number of unacknowledged commands above which periodic ones are dropped, so that they cannot fill the socket.
+const MAX_UNACKED_COMMANDS: u64 = 64;
 /// Time within which a healthy agent acknowledges a command.
 const ACK_TIMEOUT: Duration = Duration::from_millis(100);
 
@@ -51,6 +55,7 @@ pub struct Remote {
     /// The VIPs whose established connections can drain after a handover, with their interfaces. Empty if
     /// draining is disabled.
     placed: Vec<InterfaceAddress>,
+    quic_ports: BTreeSet<u16>,
 }
 
 impl Remote {
@@ -68,6 +73,7 @@ impl Remote {
             relay_backlog: VecDeque::new(),
             service: None,
             placed: Vec::new(),
+            quic_ports: BTreeSet::new(),
         }
     }
 
@@ -84,8 +90,26 @@ impl Remote {
         self
     }
 
+    /// Sets the UDP ports that drain.
+    pub(in crate::vip) fn set_quic_ports(&mut self, ports: BTreeSet<u16>) {
+        if ports != self.quic_ports {
+            self.send_now(&Command::QuicPorts(ports.iter().copied().take(MAX_QUIC_LOCATIONS).collect()));
+            self.quic_ports = ports;
+        }
+    }
+
+    /// Selects the QUIC sockets and this node's VIPs from the list of a peer, whose configuration may differ.
+    fn known_places(&self, places: &[VipLocation]) -> Vec<VipLocation> {
+        let mut own: BTreeSet<_> = self.placed.iter().map(|vip| vip.ip).collect();
+        let sockets = places.iter().filter(|place| place.quic_socket().is_some()).take(MAX_QUIC_LOCATIONS);
+        places.iter().filter(|place| own.remove(&place.ip)).chain(sockets).copied().collect()
+    }
+
     fn send_command(&mut self, order: &Order) {
-        self.send_now(&Command::Order(order.clone()));
+        let is_periodic = matches!(order, Order::Guard(_) | Order::Address | Order::Announce);
+        if !is_periodic || self.sent.saturating_sub(self.last_report.done) < MAX_UNACKED_COMMANDS {
+            self.send_now(&Command::Order(order.clone()));
+        }
     }
 
     /// Sends the agent a command for the connection relay, which forwards packets to a draining node after
@@ -99,8 +123,8 @@ impl Remote {
                     );
                 }
             }
-            Command::Order(_) if self.relay_backlog.is_empty() => return self.send_now(&command),
-            Command::Order(_) => {}
+            _ if self.relay_backlog.is_empty() => return self.send_now(&command),
+            _ => {}
         }
         self.relay_backlog.push_back(command);
         self.flush_relay_backlog();
@@ -153,16 +177,15 @@ impl Remote {
         done || self.open_until.is_none_or(|until| now() >= until + MAX_GUARD_DELAY)
     }
 
-    /// Returns whether the agent appears stalled, having left a command unacknowledged for
-    /// `ACK_TIMEOUT`.
-    fn is_stalled(&self) -> bool {
-        self.oldest_unacked.is_some_and(|(_, begun)| since(begun) >= ACK_TIMEOUT)
+    /// Returns whether the agent has left a command unacknowledged for `limit`.
+    fn is_stalled(&self, limit: Duration) -> bool {
+        self.oldest_unacked.is_some_and(|(_, begun)| since(begun) >= limit)
     }
 
     fn is_guarded(&self) -> bool {
         let (number, begun) = self.building;
         let is_acked = self.last_report.done >= number;
-        let is_new = begun.is_some_and(|begun| since(begun) < BUILD_GRACE);
+        let is_new = begun.is_some_and(|begun| since(begun) < STALL_TIMEOUT);
         !self.lost && if is_acked { self.last_report.guarded } else { is_new }
     }
 }
@@ -226,7 +249,7 @@ impl VipBackend for Remote {
     }
 
     fn relay(&mut self, places: &[VipLocation]) {
-        self.send_relay_command(Command::Order(Order::Relay(places.to_vec())));
+        self.send_relay_command(Command::Order(Order::Relay(self.known_places(places))));
     }
 
     fn name(&mut self, connections: &[Connection]) {
@@ -238,8 +261,13 @@ impl VipBackend for Remote {
     fn route(&mut self, places: &[VipLocation], added: &[Connection], ended: &[Connection]) {
         for (connections, relays) in [(ended, false), (added, true)] {
             for chunk in connections.chunks(CONNECTIONS_PER_COMMAND) {
-                self.send_relay_command(Command::Route(places.to_vec(), chunk.to_vec(), relays));
+                let mut vips: BTreeSet<_> = chunk.iter().map(|one| one.address.ip().to_canonical()).collect();
+                let places = places.iter().filter(|place| vips.remove(&place.ip)).copied().collect();
+                self.send_relay_command(Command::Route(places, chunk.to_vec(), relays));
             }
+        }
+        if added.is_empty() && ended.is_empty() && places.iter().any(|place| place.quic_socket().is_some()) {
+            self.send_relay_command(Command::Route(self.known_places(places), Vec::new(), true));
         }
     }
 
@@ -248,7 +276,7 @@ impl VipBackend for Remote {
     }
 
     fn is_degraded(&self) -> bool {
-        !self.lost && !self.is_stalled() && self.last_report.able
+        !self.lost && !self.is_stalled(STALL_TIMEOUT) && self.last_report.able
     }
 
     fn settle(&mut self) {
@@ -256,7 +284,9 @@ impl VipBackend for Remote {
     }
 
     fn relay_no_more(&mut self, places: &[VipLocation]) {
-        self.send_relay_command(Command::Order(Order::RelayNoMore(places.to_vec())));
+        let mut macs = BTreeSet::new();
+        let places = places.iter().filter(|place| macs.insert(place.mac)).take(MAX_VIPS).copied().collect();
+        self.send_relay_command(Command::Order(Order::RelayNoMore(places)));
     }
 
     fn sense(&mut self) -> VipStatus {
@@ -267,7 +297,10 @@ impl VipBackend for Remote {
         VipStatus {
             guarded: self.is_guarded(),
             settled: self.is_settled(),
-            fit: !self.lost && !self.is_stalled() && self.last_report.able && self.last_report.carrier,
+            fit: !self.lost
+                && !self.is_stalled(ACK_TIMEOUT)
+                && self.last_report.able
+                && self.last_report.carrier,
             stirred,
             claims: self.last_report.claims,
             fenced: self.last_report.fenced,
@@ -336,6 +369,14 @@ mod tests {
         assert!(!remote.sense().fit);
         send_report(1);
         assert!(remote.sense().fit);
+    }
+
+    #[test]
+    fn renewals_do_not_break_the_channel_to_a_stalled_agent() {
+        let (mut remote, _stalled_agent) = pair().unwrap();
+        (0..10_000).for_each(|_| remote.guard(now()));
+        remote.close();
+        assert!(!remote.lost);
     }
 
     #[test]

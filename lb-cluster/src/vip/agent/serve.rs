@@ -7,7 +7,9 @@ use crate::vip::Moment;
 use crate::vip::kernel::{Kernel, KernelEvents, Linux};
 use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
-use nix::sys::socket::{AddressFamily, MsgFlags, SockFlag, SockType, recv, send, socketpair};
+use nix::sys::socket::{
+    AddressFamily, MsgFlags, SockFlag, SockType, recv, send, setsockopt, socketpair, sockopt,
+};
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::thread::JoinHandle;
@@ -21,6 +23,8 @@ use std::time::Duration;
 pub fn pair() -> io::Result<(Remote, OwnedFd)> {
     let flags = SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK;
     let (ours, theirs) = socketpair(AddressFamily::Unix, SockType::SeqPacket, None, flags)?;
+    // Large commands for the relay must leave room for lease renewals.
+    setsockopt(&ours, sockopt::SndBuf, &(2 * MAX_COMMAND_SIZE))?;
     Ok((Remote::new(ours), theirs))
 }
 
@@ -34,12 +38,15 @@ impl Service {
     ///
     /// # Errors
     /// Fails if the thread cannot be spawned.
-    pub fn start(orders: OwnedFd, linux: Linux, lease: Duration) -> io::Result<Self> {
+    pub fn start(orders: OwnedFd, mut linux: Linux, lease: Duration) -> io::Result<Self> {
+        linux.spawn_placement()?;
         let work = move || {
             let mut agent = VipAgent::new(linux, lease);
             if let Err(error) = serve(&orders, &mut agent) {
                 tracing::debug!("cluster: the VIP agent stopped: {error}");
             }
+            agent.close();
+            agent.kernel().join_placement();
             agent.end();
         };
         Ok(Self(urgency::spawn("lb-address", work)?))
@@ -75,6 +82,7 @@ pub(crate) fn run_iteration<K: Kernel>(
         match command {
             Command::Order(order) => agent.obey(order),
             Command::Route(places, connections, relays) => agent.route(&places, &connections, relays),
+            Command::QuicPorts(ports) => agent.set_quic_ports(ports),
         }
     }
     Ok(())
@@ -96,7 +104,7 @@ pub(crate) fn report<K: Kernel>(orders: &OwnedFd, agent: &VipAgent<K>, last: &mu
 }
 
 fn wait(orders: &OwnedFd, agent: &mut VipAgent<Linux>) -> io::Result<()> {
-    let timeout = match agent.due() {
+    let timeout = match agent.due().into_iter().chain(agent.kernel().keep_armed()).min() {
         Some(due) => timeout(due.saturating_sub(agent.kernel().now())),
         None => PollTimeout::NONE,
     };

@@ -171,13 +171,24 @@ fn agent_releases_vips_when_the_lease_expires() {
     agent.kernel().now = ms(1200);
     agent.tick();
     assert_eq!(done(&mut agent), ["close", "remove"]);
-    assert!(!agent.report().guarded);
-    // Once the lease has expired, the agent ignores commands to admit VIP traffic until it gets a `Rebuild`.
-    agent.obey(Order::Guard(ms(1300)));
+    for order in [Order::Guard(ms(1200)), Order::Address, Order::Announce] {
+        agent.obey(order);
+    }
     assert_eq!(done(&mut agent), [""; 0]);
-    agent.obey(Order::Rebuild);
+    // A renewal that is late, but still valid, restores the VIPs.
     agent.obey(Order::Guard(ms(1300)));
-    assert_eq!(done(&mut agent), ["build", "open 100"]);
+    assert_eq!(done(&mut agent), ["open 100", "add", "frame 0", "frame 1"]);
+    assert!(agent.report().guarded);
+}
+
+#[test]
+fn guard_that_opens_after_its_deadline_is_closed_at_once() {
+    let mut agent = holding();
+    for until in [1220, 1520] {
+        agent.kernel().slow = vec![ms(300)];
+        agent.obey(Order::Guard(ms(until)));
+        assert_eq!(done(&mut agent), ["open 220", "close", "remove"]);
+    }
 }
 
 #[test]
@@ -208,13 +219,13 @@ fn failed_guard_build_is_reported_and_retried() {
 #[test]
 fn slow_guard_open_is_retried_then_fenced() {
     let mut agent = holding();
-    agent.kernel().slow = vec![ms(0), ms(10)];
+    agent.kernel().slow = vec![ms(10), ms(10)];
     agent.obey(Order::Guard(ms(1220)));
-    assert_eq!(done(&mut agent), ["open 220", "open 210"]);
+    assert_eq!(done(&mut agent), ["open 220", "open 190"]);
     assert!(agent.report().guarded);
-    agent.kernel().slow = vec![ms(4); 3];
-    agent.obey(Order::Guard(ms(1230)));
-    assert_eq!(done(&mut agent), ["open 220", "open 216", "open 212", "close", "remove"]);
+    agent.kernel().slow = vec![ms(40), ms(12), ms(4)];
+    agent.obey(Order::Guard(ms(1240)));
+    assert_eq!(done(&mut agent), ["open 220", "open 208", "open 180", "close", "remove"]);
     assert_eq!((agent.report().guarded, agent.report().fenced), (false, 1));
 }
 

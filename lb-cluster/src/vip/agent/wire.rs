@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 /// Maximum encoded size of a report, in bytes.
 pub(super) const MAX_REPORT_SIZE: usize = 64;
 /// Maximum encoded size of a command, in bytes.
-pub(super) const MAX_COMMAND_SIZE: usize = 24 << 10;
+pub(super) const MAX_COMMAND_SIZE: usize = 96 << 10;
 /// Maximum number of TCP connections listed in one command to the VIP agent.
 pub(super) const CONNECTIONS_PER_COMMAND: usize = 500;
 
@@ -53,6 +53,8 @@ pub(super) enum Command {
     /// Starts (`true`) or stops (`false`) forwarding the packets of the given connections to another node,
     /// identified by its MAC addresses.
     Route(Vec<VipLocation>, Vec<Connection>, bool),
+    /// Sets the UDP ports that pass the guard during a drain.
+    QuicPorts(Vec<u16>),
 }
 
 /// Status report from the VIP agent.
@@ -87,15 +89,18 @@ pub(super) fn encode(value: &impl Serialize) -> Vec<u8> {
 mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
+    use crate::vip::kernel::{MAX_VIPS, quic::MAX_QUIC_LOCATIONS};
 
     #[test]
     fn largest_messages_fit_their_buffers() {
-        let end = "[ffff:ffff:ffff:ffff:ffff:ffff:ffff:ffff]:65535".parse().unwrap();
+        let end: std::net::SocketAddr = "[ffff:ffff:ffff:ffff:ffff:ffff:ffff:ffff]:65535".parse().unwrap();
         let connections = vec![Connection { client: end, address: end }; CONNECTIONS_PER_COMMAND];
         for order in [Order::Guard(Moment::MAX), Order::Name(connections)] {
             assert!(encode(&order).len() < MAX_COMMAND_SIZE);
             assert_eq!(postcard::from_bytes::<Order>(&encode(&order)).unwrap(), order);
         }
+        let places = vec![VipLocation { ip: end.ip(), mac: [0xff; 6] }; MAX_VIPS + MAX_QUIC_LOCATIONS];
+        assert!(encode(&Command::Order(Order::Relay(places))).len() < MAX_COMMAND_SIZE);
         let all = u64::MAX;
         let report = Report {
             done: all,

@@ -2,7 +2,6 @@
 
 use super::frames::Mac;
 use super::netlink::{Message, Socket};
-use super::relay::VipLocation;
 use netlink_packet_core::{
     NLM_F_ACK, NLM_F_CREATE, NLM_F_REPLACE, NLM_F_REQUEST, NetlinkMessage, NetlinkPayload,
 };
@@ -10,6 +9,7 @@ use netlink_packet_route::address::{AddressAttribute, AddressFlags, AddressMessa
 use netlink_packet_route::link::{LinkAttribute, LinkFlags, LinkMessage};
 use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
 use nix::errno::Errno;
+use std::collections::BTreeSet;
 use std::io;
 use std::net::{IpAddr, Ipv6Addr};
 
@@ -56,9 +56,21 @@ pub(super) enum Event {
 
 /// Adds a VIP to interface `index` or refreshes its lifetime.
 pub(super) fn add(socket: &mut Socket, placed: &InterfaceAddress, index: u32) -> io::Result<()> {
+    add_with(socket, placed, index, ADDRESS_LIFETIME_SECS, None)
+}
+
+/// Like [`add`], with a lifetime of `seconds` and a label.
+pub(super) fn add_with(
+    socket: &mut Socket,
+    placed: &InterfaceAddress,
+    index: u32,
+    seconds: u32,
+    label: Option<&str>,
+) -> io::Result<()> {
     let mut message = address(placed, index);
+    message.attributes.extend(label.map(|label| AddressAttribute::Label(label.to_owned())));
     let mut lifetime = CacheInfo::default();
-    lifetime.ifa_valid = ADDRESS_LIFETIME_SECS;
+    lifetime.ifa_valid = seconds;
     // Mark the address deprecated, so that it is not chosen as the source of outgoing connections.
     lifetime.ifa_preferred = 0;
     message.attributes.push(AddressAttribute::CacheInfo(lifetime));
@@ -100,16 +112,10 @@ pub(super) fn set_arp_announce(placed: &InterfaceAddress) {
 }
 
 /// Returns an IPv6 address of `interface` other than the `vips`, preferably a link-local one.
-pub(super) fn own_ipv6(interface: &str, vips: &[IpAddr]) -> Option<Ipv6Addr> {
+pub(super) fn own_ipv6(interface: &str, vips: &BTreeSet<IpAddr>) -> Option<Ipv6Addr> {
     let all = nix::ifaddrs::getifaddrs().ok()?.filter(|entry| entry.interface_name == interface);
     let ipv6 = all.filter_map(|entry| Some(entry.address?.as_sockaddr_in6()?.ip()));
     ipv6.filter(|ip| !vips.contains(&IpAddr::V6(*ip))).max_by_key(Ipv6Addr::is_unicast_link_local)
-}
-
-/// Returns the VIP together with its interface's MAC address.
-pub(super) fn locate(socket: &mut Socket, placed: &InterfaceAddress) -> Option<VipLocation> {
-    let mac = link(socket, &placed.interface).ok()?.mac?;
-    Some(VipLocation { ip: placed.ip, mac })
 }
 
 /// Removes a VIP from interface `index`. Succeeds if it is already absent.
@@ -137,6 +143,10 @@ pub(super) fn link(socket: &mut Socket, name: &str) -> io::Result<Link> {
 
 /// Parses an rtnetlink message, returning `None` if it is irrelevant.
 pub(super) fn event(message: &Message<'_>) -> Option<Event> {
+    // A bridge reports its ports with link messages too, although the interfaces themselves do not change.
+    if message.kind == libc::RTM_NEWADDR || message.body.first() == Some(&u8::from(AddressFamily::Bridge)) {
+        return None;
+    }
     let parsed = NetlinkMessage::<RouteNetlinkMessage>::deserialize(message.whole).ok()?;
     let NetlinkPayload::InnerMessage(inner) = parsed.payload else { return None };
     match inner {

@@ -3,6 +3,7 @@
 use super::netlink::{MessageBuffer, Socket};
 use super::relay::Connection;
 use nix::sys::socket::SockProtocol;
+use std::collections::HashSet;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
@@ -39,6 +40,7 @@ pub(crate) fn has_unacknowledged_data(to: &[IpAddr]) -> io::Result<bool> {
 /// Calls `visitor` for each active TCP connection to one of the local addresses `to`. The second argument is
 /// the connection's raw `inet_diag_msg`.
 fn visit(to: &[IpAddr], mut visitor: impl FnMut(Connection, &[u8])) -> io::Result<()> {
+    let to: HashSet<IpAddr> = to.iter().copied().collect();
     let mut socket = Socket::open(SockProtocol::NetlinkSockDiag, 0)?;
     for family in FAMILIES {
         let mut request = MessageBuffer::default();

@@ -1,36 +1,63 @@
 //! Implementation of [`Kernel`] for Linux.
 
-use super::address::{self, Event, InterfaceAddress, Link};
+mod events;
+
+use super::address::{self, InterfaceAddress, Link};
 use super::connections::connections;
 use super::frames::{self, Mac};
-use super::guard::Guard;
+use super::guard::{ARMED, DRAIN, Guard, LEASE, VIRTUAL_MAC};
 use super::netlink::Socket;
+use super::placement::{self, Placement};
 use super::relay::{self, Connection, MAX_RELAYED_CONNECTIONS, Relay, VipLocation};
-use super::{GuardKind, Kernel, KernelEvents, clock, nftables};
+use super::{GuardKind, Kernel, KernelEvents, MAX_VIPS, VipOptions, clock};
 use crate::vip::Moment;
 use nix::errno::Errno;
-use nix::sys::socket::{
-    AddressFamily, MsgFlags, SockFlag, SockProtocol, SockType, bind, recv, sendto, socket,
-};
+use nix::sys::socket::{AddressFamily, SockFlag, SockProtocol, SockType, bind, socket};
 use socket2::SockRef;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::IpAddr;
-use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
+use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::time::Duration;
 
 /// Netlink group mask for nftables events (`NFNLGRP_NFTABLES`, group 7).
 const NFTABLES_EVENT_GROUP: u32 = 1 << 6;
-/// Number of bytes read from each ARP or neighbour discovery frame.
-const MAX_FRAME_SIZE: usize = 128;
-/// Maximum number of frames read per socket and poll.
-const MAX_FRAMES_PER_POLL: usize = 64;
+/// Minimum time by which the guard outlasts the addresses of a killed or frozen lb. The maximum is twice as long.
+const ARMING_MARGIN: Duration = Duration::from_secs(5);
 
 /// Network interface that carries VIPs or whose carrier is monitored.
+#[derive(Default)]
 struct Interface {
     name: String,
     link: Option<Link>,
+    is_tracked: bool,
+    vips: BTreeSet<IpAddr>,
+    /// Number of frames that announce `vips`.
+    frames: usize,
     /// Packet sockets that detect address conflicts: one for ARP, one for neighbour advertisements.
     conflict_sockets: Vec<OwnedFd>,
+}
+
+impl Interface {
+    /// Listens for address conflicts on the current device, and makes it receive frames to `macs`.
+    fn listen(&mut self, macs: &BTreeSet<Mac>) -> io::Result<()> {
+        let Some(link) = self.link else { return Ok(()) };
+        if self.conflict_sockets.is_empty() {
+            let advertisements = packet_socket()?;
+            SockRef::from(&advertisements).attach_filter(&frames::advertisements_only())?;
+            self.conflict_sockets = vec![packet_socket()?, advertisements];
+        }
+        for (socket, protocol) in self.conflict_sockets.iter().zip([frames::ARP, frames::IPV6]) {
+            bind(socket.as_raw_fd(), &crate::sys::link_address(link.index, protocol).ok_or(Errno::ENODEV)?)?;
+            macs.iter().try_for_each(|mac| crate::sys::receive_unicast(socket.as_fd(), link.index, *mac))?;
+        }
+        Ok(())
+    }
+}
+
+fn packet_socket() -> io::Result<OwnedFd> {
+    let flags = SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK;
+    Ok(socket(AddressFamily::Packet, SockType::Raw, flags, None::<SockProtocol>)?)
 }
 
 /// `Kernel` implementation based on netlink and packet sockets.
@@ -38,43 +65,40 @@ pub struct Linux {
     kind: GuardKind,
     guard: Guard,
     relay: Relay,
+    placement: Placement,
     addresses: Vec<InterfaceAddress>,
+    vips: BTreeSet<IpAddr>,
+    options: VipOptions,
+    /// Longest lifetime with which an address may have been added.
+    lifetime: Duration,
+    quic_ports: Vec<u16>,
     interfaces: Vec<Interface>,
     routes: Socket,
     filter: Socket,
     filter_port: u32,
     route_events: Socket,
     filter_events: Socket,
-    /// Packet socket for sending announcements.
-    announce_socket: OwnedFd,
-    /// Whether the VIP packet filter is in drain mode, passing only TCP: `drain` was called and `open` has
-    /// not been called since.
+    /// Whether `drain` has been called since the last `open` or `build`.
     draining: bool,
+    guard_may_be_intact: bool,
+    /// Time at which the guard stops dropping packets, or `None` if it is not known to work.
+    armed_until: Option<Moment>,
+    /// The timers of [`ARMED`], in the order of their next renewal.
+    arming_order: [&'static str; 2],
 }
 
 impl Linux {
     /// Opens the required sockets and checks that the kernel supports the VIP packet filter, without
-    /// changing any state.
+    /// changing any state. An interface that does not exist yet counts as having no carrier.
     ///
     /// # Errors
-    /// Fails if an interface, a kernel feature or a privilege is missing.
+    /// Fails if a kernel feature or a privilege is missing.
     pub fn open(cluster: &str, addresses: Vec<InterfaceAddress>, kind: GuardKind) -> Result<Self, String> {
-        let failed = |what: &str| {
-            let what = what.to_owned();
-            move |error: io::Error| format!("{what}: {error}")
-        };
-        let mut routes =
-            Socket::open(SockProtocol::NetlinkRoute, 0).map_err(failed("cannot query network interfaces"))?;
-        let mut names: Vec<_> = addresses.iter().map(|placed| placed.interface.clone()).collect();
-        names.sort_unstable();
-        names.dedup();
-        let mut interfaces = Vec::new();
-        for name in names.clone() {
-            let link = address::link(&mut routes, &name)
-                .map_err(|error| format!("there is no interface '{name}' ({error})"))?;
-            interfaces.push(Interface { name, link: Some(link), conflict_sockets: Vec::new() });
-        }
-        let guard = Guard::new(cluster, names, addresses.iter().map(|placed| placed.ip).collect());
+        let failed = |what: &'static str| move |error: io::Error| format!("{what}: {error}");
+        let routes =
+            || Socket::open(SockProtocol::NetlinkRoute, 0).map_err(failed("cannot query network interfaces"));
+        let mut guard = Guard::new(cluster);
+        guard.configure(&[], &BTreeMap::new());
         let open = Socket::open;
         let mut filter = open(SockProtocol::NetlinkNetFilter, 0)
             .map_err(failed("cannot open a netlink socket for nftables"))?;
@@ -92,38 +116,34 @@ impl Linux {
         filter_events.ignore_events_from(filter_port).map_err(failed("cannot filter nftables events"))?;
         let route_events = open(SockProtocol::NetlinkRoute, address::EVENT_GROUPS)
             .map_err(failed("cannot subscribe to interface events"))?;
-        let flags = SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK;
-        let packets = || socket(AddressFamily::Packet, SockType::Raw, flags, None::<SockProtocol>);
-        let announce_socket = packets()
-            .map_err(|error| failed("cannot open a packet socket for VIP announcements")(error.into()))?;
-        let listen = |index, protocol| {
-            let receiver = packets()?;
-            if protocol == frames::IPV6 {
-                SockRef::from(&receiver).attach_filter(&frames::advertisements_only())?;
-            }
-            let to = crate::sys::link_address(index, protocol).ok_or(Errno::ENODEV)?;
-            bind(receiver.as_raw_fd(), &to)?;
-            Ok(receiver)
-        };
-        for (interface, link) in interfaces.iter_mut().filter_map(|one| one.link.map(|link| (one, link))) {
-            let receiver = [frames::ARP, frames::IPV6].map(|protocol| listen(link.index, protocol));
-            let receiver: io::Result<Vec<_>> = receiver.into_iter().collect();
-            interface.conflict_sockets = receiver.map_err(failed("cannot listen for address conflicts"))?;
-        }
+        let packets = packet_socket().map_err(failed("cannot open a packet socket for VIP announcements"))?;
+        let placement_routes = routes()?;
+        placement_routes
+            .port()
+            .and_then(|port| route_events.ignore_events_from(port))
+            .map_err(failed("cannot filter interface events"))?;
         let mut linux = Self {
             kind,
             guard,
             relay: Relay::new(format!("lb_{cluster}_relay")),
-            addresses,
-            interfaces,
-            routes,
+            placement: Placement::new(placement_routes, packets),
+            addresses: Vec::new(),
+            vips: BTreeSet::new(),
+            options: VipOptions::default(),
+            lifetime: Duration::ZERO,
+            quic_ports: Vec::new(),
+            interfaces: Vec::new(),
+            routes: routes()?,
             filter,
             filter_port,
             route_events,
             filter_events,
-            announce_socket,
             draining: false,
+            guard_may_be_intact: false,
+            armed_until: None,
+            arming_order: ARMED,
         };
+        linux.configure(addresses, VipOptions::default())?;
         linux.told();
         Ok(linux)
     }
@@ -131,152 +151,165 @@ impl Linux {
     /// Also monitors the carrier of the interfaces `names`, which carry no VIPs.
     #[must_use]
     pub fn watching(mut self, names: &[String]) -> Self {
-        for name in names {
-            if !self.interfaces.iter().any(|interface| interface.name == *name) {
-                let link = address::link(&mut self.routes, name).ok();
-                self.interfaces.push(Interface { name: name.clone(), link, conflict_sockets: Vec::new() });
-            }
-        }
+        names.iter().for_each(|name| self.add_interface(name));
+        self.interfaces.iter_mut().for_each(|known| known.is_tracked |= names.contains(&known.name));
         self
     }
 
-    /// Returns the descriptors that become readable when [`Self::told`] has kernel events to return.
-    pub fn sources(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
-        let receiver = self.interfaces.iter().flat_map(|interface| &interface.conflict_sockets);
-        [self.route_events.as_fd(), self.filter_events.as_fd()].into_iter().chain(receiver.map(AsFd::as_fd))
+    /// Adds labels, virtual MAC addresses and routes to the VIPs.
+    ///
+    /// # Errors
+    /// Fails if a virtual MAC address cannot be used.
+    #[doc(hidden)]
+    pub fn with_options(mut self, options: VipOptions) -> Result<Self, String> {
+        let addresses = std::mem::take(&mut self.addresses);
+        self.configure(addresses, options)?;
+        if !self.options.macs.is_empty() {
+            let result = self.filter.execute(&self.guard.probe());
+            result.map_err(|error| format!("cannot install the rules for a virtual MAC address: {error}"))?;
+        }
+        Ok(self)
     }
 
-    /// Returns the kernel events since the last call.
-    pub fn told(&mut self) -> KernelEvents {
-        let mut changes = KernelEvents::default();
-        self.read_nftables_events(&mut changes);
-        self.read_route_events(&mut changes);
-        self.read_address_conflicts(&mut changes);
-        changes
-    }
-
-    fn read_nftables_events(&mut self, changes: &mut KernelEvents) {
-        let guarded = self.kind == GuardKind::Kernel;
-        let (guard, relay, port) = (&self.guard, &self.relay, self.filter_port);
-        let (mut touched, mut relay_touched) = (false, false);
-        let lost = self.filter_events.drain(|event| {
-            touched |= guard.is_external_change(event, port);
-            relay_touched |= nftables::changes_table(event, relay.table(), port);
+    /// Replaces the VIPs, and removes those that are gone or have changed. The caller must then rebuild the guard,
+    /// even after an error.
+    pub(in crate::vip) fn configure(
+        &mut self,
+        addresses: Vec<InterfaceAddress>,
+        options: VipOptions,
+    ) -> Result<(), String> {
+        if addresses.len() > MAX_VIPS {
+            return Err(format!("a group has more than {MAX_VIPS} VIPs on interfaces"));
+        }
+        if self.kind == GuardKind::Weak && !options.macs.is_empty() {
+            return Err("a virtual MAC address requires the nftables guard".to_owned());
+        }
+        let by_ip: BTreeMap<_, _> = addresses.iter().map(|vip| (vip.ip, vip)).collect();
+        let obsolete = self.addresses.iter().filter(|old| {
+            by_ip.get(&old.ip) != Some(old) || options.labels.get(&old.ip) != self.options.labels.get(&old.ip)
         });
-        changes.guard_lost |= (touched || lost) && guarded;
-        if relay_touched || lost {
-            let batches = self.relay.reinstall(&self.relay_interfaces());
-            if let Err(error) = self.send_batches(&batches) {
-                tracing::warn!("cluster: cannot restore the connection relay: {error}");
-            }
+        let lifetime = placement::lifetime(&addresses, self.kind);
+        self.placement.configure(&addresses, &options, lifetime, &obsolete.map(|vip| vip.ip).collect());
+        self.guard.configure(&addresses, &options.macs);
+        self.lifetime = self.lifetime.max(Duration::from_secs(lifetime.into()));
+        self.vips = by_ip.into_keys().collect();
+        addresses.iter().for_each(|vip| self.add_interface(&vip.interface));
+        for interface in &mut self.interfaces {
+            interface.vips =
+                addresses.iter().filter(|vip| vip.interface == interface.name).map(|vip| vip.ip).collect();
+            interface.frames =
+                interface.vips.iter().map(|ip| frames::announcements(Mac::default(), *ip).len()).sum();
+        }
+        self.interfaces.retain(|interface| interface.is_tracked || !interface.vips.is_empty());
+        (self.addresses, self.options) = (addresses, options);
+        self.publish_links();
+        self.reinstall_relay();
+        self.interfaces.iter_mut().try_for_each(|interface| {
+            let result = self.guard.macs(&interface.name).map_or(Ok(()), |macs| interface.listen(macs));
+            result.map_err(|error| format!("cannot listen on interface '{}': {error}", interface.name))
+        })
+    }
+
+    /// Moves the work on addresses and announcements to a thread.
+    pub(in crate::vip) fn spawn_placement(&mut self) -> io::Result<()> {
+        self.placement.spawn()
+    }
+
+    /// Makes the work on addresses synchronous again.
+    pub(in crate::vip) fn join_placement(&mut self) {
+        self.placement.join();
+    }
+
+    /// Keeps the guard of an idle node in force. Returns when to call this again.
+    pub(in crate::vip) fn keep_armed(&mut self) -> Option<Moment> {
+        if clock() >= self.arming_due()? {
+            self.set_timers(Duration::ZERO, []).ok()?;
+        }
+        self.arming_due()
+    }
+
+    fn arming_due(&self) -> Option<Moment> {
+        Some(self.armed_until?.saturating_sub(self.lifetime + ARMING_MARGIN))
+    }
+
+    /// Sets timers of the guard, and permits addresses to be added for `time`.
+    fn admit(&mut self, time: Duration, timers: [Option<(&'static str, Duration)>; 3]) -> io::Result<()> {
+        let deadline = clock() + time;
+        self.set_timers(time, timers.into_iter().flatten())?;
+        self.placement.set_deadline(deadline);
+        Ok(())
+    }
+
+    /// Sets timers of the guard, and makes it outlast any address that is added within `time`.
+    fn set_timers(
+        &mut self,
+        time: Duration,
+        timers: impl IntoIterator<Item = (&'static str, Duration)>,
+    ) -> io::Result<()> {
+        if self.kind == GuardKind::Weak {
+            return Ok(());
+        }
+        let (now, mut arming) = (clock(), None);
+        if self.arming_due().is_none_or(|due| now + time >= due) {
+            let armed = time + self.lifetime + 2 * ARMING_MARGIN;
+            (arming, self.armed_until) = (Some((self.arming_order[0], armed)), Some(now + armed));
+            self.arming_order.reverse();
+        }
+        let batch = self.guard.set_timers(timers.into_iter().chain(arming));
+        self.filter.execute(&batch).inspect_err(|_| self.armed_until = None)
+    }
+
+    fn add_interface(&mut self, name: &str) {
+        if !self.interfaces.iter().any(|interface| interface.name == name) {
+            let link = address::link(&mut self.routes, name).ok();
+            self.interfaces.push(Interface { name: name.to_owned(), link, ..Interface::default() });
         }
     }
 
-    fn read_route_events(&mut self, changes: &mut KernelEvents) {
-        let mut events = Vec::new();
-        let lost = self.route_events.drain(|event| events.extend(address::event(event)));
-        for event in events {
-            match event {
-                Event::Link(name, link) => self.set_link(&name, Some(link), changes),
-                Event::Gone(name) => self.set_link(&name, None, changes),
-                Event::Removed(index, ip) => {
-                    changes.address_lost |= self.link_of(ip).is_some_and(|link| link.index == index);
-                }
-            }
-        }
-        if lost {
-            for name in self.interfaces.iter().map(|interface| interface.name.clone()).collect::<Vec<_>>() {
-                let link = address::link(&mut self.routes, &name).ok();
-                self.set_link(&name, link, changes);
-            }
-            changes.address_lost = true;
-        }
+    fn publish_links(&self) {
+        let links = self.interfaces.iter().filter_map(|known| Some((known.name.clone(), known.link?)));
+        self.placement.set_links(links.collect());
     }
 
-    fn set_link(&mut self, name: &str, link: Option<Link>, changes: &mut KernelEvents) {
-        let Some(interface) = self.interfaces.iter_mut().find(|interface| interface.name == name) else {
-            return;
-        };
-        let had = |link: Option<Link>| link.is_some_and(|link| link.carrier);
-        changes.link |= interface.link != link;
-        changes.link_up |= had(link) && !had(interface.link);
-        interface.link = link;
+    fn vip_interfaces(&self) -> impl Iterator<Item = &Interface> {
+        self.interfaces.iter().filter(|interface| !interface.vips.is_empty())
     }
 
-    fn read_address_conflicts(&self, changes: &mut KernelEvents) {
-        let mut frame = [0; MAX_FRAME_SIZE];
-        let receiver = self
-            .interfaces
-            .iter()
-            .flat_map(|one| one.conflict_sockets.iter().map(move |receiver| (one, receiver)));
-        for (interface, receiver) in receiver {
-            // Bound the work per call; the rest of a flood is read by later calls.
-            for _ in 0..MAX_FRAMES_PER_POLL {
-                let Ok(length) = recv(receiver.as_raw_fd(), &mut frame, MsgFlags::empty()) else { break };
-                let own = interface.link.and_then(|link| link.mac);
-                let claim = frames::claim(frame.get(..length).unwrap_or_default());
-                let foreign = claim.is_some_and(|(mac, ip)| {
-                    Some(mac) != own && self.addresses.iter().any(|placed| placed.ip == ip)
-                });
-                changes.claims += u32::from(foreign);
-            }
-        }
-    }
-
-    /// Returns the interfaces that carry VIPs.
     fn relay_interfaces(&self) -> Vec<relay::RelayInterface> {
-        let with_vips = self.interfaces.iter().filter(|interface| self.carries_vips(interface));
-        let describe = |Interface { name, link, .. }: &Interface| {
-            Some(relay::RelayInterface { interface: name.clone(), index: (*link)?.index, mac: (*link)?.mac? })
+        let describe = |Interface { name, link, vips, .. }: &Interface| {
+            let Link { index, mac, .. } = (*link)?;
+            Some(relay::RelayInterface { interface: name.clone(), index, mac: mac?, vips: vips.clone() })
         };
-        with_vips.filter_map(describe).collect()
+        self.vip_interfaces().filter_map(describe).collect()
     }
 
-    fn carries_vips(&self, interface: &Interface) -> bool {
-        self.addresses.iter().any(|placed| placed.interface == interface.name)
+    fn reinstall_relay(&mut self) {
+        let batches = self.relay.reinstall(&self.relay_interfaces());
+        if let Err(error) = self.send_batches(&batches) {
+            tracing::warn!("cluster: cannot restore the connection relay: {error}");
+        }
     }
 
-    /// Makes this node send IPv6 neighbour solicitations from the interface's own address instead of a
-    /// released VIP. This applies while the VIP's connections drain.
-    fn redirect_solicitations(&mut self) {
-        let vips: Vec<_> = self.addresses.iter().map(|placed| placed.ip).collect();
-        let source = |placed: &InterfaceAddress| match placed.ip {
-            IpAddr::V6(vip) => Some((vip, address::own_ipv6(&placed.interface, &vips)?)),
-            IpAddr::V4(_) => None,
-        };
-        let sources: Vec<_> = self.addresses.iter().filter_map(source).collect();
-        if !sources.is_empty()
-            && let Err(error) = self.filter.execute(&self.guard.solicit_from(&sources))
-        {
-            tracing::warn!("cluster: IPv6 connections may stall while they drain: {error}");
+    /// Lets QUIC drain, and makes this node resolve its neighbours from its own addresses instead of the VIPs.
+    fn prepare_drain(&mut self) {
+        let mut sources = Vec::new();
+        for Interface { name, vips, .. } in self.vip_interfaces() {
+            let ipv4 = self.addresses.iter().find(|vip| vip.interface == *name && vip.ip.is_ipv4());
+            ipv4.into_iter().for_each(address::set_arp_announce);
+            let mut own = None;
+            sources.extend(vips.iter().filter_map(|vip| match vip {
+                IpAddr::V6(vip) => Some(*vip).zip(*own.get_or_insert_with(|| address::own_ipv6(name, vips))),
+                IpAddr::V4(_) => None,
+            }));
+        }
+        if let Err(error) = self.filter.execute(&self.guard.prepare_drain(&self.quic_ports, &sources)) {
+            tracing::warn!("cluster: IPv6 and QUIC connections may stall while they drain: {error}");
         }
     }
 
     /// Sends the nftables batches in order, stopping at the first error.
     fn send_batches(&mut self, batches: &[Vec<u8>]) -> io::Result<()> {
         batches.iter().try_for_each(|batch| self.filter.execute(batch))
-    }
-
-    /// Returns the interface that carries the VIP `ip`.
-    fn link_of(&self, ip: IpAddr) -> Option<Link> {
-        let placed = self.addresses.iter().find(|placed| placed.ip == ip)?;
-        self.link(&placed.interface)
-    }
-
-    fn link(&self, name: &str) -> Option<Link> {
-        self.interfaces.iter().find(|interface| interface.name == name)?.link
-    }
-
-    /// Returns the announcement frames of all VIPs, each with its interface index and EtherType.
-    fn all_frames(&self) -> impl Iterator<Item = (u32, u16, Vec<u8>)> {
-        self.addresses.iter().flat_map(|placed| {
-            let link = self.link(&placed.interface);
-            let neighbours: Option<(u32, Mac)> = link.and_then(|link| Some((link.index, link.mac?)));
-            neighbours.into_iter().flat_map(|(index, mac)| {
-                let frames = frames::announcements(mac, placed.ip).into_iter();
-                frames.map(move |(protocol, frame)| (index, protocol, frame))
-            })
-        })
     }
 }
 
@@ -286,30 +319,28 @@ impl Kernel for Linux {
     }
 
     fn build(&mut self) -> io::Result<()> {
-        // Look up each interface again, because one that was deleted and recreated has a new index.
-        for interface in &mut self.interfaces {
-            let link = address::link(&mut self.routes, &interface.name);
-            let is_needed = self.addresses.iter().any(|placed| placed.interface == interface.name);
-            interface.link = if is_needed { Some(link?) } else { link.ok() };
+        (self.draining, self.armed_until) = (false, None);
+        if self.vip_interfaces().any(|interface| interface.link.is_none()) {
+            return Err(Errno::ENODEV.into());
         }
-        match self.kind {
-            GuardKind::Kernel => self.filter.execute(&self.guard.build()),
-            GuardKind::Weak => Ok(()),
+        if self.kind == GuardKind::Kernel {
+            let (now, armed) = (clock(), self.lifetime + 2 * ARMING_MARGIN);
+            self.filter.execute(&self.guard.build(armed))?;
+            self.armed_until = Some(now + armed);
         }
+        Ok(())
     }
 
     fn open(&mut self, time: Duration) -> io::Result<()> {
-        self.draining = false;
-        match self.kind {
-            GuardKind::Kernel => self.filter.execute(&self.guard.open(time)),
-            GuardKind::Weak => Ok(()),
-        }
+        let ends_drain = std::mem::take(&mut self.draining).then_some((DRAIN, Duration::ZERO));
+        let virtual_mac = (!self.options.macs.is_empty()).then_some((VIRTUAL_MAC, time));
+        self.admit(time, [Some((LEASE, time)), ends_drain, virtual_mac])
     }
 
     fn close(&mut self) {
-        if self.kind == GuardKind::Kernel
-            && let Err(error) = self.filter.execute(&self.guard.open(Duration::ZERO))
-        {
+        self.placement.set_deadline(Moment::ZERO);
+        let timers = [LEASE, DRAIN, VIRTUAL_MAC].map(|timer| (timer, Duration::ZERO));
+        if let Err(error) = self.set_timers(Duration::ZERO, timers) {
             tracing::debug!("cluster: cannot close the nftables guard: {error}");
         }
     }
@@ -318,11 +349,14 @@ impl Kernel for Linux {
         if self.kind == GuardKind::Weak {
             return Err(io::ErrorKind::Unsupported.into());
         }
-        if !std::mem::replace(&mut self.draining, true) {
-            self.addresses.iter().for_each(address::set_arp_announce);
-            self.redirect_solicitations();
+        let begins = !std::mem::replace(&mut self.draining, true);
+        if begins {
+            self.prepare_drain();
         }
-        self.filter.execute(&self.guard.drain(time))
+        // Frames to a virtual MAC address arrive until the switches have learnt the new holder's port. Any later
+        // ones are flooded copies, to which this node must not respond.
+        let virtual_mac = begins.then_some((VIRTUAL_MAC, time));
+        self.admit(time, [Some((LEASE, Duration::ZERO)), Some((DRAIN, time)), virtual_mac])
     }
 
     fn relay(&mut self, places: &[VipLocation]) -> io::Result<()> {
@@ -347,8 +381,15 @@ impl Kernel for Linux {
     }
 
     fn vip_carrier(&self) -> bool {
-        let mut with_vips = self.interfaces.iter().filter(|interface| self.carries_vips(interface));
-        with_vips.all(|interface| interface.link.is_some_and(|link| link.carrier))
+        self.vip_interfaces().all(|interface| interface.link.is_some_and(|link| link.carrier))
+    }
+
+    fn guard_may_be_intact(&self) -> bool {
+        self.guard_may_be_intact
+    }
+
+    fn set_quic_ports(&mut self, ports: Vec<u16>) {
+        self.quic_ports = ports;
     }
 
     fn settle(&mut self) {
@@ -368,26 +409,12 @@ impl Kernel for Linux {
     }
 
     fn add(&mut self) -> io::Result<()> {
-        for placed in &mut self.addresses {
-            let link = self.interfaces.iter().find(|interface| interface.name == placed.interface);
-            let link = link.and_then(|interface| interface.link).ok_or(Errno::ENODEV)?;
-            address::enable_promote_secondaries(placed);
-            address::add(&mut self.routes, placed, link.index)?;
-        }
-        Ok(())
+        self.placement.add()
     }
 
     fn remove(&mut self) -> bool {
-        let mut removed = true;
-        for placed in &self.addresses {
-            let link = self.interfaces.iter().find(|interface| interface.name == placed.interface);
-            let Some(link) = link.and_then(|interface| interface.link) else { continue };
-            if let Err(error) = address::remove(&mut self.routes, placed, link.index) {
-                tracing::debug!("cluster: cannot remove VIP {}: {error}", placed.ip);
-                removed = false;
-            }
-        }
-        removed
+        // Without a working guard, only the removal fences the VIPs.
+        self.placement.remove(self.armed_until.is_none())
     }
 
     fn demolish(&mut self) {
@@ -399,16 +426,17 @@ impl Kernel for Linux {
     }
 
     fn frames(&self) -> usize {
-        self.all_frames().count()
+        let on_ethernet =
+            self.interfaces.iter().filter(|known| known.link.is_some_and(|link| link.mac.is_some()));
+        on_ethernet.map(|interface| interface.frames).sum()
     }
 
     fn announce(&mut self, frame: usize) {
-        let Some((index, protocol, bytes)) = self.all_frames().nth(frame) else { return };
-        if let Some(to) = crate::sys::link_address(index, protocol)
-            && let Err(error) = sendto(self.announce_socket.as_raw_fd(), &bytes, &to, MsgFlags::empty())
-        {
-            tracing::debug!("cluster: cannot send a VIP announcement: {error}");
-        }
+        self.placement.announce_one(frame);
+    }
+
+    fn announce_all(&mut self) {
+        self.placement.announce_all();
     }
 
     fn carrier(&self) -> bool {

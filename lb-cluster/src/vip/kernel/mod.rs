@@ -8,8 +8,11 @@ mod guard;
 mod linux;
 mod netlink;
 mod nftables;
+mod options;
+mod placement;
 mod relay;
 pub(super) mod routes;
+mod virtual_route;
 
 #[doc(hidden)]
 pub use crate::compat::vip_kernel::*;
@@ -17,6 +20,9 @@ pub use address::InterfaceAddress;
 pub use connections::connections;
 pub(crate) use connections::has_unacknowledged_data;
 pub use linux::Linux;
+#[doc(hidden)]
+pub use options::{VipOptions, VirtualRoute};
+pub(super) use relay::quic;
 pub use relay::{Connection, MAX_RELAYED_CONNECTIONS, VipLocation};
 
 use super::Moment;
@@ -24,8 +30,12 @@ use crate::runtime;
 use netlink::Socket;
 use nix::sys::socket::SockProtocol;
 use nix::time::{ClockId, clock_gettime};
+use std::collections::BTreeMap;
 use std::io;
 use std::time::{Duration, Instant};
+
+/// Maximum number of VIPs on interfaces in one group.
+pub(super) const MAX_VIPS: usize = 2048;
 
 /// Reads `CLOCK_MONOTONIC`, which is comparable across processes.
 pub fn clock() -> Moment {
@@ -47,8 +57,12 @@ pub fn on_clock(instant: Instant) -> Moment {
 /// no privileges.
 pub fn places(placed: &[InterfaceAddress]) -> Vec<VipLocation> {
     let Ok(mut routes) = Socket::open(SockProtocol::NetlinkRoute, 0) else { return Vec::new() };
-    let places: Option<Vec<_>> = placed.iter().map(|placed| address::locate(&mut routes, placed)).collect();
-    places.unwrap_or_default()
+    let mut macs = BTreeMap::new();
+    let places = placed.iter().map(|InterfaceAddress { ip, interface, .. }| {
+        let mac = macs.entry(interface).or_insert_with(|| address::link(&mut routes, interface).ok()?.mac);
+        Some(VipLocation { ip: *ip, mac: (*mac)? })
+    });
+    places.collect::<Option<_>>().unwrap_or_default()
 }
 
 /// Mechanism that stops this node from responding on a VIP after its lease has expired.
@@ -99,7 +113,7 @@ pub trait Kernel {
     fn open(&mut self, time: Duration) -> io::Result<()>;
     /// Makes the VIP packet filter block all VIP traffic.
     fn close(&mut self);
-    /// Makes the VIP packet filter pass only TCP packets, so that open connections can finish. After `time`,
+    /// Makes the VIP packet filter pass only TCP and QUIC, so that open connections can finish. After `time`,
     /// it blocks those too.
     ///
     /// # Errors
@@ -137,6 +151,19 @@ pub trait Kernel {
     /// Sends one of the ARP or neighbour advertisement frames that announce the VIPs, selected by the index
     /// `frame`.
     fn announce(&mut self, frame: usize);
+    /// Sends all announcement frames in one burst.
+    #[doc(hidden)]
+    fn announce_all(&mut self) {
+        (0..self.frames()).for_each(|frame| self.announce(frame));
+    }
+    /// Returns whether the last [`KernelEvents::guard_lost`] was caused only by lost events.
+    #[doc(hidden)]
+    fn guard_may_be_intact(&self) -> bool {
+        false
+    }
+    /// Sets the UDP ports that pass the guard during the next drain.
+    #[doc(hidden)]
+    fn set_quic_ports(&mut self, _ports: Vec<u16>) {}
     /// Returns whether all interfaces have carrier.
     fn carrier(&self) -> bool;
     /// Returns whether the interfaces of the VIPs have carrier, ignoring other monitored ones.
@@ -168,7 +195,7 @@ pub struct KernelEvents {
     pub guard_lost: bool,
     /// Another process removed a VIP, or address events were lost.
     pub address_lost: bool,
-    /// An interface gained carrier.
+    /// An interface gained carrier or changed its MAC address.
     pub link_up: bool,
     /// The state of an interface changed.
     pub link: bool,

@@ -4,7 +4,8 @@ use netlink_packet_core::{NLA_F_NESTED, NLMSG_ALIGNTO};
 use nix::errno::Errno;
 use nix::sys::socket::{
     AddressFamily, MsgFlags, NetlinkAddr, SockFlag, SockProtocol, SockType, bind, getsockname, recv, sendto,
-    setsockopt, socket, sockopt::RcvBufForce,
+    setsockopt, socket,
+    sockopt::{RcvBufForce, SndBufForce},
 };
 use socket2::{SockFilter, SockRef};
 use std::io;
@@ -14,6 +15,8 @@ use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 const MAX_DATAGRAM_SIZE: usize = 64 << 10;
 /// Kernel receive buffer size of event sockets, in bytes.
 const EVENT_BUFFER_SIZE: usize = 4 << 20;
+/// Size above which a request may exceed the default send buffer, in bytes.
+const LARGE_REQUEST_SIZE: usize = 200 << 10;
 /// Size of `nlmsghdr`: length, type, flags, sequence number and port ID.
 const HEADER_SIZE: usize = 16;
 /// `NLMSG_ERROR`, the type of errors and acknowledgements.
@@ -83,6 +86,9 @@ impl Socket {
     ) -> io::Result<()> {
         // Discard responses left over from an earlier request that failed part-way.
         while self.read(|_| ())? {}
+        if request.len() > LARGE_REQUEST_SIZE {
+            let _ = setsockopt(&self.fd, SndBufForce, &request.len());
+        }
         sendto(self.fd.as_raw_fd(), request, &NetlinkAddr::new(0, 0), MsgFlags::empty())?;
         let mut outcome = None;
         while outcome.is_none()

@@ -1,6 +1,10 @@
 //! Encodes netlink batches for nftables tables of the `netdev` family.
 
 use super::netlink::{Message, MessageBuffer, attributes};
+use std::net::IpAddr;
+
+/// Maximum number of set elements per message, because attribute lengths are 16-bit.
+pub(super) const ELEMENTS_PER_MESSAGE: usize = 500;
 
 /// nfnetlink subsystem ID of nftables (`NFNL_SUBSYS_NFTABLES`).
 pub(super) const SUBSYSTEM: u16 = 10;
@@ -57,6 +61,7 @@ pub(super) const PROTOCOL: u32 = 1;
 pub(super) const TRANSPORT: u32 = 16;
 
 pub(super) const TCP: u8 = 6;
+pub(super) const UDP: u8 = 17;
 pub(super) const ICMPV6: u8 = 58;
 
 pub(super) const IPV4: u16 = 0x0800;
@@ -70,7 +75,7 @@ pub(super) enum IpFamily {
 }
 
 impl IpFamily {
-    pub(super) fn of(ip: std::net::IpAddr) -> Self {
+    pub(super) fn of(ip: IpAddr) -> Self {
         if ip.is_ipv4() { Self::V4 } else { Self::V6 }
     }
 
@@ -95,6 +100,13 @@ impl IpFamily {
 
     pub(super) fn version(self) -> u8 {
         if self == Self::V4 { 4 } else { 6 }
+    }
+}
+
+pub(super) fn octets(ip: IpAddr) -> Vec<u8> {
+    match ip {
+        IpAddr::V4(ip) => ip.octets().to_vec(),
+        IpAddr::V6(ip) => ip.octets().to_vec(),
     }
 }
 
@@ -175,7 +187,7 @@ impl Table<'_> {
         });
     }
 
-    /// Appends a message that adds or deletes elements with optional values.
+    /// Appends the messages that add or delete elements with optional values.
     pub(super) fn entries(
         &self,
         batch: &mut MessageBuffer,
@@ -188,25 +200,28 @@ impl Table<'_> {
             ElementChange::Add => (msg_type::NEW_ELEMENT, CREATE),
             ElementChange::Delete => (msg_type::DELETE_ELEMENT, 0),
         };
-        request(batch, kind, flags, |body| {
-            body.text(1, self.name).text(2, set).nest(3, |list| {
-                for (key, value) in entries {
-                    list.nest(1, |element| {
-                        element.nest(1, |data| {
-                            data.put(1, &key);
-                        });
-                        if let Some(value) = value {
-                            element.nest(2, |data| {
-                                data.put(1, &value);
+        let mut entries = entries.peekable();
+        while entries.peek().is_some() {
+            request(batch, kind, flags, |body| {
+                body.text(1, self.name).text(2, set).nest(3, |list| {
+                    for (key, value) in entries.by_ref().take(ELEMENTS_PER_MESSAGE) {
+                        list.nest(1, |element| {
+                            element.nest(1, |data| {
+                                data.put(1, &key);
                             });
-                        }
-                        if let Some(millis) = millis {
-                            element.put(4, &millis.to_be_bytes());
-                        }
-                    });
-                }
+                            if let Some(value) = value {
+                                element.nest(2, |data| {
+                                    data.put(1, &value);
+                                });
+                            }
+                            if let Some(millis) = millis {
+                                element.put(4, &millis.to_be_bytes());
+                            }
+                        });
+                    }
+                });
             });
-        });
+        }
     }
 
     /// Appends a chain on `interface` at the ingress (0) or egress (1) hook. Lower priorities run
@@ -283,17 +298,8 @@ pub(super) fn meta(list: &mut MessageBuffer, key: u32) {
 
 /// Appends a match that requires the nftables register `REGISTER` to equal `value`.
 pub(super) fn equals(list: &mut MessageBuffer, value: &[u8]) {
-    compare(list, 0, value);
-}
-
-/// Appends a match that requires the nftables register `REGISTER` to differ from `value`.
-pub(super) fn differs(list: &mut MessageBuffer, value: &[u8]) {
-    compare(list, 1, value);
-}
-
-fn compare(list: &mut MessageBuffer, how: u32, value: &[u8]) {
     expression(list, "cmp", |data| {
-        data.number(1, REGISTER).number(2, how).nest(3, |data| {
+        data.number(1, REGISTER).number(2, 0).nest(3, |data| {
             data.put(1, value);
         });
     });
@@ -323,6 +329,33 @@ pub(super) fn payload(list: &mut MessageBuffer, register: u32, base: u32, offset
 pub(super) fn write_link(list: &mut MessageBuffer, register: u32, offset: u32, length: u32) {
     expression(list, "payload", |data| {
         data.number(2, LINK_HEADER).number(3, offset).number(4, length).number(5, register);
+    });
+}
+
+/// Appends an expression that copies [`REGISTER`] into a network header without a checksum.
+pub(super) fn write_network(list: &mut MessageBuffer, offset: u32, length: u32) {
+    expression(list, "payload", |data| {
+        data.number(2, NETWORK_HEADER).number(3, offset).number(4, length).number(5, REGISTER);
+    });
+}
+
+/// Appends an expression that copies [`REGISTER`] into an ICMPv6 message and corrects its checksum.
+pub(super) fn write_icmpv6(list: &mut MessageBuffer, offset: u32, length: u32) {
+    const INTERNET_CHECKSUM: u32 = 1;
+    const CHECKSUM_OFFSET: u32 = 2;
+    expression(list, "payload", |data| {
+        data.number(2, TRANSPORT_HEADER).number(3, offset).number(4, length).number(5, REGISTER);
+        data.number(6, INTERNET_CHECKSUM).number(7, CHECKSUM_OFFSET);
+    });
+}
+
+/// Appends expressions that treat the frame as addressed to this host, whatever its destination MAC address.
+pub(super) fn deliver_locally(list: &mut MessageBuffer) {
+    const PACKET_TYPE: u32 = 19;
+    const HOST: u8 = 0;
+    load(list, &[HOST]);
+    expression(list, "meta", |data| {
+        data.number(2, PACKET_TYPE).number(3, REGISTER);
     });
 }
 

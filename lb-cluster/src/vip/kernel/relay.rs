@@ -8,16 +8,18 @@
 //! A draining node sends that list to every other node, so any later holder can forward directly to it. A
 //! node that runs lb 0.2 sends the list only to its successor, which passes it on.
 
+pub(in crate::vip) mod quic;
 mod rules;
 
 use super::frames::Mac;
 use super::guard::GUARD_PRIORITY;
 use super::netlink::MessageBuffer;
 use super::nftables::{
-    ACKNOWLEDGE, CREATE, DYNAMIC, ElementChange, IpFamily, Set, TIMEOUT, Table, batch, msg_type,
+    ACKNOWLEDGE, CREATE, DYNAMIC, ELEMENTS_PER_MESSAGE, ElementChange, IpFamily, Set, TIMEOUT, Table, batch,
+    msg_type, octets,
 };
 use serde::{Deserialize, Serialize};
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
@@ -28,11 +30,11 @@ const CONNECTION_LIST_TIMEOUT: Duration = Duration::from_secs(5);
 const LOCAL_TTL_MS: u64 = 30_000;
 /// Maximum number of relayed connections, and of local connections tracked during a handover.
 pub const MAX_RELAYED_CONNECTIONS: usize = 1 << 18;
-/// Maximum number of set elements per message, because attribute lengths are 16-bit.
-const ELEMENTS_PER_MESSAGE: usize = 500;
 
 /// `nft(8)` data type ID and byte length of an Ethernet address.
 const MAC: (u32, u32) = (9, 6);
+/// Data type ID and byte length of a port followed by four bytes.
+const QUIC_SOCKET: (u32, u32) = (13 << 6 | 19, 8);
 
 /// Endpoints of a TCP connection to a VIP.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -58,6 +60,7 @@ pub(super) struct RelayInterface {
     pub(super) interface: String,
     pub(super) index: u32,
     pub(super) mac: Mac,
+    pub(super) vips: BTreeSet<IpAddr>,
 }
 
 /// State of the nftables table that relays packets to previous VIP holders. The methods do not change the
@@ -73,6 +76,8 @@ pub(super) struct Relay {
     /// Local connections to the VIPs that already existed at the handover.
     local: HashSet<Connection>,
     relayed: HashMap<Connection, Mac>,
+    /// The MAC address of each draining QUIC socket, by the index of the interface that reaches it.
+    quic: HashMap<(u32, quic::QuicSocket), Mac>,
 }
 
 impl Relay {
@@ -96,7 +101,8 @@ impl Relay {
             batches.push(self.settle());
         }
         self.awaiting_list = true;
-        self.places = places.to_vec();
+        self.places = places.iter().copied().filter(|place| place.quic_socket().is_none()).collect();
+        batches.extend(self.add_quic_sockets(interfaces, places));
         let own: Vec<_> =
             own.into_iter().filter(|connection| !self.relayed.contains_key(connection)).collect();
         let table = Table { name: &self.table };
@@ -112,7 +118,7 @@ impl Relay {
         }));
         self.local = own.into_iter().collect();
         batches.push(acknowledged(&table, |batch| {
-            self.settling(batch, ElementChange::Add, u64::try_from(CONNECTION_LIST_TIMEOUT.as_millis()).ok());
+            self.settling(batch, u64::try_from(CONNECTION_LIST_TIMEOUT.as_millis()).ok());
         }));
         batches
     }
@@ -147,8 +153,9 @@ impl Relay {
         connections: &[Connection],
     ) -> Vec<Vec<u8>> {
         let (mut replaced, mut added) = (Vec::new(), Vec::new());
+        let by_vip: HashMap<_, _> = places.iter().map(|place| (place.ip, place)).collect();
         for connection in connections {
-            let place = places.iter().find(|place| place.ip == connection.address.ip().to_canonical());
+            let place = by_vip.get(&connection.address.ip().to_canonical());
             let Some(place) = place.filter(|_| self.relayed.len() < MAX_RELAYED_CONNECTIONS) else {
                 continue;
             };
@@ -161,7 +168,40 @@ impl Relay {
         let install = (!std::mem::replace(&mut self.installed, true)).then(|| self.build(interfaces));
         let changes =
             [self.change(&replaced, ElementChange::Delete), self.change(&added, ElementChange::Add)];
-        install.into_iter().chain(changes.into_iter().flatten()).collect()
+        let quic = self.add_quic_sockets(interfaces, places);
+        install.into_iter().chain(changes.into_iter().flatten()).chain(quic).collect()
+    }
+
+    /// Starts relaying to the QUIC sockets among `places`.
+    fn add_quic_sockets(&mut self, interfaces: &[RelayInterface], places: &[VipLocation]) -> Option<Vec<u8>> {
+        let mut added = Vec::new();
+        for interface in interfaces {
+            let Some(vip) = places.iter().find(|place| interface.vips.contains(&place.ip)) else { continue };
+            for socket in
+                places.iter().filter(|place| place.mac == vip.mac).filter_map(VipLocation::quic_socket)
+            {
+                let key = (interface.index, socket);
+                if self.quic.len() < MAX_RELAYED_CONNECTIONS && self.quic.insert(key, vip.mac).is_none() {
+                    added.push((key, vip.mac));
+                }
+            }
+        }
+        self.change_quic(&added, ElementChange::Add)
+    }
+
+    fn change_quic(
+        &self,
+        sockets: &[((u32, quic::QuicSocket), Mac)],
+        change: ElementChange,
+    ) -> Option<Vec<u8>> {
+        let table = Table { name: &self.table };
+        let fill = |batch: &mut MessageBuffer| {
+            for ((index, (port, prefix)), mac) in sockets {
+                let entry = ([&port.to_be_bytes()[..], &[0; 2], prefix].concat(), Some(mac.to_vec()));
+                table.entries(batch, change, &quic_sockets(*index), std::iter::once(entry), None);
+            }
+        };
+        (!sockets.is_empty()).then(|| acknowledged(&table, fill))
     }
 
     /// Stops relaying `connections` to the node whose MAC addresses are in `places`. A connection that is
@@ -178,12 +218,15 @@ impl Relay {
 
     /// Restores the nftables table and its entries for relayed connections after another process has
     /// changed or deleted it.
-    pub(super) fn reinstall(&self, interfaces: &[RelayInterface]) -> Vec<Vec<u8>> {
+    pub(super) fn reinstall(&mut self, interfaces: &[RelayInterface]) -> Vec<Vec<u8>> {
         if !self.installed {
             return Vec::new();
         }
         let relayed: Vec<_> = self.relayed.iter().map(|(connection, mac)| (*connection, *mac)).collect();
-        [vec![self.build(interfaces)], self.change(&relayed, ElementChange::Add)].concat()
+        self.quic.retain(|(index, _), _| interfaces.iter().any(|interface| interface.index == *index));
+        let quic = self.change_quic(&Vec::from_iter(self.quic.clone()), ElementChange::Add);
+        [vec![self.build(interfaces)], self.change(&relayed, ElementChange::Add), Vec::from_iter(quic)]
+            .concat()
     }
 
     /// Stops relaying packets of unlisted connections to the previous VIP holder. Called once that node has
@@ -191,11 +234,9 @@ impl Relay {
     pub(super) fn settle(&mut self) -> Vec<u8> {
         self.local = HashSet::new();
         self.awaiting_list = false;
-        acknowledged(&Table { name: &self.table }, |batch| {
-            // Deleting a map element that has already expired would fail, so add the elements again before
-            // deleting them.
-            self.settling(batch, ElementChange::Add, Some(1));
-            self.settling(batch, ElementChange::Delete, None);
+        let table = Table { name: &self.table };
+        acknowledged(&table, |batch| {
+            FAMILIES.iter().for_each(|kind| table.flush_set(batch, &settling(*kind)))
         })
     }
 
@@ -204,8 +245,13 @@ impl Relay {
     pub(super) fn end(&mut self, places: &[VipLocation]) -> Vec<Vec<u8>> {
         let is_there = |mac: &Mac| places.iter().any(|place| place.mac == *mac);
         let ended: Vec<_> = self.relayed.extract_if(|_, mac| is_there(mac)).collect();
-        let is_done = self.relayed.is_empty() && !self.awaiting_list;
-        if is_done { vec![self.uninstall()] } else { self.change(&ended, ElementChange::Delete) }
+        let sockets: Vec<_> = self.quic.extract_if(|_, mac| is_there(mac)).collect();
+        if self.relayed.is_empty() && self.quic.is_empty() && !self.awaiting_list {
+            return vec![self.uninstall()];
+        }
+        let mut batches = self.change(&ended, ElementChange::Delete);
+        batches.extend(self.change_quic(&sockets, ElementChange::Delete));
+        batches
     }
 
     /// Returns a batch that deletes the table, including one left by a previous run.
@@ -236,18 +282,14 @@ impl Relay {
         some.collect()
     }
 
-    /// Appends a message that adds or deletes the map entries for relaying by default. While a VIP has such
+    /// Appends the messages that add the map entries for relaying by default. While a VIP has such
     /// an entry, packets of unknown connections go to its previous holder.
-    fn settling(&self, batch: &mut MessageBuffer, change: ElementChange, millis: Option<u64>) {
+    fn settling(&self, batch: &mut MessageBuffer, millis: Option<u64>) {
         let table = Table { name: &self.table };
         for kind in FAMILIES {
-            let entries = || {
-                let of_kind = self.places.iter().filter(move |place| IpFamily::of(place.ip) == kind);
-                of_kind.map(|place| (octets(place.ip), Some(place.mac.to_vec())))
-            };
-            if entries().next().is_some() {
-                table.entries(batch, change, &settling(kind), entries(), millis);
-            }
+            let of_kind = self.places.iter().filter(|place| IpFamily::of(place.ip) == kind);
+            let entries = of_kind.map(|place| (octets(place.ip), Some(place.mac.to_vec())));
+            table.entries(batch, ElementChange::Add, &settling(kind), entries, millis);
         }
     }
 
@@ -276,11 +318,17 @@ impl Relay {
                     table.set(batch, Set { name, id, flags, key, value, size, lifetime });
                 }
             }
-            for (number, way) in interfaces.iter().enumerate() {
+            for ((number, way), id) in interfaces.iter().enumerate().zip(ids) {
+                let name = &quic_sockets(way.index);
+                table.set(
+                    batch,
+                    Set { name, id, flags: 0, key: QUIC_SOCKET, value: Some(MAC), size: 0, lifetime: None },
+                );
                 let chain = format!("in{number}");
                 // Run the relay chain directly after the VIP packet filter, which has `GUARD_PRIORITY`.
                 table.chain(batch, &chain, 0, GUARD_PRIORITY + 1, &way.interface);
                 FAMILIES.iter().for_each(|kind| rules::append(&table, batch, &chain, *kind, way));
+                rules::append_quic(&table, batch, &chain, way);
             }
             table.table_message(batch, msg_type::NEW_TABLE, CREATE | ACKNOWLEDGE);
         })
@@ -312,13 +360,6 @@ fn key(kind: IpFamily, connection: &Connection) -> Option<Vec<u8>> {
     Some(key)
 }
 
-fn octets(ip: IpAddr) -> Vec<u8> {
-    match ip {
-        IpAddr::V4(ip) => ip.octets().to_vec(),
-        IpAddr::V6(ip) => ip.octets().to_vec(),
-    }
-}
-
 /// Returns the `nft(8)` data type ID of a connection key, which concatenates two pairs of address and port.
 fn connection_type(kind: IpFamily) -> u32 {
     const PORT: u32 = 13;
@@ -340,6 +381,11 @@ fn own_set(kind: IpFamily) -> String {
 /// serves it.
 fn others(kind: IpFamily) -> String {
     format!("others{}", kind.version())
+}
+
+/// Returns the name of the nftables map from each QUIC socket behind the interface `index` to its MAC address.
+fn quic_sockets(index: u32) -> String {
+    format!("quic{index}")
 }
 
 #[cfg(test)]

@@ -1,12 +1,12 @@
 //! Rules of the relay table, which decide whether a packet is delivered locally or forwarded to a previous
 //! VIP holder.
 
-use super::{LOCAL_TTL_MS, MAC, RelayInterface, others, own_set, settling};
+use super::{LOCAL_TTL_MS, MAC, RelayInterface, others, own_set, quic_sockets, settling};
 use crate::vip::kernel::netlink::MessageBuffer;
 use crate::vip::kernel::nftables::{
     ACCEPT, FIRST_WORD_REGISTER, IpFamily, NETWORK_HEADER, PROTOCOL, REGISTER, TCP, TRANSPORT,
-    TRANSPORT_HEADER, Table, VALUE_REGISTER, add_to_set, equals, forward, load, lookup, map_lookup, mask,
-    match_packet_too_big, meta, payload, verdict, write_link,
+    TRANSPORT_HEADER, Table, UDP, VALUE_REGISTER, add_to_set, equals, forward, load, lookup, map_lookup,
+    mask, match_packet_too_big, meta, payload, verdict, write_link,
 };
 
 /// A client may open a new connection with the same addresses and ports as one that is still being relayed.
@@ -42,14 +42,6 @@ pub(super) fn append(
     };
     let load_address = |list: &mut MessageBuffer| {
         payload(list, REGISTER, NETWORK_HEADER, kind.destination_offset(), kind.length());
-    };
-    // Forward the packet to the MAC address returned by the map lookup.
-    let relay = |list: &mut MessageBuffer| {
-        write_link(list, VALUE_REGISTER, 0, MAC.1);
-        load(list, &way.mac);
-        write_link(list, REGISTER, MAC.1, MAC.1);
-        load(list, &way.index.to_ne_bytes());
-        forward(list);
     };
     rule(batch, &|list| {
         begins(list);
@@ -88,14 +80,39 @@ pub(super) fn append(
         rule(batch, &|list| {
             load_key(list, kind);
             map_lookup(list, FIRST_WORD_REGISTER, &others(kind));
-            relay(list);
+            relay(list, way);
         });
         rule(batch, &|list| {
             load_address(list);
             map_lookup(list, REGISTER, &settling(kind));
-            relay(list);
+            relay(list, way);
         });
     }
+}
+
+/// Appends the rules that relay QUIC packets by their port and the start of their destination connection ID.
+pub(super) fn append_quic(table: &Table<'_>, batch: &mut MessageBuffer, chain: &str, way: &RelayInterface) {
+    const UDP_HEADER: u32 = 8;
+    // The positions of the connection ID in a short and in a long header (RFC 8999, section 5).
+    for offset in [1, 6] {
+        table.rule(batch, chain, |list| {
+            meta(list, TRANSPORT);
+            equals(list, &[UDP]);
+            payload(list, FIRST_WORD_REGISTER, TRANSPORT_HEADER, 2, 2);
+            payload(list, FIRST_WORD_REGISTER + 1, TRANSPORT_HEADER, UDP_HEADER + offset, 4);
+            map_lookup(list, FIRST_WORD_REGISTER, &quic_sockets(way.index));
+            relay(list, way);
+        });
+    }
+}
+
+/// Appends expressions that forward the packet to the MAC address returned by a map lookup.
+fn relay(list: &mut MessageBuffer, way: &RelayInterface) {
+    write_link(list, VALUE_REGISTER, 0, MAC.1);
+    load(list, &way.mac);
+    write_link(list, REGISTER, MAC.1, MAC.1);
+    load(list, &way.index.to_ne_bytes());
+    forward(list);
 }
 
 /// Appends expressions that load the packet's addresses and ports into registers, in the layout of
