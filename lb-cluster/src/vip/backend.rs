@@ -9,9 +9,9 @@
 
 use super::agent::Remote;
 use super::drain::{GracefulDrain, Step};
-use super::kernel::{Connection, VipLocation};
+use super::kernel::{Connection, VipLocation, quic};
 use super::pair::Prober;
-use super::{VipBackend, VipStatus};
+use super::{MAX_PAUSE, VipBackend, VipStatus};
 use crate::runtime::now;
 use crate::track::Watch;
 use lb_core::listen::ListenLease;
@@ -69,6 +69,11 @@ impl DefaultVipBackend {
         self
     }
 
+    /// Grants the listen lease. If the guard fences every VIP, the sockets may outlive the deadline.
+    fn grant(&self, until: Instant) {
+        self.listen_lease.grant(if self.spares() { until + MAX_PAUSE } else { until });
+    }
+
     fn scripts_pass(&self) -> bool {
         let watch = self.scripts.as_ref().map(|watch| watch.lock().unwrap_or_else(PoisonError::into_inner));
         watch.is_none_or(|mut watch| watch.is_well())
@@ -84,13 +89,15 @@ impl VipBackend for DefaultVipBackend {
     fn guard(&mut self, until: Instant) {
         // Start listening on the VIPs before opening the guard, the packet filter that admits traffic to
         // them.
-        self.listen_lease.grant(until);
+        self.grant(until);
         if let Some(agent) = &mut self.agent {
             agent.guard(until);
         }
         // If the process was paused, the lease just granted may already have expired.
         if now() >= until {
-            self.listen_lease.withdraw();
+            if !self.spares() {
+                self.listen_lease.withdraw();
+            }
             self.late = true;
             self.fenced += 1;
         }
@@ -99,6 +106,10 @@ impl VipBackend for DefaultVipBackend {
     fn close(&mut self) {
         self.agent.iter_mut().for_each(VipBackend::close);
         self.listen_lease.withdraw();
+    }
+
+    fn pause(&mut self) {
+        self.agent.iter_mut().for_each(VipBackend::close);
     }
 
     fn address(&mut self) {
@@ -142,13 +153,18 @@ impl VipBackend for DefaultVipBackend {
     }
 
     fn places(&mut self) -> Vec<VipLocation> {
-        self.agent.as_mut().map(VipBackend::places).unwrap_or_default()
+        let mut places = self.agent.as_mut().map(VipBackend::places).unwrap_or_default();
+        quic::append_quic_sockets(&mut places, &self.listen_lease.quic_sockets());
+        places
     }
 
     fn drain(&mut self, until: Instant) {
-        self.agent.iter_mut().for_each(|agent| agent.drain(until));
+        if let Some(agent) = &mut self.agent {
+            agent.set_quic_ports(self.listen_lease.quic_sockets().iter().map(|(port, _)| *port).collect());
+            agent.drain(until);
+        }
         self.listen_lease.part();
-        self.listen_lease.grant(until);
+        self.grant(until);
     }
 
     fn part(&mut self) {

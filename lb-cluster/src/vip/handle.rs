@@ -14,11 +14,13 @@ pub(crate) enum VipCommand<'a> {
     RebuildGuard,
     /// Lets VIP traffic through the packet filter until the deadline.
     OpenGuard { until: Instant },
-    /// Makes the packet filter block VIP traffic.
+    /// Makes the packet filter block VIP traffic, and resets the connections.
     CloseGuard,
+    /// Makes the packet filter block VIP traffic, but keeps the connections.
+    Pause,
     /// Adds the VIPs to their interfaces or refreshes their lifetime.
     AddAddresses,
-    /// Removes the VIPs from their interfaces and closes their connections.
+    /// Removes the VIPs from their interfaces.
     RemoveAddresses,
     /// Announces the VIPs by gratuitous ARP or neighbour advertisement.
     Announce,
@@ -70,6 +72,7 @@ impl BackendHandle {
             VipCommand::RebuildGuard => backend.rebuild(),
             VipCommand::OpenGuard { until } => backend.guard(until),
             VipCommand::CloseGuard => backend.close(),
+            VipCommand::Pause => backend.pause(),
             VipCommand::AddAddresses => backend.address(),
             VipCommand::RemoveAddresses => backend.remove(),
             VipCommand::Announce => backend.announce(),

@@ -23,6 +23,9 @@ const GUARD_LOSS_BACKOFF: (Duration, Duration) = (Duration::from_millis(100), Du
 /// reset.
 const BACKOFF_RESET_TIME: Duration = Duration::from_secs(10);
 
+/// Maximum time for which connections are kept behind the closed guard, in case this node reacquires the VIPs.
+pub(crate) const MAX_PAUSE: Duration = Duration::from_secs(10);
+
 /// Inputs to one step of the VIP state machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Inputs {
@@ -115,6 +118,8 @@ pub struct Holder {
     /// Backoff after losing the guard (the VIP packet filter): the earliest time to reacquire the VIPs, and
     /// the delay to apply after the next loss.
     backoff: (Moment, Duration),
+    /// Term and time of the release since which the connections have been paused.
+    paused: Option<(u64, Moment)>,
 }
 
 impl Holder {
@@ -130,6 +135,7 @@ impl Holder {
             handed_over_term: None,
             unhealthy_since: None,
             backoff: (Moment::ZERO, Duration::ZERO),
+            paused: None,
         }
     }
 
@@ -146,9 +152,43 @@ impl Holder {
         (self.term, self.handed_over_term) = (term, None);
     }
 
+    /// Sets the length of future renewals.
+    pub(crate) fn set_lease(&mut self, lease: Lease) {
+        self.lease = lease;
+    }
+
+    /// Returns the value of [`Inputs::acked`] that yields the running lease.
+    pub(crate) fn lease_start(&self) -> Option<Moment> {
+        self.held_until()?.checked_sub(self.lease.length())
+    }
+
     /// Returns the term in which this node holds the VIPs.
     pub(crate) fn held_term(&self) -> Option<u64> {
         self.tenure.map(|active| active.term)
+    }
+
+    /// Records that the connections outlive the release of the VIPs.
+    pub(crate) fn pause(&mut self, now: Moment) {
+        self.paused = Some((self.term, now));
+    }
+
+    /// Ends the pause if the connections can no longer resume, and returns the reason. `other_term` returns the
+    /// term in which another node is known to have acquired the VIPs.
+    pub(crate) fn end_pause(
+        &mut self,
+        now: Moment,
+        is_stopping: bool,
+        other_term: impl FnOnce() -> Option<u64>,
+    ) -> Option<&'static str> {
+        let (term, since) = self.paused?;
+        let reason = match () {
+            () if other_term() >= Some(term) => "another node has taken over the VIPs",
+            () if is_stopping => "this node is stopping",
+            () if now >= since + MAX_PAUSE => "this node has not regained the lease",
+            () => return None,
+        };
+        self.paused = None;
+        Some(reason)
     }
 
     /// Advances the state machine and returns the actions to execute. Call every few milliseconds
@@ -231,7 +271,7 @@ impl Holder {
             actions.push(Action::Rebuild);
         }
         actions.extend([Action::Guard(until), Action::Address, Action::Announce, Action::Acquired(term)]);
-        self.term = term;
+        (self.term, self.paused) = (term, None);
         self.tenure = Some(ActiveLease { term, since: inputs.now, until, refreshed: inputs.now, announcer });
     }
 

@@ -27,6 +27,7 @@ pub use crate::compat::vip::*;
 pub use announce::Announcer;
 pub use backend::DefaultVipBackend;
 pub(crate) use handle::{BackendHandle, VipCommand};
+pub(crate) use holder::MAX_PAUSE;
 pub use holder::{Action, Holder, Inputs, Reason};
 pub use lease::Lease;
 pub use preference::{Peer, Preference};
@@ -45,11 +46,17 @@ pub trait VipBackend: Send {
     fn rebuild(&mut self);
     /// Lets VIP traffic through the packet filter (the guard) until `until`.
     fn guard(&mut self, until: Instant);
-    /// Closes the guard (the VIP packet filter), blocking VIP traffic.
+    /// Closes the guard (the VIP packet filter), blocking VIP traffic, and resets the connections.
     fn close(&mut self);
+    /// Like [`Self::close`], but keeps the connections until the next `close`, in case the guard opens again.
+    /// Requires [`Self::spares`].
+    #[doc(hidden)]
+    fn pause(&mut self) {
+        self.close();
+    }
     /// Adds the VIPs to their interfaces or refreshes their lifetime.
     fn address(&mut self);
-    /// Removes the VIPs from their interfaces and closes their connections.
+    /// Removes the VIPs from their interfaces.
     fn remove(&mut self);
     /// Announces the VIPs by gratuitous ARP or neighbour advertisement.
     fn announce(&mut self);
@@ -100,6 +107,7 @@ pub trait VipBackend: Send {
     fn relay_no_more(&mut self, _places: &[VipLocation]) {}
     /// Starts forwarding the packets of the connections in `_added` to the node that serves them,
     /// identified by its MAC addresses in `_places`. Stops forwarding those of the connections in `_ended`.
+    /// If both are empty, starts forwarding to the QUIC sockets in `_places`.
     #[doc(hidden)]
     fn route(&mut self, _places: &[VipLocation], _added: &[Connection], _ended: &[Connection]) {}
     /// Returns whether this node can hold the VIPs as a last resort, when no node is healthy. This can be

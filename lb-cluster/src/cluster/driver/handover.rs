@@ -143,13 +143,8 @@ impl Driver {
 
     /// Ends the drain and cuts off any remaining connections.
     fn end_drain(&mut self, reason: &str) {
-        let left = self.config.backend.open_connections();
-        if left > 0 {
-            let text = format!("closed {left} connections to {}: {reason}.", self.config.addresses);
-            self.config.events.tell(Severity::Warning, text);
-        }
         self.outgoing.release = None;
-        self.config.backend.execute(VipCommand::CloseGuard);
+        self.reset_connections(reason);
         self.config.backend.execute(VipCommand::RemoveAddresses);
         self.config.backend.execute(VipCommand::ResumeAccepting);
     }

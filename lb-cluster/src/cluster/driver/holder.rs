@@ -47,7 +47,9 @@ impl Driver {
     /// Steps the VIP state machine and executes its actions.
     pub(super) fn step_holder(&mut self, status: &Status, inputs: &Inputs) {
         let before = self.holder.held_until();
-        let actions = self.holder.step(inputs);
+        // A membership change resets Raft's record of acknowledgements, but does not shorten a running lease.
+        let running = self.holder.lease_start().filter(|_| !self.holds_alone());
+        let actions = self.holder.step(&Inputs { acked: inputs.acked.max(running), ..*inputs });
         let ready = self.outgoing.machine.ready();
         let leaves = actions.iter().any(|action| matches!(action, Action::Released(_, Reason::Leaving)));
         let drains = leaves && self.drains_on_release();
@@ -64,6 +66,10 @@ impl Driver {
                     self.config.backend.execute(VipCommand::OpenGuard { until: self.origin + until });
                 }
                 Action::Close if drains => self.extend_drain(),
+                Action::Close if self.config.backend.can_drain() => {
+                    self.holder.pause(inputs.now);
+                    self.config.backend.execute(VipCommand::Pause);
+                }
                 Action::Close => self.config.backend.execute(VipCommand::CloseGuard),
                 Action::Address => self.config.backend.execute(VipCommand::AddAddresses),
                 Action::Remove if drains => {}
@@ -86,12 +92,26 @@ impl Driver {
                 }
             }
         }
+        let other_term = || Some(self.node.holder().filter(|holder| holder.node != status.node)?.term);
+        let is_stopping = self.stopping.is_some() || self.ineligible;
+        if let Some(reason) = self.holder.end_pause(inputs.now, is_stopping, other_term) {
+            self.reset_connections(reason);
+        }
         if self
             .unrecorded_release
             .is_some_and(|lease| (status.role, status.term) != (Role::Leader, lease.term))
         {
             self.record_release();
         }
+    }
+
+    pub(super) fn reset_connections(&mut self, reason: &str) {
+        let left = self.config.backend.open_connections();
+        if left > 0 {
+            let text = format!("closed {left} connections to {}: {reason}.", self.config.addresses);
+            self.config.events.tell(Severity::Warning, text);
+        }
+        self.config.backend.execute(VipCommand::CloseGuard);
     }
 
     /// Records in the Raft log that this node has released the VIPs. Call this only once the node cannot

@@ -88,6 +88,14 @@ impl Driver {
                 (relay.places, relay.awaits_list, relay.listed) = (places, true, 0);
             }
             HandoverMessage::Update(update) => {
+                if update.first && !update.added.is_empty() {
+                    // Only an update without connections registers the QUIC sockets.
+                    backend.execute(VipCommand::UpdateRelayed {
+                        places: &update.places,
+                        added: &[],
+                        ended: &[],
+                    });
+                }
                 backend.execute(VipCommand::UpdateRelayed {
                     places: &update.places,
                     added: &update.added,
