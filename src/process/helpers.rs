@@ -7,7 +7,8 @@
 use super::cannot;
 use crate::cluster::Membership;
 use lb_cluster::notify::{self, Command, Runner, Sender, Verification};
-use lb_cluster::track::{self, Script, Tracker, Watch};
+use lb_cluster::track::policy::{GroupPolicy, PolicyService, PolicyThreads};
+use lb_cluster::track::{self, Account, Script, Tracker, Watch};
 use lb_cluster::vip::agent::{self, Remote, Service};
 use lb_cluster::vip::kernel::Linux;
 use lb_cluster::vip::route::{RouteAgent, RouteClient};
@@ -16,12 +17,14 @@ use std::io;
 use std::os::fd::OwnedFd;
 use std::time::Duration;
 
+type TrackScript = (Script, Option<Account>);
+
 /// Sockets and settings of the privileged helpers, prepared before any thread exists.
 #[derive(Default)]
 pub(super) struct PrivilegedHelpers {
     /// Helpers of each VIP group.
     groups: Vec<GroupHelpers>,
-    tracker: Option<(Watch, OwnedFd, Vec<Script>)>,
+    tracker: Option<(Watch, OwnedFd, Vec<TrackScript>)>,
     routes: Option<(RouteClient, RouteAgent)>,
 }
 
@@ -30,6 +33,9 @@ pub(super) struct PrivilegedHelpers {
 struct GroupHelpers {
     agent: Option<(Remote, OwnedFd, Linux, Duration)>,
     runner: Option<(Sender, OwnedFd, Command, Option<Verification>)>,
+    /// The account of the `notify` command.
+    account: Option<Account>,
+    policy: (GroupPolicy, PolicyService),
     /// For two-node clusters (`pair on`): the helper that pings the tie-breaker and sends ARP or NDP
     /// queries for the VIPs, with the node's handle to it.
     prober: Option<(RemoteProber, ProbeService)>,
@@ -40,6 +46,7 @@ struct GroupHelpers {
 pub(super) struct GroupHandles {
     pub(super) agent: Option<Remote>,
     pub(super) notify: Option<Sender>,
+    pub(super) policy: GroupPolicy,
     pub(super) prober: Option<RemoteProber>,
 }
 
@@ -56,6 +63,7 @@ pub(super) struct HelperHandles {
 pub(crate) struct HelperThreads {
     agents: Vec<Service>,
     runners: Vec<Runner>,
+    policies: Vec<PolicyThreads>,
     tracker: Option<Tracker>,
 }
 
@@ -69,7 +77,13 @@ impl GroupHelpers {
             let (sender, notices) = notify::pair().map_err(socket_pair_error)?;
             Ok::<_, String>((sender, notices, command, membership.verification()))
         });
-        Ok(Self { agent: agent.transpose()?, runner: runner.transpose()?, prober: membership.prober(group)? })
+        Ok(Self {
+            agent: agent.transpose()?,
+            runner: runner.transpose()?,
+            account: membership.script_account(),
+            policy: membership.policy(group).open().map_err(socket_pair_error)?,
+            prober: membership.prober(group)?,
+        })
     }
 
     fn start_in_process(self) -> io::Result<GroupHandles> {
@@ -77,12 +91,13 @@ impl GroupHelpers {
             Service::start(orders, linux, lease).map(|service| remote.with(service))
         });
         let notify = self.runner.map(|(sender, notices, command, verify)| {
-            Runner::start_verified(notices, command, verify).map(|runner| sender.with(runner))
+            Runner::start_as(notices, command, verify, self.account).map(|runner| sender.with(runner))
         });
         let prober = self.prober.map(|(prober, service)| service.start().map(|()| prober));
         Ok(GroupHandles {
             agent: agent.transpose()?,
             notify: notify.transpose()?,
+            policy: self.policy.0.with(self.policy.1.start()?),
             prober: prober.transpose()?,
         })
     }
@@ -100,10 +115,10 @@ impl PrivilegedHelpers {
     /// Fails if a resource is missing or access is denied.
     pub(super) fn new(membership: &Membership) -> Result<Self, String> {
         let groups = (0..membership.groups()).map(|group| GroupHelpers::new(membership, group));
-        let scripts = Some(membership.scripts()).filter(|scripts| !scripts.is_empty());
+        let scripts = Some(membership.shared_scripts()).filter(|scripts| !scripts.is_empty());
         let tracker = scripts.map(|scripts| {
             let (watch, theirs) = track::pair().map_err(socket_pair_error)?;
-            Ok::<_, String>((watch, theirs, scripts.to_vec()))
+            Ok::<_, String>((watch, theirs, scripts))
         });
         let groups = groups.collect::<Result<_, _>>()?;
         Ok(Self { groups, tracker: tracker.transpose()?, routes: membership.routes()? })
@@ -115,7 +130,7 @@ impl PrivilegedHelpers {
         let failed = |error| cannot("start a thread", &error);
         let groups: io::Result<_> = self.groups.into_iter().map(GroupHelpers::start_in_process).collect();
         let watch = self.tracker.map(|(watch, theirs, scripts)| {
-            Tracker::start(theirs, scripts).map(|tracker| watch.with(tracker))
+            Tracker::start_as(theirs, scripts).map(|tracker| watch.with(tracker))
         });
         let routes = self.routes.map(|(client, agent)| agent.start().map(|()| client));
         Ok(HelperHandles {
@@ -131,6 +146,7 @@ impl PrivilegedHelpers {
         let ends = |group: GroupHelpers| GroupHandles {
             agent: group.agent.map(|(remote, ..)| remote),
             notify: group.runner.map(|(sender, ..)| sender),
+            policy: group.policy.0,
             prober: group.prober.map(|(prober, _)| prober),
         };
         HelperHandles {
@@ -147,15 +163,16 @@ impl PrivilegedHelpers {
         let mut threads = HelperThreads::default();
         // Each `_` below drops the worker's end of a socket pair. If this process kept it open, the helper
         // thread would not see EOF when the worker dies.
-        for GroupHelpers { agent, runner, prober } in self.groups {
+        for GroupHelpers { agent, runner, prober, account, policy: (_, policy) } in self.groups {
+            threads.policies.push(policy.start().map_err(failed)?);
             prober.map_or(Ok(()), |(_, service)| service.start()).map_err(failed)?;
             let agent = agent.map(|(_, orders, linux, lease)| Service::start(orders, linux, lease));
             threads.agents.extend(agent.transpose().map_err(failed)?);
-            let runner =
-                runner.map(|(_, notices, command, verify)| Runner::start_verified(notices, command, verify));
+            let runner = runner
+                .map(|(_, notices, command, verify)| Runner::start_as(notices, command, verify, account));
             threads.runners.extend(runner.transpose().map_err(failed)?);
         }
-        let tracker = self.tracker.map(|(_, theirs, scripts)| Tracker::start(theirs, scripts));
+        let tracker = self.tracker.map(|(_, theirs, scripts)| Tracker::start_as(theirs, scripts));
         threads.tracker = tracker.transpose().map_err(failed)?;
         self.routes.map_or(Ok(()), |(_, agent)| agent.start()).map_err(failed)?;
         Ok(threads)
@@ -168,6 +185,7 @@ impl HelperThreads {
     pub(super) fn wait(self) {
         self.agents.into_iter().for_each(Service::wait);
         self.runners.into_iter().for_each(Runner::wait);
+        self.policies.into_iter().for_each(PolicyThreads::wait);
         self.tracker.into_iter().for_each(Tracker::wait);
     }
 }

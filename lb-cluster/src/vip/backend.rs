@@ -14,6 +14,7 @@ use super::pair::Prober;
 use super::{MAX_PAUSE, VipBackend, VipStatus};
 use crate::runtime::now;
 use crate::track::Watch;
+use crate::track::policy::GroupPolicy;
 use lb_core::listen::ListenLease;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -33,6 +34,7 @@ pub struct DefaultVipBackend {
     fenced: u64,
     graceful_drain: GracefulDrain,
     prober: Option<Box<dyn Prober>>,
+    policy: GroupPolicy,
 }
 
 impl DefaultVipBackend {
@@ -47,6 +49,7 @@ impl DefaultVipBackend {
             fenced: 0,
             graceful_drain: GracefulDrain::default(),
             prober: None,
+            policy: GroupPolicy::default(),
         }
     }
 
@@ -74,9 +77,16 @@ impl DefaultVipBackend {
         self.listen_lease.grant(if self.spares() { until + MAX_PAUSE } else { until });
     }
 
-    fn scripts_pass(&self) -> bool {
+    /// Adds the group's own scripts and preemption delay.
+    #[doc(hidden)]
+    pub fn with_policy(mut self, policy: GroupPolicy) -> Self {
+        self.policy = policy;
+        self
+    }
+
+    fn scripts_pass(&mut self) -> bool {
         let watch = self.scripts.as_ref().map(|watch| watch.lock().unwrap_or_else(PoisonError::into_inner));
-        watch.is_none_or(|mut watch| watch.is_well())
+        watch.is_none_or(|mut watch| watch.is_well()) & self.policy.is_well()
     }
 }
 
@@ -205,6 +215,10 @@ impl VipBackend for DefaultVipBackend {
 
     fn has_relay_backlog(&self) -> bool {
         self.agent.as_ref().is_some_and(VipBackend::has_relay_backlog)
+    }
+
+    fn policy(&mut self) -> Option<&mut GroupPolicy> {
+        Some(&mut self.policy)
     }
 
     fn prober(&mut self) -> Option<&mut dyn Prober> {

@@ -4,6 +4,7 @@
 use super::kernel::{Connection, VipLocation};
 use super::pair::Prober;
 use super::{VipBackend, VipStatus};
+use crate::track::policy::GroupPolicy;
 use std::time::{Duration, Instant};
 
 /// Operation that a VIP backend performs without blocking. Commands have no result; a later
@@ -116,6 +117,11 @@ impl BackendHandle {
     /// empty if connections cannot survive a handover.
     pub(crate) fn relay_places(&mut self) -> Vec<VipLocation> {
         if self.can_drain() { self.0.places() } else { Vec::new() }
+    }
+
+    /// Returns the group's own scripts and preemption delay.
+    pub(crate) fn policy(&mut self) -> Option<&mut GroupPolicy> {
+        self.0.policy()
     }
 
     /// Returns the number of open connections to the VIPs.

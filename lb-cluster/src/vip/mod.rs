@@ -32,6 +32,7 @@ pub use holder::{Action, Holder, Inputs, Reason};
 pub use lease::Lease;
 pub use preference::{Peer, Preference};
 
+use crate::track::policy::GroupPolicy;
 use kernel::{Connection, VipLocation};
 use pair::Prober;
 use std::time::{Duration, Instant};
@@ -121,6 +122,11 @@ pub trait VipBackend: Send {
     #[doc(hidden)]
     fn has_relay_backlog(&self) -> bool {
         false
+    }
+    /// Returns the group's own scripts and preemption delay.
+    #[doc(hidden)]
+    fn policy(&mut self) -> Option<&mut GroupPolicy> {
+        None
     }
     /// Returns the object that probes the tie-breaker address and the VIPs. Only a two-node cluster (pair
     /// mode) has one.

@@ -40,6 +40,8 @@ pub struct Preference {
     changed: Moment,
     /// Number of past VIP moves that are too old to lengthen the wait before the next move.
     expired_moves: u32,
+    /// `preempt-delay`, which replaces the initial wait.
+    pub(crate) delay: Option<Duration>,
 }
 
 impl Preference {
@@ -96,9 +98,9 @@ impl Preference {
     }
 
     fn wait(&self) -> Duration {
-        let (first, longest) = HOLD_OFF_RANGE;
+        let first = self.delay.unwrap_or(HOLD_OFF_RANGE.0);
         let doublings = self.moves.saturating_sub(self.expired_moves).min(16);
-        (first * (1 << doublings)).min(longest)
+        (first * (1 << doublings)).min(HOLD_OFF_RANGE.1.max(first))
     }
 }
 

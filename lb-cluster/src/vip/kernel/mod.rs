@@ -2,6 +2,7 @@
 //! announcements, and netlink events. Needs `CAP_NET_ADMIN` and `CAP_NET_RAW`.
 
 mod address;
+pub(super) mod bgp;
 mod connections;
 pub(super) mod frames;
 mod guard;
