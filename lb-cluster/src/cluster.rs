@@ -120,7 +120,12 @@ impl Cluster {
                 .with_lingering(may_linger)
                 .with_parent(events.clone(), parent.clone());
             flags.push(driver_config.flags());
-            groups.push(Group { addresses: part.group.addresses.clone(), view, orders });
+            groups.push(Group {
+                addresses: part.group.addresses.clone(),
+                view,
+                orders,
+                flags: driver_config.flags(),
+            });
             let doors = doors.clone();
             let starting = async { part.start(doors).await.map(Arc::new) };
             node_tasks.push(run_node(starting, driver_config, commands_rx));

@@ -1,7 +1,7 @@
 //! The table of cluster runtime API commands, and the handlers of `show cluster`,
 //! `show cluster events` and `cluster step-down`.
 
-use super::{Observer, Report, config, health, maintenance, membership, push, spread};
+use super::{Observer, Report, alone, config, health, maintenance, membership, push, spread};
 use crate::control::DriverCommand;
 use crate::events::Event;
 use lb_core::admin::Level;
@@ -58,6 +58,12 @@ pub(super) fn all(observer: &Observer) -> Vec<Command> {
             membership::remove,
         ),
         order(
+            &["cluster", "serve-alone"],
+            "cluster serve-alone on [force]|off",
+            "serve the VIPs on this node until the quorum returns, unless another machine answers for them",
+            alone::serve_alone,
+        ),
+        order(
             &["cluster", "step-down"],
             "cluster step-down [<address>]",
             "hand over leadership and the VIPs, or with 'spread on' the given VIP",
@@ -67,7 +73,9 @@ pub(super) fn all(observer: &Observer) -> Vec<Command> {
             &["show", "cluster"],
             "show cluster [json]",
             "show the nodes, leader and VIPs as seen by this node",
-            |observer, args| text_or_json(args, || Ok(text(&observer.report())), || json(&observer.report())),
+            |observer, args| {
+                text_or_json(args, || Ok(text(&observer.report(), observer)), || json(&observer.report()))
+            },
         ),
         command(
             &["show", "cluster", "routes"],
@@ -160,7 +168,7 @@ pub(super) fn json(value: &impl serde::Serialize) -> Result<String, String> {
 }
 
 /// Formats the text output of `show cluster`.
-fn text(report: &Report) -> String {
+fn text(report: &Report, observer: &Observer) -> String {
     let or_none = |name: &Option<String>| name.clone().unwrap_or_else(|| "none".to_owned());
     let number = |number: Option<u64>| number.map_or_else(|| "-".to_owned(), |number| number.to_string());
     let mut out = format!("cluster: {}\n", report.cluster);
@@ -183,6 +191,7 @@ fn text(report: &Report) -> String {
         let tie_breaker = if pair.tie_breaker { "responds" } else { "does not respond" };
         let _ = writeln!(out, "pair: {mode}, tie-breaker {tie_breaker}");
     }
+    out += &alone::status_lines(report, observer);
     if report.removed {
         let _ = writeln!(out, "removed: {}", crate::control::HOW_TO_REJOIN);
     }

@@ -19,8 +19,12 @@ pub(super) fn add(observer: &Observer, args: &[String]) -> Result<ResponseFuture
             "'{address}' is not an IP address and port; use the form 192.0.2.1:7000 or [2001:db8::1]:7000."
         )
     })?;
-    need_leader(&observer.report())?;
     let member = Member { name: name.to_owned(), address, witness };
+    let report = observer.report();
+    if !witness && super::alone::is_lost_peer(&report, name) {
+        return Ok(Box::pin(super::alone::replace_peer(observer.clone(), member)));
+    }
+    need_leader(&report)?;
     submit(observer, |answer| DriverCommand::Admit(member, answer))
 }
 

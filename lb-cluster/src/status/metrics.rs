@@ -13,6 +13,7 @@ const ROLES: [&str; 6] = ["silent", "learner", "follower", "candidate", "leader"
 pub(super) fn read(report: &Report, observer: &Observer) -> Vec<Metric> {
     let mut metrics = node_metrics(report);
     metrics.extend(member_metrics(report));
+    metrics.extend(super::alone::metrics(report, observer));
     metrics.extend(route_metric(observer));
     metrics.extend(failover_metrics(report, &observer.counts));
     metrics.extend(peer_request_metrics(&observer.counts));

@@ -1,6 +1,7 @@
 //! Operator interface of a cluster node: runtime API commands, metrics and statistics page
 //! sections.
 
+mod alone;
 mod command;
 mod config;
 mod health;
@@ -52,6 +53,7 @@ pub struct Observer {
 /// A group of VIPs with its own holder.
 pub(crate) struct Group {
     pub(crate) addresses: Vec<IpAddr>,
+    pub(crate) flags: Arc<DriverFlags>,
     pub(crate) view: watch::Receiver<Option<View>>,
     pub(crate) orders: mpsc::Sender<DriverCommand>,
 }
@@ -71,10 +73,7 @@ impl Observer {
         if report.role == "follower" && report.quorum && is_set(&self.flags.catching_up) {
             report.role = "silent";
         }
-        report.pair = is_set(&self.flags.is_pair).then(|| report::PairStatus {
-            alone: is_set(&self.flags.holds_alone),
-            tie_breaker: !is_set(&self.flags.tie_breaker_down),
-        });
+        report.pair = alone::pair_status(self);
         report
     }
 

@@ -112,7 +112,7 @@ fn spread_vips_are_shown_and_handed_over_individually() {
     let (view, addresses) = (watch::channel(Some(elsewhere)).1, vec!["127.0.9.10".parse().unwrap()]);
     let about = Arc::make_mut(&mut observer.about);
     about.addresses.push((addresses[0], "bind-only"));
-    observer.groups = [Group { addresses, view, orders }].into();
+    observer.groups = [Group { addresses, view, orders, flags: Default::default() }].into();
     let text = call(&observer, "show cluster").unwrap();
     let held = "address: 127.0.9.9 (bind-only), held by lb1\naddress: 127.0.9.10 (bind-only), held by lb2\n";
     assert!(text.contains(held), "{text}");
