@@ -96,10 +96,10 @@ impl RaftLogStorage<Types> for Log {
 
     async fn save_committed(&mut self, committed: Option<LogIdOf<Types>>) -> io::Result<()> {
         self.cache().committed = committed;
-        // Do not sync the Raft commit index to disk. If a crash loses this write, the restarted node only
-        // takes longer to catch up.
+        // A node that restarts without a quorum applies its log only up to this index, so the write must be
+        // durable. Waiting for it would delay heartbeats.
         if !self.writer.is_backlogged() {
-            self.writer.write(vec![Write::Note(Fact::Committed, encode(&committed)?)], Box::new(drop)).await;
+            self.writer.write(vec![Write::Set(Fact::Committed, encode(&committed)?)], Box::new(drop)).await;
         }
         Ok(())
     }

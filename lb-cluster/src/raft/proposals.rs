@@ -224,7 +224,14 @@ async fn propose(raft: &Raft, writer: &Writer, decision: Decision) -> Attempt<(u
         return Attempt::Retryable(why);
     }
     match raft.client_write(decision).await {
-        Ok(done) => Attempt::Done((done.log_id.index, done.data)),
+        Ok(done) => {
+            // Wait for the commit index to become durable if this node could restart and serve alone. In a larger
+            // cluster, a commit must not depend on the leader's disk.
+            if raft.metrics().borrow_watched().membership_config.voter_ids().count() == 2 {
+                let _ = writer.flush(Vec::new()).await;
+            }
+            Attempt::Done((done.log_id.index, done.data))
+        }
         // This node is no longer the leader and never appended the entry, so retrying is safe.
         Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_))) => {
             Attempt::Retryable("the leader has changed".to_owned())
