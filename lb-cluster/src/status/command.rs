@@ -47,7 +47,7 @@ pub(super) fn all(observer: &Observer) -> Vec<Command> {
         ),
         order(
             &["cluster", "recover"],
-            "cluster recover",
+            "cluster recover [force]",
             "make this node the only member, after the other nodes are lost for good",
             maintenance::recover,
         ),

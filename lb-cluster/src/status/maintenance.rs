@@ -7,6 +7,11 @@ use crate::control::DriverCommand;
 use lb_core::process::Severity;
 use tokio::sync::oneshot;
 
+const HAS_QUORUM: &str =
+    "The cluster has a quorum; use 'cluster remove-node' for failed nodes. Nothing was changed.";
+const OTHER_HOLDER: &str = "Another machine answers for a VIP, so the other nodes may still be running. Stop \
+     them first, or use 'cluster recover force'. Nothing was changed.";
+
 /// Handles `cluster maintenance on|off [NODE]`.
 pub(super) fn maintenance(observer: &Observer, args: &[String]) -> Result<ResponseFuture, String> {
     let (on, name) = match args.iter().map(String::as_str).collect::<Vec<_>>()[..] {
@@ -24,13 +29,17 @@ pub(super) fn maintenance(observer: &Observer, args: &[String]) -> Result<Respon
     }
 }
 
-/// Handles `cluster recover`, for the main cluster and then for each VIP group.
+/// Handles `cluster recover [force]`, for the main cluster and then for each VIP group.
 pub(super) fn recover(observer: &Observer, args: &[String]) -> Result<ResponseFuture, String> {
-    if let Some(word) = args.first() {
-        return Err(format!("Unexpected '{word}': this command takes no arguments."));
+    if let Some(word) = args.iter().find(|word| *word != "force") {
+        return Err(format!("Unexpected '{word}': only 'force' is accepted."));
     }
+    let is_forced = !args.is_empty();
     let observer = observer.clone();
     Ok(Box::pin(async move {
+        if !is_forced && super::alone::other_holder(&observer).await? {
+            return Err(if observer.report().quorum { HAS_QUORUM } else { OTHER_HOLDER }.to_owned());
+        }
         for commands in observer.command_senders() {
             let (reply, result) = oneshot::channel();
             send_order(commands, DriverCommand::Recover(reply))?;
