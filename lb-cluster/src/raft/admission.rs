@@ -10,6 +10,7 @@
 use super::listing;
 use super::network::{Request, Response, send_request};
 use super::node::LeaderContact;
+use super::role_changes::RoleChanges;
 use super::{Role, Status, Types};
 use crate::events::Events;
 use crate::runtime::{self, since};
@@ -20,7 +21,6 @@ use lb_core::process::Severity;
 use openraft::RaftMetrics;
 use openraft::alias::WatchReceiverOf;
 use openraft::async_runtime::WatchReceiver;
-use openraft::metrics::RaftServerMetrics;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::PoisonError;
@@ -40,7 +40,7 @@ type Metrics = WatchReceiverOf<Types, RaftMetrics<Types>>;
 /// differs from the configured nodes.
 pub(super) async fn follow_membership(
     metrics: Metrics,
-    mut changes: WatchReceiverOf<Types, RaftServerMetrics<Types>>,
+    mut changes: RoleChanges,
     roster: Roster,
     listed: Vec<Member>,
     events: Events,
@@ -58,7 +58,7 @@ pub(super) async fn follow_membership(
             warned = differences;
             known = seats;
         }
-        if changes.changed().await.is_err() {
+        if !changes.next().await {
             return;
         }
     }

@@ -2,6 +2,8 @@
 //! itself.
 
 use super::line::Line;
+use super::messenger::Messenger;
+use super::role_changes::RoleChanges;
 use super::{Role, Status, Types};
 use crate::messages::rank::Rank;
 use crate::runtime::{self, now, since};
@@ -11,7 +13,6 @@ use futures_util::future::join_all;
 use openraft::RaftMetrics;
 use openraft::alias::WatchReceiverOf;
 use openraft::async_runtime::WatchReceiver;
-use openraft::metrics::RaftServerMetrics;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -118,11 +119,12 @@ impl Eligibility {
 /// which only vote.
 pub(super) async fn poll_peers(
     metrics: WatchReceiverOf<Types, RaftMetrics<Types>>,
-    mut roles: WatchReceiverOf<Types, RaftServerMetrics<Types>>,
+    mut roles: RoleChanges,
     caller: Caller,
     eligibility: Eligibility,
-    election: Duration,
+    messenger: Messenger,
 ) {
+    let election = messenger.configured.election;
     let mut lines: BTreeMap<NodeId, Line> = BTreeMap::new();
     let mut tick = runtime::interval(QUERY_INTERVAL);
     let mut urgent = eligibility.0.urgent.subscribe();
@@ -131,7 +133,7 @@ pub(super) async fn poll_peers(
             biased;
             () = tick.tick() => {}
             Ok(()) = urgent.changed() => {}
-            Ok(()) = roles.changed() => {}
+            true = roles.next() => {}
         }
         let status = Status::of(&metrics.borrow_watched());
         let leads = status.role == Role::Leader;
@@ -151,7 +153,9 @@ pub(super) async fn poll_peers(
         let peers = peers.filter(|seat| seat.voter && !seat.member.witness && seat.node != status.node);
         let queries: Vec<_> = peers
             .map(|seat| {
-                let connect = || Line::new(seat.node, Link::new(caller.clone(), seat.member.clone()));
+                let connect = || {
+                    Line::urgent(seat.node, Link::new(caller.clone(), seat.member.clone()), messenger.clone())
+                };
                 let mut line = lines.remove(&seat.node).unwrap_or_else(connect);
                 let eligibility = &eligibility;
                 async move {

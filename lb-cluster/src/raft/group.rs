@@ -17,6 +17,7 @@ use crate::health::Health;
 use crate::store::{Directory, Store, Writer};
 use crate::table_replication::TableReplicator;
 use crate::transport::ServiceRegistry;
+use crate::transport::datagram::Port;
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -60,7 +61,7 @@ pub(crate) struct PreparedGroup {
 
 impl PreparedGroup {
     /// Opens the group's data directory and store.
-    pub(super) fn new(cluster: &Settings, group: Group) -> Result<Self, Error> {
+    pub(super) fn new(cluster: &Settings, port: &Port, group: Group) -> Result<Self, Error> {
         let lowest = group.addresses.iter().min();
         let folder = lowest.map(IpAddr::to_string).unwrap_or_default();
         let settings = Settings {
@@ -85,7 +86,7 @@ impl PreparedGroup {
         let (store, contents) = Store::open(&directory)?;
         let replica = Arc::new(Replica::of(&contents)?);
         let raft_identity = group.raft_identity(&settings.cluster);
-        let basis = NodeSetup { raft_identity, ..NodeSetup::new(settings, contents)? };
+        let basis = NodeSetup { raft_identity, port: port.clone(), ..NodeSetup::new(settings, contents)? };
         Ok(Self { group, basis, directory, store, replica })
     }
 

@@ -2,7 +2,7 @@
 //! is enough to renew the leader's lease. Heartbeats therefore alternate between the two halves, as long as
 //! all followers respond.
 
-use super::Types;
+use super::{DEFAULT_ELECTION, Types};
 use crate::state::NodeId;
 use openraft::RaftMetrics;
 use std::collections::BTreeSet;
@@ -37,7 +37,7 @@ impl HeartbeatSchedule {
     /// least three heartbeats per `election`, the maximum election timeout.
     pub(super) fn new(heartbeat: Duration, election: Duration) -> Self {
         Self(Arc::new(Mutex::new(ScheduleState {
-            never_skip: heartbeat * 2 * 3 > election,
+            never_skip: heartbeat * 2 * 3 > election || election < DEFAULT_ELECTION,
             ..ScheduleState::default()
         })))
     }

@@ -1,6 +1,7 @@
 //! Client for requests to a peer that bypass the Raft log: health, tables, secrets, handovers and
 //! configuration pushes.
 
+use super::messenger::Messenger;
 use super::network::{Request, Response, send_request};
 use super::relay_inbox::HandoverMessage;
 use super::{Error, Rank, SelfReport};
@@ -16,6 +17,8 @@ use std::time::Duration;
 pub struct Line {
     to: NodeId,
     link: Link,
+    /// Set if requests are also sent as datagrams.
+    messenger: Option<Messenger>,
     /// Whether the peer runs an older lb version that does not acknowledge stick table updates, or `None`
     /// if not determined yet.
     is_legacy: Option<bool>,
@@ -23,7 +26,12 @@ pub struct Line {
 
 impl Line {
     pub(super) fn new(to: NodeId, link: Link) -> Self {
-        Self { to, link, is_legacy: None }
+        Self { to, link, messenger: None, is_legacy: None }
+    }
+
+    /// Creates a client for idempotent requests that must not wait for a TCP retransmission.
+    pub(super) fn urgent(to: NodeId, link: Link, messenger: Messenger) -> Self {
+        Self { messenger: Some(messenger), ..Self::new(to, link) }
     }
 
     /// Returns the peer's ID.
@@ -142,7 +150,10 @@ impl Line {
     }
 
     async fn request(&mut self, request: Request, limit: Duration) -> Result<Response, transport::Error> {
-        send_request(&mut self.link, Some(self.to), request, limit).await
+        match &self.messenger {
+            Some(messenger) => messenger.send(&mut self.link, self.to, request, limit).await,
+            None => send_request(&mut self.link, Some(self.to), request, limit).await,
+        }
     }
 
     /// Sends a configuration push request.

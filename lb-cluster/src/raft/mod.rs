@@ -9,6 +9,8 @@
 
 mod admission;
 mod bootstrap;
+mod contacts;
+mod departure;
 mod eligibility;
 mod encoding;
 mod group;
@@ -20,18 +22,22 @@ mod listing;
 mod log;
 mod machine;
 mod membership;
+mod messenger;
 mod network;
 mod node;
 mod prepared;
 mod proposals;
+mod reachability;
 mod recovery;
 mod relay_inbox;
 mod replica;
+mod role_changes;
 mod service;
 mod status;
 mod wire;
 
 pub(crate) use crate::messages::rank::Rank;
+pub(crate) use contacts::{Contacts, Reach};
 pub(crate) use eligibility::{PeerReport, SelfReport};
 pub use group::Group;
 pub(crate) use group::PreparedGroup;
@@ -59,6 +65,11 @@ type Raft = openraft::Raft<Types, Machine>;
 
 use crate::state::{Decision, Member, NodeId, Outcome};
 use std::fmt;
+use std::time::Duration;
+
+/// Default of the maximum election timeout. Below it, a node no longer saves wake-ups or heartbeats, and the
+/// timeouts of bulk transfers stop shrinking.
+pub(crate) const DEFAULT_ELECTION: Duration = Duration::from_millis(300);
 
 openraft::declare_raft_types!(
     /// Type configuration for openraft.

@@ -1,19 +1,21 @@
 //! Wire messages between nodes, and openraft's network traits implemented on the transport.
 
-use super::Types;
 use super::eligibility::SelfReport;
 use super::encoding::{decode, encode, encoded_size};
 use super::heartbeat_schedule::HeartbeatSchedule;
+use super::messenger::Messenger;
 use super::recovery::Fence;
 use super::relay_inbox::HandoverMessage;
 use super::wire::{AppendResponse, Candidacy};
+use super::{DEFAULT_ELECTION, Types};
 use crate::counts::Counts;
 use crate::messages::config::{ConfigRequest, ConfigResponse};
 use crate::messages::health::Frame;
 use crate::messages::secrets::SyncMessage;
 use crate::messages::tables::{TableUpdates, TableUpdatesWithAck};
-use crate::runtime::{now, since};
+use crate::runtime::{now, since, sleep};
 use crate::state::{Decision, Member, NodeId, Outcome};
+use crate::transport::datagram::{Grant, RunId};
 use crate::transport::{Caller, Connection, Error, Link};
 use openraft::OptionalSend;
 use openraft::alias::{SnapshotMetaOf, SnapshotOf, VoteOf};
@@ -35,6 +37,10 @@ pub(super) const SNAPSHOT_CHUNK_SIZE: usize = 512 << 10;
 /// quickly, because the quorum may depend on the receiver. The cluster should recover from any lost message
 /// within five election timeouts.
 const CHUNK_TIMEOUT_FACTOR: u32 = 3;
+/// A pre-vote that takes longer than this may have been sent during the end of a network gap.
+const PROMPT_PRE_VOTE: Duration = Duration::from_millis(4);
+/// Minimum timeout of a request whose response waits for a disk write.
+const MIN_DISK_REQUEST_TIMEOUT: Duration = Duration::from_millis(50);
 
 /// Time for which a connection stays available for reuse after openraft has dropped the client that owned
 /// it.
@@ -96,6 +102,8 @@ pub(super) enum Request {
     Fence(Fence),
     /// Runtime API command of a module, such as `purge cache`, that runs on every node.
     Command(Vec<String>),
+    /// Requests a key for datagrams from this run of the sender. Versions up to 0.3 refuse it.
+    OpenSession(RunId),
 }
 
 /// Response to a `Request`.
@@ -131,6 +139,7 @@ pub(super) enum Response {
     Fenced,
     /// Result of the runtime API command sent in `Request::Command`.
     Executed(Result<(), String>),
+    Session(Grant),
 }
 
 /// Returns whether an encoded request carries a snapshot chunk.
@@ -164,8 +173,7 @@ pub(super) struct Network {
     pub(super) caller: Caller,
     pub(super) schedule: HeartbeatSchedule,
     pub(super) counts: Arc<Counts>,
-    /// Maximum election timeout.
-    pub(super) election: Duration,
+    pub(super) messenger: Messenger,
     pub(super) idle: IdleConnections,
 }
 
@@ -189,7 +197,9 @@ impl RaftNetworkFactory<Types> for Network {
             link.attach_connection(connection);
         }
         let (counts, idle) = (Arc::clone(&self.counts), Arc::clone(&self.idle));
-        Peer { node, link, counts, chunk_timeout: self.election * CHUNK_TIMEOUT_FACTOR, schedule: None, idle }
+        let messenger = self.messenger.clone();
+        let chunk_timeout = messenger.configured.election.max(DEFAULT_ELECTION) * CHUNK_TIMEOUT_FACTOR;
+        Peer { node, link, messenger, counts, chunk_timeout, schedule: None, idle }
     }
 
     async fn new_heartbeat_client(&mut self, node: NodeId, member: &Member) -> Peer {
@@ -203,6 +213,7 @@ impl RaftNetworkFactory<Types> for Network {
 pub(super) struct Peer {
     node: NodeId,
     link: Link,
+    messenger: Messenger,
     counts: Arc<Counts>,
     chunk_timeout: Duration,
     /// Schedule for sending heartbeats. Only set if openraft uses this client for heartbeats rather than
@@ -230,7 +241,11 @@ pub(super) async fn send_request(
     limit: Duration,
 ) -> Result<Response, Error> {
     let answer = link.call(&encode(&Envelope { to, request })?, limit).await?;
-    decode(&answer).map_err(|_| Error::Malformed("invalid Raft response"))
+    decode_response(&answer)
+}
+
+pub(super) fn decode_response(response: &[u8]) -> Result<Response, Error> {
+    decode(response).map_err(|_| Error::Malformed("invalid Raft response"))
 }
 
 impl Peer {
@@ -242,9 +257,36 @@ impl Peer {
         (self.chunk_timeout / blocks(SNAPSHOT_CHUNK_SIZE)).saturating_mul(blocks(size))
     }
 
+    /// Fails while this leader gets no responses from a quorum. Its requests would keep the followers that they
+    /// still reach from electing another leader. It sends only queries instead, so that it resumes as soon as
+    /// the network does.
+    async fn require_quorum(&mut self, limit: Duration) -> Result<(), RPCError<Types>> {
+        let reaches_quorum = |of: &Messenger| of.contacts.reaches_quorum(of.me, of.configured.election);
+        if !reaches_quorum(&self.messenger) {
+            self.raft(Request::Census, limit).await?;
+            if !reaches_quorum(&self.messenger) {
+                return Err(RPCError::Unreachable(Unreachable::new(&std::io::Error::other(
+                    "no quorum responds",
+                ))));
+            }
+        }
+        Ok(())
+    }
+
+    async fn request_vote(
+        &mut self,
+        request: Request,
+        option: &RPCOption,
+    ) -> Result<VoteResponse<Types>, RPCError<Types>> {
+        match self.raft(request, option.soft_ttl().max(MIN_DISK_REQUEST_TIMEOUT)).await? {
+            Response::Vote(answer) => Ok(answer),
+            _ => unexpected(),
+        }
+    }
+
     async fn raft(&mut self, request: Request, limit: Duration) -> Result<Response, RPCError<Types>> {
         let begun = now();
-        let result = send_request(&mut self.link, Some(self.node), request, limit).await;
+        let result = self.messenger.send(&mut self.link, self.node, request, limit).await;
         match &result {
             Ok(_) => self.counts.answers.observe(since(begun)),
             Err(_) => self.counts.unanswered.inc(),
@@ -272,14 +314,19 @@ impl RaftNetworkV2<Types> for Peer {
         if self.schedule.as_ref().is_some_and(|rota| rota.should_skip(self.node)) {
             return Err(RPCError::Network(NetworkError::from_string("heartbeat skipped by the schedule")));
         }
-        let limit = option.soft_ttl() + self.transfer_time(encoded_size(&request.entries));
+        let limit = match self.schedule {
+            Some(_) => option.soft_ttl().min(self.messenger.leader_timing().heartbeat),
+            None => option.soft_ttl().max(MIN_DISK_REQUEST_TIMEOUT),
+        };
+        self.require_quorum(limit).await?;
+        let limit = limit + self.transfer_time(encoded_size(&request.entries));
         let (previous, last) = (request.prev_log_id, request.last_log_id());
         let answer = self.raft(Request::Append(request), limit).await;
         if let Some(rota) = &self.schedule {
             match &answer {
                 Ok(_) => rota.record_response(self.node),
                 Err(error) => {
-                    tracing::warn!("cluster: heartbeat to node {} failed: {error}", self.link.peer_name())
+                    tracing::warn!("cluster: heartbeat to node {} failed: {error}", self.link.peer().name)
                 }
             }
         }
@@ -294,10 +341,7 @@ impl RaftNetworkV2<Types> for Peer {
         request: VoteRequest<Types>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        match self.raft(Request::Vote(request.into()), option.soft_ttl()).await? {
-            Response::Vote(answer) => Ok(answer),
-            _ => unexpected(),
-        }
+        self.request_vote(Request::Vote(request.into()), &option).await
     }
 
     async fn pre_vote(
@@ -305,10 +349,19 @@ impl RaftNetworkV2<Types> for Peer {
         request: VoteRequest<Types>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        match self.raft(Request::PreVote(request.into()), option.soft_ttl()).await? {
-            Response::Vote(answer) => Ok(answer),
-            _ => unexpected(),
-        }
+        let (candidacy, sent) = (Candidacy::from(request), now());
+        let response = self.request_vote(Request::PreVote(candidacy.clone()), &option).await?;
+        // If the network has only just recovered, the leader may be alive and still have its connections. Give
+        // its next heartbeat time to arrive.
+        let grace = self.messenger.configured.heartbeat * 3 / 2;
+        let resumed = self.messenger.contacts.get(self.node).resumed;
+        let after_outage = resumed.and_then(|at| grace.checked_sub(since(at)));
+        let after_resend = (since(sent) >= PROMPT_PRE_VOTE).then(|| grace.min(since(sent) * 3));
+        let Some(wait) = after_outage.max(after_resend).filter(|_| response.vote_granted) else {
+            return Ok(response);
+        };
+        sleep(wait).await;
+        self.request_vote(Request::PreVote(candidacy), &option).await
     }
 
     async fn full_snapshot(
@@ -319,6 +372,7 @@ impl RaftNetworkV2<Types> for Peer {
         _: RPCOption,
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
         let send = async {
+            self.require_quorum(self.chunk_timeout).await?;
             let all = &snapshot.snapshot;
             let mut sent = 0;
             loop {

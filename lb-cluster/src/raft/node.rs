@@ -2,31 +2,36 @@
 
 mod startup;
 
+use super::departure::Departure;
 use super::eligibility::Eligibility;
 use super::encoding::encode;
 use super::handover::Handover;
 use super::heartbeat_schedule::{self, HeartbeatSchedule};
 use super::line::Line;
 use super::membership;
+use super::messenger::{Messenger, Timing};
 use super::network::{Request, Response, send_request};
 use super::proposals::{DISK_STALLED, LinkPool};
 use super::relay_inbox::RelayInbox;
+use super::role_changes::RoleChanges;
 use super::{Machine, Raft, Rank, Replica, Role, SelfReport, Status, Types};
 use crate::runtime::{Tasks, timeout};
 use crate::state::{Decision, LeaseTerm, Member, NodeId, Outcome, State, Verdicts};
 use crate::store::{Directory, Writer};
-use crate::transport::{Caller, Counters, Link, Roster};
+use crate::transport::datagram::Port;
+use crate::transport::{Caller, Counters, Farewell, Link, Roster};
 use futures_util::FutureExt;
-use openraft::alias::{LogIdOf, WatchReceiverOf};
+use openraft::alias::{LogIdOf, VoteOf, WatchReceiverOf};
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ClientWriteError, RaftError};
-use openraft::metrics::{RaftDataMetrics, RaftServerMetrics};
+use openraft::metrics::RaftDataMetrics;
 use openraft::{RaftMetrics, Vote};
 use std::io;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
+use tokio::sync::watch;
 
 /// Maximum encoded size of a log entry's payload, in bytes.
 const MAX_DECISION_SIZE: usize = 64 << 10;
@@ -73,6 +78,8 @@ pub(crate) struct ListenerConfig {
     pub(crate) roster: Roster,
     /// Transport counters to update.
     pub(crate) counters: Arc<Counters>,
+    /// Recipient of incoming datagrams.
+    pub(crate) port: Port,
 }
 
 /// A running Raft node. Dropping it aborts its tasks; [`Node::stop`] also waits for them.
@@ -83,6 +90,8 @@ pub struct Node {
     pub(super) caller: Caller,
     counters: Arc<Counters>,
     handover: Arc<Handover>,
+    messenger: Messenger,
+    departure: Arc<Departure>,
     last_leader_contact: LeaderContact,
     leader_commit: Arc<AtomicU64>,
     eligibility: Eligibility,
@@ -130,10 +139,32 @@ impl Node {
         self.leader_commit.load(Ordering::Relaxed)
     }
 
-    /// Pauses (`true`) or resumes Raft's timer, which drives elections and heartbeats and wakes the
-    /// thread 100 times per second.
+    /// Pauses (`true`) or resumes Raft's own heartbeat timer.
     pub fn rest(&self, paused: bool) {
-        self.raft.runtime_config().tick(!paused);
+        // Setting the flag wakes Raft, even if its value stays the same.
+        if self.raft.runtime_config().is_tick_enabled() == paused {
+            self.raft.runtime_config().tick(!paused);
+        }
+    }
+
+    /// Returns the timeouts that apply to this node in `role`. A leader must call this after reading the status
+    /// from which it derives its lease.
+    pub(crate) fn timing(&self, role: Role) -> Timing {
+        if role == Role::Leader { self.messenger.leader_timing() } else { self.messenger.configured }
+    }
+
+    /// Prepares the notice that the monitor sends to the other members if this process dies.
+    pub(crate) fn farewell(&self, status: &Status) -> Farewell {
+        let peers = status.seats.iter().filter(|seat| seat.node != status.node);
+        let endpoint = &self.messenger.endpoint;
+        Farewell::new(endpoint.secret, endpoint.address, peers.map(|seat| seat.member.address))
+    }
+
+    /// Returns when the current leader's monitor reported that its worker is dead and its guard closed.
+    pub(crate) fn leader_departed(&self) -> Option<Instant> {
+        let (vote, at) = (*self.departure.reported.borrow())?;
+        let metrics = self.metrics.borrow_watched();
+        (Vote::new_committed(metrics.current_term, metrics.current_leader?) == vote).then_some(at)
     }
 
     /// Clears the time of the last contact with a leader, which is meaningless once this node is the leader
@@ -187,7 +218,11 @@ impl Node {
 
     /// Subscribes to changes of [`Node::status`].
     pub fn changes(&self) -> Changes {
-        Changes { data: self.raft.data_metrics(), server: self.raft.server_metrics() }
+        Changes {
+            data: self.raft.data_metrics(),
+            server: RoleChanges::new(&self.raft),
+            departure: self.departure.reported.subscribe(),
+        }
     }
 
     /// Returns a copy of the replicated state as applied on this node.
@@ -370,7 +405,8 @@ impl Node {
 /// when its log or leader changes, but not on every heartbeat.
 pub struct Changes {
     data: WatchReceiverOf<Types, RaftDataMetrics<Types>>,
-    server: WatchReceiverOf<Types, RaftServerMetrics<Types>>,
+    server: RoleChanges,
+    departure: watch::Receiver<Option<(VoteOf<Types>, Instant)>>,
 }
 
 impl Changes {
@@ -379,7 +415,8 @@ impl Changes {
         tokio::select! {
             biased;
             changed = self.data.changed() => changed.is_ok(),
-            changed = self.server.changed() => changed.is_ok(),
+            changed = self.server.next() => changed,
+            changed = self.departure.changed() => changed.is_ok(),
         }
     }
 }

@@ -2,24 +2,27 @@
 //! that can fail because of an operator's mistake also run here. Spawns no threads.
 
 use super::encoding::decode;
-use super::{Error, Group, PreparedGroup, Replica, Service};
+use super::{Contacts, Error, Group, PreparedGroup, Replica, Service};
 use crate::counts::Counts;
 use crate::events::Events;
 use crate::health::Health;
 use crate::state::{Member, NodeId};
 use crate::store::{Contents, Directory, Fact, Store};
 use crate::table_replication::TableReplicator;
+use crate::transport::datagram::Port;
 use crate::transport::{Identity, ServiceRegistry};
 use lb_core::process::Severity;
+use nix::sys::socket::{setsockopt, sockopt};
 use openraft::{Config, SnapshotPolicy};
 use socket2::{Domain, Socket, Type};
 use std::io;
-use std::net::{SocketAddr, TcpListener};
+use std::net::{SocketAddr, TcpListener, UdpSocket};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 const LISTEN_BACKLOG: i32 = 128;
+const UDP_SEND_BUFFER: usize = 4 << 20;
 /// Maximum number of entries per `AppendEntries` request, chosen so that they fit in one frame.
 const ENTRIES_PER_REQUEST: u64 = 15;
 /// Number of entries between snapshots.
@@ -27,9 +30,9 @@ const SNAPSHOT_INTERVAL_ENTRIES: u64 = 1000;
 /// Number of Raft log entries kept after a snapshot, so that a lagging follower can catch up without
 /// receiving the snapshot.
 const ENTRIES_KEPT_AFTER_SNAPSHOT: u64 = 500;
-/// The maximum election timeout must be at least this long. With a shorter one, a busy machine would fail to
-/// renew its lease in time and drop the VIPs.
-pub const MIN_ELECTION: Duration = Duration::from_millis(300);
+/// The maximum election timeout must be at least this long. A shorter one would leave a lease of only a few
+/// kernel timer ticks.
+pub const MIN_ELECTION: Duration = Duration::from_millis(60);
 
 /// Configuration of a cluster node.
 pub struct Settings {
@@ -69,6 +72,7 @@ pub struct Settings {
 pub struct Prepared {
     pub(super) setup: NodeSetup,
     pub(super) listener: TcpListener,
+    pub(super) udp: Option<UdpSocket>,
     pub(super) directory: Directory,
     pub(super) store: Store,
     /// Additional VIP groups, each with its own Raft instance.
@@ -82,10 +86,13 @@ pub(crate) struct NodeSetup {
     pub(crate) settings: Settings,
     pub(crate) config: Arc<Config>,
     /// Name that identifies this Raft instance, derived from the cluster name and the VIP group. Two nodes
-    /// can only connect if they have the same name here and the same timeouts.
+    /// can only connect if they have the same name here.
     pub(super) raft_identity: String,
     pub(super) node: NodeId,
     pub(super) contents: Contents,
+    /// UDP port, which all Raft instances of the node share.
+    pub(super) port: Port,
+    pub(super) contacts: Contacts,
 }
 
 impl Prepared {
@@ -95,17 +102,21 @@ impl Prepared {
     /// Fails if the settings are invalid, the data directory is corrupt or locked, or the address
     /// cannot be bound.
     pub fn new(settings: Settings) -> Result<Self, Error> {
-        let config = Arc::new(config(&settings)?);
+        // Reject invalid settings before anything is created.
+        config(&settings)?;
         let listen = settings.listen;
         let listener = bind(listen, &settings.events);
         let listener = listener.map_err(|source| Error::Listen { address: listen, source })?;
         let directory = Directory::open(&settings.data_dir)?;
         let (store, contents) = Store::open(&directory)?;
         let replica = Arc::new(Replica::of(&contents)?);
-        let raft_identity = settings.cluster.clone();
-        let setup = NodeSetup { node: identity(&contents)?, settings, config, raft_identity, contents };
+        let udp = bind_udp(listener.local_addr()?).inspect_err(|error| {
+            let text = format!("cannot bind UDP port {listen}: {error}; heartbeats use only TCP.");
+            settings.events.tell(Severity::Warning, text);
+        });
+        let setup = NodeSetup::new(settings, contents)?;
         let (groups, doors) = (Vec::new(), ServiceRegistry::default());
-        Ok(Self { setup, listener, directory, store, groups, doors, replica })
+        Ok(Self { setup, listener, udp: udp.ok(), directory, store, groups, doors, replica })
     }
 
     /// Splits the VIPs into `groups`, which different nodes can hold. The cluster's Raft leader holds the
@@ -117,7 +128,9 @@ impl Prepared {
         if let [first, others @ ..] = groups {
             self.setup.raft_identity = first.raft_identity(&self.setup.settings.cluster);
             self.setup.settings.preferred.clone_from(&first.preferred);
-            let parts = others.iter().map(|group| PreparedGroup::new(&self.setup.settings, group.clone()));
+            let parts = others
+                .iter()
+                .map(|group| PreparedGroup::new(&self.setup.settings, &self.setup.port, group.clone()));
             self.groups = parts.collect::<Result<_, _>>()?;
         }
         Ok(self)
@@ -132,6 +145,11 @@ impl Prepared {
     /// Returns the local replica of the cluster state, initialised from the last snapshot.
     pub fn replica(&self) -> Arc<Replica> {
         Arc::clone(&self.replica)
+    }
+
+    /// Returns the handle to this node's observations of its peers.
+    pub(crate) fn contacts(&self) -> Contacts {
+        self.setup.contacts.clone()
     }
 
     /// Returns this node's Raft ID.
@@ -149,7 +167,15 @@ impl NodeSetup {
     /// Builds the Raft configuration and reads the node ID from an opened store's contents.
     pub(crate) fn new(settings: Settings, contents: Contents) -> Result<Self, Error> {
         let (config, node) = (Arc::new(config(&settings)?), identity(&contents)?);
-        Ok(Self { raft_identity: settings.cluster.clone(), settings, config, node, contents })
+        Ok(Self {
+            raft_identity: settings.cluster.clone(),
+            settings,
+            config,
+            node,
+            contents,
+            port: Port::default(),
+            contacts: Contacts::default(),
+        })
     }
 
     /// Returns how long a leader lease from before this node's restart can last. This is the maximum election
@@ -186,6 +212,20 @@ fn bind(address: SocketAddr, events: &Events) -> io::Result<TcpListener> {
     Ok(socket.into())
 }
 
+/// Binds the UDP side of the cluster port. The address need not exist yet.
+fn bind_udp(address: SocketAddr) -> io::Result<UdpSocket> {
+    let socket = Socket::new(Domain::for_address(address), Type::DGRAM, None)?;
+    socket.set_nonblocking(true)?;
+    if address.is_ipv4() { socket.set_freebind_v4(true) } else { socket.set_freebind_v6(true) }?;
+    // Datagrams for a dead peer occupy the send buffer while the kernel tries to resolve its address. They must
+    // leave room for those to other peers.
+    if setsockopt(&socket, sockopt::SndBufForce, &UDP_SEND_BUFFER).is_err() {
+        socket.set_send_buffer_size(UDP_SEND_BUFFER)?;
+    }
+    socket.bind(&address.into())?;
+    Ok(socket.into())
+}
+
 fn config(settings: &Settings) -> Result<Config, Error> {
     let (min, max) = settings.election;
     if max < MIN_ELECTION || min > max {
@@ -209,9 +249,6 @@ fn config(settings: &Settings) -> Result<Config, Error> {
         enable_pre_vote: Some(true),
         enable_leader_restore: Some(false),
         backoff: Some("20ms 50ms 100ms ...200ms".to_owned()),
-        // Make a leader without a quorum pause its heartbeats periodically. If it can send but not receive,
-        // its heartbeats would otherwise keep the followers from ever electing a new leader.
-        quorum_loss_probe_interval: Some(2 * millis(max)),
         max_payload_entries: ENTRIES_PER_REQUEST,
         snapshot_policy: SnapshotPolicy::LogsSinceLast(SNAPSHOT_INTERVAL_ENTRIES),
         max_in_snapshot_log_to_keep: ENTRIES_KEPT_AFTER_SNAPSHOT,

@@ -1,9 +1,11 @@
 //! Handles requests from other nodes.
 
+use super::departure::Departure;
 use super::eligibility::Eligibility;
 use super::encoding::{decode, encode};
 use super::handover::Handover;
 use super::heartbeat_ack::HeartbeatAck;
+use super::messenger::Messenger;
 use super::network::{Envelope, NodeInfo, Request, Response, SNAPSHOT_CHUNK_SIZE, SnapshotChunk};
 use super::node::{LeaderContact, fits_in_entry};
 use super::proposals::{DISK_STALLED, handle_proposal, handle_read_index};
@@ -16,7 +18,9 @@ use crate::runtime::now;
 use crate::state::{Member, NodeId};
 use crate::store::Writer;
 use crate::table_replication::TableReplicator;
-use crate::transport::{Caller, Handler};
+use crate::transport::datagram::{Received, RunId};
+use crate::transport::{Caller, Counters, Handler};
+use futures_util::StreamExt;
 use lb_core::module::CommandSpec;
 use openraft::Snapshot;
 use openraft::alias::VoteOf;
@@ -25,11 +29,15 @@ use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
+use tokio::sync::mpsc;
 
 /// Maximum accepted snapshot size in bytes, far above the largest size that the replicated state can reach.
 const MAX_SNAPSHOT: usize = 32 << 20;
+/// Maximum number of datagrams that are handled at once. Most of them wait only while the disk is stalled.
+const MAX_CONCURRENT_DATAGRAMS: usize = 256;
 
 /// Request handler of one Raft node.
+#[derive(Clone)]
 pub(crate) struct Service {
     pub(super) last_leader_contact: LeaderContact,
     pub(super) leader_commit: Arc<AtomicU64>,
@@ -43,11 +51,11 @@ pub(crate) struct Service {
     pub(super) node: NodeId,
     pub(super) listed: Vec<Member>,
     pub(super) handover: Arc<Handover>,
-    pub(super) heartbeat_ack: HeartbeatAck,
-    /// Maximum election timeout.
-    pub(super) election: Duration,
+    pub(super) heartbeat_ack: Arc<HeartbeatAck>,
+    pub(super) messenger: Messenger,
+    pub(super) departure: Arc<Departure>,
     /// Partly received snapshots, by sender name.
-    pub(super) partial_snapshots: Mutex<HashMap<String, Vec<u8>>>,
+    pub(super) partial_snapshots: Arc<Mutex<HashMap<String, Vec<u8>>>>,
 }
 
 /// Fails `request` if it waits too long for this node's disk. By then, the peer has given up and retried on a
@@ -62,6 +70,32 @@ async fn unless_stalled<T>(request: impl Future<Output = T>) -> Result<T, String
 
 impl Handler for Service {
     async fn handle(&self, peer: &Member, request: &[u8]) -> Result<Vec<u8>, String> {
+        self.respond(peer, None, request).await
+    }
+}
+
+impl Service {
+    /// Handles the messages that arrive over UDP.
+    pub(super) async fn serve_datagrams(self, mut queue: mpsc::Receiver<Received>, counters: Arc<Counters>) {
+        let messages = futures_util::stream::poll_fn(|context| queue.poll_recv(context));
+        messages
+            .for_each_concurrent(MAX_CONCURRENT_DATAGRAMS, |message| self.handle_datagram(message, &counters))
+            .await;
+    }
+
+    async fn handle_datagram(&self, message: Received, counters: &Counters) {
+        match message {
+            Received::Request(request) => {
+                let reply = self.respond(&request.peer, Some(request.run), &request.body).await;
+                self.messenger.endpoint.respond(request, &reply);
+                counters.count_request();
+            }
+            Received::Farewell(run) => self.departure.handle_farewell(&self.raft, run).await,
+        }
+    }
+
+    /// Handles an encoded request. Only a datagram identifies the `run` of its sender.
+    async fn respond(&self, peer: &Member, run: Option<RunId>, request: &[u8]) -> Result<Vec<u8>, String> {
         let Envelope { to, request } = decode(request).map_err(|error| error.to_string())?;
         if to.is_some_and(|to| to != self.node) {
             return Err(format!(
@@ -70,12 +104,17 @@ impl Handler for Service {
                 to.unwrap_or_default()
             ));
         }
+        // Requests without a recipient can come from a reinstalled machine that only has the member's name.
+        if to.is_some() {
+            self.messenger.contacts.record_request(&peer.name, run.is_some());
+        }
+        if let (Request::Append(append), Some(run)) = (&request, run) {
+            self.departure.record_leader(append.vote, run);
+        }
         let answer = self.dispatch(peer, request).await?;
         encode(&answer).map_err(|error| error.to_string())
     }
-}
 
-impl Service {
     async fn dispatch(&self, peer: &Member, request: Request) -> Result<Response, String> {
         let raft = &self.raft;
         match request {
@@ -104,8 +143,11 @@ impl Service {
             }
             Request::Snapshot(piece) => self.receive_snapshot_chunk(peer, piece).await,
             Request::Census => {
-                let empty = !raft.is_initialized().await.map_err(text)?;
+                let empty = !unless_stalled(raft.is_initialized()).await?.map_err(text)?;
                 Ok(Response::NodeInfo(NodeInfo { node: self.node, empty, listed: self.listed.clone() }))
+            }
+            Request::OpenSession(run) => {
+                self.messenger.grant_session(peer, run).map(Response::Session).map_err(text)
             }
             Request::Condition => {
                 Ok(Response::Condition { fit: self.eligibility.handle_query().rank == Rank::Healthy })
@@ -149,9 +191,9 @@ impl Service {
             Request::RemoveNode(node) if node == self.node => {
                 Ok(Response::Vain("the leader cannot be removed; run 'cluster step-down' first".to_owned()))
             }
-            Request::RemoveNode(node) => {
-                Ok(membership::response(membership::remove(raft, node, self.election).await.map(|()| node)))
-            }
+            Request::RemoveNode(node) => Ok(membership::response(
+                membership::remove(raft, node, self.messenger.configured.election).await.map(|()| node),
+            )),
             Request::Propose(decision) if !fits_in_entry(&decision) => {
                 Err("The change is too large.".to_owned())
             }

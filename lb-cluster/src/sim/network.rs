@@ -1,27 +1,35 @@
-//! Simulated network, which delays, reorders and drops requests and responses independently.
+//! Simulated network, which delays, reorders and drops requests and responses independently, and
+//! replays datagrams.
 
 use super::executor::Time;
 use super::{Sim, with};
 use crate::raft::{ListenerConfig, Service, is_snapshot};
 use crate::runtime::timeout;
 use crate::state::Member;
-use crate::transport::{Caller, Error, Handler, Roster};
+use crate::transport::datagram::Port;
+use crate::transport::{Caller, Error, Handler, Roster, Terms};
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::io;
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
 
-type CallResult = Result<Vec<u8>, Error>;
+/// A response, with the settings that its sender presents in the handshake.
+type CallResult = Result<(Vec<u8>, Vec<u8>), Error>;
 type RequestHandler =
     dyn Fn(Member, Vec<u8>) -> Pin<Box<dyn Future<Output = Result<Vec<u8>, String>> + Send>> + Send + Sync;
+
+/// One in this many datagrams is replayed while faults are injected.
+const REPLAY_ONE_IN: u32 = 200;
 
 /// Server endpoint of a process that accepts peer requests.
 pub(super) struct Endpoint {
     process: usize,
     roster: Roster,
+    port: Port,
     terms: Vec<u8>,
     handler: Arc<RequestHandler>,
 }
@@ -35,6 +43,8 @@ pub(super) struct Network {
     pub(super) loss_one_in: u32,
     /// One in this many messages is delayed; 0 disables delays.
     pub(super) delay_one_in: u32,
+    /// Time until which a firewall passes only TCP.
+    pub(super) udp_blocked_until: Time,
     waiting: BTreeMap<u64, oneshot::Sender<CallResult>>,
     last_request_id: u64,
 }
@@ -50,6 +60,10 @@ impl Network {
 }
 
 impl Sim {
+    fn machine_at(&self, address: SocketAddr) -> usize {
+        self.world.machines.iter().position(|machine| machine.member.address == address).unwrap_or_default()
+    }
+
     /// Returns the arrival time of a message sent now, or `None` if it is dropped.
     fn arrival_time(&mut self, from: usize, to: usize) -> Option<Time> {
         let now = self.executor.now();
@@ -101,6 +115,7 @@ pub(super) fn listen(
     let open = Endpoint {
         process,
         roster: listener.roster,
+        port: listener.port,
         terms: listener.caller.terms,
         handler: Arc::new(answering),
     };
@@ -116,11 +131,7 @@ pub(crate) async fn call(caller: &Caller, peer: &Member, request: &[u8], limit: 
         network.last_request_id += 1;
         let number = network.last_request_id;
         network.waiting.insert(number, response_tx);
-        let whose = |member: &Member| {
-            let all = sim.world.machines.iter();
-            all.clone().position(|machine| machine.member.address == member.address).unwrap_or_default()
-        };
-        let (from, to) = (whose(&caller.me), whose(peer));
+        let (from, to) = (sim.machine_at(caller.me.address), sim.machine_at(peer.address));
         if is_snapshot(request) {
             sim.world.coverage.count("snapshot sent");
             if !sim.world.network.is_whole(sim.executor.now()) {
@@ -140,6 +151,32 @@ pub(crate) async fn call(caller: &Caller, peer: &Member, request: &[u8], limit: 
         Ok(Ok(answer)) => answer,
         _ => Err(Error::Late(limit)),
     }
+}
+
+/// Sends a datagram over the simulated network. Some datagrams also arrive much later, even across a partition.
+pub(crate) fn send_datagram(from: SocketAddr, to: SocketAddr, datagram: &[u8]) {
+    with(|sim| {
+        let (from, to, now) = (sim.machine_at(from), sim.machine_at(to), sim.executor.now());
+        let is_expired = [from, to].iter().any(|end| sim.world.machines[*end].certificate_expired);
+        if is_expired || now < sim.world.network.udp_blocked_until {
+            return;
+        }
+        let is_replayed = !sim.world.faults_ended && sim.world.one_in(REPLAY_ONE_IN);
+        let replay = is_replayed.then(|| now + sim.world.ms(1.0, 500.0));
+        for at in sim.arrival_time(from, to).into_iter().chain(replay) {
+            let datagram = datagram.to_vec();
+            sim.executor.at(at, move || deliver_datagram(to, datagram));
+        }
+    });
+}
+
+fn deliver_datagram(to: usize, datagram: Vec<u8>) {
+    with(|sim| {
+        if let Some(open) = &sim.world.machines[to].endpoint {
+            let port = open.port.clone();
+            sim.executor.spawn(open.process, Box::pin(async move { port.dispatch(&datagram) }));
+        }
+    });
 }
 
 /// Removes an outstanding request on drop, so that a late response is discarded.
@@ -165,18 +202,17 @@ fn arrive(from: usize, to: usize, number: u64, caller: &Member, terms: &[u8], re
             let closed = io::Error::from(io::ErrorKind::ConnectionReset);
             return sim.send_response(to, from, number, Err(closed.into()));
         };
-        // Reject the request if the two nodes have different cluster settings, unless the test has disabled
-        // this check (safety rule 7).
-        if open.terms != terms {
-            sim.world.coverage.count("settings mismatch rejected");
-            if sim.world.options.disabled_rule != Some(7) {
-                return sim.send_response(to, from, number, Err(Error::OtherTerms));
-            }
+        if !Terms::are_compatible(&open.terms, terms) {
+            return sim.send_response(to, from, number, Err(Error::OtherTerms));
+        }
+        let own_terms = open.terms.clone();
+        if own_terms != terms {
+            sim.world.coverage.count("mixed timeouts");
         }
         let Some(open) = &sim.world.machines[to].endpoint else { return };
         let (life, answering) = (open.process, Arc::clone(&open.handler));
         let work = async move {
-            let answer = answering(peer, request).await.map_err(Error::Refused);
+            let answer = answering(peer, request).await.map(|body| (body, own_terms)).map_err(Error::Refused);
             with(|sim| sim.send_response(to, from, number, answer));
         };
         sim.executor.spawn(life, Box::pin(work));

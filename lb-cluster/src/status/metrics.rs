@@ -12,7 +12,9 @@ const ROLES: [&str; 6] = ["silent", "learner", "follower", "candidate", "leader"
 /// Collects the node's cluster metrics, except those for shared health checks.
 pub(super) fn read(report: &Report, observer: &Observer) -> Vec<Metric> {
     let mut metrics = node_metrics(report);
-    metrics.extend(member_metrics(report));
+    // Unlike `report.leader`, this is also set while the leader is silent.
+    let leader = observer.view().and_then(|view| Some(view.status.name(view.status.leader?)));
+    metrics.extend(member_metrics(report, leader.as_deref()));
     metrics.extend(super::alone::metrics(report, observer));
     metrics.extend(route_metric(observer));
     metrics.extend(failover_metrics(report, &observer.counts));
@@ -69,7 +71,7 @@ fn route_metric(observer: &Observer) -> Option<Metric> {
 }
 
 /// Returns the metrics about cluster members and two-node failover (`pair on`).
-fn member_metrics(report: &Report) -> Vec<Metric> {
+fn member_metrics(report: &Report, leader: Option<&str>) -> Vec<Metric> {
     let members = |witness: bool| -> u64 {
         let of_kind = report.nodes.iter().filter(|node| (node.role == "witness") == witness);
         of_kind.map(|_| 1).sum()
@@ -77,6 +79,7 @@ fn member_metrics(report: &Report) -> Vec<Metric> {
     let heard = report
         .nodes
         .iter()
+        .filter(|node| report.role == "leader" || Some(node.name.as_str()) == leader)
         .filter_map(|node| Some((vec![("node", node.name.clone())], Reading::Number(seconds(node.heard?)))));
     let maintenance = report
         .nodes

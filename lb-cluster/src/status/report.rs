@@ -79,6 +79,9 @@ pub struct Report {
     #[doc(hidden)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pair: Option<PairStatus>,
+    /// Number of further node failures that the VIPs survive.
+    #[doc(hidden)]
+    pub tolerated_failures: u64,
 }
 
 /// Failover status of a node in a two-node cluster with `pair on`.
@@ -119,14 +122,15 @@ pub struct Node {
     pub role: &'static str,
     /// Whether the node is a Raft voter.
     pub votes: bool,
-    /// Time since the last contact with the node. The leader tracks all nodes; the others track
-    /// only the leader.
+    /// Time since the last contact with the node.
     pub heard: Option<u64>,
-    /// Whether the node was in contact within the election timeout, or `None` if unknown. Always true for the
+    /// Whether the node has been in contact recently, or `None` if unknown. Always true for the
     /// local node.
     pub reachable: Option<bool>,
     /// Whether the node is in maintenance.
     pub maintenance: bool,
+    /// Whether the node responds over TCP, but not to datagrams.
+    pub tcp_only: bool,
 }
 
 /// Counters of the peer transport.
@@ -154,7 +158,7 @@ impl From<Counted> for Transport {
     }
 }
 
-fn millis(time: Duration) -> u64 {
+pub(super) fn millis(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
@@ -196,6 +200,7 @@ impl Report {
             transport: view.map(|view| view.counted.into()).unwrap_or_default(),
             removed: view.is_some_and(|view| view.status.removed && !view.quorum),
             pair: None,
+            tolerated_failures: 0,
         }
     }
 }
@@ -232,6 +237,7 @@ fn nodes(about: &About, view: Option<&View>, leader: Option<NodeId>) -> Vec<Node
         heard: None,
         reachable: None,
         maintenance: false,
+        tcp_only: false,
     };
     let Some(view) = view.filter(|view| !view.status.seats.is_empty()) else {
         return about.listed.iter().map(listed).collect();

@@ -54,6 +54,11 @@ impl Counters {
         counter.fetch_add(1, Ordering::Relaxed);
     }
 
+    /// Counts a request that arrived as a datagram.
+    pub(crate) fn count_request(&self) {
+        self.count(Event::Request);
+    }
+
     /// Returns a snapshot of the counters.
     pub fn read(&self) -> Counted {
         let value = |counter: &AtomicU64| counter.load(Ordering::Relaxed);

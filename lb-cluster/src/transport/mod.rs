@@ -1,5 +1,5 @@
 //! Transport between nodes: framed requests and responses over TCP, secured by mutual TLS or a pre-shared
-//! key. Payloads are opaque bytes.
+//! key. Payloads are opaque bytes. Small urgent requests can also travel over UDP (`datagram`).
 //!
 //! A connection from an address that belongs to no member is closed before any byte is read. Handshakes are
 //! limited in number and duration. Before a peer may send requests, it must authenticate with a certificate
@@ -7,22 +7,27 @@
 //! node's. Otherwise the connection is closed and the failure is counted.
 
 mod counters;
+pub(crate) mod datagram;
 mod frame;
 mod identity;
 pub mod keygen;
 mod link;
 mod roster;
 mod server;
+mod terms;
 
 #[doc(hidden)]
 pub use crate::compat::transport::*;
 pub use counters::{Counted, Counters};
+#[doc(hidden)]
+pub use datagram::Farewell;
 pub use frame::MAX_BODY;
 pub use identity::{Credentials, Identity};
 pub(crate) use link::Connection;
 pub use link::{Caller, Link};
 pub use roster::Roster;
 pub use server::{Handler, ServiceRegistry, serve, serve_all};
+pub(crate) use terms::Terms;
 
 use serde::{Deserialize, Serialize};
 use std::io;
@@ -50,8 +55,8 @@ pub enum Error {
         /// Name that the peer presented.
         answered: String,
     },
-    /// The peer's `cluster` settings differ from this node's: it belongs to another cluster or uses other
-    /// election timeouts.
+    /// The peer's `cluster` settings differ from this node's: it belongs to another cluster or VIP group,
+    /// or uses another kind of guard.
     #[error("the peer's 'cluster' section differs from this node's")]
     OtherTerms,
     /// The peer sent an invalid frame.
@@ -70,8 +75,23 @@ pub enum Error {
 struct Hello {
     /// Name of the sending node.
     name: String,
-    /// Fingerprint of the sender's `cluster` settings, which must be equal on all nodes of a cluster.
+    /// Fingerprint of the sender's `cluster` settings.
     terms: Vec<u8>,
+    /// Whether the sender can work with a peer whose election timeouts differ. It is encoded as a trailing byte,
+    /// which versions up to 0.3 neither send nor read.
+    #[serde(skip_deserializing)]
+    mixes_timeouts: bool,
+}
+
+impl Hello {
+    fn new(caller: &Caller) -> Self {
+        Self { name: caller.me.name.clone(), terms: caller.terms.clone(), mixes_timeouts: true }
+    }
+
+    /// Returns whether the sender can form a cluster with a node that has `terms`.
+    fn agrees_with(&self, terms: &[u8]) -> bool {
+        self.terms == terms || self.mixes_timeouts && Terms::are_compatible(terms, &self.terms)
+    }
 }
 
 #[cfg(test)]

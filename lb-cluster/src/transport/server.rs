@@ -189,7 +189,7 @@ impl<H: Handler> Server<H> {
         Pin::new(&mut stream).accept().await.map_err(|error| Error::Tls(error.to_string()))?;
         let mut stream = buffered(stream);
         let theirs = receive_hello(&mut stream).await?;
-        let selected = self.registry.find(|service| service.me.terms == theirs.terms);
+        let selected = self.registry.find(|service| theirs.agrees_with(&service.me.terms));
         let service = selected.unwrap_or_else(|| Arc::clone(&self.front));
         let known = service.roster.member(&theirs.name, source.ip());
         let peer =
@@ -199,9 +199,13 @@ impl<H: Handler> Server<H> {
         };
         // Send the fingerprint of the cluster settings only now that the peer has authenticated as a
         // member.
-        let hello = Hello { name: service.me.me.name.clone(), terms: service.me.terms.clone() };
+        let hello = Hello::new(&service.me);
         send_hello(&mut stream, &hello).await?;
-        if theirs.terms == service.me.terms { Ok((stream, peer, service)) } else { Err(Error::OtherTerms) }
+        if theirs.agrees_with(&service.me.terms) {
+            Ok((stream, peer, service))
+        } else {
+            Err(Error::OtherTerms)
+        }
     }
 }
 

@@ -1,7 +1,7 @@
 //! Replaces the leader, by starting an election or by transferring the leadership.
 
 use super::Driver;
-use crate::raft::{Rank, Role, Status};
+use crate::raft::{DEFAULT_ELECTION, Rank, Role, Status};
 use crate::runtime::{now, since};
 use crate::state::NodeId;
 use crate::vip::Preference;
@@ -15,8 +15,10 @@ const LEASE_SKEW_MARGIN: Duration = Duration::from_millis(10);
 /// from the last heartbeat that it received. Some nodes may have missed the final heartbeat, so this value
 /// exceeds the heartbeat interval.
 const CAMPAIGN_STAGGER: Duration = Duration::from_millis(75);
-/// Minimum interval between two campaigns by the same node.
-const CAMPAIGN_RETRY_INTERVAL: Duration = Duration::from_millis(25);
+/// Replaces `CAMPAIGN_STAGGER` after a report that the leader has died, which all nodes receive at once.
+const DEPARTURE_STAGGER: Duration = Duration::from_millis(24);
+/// Number of times that a node campaigns before the next node's turn begins.
+const CAMPAIGNS_PER_TURN: u32 = 3;
 /// Number of election timeouts for which the nodes take turns to start an election after losing the leader.
 /// After that, only Raft's randomised timers start elections.
 const CAMPAIGN_WINDOW_TIMEOUTS: u32 = 3;
@@ -42,19 +44,23 @@ impl Driver {
     /// Starts an election if the silent leader's lease has expired on all voters and it is this node's
     /// turn. Taking turns avoids split votes. Returns true if an election is due now or soon.
     pub(super) fn campaign_if_due(&mut self, status: &Status) -> bool {
-        let silence = self.node.leader_heard().map(since);
-        let Some(silence) = silence.filter(|silence| {
-            (self.config.election / 2..self.config.election * CAMPAIGN_WINDOW_TIMEOUTS).contains(silence)
-        }) else {
-            return false;
+        let election = self.config.election;
+        let window = election.max(DEFAULT_ELECTION) * CAMPAIGN_WINDOW_TIMEOUTS;
+        let (silence, first_turn, stagger) = match (self.node.leader_departed(), self.node.leader_heard()) {
+            (Some(departed), _) => (since(departed), Duration::ZERO, DEPARTURE_STAGGER),
+            (None, Some(heard)) if since(heard) >= election / 2 => (
+                since(heard),
+                election + LEASE_SKEW_MARGIN.min(election / 30),
+                CAMPAIGN_STAGGER.min(election / 2),
+            ),
+            _ => return false,
         };
-        if status.role != Role::Follower {
+        if status.role != Role::Follower || silence >= window {
             return false;
         }
-        let turn = campaign_rank(status, &self.config.preference)
-            .map(|turn| self.config.election + LEASE_SKEW_MARGIN + CAMPAIGN_STAGGER * turn);
+        let turn = campaign_rank(status, &self.config.preference).map(|turn| first_turn + stagger * turn);
         if turn.is_some_and(|turn| silence >= turn)
-            && self.last_campaign.is_none_or(|at| since(at) >= CAMPAIGN_RETRY_INTERVAL)
+            && self.last_campaign.is_none_or(|at| since(at) >= stagger / CAMPAIGNS_PER_TURN)
         {
             self.last_campaign = Some(now());
             let node = Arc::clone(&self.node);

@@ -2,9 +2,9 @@
 //! heartbeats.
 
 use super::Driver;
-use crate::raft::{Role, Status};
+use crate::raft::{DEFAULT_ELECTION, Role, Status};
 use crate::runtime::{Interval, now};
-use crate::vip::VipCommand;
+use crate::vip::{Inputs, Lease, VipCommand};
 use std::time::{Duration, Instant};
 
 /// Tick interval while a VIP transition may be in progress.
@@ -28,18 +28,17 @@ const HEALTH_QUERY_WINDOW: Duration = Duration::from_millis(150);
 const MIN_TICK_DELAY: Duration = Duration::from_millis(10);
 
 impl Driver {
-    /// Pauses Raft's 100 Hz timer when it is not needed. On a leader the timer is paused, and this function
-    /// sends the heartbeats. On a follower it is paused until the leader has been silent for half an
-    /// election timeout.
+    /// Sends the heartbeats of a leader, in place of Raft's own timer.
     ///
     /// Returns the time of the leader's last message, if this node is a follower and that message is
     /// recent.
     pub(super) fn drive_raft_timer(&mut self, status: &Status) -> Option<Instant> {
         let now = now();
+        self.adopt_timing(status.role);
         let heard = self.node.leader_heard().filter(|heard| now < *heard + self.config.election / 2);
-        let heard = heard.filter(|_| status.role == Role::Follower);
+        let heard = heard.filter(|_| status.role == Role::Follower && self.node.leader_departed().is_none());
         let leads = status.role == Role::Leader;
-        self.node.rest(leads || heard.is_some());
+        self.node.rest(true);
         if leads {
             // Clear the time of the previous leader's last message. Otherwise, when this node steps down,
             // its election timeout would appear to have expired, and it would campaign against its
@@ -51,6 +50,27 @@ impl Driver {
             self.node.send_heartbeat();
         }
         heard
+    }
+
+    /// Switches to the timeouts for `role`, which on a leader depend on those of its followers.
+    fn adopt_timing(&mut self, role: Role) {
+        let timing = self.node.timing(role);
+        if timing.election != self.config.election {
+            (self.config.election, self.config.heartbeat) = (timing.election, timing.heartbeat);
+            self.holder.set_lease(Lease::new(timing.election));
+            self.next_heartbeat = now();
+        }
+    }
+
+    /// Lets the current lease run to its end when a follower with a shorter timeout appears. That lease does not
+    /// depend on the follower, but its last renewal may be older than the new lease length.
+    pub(super) fn keep_granted_lease(&self, inputs: &mut Inputs) {
+        let is_shortened = self.config.election < self.node.timing(Role::Follower).election;
+        if is_shortened && self.holder.held_term() == inputs.leads && !self.holds_alone() {
+            let length = Lease::new(self.config.election).length();
+            inputs.acked =
+                inputs.acked.max(self.holder.held_until().and_then(|until| until.checked_sub(length)));
+        }
     }
 
     /// Handles a health query from the leader by starting a check of whether this node can hold the VIPs.
@@ -84,6 +104,9 @@ impl Driver {
     ) {
         let now = now();
         match heard.filter(|_| self.is_passive(status) && self.is_handover_idle()) {
+            Some(heard) if self.config.election < DEFAULT_ELECTION => {
+                tick.reset_exact(heard + self.config.election / 2)
+            }
             Some(heard) if now + MIN_TICK_DELAY < heard + IDLE_TICK_DELAY => {
                 tick.reset_coarse(heard + IDLE_TICK_DELAY)
             }

@@ -5,21 +5,24 @@ use crate::raft::eligibility::{self, Eligibility};
 use crate::raft::encoding::encode;
 use crate::raft::handover::Handover;
 use crate::raft::heartbeat_schedule::HeartbeatSchedule;
+use crate::raft::messenger::{Messenger, Timing};
 use crate::raft::network::{Network, NodeInfo};
 use crate::raft::prepared::NodeSetup;
 use crate::raft::proposals::LinkPool;
 use crate::raft::relay_inbox::RelayInbox;
-use crate::raft::{Log, Machine, Prepared, Raft, Replica, Service, Settings};
-use crate::raft::{admission, bootstrap, membership, recovery};
+use crate::raft::role_changes::RoleChanges;
+use crate::raft::{DEFAULT_ELECTION, Log, Machine, Prepared, Raft, Replica, Service, Settings};
+use crate::raft::{admission, bootstrap, membership, reachability, recovery};
 use crate::runtime::{Tasks, now, sleep};
 use crate::state::NodeId;
 use crate::store::{Directory, Fact, Write, Writer};
-use crate::transport::{Caller, Counters, Roster, serve_all};
+use crate::transport::{Caller, Counters, Roster, Terms, serve_all};
+use futures_util::future::{OptionFuture, join};
 use std::io;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, UdpSocket};
 
 impl Node {
     /// Starts Raft after a delay. The delay lets any VIP lease expire that this node helped a leader to renew
@@ -30,11 +33,14 @@ impl Node {
     pub async fn start(prepared: Prepared) -> Result<Self, Error> {
         let replica = prepared.replica();
         let events = prepared.settings().events.clone();
-        let Prepared { setup, listener, directory, store, doors, .. } = prepared;
+        let Prepared { setup, listener, udp, directory, store, doors, .. } = prepared;
         let listener = TcpListener::from_std(listener)?;
+        let udp = udp.map(UdpSocket::from_std).transpose()?;
         let writer = Writer::start(store, events)?;
-        Self::join_with(replica, setup, writer, Some(directory), |door, service| {
-            serve_all(listener, doors, door.caller, door.roster, door.counters, service)
+        Self::join_with(replica, setup, writer, Some(directory), |door, service| async move {
+            let datagrams = OptionFuture::from(udp.map(|socket| door.port.serve(socket)));
+            join(datagrams, serve_all(listener, doors, door.caller, door.roster, door.counters, service))
+                .await;
         })
         .await
     }
@@ -60,17 +66,31 @@ impl Node {
         open: impl FnOnce(ListenerConfig, Service) -> F,
     ) -> Result<Self, Error> {
         let longest = basis.longest_lease()?;
-        let NodeSetup { settings, config, raft_identity, node, contents } = basis;
+        let NodeSetup { settings, config, raft_identity, node, contents, port, contacts } = basis;
         let election = settings.election.1;
         let log = Log::new(&contents, writer.clone())?;
         let machine = Machine::with_replica(Arc::clone(&replica), writer.clone());
         quarantine(longest, &writer, settings.election.1).await?;
-        let fingerprint = encode(&(&raft_identity, settings.election, settings.succession))?;
+        let fingerprint = encode(&Terms {
+            raft_identity: &raft_identity,
+            election: settings.election,
+            succession: settings.succession,
+        })?;
         let caller =
             Caller { identity: settings.identity.clone(), me: settings.me.clone(), terms: fingerprint };
         let heartbeat_schedule = HeartbeatSchedule::new(settings.heartbeat, election);
         let (counts, schedule) = (Arc::clone(&settings.counts), heartbeat_schedule.clone());
-        let network = Network { caller: caller.clone(), schedule, counts, election, idle: Arc::default() };
+        let roster = Roster::new(settings.listed.clone());
+        let (endpoint, datagrams) = port.attach(settings.me.address, roster.clone())?;
+        let configured = Timing { election, heartbeat: settings.heartbeat };
+        let messenger = Messenger { me: node, configured, endpoint, contacts, peer_started: Arc::default() };
+        let network = Network {
+            caller: caller.clone(),
+            schedule,
+            counts,
+            messenger: messenger.clone(),
+            idle: Arc::default(),
+        };
         let raft = Raft::new(node, config, network, log, machine.clone()).await.map_err(stopped)?;
         let metrics = raft.metrics();
         let mut this = Self {
@@ -79,7 +99,9 @@ impl Node {
             metrics,
             caller,
             counters: Arc::new(Counters::default()),
-            handover: Arc::new(Handover::new(election)),
+            handover: Arc::new(Handover::new(election.max(DEFAULT_ELECTION))),
+            messenger,
+            departure: Arc::default(),
             last_leader_contact: Arc::new(Mutex::new(None)),
             leader_commit: Arc::default(),
             eligibility: Eligibility::default(),
@@ -93,29 +115,36 @@ impl Node {
             tasks: Tasks::new(),
             _directory: directory,
         };
-        let roster = Roster::new(settings.listed.clone());
         this.spawn_membership_tasks(replica, &settings);
         let listener = ListenerConfig {
             caller: this.caller.clone(),
             roster: roster.clone(),
             counters: Arc::clone(&this.counters),
+            port,
         };
         let service = this.new_service(node, &settings);
+        this.tasks.spawn(service.clone().serve_datagrams(datagrams, Arc::clone(&this.counters)));
         this.tasks.spawn(open(listener, service));
         this.spawn_admission_tasks(roster, &settings);
         this.spawn_bootstrap(node, settings);
         Ok(this)
     }
 
-    /// Starts three background tasks. One polls which peers can hold the VIPs. One notifies the nodes that
-    /// `cluster recover` removed. One completes interrupted membership changes.
+    /// Starts the tasks that poll the peers' eligibility and reachability, notify the nodes that
+    /// `cluster recover` removed, and complete interrupted membership changes.
     fn spawn_membership_tasks(&mut self, replica: Arc<Replica>, settings: &Settings) {
         self.tasks.spawn(eligibility::poll_peers(
             self.raft.metrics(),
-            self.raft.server_metrics(),
+            RoleChanges::new(&self.raft),
             self.caller.clone(),
             self.eligibility.clone(),
-            self.election,
+            self.messenger.clone(),
+        ));
+        self.tasks.spawn(reachability::watch_peers(
+            RoleChanges::new(&self.raft),
+            self.messenger.clone(),
+            self.caller.clone(),
+            settings.events.clone(),
         ));
         self.tasks.spawn(recovery::fence_former_members(
             self.raft.clone(),
@@ -141,7 +170,8 @@ impl Node {
             node,
             listed: settings.listed.clone(),
             handover: Arc::clone(&self.handover),
-            election: self.election,
+            messenger: self.messenger.clone(),
+            departure: Arc::clone(&self.departure),
             heartbeat_ack: Default::default(),
             partial_snapshots: Default::default(),
         }
@@ -159,7 +189,7 @@ impl Node {
         ));
         self.tasks.spawn(admission::follow_membership(
             self.raft.metrics(),
-            self.raft.server_metrics(),
+            RoleChanges::new(&self.raft),
             roster,
             settings.listed.clone(),
             settings.events.clone(),

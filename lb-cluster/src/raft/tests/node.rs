@@ -325,12 +325,12 @@ async fn invalid_settings_are_rejected() {
         shares: Default::default(),
         me,
     };
-    let short = (Duration::from_millis(100), Duration::from_millis(200));
+    let short = (Duration::from_millis(20), Duration::from_millis(50));
     let error = Prepared::new(settings(short, cluster.listed[0].clone())).err().unwrap().to_string();
     assert_eq!(
         error,
-        "election-timeout 100ms 200ms: the minimum must not exceed the maximum, and the maximum must be at \
-         least 300ms"
+        "election-timeout 20ms 50ms: the minimum must not exceed the maximum, and the maximum must be at \
+         least 60ms"
     );
     let error = Prepared::new(settings(ELECTION, Member::default())).err().unwrap().to_string();
     assert_eq!(error, "node '' is not listed");

@@ -42,7 +42,35 @@ pub(super) fn split(_: usize) {
     });
 }
 
+/// Injects a fault that affects all links.
 pub(super) fn degrade(_: usize) {
+    match with(|sim| sim.world.random.u8(..6)) {
+        0 => block_udp(),
+        1 | 2 => interrupt(),
+        _ => lose_and_delay(),
+    }
+}
+
+/// Passes only TCP, possibly for the rest of the run.
+fn block_udp() {
+    with(|sim| {
+        sim.world.network.udp_blocked_until = sim.executor.now() + sim.world.ms(200.0, 20_000.0);
+        sim.record_fault(0, "UDP blocked", None);
+    });
+}
+
+/// Drops everything for a short time, like a switch that reconverges.
+fn interrupt() {
+    with(|sim| {
+        let (until, count) = (sim.executor.now() + sim.world.ms(100.0, 900.0), sim.world.machines.len());
+        sim.record_fault(0, "network gap", None);
+        for from in 0..count {
+            (0..count).for_each(|to| sim.cut(from, to, until));
+        }
+    });
+}
+
+fn lose_and_delay() {
     with(|sim| {
         sim.world.network.loss_one_in = [0, 3, 8, 30][sim.world.random.usize(..4)];
         sim.world.network.delay_one_in = [0, 3, 8, 30][sim.world.random.usize(..4)];

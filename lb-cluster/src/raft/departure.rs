@@ -1,0 +1,40 @@
+//! Ends a leader's lease early when its monitor reports that the worker has died.
+
+use super::{Raft, Types};
+use crate::runtime::now;
+use crate::state::NodeId;
+use crate::transport::datagram::RunId;
+use openraft::alias::VoteOf;
+use openraft::raft::TransferLeaderRequest;
+use std::sync::{Mutex, PoisonError};
+use std::time::Instant;
+use tokio::sync::watch;
+
+/// Tracks which run of a peer is the leader. A restarted node never resumes its leadership, so the end of that
+/// run is the end of every lease under the leader's vote.
+#[derive(Default)]
+pub(super) struct Departure {
+    leader: Mutex<Option<(VoteOf<Types>, RunId)>>,
+    /// The last leader that was reported dead, and the time of the report.
+    pub(super) reported: watch::Sender<Option<(VoteOf<Types>, Instant)>>,
+}
+
+impl Departure {
+    /// Records that `run` has sent an `AppendEntries` request as the leader with `vote`.
+    pub(super) fn record_leader(&self, vote: VoteOf<Types>, run: RunId) {
+        let mut leader = self.leader.lock().unwrap_or_else(PoisonError::into_inner);
+        if leader.is_none_or(|(known, _)| known < vote) {
+            *leader = Some((vote, run));
+        }
+    }
+
+    /// Releases this node from its promise to the leader, if that was `run`.
+    pub(super) async fn handle_farewell(&self, raft: &Raft, run: RunId) {
+        let leader = *self.leader.lock().unwrap_or_else(PoisonError::into_inner);
+        let Some((vote, _)) = leader.filter(|(_, leader)| *leader == run) else { return };
+        // A transfer to a non-existent node only ends the lease. openraft ignores it if the vote has changed.
+        if raft.handle_transfer_leader(TransferLeaderRequest::new(vote, NodeId(0), None)).await.is_ok() {
+            self.reported.send_replace(Some((vote, now())));
+        }
+    }
+}

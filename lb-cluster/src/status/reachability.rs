@@ -1,0 +1,73 @@
+//! Reports which members respond, and how many more failures the cluster survives.
+
+use super::metrics::{bool_value, gauge, one};
+use super::report::{Node, millis};
+use super::{Observer, Report};
+use crate::raft::Reach;
+use crate::vip::Lease;
+use lb_core::extension::{Metric, Reading};
+
+/// Adds this node's own observations to `report`. Raft tracks contact only between the leader and its followers.
+pub(super) fn complete(report: &mut Report, observer: &Observer) {
+    let Some(view) = observer.view() else { return };
+    for seat in view.status.seats.iter().filter(|seat| seat.node != view.status.node) {
+        let (contact, id) = (observer.contacts.get(seat.node), Some(seat.node.to_string()));
+        let Some(node) = report.nodes.iter_mut().find(|node| node.id == id) else { continue };
+        let is_down = contact.reach == Reach::Unreachable;
+        node.tcp_only = contact.reach == Reach::TcpOnly;
+        if node.reachable.is_none() {
+            node.heard = contact.heard.map(|at| millis(at.elapsed()));
+            node.reachable = (is_down || contact.heard.is_some()).then_some(!is_down);
+        }
+    }
+    report.lease =
+        millis(Lease::new(observer.contacts.shortest_election(observer.about.election.1)).length());
+    report.tolerated_failures = tolerated_failures(report);
+}
+
+fn tolerated_failures(report: &Report) -> u64 {
+    let voters = report.nodes.iter().filter(|node| node.votes);
+    let up = voters.clone().filter(|node| node.reachable != Some(false) && node.id.is_some()).count();
+    let needed = match voters.count() {
+        2 if report.pair.is_some_and(|pair| pair.tie_breaker) => 1,
+        voters => voters / 2 + 1,
+    };
+    up.saturating_sub(needed) as u64
+}
+
+/// Returns the lines for `show cluster`.
+pub(super) fn status_lines(report: &Report) -> String {
+    let line = |label: &str, applies: fn(&Node) -> bool| {
+        let names: Vec<_> =
+            report.nodes.iter().filter(|node| applies(node)).map(|node| &*node.name).collect();
+        if names.is_empty() { String::new() } else { format!("{label}: {}\n", names.join(" ")) }
+    };
+    let unreachable = line("unreachable", |node| node.reachable == Some(false));
+    let tcp_only = line("tcp-only", |node| node.tcp_only);
+    format!("{unreachable}{tcp_only}tolerated failures: {}\n", report.tolerated_failures)
+}
+
+pub(super) fn metrics(report: &Report) -> [Metric; 3] {
+    let by_node = |read: fn(&Node) -> Option<bool>| {
+        let sample =
+            |node: &Node| Some((vec![("node", node.name.clone())], Reading::Number(bool_value(read(node)?))));
+        report.nodes.iter().filter_map(sample).collect()
+    };
+    [
+        gauge(
+            "lb_cluster_node_reachable",
+            "Whether the node responds to this node",
+            by_node(|node| node.reachable),
+        ),
+        gauge(
+            "lb_cluster_node_tcp_only",
+            "Whether the node responds over TCP, but not over UDP",
+            by_node(|node| Some(node.tcp_only)),
+        ),
+        gauge(
+            "lb_cluster_tolerated_failures",
+            "Number of further node failures that the cluster survives",
+            one(super::metrics::number(report.tolerated_failures)),
+        ),
+    ]
+}
