@@ -4,7 +4,8 @@
 use crate::vip::site::{Failover, OBSERVATION_TIME, Site, TIMEOUT};
 use crate::vip::world::World;
 use lb_harness::eventually;
-use nix::sys::signal::Signal;
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
@@ -17,14 +18,16 @@ const ROUTED: &str = "10.99.0.1";
 /// - `fail-NODE`: every run on that node fails.
 /// - `lie-once`: the next run reports success without changing the route.
 /// - `wait`: the script blocks until the file is removed.
-fn start(name: &str) -> Option<Site> {
+/// - `late-once`: the next run hangs, and changes the route once another node's run has succeeded.
+fn start(name: &str, verifies: bool) -> Option<Site> {
     let world = World::new(name, 3)?;
     let (dir, client) = (world.dir.path().display(), world.client());
     let via = "via 10.77.0.${LB_NODE#lb}";
     let notify = format!(
         "[ $1 = acquired ] || exit 0\ncd {dir}\nrm fail-once 2>/dev/null && exit 1\n[ -e fail-$LB_NODE ] && exit 1\n\
          rm lie-once 2>/dev/null && exit 0\nwhile [ -e wait ]; do touch waiting; sleep 0.05; done\n\
-         ip -n {client} route replace {ROUTED} {via}\n"
+         if rm late-once 2>/dev/null; then rm moved; timeout 30 sh -c 'until [ -e moved ]; do sleep 0.05; done'; end=late; fi\n\
+         ip -n {client} route replace {ROUTED} {via}\ntouch ${{end:-moved}}\n"
     );
     let verify = format!("ip -n {client} route show {ROUTED} | grep -q \"{via} \"\n");
     for (file, script) in [("notify", notify), ("verify", verify)] {
@@ -32,9 +35,8 @@ fn start(name: &str) -> Option<Site> {
         fs::set_permissions(world.path(file), fs::Permissions::from_mode(0o755)).unwrap();
     }
     (0..3).for_each(|host| world.sh(&format!("ip -n {} addr add {ROUTED}/32 dev lo", world.host(host))));
-    let more = format!(
-        " virtual-ip {ROUTED} bind-only\n notify {dir}/notify\n notify-verify {dir}/verify interval 1s\n"
-    );
+    let verify = if verifies { format!(" notify-verify {dir}/verify interval 1s\n") } else { String::new() };
+    let more = format!(" virtual-ip {ROUTED} bind-only\n notify {dir}/notify\n{verify}");
     let front = " bind 10.99.0.1:80\n";
     let site =
         Site::start_in(world, Failover::Lb { long_timeouts: true, arguments: &[], more: more.leak(), front });
@@ -55,7 +57,7 @@ fn wait_for_route(site: &Site, which: impl Fn(usize) -> bool) -> usize {
 
 #[test]
 fn failed_or_ineffective_move_is_repeated() {
-    let Some(mut site) = start("cr") else { return };
+    let Some(mut site) = start("cr", true) else { return };
     for fault in ["fail-once", "lie-once"] {
         let first = wait_for_route(&site, |_| true);
         fs::write(site.world.path(fault), "").unwrap();
@@ -73,7 +75,7 @@ fn failed_or_ineffective_move_is_repeated() {
 
 #[test]
 fn node_whose_command_keeps_failing_hands_over() {
-    let Some(site) = start("ch") else { return };
+    let Some(site) = start("ch", true) else { return };
     let first = wait_for_route(&site, |_| true);
     fs::write(site.world.path(&format!("fail-{}", Site::name(first))), "").unwrap();
     site.world.sh(&format!("ip -n {} route del {ROUTED}", site.world.client()));
@@ -82,7 +84,7 @@ fn node_whose_command_keeps_failing_hands_over() {
 
 #[test]
 fn old_holder_serves_until_the_address_has_moved() {
-    let Some(site) = start("cl") else { return };
+    let Some(site) = start("cl", true) else { return };
     let mut holder = wait_for_route(&site, |_| true);
     for stops in [false, true] {
         fs::write(site.world.path("wait"), "").unwrap();
@@ -98,4 +100,20 @@ fn old_holder_serves_until_the_address_has_moved() {
         holder = wait_for_route(&site, |host| host != holder);
         fs::remove_file(site.world.path("waiting")).unwrap();
     }
+}
+
+#[test]
+fn successor_repairs_the_effect_of_a_dead_holders_late_call() {
+    let Some(site) = start("cs", false) else { return };
+    assert!(eventually(TIMEOUT, || site.world.path("moved").exists()));
+    (0..3).for_each(|host| site.wait_until_following(host));
+    fs::write(site.world.path("late-once"), "").unwrap();
+    let dying = site.step_down(site.holder());
+    let is_known =
+        |host| site.command(host, "show cluster").contains(&format!("\nholder: {}\n", Site::name(dying)));
+    assert!(eventually(TIMEOUT, || !site.world.path("moved").exists() && (0..3).all(is_known)));
+    // The script survives its parent.
+    kill(Pid::from_raw(site.process(dying).unwrap().cast_signed()), Signal::SIGKILL).unwrap();
+    assert!(eventually(TIMEOUT, || site.world.path("late").exists()), "{}", site.all_logs());
+    wait_for_route(&site, |host| host != dying);
 }

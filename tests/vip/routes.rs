@@ -248,3 +248,27 @@ fn only_the_holder_announces_a_routed_address() {
     println!("moved after {:?}", begun.elapsed());
     site.assert_echoes(ROUTED);
 }
+
+#[test]
+fn holder_without_a_bgp_session_hands_over() {
+    let Some(mut site) = Site::start("rb") else { return };
+    let first = site.holder_among(&[0, 1, 2]);
+    site.daemons[first + 1].kill().unwrap();
+    site.holder_among(&[(first + 1) % 3, (first + 2) % 3]);
+    site.wait("the reason", || site.command(first, "show cluster routes").contains("no BGP session"));
+}
+
+#[test]
+fn best_remaining_node_announces_the_anycast_address() {
+    let Some(site) = Site::start("rl") else { return };
+    for node in [1, 2] {
+        site.wait("maintenance", || site.command(node, "cluster maintenance on") == "\n");
+    }
+    site.wait_for(ANYCAST, &[0]);
+    killpg(site.pid(0), Signal::SIGKILL).unwrap();
+    site.wait("a node in maintenance", || matches!(site.next_hops(ANYCAST)[..], [1 | 2]));
+    let other = 3 - site.holder_among(&[1, 2]);
+    fs::write(site.file(&format!("{other}.sick")), "").unwrap();
+    site.wait("the end of maintenance", || site.command(other, "cluster maintenance off") == "\n");
+    site.wait_for(ANYCAST, &[other]);
+}

@@ -114,21 +114,11 @@ impl Runner {
     /// # Errors
     /// Fails if the thread cannot be spawned.
     pub fn start(notices: OwnedFd, command: Command) -> io::Result<Self> {
-        Self::start_verified(notices, command, None)
+        Self::start_as(notices, command, None, None)
     }
 
-    /// Like [`Self::start`], but also takes the optional `notify-verify` command, which checks that traffic
-    /// to the VIPs reaches this node after it has acquired them.
-    #[doc(hidden)]
-    pub fn start_verified(
-        notices: OwnedFd,
-        command: Command,
-        verify: Option<Verification>,
-    ) -> io::Result<Self> {
-        Self::start_as(notices, command, verify, None)
-    }
-
-    /// Like [`Self::start_verified`], with the account under which both commands run.
+    /// Like [`Self::start`], with the optional `notify-verify` command and the account under which both
+    /// commands run.
     #[doc(hidden)]
     pub fn start_as(
         notices: OwnedFd,

@@ -3,14 +3,17 @@
 //! A failing check never takes the VIPs down: it only lowers the node's [`Rank`], and the VIPs go
 //! to the best node that can be elected.
 
+mod scripts;
+
 use super::Driver;
-use crate::notify::{Notice, Progress, RunnerEvent};
+use crate::notify::Progress;
 use crate::raft::{PeerReport, Rank, Replica, Seat, SelfReport, Status};
 use crate::runtime::{now, since};
 use crate::state::NodeId;
 use crate::vip::handover::{Cause, Request};
 use crate::vip::{Peer, VipStatus};
 use lb_core::process::Severity;
+use scripts::PeerCall;
 use std::cmp::Reverse;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -57,6 +60,9 @@ pub(super) struct Standing {
     /// End time and duration of the penalty for a failed `notify` command. During the penalty, this node
     /// ranks lower as a candidate for holding the VIPs.
     notify_penalty: Option<(Instant, Duration)>,
+    /// Term for which the runner of the `notify` command awaits a confirmation of the lease.
+    notify_due: Option<u64>,
+    peer_call: Option<PeerCall>,
 }
 
 impl Standing {
@@ -71,6 +77,8 @@ impl Standing {
             in_maintenance: false,
             notify: None,
             notify_penalty: None,
+            notify_due: None,
+            peer_call: None,
         }
     }
 
@@ -99,19 +107,9 @@ impl Standing {
 impl Driver {
     pub(super) fn update_standing(&mut self, status: &Status, leads: Option<u64>, backend: &VipStatus) {
         self.check_catch_up(status);
+        self.poll_notify();
+        self.watch_peer_call(status);
         let (standing, config) = (&mut self.standing, &self.config);
-        let holds = self.holder.held_until().is_some_and(|until| since(self.origin) < until);
-        while let Some((sender, event)) =
-            config.notify.as_ref().and_then(|sender| Some((sender, sender.event()?)))
-        {
-            match event {
-                RunnerEvent::Progress(term, progress) => standing.record_notify(term, progress),
-                RunnerEvent::Due(term) if holds && standing.notify.is_some_and(|(own, _)| own == term) => {
-                    sender.tell(Notice { acquired: true, term });
-                }
-                RunnerEvent::Due(_) => {}
-            }
-        }
         let in_maintenance = standing.replica.look(|state, _| state.in_maintenance(&config.name));
         let has_changed = std::mem::replace(&mut standing.in_maintenance, in_maintenance) != in_maintenance;
         if has_changed {
@@ -137,6 +135,21 @@ impl Driver {
         }
         let current = standing.leadership.filter(|(term, _)| Some(*term) == leads);
         standing.leadership = current.or(leads.map(|term| (term, now())));
+        self.update_state_scripts(status);
+        self.update_last_resort(status);
+    }
+
+    /// Makes the leader announce the anycast addresses if no node is healthy and none ranks above it. Without
+    /// a quorum the ranks are unknown, so the decision stands.
+    fn update_last_resort(&mut self, status: &Status) {
+        let Some(flag) = self.config.backend.policy().and_then(|policy| policy.last_resort.clone()) else {
+            return;
+        };
+        let rank = self.standing.rank;
+        if rank == Rank::Healthy || self.has_quorum(status) {
+            let is_best = || self.best_peer(status, |peer| peer.report.rank > rank).is_none();
+            flag.store(rank != Rank::Healthy && self.holds() && is_best(), Ordering::Relaxed);
+        }
     }
 
     /// Clears the `catching_up` flag once this newly started node has received the Raft log, the
@@ -279,6 +292,7 @@ impl Driver {
     /// to take over.
     fn preferred_peer(&mut self, status: &Status) -> Option<NodeId> {
         let now = since(self.origin);
+        self.config.preference.delay = self.config.backend.policy().and_then(|policy| policy.preempt_delay);
         self.config.preference.remember(now, self.node.yields());
         if !self.holds() {
             self.config.preference.rest();

@@ -1,5 +1,6 @@
 //! The worker's thread that selects the addresses to announce.
 
+use super::bgp::BgpWatch;
 use super::policy::{AnycastPolicy, Obstacle};
 use super::{RouteClient, Selection};
 use crate::events::Events;
@@ -57,6 +58,7 @@ struct Announcer {
     policy: AnycastPolicy,
     started: Instant,
     failed_at: Option<Instant>,
+    bgp: Option<BgpWatch>,
 }
 
 impl RouteAnnouncer {
@@ -68,8 +70,21 @@ impl RouteAnnouncer {
         (status, events): (RouteStatus, Events),
     ) -> io::Result<Self> {
         let (policy, started, node) = (AnycastPolicy::new(), Instant::now(), Box::new(node));
-        let announcer =
-            Announcer { client, leases, scripts, node, status, events, policy, started, failed_at: None };
+        let tracks = client.settings.track_bgp;
+        let bgp =
+            (tracks != Some(false)).then(|| BgpWatch::start(tracks.is_some(), events.clone())).transpose()?;
+        let announcer = Announcer {
+            client,
+            leases,
+            scripts,
+            node,
+            status,
+            events,
+            policy,
+            started,
+            failed_at: None,
+            bgp,
+        };
         announcer.anycast_lease().inspect(|lease| lease.grant_anycast(started + ANYCAST_LEASE));
         let (is_stopping, is_dropped) = (Arc::<AtomicBool>::default(), Arc::<AtomicBool>::default());
         let (flags, runtime) = ([Arc::clone(&is_stopping), Arc::clone(&is_dropped)], runtime::build()?);
@@ -103,10 +118,11 @@ impl Announcer {
         loop {
             let (now, is_stopping) = (Instant::now(), is_stopping.load(Ordering::Relaxed));
             let can_route = self.can_route(now);
-            // A failure lowers the node's rank, so that another node takes the routed addresses.
-            let troubled = self.client.settings.routed.iter().filter(|_| !can_route);
-            _failures = troubled.map(|ip| self.leases.of(*ip).report_failure()).collect();
+            _failures = self.troubled_leases(can_route).iter().map(ListenLease::report_failure).collect();
             let observed = if is_stopping { Some(Obstacle::Stopping) } else { self.obstacle(can_route, now) };
+            if self.client.settings.last_resort.load(Ordering::Relaxed) {
+                self.policy.stand_in(now - self.started);
+            }
             let obstacle = self.policy.step(observed, now - self.started);
             self.announce(obstacle);
             let anycast = self.anycast_lease().filter(ListenLease::is_granted);
@@ -122,6 +138,22 @@ impl Announcer {
                 terms = changed;
             }
         }
+    }
+
+    fn is_bgp_down(&self) -> bool {
+        self.bgp.as_ref().is_some_and(BgpWatch::is_down)
+    }
+
+    /// Returns the leases of the VIP groups for which another node should rank above this one.
+    fn troubled_leases(&mut self, can_route: bool) -> Vec<ListenLease> {
+        let is_cut_off = !can_route || self.is_bgp_down();
+        let fails_anycast = self.anycast_lease().is_some_and(|lease| is_cut_off || !lease.is_served());
+        let RouteClient { settings, links, .. } = &mut self.client;
+        let routed = settings.routed.iter().filter(|_| is_cut_off);
+        let unlinked = settings.group_interfaces.iter().filter(|(_, name)| !links.has_carrier(name));
+        // Without other VIPs, the leader's only task is to be the last resort for the anycast addresses.
+        let leadership = self.leases.all().next().filter(|_| fails_anycast && !settings.has_holder).cloned();
+        routed.chain(unlinked.map(|(vip, _)| vip)).map(|ip| self.leases.of(*ip)).chain(leadership).collect()
     }
 
     /// Returns whether the tracked interfaces have carrier and the agent has had no recent failure.
@@ -163,11 +195,15 @@ impl Announcer {
             false if self.leases.of(ip).is_granted() => Ok(()),
             false => Err("this node is not the holder"),
         };
-        let states: Vec<_> = settings.addresses().map(|ip| (ip, state(ip))).collect();
+        let mut states: Vec<_> = settings.addresses().map(|ip| (ip, state(ip))).collect();
         let announced = settings.bits().zip(&states).filter(|(_, (_, state))| state.is_ok());
         let selection: Selection = announced.map(|((_, bit), _)| bit).sum();
         // If the agent is stuck, its socket fills up and the routes expire.
         let _ = send(self.client.socket.as_raw_fd(), &selection.to_ne_bytes(), MsgFlags::MSG_NOSIGNAL);
+        // The kernel keeps the routes, so that the daemon exports them as soon as it has a session.
+        for (_, state) in states.iter_mut().filter(|_| self.is_bgp_down()) {
+            *state = state.and(Err("this node has no BGP session"));
+        }
         let before = std::mem::replace(
             &mut *self.status.lock().unwrap_or_else(PoisonError::into_inner),
             states.clone(),

@@ -6,6 +6,7 @@
 
 mod agent;
 mod announcer;
+mod bgp;
 mod policy;
 
 pub use agent::RouteAgent;

@@ -9,6 +9,9 @@ const RISE_TIME: Duration = Duration::from_secs(1);
 /// Time for which a node must be unhealthy before it withdraws.
 const FALL_TIME: Duration = Duration::from_millis(300);
 
+/// Time for which a former last resort keeps announcing, while a better node's route spreads.
+const RELIEF_TIME: Duration = Duration::from_secs(2);
+
 /// Reason why a node does not announce the anycast addresses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Obstacle {
@@ -37,17 +40,31 @@ pub(super) struct AnycastPolicy {
     obstacle: Option<Obstacle>,
     /// The last time at which the observation agreed with the decision.
     agreed_at: Duration,
+    /// The time until which neither maintenance nor a failing check withdraws the addresses.
+    stands_in_until: Duration,
 }
 
 impl AnycastPolicy {
     pub(super) fn new() -> Self {
-        Self { obstacle: Some(Obstacle::Starting), agreed_at: Duration::ZERO }
+        Self {
+            obstacle: Some(Obstacle::Starting),
+            agreed_at: Duration::ZERO,
+            stands_in_until: Duration::ZERO,
+        }
+    }
+
+    /// Records that no better node remains at `now`.
+    pub(super) fn stand_in(&mut self, now: Duration) {
+        self.stands_in_until = now + RELIEF_TIME;
     }
 
     /// Takes an observation made at `now`, and returns the decision.
     pub(super) fn step(&mut self, observed: Option<Obstacle>, now: Duration) -> Option<Obstacle> {
+        let stands_in = now < self.stands_in_until;
+        let observed =
+            observed.filter(|why| !(stands_in && matches!(why, Obstacle::Unhealthy | Obstacle::Maintenance)));
         let delay = match (self.obstacle, observed) {
-            (Some(_), None) => RISE_TIME,
+            (Some(_), None) if !stands_in => RISE_TIME,
             (None, Some(Obstacle::Unhealthy)) => FALL_TIME,
             _ => Duration::ZERO,
         };
@@ -61,6 +78,16 @@ impl AnycastPolicy {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn last_resort_announces_until_it_is_relieved_or_stops() {
+        let (mut policy, maintenance) = (AnycastPolicy::new(), Some(Obstacle::Maintenance));
+        policy.stand_in(Duration::ZERO);
+        assert_eq!(policy.step(maintenance, Duration::ZERO), None);
+        assert_eq!(policy.step(maintenance, RELIEF_TIME), maintenance);
+        policy.stand_in(RELIEF_TIME);
+        assert_eq!(policy.step(Some(Obstacle::Stopping), RELIEF_TIME), Some(Obstacle::Stopping));
+    }
 
     #[test]
     fn only_lasting_changes_of_health_count() {

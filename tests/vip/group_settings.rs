@@ -1,0 +1,91 @@
+//! Settings of one VIP group: state scripts, tracking and the preemption delay.
+
+use crate::vip::site::{Failover, Site, TIMEOUT};
+use crate::vip::world::{VIP6, World};
+use lb_harness::eventually;
+use nix::sys::signal::{Signal, kill};
+use std::fs;
+use std::thread::sleep;
+use std::time::Duration;
+
+#[track_caller]
+fn wait(site: &Site, mut condition: impl FnMut() -> bool) {
+    let paced = || {
+        sleep(Duration::from_millis(20));
+        condition()
+    };
+    assert!(eventually(TIMEOUT, paced), "{}", site.all_logs());
+}
+
+/// Starts two groups that both prefer the first node. Only the IPv6 group tracks anything or has state scripts.
+fn start(name: &str, hosts: usize, arguments: &'static [&'static str]) -> Option<Site> {
+    let world = World::new(name, hosts)?;
+    world.add_default_routes();
+    let dir = world.dir.path().display();
+    world.sh(&format!("chmod 777 {dir}"));
+    for host in (0..hosts).map(|host| world.host(host)) {
+        world.sh(&format!("ip -n {host} link add up0 type veth peer name up1\nip -n {host} link set up0 up\nip -n {host} link set up1 up"));
+    }
+    let mut more = format!(
+        " pair {}\n spread on\n prefer lb1 lb2\n preempt-delay 1h\n preempt-delay 0 for {VIP6}\n \
+         preempt-delay 0 for 10.77.0.100\n script-user nobody\n track-interface up0 for {VIP6}\n \
+         track-script \"/usr/bin/test ! -e {dir}/$NODE.sick\" interval 200ms timeout 20s for {VIP6}\n",
+        if hosts == 2 { "on" } else { "off" }
+    );
+    for (state, user) in [("master", ""), ("backup", ""), ("fault", "user daemon"), ("stop", "")] {
+        let script = format!("umask 0; echo {state} `id -un` >>{dir}/$NODE.states");
+        more += &format!(" notify-{state} \"/bin/sh -c '{script}'\" {user} for {VIP6}\n");
+    }
+    Some(Site::start_in(world, Failover::Lb { long_timeouts: true, arguments, more: more.leak(), front: "" }))
+}
+
+#[track_caller]
+fn wait_for_states(site: &Site, host: usize, last: &str) {
+    let file = site.world.path(&format!("{}.states", Site::name(host)));
+    wait(site, || fs::read_to_string(&file).is_ok_and(|states| states.ends_with(last)));
+}
+
+/// Waits until the IPv6 group is on `holder` and the other group is on the first node.
+#[track_caller]
+fn wait_for_holder(site: &Site, holder: usize) {
+    wait_for_states(site, holder, "master nobody\n");
+    wait(site, || (site.responder("10.77.0.100"), site.responder(VIP6)) == (Some(0), Some(holder)));
+}
+
+#[test]
+fn failing_script_moves_only_its_group_and_runs_the_state_scripts() {
+    let Some(site) = start("gs", 3, &["-W"]) else { return };
+    wait_for_holder(&site, 0);
+    fs::write(site.world.path("lb1.sick"), "").unwrap();
+    wait_for_holder(&site, 1);
+    wait_for_states(&site, 0, "fault daemon\n");
+    fs::remove_file(site.world.path("lb1.sick")).unwrap();
+    wait_for_holder(&site, 0);
+    wait_for_states(&site, 1, "backup nobody\n");
+    kill(site.worker(0), Signal::SIGKILL).unwrap();
+    wait_for_states(&site, 0, "fault daemon\nstop nobody\n");
+}
+
+#[test]
+fn lost_carrier_moves_only_its_group_in_a_pair() {
+    let Some(site) = start("gp", 2, &[]) else { return };
+    wait_for_holder(&site, 0);
+    site.world.sh(&format!("ip -n {} link set up1 down", site.world.host(0)));
+    wait_for_holder(&site, 1);
+    site.signal(1, Signal::SIGTERM);
+    wait_for_states(&site, 1, "backup nobody\nstop nobody\n");
+    wait_for_holder(&site, 0);
+}
+
+#[test]
+fn vip_that_only_one_node_declares_is_reported() {
+    let more = ".if streq(\"$NODE\",lb2)\n virtual-ip 10.77.0.101 interface eth0\n.endif\n";
+    let Some(site) = Site::start("gd", Failover::Lb { long_timeouts: true, arguments: &[], more, front: "" })
+    else {
+        return;
+    };
+    wait(&site, || {
+        site.command(0, "show cluster config").ends_with("section\nlb2 added virtual-ip 10.77.0.101\n\n")
+    });
+    wait(&site, || site.log(0).contains("virtual-ip 10.77.0.101 (lb2)"));
+}
