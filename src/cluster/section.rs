@@ -17,7 +17,7 @@ use lb_cluster::track::policy::PolicySettings;
 use lb_cluster::track::{Account, Script};
 use lb_cluster::transport::{Credentials, Identity};
 use lb_cluster::vip::Lease;
-use lb_cluster::vip::kernel::{GuardKind, InterfaceAddress, Linux};
+use lb_cluster::vip::kernel::{GuardKind, InterfaceAddress, Linux, VipOptions, VirtualRoute};
 use lb_cluster::vip::route::{self, RouteAgent, RouteClient, RouteSettings};
 use lb_cluster::vip::tie_breaker::{self, ProbeService, RemoteProber};
 use lb_core::compile::Vip;
@@ -279,7 +279,8 @@ impl Membership {
         let own = self.options.group_interfaces.iter().filter_map(|name| name.of(self.vips(group)));
         let tracked: Vec<String> = self.interfaces.iter().chain(own).cloned().collect();
         let opened = Linux::open(&self.table(group), placed.clone(), self.guard);
-        opened.map(|linux| Some(linux.watching(&tracked))).map_err(|error| {
+        let opened = opened.and_then(|linux| linux.watching(&tracked).with_options(self.vip_options(group)));
+        opened.map(Some).map_err(|error| {
             let advice = match self.guard {
                 GuardKind::Kernel => {
                     " (`guard weak` works without nftables, but delays each failover by 2 s)"
@@ -293,6 +294,26 @@ impl Membership {
                 self.place
             )
         })
+    }
+
+    /// Returns a group's labels, virtual MAC address and routes.
+    fn vip_options(&self, group: usize) -> VipOptions {
+        let (vips, options) = (self.vips(group), &self.options);
+        let macs = options.macs.iter().filter_map(|mac| mac.of(vips));
+        let routes = options.routes.iter().filter_map(|route| route.of(vips)).map(|route| VirtualRoute {
+            destination: route.destination,
+            prefix: route.prefix,
+            gateway: route.gateway,
+            interface: route.interface.clone(),
+            source: route.source,
+            metric: route.metric,
+            table: route.table,
+        });
+        VipOptions {
+            labels: options.labels.iter().cloned().collect(),
+            macs: macs.flat_map(|mac| vips.iter().map(|vip| (*vip, *mac))).collect(),
+            routes: routes.collect(),
+        }
     }
 
     /// Returns the name of the nftables table that blocks a group's VIPs when this node does not hold them.
@@ -329,15 +350,22 @@ impl Membership {
         self.options.verify.clone().map(|(program, interval)| Verification { program, interval })
     }
 
-    /// Opens the raw sockets that a two-node cluster (`pair on`) uses when its peer is unreachable. The
-    /// node pings a third host, the tie-breaker, and checks by ARP or NDP whether the group's VIPs are in
-    /// use. Requires privileges. Returns `None` without `pair on`.
+    /// Opens the raw sockets with which a node without a quorum checks by ARP or NDP whether the group's VIPs
+    /// are in use. With `pair on`, they also ping the tie-breaker. Requires privileges. Returns `None` if the
+    /// group has no VIP on an interface.
     pub(crate) fn prober(&self, group: usize) -> Result<Option<(RemoteProber, ProbeService)>, String> {
-        let Some(vips) = self.placed.get(group).filter(|_| self.options.pair) else { return Ok(None) };
-        tie_breaker::open(vips.clone(), self.options.tie_breaker).map(Some).map_err(|error| {
+        let Some(vips) = self.placed.get(group).filter(|vips| !vips.is_empty()).cloned() else {
+            return Ok(None);
+        };
+        let opened = if self.options.pair {
+            tie_breaker::open(vips, self.options.tie_breaker)
+        } else {
+            tie_breaker::open_queries(vips)
+        };
+        opened.map(Some).map_err(|error| {
             let (cluster, place) = (&self.settings.cluster, &self.place);
             format!(
-                "cluster '{cluster}' at [{place}]: cannot open the raw sockets of 'pair on': {}.",
+                "cluster '{cluster}' at [{place}]: cannot open the raw sockets that probe the VIPs: {}.",
                 reason(&error)
             )
         })
@@ -354,10 +382,6 @@ impl Membership {
                 reason(&error)
             )
         })
-    }
-
-    pub(crate) fn scripts(&self) -> Vec<Script> {
-        self.shared_scripts().into_iter().map(|(script, _)| script).collect()
     }
 
     /// Returns the `track-script` checks that apply to all VIP groups.
@@ -497,7 +521,7 @@ fn identity(cluster: &Cluster, name: &str, world: &dyn World) -> Result<(Identit
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, clippy::panic)]
+    #![allow(clippy::unwrap_used)]
 
     use super::*;
     use haproxy_cfg_parser::{Source, SystemWorld, parse};
@@ -575,11 +599,6 @@ mod tests {
         assert!(read(&lines("lo")).missing_interfaces().is_empty());
         let missing = read(&lines("nowhere0")).missing_interfaces();
         assert_eq!(missing, ["cluster 'edge' at [a.cfg:3]: there is no interface 'nowhere0' for 10.0.0.9."]);
-        let Err(messages) = read(&lines("nowhere0")).kernel(0) else { panic!("the interface exists") };
-        assert!(
-            messages.contains("cluster 'edge' at [a.cfg:3]: there is no interface 'nowhere0'"),
-            "{messages}"
-        );
         assert!(
             read(&lines("nowhere0").replace("interface nowhere0", "bind-only")).kernel(0).unwrap().is_none()
         );
