@@ -1,17 +1,19 @@
 //! Black-box tests of VIPs on real interfaces: three lb nodes and a client in bridged network
 //! namespaces, with faults injected into the holder. Skipped without root, `ip` and `nft`.
 //!
-//! `just bench-vip` measures outage times over many rounds and compares them with keepalived. The other
+//! `just bench-vip` and `just bench-keepalived` measure outages and compare them with keepalived. The other
 //! long-running tests each have a `just` recipe: `farm`, `moves`, `rounds`, `starve`, `under-load`, `soak`,
 //! `flap`, `stranger` and `versions`. `LB_VIP_SECONDS` or `LB_VIP_ROUNDS` sets their length.
 
 mod client;
 mod cloud;
+mod comparison;
 mod draining;
 mod farm;
 mod fault;
 mod flap;
 mod freezer;
+mod group_settings;
 mod load;
 mod margin;
 mod migration;

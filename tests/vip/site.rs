@@ -27,6 +27,9 @@ pub(crate) enum Failover {
     Lb { long_timeouts: bool, arguments: &'static [&'static str], more: &'static str, front: &'static str },
     /// keepalived, with this advertisement interval in seconds.
     Keepalived(&'static str),
+    /// keepalived with the file `config`, in which `%PID%` stands for the proxy's process, and `%PRIORITY%` for
+    /// `priority` on the first host and for less on the others.
+    KeepalivedWith { config: &'static str, priority: u8, front: &'static str },
 }
 
 /// The lb setup for most tests, with long election timeouts because the machine may be busy.
@@ -135,12 +138,18 @@ impl Site {
                 (config, arguments)
             }
             Failover::Keepalived(_) => (format!("{proxy}frontend site\n bind *:80\n {answer}\n"), &[][..]),
+            Failover::KeepalivedWith { front, .. } => {
+                (format!("{proxy}frontend site\n bind *:80\n {answer}\n{front}"), &["-W"][..])
+            }
         };
         fs::write(path("cfg"), config).unwrap();
         let log = File::options().create(true).append(true).open(path("log")).unwrap();
         let run = |program: &str, arguments: &[&str]| {
             let mut command = Command::new("ip");
-            command.args(["netns", "exec", &self.world.host(index), program]).args(arguments);
+            command
+                .args(["netns", "exec", &self.world.host(index), program])
+                .args(arguments)
+                .env("NODE", &name);
             command.stdin(Stdio::null()).stdout(log.try_clone().unwrap()).stderr(log.try_clone().unwrap());
             command.spawn().unwrap()
         };
@@ -148,23 +157,41 @@ impl Site {
         let arguments = [arguments, &["-f", &file]].concat();
         let program = self.program.display().to_string();
         let mut running = vec![run(&program, &arguments)];
-        if let Failover::Keepalived(interval) = self.failover {
-            let peers: String = (0..self.world.hosts)
-                .filter(|peer| *peer != index)
-                .map(|peer| format!("10.77.0.{}\n", peer + 1))
-                .collect();
-            let config = format!(
-                "vrrp_instance v {{\nstate BACKUP\ninterface eth0\nvirtual_router_id 7\npriority {}\nadvert_int {interval}\n\
-                 nopreempt\nversion 3\nunicast_src_ip 10.77.0.{}\nunicast_peer {{\n{peers}}}\nvirtual_ipaddress {{\n10.77.0.100/32\n}}\n}}\n",
-                100 + index,
-                index + 1
-            );
+        if let Some(config) = self.keepalived_config(index, running[0].id()) {
             fs::write(path("keepalived"), config).unwrap();
             let (file, pid) = (path("keepalived").display().to_string(), path("pid").display().to_string());
             let vrrp = path("vrrp").display().to_string();
             running.push(run("keepalived", &["-n", "-l", "-D", "-P", "-f", &file, "-p", &pid, "-r", &vrrp]));
         }
         self.running[index] = running;
+    }
+
+    fn keepalived_config(&self, index: usize, proxy: u32) -> Option<String> {
+        match self.failover {
+            Failover::Lb { .. } => None,
+            Failover::Keepalived(interval) => {
+                let peers: String = (0..self.world.hosts)
+                    .filter(|peer| *peer != index)
+                    .map(|peer| format!("10.77.0.{}\n", peer + 1))
+                    .collect();
+                let config = format!(
+                    "vrrp_instance v {{\nstate BACKUP\ninterface eth0\nvirtual_router_id 7\npriority {}\nadvert_int {interval}\n\
+                     nopreempt\nversion 3\nunicast_src_ip 10.77.0.{}\nunicast_peer {{\n{peers}}}\nvirtual_ipaddress {{\n10.77.0.100/32\n}}\n}}\n",
+                    100 + index,
+                    index + 1
+                );
+                Some(config)
+            }
+            Failover::KeepalivedWith { config, priority, .. } => {
+                let priority = usize::from(priority) - 20 * index;
+                Some(config.replace("%PID%", &proxy.to_string()).replace("%PRIORITY%", &priority.to_string()))
+            }
+        }
+    }
+
+    /// Returns the PID of a host's main keepalived process.
+    pub(crate) fn keepalived(&self, index: usize) -> Pid {
+        Pid::from_raw(self.running[index][1].id().cast_signed())
     }
 
     /// Returns the PIDs of a host's processes and their children.
