@@ -5,7 +5,7 @@ use crate::connection::{Connection, ReadyList, Round};
 use crate::crypto::{Secret, Tls};
 use crate::outbox::Outbox;
 use crate::report::Event;
-use crate::routing::{Datagram, IdGenerator, Inbox, Message, scope};
+use crate::routing::{Datagram, IdGenerator, Inbox, Message, id_prefix, scope};
 use crate::send_buffer::Gauge;
 use crate::succession::Succession;
 use lb_proxy::datagram::Standby;
@@ -104,10 +104,10 @@ pub(crate) fn spawn(listener: Arc<Listener>, socket: Socket) -> io::Result<()> {
     let scope = scope(local, options_of(&plan, &listener).ok_or(io::ErrorKind::NotFound)?);
     let (may_probe_mtu, inbox) = (prepare_for_quic(&socket, local), Inbox::new(scope.clone())?);
     let key = |purpose: &str| Secret::new(plan.config.global.setting("cluster-secret"), purpose, &scope);
-    let (mut config, number) = (EndpointConfig::new(key("reset")?), inbox.number);
+    let (mut config, prefix) = (EndpointConfig::new(key("reset")?), id_prefix(inbox.number)?);
     // A reset is smaller than the datagram that causes it. After a failover, all clients need one at once.
     config.min_reset_interval(Duration::ZERO).supported_versions(vec![1]).grease_quic_bit(false);
-    config.cid_generator(move || Box::new(IdGenerator(number)));
+    config.cid_generator(move || Box::new(IdGenerator(prefix)));
     let (mut seed, token_key, socket) = ([0; 32], key("token")?, register(socket)?);
     getrandom::fill(&mut seed)?;
     let succession = Succession::new(socket.get_ref(), &inbox)?;
@@ -143,6 +143,8 @@ pub(crate) fn spawn(listener: Arc<Listener>, socket: Socket) -> io::Result<()> {
             phase: phase(),
             reviewed_at: Instant::now(),
         });
+        let registration = Arc::new((local.port(), prefix));
+        task.leases.iter().for_each(|(lease, _)| lease.register_quic_socket(&registration));
         while poll_fn(|cx| task.poll_round(&socket, cx)).await {
             // Let the thread poll its other sockets, so that a flood does not starve them.
             tokio::task::yield_now().await;

@@ -13,7 +13,7 @@ use std::sync::{PoisonError, RwLock};
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 
-/// The socket's number and eight random bytes.
+/// The socket's prefix and six random bytes.
 const ID_SIZE: usize = 10;
 
 /// Maximum number of forwarded datagrams that wait for one socket's task.
@@ -131,13 +131,21 @@ pub(crate) fn all_sockets() -> Vec<mpsc::Sender<Message>> {
         .collect()
 }
 
-/// Issues the connection IDs of the socket with this number.
-pub(crate) struct IdGenerator(pub(crate) u16);
+/// Returns a prefix for the connection IDs of the socket `number`. Its random half distinguishes the socket from
+/// those of other nodes, which relay packets by it after a VIP handover.
+pub(crate) fn id_prefix(number: u16) -> io::Result<[u8; 4]> {
+    let mut prefix = (u32::from(number) << 16).to_be_bytes();
+    getrandom::fill(&mut prefix[2..])?;
+    Ok(prefix)
+}
+
+/// Issues connection IDs with this prefix.
+pub(crate) struct IdGenerator(pub(crate) [u8; 4]);
 
 impl ConnectionIdGenerator for IdGenerator {
     fn generate_cid(&mut self) -> ConnectionId {
         let mut id = RandomConnectionIdGenerator::new(ID_SIZE).generate_cid();
-        id[..2].copy_from_slice(&self.0.to_be_bytes());
+        id[..4].copy_from_slice(&self.0);
         id
     }
 
