@@ -92,6 +92,7 @@ impl Cluster {
         let files = settings.shares.files().cloned().unwrap_or_default();
         files.attach_replica(prepared.replica(), settings.me.name.clone());
         let (replica, health) = (prepared.replica(), settings.health.clone());
+        let contacts = prepared.contacts();
         let runtime = runtime::build()?;
         // A node may keep serving clients for a while after a VIP handover. Some kinds of VIP rule that out.
         // With a loopback VIP, traffic reaches every node on the machine. With `guard weak`, there is no
@@ -139,6 +140,7 @@ impl Cluster {
         let groups = groups.into();
         let observer = Observer {
             about: Arc::new(about),
+            contacts,
             view,
             orders,
             groups,

@@ -230,6 +230,7 @@ impl Driver {
         }
         self.advance_handover(status, leads);
         let mut inputs = self.holder_inputs(status, leads, &backend);
+        self.keep_granted_lease(&mut inputs);
         self.apply_alone_rules(status, &backend, &mut inputs);
         self.step_holder(status, &inputs);
         self.publish(status);

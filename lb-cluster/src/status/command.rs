@@ -215,6 +215,7 @@ fn text(report: &Report, observer: &Observer) -> String {
         refused.terms,
         refused.malformed
     );
+    out += &super::reachability::status_lines(report);
     out.push_str("# node id address role votes heard_ms\n");
     for node in &report.nodes {
         let id = node.id.as_deref().unwrap_or("-");

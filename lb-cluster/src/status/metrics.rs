@@ -16,6 +16,7 @@ pub(super) fn read(report: &Report, observer: &Observer) -> Vec<Metric> {
     let leader = observer.view().and_then(|view| Some(view.status.name(view.status.leader?)));
     metrics.extend(member_metrics(report, leader.as_deref()));
     metrics.extend(super::alone::metrics(report, observer));
+    metrics.extend(super::reachability::metrics(report));
     metrics.extend(route_metric(observer));
     metrics.extend(failover_metrics(report, &observer.counts));
     metrics.extend(peer_request_metrics(&observer.counts));

@@ -10,6 +10,7 @@ mod membership;
 mod metrics;
 mod panel;
 mod push;
+mod reachability;
 mod report;
 mod restart;
 mod spread;
@@ -21,7 +22,7 @@ use crate::counts::Counts;
 use crate::events::{Event, Events};
 use crate::files::Files;
 use crate::health::Health;
-use crate::raft::Replica;
+use crate::raft::{Contacts, Replica};
 use crate::state::NodeId;
 use lb_core::extension::Extension;
 use lb_core::process::Severity;
@@ -42,6 +43,7 @@ pub struct Observer {
     pub(crate) events: Events,
     pub(crate) counts: Arc<Counts>,
     pub(crate) replica: Arc<Replica>,
+    pub(crate) contacts: Contacts,
     pub(crate) health: Health,
     pub(crate) files: Files,
     /// Flags that the main cluster's event loop sets, such as whether this node is still catching up.
@@ -74,6 +76,7 @@ impl Observer {
             report.role = "silent";
         }
         report.pair = alone::pair_status(self);
+        reachability::complete(&mut report, self);
         report
     }
 

@@ -55,6 +55,7 @@ fn observer(view: Option<View>) -> (Observer, mpsc::Receiver<DriverCommand>) {
     let observer = Observer {
         routes: Default::default(),
         about: Arc::new(about),
+        contacts: Default::default(),
         view,
         orders,
         groups: Arc::default(),
