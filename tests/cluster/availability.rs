@@ -17,7 +17,7 @@ fn vip_fails_over_while_a_track_script_fails_on_all_nodes() {
     site.append_config(&format!(" track-script \"test -e {}\" interval 100ms timeout 20s\n", flag.display()));
     site.start_all();
     std::fs::remove_file(&flag).unwrap();
-    (0..3).for_each(|index| site.wait_for_log(index, "track-script"));
+    site.running().into_iter().for_each(|index| site.wait_for_log(index, "track-script"));
     let first = site.holder();
     site.stop_node(first, Signal::SIGKILL);
     site.holder_among(|index| index != first);

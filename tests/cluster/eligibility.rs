@@ -2,6 +2,7 @@
 //! connections. It is also ineligible if it cannot reach backend servers that other nodes can reach.
 
 use crate::cluster::backend::BackendServer;
+use crate::cluster::layout::members;
 use crate::cluster::site::{Site, TIMEOUT};
 use lb_harness::{eventually, http_request};
 
@@ -25,8 +26,8 @@ fn vip_moves_only_to_a_node_that_can_serve_it() {
 
     // If the frontend is disabled on every node, the VIP stays where it is until some node can serve it
     // again. Disable the holder last, or it could hand over to the third node between the two commands.
-    let third = 3 - first - second;
-    for index in [third, second] {
+    let third = members().find(|index| ![first, second].contains(index));
+    for index in third.into_iter().chain([second]) {
         assert_eq!(site.command(index, "@local disable frontend site"), "\n");
         site.wait_for_log(index, "clients cannot be served");
     }

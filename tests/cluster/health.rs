@@ -2,6 +2,7 @@
 //! tests cover the choice of prober, the cost of a server failure, and a server that one node cannot reach.
 
 use crate::cluster::backend::BackendServer;
+use crate::cluster::layout::members;
 use crate::cluster::site::{Site, TIMEOUT};
 use lb_harness::{eventually, http_request};
 use nix::sys::signal::Signal;
@@ -38,21 +39,21 @@ impl Fixture {
              default-server inter {}ms fall 2 rise 2\n{servers}",
             CHECK_INTERVAL.as_millis()
         ));
-        (0..3).for_each(|index| site.start_node(index));
+        members().for_each(|index| site.start_node(index));
         Self { site, servers: webs }
     }
 
     /// Starts nodes with shared health checks and waits until they agree on which node checks each server.
     fn shared(count: usize) -> Self {
         let fixture = Self::start(count, "");
-        for index in 0..3 {
+        for index in members() {
             fixture.wait_for_status(index, |said| {
                 said.starts_with("sharing: on\n") && said.matches(" up up lb").count() == count
             });
         }
         let agree = || {
             let probers = |index| (0..count).map(move |server| (index, server));
-            (0..3)
+            members()
                 .flat_map(probers)
                 .all(|(index, server)| fixture.prober(index, server) == fixture.prober(0, server))
         };
@@ -82,7 +83,7 @@ impl Fixture {
 
     fn prober(&self, index: usize, server: usize) -> Option<usize> {
         let words = self.server_fields(index, server);
-        (0..3).find(|index| words.get(3) == Some(&Site::name(*index)))
+        members().find(|index| words.get(3) == Some(&Site::name(*index)))
     }
 
     /// Returns whether node `index` shows `verdict` as the cluster-wide state of `server` and `here` as its
@@ -154,7 +155,7 @@ fn each_server_has_one_prober_which_fails_over() {
     assert!((1..6 * 21 * 2).contains(&total), "{total}");
     // Pick a node that is not assigned to check server 0. It skips those checks, so its
     // `lb_cluster_probes_saved_total` must be above zero.
-    let other = (0..3).find(|index| fixture.prober(0, 0) != Some(*index)).unwrap();
+    let other = members().find(|index| fixture.prober(0, 0) != Some(*index)).unwrap();
     let metrics = http_request(fixture.site.own(other), "GET /metrics?scope=global", &[], "").unwrap().text();
     assert!(metrics.contains("\nlb_cluster_health_shared 1\n"), "{metrics}");
     assert!(!metrics.contains("\nlb_cluster_probes_saved_total 0\n"), "{metrics}");
@@ -165,7 +166,7 @@ fn each_server_has_one_prober_which_fails_over() {
 
     let killed = fixture.prober(0, 0).unwrap();
     fixture.site.stop_node(killed, Signal::SIGKILL);
-    let left: Vec<_> = (0..3).filter(|index| *index != killed).collect();
+    let left: Vec<_> = members().filter(|index| *index != killed).collect();
     let moved = || left.iter().all(|index| fixture.prober(*index, 0).is_some_and(|prober| prober != killed));
     assert!(eventually(TIMEOUT, moved));
     // A server failure is still detected after another node has taken over the server's health checks.
@@ -185,7 +186,7 @@ fn each_server_has_one_prober_which_fails_over() {
         fixture.health_status(killed)
     );
     fixture.servers[0].listen();
-    for index in 0..3 {
+    for index in members() {
         assert!(
             eventually(TIMEOUT, || fixture.has_state(index, 0, "up", "up")),
             "{}",
@@ -224,7 +225,7 @@ fn sharing_cuts_checks_to_a_third() {
 fn server_unreachable_from_one_node_is_down_only_there() {
     let fixture = Fixture::shared(3);
     let prober = fixture.prober(0, 0).unwrap();
-    let load = Load::start(&fixture.site, &[0, 1, 2]);
+    let load = Load::start(&fixture.site, &fixture.site.running());
     sleep(CHECK_INTERVAL * 2);
     fixture.servers[0].cut(Some(fixture.site.source(prober)));
     assert!(
@@ -232,7 +233,7 @@ fn server_unreachable_from_one_node_is_down_only_there() {
         "{}",
         fixture.health_status(prober)
     );
-    for other in (0..3).filter(|index| *index != prober) {
+    for other in members().filter(|index| *index != prober) {
         assert!(
             eventually(TIMEOUT, || fixture.has_state(other, 0, "disputed", "up")),
             "{}",
@@ -241,7 +242,7 @@ fn server_unreachable_from_one_node_is_down_only_there() {
     }
     sleep(CHECK_INTERVAL * 5);
     fixture.servers[0].cut(None);
-    for index in 0..3 {
+    for index in members() {
         assert!(
             eventually(TIMEOUT, || fixture.has_state(index, 0, "up", "up")),
             "{}",
@@ -261,7 +262,7 @@ fn sharing_loses_no_more_requests_when_a_server_dies() {
     let mut failures = Vec::new();
     for more in ["", " shared-health off\n"] {
         let mut fixture = if more.is_empty() { Fixture::shared(3) } else { Fixture::start(3, more) };
-        let load = Load::start(&fixture.site, &[0, 1, 2]);
+        let load = Load::start(&fixture.site, &fixture.site.running());
         sleep(CHECK_INTERVAL * 5);
         fixture.servers[1].kill();
         sleep(CHECK_INTERVAL * 15);
@@ -277,7 +278,7 @@ fn sharing_loses_no_more_requests_when_a_server_dies() {
 #[test]
 fn node_without_quorum_checks_all_servers_itself() {
     let mut fixture = Fixture::shared(4);
-    for index in [1, 2] {
+    for index in members().skip(1) {
         fixture.site.stop_node(index, Signal::SIGKILL);
     }
     fixture.site.wait_for_log(0, "this node checks every server itself");

@@ -1,5 +1,6 @@
 //! The `cluster maintenance` command, which keeps a node from holding the VIP.
 
+use crate::cluster::layout::{self, members};
 use crate::cluster::site::Site;
 use crate::cluster::watch::Watch;
 use lb_harness::http_request;
@@ -19,7 +20,7 @@ fn preferred_node_stays_idle_across_restarts_until_maintenance_ends() {
     assert_eq!(site.command(1, "cluster maintenance on lb1"), "\n");
     let second = site.holder_among(|index| index != 0);
     site.wait_for_log(0, "this node is in maintenance");
-    (0..3).for_each(|index| site.wait_for_output(index, "show cluster", "\nmaintenance: lb1\n"));
+    members().for_each(|index| site.wait_for_output(index, "show cluster", "\nmaintenance: lb1\n"));
     assert!(page(&site, second, "/stats").contains("in maintenance"));
     let metrics = page(&site, second, "/metrics");
     let flag = |name| {
@@ -28,11 +29,13 @@ fn preferred_node_stays_idle_across_restarts_until_maintenance_ends() {
     };
     assert_eq!([flag("\"lb1\""), flag("\"lb2\"")], [Some("1"), Some("0")], "{metrics}");
 
-    (0..3).for_each(|index| drop(site.stop_node(index, Signal::SIGKILL)));
+    members().for_each(|index| drop(site.stop_node(index, Signal::SIGKILL)));
     site.start_all();
     let watch = Watch::start(site.front);
     let holder = site.holder();
-    site.step_down(holder);
+    if !layout::is_pair() {
+        site.step_down(holder);
+    }
     // lb1 is the preferred node, so without maintenance mode it would take the VIP back after ten seconds.
     std::thread::sleep(Duration::from_secs(12));
     assert!(!watch.stop().holders().contains(&"lb1"), "{}", site.all_stderr());
@@ -50,7 +53,7 @@ fn node_in_maintenance_serves_as_the_last_resort() {
     site.wait_for_output(1, "show cluster", "\nmaintenance: lb1\n");
     for (command, error) in [
         ("on", "lb2 is the last node in service"),
-        ("on lb3", "lb3 is a witness"),
+        ("on lb3", if layout::is_pair() { "no node 'lb3'" } else { "lb3 is a witness" }),
         ("on lb9", "no node 'lb9'"),
         ("maybe", "Expects 'on' or 'off'"),
     ] {

@@ -1,5 +1,6 @@
 //! Modules on a VIP: they work on every holder.
 
+use crate::cluster::layout::members;
 use crate::cluster::site::{Site, TIMEOUT};
 use crate::features::udp::{Client, Echo};
 use crate::features::{fastcgi, http3, spoe};
@@ -8,7 +9,7 @@ use crate::support::compare::Collector;
 use crate::support::{message::response, origin::Origin, wait_until};
 use lb_harness::{eventually, loopback};
 use nix::sys::signal::Signal;
-use std::net::SocketAddr;
+use std::net::{SocketAddr, UdpSocket};
 
 fn on_vip(site: &Site) -> SocketAddr {
     SocketAddr::new(site.front.ip(), loopback::free_port().unwrap().port())
@@ -67,14 +68,15 @@ fn datagrams_to_the_vip_are_served_by_its_holder() {
     ));
     on_two_holders(&mut site, |site| {
         let is_answered = || {
-            let client = Client::to(balanced);
+            let client = Client(UdpSocket::bind((loopback::own_address(), 0)).unwrap());
+            client.0.connect(balanced).unwrap();
             client.0.set_read_timeout(Some(TIMEOUT / 100)).unwrap();
             client.0.send(b"q").is_ok() && client.receive().is_some()
         };
         assert!(eventually(TIMEOUT, is_answered), "{}", site.all_stderr());
         let holder = site.holder();
         let has_served = |index| site.command(index, "show sess").contains("fe=u ");
-        assert!((0..3).all(|index| has_served(index) == (index == holder)));
+        assert!(members().all(|index| has_served(index) == (index == holder)));
         let mut stream = crate::support::compare::connect(relayed);
         std::io::Write::write_all(&mut stream, format!("<13>to node {holder}\n").as_bytes()).unwrap();
         assert!(collector.next().ends_with(&format!("node {holder}")));
@@ -107,5 +109,5 @@ fn broadcast_commands_reach_every_node() {
     let mut site = Site::new();
     site.start_all();
     assert_eq!(site.command(0, "set rate-limit ssl-sessions global 77").trim(), "");
-    (0..3).for_each(|index| site.wait_for_output(index, "show info", "SslRateLimit: 77"));
+    members().for_each(|index| site.wait_for_output(index, "show info", "SslRateLimit: 77"));
 }

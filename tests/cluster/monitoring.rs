@@ -134,6 +134,7 @@ fn exported_metrics_match_the_alerts_dashboard_and_runbook() {
     for name in ["lb_cluster_pair_alone", "lb_cluster_pair_tie_breaker_up"] {
         assert!(used.remove(name) && in_runbook.remove(name), "{name}");
     }
+    in_runbook.retain(|name| !name.starts_with("lb_cluster_pair_address_"));
     // Only a node with routed addresses exports this metric. The `vip::routes` tests check it.
     assert!(in_runbook.remove("lb_cluster_announces_address"));
 

@@ -1,5 +1,6 @@
 //! The `prefer` and `notify` cluster directives.
 
+use crate::cluster::layout::members;
 use crate::cluster::site::{Site, TIMEOUT};
 use lb_harness::eventually;
 use nix::sys::signal::Signal;
@@ -51,7 +52,7 @@ fn preferred_node_takes_over_after_a_delay_and_moves_are_notified() {
     };
     assert!(eventually(TIMEOUT, || taken() == Some(Site::name(last))), "{:?}", notifications(&site));
     let all = notifications(&site);
-    for index in 0..3 {
+    for index in members() {
         let own: Vec<_> = all.iter().filter(|(node, ..)| *node == Site::name(index)).collect();
         for pair in own.windows(2) {
             let ((_, before, earlier), (_, after, later)) = (pair[0], pair[1]);

@@ -2,9 +2,10 @@
 //! back, or applied late by a node that was down.
 
 use crate::cluster::backend::BackendServer;
+use crate::cluster::layout::{self, members};
 use crate::cluster::site::TIMEOUT;
 use crate::cluster::watch::{Watch, probe_once};
-use lb_harness::{Launch, Proxy, command, eventually, loopback, priority};
+use lb_harness::{Launch, Proxy, command, eventually, priority};
 use nix::sys::signal::Signal;
 use std::fs;
 use std::net::{SocketAddr, TcpListener};
@@ -31,17 +32,18 @@ impl Fleet {
     fn start(args: &'static [&'static str]) -> Self {
         let dir = tempfile::Builder::new().prefix("lbp").tempdir().unwrap();
         fs::write(dir.path().join("secret"), "shared by these three alone").unwrap();
-        let ports = || (0..3).map(|_| loopback::free_port().unwrap()).collect::<Vec<_>>();
+        let ports = layout::free_ports;
         let links = ports();
         let nodes: String =
             (1..).zip(&links).map(|(number, link)| format!(" node lb{number} {link}\n")).collect();
         let section = format!(
             "cluster edge\n{nodes} data-dir \"$PLACE/$NODE\"\n secret-file \"$PLACE/secret\"\n shared-config on\n \
-             election-timeout 500ms 1s\n heartbeat 100ms\n"
+             election-timeout 500ms 1s\n heartbeat 100ms\n{}",
+            layout::section_lines()
         );
         let (own, spare, web) = (ports(), ports(), BackendServer::start());
         let mut fleet = Self { dir, own, links, spare, section, web, nodes: vec![None, None, None], args };
-        for index in 0..3 {
+        for index in members() {
             let file = fleet.file(index);
             fs::create_dir(file.parent().unwrap()).unwrap();
             fs::write(&file, fleet.config("one", "")).unwrap();
@@ -77,7 +79,7 @@ impl Fleet {
             .env("OWN", self.own[index].to_string())
             .env("MORE", self.spare[index].to_string())
             .env("PLACE", self.dir.path());
-        self.nodes[index] = Some(launch.listening_on(self.own[index]).start().unwrap());
+        self.nodes[index] = Some(layout::start(index, launch.listening_on(self.own[index])));
         // Wait for the cluster port too, because lb opens it after the frontends.
         assert!(lb_harness::eventually(TIMEOUT, || std::net::TcpStream::connect(self.links[index]).is_ok()));
     }
@@ -134,7 +136,7 @@ impl Fleet {
     /// Asserts that every running node uses a given configuration: its frontend returns `word`, which
     /// identifies that configuration, and its configuration file equals `text`.
     fn assert_runs(&self, word: &str, text: &str) {
-        for index in (0..3).filter(|index| self.nodes[*index].is_some()) {
+        for index in members().filter(|index| self.nodes[*index].is_some()) {
             let runs = eventually(TIMEOUT, || probe_once(self.own[index]).as_deref() == Some(word));
             assert!(runs, "lb{} does not answer with {word}\n{}", index + 1, self.all_stderr());
             let same = eventually(TIMEOUT, || fs::read_to_string(self.file(index)).unwrap() == text);
@@ -145,7 +147,7 @@ impl Fleet {
     fn leader(&self) -> usize {
         let mut leader = None;
         let found = eventually(TIMEOUT, || {
-            leader = (0..3).find(|index| self.cli(*index, "show cluster").contains(", leader, term"));
+            leader = members().find(|index| self.cli(*index, "show cluster").contains(", leader, term"));
             leader.is_some()
         });
         assert!(found, "there is no leader\n{}", self.all_stderr());
@@ -160,28 +162,29 @@ fn push_applies_to_all_nodes_or_none() {
         priority::match_reload_thread();
     }
     let fleet = Fleet::start(&[]);
+    let (all, last) = (if layout::is_pair() { "lb1 and lb2" } else { "lb1, lb2 and lb3" }, layout::last());
     let watch: Vec<_> = fleet.own.iter().map(|own| Watch::start(*own)).collect();
     let two = fleet.config("two", "");
     let output = fleet.push_ok(0, &two, "--watch 1");
-    assert!(output.contains("Version 1 runs on lb1, lb2 and lb3."), "{output}");
+    assert!(output.contains(&format!("Version 1 runs on {all}.")), "{output}");
     fleet.assert_runs("two", &two);
     assert_eq!(fs::metadata(fleet.file(1)).unwrap().permissions().mode() & 0o777, 0o640);
     let (code, output) = fleet.push(1, &two, "");
-    assert!(code == 0 && output.contains("Version 1 runs on lb1, lb2 and lb3 already."), "{output}");
+    assert!(code == 0 && output.contains(&format!("Version 1 runs on {all} already.")), "{output}");
 
     // A push is rejected if it has an unknown keyword, or if its `cluster` section omits one of the nodes.
     let (code, output) = fleet.push(1, &fleet.config("three", " blind *:80"), "");
-    assert!(code == 1 && output.contains("lb1, lb2 and lb3 rejected the file:\n[ALERT]"), "{output}");
+    assert!(code == 1 && output.contains(&format!("{all} rejected the file:\n[ALERT]")), "{output}");
     assert!(
         output.contains("unknown keyword 'blind'") && output.ends_with("Nothing was changed.\n"),
         "{output}"
     );
-    let (code, output) = fleet.push(1, &fleet.config("three", "").replace(" node lb3 ", " node lb9 "), "");
-    assert!(code == 1 && output.contains("lb3 rejected the file"), "{output}");
+    let (code, output) = fleet.push(0, &fleet.config("three", "").replace(" node lb2 ", " node lb9 "), "");
+    assert!(code == 1 && output.contains("lb2 rejected the file"), "{output}");
 
     // Occupy an address that one node must bind. Validation cannot detect this, so the push fails only when
     // that node loads the configuration.
-    let taken = TcpListener::bind(fleet.spare[1]).unwrap();
+    let taken = layout::on_node(1, || TcpListener::bind(fleet.spare[1])).unwrap();
     let (code, output) = fleet.push(0, &fleet.config("three", " bind \"$MORE\""), "--watch 1");
     assert!(code == 1 && output.contains("lb2 cannot load it:\n"), "{output}");
     assert!(output.contains("cannot bind socket (Address already in use)"), "{output}");
@@ -191,7 +194,7 @@ fn push_applies_to_all_nodes_or_none() {
 
     // A configuration whose servers are unreachable is rolled back.
     let dead = fleet.config("three", "").replace(&fleet.web.at.to_string(), &fleet.spare[0].to_string());
-    let (code, output) = fleet.push(2, &dead, "--watch 6");
+    let (code, output) = fleet.push(last, &dead, "--watch 6");
     assert!(
         code == 1 && output.contains("of backend b, 0 of 1 servers are up; before, 1 of 1 were"),
         "{output}"
@@ -199,7 +202,7 @@ fn push_applies_to_all_nodes_or_none() {
     fleet.assert_runs("two", &two);
     let shown = fleet.cli(0, "show cluster config");
     assert!(shown.contains("pushed: version 1, ") && shown.contains("taken back: version 3: "), "{shown}");
-    let output = fleet.push_ok(2, &dead, "--watch 1 --min-up 0");
+    let output = fleet.push_ok(last, &dead, "--watch 1 --min-up 0");
     assert!(output.contains("Version 4 runs on"), "{output}");
     fleet.assert_runs("three", &dead);
     for watch in watch {
@@ -300,7 +303,7 @@ fn bad_version_is_rolled_back_after_all_nodes_crash_during_its_trial() {
     fleet.push_ok(0, &two, "--watch 1");
     // The test must crash all nodes before they notice that the pushed configuration is bad. Its server
     // therefore accepts connections but never responds, which keeps the first health check pending.
-    let silent = TcpListener::bind(fleet.spare[0]).unwrap();
+    let silent = layout::on_node(0, || TcpListener::bind(fleet.spare[0])).unwrap();
     let bad = fleet.config("bad", "").replace(
         &format!(" server s1 {} check inter 100ms", fleet.web.at),
         &format!(" option httpchk\n server s1 {} check inter 60s", fleet.spare[0]),
@@ -309,10 +312,32 @@ fn bad_version_is_rolled_back_after_all_nodes_crash_during_its_trial() {
     thread::scope(|scope| {
         scope.spawn(|| command(&socket, &format!("cluster config push watch 60 <<E\n{bad}E"), TIMEOUT));
         fleet.assert_runs("bad", &bad);
-        (0..3).for_each(|index| fleet.kill(index));
+        members().for_each(|index| fleet.kill(index));
     });
     drop(silent);
-    (0..3).for_each(|index| fleet.start_node(index));
+    members().for_each(|index| fleet.start_node(index));
+    fleet.assert_runs("two", &two);
+}
+
+#[test]
+fn last_node_rolls_back_a_bad_version_and_the_others_follow() {
+    let mut fleet = Fleet::start(&[]);
+    let two = fleet.config("two", "");
+    fleet.push_ok(0, &two, "--watch 1");
+    let doomed = BackendServer::start();
+    let bad = fleet.config("bad", "").replace(&fleet.web.at.to_string(), &doomed.at.to_string());
+    let socket = fleet.socket(0);
+    let output = thread::scope(|scope| {
+        let push = scope
+            .spawn(|| command(&socket, &format!("cluster config push watch 15 <<E\n{bad}E"), TIMEOUT * 2));
+        fleet.assert_runs("bad", &bad);
+        members().skip(1).for_each(|index| fleet.kill(index));
+        doomed.kill();
+        fleet.assert_runs("two", &two);
+        fleet.start_node(1);
+        push.join().unwrap().unwrap()
+    });
+    assert!(output.starts_with("Rolled back version 2: as lb1 sees it"), "{output}");
     fleet.assert_runs("two", &two);
 }
 
@@ -322,8 +347,7 @@ fn node_without_a_quorum_does_not_confirm_its_own_version() {
     let two = fleet.config("two", "");
     fleet.push_ok(0, &two, "--watch 1");
     fleet.assert_runs("two", &two);
-    fleet.kill(1);
-    fleet.kill(2);
+    members().skip(1).for_each(|index| fleet.kill(index));
     // This node cannot tell whether the other two have moved on to a newer version.
     let (code, output) = fleet.push(0, &two, "");
     assert!(code == 1 && output.contains("Not committed: "), "{output}");
@@ -340,7 +364,8 @@ fn concurrent_pushes_never_get_the_same_version() {
         let push = |index: usize| {
             scope.spawn(move || fleet.push(index, &fleet.config(words[index], ""), "--watch 1"))
         };
-        [0, 1, 2].map(push).map(|thread| thread.join().unwrap())
+        let threads: Vec<_> = members().map(push).collect();
+        threads.into_iter().map(|thread| thread.join().unwrap()).collect::<Vec<_>>()
     });
     let mut accepted = 0;
     for number in 2..=4 {

@@ -1,5 +1,6 @@
 //! Reloading the configuration of a running cluster node.
 
+use crate::cluster::layout::{self, members};
 use crate::cluster::site::Site;
 use crate::cluster::watch::Watch;
 use nix::sys::signal::Signal;
@@ -24,23 +25,25 @@ fn reload_keeps_the_vip_and_reports_settings_that_need_a_restart() {
         lb_harness::http_request(own, "GET /new", &[], "").is_ok_and(|answer| answer.text() == "new")
     }));
 
-    // A wildcard `bind` that would cover the VIP is rejected on reload, as at startup.
-    let port = site.front.port();
-    fs::write(
-        &file,
-        site.config(holder).replace("frontend own\n", &format!("frontend own\n bind *:{port}\n")),
-    )
-    .unwrap();
-    site.signal(holder, Signal::SIGUSR2);
-    site.wait_for_log(holder, "would accept connections to the VIP");
-    site.wait_for_log(holder, "Keeping the running configuration.");
+    // A wildcard `bind` that would cover a `bind-only` VIP is rejected on reload, as at startup.
+    if !layout::is_pair() {
+        let port = site.front.port();
+        fs::write(
+            &file,
+            site.config(holder).replace("frontend own\n", &format!("frontend own\n bind *:{port}\n")),
+        )
+        .unwrap();
+        site.signal(holder, Signal::SIGUSR2);
+        site.wait_for_log(holder, "would accept connections to the VIP");
+        site.wait_for_log(holder, "Keeping the running configuration.");
+    }
     watch.stop().assert_all_by(&Site::name(holder));
 }
 
 #[test]
 fn standby_keeps_serving_after_a_reload_removes_a_vip_listener() {
     let mut site = Site::start();
-    let standby = (site.holder() + 1) % 3;
+    let standby = (site.holder() + 1) % members().len();
     let moved = std::net::SocketAddr::new(site.front.ip(), site.work(standby).port());
     let config = site.config(standby).replace(&site.front.to_string(), &moved.to_string());
     fs::write(site.node(standby).dir().join("haproxy.cfg"), config).unwrap();

@@ -20,9 +20,10 @@ fn scripts_guard_the_vip_on_every_holder_and_change_only_their_own_node() {
     ));
     site.start_all();
     site.command(0, "halve");
-    let weights =
-        [0, 1, 2].map(|index| site.command(index, "get weight pool/s").split(' ').next().unwrap().to_owned());
-    assert_eq!(weights, ["5", "10", "10"]);
+    for index in site.running() {
+        let weight = site.command(index, "get weight pool/s");
+        assert!(weight.starts_with(if index == 0 { "5 " } else { "10 " }), "{weight}");
+    }
     let status = || http_request(guarded, "GET /private", &[], "").unwrap().status;
     let first = site.holder();
     assert_eq!(status(), 403);

@@ -1,5 +1,6 @@
-//! A three-node test cluster with one process per node.
+//! A test cluster with one process per node, normally three; see [`layout`].
 
+use crate::cluster::layout::{self, members};
 use crate::cluster::watch::probe_once;
 use lb_harness::loopback::Network;
 use lb_harness::{Launch, Proxy, command, eventually, loopback};
@@ -42,24 +43,26 @@ impl Site {
     pub(crate) fn new() -> Self {
         let dir = tempfile::Builder::new().prefix("lbc").tempdir().unwrap();
         std::fs::write(dir.path().join("secret"), "shared by these three alone").unwrap();
-        let port = || loopback::free_port().unwrap();
         let network = Network::reserve().unwrap();
-        let front = SocketAddr::new(network.host(100), port().port());
-        let (own, links) = ((0..3).map(|_| port()).collect(), (0..3).map(|_| port()).collect());
+        let front = SocketAddr::new(
+            layout::lan_address(100).unwrap_or(network.host(100)),
+            loopback::free_port().unwrap().port(),
+        );
+        let (own, links) = (layout::free_ports(), layout::free_ports());
         Self {
             dir,
             network,
             front,
             own,
             links,
-            nodes: vec![None, None, None],
+            nodes: members().map(|_| None).collect(),
             witness: None,
             omitted: Vec::new(),
             args: Vec::new(),
             cluster_lines: String::new(),
             frontend_lines: String::new(),
             keys: None,
-            work: (0..3).map(|_| port()).collect(),
+            work: layout::free_ports(),
         }
     }
 
@@ -68,10 +71,10 @@ impl Site {
         Self::start_with(&[])
     }
 
-    /// Starts two regular nodes and a witness, which has index `witness`.
+    /// Starts two regular nodes and a witness, which has index `witness`. A pair has only the former.
     pub(crate) fn start_with_witness(witness: usize) -> Self {
         let mut site = Self::new();
-        site.witness = Some(witness);
+        site.witness = Some(witness).filter(|witness| members().contains(witness));
         site.start_all();
         site
     }
@@ -84,20 +87,29 @@ impl Site {
         site
     }
 
-    /// Starts the three nodes and waits until all of them report the same VIP holder. From then on, any two
+    /// Starts the nodes and waits until all of them report the same VIP holder. From then on, any two
     /// of them can form a quorum.
     pub(crate) fn start_all(&mut self) {
-        (0..3).for_each(|index| self.start_node(index));
+        members().for_each(|index| self.start_node(index));
         self.wait_for_agreement();
+        if layout::is_survivor() {
+            self.stop_node(1, Signal::SIGKILL);
+            self.wait_for_output(0, "show cluster", "\npair: serving alone");
+        }
     }
 
-    /// Waits until all three nodes report the same VIP holder.
+    /// Returns the indexes of the running nodes.
+    pub(crate) fn running(&self) -> Vec<usize> {
+        members().filter(|index| self.nodes[*index].is_some()).collect()
+    }
+
+    /// Waits until all nodes report the same VIP holder.
     pub(crate) fn wait_for_agreement(&self) {
         let holder = |index| {
             let status = self.command(index, "show cluster");
-            (0..3).find(|holder| status.contains(&format!("\nholder: {}\n", Self::name(*holder))))
+            members().find(|holder| status.contains(&format!("\nholder: {}\n", Self::name(*holder))))
         };
-        let agree = || matches!([0, 1, 2].map(holder), [Some(a), Some(b), Some(c)] if a == b && b == c);
+        let agree = || holder(0).is_some_and(|first| members().all(|index| holder(index) == Some(first)));
         assert!(eventually(TIMEOUT, agree), "the nodes do not agree on a holder\n{}", self.all_stderr());
     }
 
@@ -164,7 +176,8 @@ impl Site {
     /// Returns the address from which node `index` connects to backend servers. Tests write it as `%SOURCE%`
     /// in their configuration lines.
     pub(crate) fn source(&self, index: usize) -> IpAddr {
-        self.network.host(u8::try_from(index + 1).unwrap())
+        let host = u8::try_from(index + 1).unwrap();
+        layout::lan_address(host).unwrap_or(self.network.host(host))
     }
 
     /// Returns a node's configuration. Both frontends respond with the node's name.
@@ -177,6 +190,7 @@ impl Site {
             Some(keys) => format!("crt {0}/{name}.pem ca-file {0}/ca.pem", keys.display()),
             None => format!("secret-file {}", self.path("secret").display()),
         };
+        let holding = if layout::is_pair() { "interface eth0\n pair on" } else { "bind-only" };
         let answer = format!(" http-request return status 200 content-type text/plain string {name}\n");
         format!(
             "global\n localpeer {name}\n nbthread 2\n stats socket {} level admin cluster-write\n\
@@ -185,7 +199,7 @@ impl Site {
              http-request use-service prometheus-exporter if {{ path /metrics }}\n \
              http-request return status 200 content-type text/plain string {name} unless {{ path /stats }}\n\
              frontend site\n bind {front}\n{}{} unless {{ path /slow }}\n\
-             cluster edge\n{nodes} virtual-ip {} bind-only\n data-dir {}\n {trust}\n \
+             cluster edge\n{nodes} virtual-ip {} {holding}\n data-dir {}\n {trust}\n \
              election-timeout 500ms 1s\n heartbeat 100ms\n{}",
             self.socket(index).display(),
             self.frontend_lines,
@@ -203,11 +217,15 @@ impl Site {
         let launch = Launch::new(crate::lb()).config(&self.config(index));
         let launch = self.args.iter().fold(launch, |launch, word| launch.arg(word));
         let listening = if self.witness == Some(index) { self.links[index] } else { self.own[index] };
-        self.nodes[index] = Some(launch.listening_on(listening).start().unwrap());
+        self.nodes[index] = Some(layout::start(index, launch.listening_on(listening)));
     }
 
     pub(crate) fn node(&mut self, index: usize) -> &mut Proxy {
         self.nodes[index].as_mut().unwrap()
+    }
+
+    pub(crate) fn pid(&self, index: usize) -> u32 {
+        self.nodes[index].as_ref().unwrap().pid()
     }
 
     /// Sends a signal to a node.
@@ -215,11 +233,14 @@ impl Site {
         self.node(index).signal(signal).unwrap();
     }
 
-    /// Stops a node with `signal` and returns its stderr.
+    /// Stops a node with `signal` and returns its stderr. If it was a pair's survivor, the other node starts alone.
     pub(crate) fn stop_node(&mut self, index: usize, signal: Signal) -> String {
         self.signal(index, signal);
         let mut node = self.nodes[index].take().unwrap();
         node.wait(TIMEOUT).expect("the process does not exit");
+        if layout::is_survivor() && self.running().is_empty() {
+            self.start_node(1 - index);
+        }
         node.stderr()
     }
 

@@ -1,5 +1,6 @@
 //! Cluster status as shown on each node, and the `cluster step-down` command.
 
+use crate::cluster::layout::members;
 use crate::cluster::site::Site;
 use lb_harness::http_request;
 
@@ -8,7 +9,7 @@ fn every_node_shows_the_holder_and_step_down_moves_it() {
     let site = Site::start();
     let first = site.holder();
     let shows = |index: usize, text: &str| site.wait_for_output(index, "show cluster", text);
-    for index in 0..3 {
+    for index in members() {
         shows(index, &format!("\nholder: {}\n", Site::name(first)));
         shows(index, "\nquorum: yes\n");
         let metrics = http_request(site.own(index), "GET /metrics?scope=global", &[], "").unwrap().text();
@@ -18,12 +19,12 @@ fn every_node_shows_the_holder_and_step_down_moves_it() {
         assert!(page.contains("<h3>cluster edge <small>"), "{page}");
         assert!(site.command(index, "help show cluster").contains("show cluster events [json]"));
     }
-    let follower = (0..3).find(|index| *index != first).unwrap();
+    let follower = members().find(|index| *index != first).unwrap();
     let refused = format!("This node is not the leader: {} is.\n\n", Site::name(first));
     assert_eq!(site.command(follower, "cluster step-down"), refused);
 
     let second = site.step_down(first);
-    for index in 0..3 {
+    for index in members() {
         shows(index, &format!("\nholder: {}\n", Site::name(second)));
     }
     let events = site.command(first, "show cluster events");

@@ -1,6 +1,7 @@
 //! Rolling restart with the leader last, as in an upgrade, and certificate renewal in a running
 //! cluster.
 
+use crate::cluster::layout::{self, members};
 use crate::cluster::site::{Site, TIMEOUT};
 use crate::cluster::watch::Watch;
 use lb_harness::{debian, eventually, http_request};
@@ -18,7 +19,7 @@ fn rolling_restart_moves_the_vip_once() {
     let holder = site.holder();
     let watch = Watch::start(site.front);
     watch.wait_for_responses(&Site::name(holder));
-    for index in (0..3).filter(|index| *index != holder) {
+    for index in members().filter(|index| *index != holder) {
         site.stop_node(index, Signal::SIGTERM);
         site.start_node(index);
         site.wait_until_follower(index);
@@ -69,7 +70,7 @@ fn reload_renews_certificates_without_closing_links() {
 
     sh(&format!("rm keys/lb?.pem\n{lb} cluster keygen keys lb1 lb2 lb3"), keys.parent().unwrap());
     let before = settled_links(&site);
-    for index in 0..3 {
+    for index in members() {
         site.signal(index, Signal::SIGUSR2);
         site.wait_for_log(index, "Loading success.");
     }
@@ -84,7 +85,7 @@ fn reload_renews_certificates_without_closing_links() {
     let days = || metric(&site, 0, "lb_cluster_certificate_days");
     assert!(eventually(TIMEOUT, || days() > 30.0), "{}", days());
     // Restart a follower to check that new connections between nodes work with the renewed certificates.
-    let other = (0..3).find(|index| *index != site.holder()).unwrap();
+    let other = members().find(|index| *index != site.holder()).unwrap();
     site.stop_node(other, Signal::SIGKILL);
     site.start_node(other);
     site.wait_until_follower(other);
@@ -112,8 +113,10 @@ fn links(site: &Site) -> BTreeSet<String> {
         let IpAddr::V4(ip) = link.ip() else { unreachable!("nodes are at 127/8") };
         format!("{:08X}:{:04X}", u32::from_ne_bytes(ip.octets()), link.port())
     };
-    let ends: Vec<String> = (0..3).map(end).collect();
-    let table = fs::read_to_string("/proc/net/tcp").unwrap();
+    let ends: Vec<String> = members().map(end).collect();
+    let read = |index| fs::read_to_string(format!("/proc/{}/net/tcp", site.pid(index))).unwrap();
+    // Each node of a pair has its own socket table.
+    let table = if layout::is_pair() { read(0) + &read(1) } else { read(0) };
     let link = |line: &str| {
         let fields: Vec<_> = line.split_ascii_whitespace().collect();
         let is_link = fields[3] == "01" && ends.iter().any(|end| fields[2] == end);

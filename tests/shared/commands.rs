@@ -1,6 +1,7 @@
 //! Replicated runtime API commands, each sent to every node in turn as existing HAProxy tools do.
 
-use crate::shared::trio::{ALL, TIMEOUT, Trio, socket_command};
+use crate::cluster::layout::{self, members};
+use crate::shared::trio::{TIMEOUT, Trio, socket_command};
 use lb_harness::eventually;
 
 /// Sends a command to every running node and asserts that each responds with `expected`.
@@ -64,14 +65,14 @@ fn commands_replicate_to_all_nodes_and_are_idempotent() {
     assert_eq!(trio.command(1, &format!("prepare map {map}")), "New version created: 1\n\n");
     send_to_all(&trio, &format!("add map @1 {map} x 1"), "\n");
     send_to_all(&trio, &format!("commit map @1 {map}"), "\n");
-    assert_eq!(trio.command(2, &format!("prepare map {map}")), "New version created: 2\n\n");
+    assert_eq!(trio.command(layout::last(), &format!("prepare map {map}")), "New version created: 2\n\n");
     assert_same_state(&trio);
     assert!(trio.state(0).starts_with("x 1\n"), "{}", trio.state(0));
 
     // Refer to a map entry by its ID, which is valid only on the node that reported it.
-    let shown = trio.command(2, &format!("show map {map}"));
+    let shown = trio.command(layout::last(), &format!("show map {map}"));
     let id = shown.split(' ').next().unwrap();
-    assert_eq!(trio.command(2, &format!("set map {map} #{id} 2")), "\n");
+    assert_eq!(trio.command(layout::last(), &format!("set map {map} #{id} 2")), "\n");
     assert_same_state(&trio);
     assert!(trio.state(0).starts_with("x 2\n"), "{}", trio.state(0));
 
@@ -90,7 +91,7 @@ fn commands_replicate_to_all_nodes_and_are_idempotent() {
     );
     send_to_all(&trio, "set weight b/s1 7", "\n");
 
-    let events = trio.command(2, "show cluster events");
+    let events = trio.command(layout::last(), "show cluster events");
     let (told, socket) =
         ("weight of b/s1 is 7 (requested by: lb1, ", format!("{}, uid ", trio.socket(0).display()));
     assert!(events.contains(told) && events.contains(&socket), "{told}{socket}\n{events}");
@@ -98,8 +99,8 @@ fn commands_replicate_to_all_nodes_and_are_idempotent() {
 
     // The state survives a restart of all nodes at once.
     let before = trio.state(0);
-    ALL.iter().for_each(|index| trio.kill(*index));
-    ALL.iter().for_each(|index| trio.start_node(*index));
+    members().for_each(|index| trio.kill(index));
+    members().for_each(|index| trio.start_node(index));
     trio.settle();
     assert_same_state(&trio);
     assert_eq!(trio.state(0), before);
@@ -113,7 +114,7 @@ fn commands_replicate_to_all_nodes_and_are_idempotent() {
     trio.reload(0);
     assert_eq!(trio.command(0, "get weight b/s1"), "7 (initial 1)\n\n");
     let shows = |text: &str| {
-        let shown = || ALL.iter().all(|index| trio.command(*index, "show cluster config").contains(text));
+        let shown = || members().all(|index| trio.command(index, "show cluster config").contains(text));
         assert!(eventually(TIMEOUT, shown), "{text}\n{}", trio.command(1, "show cluster config"));
     };
     shows("differs backend b\n");
@@ -122,10 +123,10 @@ fn commands_replicate_to_all_nodes_and_are_idempotent() {
         .contains("proxy sections differ between nodes: backend b (lb1)")));
     let json = trio.command(1, "show cluster config json");
     assert!(json.contains(r#"{"node":"lb1","section":"backend b","how":"differs"}"#), "{json}");
-    (1..3).for_each(|index| trio.set_backend_lines(index, " server s4 127.0.0.4:4\n"));
-    (1..3).for_each(|index| trio.reload(index));
+    members().skip(1).for_each(|index| trio.set_backend_lines(index, " server s4 127.0.0.4:4\n"));
+    members().skip(1).for_each(|index| trio.reload(index));
     let shown =
-        || ALL.iter().all(|index| trio.command(*index, "show cluster config").contains("\nalike: yes\n"));
+        || members().all(|index| trio.command(index, "show cluster config").contains("\nalike: yes\n"));
     assert!(eventually(TIMEOUT, shown), "{}", trio.command(1, "show cluster config"));
     assert_same_state(&trio);
 }
@@ -134,7 +135,7 @@ fn commands_replicate_to_all_nodes_and_are_idempotent() {
 fn without_quorum_writes_fail_and_reads_are_marked_stale() {
     let mut trio = Trio::start();
     let last = trio.leader();
-    let others: Vec<_> = ALL.into_iter().filter(|index| *index != last).collect();
+    let others: Vec<_> = members().filter(|index| *index != last).collect();
     others.iter().for_each(|index| trio.kill(*index));
     assert!(eventually(TIMEOUT, || trio.command(last, "show cluster").contains("quorum: no")));
     let refused = || trio.command(last, "set weight b/s1 9").starts_with("Not committed: no quorum");
@@ -163,8 +164,8 @@ fn renamed_server_is_replicated_and_survives_restarts() {
     assert_renamed(&trio);
     trio.reload(0);
     assert_renamed(&trio);
-    ALL.iter().for_each(|index| trio.kill(*index));
-    ALL.iter().for_each(|index| trio.start_node(*index));
+    members().for_each(|index| trio.kill(index));
+    members().for_each(|index| trio.start_node(index));
     trio.settle();
     assert_renamed(&trio);
 }

@@ -1,5 +1,6 @@
 //! A cluster-wide stick table whose counters sum over all nodes.
 
+use crate::cluster::layout::{self, members};
 use crate::shared::trio::{ALL, TIMEOUT, Trio};
 use lb_harness::{eventually, http_request};
 use std::io::{BufRead as _, BufReader, Write as _};
@@ -16,7 +17,7 @@ const COUNT_LIMIT_RULES: &str = " stick-table type string len 32 size 1000 store
 #[test]
 fn count_limit_applies_across_all_nodes() {
     let mut trio = Trio::start();
-    for index in ALL {
+    for index in members() {
         trio.set_backend_lines(index, COUNT_LIMIT_RULES);
         trio.reload(index);
     }
@@ -26,7 +27,7 @@ fn count_limit_applies_across_all_nodes() {
     // Send requests to all nodes concurrently, as fast as possible.
     let passed = AtomicU32::new(0);
     thread::scope(|scope| {
-        for index in ALL {
+        for index in members() {
             let (passed, request) = (&passed, &request);
             scope.spawn(move || {
                 let begun = Instant::now();
@@ -46,16 +47,16 @@ fn count_limit_applies_across_all_nodes() {
     let counted = |trio: &Trio, index: usize| {
         let shown = trio.command(index, "show table b key /b/y");
         let count = shown.split_once("http_req_cnt=").and_then(|(_, rest)| rest.split_whitespace().next());
-        count.and_then(|count| count.parse::<u32>().ok())
+        count.and_then(|count| count.parse::<usize>().ok())
     };
     for _ in 0..11 {
-        for index in ALL {
+        for index in members() {
             request(index, "y");
         }
     }
-    for index in ALL {
+    for index in members() {
         assert!(
-            eventually(TIMEOUT, || counted(&trio, index) == Some(33)),
+            eventually(TIMEOUT, || counted(&trio, index) == Some(11 * members().len())),
             "{}",
             trio.command(index, "show table b")
         );
@@ -65,15 +66,15 @@ fn count_limit_applies_across_all_nodes() {
     trio.kill(1);
     trio.start_node(1);
     trio.settle();
-    for index in ALL {
+    for index in members() {
         assert!(
-            eventually(TIMEOUT, || counted(&trio, index) == Some(33)),
+            eventually(TIMEOUT, || counted(&trio, index) == Some(11 * members().len())),
             "{}",
             trio.command(index, "show table b")
         );
     }
-    assert_eq!(trio.command(2, "set table b key /b/y data.http_req_cnt 3 data.gpt0 7"), "\n");
-    for index in ALL {
+    assert_eq!(trio.command(layout::last(), "set table b key /b/y data.http_req_cnt 3 data.gpt0 7"), "\n");
+    for index in members() {
         let shown = || trio.command(index, "show table b key /b/y");
         assert!(
             eventually(TIMEOUT, || shown().contains("gpt0=7") && shown().contains("http_req_cnt=3\n")),
@@ -88,13 +89,13 @@ fn ban_outlives_a_rolling_restart() {
     let mut trio = Trio::start_with(|_| COUNT_LIMIT_RULES.to_owned());
     assert_eq!(trio.command(0, "set table b key /b/banned data.gpc0 30"), "\n");
     let wait_for_ban = |trio: &Trio| {
-        for index in ALL {
+        for index in members() {
             let shown = || trio.command(index, "show table b key /b/banned");
             assert!(eventually(TIMEOUT, || shown().contains(" gpc0=30 ")), "{index}: {}", shown());
         }
     };
     wait_for_ban(&trio);
-    for index in ALL {
+    for index in members() {
         trio.kill(index);
         trio.start_node(index);
         trio.wait_until_ready(index);
@@ -120,7 +121,7 @@ const SECONDS: u64 = 10;
 fn a_rate_holds_under_load() {
     let limit = std::env::var("LB_LIMIT").ok().and_then(|limit| limit.parse().ok()).unwrap_or(1000);
     let mut trio = Trio::start();
-    for index in ALL {
+    for index in members() {
         trio.set_backend_lines(index, &rate_limit_rules(limit));
         trio.reload(index);
     }

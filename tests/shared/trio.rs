@@ -1,6 +1,7 @@
 //! A three-node cluster controlled through its runtime API sockets.
 
-use lb_harness::{Launch, Proxy, eventually, loopback};
+use crate::cluster::layout::{self, members};
+use lb_harness::{Launch, Proxy, eventually};
 use nix::sys::signal::Signal;
 use std::io;
 use std::net::SocketAddr;
@@ -40,15 +41,15 @@ impl Trio {
         let dir = tempfile::Builder::new().prefix("lbs").tempdir().unwrap();
         std::fs::write(dir.path().join("secret"), "shared by these three alone").unwrap();
         std::fs::write(dir.path().join("keys.map"), "a 0\nb 0\n").unwrap();
-        let ports = || ALL.iter().map(|_| loopback::free_port().unwrap()).collect();
+        let ports = layout::free_ports;
         let mut trio = Self {
             dir,
             own: ports(),
             links: ports(),
             nodes: vec![None, None, None],
-            lines: ALL.map(lines).to_vec(),
+            lines: members().map(lines).collect(),
         };
-        ALL.iter().for_each(|index| trio.start_node(*index));
+        members().for_each(|index| trio.start_node(index));
         trio.settle();
         trio
     }
@@ -112,8 +113,8 @@ impl Trio {
 
     fn config(&self, index: usize) -> String {
         let (name, own) = (Self::name(index), self.own[index]);
-        let node = |of: &usize| format!(" node {} {}\n", Self::name(*of), self.links[*of]);
-        let nodes: String = ALL.iter().map(node).collect();
+        let node = |of: usize| format!(" node {} {}\n", Self::name(of), self.links[of]);
+        let nodes: String = members().map(node).collect();
         let path = |name: &str| self.dir.path().join(name).display().to_string();
         format!(
             "global\n localpeer {name}\n nbthread 1\n stats socket {} level admin cluster-write\n \
@@ -124,7 +125,7 @@ impl Trio {
              default_backend b\n\
              frontend other\n bind {}\n maxconn 10\n default_backend b\n\
              backend b\n balance roundrobin\n server s1 127.0.0.1:1\n server s2 127.0.0.1:2\n server s3 127.0.0.3:3\n{}\
-             cluster edge\n{nodes} data-dir {}\n secret-file {}\n election-timeout 300ms 600ms\n heartbeat 60ms\n",
+             cluster edge\n{nodes} data-dir {}\n secret-file {}\n election-timeout 300ms 600ms\n heartbeat 60ms\n{}",
             self.socket(index).display(),
             self.local_only_socket(index).display(),
             self.map(),
@@ -132,6 +133,7 @@ impl Trio {
             self.lines[index],
             path(&name),
             path("secret"),
+            layout::section_lines(),
         )
     }
 
@@ -147,7 +149,7 @@ impl Trio {
 
     pub(crate) fn start_node(&mut self, index: usize) {
         let launch = Launch::new(crate::lb()).config(&self.config(index));
-        self.nodes[index] = Some(launch.listening_on(self.own[index]).start().unwrap());
+        self.nodes[index] = Some(layout::start(index, launch.listening_on(self.own[index])));
     }
 
     /// Rewrites a node's configuration and reloads it.

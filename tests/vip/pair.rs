@@ -1,6 +1,9 @@
 //! Tests of two-node clusters (`pair on`). When the nodes lose contact, each pings its default gateway to
 //! decide whether it may hold the VIP. In these tests, the client's host is that gateway.
 
+mod alone;
+mod layouts;
+
 use crate::vip::fault::{Fault, cut};
 use crate::vip::site::{Failover, OBSERVATION_TIME, Site, TIMEOUT};
 use crate::vip::takeover::{addresses, responds, sessions, site_with_local_servers_in};
@@ -28,15 +31,21 @@ fn world(name: &str) -> Option<World> {
 
 /// Starts a two-node cluster whose workers run unprivileged, in a chroot.
 fn start(name: &str) -> Option<Site> {
-    let world = world(name)?;
+    world(name).map(|world| start_in(world, ""))
+}
+
+/// Like [`start`], with more `lines` in or after the `cluster` section.
+fn start_in(world: World, lines: &str) -> Site {
     std::fs::create_dir(world.path("root")).unwrap();
-    let more =
-        format!(" pair on\nglobal\n uid 65534\n gid 65534\n chroot {}\n", world.path("root").display());
+    let more = format!(
+        " pair on\n{lines}global\n uid 65534\n gid 65534\n chroot {}\n",
+        world.path("root").display()
+    );
     let front = "listen sessions\n mode tcp\n timeout client 2m\n timeout server 2m\n bind 10.77.0.100:82\n bind fd77::100:82\n server s 127.0.0.1:83\n";
     let failover = Failover::Lb { long_timeouts: true, arguments: &["-W"], more: more.leak(), front };
     let site = site_with_local_servers_in(world, failover);
     wait_for_quorum(&site);
-    Some(site)
+    site
 }
 
 fn wait_for_quorum(site: &Site) {

@@ -261,7 +261,11 @@ fn stats_sockets(config: &str) -> Vec<PathBuf> {
 
 /// Returns whether the kernel's socket table has a TCP listener at `addr`.
 fn is_listening(addr: SocketAddr) -> bool {
-    let Ok(table) = fs::File::open(if addr.is_ipv4() { "/proc/net/tcp" } else { "/proc/net/tcp6" }) else {
+    let Ok(table) = fs::File::open(if addr.is_ipv4() {
+        "/proc/thread-self/net/tcp"
+    } else {
+        "/proc/thread-self/net/tcp6"
+    }) else {
         return false;
     };
     // The kernel lists listening sockets first. It is slow to find the others, so read few lines ahead and

@@ -1,0 +1,174 @@
+//! A node that serves without a quorum: as one of a pair, or by `cluster serve-alone`.
+
+use super::{start, start_in, wait_for_quorum, world};
+use crate::vip::fault::cut;
+use crate::vip::site::{Site, TIMEOUT};
+use crate::vip::takeover::{responds, sessions, site_with_sessions};
+use lb_harness::{eventually, http_request};
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+fn command(site: &Site, host: usize, line: &str) -> String {
+    lb_harness::command(&site.world.path(&format!("{}.sock", Site::name(host))), line, TIMEOUT).unwrap()
+}
+
+#[track_caller]
+fn wait_for_status(site: &Site, host: usize, text: &str) {
+    let status = || site.command(host, "show cluster");
+    assert!(eventually(TIMEOUT, || status().contains(text)), "{text}\n{}{}", status(), site.all_logs());
+}
+
+/// Returns the term in which `host` last acquired the VIPs.
+fn acquired_term(site: &Site, host: usize) -> u64 {
+    let term =
+        |line: &str| line.split_once("this node holds the VIPs, term ")?.1.trim_end_matches('.').parse().ok();
+    site.log(host).lines().rev().find_map(term).unwrap_or_default()
+}
+
+fn get(site: &Site, at: &str, path: &str) -> (u16, String) {
+    let (at, request) = (at.parse().unwrap(), format!("GET {path}"));
+    let fetch =
+        move || http_request(at, &request, &[], "").map(|response| (response.status, response.text()));
+    site.world.on_client(fetch).join().unwrap().unwrap_or_default()
+}
+
+#[test]
+fn all_groups_fail_over_without_pings_and_without_a_gateway_on_their_lan() {
+    let Some(world) = world("pg") else { return };
+    // The nodes have gateways of different families, to cover both ARP and NDP.
+    world.sh(&format!("ip -n {} route del default", world.host(1)));
+    let site = start_in(world, " spread on\n virtual-ip 10.78.0.100 interface eth1\n prefer lb1 lb2\n");
+    cut(
+        &site,
+        "icmp type echo-request drop\n icmpv6 type echo-request drop\n iifname { q0, q1 } ether type ip drop",
+    );
+    wait_for_status(&site, 0, "\npair: serving alone");
+    wait_for_status(&site, 0, "10.78.0.100 (kernel), held by lb1\n");
+    site.signal(0, Signal::SIGKILL);
+    site.holder_among(|host| host == 1);
+    wait_for_status(&site, 1, "10.78.0.100 (kernel), held by lb2\n");
+    for name in ["alone", "tie_breaker_up"] {
+        let sample = format!("\nlb_cluster_pair_address_{name}{{address=\"10.78.0.100\"}} 1\n");
+        assert!(eventually(TIMEOUT, || get(&site, "10.77.0.2:8080", "/").1.contains(&sample)), "{sample}");
+    }
+}
+
+#[test]
+fn survivor_is_quiet_admits_the_whole_limit_and_gets_a_new_peer() {
+    let Some(world) = world("pq") else { return };
+    let vips: String = (1..=20).map(|host| format!(" virtual-ip 10.80.0.{host} interface eth0\n")).collect();
+    let limited = "frontend limited\n bind 10.77.0.100:81\n stick-table type string size 1k store http_req_cnt cluster\n \
+                   http-request track-sc0 path\n http-request deny if { sc_http_req_cnt(0) gt 10 }\n http-request return\n";
+    let mut site = start_in(world, &(vips + limited));
+    let holder = site.holder();
+    let lost = 1 - holder;
+    site.signal(lost, Signal::SIGKILL);
+    site.reap(lost);
+    wait_for_status(&site, holder, "\npair: serving alone");
+
+    let mut kept = sessions(&site, 2);
+    let monitor = Pid::from_raw(site.process(holder).unwrap().try_into().unwrap());
+    kill(monitor, Signal::SIGSTOP).unwrap();
+    sleep(Duration::from_millis(160));
+    kill(monitor, Signal::SIGCONT).unwrap();
+
+    let mut paths = (0..).map(|number| format!("/{number}"));
+    assert!(eventually(TIMEOUT, || {
+        let path = paths.next().unwrap();
+        let paced = (0..12).inspect(|_| sleep(Duration::from_millis(20)));
+        (9..=10).contains(&paced.filter(|_| get(&site, "10.77.0.100:81", &path).0 == 200).count())
+    }));
+
+    cut(&site, "oifname client arp saddr ip 0.0.0.0 counter");
+    let probes = || -> f64 {
+        let list = ["netns", "exec", &site.world.net(), "nft", "list table bridge cut"];
+        let text =
+            String::from_utf8(std::process::Command::new("ip").args(list).output().unwrap().stdout).unwrap();
+        text.split_once("packets ").unwrap().1.split(' ').next().unwrap().parse().unwrap()
+    };
+    assert!(eventually(TIMEOUT, || {
+        let (begun, before) = (Instant::now(), probes());
+        sleep(Duration::from_secs(1));
+        (1.0..10.0).contains(&((probes() - before) / begun.elapsed().as_secs_f64()))
+    }));
+
+    let add = format!("cluster add-node {} 10.78.0.{}:7000", Site::name(lost), lost + 1);
+    let response = command(&site, holder, &add);
+    assert!(response.contains("start it with an empty data-dir. Nothing was changed."), "{response}");
+    std::fs::remove_dir_all(site.world.path(&format!("{}.data", Site::name(lost)))).unwrap();
+    site.start_host(lost);
+    wait_for_status(&site, lost, ", learner, ");
+    assert_eq!(command(&site, holder, &add), "\n");
+    wait_for_quorum(&site);
+    assert!(kept.iter_mut().all(responds), "{}", site.all_logs());
+    site.signal(holder, Signal::SIGKILL);
+    site.holder_among(|host| host == lost);
+}
+
+#[test]
+fn vips_follow_the_healthy_node_in_rising_terms_while_the_cluster_port_is_blocked() {
+    let Some(site) = start("pb") else { return };
+    let assert_moves_from = |old: usize| {
+        let new = site.holder_among(|host| host != old);
+        assert!(
+            eventually(TIMEOUT, || acquired_term(&site, new) > acquired_term(&site, old)),
+            "{}",
+            site.all_logs()
+        );
+    };
+    let first = site.holder();
+    cut(&site, "iifname { q0, q1 } drop");
+    for holder in [first, 1 - first] {
+        assert_eq!(command(&site, holder, "@local disable frontend site"), "\n");
+        assert_moves_from(holder);
+        assert_eq!(command(&site, holder, "@local enable frontend site"), "\n");
+    }
+    site.world.sh(&format!("ip netns exec {} nft delete table bridge cut", site.world.net()));
+    wait_for_quorum(&site);
+    let holder = site.holder();
+    assert!(eventually(TIMEOUT, || command(&site, holder, "cluster step-down") == "\n"));
+    assert_moves_from(holder);
+}
+
+#[test]
+fn last_of_three_serves_on_command_until_the_quorum_returns() {
+    let Some(mut site) = site_with_sessions("ps") else { return };
+    let holder = site.holder();
+    let (last, third) = ((holder + 1) % 3, (holder + 2) % 3);
+    let serve_alone = |site: &Site, words: &str, expected: &str| {
+        let response = command(site, last, &format!("cluster serve-alone {words}"));
+        assert!(response.contains(expected), "{response}{}", site.all_logs());
+    };
+    [last, third].into_iter().for_each(|host| site.wait_until_following(host));
+    serve_alone(&site, "perhaps", "Expects 'on'");
+    serve_alone(&site, "on force", "the cluster has a quorum");
+    cut(&site, &format!("iifname q{last} drop\n oifname q{last} drop"));
+    wait_for_status(&site, last, "\nquorum: no\n");
+    // The last node misses this entry, so a returning node wins the election and must yield.
+    assert!(eventually(TIMEOUT, || command(&site, holder, "set maxconn frontend site 77") == "\n"));
+    assert!(eventually(TIMEOUT, || !command(&site, last, "cluster serve-alone on").contains("has a quorum")));
+    serve_alone(&site, "on", "another machine answers for a VIP");
+
+    [holder, third].into_iter().for_each(|host| site.signal(host, Signal::SIGKILL));
+    site.world.sh(&format!("ip netns exec {} nft delete table bridge cut", site.world.net()));
+    // A killed node's kernel answers until the lease has expired.
+    assert!(eventually(TIMEOUT, || command(&site, last, "cluster serve-alone on")
+        .contains("serves the VIPs alone")));
+    assert_eq!(site.holder(), last);
+    serve_alone(&site, "off", "");
+    assert!(eventually(TIMEOUT, || site.responder("10.77.0.100").is_none()));
+    serve_alone(&site, "on force", "serves the VIPs alone");
+    wait_for_status(&site, last, "\nserve-alone: on");
+
+    let (mut kept, term) = (sessions(&site, 2), acquired_term(&site, holder));
+    site.restart(holder);
+    assert!(eventually(TIMEOUT, || !command(&site, last, "show cluster").contains("serve-alone")));
+    wait_for_status(&site, holder, &format!("\nholder: {}\n", Site::name(last)));
+    assert!(kept.iter_mut().all(responds), "{}", site.all_logs());
+    assert_eq!(acquired_term(&site, holder), term, "{}", site.all_logs());
+    assert!(eventually(TIMEOUT, || command(&site, last, "show stat").contains(",77,")));
+    site.signal(holder, Signal::SIGKILL);
+    wait_for_status(&site, last, "not held");
+}
