@@ -66,3 +66,23 @@ impl From<VoteRequest<Types>> for Candidacy {
         Self { vote: request.vote, last_log_id: request.last_log_id, leadership_transfer }
     }
 }
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+    use crate::raft::encoding::encode;
+    use crate::state::NodeId;
+    use openraft::Vote;
+
+    #[test]
+    fn released_layouts_are_kept() {
+        let (vote, leader) = (Vote::new(5, NodeId(7)), Vote::new_committed(4, NodeId(9)));
+        let request =
+            VoteRequest::<Types> { vote, last_log_id: None, leadership_transfer_from: Some(leader) };
+        assert_eq!(encode(&Candidacy::from(request)).unwrap(), [5, 7, 0, 0, 1]);
+        assert_eq!(encode(&AppendResponse::Success).unwrap(), [0]);
+        assert_eq!(encode(&AppendResponse::Conflict).unwrap(), [2]);
+        assert_eq!(encode(&AppendResponse::HigherVote(leader)).unwrap(), [3, 4, 9, 1]);
+    }
+}

@@ -412,3 +412,47 @@ fn expiry_is_that_of_the_nodes_own_chain() {
     assert!((4..=5).contains(&days(&short)), "{}", days(&short));
     assert!(days(&long) > 3600);
 }
+
+/// Handler that echoes a request once it gets a permit.
+struct Gated(Arc<tokio::sync::Semaphore>);
+
+impl Handler for Gated {
+    async fn handle(&self, _: &Member, request: &[u8]) -> Result<Vec<u8>, String> {
+        self.0.acquire().await.unwrap().forget();
+        Ok(request.to_vec())
+    }
+}
+
+#[tokio::test]
+async fn late_response_keeps_the_connection_and_is_skipped() {
+    let secret = |secret: &[u8]| Identity::new(&Credentials::Secret(secret.to_vec())).unwrap();
+    let identity = secret(b"0123456789abcdef");
+    let listener = TcpListener::bind((source(1), 0)).await.unwrap();
+    let server = Member { address: listener.local_addr().unwrap(), ..member("lb1", 1) };
+    let (gate, counters) = (Arc::new(tokio::sync::Semaphore::new(1)), Arc::<Counters>::default());
+    let me = Caller { identity: secret(b"0123456789abcdef"), me: server.clone(), terms: Vec::new() };
+    let roster = Roster::new(vec![member("lb2", 2)]);
+    let listening =
+        tokio::spawn(serve(listener, me, roster.clone(), Arc::clone(&counters), Gated(Arc::clone(&gate))));
+    let test_server = TestServer { server, roster, counters, listening };
+    let mut link = test_server.link("lb2", 2, identity.clone(), b"");
+    link.call_pipelined(b"first", TEST_TIMEOUT).await.unwrap();
+    // From here on, a new connection would be rejected.
+    identity.renew(&secret(b"fedcba9876543210"));
+    assert!(matches!(link.call_pipelined(b"late", Duration::from_millis(1)).await, Err(Error::Late(_))));
+    gate.add_permits(2);
+    assert_eq!(link.call_pipelined(b"next", TEST_TIMEOUT).await.unwrap(), b"next");
+}
+
+#[test]
+fn only_timeouts_may_differ_and_only_between_new_versions() {
+    let terms = |raft_identity, election, succession| {
+        let (election, succession) =
+            ((Duration::ZERO, Duration::from_secs(election)), Duration::from_secs(succession));
+        postcard::to_allocvec(&Terms { raft_identity, election, succession }).unwrap()
+    };
+    let hello = |mixes_timeouts| Hello { name: "lb1".into(), terms: terms("edge", 1, 0), mixes_timeouts };
+    assert!(hello(false).agrees_with(&terms("edge", 1, 0)) && hello(true).agrees_with(&terms("edge", 2, 0)));
+    assert!(!hello(false).agrees_with(&terms("edge", 2, 0)));
+    assert!(!hello(true).agrees_with(&terms("core", 1, 0)) && !hello(true).agrees_with(&terms("edge", 1, 2)));
+}

@@ -1,3 +1,5 @@
+#![allow(clippy::unwrap_used, clippy::panic)]
+
 use super::client::Call;
 use super::packet::{MAX_SIZE, Sealed};
 use super::server::{Admission, REPLAY_WINDOW, Server};

@@ -1,0 +1,44 @@
+//! Tests of nodes whose peers are dead or have other timeouts.
+
+use crate::cluster::site::{Site, TIMEOUT};
+use lb_harness::eventually;
+use nix::sys::signal::Signal;
+
+#[test]
+fn dead_member_is_reported_on_every_node_and_rejoins_with_other_timeouts() {
+    let mut site = Site::start();
+    let holder = site.holder();
+    let (follower, dead) = ((holder + 1) % 3, (holder + 2) % 3);
+    let name = Site::name(dead);
+    site.wait_for_output(follower, "show cluster", "\ntolerated failures: 1\n");
+    site.stop_node(dead, Signal::SIGKILL);
+    for index in [holder, follower] {
+        site.wait_for_log(index, &format!("{name} is unreachable: "));
+        site.wait_for_log(index, "The cluster cannot survive another failure.");
+        site.wait_for_output(
+            index,
+            "show cluster",
+            &format!("\nunreachable: {name}\ntolerated failures: 0\n"),
+        );
+    }
+    site.append_config(" election-timeout 400ms 800ms\n");
+    site.start_node(dead);
+    site.wait_for_agreement();
+    site.wait_for_log(holder, &format!("{name} is reachable again."));
+    site.wait_for_output(holder, "show cluster", "\nlease: 625 ms, ");
+}
+
+#[test]
+fn node_that_restarts_alone_applies_the_last_change() {
+    let mut site = Site::new();
+    site.append_config("backend app\n server s 127.0.0.1:1\n");
+    site.start_all();
+    let holder = site.holder();
+    assert!(eventually(TIMEOUT, || site.command(holder, "set weight app/s 7") == "\n"));
+    site.wait_for_output(holder, "get weight app/s", "7 ");
+    (1..3).for_each(|step| drop(site.stop_node((holder + step) % 3, Signal::SIGKILL)));
+    site.wait_for_log(holder, "quorum lost");
+    site.stop_node(holder, Signal::SIGKILL);
+    site.start_node(holder);
+    site.wait_for_output(holder, "get weight app/s", "7 ");
+}
