@@ -144,6 +144,8 @@ pub(crate) struct Inputs {
     /// leader that has a lease. It is also true on a leader that must transfer the leadership because its
     /// peer holds the VIPs.
     pub(crate) raft_decides: bool,
+    /// Whether the leader's monitor has reported that its worker is dead and its guard closed.
+    pub(crate) peer_departed: bool,
 }
 
 /// State of one node in pair mode, in which two nodes that lose contact use a tie-breaker host to decide
@@ -152,8 +154,7 @@ pub(crate) struct Inputs {
 pub(crate) struct Pair {
     origin: Instant,
     is_senior: bool,
-    /// Time without contact with the peer after which probing starts.
-    probe_after: Duration,
+    heartbeat: Duration,
     /// Maximum election timeout. Any Raft lease of the peer has expired after that much silence.
     election: Duration,
     alone: bool,
@@ -188,7 +189,7 @@ impl Pair {
         Self {
             origin,
             is_senior,
-            probe_after: (heartbeat * 2).min(election / 2),
+            heartbeat,
             election,
             alone: false,
             probing_since: None,
@@ -203,6 +204,11 @@ impl Pair {
             offer_patience: OFFER_PATIENCE.0,
             pacing: HolderPacing::default(),
         }
+    }
+
+    /// Changes the timeouts, which on a leader depend on those of its peer.
+    pub(crate) fn set_timing(&mut self, heartbeat: Duration, election: Duration) {
+        (self.heartbeat, self.election) = (heartbeat, election);
     }
 
     /// Returns the time until which this node may hold the VIPs without a quorum, if it may.
@@ -251,13 +257,16 @@ impl Pair {
     pub(crate) fn step(&mut self, inputs: &Inputs) -> Option<Probe> {
         let now = inputs.now;
         let silence = now.saturating_sub(inputs.contact);
+        let probe_after = (self.heartbeat * 2).min(self.election / 2);
         let delay = match inputs.rank {
             _ if inputs.holds => Duration::ZERO,
             Rank::Healthy => Duration::ZERO,
             Rank::Maintenance => MAINTENANCE_DELAY,
             _ => UNHEALTHY_DELAY,
         };
-        let is_silent = silence >= self.probe_after + delay;
+        // A restarted worker needs a `QUIET_WINDOW` to acquire the VIPs, so a prompt report proves that they are free.
+        let is_vacated = inputs.peer_departed && delay.is_zero() && silence < ECHO_VALIDITY;
+        let is_silent = is_vacated || silence >= probe_after + delay;
         let needed = is_silent || self.alone && inputs.holds && !inputs.raft_decides;
         let probes = needed && inputs.rank != Rank::Unable;
         if probes != self.is_probing() {
@@ -265,7 +274,7 @@ impl Pair {
             self.last_probe = self.last_probe.filter(|_| !probes);
             self.pacing.alert(now);
         }
-        if silence < self.probe_after {
+        if silence < probe_after {
             self.offer_patience = OFFER_PATIENCE.0;
         }
         let defers = self.defers_to_peer(inputs);
@@ -278,7 +287,8 @@ impl Pair {
             } else {
                 let quiet = self.quiet_since.zip(self.answered);
                 let is_quiet = quiet.is_some_and(|(first, last)| last >= first + QUIET_WINDOW);
-                is_quiet && answered_within(MAX_GAP) && silence >= self.election
+                answered_within(MAX_GAP)
+                    && (is_quiet && silence >= self.election || is_vacated && quiet.is_some())
             };
         if inputs.holds || defers {
             // Keep the quiet timer reset while this node holds the VIPs. If it loses them, it must again
@@ -354,8 +364,14 @@ mod tests {
         let mut changes = Vec::new();
         for millis in 0..3000 {
             let (now, before) = (Duration::from_millis(millis), pair.alone);
-            let inputs =
-                Inputs { now, contact: Moment::ZERO, rank: Rank::Healthy, holds, raft_decides: false };
+            let inputs = Inputs {
+                now,
+                contact: Moment::ZERO,
+                rank: Rank::Healthy,
+                holds,
+                raft_decides: false,
+                peer_departed: false,
+            };
             if pair.step(&inputs).is_some() {
                 let (echoes, event) = network(millis);
                 let events = event.into_iter().chain(echoes.then_some(ProbeEvent::Answered(origin + now)));
@@ -390,6 +406,30 @@ mod tests {
     }
 
     #[test]
+    fn only_a_prompt_report_of_the_peers_death_skips_the_quiet_window() {
+        let acquires = |at, conflict: Option<ProbeEvent>| {
+            let (origin, now) = (Instant::now(), Duration::from_millis(at));
+            let mut pair = Pair::new(origin, false, Duration::from_millis(50), Duration::from_millis(300));
+            let inputs = Inputs {
+                now,
+                contact: Moment::ZERO,
+                rank: Rank::Healthy,
+                holds: false,
+                raft_decides: false,
+                peer_departed: true,
+            };
+            assert!(pair.step(&inputs).is_some() && !pair.alone);
+            conflict
+                .into_iter()
+                .chain([ProbeEvent::Answered(origin + now)])
+                .for_each(|event| pair.observe(event, now));
+            pair.step(&inputs);
+            pair.alone
+        };
+        assert!(acquires(20, None) && !acquires(450, None) && !acquires(20, Some(ProbeEvent::Conflict)));
+    }
+
+    #[test]
     fn five_replies_a_second_are_enough() {
         assert_eq!(run(false, false, |millis| (millis % 200 == 0, None)), [801]);
     }
@@ -402,7 +442,14 @@ mod tests {
         let (mut holds, mut acquired) = ([first == 0, first == 1], Vec::new());
         for (now, me) in (0..12_000).flat_map(|step| [0, 1].map(|me| (millis(step * 5), me))) {
             let (held, rank) = (holds[me], rank(me, holds[me]));
-            let inputs = Inputs { now, contact: Moment::ZERO, rank, holds: held, raft_decides: false };
+            let inputs = Inputs {
+                now,
+                contact: Moment::ZERO,
+                rank,
+                holds: held,
+                raft_decides: false,
+                peer_departed: false,
+            };
             if let Some(probe) = nodes[me].step(&inputs) {
                 let signals = [
                     probe.holds.then_some(ProbeEvent::Conflict),

@@ -35,7 +35,9 @@ impl Driver {
             voters => voters <= 2 && !status.removed,
         };
         let rank = if is_pair { rank } else { Rank::Unable };
-        let probe = pair.step(&pair::Inputs { now, contact, rank, holds, raft_decides });
+        let peer_departed = self.node.leader_departed().is_some();
+        pair.set_timing(self.config.heartbeat, self.config.election);
+        let probe = pair.step(&pair::Inputs { now, contact, rank, holds, raft_decides, peer_departed });
         let (alone_until, is_down) = (pair.alone_until(), !pair.tie_breaker_responds(now));
         if probe.is_some_and(|probe| probe.offer.is_some()) {
             // The holder compares the offer with its own rank, so both must be equally fresh.
