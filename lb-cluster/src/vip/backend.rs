@@ -9,7 +9,7 @@
 
 use super::agent::Remote;
 use super::drain::{GracefulDrain, Step};
-use super::kernel::{Connection, VipLocation, quic};
+use super::kernel::{Connection, InterfaceAddress, VipLocation, quic};
 use super::pair::Prober;
 use super::{MAX_PAUSE, VipBackend, VipStatus};
 use crate::runtime::now;
@@ -156,6 +156,14 @@ impl VipBackend for DefaultVipBackend {
             self.listen_lease.refuse();
         }
         step == Step::Release
+    }
+
+    fn set_farewell(&mut self, farewell: &[u8]) {
+        self.agent.iter_mut().for_each(|agent| agent.set_farewell(farewell));
+    }
+
+    fn set_vips(&mut self, vips: &[InterfaceAddress]) {
+        self.agent.iter_mut().for_each(|agent| agent.set_vips(vips));
     }
 
     fn spares(&self) -> bool {

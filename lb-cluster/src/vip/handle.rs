@@ -1,7 +1,7 @@
 //! The interface through which the cluster's event loop controls the VIPs. It translates each [`VipCommand`]
 //! into a call to the matching [`VipBackend`] method.
 
-use super::kernel::{Connection, VipLocation};
+use super::kernel::{Connection, InterfaceAddress, VipLocation};
 use super::pair::Prober;
 use super::{VipBackend, VipStatus};
 use crate::track::policy::GroupPolicy;
@@ -27,6 +27,10 @@ pub(crate) enum VipCommand<'a> {
     Announce,
     /// Starts a check of whether this node can serve traffic.
     CheckHealth,
+    /// Stores the message with which the VIP agent reports this process's exit to the peers.
+    SetFarewell(&'a [u8]),
+    /// Replaces the list of the VIPs that drain, after a reload.
+    SetVips(&'a [InterfaceAddress]),
 
     /// Releases the VIPs but keeps their established connections until the deadline. Repeat the command to
     /// extend the deadline.
@@ -78,6 +82,8 @@ impl BackendHandle {
             VipCommand::RemoveAddresses => backend.remove(),
             VipCommand::Announce => backend.announce(),
             VipCommand::CheckHealth => backend.look(),
+            VipCommand::SetFarewell(farewell) => backend.set_farewell(farewell),
+            VipCommand::SetVips(vips) => backend.set_vips(vips),
             VipCommand::Drain { until } => backend.drain(until),
             VipCommand::DisableKeepAlive => backend.part(),
             VipCommand::StopAccepting => backend.refuse(true),

@@ -33,7 +33,7 @@ pub use lease::Lease;
 pub use preference::{Peer, Preference};
 
 use crate::track::policy::GroupPolicy;
-use kernel::{Connection, VipLocation};
+use kernel::{Connection, InterfaceAddress, VipLocation};
 use pair::Prober;
 use std::time::{Duration, Instant};
 
@@ -123,6 +123,12 @@ pub trait VipBackend: Send {
     fn has_relay_backlog(&self) -> bool {
         false
     }
+    /// Stores the encoded message with which the VIP agent reports this process's exit to the peers.
+    #[doc(hidden)]
+    fn set_farewell(&mut self, _farewell: &[u8]) {}
+    /// Replaces the list of the VIPs that drain, after a reload has changed those of the VIP agent.
+    #[doc(hidden)]
+    fn set_vips(&mut self, _vips: &[InterfaceAddress]) {}
     /// Returns the group's own scripts and preemption delay.
     #[doc(hidden)]
     fn policy(&mut self) -> Option<&mut GroupPolicy> {

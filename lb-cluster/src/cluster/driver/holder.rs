@@ -71,7 +71,13 @@ impl Driver {
                     self.config.backend.execute(VipCommand::Pause);
                 }
                 Action::Close => self.config.backend.execute(VipCommand::CloseGuard),
-                Action::Address => self.config.backend.execute(VipCommand::AddAddresses),
+                Action::Address => {
+                    self.config.backend.execute(VipCommand::AddAddresses);
+                    // This action recurs, so the agent also receives the addresses of new members.
+                    self.config
+                        .backend
+                        .execute(VipCommand::SetFarewell(&self.node.farewell(status).to_bytes()));
+                }
                 Action::Remove if drains => {}
                 Action::Remove => self.config.backend.execute(VipCommand::RemoveAddresses),
                 Action::Announce => self.config.backend.execute(VipCommand::Announce),

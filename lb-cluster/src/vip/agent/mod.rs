@@ -14,6 +14,7 @@
 mod rate_limit;
 mod remote;
 mod serve;
+mod updates;
 mod wire;
 
 #[doc(hidden)]
@@ -22,10 +23,13 @@ pub use remote::Remote;
 pub use serve::{Service, pair};
 #[cfg(test)]
 pub(crate) use serve::{report, run_iteration};
+#[doc(hidden)]
+pub use updates::VipUpdates;
 pub use wire::{Order, Report};
 
 use super::Moment;
 use super::kernel::{Connection, Kernel, KernelEvents, VipLocation};
+use crate::transport::Farewell;
 use rate_limit::RateLimiter;
 use std::time::Duration;
 
@@ -67,6 +71,7 @@ pub struct VipAgent<K> {
     /// Whether the VIPs were withdrawn only because a renewal was late. The next valid renewal restores them.
     lapsed: bool,
     report: Report,
+    farewell: Option<Farewell>,
 }
 
 impl<K: Kernel> VipAgent<K> {
@@ -84,6 +89,7 @@ impl<K: Kernel> VipAgent<K> {
             pace: RateLimiter::default(),
             must_announce: false,
             lapsed: false,
+            farewell: None,
             report,
         }
     }
@@ -140,6 +146,20 @@ impl<K: Kernel> VipAgent<K> {
     fn set_quic_ports(&mut self, ports: Vec<u16>) {
         self.report.done += 1;
         self.kernel.set_quic_ports(ports);
+    }
+
+    fn set_farewell(&mut self, encoded: &[u8]) {
+        self.report.done += 1;
+        self.farewell = Farewell::from_bytes(encoded);
+    }
+
+    /// Closes the guard after the worker has exited. If that is confirmed, lets the peers elect a successor
+    /// without waiting for the lease to expire.
+    pub(crate) fn report_exit(&mut self) {
+        self.close();
+        if let Some(farewell) = self.farewell.take().filter(|_| self.kernel.is_guard_in_force()) {
+            farewell.send();
+        }
     }
 
     /// Handles kernel events: removal of the VIP packet filter or of a VIP, link changes and address

@@ -56,6 +56,7 @@ pub struct Remote {
     /// draining is disabled.
     placed: Vec<InterfaceAddress>,
     quic_ports: BTreeSet<u16>,
+    farewell: Vec<u8>,
 }
 
 impl Remote {
@@ -74,6 +75,7 @@ impl Remote {
             service: None,
             placed: Vec::new(),
             quic_ports: BTreeSet::new(),
+            farewell: Vec::new(),
         }
     }
 
@@ -224,6 +226,20 @@ impl VipBackend for Remote {
 
     fn announce(&mut self) {
         self.send_command(&Order::Announce);
+    }
+
+    fn set_farewell(&mut self, farewell: &[u8]) {
+        // The agent can vouch only for VIPs that its guard fences.
+        if self.spares() && self.farewell != farewell {
+            self.farewell = farewell.to_vec();
+            self.send_now(&Command::Farewell(farewell.to_vec()));
+        }
+    }
+
+    fn set_vips(&mut self, vips: &[InterfaceAddress]) {
+        if !self.placed.is_empty() {
+            self.placed = vips.to_vec();
+        }
     }
 
     fn spares(&self) -> bool {

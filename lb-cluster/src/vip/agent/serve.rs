@@ -1,16 +1,18 @@
 //! Event loop of the VIP agent's thread: waits for commands, kernel events and deadlines.
 
 use super::wire::{Command, MAX_COMMAND_SIZE, encode};
-use super::{Remote, Report, VipAgent};
+use super::{Remote, Report, VipAgent, VipUpdates};
 use crate::urgency;
 use crate::vip::Moment;
 use crate::vip::kernel::{Kernel, KernelEvents, Linux};
+use lb_core::process::{self, Severity};
 use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::socket::{
     AddressFamily, MsgFlags, SockFlag, SockType, recv, send, setsockopt, socketpair, sockopt,
 };
 use std::io;
+use std::io::ErrorKind::{BrokenPipe, ConnectionReset, UnexpectedEof};
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::thread::JoinHandle;
 use std::time::Duration;
@@ -38,12 +40,29 @@ impl Service {
     ///
     /// # Errors
     /// Fails if the thread cannot be spawned.
-    pub fn start(orders: OwnedFd, mut linux: Linux, lease: Duration) -> io::Result<Self> {
+    pub fn start(orders: OwnedFd, linux: Linux, lease: Duration) -> io::Result<Self> {
+        Self::start_with_updates(orders, linux, lease, VipUpdates::new()?)
+    }
+
+    /// Like [`Self::start`], for an agent whose VIPs a reload can change.
+    ///
+    /// # Errors
+    /// Fails if the thread cannot be spawned.
+    #[doc(hidden)]
+    pub fn start_with_updates(
+        orders: OwnedFd,
+        mut linux: Linux,
+        lease: Duration,
+        updates: VipUpdates,
+    ) -> io::Result<Self> {
         linux.spawn_placement()?;
         let work = move || {
             let mut agent = VipAgent::new(linux, lease);
-            if let Err(error) = serve(&orders, &mut agent) {
+            if let Err(error) = serve(&orders, &updates, &mut agent) {
                 tracing::debug!("cluster: the VIP agent stopped: {error}");
+                if matches!(error.kind(), UnexpectedEof | ConnectionReset | BrokenPipe) {
+                    agent.report_exit();
+                }
             }
             agent.close();
             agent.kernel().join_placement();
@@ -59,13 +78,24 @@ impl Service {
 }
 
 /// Runs the agent's event loop until the cluster thread closes the channel.
-fn serve(orders: &OwnedFd, agent: &mut VipAgent<Linux>) -> io::Result<()> {
+fn serve(orders: &OwnedFd, updates: &VipUpdates, agent: &mut VipAgent<Linux>) -> io::Result<()> {
     let mut last = Report::default();
     loop {
         report(orders, agent, &mut last)?;
-        wait(orders, agent)?;
+        wait(orders, updates, agent)?;
         let events = agent.kernel().told();
         run_iteration(orders, agent, events)?;
+        if let Some((addresses, options)) = updates.take()
+            && !agent.kernel().has_settings(&addresses, &options)
+        {
+            if let Err(error) = agent.kernel().configure(addresses, options) {
+                process::report(
+                    Severity::Warning,
+                    &format!("cluster: cannot apply the changed VIPs: {error}"),
+                );
+            }
+            agent.reinstall();
+        }
     }
 }
 
@@ -83,6 +113,7 @@ pub(crate) fn run_iteration<K: Kernel>(
             Command::Order(order) => agent.obey(order),
             Command::Route(places, connections, relays) => agent.route(&places, &connections, relays),
             Command::QuicPorts(ports) => agent.set_quic_ports(ports),
+            Command::Farewell(encoded) => agent.set_farewell(&encoded),
         }
     }
     Ok(())
@@ -103,12 +134,15 @@ pub(crate) fn report<K: Kernel>(orders: &OwnedFd, agent: &VipAgent<K>, last: &mu
     Ok(())
 }
 
-fn wait(orders: &OwnedFd, agent: &mut VipAgent<Linux>) -> io::Result<()> {
+fn wait(orders: &OwnedFd, updates: &VipUpdates, agent: &mut VipAgent<Linux>) -> io::Result<()> {
     let timeout = match agent.due().into_iter().chain(agent.kernel().keep_armed()).min() {
         Some(due) => timeout(due.saturating_sub(agent.kernel().now())),
         None => PollTimeout::NONE,
     };
-    let mut sources = vec![PollFd::new(orders.as_fd(), PollFlags::POLLIN)];
+    let mut sources = vec![
+        PollFd::new(orders.as_fd(), PollFlags::POLLIN),
+        PollFd::new(updates.source(), PollFlags::POLLIN),
+    ];
     sources.extend(agent.kernel().sources().map(|fd| PollFd::new(fd, PollFlags::POLLIN)));
     match poll(&mut sources, timeout) {
         Ok(_) | Err(Errno::EINTR) => Ok(()),
@@ -125,7 +159,7 @@ fn timeout(time: Moment) -> PollTimeout {
 fn receive_command(orders: &OwnedFd) -> io::Result<Option<Command>> {
     let mut packet = [0; MAX_COMMAND_SIZE];
     match recv(orders.as_raw_fd(), &mut packet, MsgFlags::empty()) {
-        Ok(0) => Err(io::ErrorKind::UnexpectedEof.into()),
+        Ok(0) => Err(UnexpectedEof.into()),
         Ok(length) => {
             let order = postcard::from_bytes(packet.get(..length).unwrap_or_default());
             order.map(Some).map_err(|_| io::ErrorKind::InvalidData.into())

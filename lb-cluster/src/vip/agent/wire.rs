@@ -55,6 +55,8 @@ pub(super) enum Command {
     Route(Vec<VipLocation>, Vec<Connection>, bool),
     /// Sets the UDP ports that pass the guard during a drain.
     QuicPorts(Vec<u16>),
+    /// Stores an encoded `Farewell`, to be sent if the worker exits.
+    Farewell(Vec<u8>),
 }
 
 /// Status report from the VIP agent.

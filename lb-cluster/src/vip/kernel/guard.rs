@@ -180,16 +180,18 @@ impl Guard {
                 table.elements(batch, ElementChange::Add, &name, keys, None);
             }
         }
+        // Older versions of `nft` cannot load their own listing of the rules for neighbour discovery.
+        let has_ipv6 = self.sets.values().flatten().any(IpAddr::is_ipv6);
         for (number, (interface, macs)) in self.interfaces.iter().enumerate() {
             let (ingress, egress) = (format!("in{number}"), format!("out{number}"));
             table.chain(batch, &ingress, 0, GUARD_PRIORITY, interface);
             table.chain(batch, &egress, 1, GUARD_PRIORITY, interface);
             for mac in macs {
                 virtual_mac::ingress(&table, batch, &ingress, *mac);
-                virtual_mac::egress(&table, batch, &egress, *mac);
+                virtual_mac::egress(&table, batch, &egress, *mac, has_ipv6);
             }
-            rules::append(&table, batch, &ingress, true);
-            rules::append(&table, batch, &egress, false);
+            rules::append(&table, batch, &ingress, true, has_ipv6);
+            rules::append(&table, batch, &egress, false, has_ipv6);
         }
     }
 }

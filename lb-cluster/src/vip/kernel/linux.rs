@@ -210,6 +210,11 @@ impl Linux {
         })
     }
 
+    /// Returns whether these are the current settings.
+    pub(in crate::vip) fn has_settings(&self, addresses: &[InterfaceAddress], options: &VipOptions) -> bool {
+        self.addresses == addresses && self.options == *options
+    }
+
     /// Moves the work on addresses and announcements to a thread.
     pub(in crate::vip) fn spawn_placement(&mut self) -> io::Result<()> {
         self.placement.spawn()
@@ -388,6 +393,10 @@ impl Kernel for Linux {
         self.guard_may_be_intact
     }
 
+    fn is_guard_in_force(&self) -> bool {
+        self.armed_until.is_some()
+    }
+
     fn set_quic_ports(&mut self, ports: Vec<u16>) {
         self.quic_ports = ports;
     }
@@ -414,7 +423,7 @@ impl Kernel for Linux {
 
     fn remove(&mut self) -> bool {
         // Without a working guard, only the removal fences the VIPs.
-        self.placement.remove(self.armed_until.is_none())
+        self.placement.remove(!self.is_guard_in_force())
     }
 
     fn demolish(&mut self) {

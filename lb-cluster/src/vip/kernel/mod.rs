@@ -162,6 +162,11 @@ pub trait Kernel {
     fn guard_may_be_intact(&self) -> bool {
         false
     }
+    /// Returns whether the kernel confirmed the last change to the guard.
+    #[doc(hidden)]
+    fn is_guard_in_force(&self) -> bool {
+        false
+    }
     /// Sets the UDP ports that pass the guard during the next drain.
     #[doc(hidden)]
     fn set_quic_ports(&mut self, _ports: Vec<u16>) {}

@@ -150,7 +150,8 @@ impl Socket {
         let mut lost = false;
         loop {
             match self.read(&mut on_message) {
-                Ok(true) => {}
+                // A flood of events must not keep the Raft thread, which has the same priority, from this CPU.
+                Ok(true) => std::thread::yield_now(),
                 Ok(false) => return lost,
                 Err(error) => {
                     lost = true;

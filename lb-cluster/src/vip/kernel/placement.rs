@@ -8,6 +8,7 @@ use super::netlink::Socket;
 use super::{GuardKind, VipOptions, clock, frames, virtual_route};
 use crate::urgency;
 use crate::vip::Moment;
+use lb_core::process::{self, Severity};
 use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, poll};
 use nix::sys::socket::{MsgFlags, sendto};
@@ -269,10 +270,12 @@ impl Worker {
         for (position, route) in self.options.routes.iter().enumerate() {
             match virtual_route::add(&mut self.routes, route) {
                 Ok(()) => _ = self.failing_routes.remove(&position),
-                Err(error) if self.failing_routes.insert(position) => tracing::warn!(
-                    "cluster: cannot add the virtual route to {}/{}, and will keep trying: {error}",
-                    route.destination,
-                    route.prefix
+                Err(error) if self.failing_routes.insert(position) => process::report(
+                    Severity::Warning,
+                    &format!(
+                        "cluster: cannot add the virtual route to {}/{}, and will keep trying: {error}",
+                        route.destination, route.prefix
+                    ),
                 ),
                 Err(_) => {}
             }

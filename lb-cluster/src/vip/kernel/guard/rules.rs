@@ -52,7 +52,13 @@ const EGRESS_MATCHES: [PacketMatch; 5] = [
 ];
 
 /// Appends the rules of an ingress or egress chain. On the holder, the first rule decides.
-pub(super) fn append(table: &Table<'_>, batch: &mut MessageBuffer, chain: &str, is_ingress: bool) {
+pub(super) fn append(
+    table: &Table<'_>,
+    batch: &mut MessageBuffer,
+    chain: &str,
+    is_ingress: bool,
+    has_ipv6: bool,
+) {
     let mut accept = |condition: &dyn Fn(&mut MessageBuffer)| {
         table.rule(batch, chain, |list| {
             condition(list);
@@ -75,7 +81,7 @@ pub(super) fn append(table: &Table<'_>, batch: &mut MessageBuffer, chain: &str, 
                 is_active(list, DRAIN, true);
             });
         }
-    } else {
+    } else if has_ipv6 {
         table.rule(batch, chain, |list| {
             is_active(list, DRAIN, true);
             icmp(SOLICITATION, NETWORK_HEADER, 8).load_address(list);
@@ -83,7 +89,8 @@ pub(super) fn append(table: &Table<'_>, batch: &mut MessageBuffer, chain: &str, 
             write_ipv6_source(list);
         });
     }
-    for matcher in if is_ingress { &INGRESS_MATCHES[..] } else { &EGRESS_MATCHES } {
+    let matchers = if is_ingress { &INGRESS_MATCHES[..] } else { &EGRESS_MATCHES };
+    for matcher in matchers.iter().filter(|matcher| has_ipv6 || matcher.protocol != IPV6) {
         table.rule(batch, chain, |list| {
             matcher.require(list, ADDRESSES);
             verdict(list, DROP);

@@ -31,14 +31,14 @@ pub(super) fn ingress(table: &Table<'_>, batch: &mut MessageBuffer, chain: &str,
     });
 }
 
-pub(super) fn egress(table: &Table<'_>, batch: &mut MessageBuffer, chain: &str, mac: Mac) {
+pub(super) fn egress(table: &Table<'_>, batch: &mut MessageBuffer, chain: &str, mac: Mac, has_ipv6: bool) {
     // Each with the type of its link-layer address option (RFC 4861, section 4.6.1).
     let messages = [
         (arp(14), None),
         (icmp(SOLICITATION, NETWORK_HEADER, 8), Some(1)),
         (icmp(ADVERTISEMENT, TRANSPORT_HEADER, 8), Some(2)),
     ];
-    for (message, option) in messages {
+    for (message, option) in messages.into_iter().filter(|(_, option)| has_ipv6 || option.is_none()) {
         table.rule(batch, chain, |list| {
             message.require(list, &set_name(mac));
             is_active(list, LEASE, true);

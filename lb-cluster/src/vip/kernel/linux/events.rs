@@ -3,6 +3,7 @@
 use super::{GuardKind, KernelEvents, Linux};
 use crate::vip::kernel::address::{self, Event, Link};
 use crate::vip::kernel::{frames, nftables};
+use lb_core::process::{self, Severity};
 use nix::sys::socket::{MsgFlags, recv};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
 
@@ -88,7 +89,10 @@ impl Linux {
                 // The guard's chains and the packet sockets belong to one device, not to its name.
                 (changes.guard_lost, self.guard_may_be_intact) = (true, false);
                 if let Err(error) = interface.listen(macs) {
-                    tracing::warn!("cluster: cannot listen on interface '{name}': {error}");
+                    process::report(
+                        Severity::Warning,
+                        &format!("cluster: cannot listen on interface '{name}': {error}"),
+                    );
                 }
             }
             if is_new || has_new_mac {
