@@ -84,6 +84,18 @@ pub(super) fn simulate(options: RunOptions) -> RunResult {
     }
 }
 
+/// Runs `script` on a new cluster in place of random faults, and panics if an invariant is violated.
+pub(super) fn simulate_script(seed: u64, script: impl FnOnce()) {
+    install(Some(new_sim(RunOptions { seed, ..RunOptions::default() })));
+    create_machines();
+    with(|sim| sim.world.faults_ended = true);
+    script();
+    for life in 0..with(|sim| sim.executor.processes()) {
+        drop(try_with(|sim| sim.executor.kill(life)));
+    }
+    assert_eq!(install(None).and_then(|sim| sim.world.violation), None, "seed {seed}");
+}
+
 /// Runs the simulation until the given time or the first invariant violation.
 pub(super) fn run_until(until: u64) {
     loop {

@@ -25,7 +25,7 @@ const FAULTS: &[(u32, Fault)] = &[
     (12, network::cut_both_ways),
     (14, network::isolate),
     (6, network::split),
-    (6, network::degrade),
+    (12, network::degrade),
     (8, hardware::slow_disk),
     (3, hardware::full_disk),
     (6, hardware::unplug),

@@ -62,11 +62,9 @@ fn block_udp() {
 /// Drops everything for a short time, like a switch that reconverges.
 fn interrupt() {
     with(|sim| {
-        let (until, count) = (sim.executor.now() + sim.world.ms(100.0, 900.0), sim.world.machines.len());
+        let until = sim.executor.now() + sim.world.ms(100.0, 900.0);
         sim.record_fault(0, "network gap", None);
-        for from in 0..count {
-            (0..count).for_each(|to| sim.cut(from, to, until));
-        }
+        sim.cut_all(until);
     });
 }
 
@@ -87,6 +85,13 @@ fn lose_and_delay() {
 }
 
 impl Sim {
+    fn cut_all(&mut self, until: Time) {
+        let count = self.world.machines.len();
+        for from in 0..count {
+            (0..count).for_each(|to| self.cut(from, to, until));
+        }
+    }
+
     /// Cuts all links to and from a machine for a random time.
     pub(super) fn isolate(&mut self, index: usize, least: f64, most: f64) {
         let until = self.executor.now() + self.world.ms(least, most);
@@ -100,5 +105,46 @@ impl Sim {
     pub(super) fn cut(&mut self, from: usize, to: usize, until: Time) {
         let cut = self.world.network.cut.entry((from, to)).or_default();
         *cut = until.max(*cut);
+    }
+}
+
+mod tests {
+    use crate::sim::scenario::{run_until, simulate_script};
+    use crate::sim::with;
+    use crate::sim::world::MS;
+
+    fn holders_after(millis: u64) -> Vec<usize> {
+        run_until(with(|sim| sim.executor.now()) + millis * MS);
+        with(|sim| sim.world.serving_machines(sim.executor.now()))
+    }
+
+    /// Returns the holder of a cluster that has formed on a faultless network.
+    fn first_holder() -> Vec<usize> {
+        with(|sim| (sim.world.network.loss_one_in, sim.world.network.delay_one_in) = (0, 0));
+        let holders = holders_after(2500);
+        assert_eq!(holders.len(), 1);
+        holders
+    }
+
+    #[test]
+    fn losing_a_third_of_all_packets_causes_no_outage() {
+        for seed in 0..6 {
+            simulate_script(seed, || {
+                let holder = first_holder();
+                with(|sim| sim.world.network.loss_one_in = 3);
+                (0..1000).for_each(|_| assert_eq!(holders_after(5), holder, "seed {seed}"));
+            });
+        }
+    }
+
+    #[test]
+    fn holder_resumes_after_a_network_gap() {
+        for (seed, gap) in (0..).zip([250, 300, 330, 360, 400, 700, 1300, 5000]) {
+            simulate_script(seed, || {
+                let holder = first_holder();
+                with(|sim| sim.cut_all(sim.executor.now() + gap * MS));
+                assert_eq!(holders_after(gap + 250), holder, "gap of {gap} ms");
+            });
+        }
     }
 }
