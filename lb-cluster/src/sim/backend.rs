@@ -1,12 +1,14 @@
 //! Instrumented VIP backend, which checks invariants and may kill or pause the process between any
 //! two operations.
 
+use super::connections::Connections;
 use super::world::MS;
 use super::{base, executor, machine, pause, with};
 use crate::raft::Role;
 use crate::vip::kernel::{Connection, VipLocation};
 use crate::vip::pair::Prober;
 use crate::vip::{DefaultVipBackend, Lease, VipBackend, VipStatus};
+use lb_core::listen::ListenLease;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
@@ -21,11 +23,22 @@ pub(super) struct InstrumentedBackend {
     announced: bool,
     until: Option<Instant>,
     fenced: u64,
+    connections: Connections,
 }
 
 impl InstrumentedBackend {
-    pub(super) fn new(machine: usize, process: usize, inner: DefaultVipBackend) -> Self {
-        Self { machine, process, inner, last: "nothing", announced: false, until: None, fenced: 0 }
+    pub(super) fn new(machine: usize, process: usize, inner: DefaultVipBackend, lease: ListenLease) -> Self {
+        let connections = Connections::new(machine, lease);
+        Self {
+            machine,
+            process,
+            inner,
+            last: "nothing",
+            announced: false,
+            until: None,
+            fenced: 0,
+            connections,
+        }
     }
 
     /// Fault injection point before each backend operation: may kill or pause the process.
@@ -83,6 +96,27 @@ impl InstrumentedBackend {
         }
     }
 
+    fn release(&mut self, close: fn(&mut DefaultVipBackend)) {
+        self.fault_point("close");
+        let left = self.until.take().map(|until| until.saturating_duration_since(crate::runtime::now()));
+        with(|sim| {
+            sim.trace(|| format!("{} releases the VIPs", self.machine));
+            let leads = sim.world.machines[self.machine].leads();
+            if leads && !sim.world.machines[self.machine].kernel.carrier {
+                sim.world.coverage.count("unhealthy holder hands over");
+            }
+            if leads && left.is_some_and(|left| left.as_millis() < 60) {
+                sim.world.coverage.count("transfer racing expiry");
+            }
+        });
+        // Safety rule 6: release the VIPs before transferring leadership.
+        close(&mut self.inner);
+        self.connections.record_release();
+        self.connections.check(self.inner.spares());
+        self.wake_agent();
+        self.announced = false;
+    }
+
     fn die(&self) -> ! {
         let (alone, later) =
             with(|sim| (sim.world.random.bool(), sim.executor.now() + sim.world.ms(5.0, 700.0)));
@@ -111,28 +145,25 @@ impl VipBackend for InstrumentedBackend {
     fn guard(&mut self, until: Instant) {
         self.fault_point("guard");
         with(|sim| sim.check_renewal(self.machine, until, self.until.is_none()));
-        self.until = Some(until);
+        if self.until.replace(until).is_none() {
+            self.connections.record_acquisition();
+        }
         self.inner.guard(until);
+        self.connections.check(self.inner.spares());
         self.wake_agent();
     }
 
     fn close(&mut self) {
-        self.fault_point("close");
-        let left = self.until.take().map(|until| until.saturating_duration_since(crate::runtime::now()));
-        with(|sim| {
-            sim.trace(|| format!("{} releases the VIPs", self.machine));
-            let leads = sim.world.machines[self.machine].leads();
-            if leads && !sim.world.machines[self.machine].kernel.carrier {
-                sim.world.coverage.count("unhealthy holder hands over");
-            }
-            if leads && left.is_some_and(|left| left.as_millis() < 60) {
-                sim.world.coverage.count("transfer racing expiry");
-            }
-        });
-        // Safety rule 6: release the VIPs before transferring leadership.
-        self.inner.close();
+        self.release(VipBackend::close);
+    }
+
+    fn pause(&mut self) {
+        self.release(VipBackend::pause);
+    }
+
+    fn set_farewell(&mut self, farewell: &[u8]) {
+        self.inner.set_farewell(farewell);
         self.wake_agent();
-        self.announced = false;
     }
 
     fn address(&mut self) {
@@ -158,6 +189,7 @@ impl VipBackend for InstrumentedBackend {
     }
 
     fn sense(&mut self) -> VipStatus {
+        self.connections.begin_step();
         let sense = self.inner.sense();
         if sense.fenced > std::mem::replace(&mut self.fenced, sense.fenced) {
             with(|sim| sim.world.coverage.count("guard set too late"));
@@ -199,6 +231,7 @@ impl VipBackend for InstrumentedBackend {
         if self.until.take().is_some() {
             with(|sim| sim.world.coverage.count("connections drained"));
         }
+        self.connections.record_release();
         self.inner.drain(until);
         self.wake_agent();
         self.announced = false;
@@ -238,7 +271,7 @@ impl super::Sim {
         let machine = &mut self.world.machines[index];
         let until = until.saturating_duration_since(base());
         let lease = Lease::new(machine.election.1);
-        machine.granted = Some(until);
+        (machine.granted, machine.last_renewal) = (Some(until), self.executor.now());
         let acked = status.quorum_acked.map(|acked| acked.saturating_duration_since(base()));
         let ends = acked.map(|acked| lease.end(acked));
         let witness = machine.member.witness;

@@ -60,6 +60,8 @@ pub(super) struct SimKernel {
     /// Generation number of the VIP agent process that owns this handle. Killing the agent advances the
     /// machine's generation, so that later calls through this handle have no effect.
     generation: u64,
+    /// Number of frames that announce all VIPs.
+    frames: usize,
 }
 
 impl Default for KernelState {
@@ -119,7 +121,8 @@ pub(super) fn start_agent(machine: usize, orders: OwnedFd, lease: Lease) {
         *process = AgentProcess { generation: process.generation + 1, ..AgentProcess::default() };
         process.generation
     });
-    let agent = VipAgent::new(SimKernel { machine, generation }, lease.length());
+    let frames = if with(|sim| sim.world.options.seed % 4 == 1) { 2000 } else { 1 };
+    let agent = VipAgent::new(SimKernel { machine, generation, frames }, lease.length());
     with(|sim| {
         sim.world.machines[machine].agent.monitor = Some(Monitor { agent, orders, last: Report::default() });
     });
@@ -171,6 +174,7 @@ fn run_agent(machine: usize, number: u64) {
     let served = run_iteration(orders, agent, events).and_then(|()| report(orders, agent, last));
     if served.is_err() {
         // End the VIP agent, because the worker process has closed its end of the command channel.
+        agent.report_exit();
         agent.end();
     }
     let due = agent.due();
@@ -335,10 +339,20 @@ impl Kernel for SimKernel {
     }
 
     fn frames(&self) -> usize {
-        1
+        self.frames
     }
 
-    fn announce(&mut self, _: usize) {
+    fn is_guard_in_force(&self) -> bool {
+        self.if_alive(|sim| sim.world.machines[self.machine].kernel.guard != Guard::Missing) == Some(true)
+    }
+
+    fn announce(&mut self, frame: usize) {
+        if frame + 1 < self.frames {
+            return;
+        }
+        if frame > 0 {
+            with(|sim| sim.world.coverage.count("many VIPs announced"));
+        }
         self.inject_delay(true);
         self.if_alive(|sim| sim.record_announcement(self.machine));
     }

@@ -17,6 +17,7 @@ use crate::state::{Member, NodeId};
 use crate::store::Writer;
 use crate::table_replication::TableReplicator;
 use crate::transport::{Credentials, Identity};
+use crate::vip::kernel::InterfaceAddress;
 use crate::vip::pair::ProbeEvent;
 use crate::vip::{DefaultVipBackend, Lease, Moment, agent};
 use lb_core::listen::ListenLease;
@@ -40,7 +41,8 @@ impl Clock {
         let rate = 0.957 + random.f64() * 0.086;
         let ends = [0.957, 1.043];
         let rate = if random.bool() { ends[random.usize(..2)] } else { rate };
-        Self { offset: random.u64(1_000..1_000_000) * 1000 * MS, rate }
+        // A listen lease reads the real clock, which must never catch up with this one.
+        Self { offset: random.u64(1_000_000..2_000_000) * 1000 * MS, rate }
     }
 
     /// Returns this clock's reading at the global simulation time `time`.
@@ -81,6 +83,8 @@ pub(super) struct Machine {
     pub(super) preferred: Vec<String>,
     /// Time, on this machine's clock, until which the node last asked the packet filter to admit VIP traffic.
     pub(super) granted: Option<Moment>,
+    /// Simulation time of the last request to open the guard.
+    pub(super) last_renewal: Time,
     /// Whether a graceful stop has been requested.
     pub(super) stopping: bool,
     /// Whether the machine is outside the cluster: not yet added, or removed.
@@ -113,6 +117,7 @@ impl Machine {
             listed: Vec::new(),
             preferred: Vec::new(),
             granted: None,
+            last_renewal: 0,
             stopping: false,
             outside: false,
             is_isolated: false,
@@ -196,8 +201,10 @@ pub(super) fn start(machine: usize) {
     let Ok((remote, served)) = agent::pair() else { return };
     kernel::start_agent(machine, served, Lease::new(settings.election.1));
     let prober = with(|sim| sim.world.is_pair).then_some(SimProber(machine));
-    let backend = DefaultVipBackend::new(ListenLease::default(), Some(remote)).with_prober(prober);
-    let backend = InstrumentedBackend::new(machine, life, backend);
+    let lease = ListenLease::default();
+    let vip = InterfaceAddress { ip: [10, 0, 0, 1].into(), prefix: 32, interface: "eth0".into() };
+    let backend = DefaultVipBackend::new(lease.clone(), Some(remote.at(vec![vip]))).with_prober(prober);
+    let backend = InstrumentedBackend::new(machine, life, backend, lease);
     let (orders, ordered) = mpsc::channel(8);
     let (shown, view) = watch::channel(None);
     let (writer, work) = Writer::new();

@@ -49,7 +49,7 @@
 //!    which lease it last acknowledged.
 //! 6. The holder releases the VIPs, and waits until the guard is confirmed closed, before it
 //!    transfers leadership. A transfer bypasses the lease.
-//! 7. All nodes use the same E. A peer with a different settings fingerprint is rejected.
+//! 7. A leader derives its lease from the shortest E among itself and the nodes that acknowledge it.
 //! 8. A witness votes but never holds VIPs.
 //! 9. A node ID is never reused. A node that lost its data directory joins as a new member.
 //!
@@ -65,17 +65,21 @@
 //! - I5: An acknowledged change is never lost.
 //! - I6: A read after a read barrier includes every change acknowledged before it.
 //! - I7: A cluster-wide rate limit holds, within the allowance described in `limits`.
+//! - I8: A running node resets no connection unless another node took the VIP or `MAX_PAUSE` has passed.
 //! - Liveness: 5 E after the last fault, exactly one machine serves the VIP, and its neighbours
 //!   send their traffic to it.
 //! - Availability: during lasting faults, a machine serves the VIP within a bounded time whenever a
 //!   majority can communicate and one of its nodes can serve ([`availability`]). An election also
 //!   needs the disks of that majority; keeping a lease does not.
 //!
+//! One run in four has 1,000 VIPs, and the neighbours then follow only the last announcement of a round.
+//!
 //! One run in six simulates a two-node cluster with `pair on` ([`prober`]). Such a cluster may hold the VIP
 //! without a quorum, so I2's lease check and I3 do not apply.
 
 mod availability;
 mod backend;
+mod connections;
 mod coverage;
 mod disk;
 mod executor;
@@ -86,7 +90,7 @@ mod limits;
 #[path = "../../../tests/shared/linear.rs"]
 mod linear;
 mod machine;
-mod network;
+pub(crate) mod network;
 mod operator;
 mod prober;
 mod runtime;

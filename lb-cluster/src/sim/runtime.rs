@@ -274,6 +274,14 @@ impl instant::Instant for SimInstant {
     fn now() -> Self {
         Self(crate::runtime::now())
     }
+
+    fn checked_add(&self, time: Duration) -> Option<Self> {
+        self.0.checked_add(time).map(Self)
+    }
+
+    fn checked_sub(&self, time: Duration) -> Option<Self> {
+        self.0.checked_sub(time).map(Self)
+    }
 }
 
 impl Add<Duration> for SimInstant {
