@@ -3,9 +3,10 @@
 use crate::raft::Status;
 use crate::state::{LeaseTerm, Member, NodeId};
 use crate::transport::Counted;
+use crate::vip::kernel::InterfaceAddress;
 use std::sync::atomic::AtomicBool;
 use std::time::Instant;
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 
 /// Snapshot of the cluster's state as observed by this node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -92,6 +93,8 @@ pub(crate) struct DriverFlags {
     /// Whether `cluster serve-alone on` is in effect.
     pub(crate) has_permit: AtomicBool,
     pub(crate) tie_breaker_down: AtomicBool,
+    /// The VIPs since the last reload that changed them. Empty until then.
+    pub(crate) reloaded_vips: watch::Sender<Vec<InterfaceAddress>>,
 }
 
 /// Instructions for a node that is no longer a member.

@@ -25,7 +25,7 @@ use crate::raft::{Node, Role, Status};
 use crate::runtime::{self, Tasks, now, since};
 use crate::state::{Decision, LeaseTerm};
 use crate::vip::pair::Pair;
-use crate::vip::{Holder, Lease, VipStatus};
+use crate::vip::{Holder, Lease, VipCommand, VipStatus};
 use crate::{command_replication, files, health, secret_replication, table_replication};
 use alone::Alone;
 use handover::Outgoing;
@@ -156,6 +156,11 @@ impl Driver {
         let mut changes = self.node.changes();
         let mut tick = runtime::interval(ACTIVE_TICK);
         let mut cert_check = runtime::interval(CERT_CHECK_INTERVAL);
+        let mut vips = self.config.flags.reloaded_vips.subscribe();
+        // A reload may have come while the node was starting.
+        if !vips.borrow().is_empty() {
+            vips.mark_changed();
+        }
         let mut status = self.node.status();
         loop {
             let (mut has_changed, mut is_quiet) = (false, false);
@@ -166,6 +171,7 @@ impl Driver {
                 command = commands.recv(), if self.stopping.is_none() => {
                     self.execute(command.unwrap_or(DriverCommand::Stop));
                 }
+                Ok(()) = vips.changed() => self.config.backend.execute(VipCommand::SetVips(&vips.borrow())),
                 () = cert_check.tick(), if self.config.parent.is_none() => {
                     if let Some(text) = self.expiry.check(self.config.identity.days_left()) {
                         self.config.events.tell(Severity::Warning, text);

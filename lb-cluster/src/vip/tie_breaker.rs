@@ -109,8 +109,7 @@ fn connect(
 ) -> io::Result<(RemoteProber, ProbeService)> {
     let flags = SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK;
     let (socket, channel) = socketpair(AddressFamily::Unix, SockType::SeqPacket, None, flags)?;
-    let interface = vips.first().filter(|_| is_pair).map(|vip| vip.interface.clone());
-    let lookup = Lookup { vips: vips.iter().map(|vip| vip.ip).collect(), interface, tie_breaker };
+    let lookup = Lookup::new(&vips, is_pair, tie_breaker);
     let prober = RemoteProber { socket, is_pair, sequence: 0, outstanding: VecDeque::new() };
     Ok((prober, ProbeService::new(channel, vips, lookup)?))
 }

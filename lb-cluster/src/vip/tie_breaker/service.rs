@@ -9,12 +9,12 @@ use crate::vip::kernel::{InterfaceAddress, frames};
 use crate::vip::pair::{PROBES_PER_SWEEP, Probe, ProbeEvent};
 use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
-use nix::sys::socket::{MsgFlags, recv, sendto};
+use nix::sys::socket::{MsgFlags, SockaddrStorage, recv, recvfrom, sendto};
 use socket2::{Domain, Socket, Type};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -26,14 +26,13 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_PACKETS_PER_POLL: usize = 1024;
 /// Number of VIPs up to which every probe of a sweep queries all of them.
 const MIN_SWEEP_BATCH: usize = 8;
-/// Prefix of the virtual MAC addresses, which all nodes share (RFC 9568, section 7.3).
-const VIRTUAL_MAC_PREFIX: [u8; 4] = [0, 0, 0x5e, 0];
 
 /// The privileged helper that owns the raw sockets, and sends a probe whenever the cluster thread requests one.
 #[derive(Debug)]
 pub struct ProbeService {
     channel: OwnedFd,
     vips: Vec<InterfaceAddress>,
+    updates: Arc<Mutex<Option<Vec<InterfaceAddress>>>>,
     /// Index of the VIP that every query includes: the last one that another host claimed.
     contested: usize,
     /// Index of the VIP whose turn to be queried comes next.
@@ -60,9 +59,12 @@ impl ProbeService {
             }
             socket.set_nonblocking(true).map(|()| socket)
         };
+        let mut signals = Signals::default();
+        signals.set_vips(vips.iter().map(|vip| vip.ip).collect());
         Ok(Self {
             channel,
-            signals: Signals::new(vips.iter().map(|vip| vip.ip).min()),
+            signals,
+            updates: Arc::default(),
             vips,
             contested: 0,
             cursor: 0,
@@ -77,13 +79,29 @@ impl ProbeService {
         })
     }
 
+    /// Returns the slot from which the thread takes a new list of VIPs before its next probe.
+    pub fn updates(&self) -> Arc<Mutex<Option<Vec<InterfaceAddress>>>> {
+        Arc::clone(&self.updates)
+    }
+
+    /// Like [`Self::spawn`], but detaches the thread.
+    ///
+    /// # Errors
+    /// Fails if the thread cannot be spawned.
+    pub fn start(self) -> io::Result<()> {
+        self.spawn().map(drop)
+    }
+
     /// Spawns the probing thread, which exits when the node closes the channel.
     ///
     /// # Errors
     /// Fails if the thread cannot be spawned.
-    pub fn start(mut self) -> io::Result<()> {
-        let run = move || while self.serve().is_ok() {};
-        urgency::spawn("lb-probe", run).map(drop)
+    pub fn spawn(mut self) -> io::Result<JoinHandle<()>> {
+        let run = move || {
+            while self.serve().is_ok() {}
+            let _ = self.pending_lookup.take().map(JoinHandle::join);
+        };
+        urgency::spawn("lb-probe", run)
     }
 
     /// Waits for network packets and probe requests, and handles them. Fails once the node has closed the channel.
@@ -100,7 +118,8 @@ impl ProbeService {
         let is_reported = is_idle || reports.iter().all(|report| send_message(&self.channel, report));
         let Some((sequence, probe)) = request else { return Ok(()) };
         self.last_request = Some(Instant::now());
-        if let Err(error) = self.refresh(is_idle) {
+        let has_changed = self.apply_update();
+        if let Err(error) = self.refresh(is_idle || has_changed) {
             tracing::debug!("cluster: cannot look up the interfaces and routes: {error}");
         }
         match self.broadcast(probe) {
@@ -115,6 +134,17 @@ impl ProbeService {
             }
         }
         Ok(())
+    }
+
+    /// Switches to a new list of VIPs, and returns whether there was one.
+    fn apply_update(&mut self) -> bool {
+        let Some(vips) = self.updates.lock().unwrap_or_else(PoisonError::into_inner).take() else {
+            return false;
+        };
+        self.signals.set_vips(vips.iter().map(|vip| vip.ip).collect());
+        self.lookup = Arc::new(Lookup::new(&vips, self.lookup.interface.is_some(), self.lookup.tie_breaker));
+        (self.vips, self.contested, self.cursor) = (vips, 0, 0);
+        true
     }
 
     fn read_request(&self) -> io::Result<Option<Request>> {
@@ -135,10 +165,11 @@ impl ProbeService {
         let (mut reports, mut frame) = (Vec::new(), [0; 128]);
         let is_drained = self.listeners.each_ref().map(AsRawFd::as_raw_fd).into_iter().all(|socket| {
             for _ in 0..MAX_PACKETS_PER_POLL {
-                let Ok(length) = recv(socket, &mut frame, MsgFlags::empty()) else { return true };
+                let Ok((length, from)) = recvfrom::<SockaddrStorage>(socket, &mut frame) else { return true };
+                let ingress = from.and_then(|from| u32::try_from(from.as_link_addr()?.ifindex()).ok());
                 let frame = frame.get(..length).unwrap_or_default();
                 answered.extend(self.targets.iter_mut().filter_map(|target| target.match_reply(frame)));
-                reports.extend(self.classify(frame).into_iter().flatten().map(Report::Event));
+                reports.extend(self.classify(frame, ingress).into_iter().flatten().map(Report::Event));
             }
             false
         });
@@ -148,12 +179,16 @@ impl ProbeService {
     }
 
     /// Returns the events for a frame in which another host claims a VIP or sends a signal.
-    fn classify(&mut self, frame: &[u8]) -> [Option<ProbeEvent>; 2] {
+    fn classify(&mut self, frame: &[u8], ingress: Option<u32>) -> [Option<ProbeEvent>; 2] {
         match frames::claim(frame) {
             Some((mac, _)) if self.is_own(mac) => [None, None],
             Some((_, ip)) if self.lookup.vips.contains(&ip) => {
                 self.contested = self.vips.iter().position(|vip| vip.ip == ip).unwrap_or_default();
-                [Some(ProbeEvent::Conflict), None]
+                // A holder's own announcement of a virtual MAC address returns on a second interface in the LAN.
+                let link = self.vips.get(self.contested).and_then(|vip| self.links.get(&vip.interface));
+                let is_echo =
+                    self.holds && link.zip(ingress).is_some_and(|(link, index)| link.index != index);
+                [(!is_echo).then_some(ProbeEvent::Conflict), None]
             }
             _ => self.signals.decode(frame),
         }
@@ -161,8 +196,7 @@ impl ProbeService {
 
     /// Returns whether `mac` is this host's, which may answer its own query on any interface.
     fn is_own(&self, mac: Mac) -> bool {
-        (self.holds || !mac.starts_with(&VIRTUAL_MAC_PREFIX))
-            && self.links.values().any(|link| link.mac == mac)
+        self.links.values().any(|link| link.mac == mac)
     }
 
     /// Sends the signals and the queries of `probe`.
@@ -216,11 +250,11 @@ impl ProbeService {
 
     /// Keeps the interfaces and paths current. While a holder may depend on the probes, the lookup runs on another
     /// thread, because it can block.
-    fn refresh(&mut self, was_idle: bool) -> io::Result<()> {
+    fn refresh(&mut self, is_outdated: bool) -> io::Result<()> {
         let finished =
             self.pending_lookup.take_if(|thread| thread.is_finished()).and_then(|thread| thread.join().ok());
         let lacks_path = self.lookup.interface.is_some() && self.targets.is_empty();
-        if was_idle {
+        if is_outdated {
             self.last_lookup = Instant::now();
             return self.adopt(self.lookup.run()?);
         }

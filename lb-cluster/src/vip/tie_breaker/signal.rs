@@ -1,54 +1,85 @@
 //! The broadcast frames that two nodes exchange while they cannot use the cluster port. No I/O.
 //!
-//! A signal is a [`frames::tagged`] ARP frame. Its padding, which lb 0.3 ignores, may carry a number and
-//! that number's complement. The complement distinguishes it from padding that a network card has added.
+//! A signal is a [`frames::tagged`] ARP frame, whose tag is a hash of its kind and the lowest VIP. Its padding,
+//! which lb 0.3 ignores, carries:
+//!
+//! - a number and its complement, which distinguishes it from padding that a network card has added;
+//! - the tags of two more VIPs, so that nodes still recognise each other while their lists differ.
 
 use super::topology::Mac;
 use crate::vip::kernel::frames;
 use crate::vip::pair::{Probe, ProbeEvent};
+use std::collections::HashMap;
 use std::net::IpAddr;
 use xxhash_rust::xxh3::xxh3_64;
 
 const ARP_FRAME_LENGTH: usize = 42;
 
-/// The tags of one VIP group's signals.
-#[derive(Debug)]
+/// Offsets of a frame's tags.
+const TAG_OFFSETS: [usize; 3] = [32, ARP_FRAME_LENGTH + 16, ARP_FRAME_LENGTH + 22];
+
+#[derive(Clone, Copy, Debug)]
+enum Kind {
+    Intent,
+    Holder,
+    Offer,
+}
+
+fn tag(kind: Kind, vip: IpAddr) -> Mac {
+    let name = match kind {
+        Kind::Intent => "intent",
+        Kind::Holder => "holder",
+        Kind::Offer => "offer",
+    };
+    let [tag @ .., _, _] = xxh3_64(format!("{name} {vip}").as_bytes()).to_be_bytes();
+    tag
+}
+
+/// Encodes and recognises one VIP group's signals.
+#[derive(Debug, Default)]
 pub(super) struct Signals {
-    intent: Mac,
-    holder: Mac,
-    offer: Mac,
+    /// The VIPs, sorted.
+    vips: Vec<IpAddr>,
+    /// A VIP that the last reload has kept, or else the first in the file. The peer is likely to have it too.
+    established: Option<IpAddr>,
+    kinds: HashMap<Mac, Kind>,
 }
 
 impl Signals {
-    pub(super) fn new(lowest_vip: Option<IpAddr>) -> Self {
-        let lowest = lowest_vip.map(|ip| ip.to_string()).unwrap_or_default();
-        let [intent, holder, offer] = ["intent", "holder", "offer"].map(|kind| {
-            let [tag @ .., _, _] = xxh3_64(format!("{kind} {lowest}").as_bytes()).to_be_bytes();
-            tag
-        });
-        Self { intent, holder, offer }
+    pub(super) fn set_vips(&mut self, mut vips: Vec<IpAddr>) {
+        self.established =
+            vips.iter().find(|vip| self.vips.binary_search(vip).is_ok()).or(vips.first()).copied();
+        let tags =
+            |vip: &IpAddr| [Kind::Intent, Kind::Holder, Kind::Offer].map(|kind| (tag(kind, *vip), kind));
+        self.kinds = vips.iter().flat_map(tags).collect();
+        vips.sort_unstable();
+        self.vips = vips;
     }
 
     pub(super) fn encode(&self, mac: Mac, probe: Probe) -> impl Iterator<Item = Vec<u8>> {
         let signals = [
-            probe.intent.then_some((self.intent, 0)),
-            probe.holds.then_some((self.holder, probe.term)),
-            probe.offer.map(|rank| (self.offer, u64::from(rank))),
+            probe.intent.then_some((Kind::Intent, 0)),
+            probe.holds.then_some((Kind::Holder, probe.term)),
+            probe.offer.map(|rank| (Kind::Offer, u64::from(rank))),
         ];
-        signals.into_iter().flatten().map(move |(tag, number)| {
-            [&frames::tagged(mac, tag)[..], &number.to_be_bytes(), &(!number).to_be_bytes()].concat()
+        signals.into_iter().flatten().filter_map(move |(kind, number)| {
+            let vips = [*self.vips.first()?, self.established?, *self.vips.last()?];
+            let [lowest, more @ ..] = vips.map(|vip| tag(kind, vip));
+            let numbers = [number, !number].map(u64::to_be_bytes);
+            Some([&frames::tagged(mac, lowest)[..], numbers.as_flattened(), more.as_flattened()].concat())
         })
     }
 
     pub(super) fn decode(&self, frame: &[u8]) -> [Option<ProbeEvent>; 2] {
         let word = |at: usize| Some(u64::from_be_bytes(*frame.get(at..)?.first_chunk()?));
         let number = word(ARP_FRAME_LENGTH).filter(|number| word(ARP_FRAME_LENGTH + 8) == Some(!number));
-        if frames::has_tag(frame, self.holder) {
-            [Some(ProbeEvent::Conflict), number.map(ProbeEvent::Term)]
-        } else if frames::has_tag(frame, self.offer) {
-            [number.and_then(|rank| rank.try_into().ok()).map(ProbeEvent::Offer), None]
-        } else {
-            [frames::has_tag(frame, self.intent).then_some(ProbeEvent::Intent), None]
+        let tags = TAG_OFFSETS.map(|at| frame.get(at..)?.first_chunk::<6>());
+        let is_signal = tags[0].is_some_and(|tag| frames::has_tag(frame, *tag));
+        match tags.into_iter().flatten().filter(|_| is_signal).find_map(|tag| self.kinds.get(tag)) {
+            Some(Kind::Holder) => [Some(ProbeEvent::Conflict), number.map(ProbeEvent::Term)],
+            Some(Kind::Offer) => [number.and_then(|rank| rank.try_into().ok()).map(ProbeEvent::Offer), None],
+            Some(Kind::Intent) => [Some(ProbeEvent::Intent), None],
+            None => [None, None],
         }
     }
 }
@@ -57,16 +88,34 @@ impl Signals {
 mod tests {
     use super::*;
 
+    /// Returns the signals of a node that has loaded these lists of VIPs in turn.
+    fn loaded(lists: &[&[u8]]) -> Signals {
+        let mut signals = Signals::default();
+        for list in lists {
+            signals.set_vips(list.iter().map(|host| [10, 0, 0, *host].into()).collect());
+        }
+        signals
+    }
+
+    #[test]
+    fn nodes_recognise_each_other_when_only_one_has_reloaded() {
+        let (old, new) = (loaded(&[&[5]]), loaded(&[&[5], &[1, 5, 9]]));
+        let probe = Probe { intent: true, ..Probe::default() };
+        for (from, to) in [(&old, &new), (&new, &old)] {
+            assert!(from.encode([2; 6], probe).any(|frame| to.decode(&frame)[0] == Some(ProbeEvent::Intent)));
+        }
+    }
+
     #[test]
     fn signals_round_trip_and_padding_is_no_number() {
         use ProbeEvent::{Conflict, Intent, Offer, Term};
-        let signals = Signals::new(Some([10, 0, 0, 1].into()));
+        let signals = loaded(&[&[1]]);
         let probe = Probe { intent: true, holds: true, term: 7, offer: Some(4), ..Probe::default() };
         let events = signals.encode([2; 6], probe).flat_map(|frame| signals.decode(&frame));
         assert_eq!(events.flatten().collect::<Vec<_>>(), [Intent, Conflict, Term(7), Offer(4)]);
-        let mut padded = frames::tagged([2; 6], signals.holder);
+        let mut padded = frames::tagged([2; 6], tag(Kind::Holder, [10, 0, 0, 1].into()));
         padded.resize(60, 0xaa);
         assert_eq!(signals.decode(&padded), [Some(Conflict), None]);
-        assert_eq!(Signals::new(None).decode(&padded), [None, None]);
+        assert_eq!(loaded(&[&[2]]).decode(&padded), [None, None]);
     }
 }

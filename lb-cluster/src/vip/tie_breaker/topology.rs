@@ -1,5 +1,6 @@
 //! Looks up the local interfaces and the path to the tie-breaker, which may change while lb runs.
 
+use crate::vip::kernel::InterfaceAddress;
 use std::collections::{BTreeMap, HashSet};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -43,6 +44,11 @@ pub(super) struct Topology {
 }
 
 impl Lookup {
+    pub(super) fn new(vips: &[InterfaceAddress], is_pair: bool, tie_breaker: Option<IpAddr>) -> Self {
+        let interface = vips.first().filter(|_| is_pair).map(|vip| vip.interface.clone());
+        Self { vips: vips.iter().map(|vip| vip.ip).collect(), interface, tie_breaker }
+    }
+
     /// Reads the interfaces and routes. Can block for as long as another program holds the routing lock.
     pub(super) fn run(&self) -> io::Result<Topology> {
         let mut links = BTreeMap::<String, Link>::new();
