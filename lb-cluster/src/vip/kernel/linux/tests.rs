@@ -3,7 +3,9 @@
 #![allow(clippy::unwrap_used, clippy::panic)]
 
 use super::frames::{ARP, IPV6, announcements, claim};
-use super::{GuardKind, InterfaceAddress, Kernel, Linux};
+use super::{GuardKind, InterfaceAddress, Kernel, Linux, VipOptions};
+use crate::vip::VipBackend;
+use crate::vip::agent::{self, Service, VipUpdates};
 use lb_harness::{debian, eventually, skip};
 use nix::sched::{CloneFlags, unshare};
 use nix::sys::socket::{
@@ -13,7 +15,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::process::Command;
 use std::thread::{self, sleep};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 const IP: Ipv4Addr = Ipv4Addr::new(10, 9, 8, 7);
 const IP6: &str = "fd00::9";
@@ -143,6 +145,36 @@ fn guard_blocks_vip_traffic_without_a_lease() {
 }
 
 #[test]
+fn new_vip_list_applies_in_place() {
+    in_a_namespace(|| {
+        let on = |ip: IpAddr| InterfaceAddress { ip, prefix: 32, interface: "near".into() };
+        let (kept, dropped) = (on([10, 9, 8, 1].into()), on([10, 9, 8, 2].into()));
+        let linux = Linux::open("edge", vec![kept.clone(), dropped], GuardKind::Kernel).unwrap();
+        let ((remote, orders), updates) = (agent::pair().unwrap(), VipUpdates::new().unwrap());
+        let service = Service::start_with_updates(orders, linux, 10 * TIMEOUT, updates.clone()).unwrap();
+        let (mut remote, far) = (remote.with(service), Far::new(ARP));
+        remote.rebuild();
+        remote.guard(Instant::now() + 5 * TIMEOUT);
+        let mut wait_for = |expected: [bool; 3]| {
+            assert!(eventually(TIMEOUT, || {
+                remote.address();
+                let shown =
+                    String::from_utf8(Command::new("ip").arg("addr").output().unwrap().stdout).unwrap();
+                remote.sense().guarded
+                    && ["10.9.8.1/", "10.9.8.2/", "10.9.8.7/"].map(|ip| shown.contains(ip)) == expected
+            }));
+        };
+        wait_for([true, true, false]);
+        updates.send(vec![kept, on(IP.into())], VipOptions::default());
+        wait_for([true, false, true]);
+        assert!(far.receives(TIMEOUT, |frame| claim(frame).is_some_and(|(_, ip)| ip == IpAddr::from(IP))));
+        remote.close();
+        assert!(eventually(TIMEOUT, || remote.sense().settled));
+        assert!(!far.probe_is_answered(FRAME_WAIT), "the guard covers the new VIP");
+    });
+}
+
+#[test]
 fn address_conflicts_are_detected_for_ipv4_and_ipv6() {
     in_a_namespace(|| {
         let mut linux = opened();
@@ -192,6 +224,8 @@ fn only_external_changes_are_reported() {
         assert!(!events.link_up && !linux.carrier(), "{events:?}");
         sh("ip link set far up");
         assert!(eventually(TIMEOUT, || linux.told().link_up) && linux.carrier());
+        sh("ip link set near address 02:00:00:00:00:07");
+        assert!(linux.told().link_up, "a new MAC address must be announced");
         for change in ["flush ruleset", "delete element netdev lb_edge addresses4 { 10.9.8.7 }"] {
             linux.build().unwrap();
             assert!(!linux.told().guard_lost);

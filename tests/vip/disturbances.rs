@@ -1,0 +1,170 @@
+//! Everyday events on a host or its network, which must cost neither the VIPs nor their connections.
+
+use crate::vip::site::{Failover, LB, Site, TIMEOUT};
+use crate::vip::takeover::{addresses, responds, session, sessions, site_with_local_servers};
+use crate::vip::world::{VIP6, World};
+use lb_harness::{debian, eventually};
+use nix::sys::signal::{Signal, kill};
+use std::io::{Read, Write};
+use std::net::TcpListener;
+use std::process::{Command, Stdio};
+
+/// Starts a cluster with a TCP frontend on port 82 of every VIP. `more` extends the `cluster` section.
+fn start(name: &str, more: &'static str) -> Option<Site> {
+    let front = "listen sessions\n mode tcp\n timeout client 2m\n timeout server 2m\n bind *:82\n \
+                 bind :::82 v6only\n server inner 127.0.0.1:83\n";
+    site_with_local_servers(name, Failover::Lb { long_timeouts: true, arguments: &["-W"], more, front })
+}
+
+/// Runs a shell script in a namespace and returns its output.
+fn run(namespace: &str, script: &str) -> String {
+    let output = Command::new("ip").args(["netns", "exec", namespace, "sh", "-ec", script]).output().unwrap();
+    assert!(output.status.success(), "{script}: {output:?}");
+    String::from_utf8(output.stdout).unwrap()
+}
+
+#[track_caller]
+fn wait_for(site: &Site, condition: impl FnMut() -> bool) {
+    assert!(eventually(TIMEOUT, condition), "{}", site.all_logs());
+}
+
+fn neighbours(site: &Site, mac: &str) -> usize {
+    run(&site.world.client(), "ip neigh").matches(mac).count()
+}
+
+#[test]
+fn connections_survive_while_no_other_node_takes_the_vips() {
+    let Some(site) = start("dg", "") else { return };
+    let holder = site.holder();
+    let (host, net) = (site.world.host(holder), site.world.net());
+    // Without carrier on the VIPs' interface, the others can vote but cannot take over.
+    run(&net, &format!("ip link set p{} down; ip link set p{} down", (holder + 1) % 3, (holder + 2) % 3));
+    let mut kept = sessions(&site, 2);
+    run(&net, "ip link set br1 down");
+    wait_for(&site, || site.log(holder).contains("the lease expired"));
+    wait_for(&site, || site.responder("10.77.0.100").is_none());
+    run(&net, "ip link set br1 up");
+    assert!(kept.iter_mut().all(responds), "after a network gap\n{}", site.all_logs());
+
+    kill(site.worker(holder), Signal::SIGSTOP).unwrap();
+    wait_for(&site, || !addresses(&site, holder).contains("10.77.0.100"));
+    kill(site.worker(holder), Signal::SIGCONT).unwrap();
+    assert!(kept.iter_mut().all(responds), "after a frozen worker\n{}", site.all_logs());
+
+    run(&host, "nft flush ruleset");
+    wait_for(&site, || site.log(holder).contains("the nftables guard was lost"));
+    assert!(kept.iter_mut().all(responds), "after a flush\n{}", site.all_logs());
+}
+
+#[test]
+fn a_thousand_vips_move_together() {
+    let vips = (0..998)
+        .map(|number| format!(" virtual-ip 10.80.{}.{} interface eth0\n", number / 250, number % 250 + 1));
+    let Some(site) = start("dm", vips.collect::<String>().leak()) else { return };
+    run(&site.world.client(), "ip route add 10.80.0.0/16 dev eth0");
+    let first = site.holder();
+    let mut kept = session(&site, "10.80.3.248:82");
+    let second = site.step_down(first);
+    let mac = format!("02:4c:42:00:00:0{}", second + 1);
+    wait_for(&site, || run(&site.world.client(), "ip neigh show 10.80.3.248").contains(&mac));
+    assert!(responds(&mut kept), "{}", site.all_logs());
+    assert_eq!(addresses(&site, second).matches("inet 10.80.").count(), 998);
+    assert!(!site.all_logs().contains("guard was lost"), "{}", site.all_logs());
+}
+
+#[test]
+fn virtual_mac_labels_and_routes_follow_the_holder() {
+    const MAC: &str = "00:00:5e:00:01:33";
+    let more = " virtual-mac 00:00:5e:00:01:33\n virtual-ip 10.77.0.101 interface eth0 label eth0:web\n \
+                virtual-route 10.90.0.0/16 via 10.77.0.99 src 10.77.0.100\n \
+                virtual-route 10.91.0.0/16 blackhole table 1000\n virtual-route fd90::/64 dev eth0 metric 7\n";
+    let Some(site) = start("dv", more) else { return };
+    let routes = |host| run(&site.world.host(host), "ip route show table all").matches("proto 108").count();
+    let first = site.holder();
+    // Resolve the VIPs anew, so that the kernel's replies count instead of lb's announcements.
+    run(&site.world.client(), "ip neigh flush all");
+    let mut kept = sessions(&site, 2);
+    assert_eq!(neighbours(&site, MAC), 2);
+    wait_for(&site, || routes(first) == 3 && addresses(&site, first).contains("eth0:web"));
+    // From here on, the client ignores announcements.
+    for vip in ["10.77.0.100", VIP6] {
+        run(&site.world.client(), &format!("ip neigh replace {vip} lladdr {MAC} dev eth0"));
+    }
+    let second = site.step_down(first);
+    assert!(kept.iter_mut().all(responds), "{}", site.all_logs());
+    drop(kept);
+    wait_for(&site, || (routes(first), routes(second)) == (0, 3));
+    run(&site.world.host(second), "ip route del 10.90.0.0/16");
+    wait_for(&site, || routes(second) == 3);
+    site.signal(second, Signal::SIGKILL);
+    site.holder_among(|host| host != second);
+}
+
+#[test]
+fn node_waits_for_the_interface_of_its_vips() {
+    let Some(mut site) = Site::start("di", LB) else { return };
+    let holder = site.holder();
+    let (late, other) = ((holder + 1) % 3, (holder + 2) % 3);
+    let host = site.world.host(late);
+    run(&host, "ip link set eth0 down; ip link set eth0 name later");
+    site.restart(late);
+    wait_for(&site, || site.log(late).contains("there is no interface 'eth0'"));
+    site.wait_until_following(late);
+    run(&host, "ip link set later name eth0; ip link set eth0 up; ip route add fd77::/64 dev eth0");
+    run(&site.world.net(), &format!("ip link set p{other} down; ip link set p{holder} down"));
+    site.holder_among(|host| host == late);
+}
+
+#[test]
+fn guard_of_a_killed_node_expires() {
+    let Some(site) = Site::start("dk", LB) else { return };
+    let holder = site.holder();
+    let (killed, running) = ((holder + 1) % 3, (holder + 2) % 3);
+    [killed, running].into_iter().for_each(|host| site.wait_until_following(host));
+    [killed, holder].into_iter().for_each(|host| site.signal(host, Signal::SIGKILL));
+    run(&site.world.host(killed), "ip addr add 10.77.0.100/32 dev eth0");
+    run(&site.world.host(running), &format!("ip addr add {VIP6}/128 dev eth0 nodad"));
+    let resolves = |vip: &str| {
+        run(&site.world.client(), "ip neigh flush all");
+        site.responder(vip);
+        run(&site.world.client(), &format!("ip neigh show {vip}")).contains("lladdr")
+    };
+    wait_for(&site, || !addresses(&site, holder).contains("10.77.0.100") && resolves("10.77.0.100"));
+    assert!(!resolves(VIP6), "a running node keeps its guard");
+}
+
+#[test]
+fn http3_download_survives_planned_moves() {
+    const SIZE: usize = 1 << 20;
+    let Some(curl) = debian::CURL_H3.require() else { return };
+    let Some(world) = World::new("dq", 3) else { return };
+    let origin = world.on_client(|| TcpListener::bind("10.77.0.99:83").unwrap()).join().unwrap();
+    origin.set_nonblocking(true).unwrap();
+    let front = format!(
+        "listen quic\n timeout client 2m\n timeout server 2m\n bind quic4@10.77.0.100:443 ssl crt {} alpn h3\n \
+         server origin 10.77.0.99:83\n",
+        world.path("keys/lb1.pem").display()
+    );
+    let site = Site::start_in(
+        world,
+        Failover::Lb { long_timeouts: true, arguments: &[], more: "", front: front.leak() },
+    );
+    let first = site.holder();
+    let mut download = Command::new("ip");
+    download.args(["netns", "exec", &site.world.client()]).arg(curl).stdout(Stdio::piped());
+    download.args(["-sSk", "--http3-only", "--noproxy", "*", "-m", "60", "https://10.77.0.100/"]);
+    let (download, mut accepted) = (download.spawn().unwrap(), None);
+    wait_for(&site, || {
+        accepted = origin.accept().ok();
+        accepted.is_some()
+    });
+    let (mut stream, _) = accepted.unwrap();
+    assert!(stream.read(&mut [0; 4096]).unwrap() > 0);
+    write!(stream, "HTTP/1.1 200 OK\r\ncontent-length: {SIZE}\r\n\r\n").unwrap();
+    // Maintenance keeps the VIPs from returning, so the third node must relay too.
+    site.command(first, "cluster maintenance on");
+    site.step_down(site.holder_among(|host| host != first));
+    let sender = std::thread::spawn(move || stream.write_all(&vec![b'x'; SIZE]));
+    assert_eq!(download.wait_with_output().unwrap().stdout.len(), SIZE, "{}", site.all_logs());
+    sender.join().unwrap().unwrap();
+}
