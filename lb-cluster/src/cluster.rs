@@ -242,7 +242,7 @@ impl Cluster {
     /// [`Self::retire`]. This includes sockets that the proxy has already closed.
     #[doc(hidden)]
     pub fn is_sending(&self) -> bool {
-        let vips: Vec<IpAddr> = self.observer.about.addresses.iter().map(|(ip, _)| *ip).collect();
+        let vips: Vec<IpAddr> = self.observer.current_about().addresses.iter().map(|(ip, _)| *ip).collect();
         self.spares() && kernel::has_unacknowledged_data(&vips).unwrap_or(false)
     }
 

@@ -65,7 +65,7 @@ impl Observer {
     pub fn report(&self) -> Report {
         let groups: Vec<_> =
             self.groups.iter().map(|group| (&group.addresses[..], group.view.borrow().clone())).collect();
-        let mut report = Report::new(&self.about, self.view().as_ref(), &groups);
+        let mut report = Report::new(&self.current_about(), self.view().as_ref(), &groups);
         self.replica.look(|state, _| {
             report.nodes.iter_mut().for_each(|node| node.maintenance = state.in_maintenance(&node.name));
         });
@@ -78,6 +78,15 @@ impl Observer {
         report.pair = alone::pair_status(self);
         reachability::complete(&mut report, self);
         report
+    }
+
+    /// Returns the node's settings with the VIPs of the last reload, which all have the same guard.
+    pub(crate) fn current_about(&self) -> Arc<About> {
+        let (mut about, vips) = (Arc::clone(&self.about), self.flags.reloaded_vips.borrow());
+        if let Some(&(_, guard)) = about.addresses.first().filter(|_| !vips.is_empty()) {
+            Arc::make_mut(&mut about).addresses = vips.iter().map(|vip| (vip.ip, guard)).collect();
+        }
+        about
     }
 
     /// Returns each `routed` and `anycast` address, with the reason if this node does not announce it.
