@@ -167,6 +167,11 @@ sim COUNT="10000" FIRST="0":
 reloads *ARGUMENTS:
     LB_DEMAND_TOOLS=1 {{measured}} --test reloads {{ARGUMENTS}}
 
+# Runs with different ranges of seeds are independent. `user` and `chroot` need root.
+# Check with COUNT random configurations that a reload equals a start and that traffic does not notice it.
+random-reloads COUNT="5000" SEED=`date +%s`:
+    LB_SEED={{SEED}} LB_RELOAD_SEEDS={{COUNT}} {{optimised}} --test suites -- --nocapture reloads::random::
+
 # Measure an idle cluster node's CPU time, wake-ups and memory (a minute after the build; needs an idle
 # machine).
 rest:
