@@ -9,4 +9,6 @@ mod scripts;
 mod section;
 
 pub(crate) use changes::{changed, changed_options};
-pub(crate) use section::{Membership, credentials, held_vips, is_witness, lists_local_node, vip_guards};
+pub(crate) use section::{
+    Membership, credentials, first_group_vips, held_vips, is_witness, lists_local_node, vip_guards,
+};

@@ -88,6 +88,33 @@ fn placed(group: &AddressGroup<'_>) -> Vec<InterfaceAddress> {
     group.addresses.iter().copied().filter_map(placed).collect()
 }
 
+/// Returns the interface VIPs of the first group and their options, which a reload can change in place.
+pub(crate) fn first_group_vips(config: &Config) -> (Vec<InterfaceAddress>, VipOptions) {
+    let groups = config.cluster.as_ref().map(Cluster::groups).unwrap_or_default();
+    let Some(group) = groups.first() else { return Default::default() };
+    let vips: Vec<IpAddr> = group.addresses.iter().map(|address| address.ip).collect();
+    (placed(group), vip_options(&vips, &config.cluster_options))
+}
+
+/// Returns a group's labels, virtual MAC address and routes.
+fn vip_options(vips: &[IpAddr], options: &ClusterOptions) -> VipOptions {
+    let macs = options.macs.iter().filter_map(|mac| mac.of(vips));
+    let routes = options.routes.iter().filter_map(|route| route.of(vips)).map(|route| VirtualRoute {
+        destination: route.destination,
+        prefix: route.prefix,
+        gateway: route.gateway,
+        interface: route.interface.clone(),
+        source: route.source,
+        metric: route.metric,
+        table: route.table,
+    });
+    VipOptions {
+        labels: options.labels.iter().cloned().collect(),
+        macs: macs.flat_map(|mac| vips.iter().map(|vip| (*vip, *mac))).collect(),
+        routes: routes.collect(),
+    }
+}
+
 fn guard_kind(cluster: &Cluster) -> GuardKind {
     match cluster.guard {
         Guard::Kernel => GuardKind::Kernel,
@@ -279,7 +306,9 @@ impl Membership {
         let own = self.options.group_interfaces.iter().filter_map(|name| name.of(self.vips(group)));
         let tracked: Vec<String> = self.interfaces.iter().chain(own).cloned().collect();
         let opened = Linux::open(&self.table(group), placed.clone(), self.guard);
-        let opened = opened.and_then(|linux| linux.watching(&tracked).with_options(self.vip_options(group)));
+        let opened = opened.and_then(|linux| {
+            linux.watching(&tracked).with_options(vip_options(self.vips(group), &self.options))
+        });
         opened.map(Some).map_err(|error| {
             let advice = match self.guard {
                 GuardKind::Kernel => {
@@ -294,26 +323,6 @@ impl Membership {
                 self.place
             )
         })
-    }
-
-    /// Returns a group's labels, virtual MAC address and routes.
-    fn vip_options(&self, group: usize) -> VipOptions {
-        let (vips, options) = (self.vips(group), &self.options);
-        let macs = options.macs.iter().filter_map(|mac| mac.of(vips));
-        let routes = options.routes.iter().filter_map(|route| route.of(vips)).map(|route| VirtualRoute {
-            destination: route.destination,
-            prefix: route.prefix,
-            gateway: route.gateway,
-            interface: route.interface.clone(),
-            source: route.source,
-            metric: route.metric,
-            table: route.table,
-        });
-        VipOptions {
-            labels: options.labels.iter().cloned().collect(),
-            macs: macs.flat_map(|mac| vips.iter().map(|vip| (*vip, *mac))).collect(),
-            routes: routes.collect(),
-        }
     }
 
     /// Returns the name of the nftables table that blocks a group's VIPs when this node does not hold them.

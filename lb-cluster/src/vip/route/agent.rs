@@ -10,6 +10,7 @@ use nix::poll::{PollFd, PollFlags, poll};
 use nix::sys::socket::{MsgFlags, recv, send};
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
+use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 /// Silence of the worker, in milliseconds, after which all routes are withdrawn.
@@ -30,8 +31,16 @@ impl RouteAgent {
     ///
     /// # Errors
     /// Fails if the thread cannot be spawned.
-    pub fn start(mut self) -> io::Result<()> {
-        urgency::spawn("lb-route", move || self.serve()).map(drop)
+    pub fn spawn(mut self) -> io::Result<JoinHandle<()>> {
+        urgency::spawn("lb-route", move || self.serve())
+    }
+
+    /// Like [`Self::spawn`], but detaches the thread.
+    ///
+    /// # Errors
+    /// Fails if the thread cannot be spawned.
+    pub fn start(self) -> io::Result<()> {
+        self.spawn().map(drop)
     }
 
     fn serve(&mut self) {
