@@ -136,6 +136,10 @@ soak SECONDS="900":
 rounds ROUNDS="70":
     LB_VIP_ROUNDS={{ROUNDS}} {{campaign}} vip::rounds::
 
+# Run the cluster tests whose names contain FILTER on a pair and on its lone survivor (needs root; takes minutes).
+pair FILTER="":
+    LB_TEST_FILTER="{{FILTER}}" {{campaign}} vip::pair::layouts::
+
 # Flap the preferred node's link every second (needs root).
 flap SECONDS="300":
     LB_VIP_SECONDS={{SECONDS}} {{campaign}} vip::flap::

@@ -8,12 +8,14 @@
 mod client;
 mod cloud;
 mod comparison;
+mod disturbances;
 mod draining;
 mod farm;
 mod fault;
 mod flap;
 mod freezer;
 mod group_settings;
+mod links;
 mod load;
 mod margin;
 mod migration;

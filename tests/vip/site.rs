@@ -1,5 +1,6 @@
 //! Runs lb on the test hosts, either as a cluster or behind keepalived.
 
+use crate::cluster::layout;
 use crate::vip::client::{Client, Echo, Observations, probe_http};
 use crate::vip::fault::Fault;
 use crate::vip::freezer::Freezer;
@@ -91,6 +92,11 @@ impl Site {
         let mut site =
             Self { world, failover, program, running, frozen: None, killed: Mutex::default(), _echo: echo };
         (0..hosts).for_each(|index| site.start_host(index));
+        if layout::is_survivor() {
+            (0..hosts).for_each(|index| site.wait_until_following(index));
+            site.signal(1, Signal::SIGKILL);
+            assert!(eventually(TIMEOUT, || site.command(0, "show cluster").contains("pair: serving alone")));
+        }
         site.holder();
         site
     }
@@ -125,12 +131,13 @@ impl Site {
             .collect();
         let (config, arguments) = match self.failover {
             Failover::Lb { long_timeouts, arguments, more, front } => {
+                let pair = if layout::is_pair() { " pair on\n" } else { "" };
                 let times = if long_timeouts { " election-timeout 500ms 1s\n heartbeat 100ms\n" } else { "" };
                 let config = format!(
                     "{proxy}frontend site\n bind 10.77.0.100:80\n bind {VIP6}:80\n {answer}\n{front}\
                      cluster edge\n{nodes} \
                      virtual-ip 10.77.0.100 interface eth0\n virtual-ip {VIP6} interface eth0\n \
-                     data-dir {}\n crt {}/{name}.pem ca-file {}/ca.pem\n{times}{more}",
+                     data-dir {}\n crt {}/{name}.pem ca-file {}/ca.pem\n{pair}{times}{more}",
                     path("data").display(),
                     self.world.path("keys").display(),
                     self.world.path("keys").display()

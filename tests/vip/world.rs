@@ -41,6 +41,8 @@ impl World {
         debian::require_all([debian::IP, debian::NFT]).filter(|_| skip::unless_root())?;
         let tag = format!("lbv{}{name}", std::process::id());
         let dir = tempfile::Builder::new().prefix("lbv").tempdir().unwrap();
+        let is_pair = crate::cluster::layout::is_pair();
+        let hosts = if is_pair { 2 } else { hosts };
         let world = Self { tag, hosts, witness: None, dir };
         if !world.try_sh(&format!("ip netns add {}", world.net())) {
             skip::because("cannot create a network namespace");
@@ -51,6 +53,9 @@ impl World {
         if !world.try_sh(&world.script()) {
             skip::missing_tool("cannot create a bridge, a veth pair or a netdev table");
             return None;
+        }
+        if is_pair {
+            world.add_default_routes();
         }
         Some(world)
     }
@@ -94,7 +99,7 @@ impl World {
     pub(crate) fn add_default_routes(&self) {
         for host in (0..self.hosts).map(|host| self.host(host)) {
             self.sh(&format!(
-                "ip -n {host} route add default via 10.77.0.99\nip -n {host} route add default via {CLIENT6}"
+                "ip -n {host} route replace default via 10.77.0.99\nip -n {host} route replace default via {CLIENT6}"
             ));
         }
     }
