@@ -4,17 +4,23 @@
 //! Each is a thread in the privileged process, connected to the node by a socket. The configuration
 //! fixes the operations that a helper can perform; the node only triggers them.
 
+mod vip_reload;
+
+pub(crate) use vip_reload::VipReload;
+
 use super::cannot;
 use crate::cluster::Membership;
 use lb_cluster::notify::{self, Command, Runner, Sender, Verification};
 use lb_cluster::track::policy::{GroupPolicy, PolicyService, PolicyThreads};
 use lb_cluster::track::{self, Account, Script, Tracker, Watch};
-use lb_cluster::vip::agent::{self, Remote, Service};
+use lb_cluster::vip::agent::{self, Remote, Service, VipUpdates};
 use lb_cluster::vip::kernel::Linux;
 use lb_cluster::vip::route::{RouteAgent, RouteClient};
 use lb_cluster::vip::tie_breaker::{ProbeService, RemoteProber};
+use lb_core::process::{Severity, report};
 use std::io;
 use std::os::fd::OwnedFd;
+use std::thread::JoinHandle;
 use std::time::Duration;
 
 type TrackScript = (Script, Option<Account>);
@@ -31,7 +37,7 @@ pub(super) struct PrivilegedHelpers {
 /// Helpers of one VIP group: the VIP agent, which adds the VIPs to interfaces, and the runner of
 /// the `notify` command.
 struct GroupHelpers {
-    agent: Option<(Remote, OwnedFd, Linux, Duration)>,
+    agent: Option<(Remote, OwnedFd, Linux, Duration, VipUpdates)>,
     runner: Option<(Sender, OwnedFd, Command, Option<Verification>)>,
     /// The account of the `notify` command.
     account: Option<Account>,
@@ -65,13 +71,22 @@ pub(crate) struct HelperThreads {
     runners: Vec<Runner>,
     policies: Vec<PolicyThreads>,
     tracker: Option<Tracker>,
+    /// The probers and the route agent.
+    others: Vec<JoinHandle<()>>,
 }
 
 impl GroupHelpers {
     fn new(membership: &Membership, group: usize) -> Result<Self, String> {
         let agent = membership.kernel(group)?.map(|linux| {
             let (remote, orders) = agent::pair().map_err(socket_pair_error)?;
-            Ok::<_, String>((remote.at(membership.drainable_vips(group)), orders, linux, membership.lease()))
+            let updates = VipUpdates::new().map_err(|error| cannot("create an eventfd", &error))?;
+            Ok::<_, String>((
+                remote.at(membership.drainable_vips(group)),
+                orders,
+                linux,
+                membership.lease(),
+                updates,
+            ))
         });
         let runner = membership.notify(group).map(|command| {
             let (sender, notices) = notify::pair().map_err(socket_pair_error)?;
@@ -87,13 +102,13 @@ impl GroupHelpers {
     }
 
     fn start_in_process(self) -> io::Result<GroupHandles> {
-        let agent = self.agent.map(|(remote, orders, linux, lease)| {
-            Service::start(orders, linux, lease).map(|service| remote.with(service))
+        let agent = self.agent.map(|(remote, orders, linux, lease, updates)| {
+            Service::start_with_updates(orders, linux, lease, updates).map(|service| remote.with(service))
         });
         let notify = self.runner.map(|(sender, notices, command, verify)| {
             Runner::start_as(notices, command, verify, self.account).map(|runner| sender.with(runner))
         });
-        let prober = self.prober.map(|(prober, service)| service.start().map(|()| prober));
+        let prober = self.prober.map(|(prober, service)| service.spawn().map(|_| prober));
         Ok(GroupHandles {
             agent: agent.transpose()?,
             notify: notify.transpose()?,
@@ -114,6 +129,9 @@ impl PrivilegedHelpers {
     /// # Errors
     /// Fails if a resource is missing or access is denied.
     pub(super) fn new(membership: &Membership) -> Result<Self, String> {
+        for problem in membership.missing_interfaces() {
+            report(Severity::Warning, &format!("{problem} It counts as down until it appears."));
+        }
         let groups = (0..membership.groups()).map(|group| GroupHelpers::new(membership, group));
         let scripts = Some(membership.shared_scripts()).filter(|scripts| !scripts.is_empty());
         let tracker = scripts.map(|scripts| {
@@ -124,6 +142,17 @@ impl PrivilegedHelpers {
         Ok(Self { groups, tracker: tracker.transpose()?, routes: membership.routes()? })
     }
 
+    /// Returns the handle for changing the VIPs. It works in the process that starts the threads.
+    pub(super) fn vip_reload(&self) -> VipReload {
+        let Some(GroupHelpers { agent, prober, .. }) = self.groups.first() else {
+            return VipReload::default();
+        };
+        VipReload {
+            agent: agent.as_ref().map(|(.., updates)| updates.clone()),
+            prober: prober.as_ref().map(|(_, service)| service.updates()),
+        }
+    }
+
     /// Starts the helper threads in the same process as the cluster node. Used when lb runs as a single
     /// process. The returned handles own the threads.
     pub(super) fn start_in_process(self) -> Result<HelperHandles, String> {
@@ -132,7 +161,7 @@ impl PrivilegedHelpers {
         let watch = self.tracker.map(|(watch, theirs, scripts)| {
             Tracker::start_as(theirs, scripts).map(|tracker| watch.with(tracker))
         });
-        let routes = self.routes.map(|(client, agent)| agent.start().map(|()| client));
+        let routes = self.routes.map(|(client, agent)| agent.spawn().map(|_| client));
         Ok(HelperHandles {
             groups: groups.map_err(failed)?,
             watch: watch.transpose().map_err(failed)?,
@@ -165,8 +194,10 @@ impl PrivilegedHelpers {
         // thread would not see EOF when the worker dies.
         for GroupHelpers { agent, runner, prober, account, policy: (_, policy) } in self.groups {
             threads.policies.push(policy.start().map_err(failed)?);
-            prober.map_or(Ok(()), |(_, service)| service.start()).map_err(failed)?;
-            let agent = agent.map(|(_, orders, linux, lease)| Service::start(orders, linux, lease));
+            threads.others.extend(prober.map(|(_, service)| service.spawn()).transpose().map_err(failed)?);
+            let agent = agent.map(|(_, orders, linux, lease, updates)| {
+                Service::start_with_updates(orders, linux, lease, updates)
+            });
             threads.agents.extend(agent.transpose().map_err(failed)?);
             let runner = runner
                 .map(|(_, notices, command, verify)| Runner::start_as(notices, command, verify, account));
@@ -174,7 +205,7 @@ impl PrivilegedHelpers {
         }
         let tracker = self.tracker.map(|(_, theirs, scripts)| Tracker::start_as(theirs, scripts));
         threads.tracker = tracker.transpose().map_err(failed)?;
-        self.routes.map_or(Ok(()), |(_, agent)| agent.start()).map_err(failed)?;
+        threads.others.extend(self.routes.map(|(_, agent)| agent.spawn()).transpose().map_err(failed)?);
         Ok(threads)
     }
 }
@@ -187,5 +218,6 @@ impl HelperThreads {
         self.runners.into_iter().for_each(Runner::wait);
         self.policies.into_iter().for_each(PolicyThreads::wait);
         self.tracker.into_iter().for_each(Tracker::wait);
+        self.others.into_iter().for_each(|thread| drop(thread.join()));
     }
 }
