@@ -35,14 +35,6 @@ impl RouteAgent {
         urgency::spawn("lb-route", move || self.serve())
     }
 
-    /// Like [`Self::spawn`], but detaches the thread.
-    ///
-    /// # Errors
-    /// Fails if the thread cannot be spawned.
-    pub fn start(self) -> io::Result<()> {
-        self.spawn().map(drop)
-    }
-
     fn serve(&mut self) {
         let (mut announced, mut refreshed) = (0, Instant::now());
         while let Some(wanted) = self.next_selection() {
