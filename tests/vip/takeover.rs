@@ -276,7 +276,7 @@ fn externally_removed_vip_is_restored() {
 #[test]
 fn node_that_starts_before_its_address_exists_joins_later() {
     let Some(mut site) = Site::start("b", LB) else { return };
-    let late = (site.holder() + 1) % 3;
+    let late = (site.holder() + 1) % site.world.hosts;
     let address = format!("10.78.0.{}/24 dev eth1", late + 1);
     site.world.sh(&format!("ip -n {} addr del {address}", site.world.host(late)));
     site.restart(late);
