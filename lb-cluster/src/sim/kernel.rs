@@ -388,7 +388,9 @@ impl super::Sim {
             self.record_violation(format!("I4: {index} announces without a guard"));
         }
         self.trace(|| format!("{index} announces"));
-        let lost = !self.world.faults_ended && self.world.one_in(10);
+        // More loss shortens the search for a violation of rule 4.
+        let odds = if self.world.options.disabled_rule == Some(4) { 2 } else { 10 };
+        let lost = !self.world.faults_ended && self.world.one_in(odds);
         if !lost {
             self.world.neighbour = Some(index);
         }

@@ -162,7 +162,7 @@ fn rule_3_unnoticed_guard_loss_is_detected() {
 
 #[test]
 fn rule_4_single_announcement_is_detected() {
-    assert_violation_without(4, 34);
+    assert_violation_without(4, 0);
 }
 
 #[test]
@@ -177,7 +177,7 @@ fn rule_6_transfer_before_release_is_detected() {
 
 #[test]
 fn rule_7_mismatched_timeouts_are_detected() {
-    assert_violation_without(7, 171);
+    assert_violation_without(7, 0);
 }
 
 #[test]

@@ -45,6 +45,12 @@ const FAULTS: &[(u32, Fault)] = &[
 /// occur more often, and different runs cover different combinations.
 pub(super) fn pick_faults() -> Vec<(u32, Fault)> {
     with(|sim| {
+        // Only one kind of fault can expose each of these rules.
+        match sim.world.options.disabled_rule {
+            Some(5) => return vec![(1, process::restart_others as Fault), (5, hardware::set_wall_clock)],
+            Some(7) => return vec![(1, operator::mismatch_timeouts as Fault)],
+            _ => {}
+        }
         let all = sim.world.one_in(3);
         FAULTS.iter().copied().filter(|_| all || sim.world.random.bool()).collect()
     })
