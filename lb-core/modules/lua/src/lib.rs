@@ -39,6 +39,7 @@ pub static MODULE: Module = Module {
         commands: service::commands,
         command: service::command,
         link: load::link,
+        prepare: task::prepare,
         notify: events::notify,
     }),
     keywords: &[("global", settings::KEYWORDS)],

@@ -6,6 +6,7 @@
 use crate::run::{Call, Inputs, Run};
 use crate::shared::{Shared, lock};
 use crate::vm::{Scripts, Vm};
+use lb_proxy::change::Applied;
 use lb_proxy::log::LEVEL_ERR;
 use lb_proxy::module::{Host, Task, TaskSpec};
 use lb_proxy::plan::Plan;
@@ -21,6 +22,19 @@ pub(crate) const TASK: TaskSpec = TaskSpec {
     is_needed: |plan| plan.modules.get::<Scripts>().is_some(),
     start: |host| Box::new(Activator { host, active: None }),
 };
+
+/// Applies the changes that the scripts have requested while loading, so that no request runs without them.
+pub(crate) fn prepare(plan: &Plan) {
+    let Some(scripts) = plan.modules.get::<Scripts>() else { return };
+    let changes = std::mem::take(&mut lock(&scripts.shared.control).changes);
+    log_failures(&scripts.shared, changes.iter().map(|change| change.apply(plan)));
+}
+
+fn log_failures(shared: &Shared, results: impl Iterator<Item = Applied>) {
+    for reason in results.filter_map(Result::err) {
+        shared.log(LEVEL_ERR, format!("Lua init: {reason}").as_bytes(), None);
+    }
+}
 
 struct Activator {
     host: Rc<dyn Host>,
@@ -49,9 +63,7 @@ impl Task for Activator {
         for logger in shared.logger.iter().filter(|_| shared.settings.uses_loggers) {
             messages.iter().for_each(|(level, text)| logger.send(*level, text.as_bytes()));
         }
-        for reason in changes.iter().filter_map(|change| console.apply(plan.generation, change).err()) {
-            shared.log(LEVEL_ERR, format!("Lua init: {reason}").as_bytes(), None);
-        }
+        log_failures(shared, changes.iter().map(|change| console.apply(plan.generation, change)));
         spawn_local(run_tasks(Arc::clone(shared), scripts.vms.clone()));
     }
 

@@ -49,6 +49,8 @@ pub struct ScriptHooks {
     pub command: fn(&Plan, &[String]) -> Option<RunningCommand>,
     /// Runs when all proxies are compiled. Errors are recorded in the context and fail the configuration.
     pub link: fn(&Plan, &mut Context<'_>),
+    /// Runs when a reload can no longer fail, before the configuration carries traffic.
+    pub prepare: fn(&Plan),
     /// Receives the events of other modules.
     pub notify: fn(&Plan, &ModuleEvent),
 }

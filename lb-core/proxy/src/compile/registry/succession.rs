@@ -4,6 +4,7 @@
 use super::{Snapshot, servers};
 use crate::check::apply_targets;
 use crate::compile::dynamic::carry_over_discovered;
+use crate::module;
 use crate::plan::{Plan, Setting, keeps_changes};
 use crate::proxy::Backend;
 use crate::sample::stage_process_variables;
@@ -73,6 +74,9 @@ pub fn activate(plan: &Plan) {
         return;
     }
     plan.inheritance().dynamic_servers = HashMap::new();
+    for hooks in module::all().iter().filter_map(|module| module.scripted.as_ref()) {
+        (hooks.prepare)(plan);
+    }
     plan.backends.load().iter().for_each(|backend| apply_targets(backend));
     link_tracking(plan);
     configure(plan);
