@@ -78,6 +78,8 @@ pub(super) struct Driver {
     no_skip_until: Instant,
     /// Time at which this node last started a pre-vote to replace an unreachable leader.
     last_campaign: Option<Instant>,
+    /// Time at which this node last queried the other followers, because the leader was silent.
+    last_path_test: Option<Instant>,
     /// Instant from which the VIP state machines measure time.
     origin: Instant,
     /// Last values of two counters reported by the VIP backend: lease renewals that came too late, and
@@ -142,6 +144,7 @@ impl Driver {
             next_full_step: origin,
             no_skip_until: origin,
             last_campaign: None,
+            last_path_test: None,
             origin,
             backend_counters: (0, 0),
             reachable_followers: 0,

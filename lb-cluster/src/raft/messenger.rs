@@ -59,6 +59,14 @@ impl Messenger {
         Ok(grant)
     }
 
+    /// Records in `contacts` whether datagrams still reach a peer.
+    pub(super) async fn test_path(&self, mut link: Link, to: NodeId) {
+        let silence = self.endpoint.client().silence(link.peer().address);
+        if silence.is_some_and(|silence| silence < DOUBTFUL_SILENCE) {
+            let _ = self.send(&mut link, to, Request::Census, self.configured.heartbeat / 2).await;
+        }
+    }
+
     /// Sends `request` and records the result in `contacts`. `limit` applies from when TCP is tried.
     pub(super) async fn send(
         &self,

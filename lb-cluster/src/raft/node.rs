@@ -182,6 +182,17 @@ impl Node {
         let _ = self.raft.trigger().heartbeat().now_or_never();
     }
 
+    /// Queries the other followers before a campaign. If they are silent too, the fault is in the network, and
+    /// the pre-vote gives the leader time to return.
+    pub(crate) async fn test_paths(&self) {
+        let Status { node, leader, seats, .. } = self.status();
+        let others =
+            seats.into_iter().filter(|seat| seat.voter && seat.node != node && Some(seat.node) != leader);
+        let tests = others
+            .map(|seat| self.messenger.test_path(Link::new(self.caller.clone(), seat.member), seat.node));
+        futures_util::future::join_all(tests).await;
+    }
+
     /// Runs a pre-vote and, if that succeeds, an election. This does not disrupt a reachable
     /// leader.
     pub(crate) async fn campaign(&self) {

@@ -58,6 +58,11 @@ impl Driver {
         if status.role != Role::Follower || silence >= window {
             return false;
         }
+        if silence < first_turn && self.last_path_test.is_none_or(|at| since(at) > silence) {
+            self.last_path_test = Some(now());
+            let node = Arc::clone(&self.node);
+            self.tasks.spawn(async move { node.test_paths().await });
+        }
         let turn = campaign_rank(status, &self.config.preference).map(|turn| first_turn + stagger * turn);
         if turn.is_some_and(|turn| silence >= turn)
             && self.last_campaign.is_none_or(|at| since(at) >= stagger / CAMPAIGNS_PER_TURN)

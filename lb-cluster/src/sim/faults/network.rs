@@ -137,10 +137,10 @@ mod tests {
         }
     }
 
-    /// A gap that ends just before a node's first campaign looks like a dead leader, so those lengths are omitted.
+    /// The critical gaps end just before a node's first campaign.
     #[test]
     fn holder_resumes_after_a_network_gap() {
-        for (seed, gap) in (0..).zip([170, 700, 900, 1300, 5000]) {
+        for (seed, gap) in (0..).zip((210..400).step_by(3).chain([170, 700, 900, 1300, 5000])) {
             simulate_script(seed, || {
                 let holder = first_holder();
                 with(|sim| sim.cut_all(sim.executor.now() + gap * MS));
