@@ -203,7 +203,6 @@ pub(crate) fn compile(
     if let Stage::Start = stage {
         sys::replace_environment(&config.environment).map_err(|error| Failure::Fatal(error.to_string()))?;
     }
-    // A reload keeps the cluster settings that the node was started with.
     let node = match stage {
         Stage::Start => config.cluster.clone(),
         Stage::Reload { cluster, .. } => cluster.map(|(cluster, _)| cluster.clone()),
@@ -218,8 +217,8 @@ pub(crate) fn compile(
         Stage::Reload { cluster: Some((cluster, options)), .. } => cluster::held_vips(cluster, options),
         _ => node.as_ref().map(held_vips).unwrap_or_default(),
     };
-    // A VIP added by a reload is not managed until the next restart. Count it as a VIP already, so that
-    // `bind` lines with its address pass validation.
+    // Without a monitor, some new VIPs are not managed until the next restart. Count them already, so that
+    // `bind` lines with their addresses pass validation.
     for added in config.cluster.iter().filter(|_| node.is_some()).flat_map(held_vips) {
         if held.iter().all(|known| known.ip != added.ip) {
             held.push(added);
@@ -271,18 +270,17 @@ pub(crate) fn compile(
 }
 
 /// Checks the settings that only a start depends on: the user and group, the
-/// cluster credentials and the interfaces.
+/// cluster credentials and the root directory.
 ///
 /// # Errors
 /// Returns the errors that the next start would print.
 pub(crate) fn check_restart(config: &Config, world: &dyn World) -> Result<(), String> {
     let mut diagnostics: Vec<Diagnostic> = Identity::resolve(config).err().into_iter().collect();
-    let membership = Membership::read(config, world, &mut diagnostics);
+    Membership::read(config, world, &mut diagnostics);
     let alerts = diagnostics.into_iter().filter(|diagnostic| diagnostic.severity == Severity::Alert);
     let missing_root = config.global.chroot.iter().filter(|root| !world.is_dir(Path::new(root.as_str())));
     let errors: Vec<String> = alerts
         .map(|diagnostic| diagnostic.message)
-        .chain(membership.iter().flat_map(Membership::missing_interfaces))
         .chain(missing_root.map(|root| format!("Cannot chroot({root}).")))
         .collect();
     if errors.is_empty() { Ok(()) } else { Err(errors.join(" ")) }

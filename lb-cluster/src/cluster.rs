@@ -190,13 +190,6 @@ impl Cluster {
         Ok(())
     }
 
-    /// Replaces the VIPs of a cluster that has one group, all on interfaces. The privileged helpers receive the
-    /// list separately.
-    #[doc(hidden)]
-    pub fn set_vips(&self, vips: Vec<kernel::InterfaceAddress>) {
-        self.observer.flags.reloaded_vips.send_replace(vips);
-    }
-
     /// Returns this node's current view of the cluster. Returns `None` if the node failed to start, or
     /// while it waits after startup for any earlier VIP lease to expire.
     pub fn view(&self) -> Option<View> {

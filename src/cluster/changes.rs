@@ -1,5 +1,4 @@
-//! Detects changes to the `cluster` section on reload. Such changes need a restart to take effect, because
-//! all nodes must agree on these settings.
+//! Detects changes to the `cluster` section on reload. Most of them restart the node.
 
 use haproxy_cfg_parser::model::{Cluster, ClusterOptions, GroupState, VirtualAddress};
 

@@ -1,11 +1,13 @@
 //! `lb cluster push FILE`: sends a configuration file to one node, which distributes it to the
 //! cluster.
 
+mod follow;
+
 use crate::cli::Options;
 use crate::load::{HostWorld, reason};
 use haproxy_cfg_parser::model::{Address, Host, Level};
 use haproxy_cfg_parser::{Source, parse};
-use lb_cluster::files::{DONE, MAX_TEXT};
+use lb_cluster::files::{DONE, INTERRUPTED, MAX_TEXT, WATCH};
 use std::io::{self, Read, Write};
 use std::net::{IpAddr, SocketAddr, TcpStream};
 use std::os::unix::net::UnixStream;
@@ -36,6 +38,8 @@ struct PushArgs {
     socket: Option<String>,
     /// Options to append to the `cluster config push` runtime command.
     options: String,
+    /// Length of the trial in seconds, unless it is the default.
+    watch: Option<u64>,
     file: String,
 }
 
@@ -51,6 +55,9 @@ impl PushArgs {
                     let value = value()?;
                     if value.parse::<u32>().is_err() {
                         return Err(format!("'{word}' expects a number, not '{value}'.\n{USAGE}"));
+                    }
+                    if word == "--watch" {
+                        read.watch = value.parse().ok();
                     }
                     read.options += &format!(" {} {value}", word.trim_start_matches('-'));
                 }
@@ -74,9 +81,9 @@ pub(crate) fn command(words: &[String]) -> PushOutcome {
             None => socket(&words.file, &text)?,
         };
         let stream = connect(&socket).map_err(|error| format!("{socket}: {}.", reason(&error)))?;
-        Ok((stream, request(&words.options, &text), socket))
+        Ok((stream, request(&words.options, &text), socket, words.watch.unwrap_or(WATCH)))
     });
-    let (mut stream, request, socket) = match begun {
+    let (mut stream, request, socket, watch) = match begun {
         Ok(begun) => begun,
         Err(why) => return PushOutcome::Refused(why),
     };
@@ -93,6 +100,9 @@ pub(crate) fn command(words: &[String]) -> PushOutcome {
     let answer = String::from_utf8_lossy(&answer).trim().to_owned() + "\n";
     match write_result.and(read_result) {
         _ if answer.starts_with(DONE) => PushOutcome::Done(answer),
+        _ if answer.starts_with(INTERRUPTED) => {
+            follow::outcome(&socket, &answer, watch).unwrap_or(PushOutcome::Unknown(answer))
+        }
         _ if answer.len() > 1 => PushOutcome::Refused(answer),
         failed => {
             let why = failed

@@ -48,6 +48,11 @@ impl ConfigWriter {
         self.file.loaded();
     }
 
+    /// Records `text` as the running configuration, although the file has other content.
+    pub(super) fn runs(&mut self, text: Vec<u8>) {
+        self.file.set_running(text);
+    }
+
     /// Handles one request from the cluster node. Returns `false` if the node has closed the
     /// socket.
     pub(super) fn serve(&mut self, host: &mut impl ConfigHost) -> bool {

@@ -1,8 +1,11 @@
 //! The settings that a running worker cannot change. With a master, changing one starts a new worker.
 
+use super::helpers::VipReload;
 use super::limits;
 use crate::cluster;
-use haproxy_cfg_parser::model::{Cluster, ClusterOptions, Config, Global};
+use haproxy_cfg_parser::model::{Cluster, ClusterOptions, Config, Global, Holding};
+use nix::net::if_::if_nametoindex;
+use std::collections::BTreeSet;
 
 /// `global` keywords that are compared by their arguments.
 const KEYWORDS: [&str; 8] = [
@@ -57,11 +60,33 @@ impl FixedSettings {
         ];
         let untyped = KEYWORDS.map(|name| (name, !old.arguments(name).eq(new.arguments(name))));
         let mut changes = clauses(typed.into_iter().chain(untyped));
+        if self.changes_only_vips(config) {
+            return changes;
+        }
         let of_cluster = cluster::changed(self.cluster.as_ref(), config.cluster.as_ref())
             .into_iter()
             .chain(cluster::changed_options(&self.cluster_options, &config.cluster_options));
         changes.extend(of_cluster.map(|name| format!("cluster setting '{name}' has changed")));
         changes
+    }
+
+    /// Returns whether the `cluster` section of `config` differs in a way that the running node can adopt.
+    pub(super) fn changes_only_vips(&self, config: &Config) -> bool {
+        self.cluster.as_ref().zip(config.cluster.as_ref()).is_some_and(|(old, new)| {
+            VipReload::suffices((old, &self.cluster_options), (new, &config.cluster_options))
+        })
+    }
+
+    /// Fails if the `cluster` section of `config` adds an interface that does not exist. A starting node waits for
+    /// it, but on a reload a misspelt name would take down the VIPs that work.
+    pub(super) fn check_new_interfaces(&self, config: &Config) -> Result<(), String> {
+        let (Some(old), Some(new)) = (&self.cluster, &config.cluster) else { return Ok(()) };
+        let (known, named) =
+            (interfaces(old, &self.cluster_options), interfaces(new, &config.cluster_options));
+        let missing = named.difference(&known).find(|name| if_nametoindex(**name).is_err());
+        missing.filter(|_| !cluster::is_witness(new, config)).map_or(Ok(()), |name| {
+            Err(format!("cluster '{}' at [{}]: there is no interface '{name}'.", new.name, new.place))
+        })
     }
 
     /// Like [`Self::changes`], for the settings that only matter without a master.
@@ -88,6 +113,7 @@ impl FixedSettings {
         let runs_foreign_code = !config.modules.lua.is_empty()
             || config.global.external_check == Some(true)
             || config.global.setting("ssl-passphrase-cmd").is_some()
+            || !config.cluster_options.state_scripts.is_empty()
             || config.cluster.as_ref().is_some_and(has_scripts);
         let (old, new) = (&self.environment, &config.environment);
         let removed = old.iter().filter(|variable| !new.contains(variable));
@@ -97,6 +123,15 @@ impl FixedSettings {
                 || LIBRARY_VARIABLES.iter().any(|prefix| name.starts_with(prefix))
         })
     }
+}
+
+fn interfaces<'a>(cluster: &'a Cluster, options: &'a ClusterOptions) -> BTreeSet<&'a str> {
+    let held = cluster.addresses.iter().filter_map(|vip| match &vip.holding {
+        Holding::Interface(name) => Some(name),
+        Holding::BindOnly => None,
+    });
+    let scoped = options.group_interfaces.iter().map(|name| &name.value);
+    held.chain(&cluster.interfaces).chain(scoped).map(String::as_str).collect()
 }
 
 fn clauses(settings: impl IntoIterator<Item = (&'static str, bool)>) -> Vec<String> {

@@ -4,14 +4,14 @@
 use super::channel::Channel;
 use super::daemon::{self, Side, Starter};
 use super::fixed::FixedSettings;
-use super::helpers::HelperHandles;
+use super::helpers::{HelperHandles, VipReload};
 use super::monitor::{Generation, Monitor, MonitorMode, Privileged, SIGNALS};
 use super::notify::Notify;
 use super::pidfile::PidFile;
 use super::reload::Reloader;
 use super::signals::Signals;
 use super::supervisor::Supervisor;
-use super::{Role, Startup, affinity, cannot, in_main, limits, memory_file, predecessors, signals, worker};
+use super::{Role, Startup, affinity, cannot, in_main, limits, predecessors, signals, worker};
 use crate::cli::Options;
 use crate::cluster::{self, Membership};
 use crate::message::Messages;
@@ -19,7 +19,6 @@ use crate::{sys, version};
 use lb_cluster::raft::Prepared;
 use lb_cluster::vip::{DefaultVipBackend, VipBackend};
 use lb_cluster::{Cluster, files, urgency};
-use lb_core::compile::Plan;
 use lb_core::engine::{Engine, Hooks};
 use lb_core::privileged::{self, Broker};
 use lb_core::process::{self, Facts};
@@ -27,7 +26,6 @@ use lb_core::{admin, check, clock, listen, log, stats};
 use nix::sys::prctl;
 use nix::sys::signal::Signal;
 use nix::unistd::{ForkResult, Pid, getppid};
-use std::os::fd::OwnedFd;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 
@@ -103,6 +101,7 @@ impl Startup {
                 role.leave_to_parent();
                 privileged::connect(to_broker);
                 (self.pidfile, self.master) = (None, None);
+                reloader.vip_helpers = VipReload::default();
                 // The privileged helper threads run in the parent process, so the worker keeps only the
                 // sockets for sending requests to them.
                 let ends = std::mem::take(&mut self.helpers).into_handles();
@@ -204,6 +203,8 @@ impl Startup {
             process: None,
             identity: self.membership.as_ref().map(Membership::identity),
             broker: None,
+            vip_helpers: self.helpers.vip_reload(),
+            observer: None,
         }
     }
 
@@ -260,7 +261,10 @@ impl Startup {
         let watch = ends.watch.map(|watch| Arc::new(Mutex::new(watch)));
         let backends = self.plan.permits.all().zip(ends.groups).map(|(lease, group)| {
             let backend = DefaultVipBackend::new(lease.clone(), group.agent).watching_with(watch.clone());
-            (Box::new(backend.with_prober(group.prober)) as Box<dyn VipBackend>, group.notify)
+            (
+                Box::new(backend.with_prober(group.prober).with_policy(group.policy)) as Box<dyn VipBackend>,
+                group.notify,
+            )
         });
         let start = |node| {
             let mut cluster = Cluster::start_spread(node, addresses, backends.collect())?;
@@ -273,6 +277,7 @@ impl Startup {
     }
 
     fn start_engine(self, cluster: Option<&Cluster>, reloader: &mut Reloader) -> Result<Arc<Engine>, String> {
+        reloader.observer = cluster.map(|cluster| cluster.observer().clone());
         let messages = &reloader.messages;
         let process = reloader.process.insert(Arc::new(self.process_info(messages)));
         let config = Arc::clone(&self.config);
@@ -302,22 +307,9 @@ impl Startup {
             threads: self.plan.threads,
         });
         if let Some(state) = self.inherited_state {
-            inherit(&self.plan, state, cluster, messages);
+            state.import(&self.plan, cluster, messages);
         }
         let engine = Engine::start(self.plan, self.sockets, hooks);
         engine.map(Arc::new).map_err(|error| cannot("start the traffic threads", &error))
-    }
-}
-
-/// Continues from the `state` of the previous worker. This runs without privileges, as that worker did.
-fn inherit(plan: &Plan, state: OwnedFd, cluster: Option<&Cluster>, messages: &Messages) {
-    let state = memory_file::read(state).map_err(|error| error.to_string());
-    if let Err(why) = state.and_then(|state| lb_core::engine::import_state(plan, &state)) {
-        messages.warning(&format!("Cannot take over the state of the previous worker: {why}"));
-    }
-    if let Some(observer) = cluster.map(|cluster| cluster.observer().clone()) {
-        // Without this thread, the turn ends by a timeout.
-        let _ =
-            std::thread::Builder::new().name("lb-rejoin".into()).spawn(move || observer.end_restart_turn());
     }
 }

@@ -22,6 +22,7 @@ mod exit;
 mod fixed;
 mod helpers;
 mod identity;
+mod inheritance;
 mod invocation;
 mod launch;
 pub(crate) mod limits;
@@ -53,6 +54,7 @@ use config_writer::ConfigWriter;
 use haproxy_cfg_parser::model::Config;
 use helpers::PrivilegedHelpers;
 pub(crate) use identity::Identity;
+use inheritance::Inheritance;
 pub(crate) use invocation::{Invocation, SUCCESSOR_FLAG};
 use lb_cluster::files;
 use lb_core::compile::Plan;
@@ -66,7 +68,6 @@ use nix::sys::prctl;
 use pidfile::PidFile;
 use protocol::MasterSettings;
 use std::io;
-use std::os::fd::OwnedFd;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -158,7 +159,7 @@ struct Startup {
     sockets: Sockets,
     settings: MasterSettings,
     /// The state of the worker that this one replaces.
-    inherited_state: Option<OwnedFd>,
+    inherited_state: Option<Inheritance>,
     pidfile: Option<PidFile>,
     master: Option<MasterSocket>,
     membership: Option<Membership>,
@@ -190,20 +191,21 @@ fn prepare(
     // Raise the limits before binding: with many addresses or threads, the listeners alone may
     // exceed them.
     raise_limits(&limits, config.global.strict_limits.unwrap_or(true), messages)?;
+    let bind_failed = |errors: Vec<listen::BindError>| {
+        errors.iter().for_each(|error| messages.alert(&error.to_string()));
+        "Some protocols failed to start their listeners! Exiting.".to_owned()
+    };
     let (offered, old) = match role {
         Role::First(_) => (offered, options.predecessors.as_ref()),
         Role::Successor(successor) => {
             // Find the errors of the later steps now, before the running cluster node stops.
             load::check_restart(&config, &load::HostWorld::new(options))?;
             let files = listen::SocketFiles::prepare(&listen::addresses(&plan), &plan);
-            successor.socket_files = Some(files.map_err(|error| error.to_string())?);
+            successor.socket_files = Some(files.map_err(bind_failed)?);
             (Offered::from_predecessor(successor.next_step()?), None)
         }
     };
-    let sockets = predecessors::take_over(old, || listen::bind(&plan, &offered)).map_err(|errors| {
-        errors.iter().for_each(|error| messages.alert(&error.to_string()));
-        "Some protocols failed to start their listeners! Exiting.".to_owned()
-    })?;
+    let sockets = predecessors::take_over(old, || listen::bind(&plan, &offered)).map_err(bind_failed)?;
     drop(offered);
     reclaimer::trim_memory(&config);
     if membership.is_some() {
@@ -216,14 +218,22 @@ fn prepare(
     }
     let (layout, inherited_state, master_sockets) = match role {
         Role::First(_) => (Layout::of(options, &config, &identity), None, MasterSocket::arguments(options)),
-        Role::Successor(successor) => (Layout::SUCCESSOR, successor.next_step()?.pop(), Vec::new()),
+        Role::Successor(successor) => {
+            let inheritance = Inheritance::new(successor.next_step()?, successor.is_fallback());
+            (Layout::SUCCESSOR, Some(inheritance), Vec::new())
+        }
     };
     let helpers = membership.as_ref().map(PrivilegedHelpers::new).transpose()?.unwrap_or_default();
     let config_writer = match &membership {
         Some(_) if !is_witness => ConfigWriter::create(options, &config),
         _ => Ok(None),
     };
-    let config_writer = config_writer.map_err(|error| cannot("create a socket pair", &error))?;
+    let mut config_writer = config_writer.map_err(|error| cannot("create a socket pair", &error))?;
+    if let (Some((_, writer)), Role::Successor(successor)) = (&mut config_writer, &role)
+        && let Some((_, text)) = successor.sources.first()
+    {
+        writer.runs(text.clone());
+    }
     let master = match (&master_sockets[..], layout.monitor) {
         ([], _) => None,
         (words, Some(MonitorMode::Master)) => Some(MasterSocket::open(words).map_err(|error| {

@@ -25,7 +25,7 @@ pub(crate) enum Message {
     },
     /// To a worker: reply with the listening sockets.
     OfferSockets,
-    /// To a worker: stop the cluster node, suspend the runtime API, and reply with a file that holds the state.
+    /// To a worker: stop the cluster node, suspend the runtime API, and reply with the files that hold the state.
     Release { hard: bool },
     /// To a worker whose successor has failed: resume the runtime API. No reply.
     Resume,

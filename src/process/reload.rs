@@ -10,6 +10,7 @@
 use super::bundle::{Bundle, Overlay, Recorder, Replay};
 use super::channel::Channel;
 use super::fixed::FixedSettings;
+use super::helpers::VipReload;
 use super::protocol::{Attempt, MasterSettings, Message};
 use super::signals::Signals;
 use crate::cli::Options;
@@ -19,6 +20,7 @@ use crate::message::Messages;
 use crate::sys;
 use haproxy_cfg_parser::World;
 use haproxy_cfg_parser::model::Config;
+use lb_cluster::status::Observer;
 use lb_cluster::transport::Identity;
 use lb_core::compile::Plan;
 use lb_core::engine::{Engine, Yielding};
@@ -48,6 +50,10 @@ pub(crate) struct Reloader {
     pub(crate) identity: Option<Identity>,
     /// Service that accesses files on behalf of the unprivileged worker. Only set in the monitor process.
     pub(crate) broker: Option<Broker>,
+    /// Passes changed VIPs to the helpers. Does nothing in the unprivileged worker.
+    pub(crate) vip_helpers: VipReload,
+    /// The cluster node. Only set in the process that carries traffic.
+    pub(crate) observer: Option<Observer>,
 }
 
 /// Time that another process gets to load a configuration.
@@ -62,13 +68,20 @@ const RELOAD_STACK_SIZE: usize = 8 << 20;
 /// Error message for a configuration without listeners.
 const NO_LISTENER_MESSAGE: &str = "No enabled listener found (check for 'bind' directives) !";
 
+const OTHER_TERMS_MESSAGE: &str = "config : nodes with different cluster names or 'guard' settings reject each \
+    other; change these with all nodes stopped.";
+
 /// Reason why a reload was rejected; empty if it has already been printed.
 type ReloadError = String;
 
 impl Reloader {
     fn parse(&self, world: &dyn World) -> Result<Parsed, ReloadError> {
         let sources = load::sources(&self.options, world).map_err(|failure| failure_message(&failure))?;
-        Ok(load::parse(&self.options, sources, world))
+        let parsed = load::parse(&self.options, sources, world);
+        if parsed.is_valid() {
+            self.fixed.check_new_interfaces(&parsed.config)?;
+        }
+        Ok(parsed)
     }
 
     /// Compiles a configuration for the running worker, whose plan is `previous`.
@@ -80,7 +93,12 @@ impl Reloader {
         messages: &Messages,
     ) -> Result<Loaded, ReloadError> {
         messages.reset_warnings();
-        let cluster = self.fixed.cluster.as_ref().map(|cluster| (cluster, &self.fixed.cluster_options));
+        let (cluster, options) = if self.fixed.changes_only_vips(&parsed.config) {
+            (parsed.config.cluster.clone(), parsed.config.cluster_options.clone())
+        } else {
+            (self.fixed.cluster.clone(), self.fixed.cluster_options.clone())
+        };
+        let cluster = cluster.as_ref().map(|cluster| (cluster, &options));
         let stage = Stage::Reload { threads: self.fixed.threads, previous, cluster };
         let loaded = load::compile(parsed, &self.options, messages, world, stage)
             .map_err(|why| failure_message(&why))?;
@@ -123,6 +141,11 @@ impl Reloader {
                 return Err(
                     "config : this node has no 'node' line and would not rejoin after a restart.".to_owned()
                 );
+            }
+            if let (Some(old), Some(new)) = (&self.fixed.cluster, &loaded.config.cluster)
+                && (&old.name, old.guard) != (&new.name, new.guard)
+            {
+                return Err(OTHER_TERMS_MESSAGE.to_owned());
             }
             load::check_restart(&loaded.config, &world)
                 .map_err(|why| format!("this node could not restart: {why}"))?;
@@ -176,6 +199,7 @@ impl Reloader {
         if let Some(broker) = &self.broker {
             broker.restrict(grants);
         }
+        self.adopt_vips(&loaded.config);
         let settings = MasterSettings::of(&loaded);
         run_yielding(|| super::reclaimer::free(loaded));
         Ok(Attempt::Applied(settings))
@@ -229,6 +253,7 @@ impl Reloader {
         if let (Some(identity), Some(renewed)) = (&self.identity, &loaded.renewed_credentials) {
             identity.renew(renewed);
         }
+        self.adopt_vips(&loaded.config);
         let options = &self.options;
         self.messages.set_quiet(loaded.config.global.quiet && !options.verbose && !options.debug);
         if let Some(process) = &self.process {
@@ -238,8 +263,17 @@ impl Reloader {
         }
     }
 
+    fn adopt_vips(&mut self, config: &Config) {
+        if self.fixed.changes_only_vips(config) {
+            self.vip_helpers.apply(config);
+            self.observer.iter().for_each(|node| node.set_vips(cluster::first_group_vips(config).0));
+            self.fixed.cluster.clone_from(&config.cluster);
+            self.fixed.cluster_options.clone_from(&config.cluster_options);
+        }
+    }
+
     fn bind(&self, known: &[String], plan: &Plan) -> Result<(Sockets, SocketFiles), ReloadError> {
-        let files = SocketFiles::prepare(known, plan).map_err(|error| vec![error]);
+        let files = SocketFiles::prepare(known, plan);
         files.and_then(|files| Ok((listen::bind_new(known, plan)?, files))).map_err(|errors| {
             errors.iter().for_each(|error| self.messages.alert(&error.to_string()));
             "Some protocols failed to start their listeners!".to_owned()

@@ -42,6 +42,11 @@ impl Successor {
         Some(Self { master, request: id, socket_files: None, sources })
     }
 
+    /// Returns whether this process restores the previous configuration, after another successor has failed.
+    pub(super) fn is_fallback(&self) -> bool {
+        !self.sources.is_empty()
+    }
+
     /// Reports the success of a step, waits for the next one, and returns the descriptors for it.
     pub(super) fn next_step(&mut self) -> Result<Vec<OwnedFd>, String> {
         match self.master.reply(self.request, Message::Done, Vec::new()).and_then(|()| self.master.read()) {

@@ -10,7 +10,7 @@ use super::reclaimer::PlanReclaimer;
 use super::reload::Reloader;
 use super::signals::{Signals, die_by, wait};
 use super::vacate::vacate;
-use super::{cannot, memory_file, report};
+use super::{cannot, inheritance, report};
 use crate::message::Messages;
 use lb_cluster::Cluster;
 use lb_core::engine::Engine;
@@ -80,6 +80,7 @@ pub(crate) fn serve(
         reclaimer: PlanReclaimer::new(Arc::clone(&engine)),
         stopping: Stopping::No,
         ends_by: None,
+        push_state: Vec::new(),
     };
     loop {
         let monitor_fd = worker.monitor.map(|channel| channel.as_fd());
@@ -119,6 +120,8 @@ struct Worker<'a> {
     stopping: Stopping,
     /// The signal with which the process terminates itself after draining.
     ends_by: Option<Signal>,
+    /// The state of a configuration push at the time when the cluster node stopped for a successor.
+    push_state: Vec<u8>,
 }
 
 impl Worker<'_> {
@@ -140,7 +143,7 @@ impl Worker<'_> {
             Message::OfferSockets => {
                 self.engine.offer_sockets().map_err(|error| cannot("pass the sockets", &error))
             }
-            Message::Release { hard } => self.release(hard, signals).map(|state| vec![state]),
+            Message::Release { hard } => self.release(hard, signals),
             Message::Resume => {
                 self.engine.hold_runtime_api(false);
                 return true;
@@ -163,8 +166,8 @@ impl Worker<'_> {
         true
     }
 
-    /// Makes way for a successor, and returns a file with the state for it. Traffic continues, except to the VIPs.
-    fn release(&mut self, hard: bool, signals: &mut Signals) -> Result<OwnedFd, String> {
+    /// Makes way for a successor, and returns the files with the state for it. Traffic continues, except to the VIPs.
+    fn release(&mut self, hard: bool, signals: &mut Signals) -> Result<Vec<OwnedFd>, String> {
         if let Some(cluster) = self.cluster.as_ref() {
             vacate(cluster, self.engine, hard, signals);
             if signals.has_stop_signal() {
@@ -172,8 +175,10 @@ impl Worker<'_> {
             }
         }
         self.engine.hold_runtime_api(true);
-        drop(self.cluster.take());
-        memory_file::create(&self.engine.export_state()).map_err(|error| cannot("save the state", &error))
+        if let Some(cluster) = self.cluster.take() {
+            self.push_state = cluster.observer().export_push();
+        }
+        inheritance::export(self.engine, &self.push_state).map_err(|error| cannot("save the state", &error))
     }
 
     /// Handles the cluster node's requests to write configuration files.

@@ -5,7 +5,7 @@ use crate::cluster::backend::BackendServer;
 use crate::cluster::layout::{self, members};
 use crate::cluster::site::TIMEOUT;
 use crate::cluster::watch::{Watch, probe_once};
-use lb_harness::{Launch, Proxy, command, eventually, priority};
+use lb_harness::{Launch, Proxy, command, eventually};
 use nix::sys::signal::Signal;
 use std::fs;
 use std::net::{SocketAddr, TcpListener};
@@ -157,10 +157,6 @@ impl Fleet {
 
 #[test]
 fn push_applies_to_all_nodes_or_none() {
-    // A lower priority would starve Raft threads that are not real-time.
-    if priority::is_realtime_permitted() {
-        priority::match_reload_thread();
-    }
     let fleet = Fleet::start(&[]);
     let (all, last) = (if layout::is_pair() { "lb1 and lb2" } else { "lb1, lb2 and lb3" }, layout::last());
     let watch: Vec<_> = fleet.own.iter().map(|own| Watch::start(*own)).collect();
@@ -380,4 +376,43 @@ fn concurrent_pushes_never_get_the_same_version() {
     fleet.assert_runs(newest.0, &fleet.config(newest.0, ""));
     // The rejected pushes must have released their reservations.
     fleet.push_ok(1, &fleet.config("last", ""), "--watch 1");
+}
+
+#[test]
+fn push_that_needs_new_workers_is_followed_to_its_verdict() {
+    let fleet = Fleet::start(&["-W"]);
+    let dead = "backend dead\n server s 127.0.0.1:1 check inter 100ms";
+    fleet.push_ok(0, &fleet.config("two", dead), "--watch 1 --min-up 0");
+    let watch: Vec<_> = fleet.own.iter().map(|own| Watch::start(*own)).collect();
+    // The new workers must know that the server was already down.
+    let three = fleet.config("three", dead).replace("nbthread 1", "nbthread 2");
+    fleet.push_ok(0, &three, "--watch 1");
+    fleet.assert_runs("three", &three);
+    assert_eq!(fleet.all_stderr().matches("because 'nbthread' has changed").count(), members().len());
+
+    let (code, output) = fleet.push(0, &fleet.config("four", &dead.replace("dead", "new")), "--watch 3");
+    assert!(code == 1 && output.contains("Rolled back version 3: "), "{output}");
+    fleet.assert_runs("three", &three);
+    for seen in watch.into_iter().map(Watch::stop) {
+        assert!(seen.all_answered(), "{seen:?}");
+    }
+}
+
+#[test]
+fn node_returns_to_the_previous_version_if_its_new_worker_fails() {
+    let fleet = Fleet::start(&["-W"]);
+    let two = fleet.config("two", "");
+    fleet.push_ok(0, &two, "--watch 1");
+    // The cluster port is bound only after the old node has stopped.
+    let (code, output) = fleet.push(0, &(fleet.config("three", "") + " bind \"$OWN\"\n"), "--watch 5");
+    assert!(
+        code == 1 && output.contains("The new worker failed to start"),
+        "{output}\n{}",
+        fleet.all_stderr()
+    );
+    fleet.assert_runs("two", &two);
+    let has_quorum = || members().all(|index| fleet.cli(index, "show cluster").contains("quorum: yes"));
+    assert!(eventually(TIMEOUT, has_quorum), "{}", fleet.all_stderr());
+    let (code, output) = fleet.push(0, &two.replace("cluster edge", "cluster other"), "");
+    assert!(code == 1 && output.contains("different cluster names"), "{output}");
 }

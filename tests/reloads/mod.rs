@@ -113,7 +113,6 @@ fn reload_under_load(workload: &Workload) -> Measured {
 
 #[test]
 fn no_request_fails_and_no_socket_leaks() {
-    lb_harness::priority::match_reload_thread();
     let workload = Workload {
         rate: 400,
         reloads: 20,

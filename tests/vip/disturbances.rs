@@ -5,6 +5,7 @@ use crate::vip::takeover::{addresses, responds, session, sessions, site_with_loc
 use crate::vip::world::{VIP6, World};
 use lb_harness::{debian, eventually};
 use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 use std::io::{Read, Write};
 use std::net::TcpListener;
 use std::process::{Command, Stdio};
@@ -70,6 +71,36 @@ fn a_thousand_vips_move_together() {
     assert!(responds(&mut kept), "{}", site.all_logs());
     assert_eq!(addresses(&site, second).matches("inet 10.80.").count(), 998);
     assert!(!site.all_logs().contains("guard was lost"), "{}", site.all_logs());
+}
+
+#[test]
+fn a_reload_adds_and_removes_vips_in_place() {
+    let Some(site) = start("dr", " virtual-ip 10.77.0.101 interface eth0\n") else { return };
+    let holder = site.holder();
+    let mut kept = sessions(&site, 2);
+    let edit = |host, old, new| {
+        let file = site.world.path(&format!("{}.cfg", Site::name(host)));
+        std::fs::write(&file, std::fs::read_to_string(&file).unwrap().replace(old, new)).unwrap();
+    };
+    for host in 0..site.world.hosts {
+        edit(host, "10.77.0.101", "10.77.0.102");
+        site.reload(host);
+    }
+    let has_new_list = |host| {
+        let addresses = addresses(&site, host);
+        addresses.contains("10.77.0.102") && !addresses.contains("10.77.0.101")
+    };
+    wait_for(&site, || has_new_list(holder));
+    kept.push(session(&site, "10.77.0.102:82"));
+    edit(holder, "102 interface eth0", "102 interface eht0");
+    kill(Pid::from_raw(site.process(holder).unwrap().cast_signed()), Signal::SIGUSR2).unwrap();
+    wait_for(&site, || site.log(holder).contains("there is no interface 'eht0'"));
+    assert!(has_new_list(site.step_down(holder)));
+    assert!(
+        kept.iter_mut().all(responds) && !site.all_logs().contains("Starting a new worker"),
+        "{}",
+        site.all_logs()
+    );
 }
 
 #[test]

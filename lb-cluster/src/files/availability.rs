@@ -3,10 +3,11 @@
 
 use lb_core::compile::Plan;
 use lb_core::server::Server;
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// Per backend name: the number of servers up and the number of servers counted.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Availability(BTreeMap<String, (usize, usize)>);
 
 impl Availability {

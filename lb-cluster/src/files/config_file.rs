@@ -42,6 +42,12 @@ impl ConfigFile {
         self.running = self.text().ok();
     }
 
+    /// Records `text` as the running configuration.
+    #[doc(hidden)]
+    pub fn set_running(&mut self, text: Vec<u8>) {
+        self.running = Some(text);
+    }
+
     /// Reads the configuration file.
     ///
     /// # Errors

@@ -90,7 +90,7 @@ async fn reconcile(
     let failed = {
         let mut staging = files.staging();
         staging.version = version;
-        staging.failed.as_ref().map(|(number, _)| *number)
+        staging.results.failed.as_ref().map(|(number, _)| *number)
     };
     let step = step::next(register, me, &standing, failed);
     if step == Step::Idle {
@@ -135,7 +135,7 @@ async fn restore(
     let why = register.undone.as_ref().map_or("", |undone| &undone.why);
     match files.call_writer(Order::Restore).await {
         Ok(_) => {
-            files.staging().before = None;
+            files.staging().results.before = None;
             let text = format!("rolled back configuration version {version} on this node: {why}");
             log_once(Severity::Warning, text);
             Progress::More
@@ -165,11 +165,17 @@ async fn install(
         return Progress::RetryLater;
     };
     let before = files.availability();
+    {
+        // If the version needs a new worker, this task ends before the response.
+        let results = &mut files.staging().results;
+        (results.loading, results.before) = (Some(version.number), before);
+    }
     let installed = files.call_writer(Order::Install(version.number, text.to_vec())).await;
     let mut staging = files.staging();
+    staging.results.loading = None;
     match installed {
         Ok(_) => {
-            (staging.version, staging.before) = (version.number, before);
+            staging.version = version.number;
             drop(staging);
             log_once(
                 Severity::Notice,
@@ -177,7 +183,7 @@ async fn install(
             );
         }
         Err(why) => {
-            staging.failed = Some((version.number, why.clone()));
+            staging.results.failed = Some((version.number, why.clone()));
             drop(staging);
             let text = format!(
                 "cannot load configuration version {}, keeping the running configuration: {}",

@@ -32,6 +32,8 @@ pub use crate::compat::files::*;
 pub use crate::messages::config::Digest;
 pub(crate) use push::PushRequest;
 pub use push::{DONE, MIN_UP, WATCH};
+#[doc(hidden)]
+pub use push::{INTERRUPTED, TRIAL_EXTRA_TIME};
 pub use register::Register;
 pub use step::{Mark, Standing};
 
@@ -42,7 +44,7 @@ use crate::raft::{Node, Replica};
 use crate::runtime::now;
 use availability::Availability;
 use lb_core::admin::ActivePlan;
-use staging::{Candidate, StagingArea, Text};
+use staging::{Candidate, InstallResults, StagingArea, Text};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use writer::{ConfigWriter, Order, Report};
@@ -111,7 +113,7 @@ impl Files {
     /// without a quorum counts as rolled back. The cluster's own verdict replaces that once it is committed.
     fn local_register(&self) -> Register {
         let register = self.register();
-        match (&self.staging().abandoned, &register.trial) {
+        match (&self.staging().results.abandoned, &register.trial) {
             (Some((number, why)), Some(trial)) if trial.version.number == *number => register.taken_back(why),
             _ => register,
         }
@@ -120,13 +122,28 @@ impl Files {
     /// Rolls back the trial of version `number` on this node only. The next leader reads the reason from
     /// [`Self::condition`], and rolls back the other nodes.
     fn abandon_trial(&self, number: u64, why: String) {
-        self.staging().abandoned = Some((number, why));
+        self.staging().results.abandoned = Some((number, why));
         self.0.wake.notify_one();
     }
 
     /// Returns the configuration version running on this node.
     pub(crate) fn version(&self) -> u64 {
         self.staging().version
+    }
+
+    /// Returns what a new worker needs in order to continue a trial.
+    pub(crate) fn export(&self) -> Vec<u8> {
+        serde_json::to_vec(&self.staging().results).unwrap_or_default()
+    }
+
+    /// Continues from the result of [`Self::export`]. `has_failed` says that the new configuration did not start.
+    pub(crate) fn import(&self, state: &[u8], has_failed: bool) {
+        // The state is empty if the previous worker was not in a cluster.
+        let mut results: InstallResults = serde_json::from_slice(state).unwrap_or_default();
+        if let Some(number) = results.loading.take().filter(|_| has_failed) {
+            results.failed = Some((number, "The new worker failed to start; see the node's log.".to_owned()));
+        }
+        self.staging().results = results;
     }
 
     /// Queues a request to push a configuration to all nodes.
@@ -214,11 +231,12 @@ impl Files {
     fn condition(&self) -> TrialStatus {
         let min_up = self.register().trial.map_or(0, |trial| trial.min_up);
         let now = if min_up == 0 { None } else { self.availability() };
-        let desk = self.staging();
+        let StagingArea { version, results, .. } = &*self.staging();
         // Compare the available servers with those before the new configuration was loaded. A node that has
         // restarted since then has lost that baseline, and assumes that all servers were up.
-        let low = now.and_then(|now| now.find_regression(&desk.before.clone().unwrap_or_default(), min_up));
-        TrialStatus { version: desk.version, failed: desk.failed.clone().max(desk.abandoned.clone()), low }
+        let low =
+            now.and_then(|now| now.find_regression(&results.before.clone().unwrap_or_default(), min_up));
+        TrialStatus { version: *version, failed: results.failed.clone().max(results.abandoned.clone()), low }
     }
 }
 

@@ -26,6 +26,8 @@ pub const MIN_UP: u8 = 50;
 pub const WATCH: u64 = 60;
 /// First word of the response to a successful push. No other response starts with it.
 pub const DONE: &str = "Version";
+/// Start of the response of a node that stops during a push. The number of the version follows, if it has one.
+pub const INTERRUPTED: &str = "This node is stopping; a committed push continues";
 /// Error message of a node that does not accept pushes.
 pub(super) const PUSH_DISABLED_MESSAGE: &str = "Configuration pushes are disabled on this node: add \
     'shared-config on' to its 'cluster' section and restart it.";
@@ -39,7 +41,7 @@ const SUPERSEDED_MESSAGE: &str = "Another push was committed first. This push ch
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time to wait for the outcome of a configuration push, in addition to its trial period. It allows for
 /// loading the configuration and for a leader change.
-const TRIAL_EXTRA_TIME: Duration = Duration::from_secs(420);
+pub const TRIAL_EXTRA_TIME: Duration = Duration::from_secs(420);
 /// Polling interval while waiting for a pushed configuration to be validated, committed or rolled back.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Maximum wait for reachable nodes to roll back.

@@ -3,6 +3,7 @@
 
 use super::availability::Availability;
 use crate::messages::config::{CheckResult, ConfigResponse, Digest, PushId};
+use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -39,6 +40,15 @@ pub struct StagingArea {
     texts: Vec<(Digest, Text)>,
     /// Version of the configuration that this node is running.
     pub version: u64,
+    pub results: InstallResults,
+}
+
+/// This node's results for recent versions. A new worker inherits them as JSON, so rename no field.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct InstallResults {
+    /// Version that is being loaded.
+    pub loading: Option<u64>,
     /// Version number of a pushed configuration that this node failed to load, with the error message.
     pub failed: Option<(u64, String)>,
     /// Version whose trial failed on this node while there was no quorum to roll it back, with the reason.

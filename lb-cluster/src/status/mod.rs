@@ -61,6 +61,13 @@ pub(crate) struct Group {
 }
 
 impl Observer {
+    /// Replaces the VIPs of a cluster that has one group, all on interfaces. The privileged helpers receive the
+    /// list separately.
+    #[doc(hidden)]
+    pub fn set_vips(&self, vips: Vec<crate::vip::kernel::InterfaceAddress>) {
+        self.flags.reloaded_vips.send_replace(vips);
+    }
+
     /// Returns a snapshot of the node's current status.
     pub fn report(&self) -> Report {
         let groups: Vec<_> =

@@ -2,7 +2,7 @@
 
 use super::Observer;
 use super::command::ResponseFuture;
-use crate::files::{MIN_UP, PushRequest, WATCH};
+use crate::files::{Digest, INTERRUPTED, MIN_UP, PushRequest, Register, WATCH};
 use std::ops::RangeInclusive;
 use tokio::sync::oneshot;
 
@@ -44,12 +44,17 @@ pub(super) fn push(observer: &Observer, args: &[String]) -> Result<ResponseFutur
             _ => return Err(format!("Unknown option '{word}', or its value is missing.")),
         }
     }
-    observer.files.submit_push(wish)?;
+    let (files, digest) = (observer.files.clone(), Digest::of(text.as_bytes()));
+    let first = files.register().next_number();
+    files.submit_push(wish)?;
     Ok(Box::pin(async move {
         result_rx.await.unwrap_or_else(|_| {
-            Err("This node is stopping; a committed push continues. Check 'show cluster config' on \
-                 another node."
-                .to_owned())
+            let Register { trial, undone, .. } = files.register();
+            let tried =
+                trial.filter(|trial| trial.version.digest == digest).map(|trial| trial.version.number);
+            let number = tried.or(undone.map(|undone| undone.number).filter(|number| *number >= first));
+            let version = number.map(|number| format!(" as version {number}")).unwrap_or_default();
+            Err(format!("{INTERRUPTED}{version}. Check 'show cluster config' on another node."))
         })
     }))
 }

@@ -64,6 +64,18 @@ impl Observer {
         }
     }
 
+    /// Returns what the restarted node needs in order to continue the trial of a pushed configuration.
+    #[doc(hidden)]
+    pub fn export_push(&self) -> Vec<u8> {
+        self.files.export()
+    }
+
+    /// Continues from [`Self::export_push`]. `has_failed` says that the new configuration did not start.
+    #[doc(hidden)]
+    pub fn import_push(&self, state: &[u8], has_failed: bool) {
+        self.files.import(state, has_failed);
+    }
+
     fn restarting_peer(&self) -> Option<String> {
         let names = self.view()?.status.seats.into_iter().map(|seat| seat.member.name);
         let mut peers = names.filter(|name| *name != self.about.me.name);

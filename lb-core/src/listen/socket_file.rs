@@ -36,12 +36,12 @@ impl SocketFiles {
     ///
     /// # Errors
     /// Fails if a file could not be created with its configured permissions.
-    pub fn prepare(known: &[String], plan: &Plan) -> Result<Self, BindError> {
+    pub fn prepare(known: &[String], plan: &Plan) -> Result<Self, Vec<BindError>> {
         let mut files = Self(Vec::new());
         // Of several lines with one path, the last one owns the file.
         for spec in plan.binds.iter().rev() {
             if let Some(path) = path(spec).filter(|path| files.0.iter().all(|change| change.path != *path)) {
-                files.add(known, spec, path).map_err(|failure| BindError::new(spec, failure))?;
+                files.add(known, spec, path).map_err(|failure| vec![BindError::new(spec, failure)])?;
             }
         }
         Ok(files)

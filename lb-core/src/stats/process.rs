@@ -1,6 +1,6 @@
 //! Process information reported in statistics.
 
-use crate::compile::Plan;
+use crate::plan::Plan;
 use haproxy_cfg_parser::Config;
 use haproxy_cfg_parser::model::{Address, Host, Level};
 use std::net::IpAddr;

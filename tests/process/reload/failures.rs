@@ -130,15 +130,14 @@ fn reload_without_free_descriptors_changes_nothing() {
     let worker = running.worker().unwrap();
     let more: String = (0..4).map(|_| format!(" bind {}\n", loopback::free_port().unwrap())).collect();
     let changed = format!("{head}{}", super::config_returning(&sandbox, "two")) + &more;
-    // Make the reload fail for lack of file descriptors: first in the monitor (master) process, which binds
-    // the new sockets, then in the worker, which receives them.
+    // Make the reload fail for lack of file descriptors: first in the monitor (master) process, which reads
+    // the file, then in the worker, which receives the new sockets.
     for pid in [running.pid(), worker] {
         let before = state(&sandbox);
         let (soft, hard) = open_files(pid).unwrap();
         let open = fs::read_dir(format!("/proc/{pid}/fd")).unwrap().count();
-        // Lower the open file limit so that only two more descriptors fit: one for the connection that
-        // sends `reload` and one for the configuration file.
-        limit(pid, "nofile", &format!("{}:{hard}", open + 2));
+        // Only one more descriptor fits. With any more, the monitor would read the file and raise its limit.
+        limit(pid, "nofile", &format!("{}:{hard}", open + 1));
         sandbox.write("lb.cfg", &changed);
         let answer = reload(&sandbox);
         assert!(answer.starts_with("Success=0\n--\n"), "{answer}");

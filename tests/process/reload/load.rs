@@ -2,7 +2,7 @@
 
 use super::{DEFAULTS, cli, connect, get, reload, start_master};
 use crate::process::program::{Sandbox, children, needs_lb};
-use lb_harness::{OkServer, eventually, loopback, priority};
+use lb_harness::{OkServer, eventually, loopback};
 use nix::sys::signal::Signal;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -95,7 +95,6 @@ fn no_request_fails(mode: &str, check: &str) {
     if !needs_lb() {
         return;
     }
-    priority::match_reload_thread();
     let servers = [OkServer::start().unwrap(), OkServer::start().unwrap()];
     let sandbox = Sandbox::new();
     let texts = configs(&sandbox, mode, check, [servers[0].address(), servers[1].address()]);

@@ -88,8 +88,7 @@ fn the_old_worker_stays_if_the_new_one_fails() {
     let busy = format!("node b\nlisten busy\nbind {}", busy.local_addr().unwrap());
     sandbox.write("secret", "long enough for a shared secret");
     // The last of these fails only after the old worker has exported its state.
-    let cluster =
-        "localpeer a\ncluster c\nnode a 127.0.0.1:7\nbind ADDRESS\nsecret-file secret\ndata-dir secret/data";
+    let cluster = "localpeer a\ncluster c\nnode a 127.0.0.1:7\nnode b 127.0.0.2:7\nnode c 127.0.0.3:7\nbind ADDRESS\nsecret-file secret\ndata-dir secret/data";
     let cluster = cluster.replace("ADDRESS", &lb_harness::loopback::free_port().unwrap().to_string());
     for (lines, error) in [
         ("user no-such-user", "no-such-user"),

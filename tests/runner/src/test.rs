@@ -33,7 +33,7 @@ const CPU_BOUND: &[&str] = &[
 /// - The count of shared health checks, because a node that is starved of CPU makes the others check more.
 /// - The even spread of health checks, because a stall makes them arrive in a burst.
 /// - An election among in-process nodes, because their threads do not have real-time priority.
-/// - Reload tests, because lb reloads at a low thread priority.
+/// - Reload tests, because their traffic must not time out.
 /// - Two tests of the demo, because Chromium starts slowly, and because the demo's health checks time out after
 ///   one second and would then mark the only remaining application server down.
 /// - VIP handover tests, because connections are dropped if the leadership transfer misses its deadline.
@@ -58,7 +58,7 @@ const TIMING_SENSITIVE: &[&str] = &[
 const LEASE_BOUND: &[&str] = &["cluster::", "shared::", "stack::", "vip::"];
 
 /// Name prefixes of the tests that run alone, because they count preemptions, which other tests also cause.
-const EXCLUSIVE: &[&str] = &["lb::process::reload::tests::low_priority_work_progresses"];
+const EXCLUSIVE: &[&str] = &["lb::process::reload::tests::yielding_work_progresses"];
 
 /// Third-party tests whose expectations depend on timing, one per line. They run alone.
 const RACY: &str = include_str!("../../regression/racy.txt");
@@ -112,8 +112,7 @@ impl Invocation {
     /// Returns the command that runs this test, through setsid(1) if that is installed.
     ///
     /// setsid gives each test its own session, and Linux divides CPU time equally between sessions (see
-    /// "autogroup" in sched(7)). Otherwise a test with many busy threads could starve other tests,
-    /// especially those that wait for lb's low-priority reload thread.
+    /// "autogroup" in sched(7)). Otherwise a test with many busy threads could starve other tests.
     pub fn command(&self) -> Command {
         let setsid = Tool { program: "setsid", package: "util-linux" }.find();
         let mut command = Command::new(setsid.as_ref().unwrap_or(&self.program));

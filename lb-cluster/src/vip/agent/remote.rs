@@ -118,13 +118,14 @@ impl Remote {
     /// a handover. Relay commands are sent in order.
     fn send_relay_command(&mut self, command: Command) {
         match command {
-            Command::Order(Order::Name(_)) | Command::Route(..) => {
-                if self.relay_backlog.len() >= MAX_RELAY_BACKLOG {
-                    return tracing::warn!(
-                        "cluster: cannot update the connection relay: too many updates are waiting"
-                    );
-                }
+            Command::Order(Order::Name(_)) | Command::Route(..)
+                if self.relay_backlog.len() >= MAX_RELAY_BACKLOG =>
+            {
+                return tracing::warn!(
+                    "cluster: cannot update the connection relay: too many updates are waiting"
+                );
             }
+            Command::Order(Order::Name(_)) | Command::Route(..) => {}
             _ if self.relay_backlog.is_empty() => return self.send_now(&command),
             _ => {}
         }
