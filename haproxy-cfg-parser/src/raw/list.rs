@@ -8,6 +8,8 @@ pub fn decode(file: &[u8]) -> String {
         return text;
     }
     let mut decoded = String::with_capacity(text.len());
+    let lone_crs: usize = text.lines().map(|line| line.trim_end_matches('\r').matches('\r').count()).sum();
+    let has_lf_line_ends = text.matches('\n').count() > lone_crs;
     for line in text.split_inclusive('\n') {
         // A file that was converted to Windows line ends twice has CR CR LF.
         let ended = line.strip_suffix('\n').map(|line| line.trim_end_matches('\r'));
@@ -15,6 +17,10 @@ pub fn decode(file: &[u8]) -> String {
             // Concatenated files have byte order marks after the first line too.
             decoded.push_str(part.trim_start_matches('\u{feff}'));
             decoded.push('\n');
+            // A stray CR must not turn the rest of a comment into an entry.
+            if has_lf_line_ends && line.trim_start_matches(['\u{feff}', ' ', '\t']).starts_with('#') {
+                break;
+            }
         }
         if ended.is_none() {
             decoded.pop();
@@ -84,5 +90,16 @@ fn mistake(pattern: &str) -> Option<&'static str> {
         Some("includes the text after '#'; move the comment to a line of its own")
     } else {
         None
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn cr_ends_a_comment_only_where_it_is_the_line_end() {
+        assert_eq!(decode(b"# was\rold\nnew\n"), "# was\nnew\n");
+        assert_eq!(decode(b"# list\rnew\n"), "# list\nnew\n");
     }
 }
