@@ -272,12 +272,19 @@ fn translate(text: &str) -> Cow<'_, str> {
             }
             '&' | '~' if class => out.extend(['\\', character]),
             '-' if class && last == '-' => out.push_str("\\-"),
+            // Since PCRE2 10.43, `{,n}` means `{0,n}`.
+            '{' if !class && lacks_minimum(rest.clone()) => out.push_str("{0"),
             '{' if !class && !is_repetition(rest.clone()) => out.push_str("\\{"),
             other => out.push(other),
         }
         last = character;
     }
     Cow::Owned(out)
+}
+
+/// Returns whether the text after a `{` has the form `,n}`.
+fn lacks_minimum(mut rest: impl Iterator<Item = char>) -> bool {
+    rest.next() == Some(',') && is_repetition(rest.take_while(|character| *character != ','))
 }
 
 /// Returns whether the text after a `{` has the form `n}`, `n,}` or `n,m}`.
@@ -305,6 +312,7 @@ mod tests {
 
     #[test]
     fn pcre_syntax_is_translated() {
+        assert_eq!(translate("a{,2}b{,}c{,1,}"), r"a{0,2}b\{,}c\{,1,}");
         for (pattern, text, holds) in [
             ("^a.c$", "abc", true),
             (r"a\/b", "a/b", true),
