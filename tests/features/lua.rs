@@ -380,6 +380,21 @@ fn held_payload_is_released_and_endless_services_answer_head() {
 }
 
 #[test]
+fn a_service_runs_to_its_end_for_head() {
+    let script = r#"local finished = 0
+        core.register_service("count", "http", function(applet)
+          applet:start_response()
+          applet:send(tostring(finished))
+          core.yield()
+          finished = finished + 1
+        end)"#;
+    let mut site = Site::new();
+    start(&mut site, script, "frontend f\n bind <0>\n http-request use-service lua.count");
+    Connection::open(site.at[0], false, None).unwrap().request("HEAD", "/", &[]).unwrap();
+    assert_eq!(get(site.at[0], "/", &[]).text(), "1");
+}
+
+#[test]
 fn services_see_the_length_of_chunked_bodies_and_may_send_nothing() {
     let script = r#"core.register_service("redirect", "http", function(applet)
           applet:set_status(302)

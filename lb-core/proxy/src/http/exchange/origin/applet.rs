@@ -12,9 +12,12 @@ use bytes::Bytes;
 use std::future::poll_fn;
 use std::io::{self, IoSlice};
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 /// Maximum number of bytes that are added to an applet's input at a time.
 const MAX_INPUT: usize = 16_384;
+/// Time for which an applet may produce a body that the response cannot have. It may be streaming without end.
+const MAX_DISCARD_TIME: Duration = Duration::from_millis(500);
 
 /// An applet and the progress of its two bodies.
 pub(crate) struct Running {
@@ -140,12 +143,27 @@ impl Run<'_> {
         let has_body = self.original_method != Method::Head
             && !matches!(head.status, ..200 | 204 | 304)
             && running.remaining != Some(0);
-        // Without a body, nothing would poll the applet after the head, so let it finish first. One that is still
-        // running after it has produced output may be streaming without end.
+        // Without a body, nothing would poll the applet after the head, so let it finish first.
         if !has_body {
             self.run_applet(&mut running, upload.as_deref_mut()).await?;
+            let rest = self.discard_output(&mut running, upload.as_deref_mut());
+            Box::pin(tokio::time::timeout(MAX_DISCARD_TIME, rest)).await.unwrap_or(Ok(()))?;
         }
         Ok(Local::applet(running, upload))
+    }
+
+    /// Runs the applet to its end.
+    async fn discard_output(
+        &mut self,
+        running: &mut Running,
+        mut upload: Option<&mut Pump>,
+    ) -> Result<(), Stop> {
+        while running.outcome.is_none() {
+            running.take_output();
+            tokio::task::yield_now().await;
+            self.run_applet(running, upload.as_deref_mut()).await?;
+        }
+        Ok(())
     }
 
     /// Polls the applet, and feeds it the request body, until it has a head or output, or has finished.
