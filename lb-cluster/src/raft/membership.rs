@@ -2,14 +2,14 @@
 
 use super::network::{Request, Response, send_request};
 use super::node::COMMIT_TIMEOUT;
-use super::{Error, Raft, Role, Seat, Status};
+use super::{Error, Raft, Role, Seat, Status, Types};
 use crate::runtime::{since, sleep, timeout};
 use crate::state::{Member, NodeId};
 use crate::transport::{self, Caller, Link};
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ClientWriteError, RaftError};
-use openraft::{ChangeMembers, RaftTypeConfig};
-use std::collections::BTreeSet;
+use openraft::{ChangeMembers, EntryPayload, Membership, Precondition, RaftMetrics, RaftTypeConfig};
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// Time allowed for a new node to copy the log and become a voter.
@@ -75,11 +75,39 @@ pub(super) async fn remove(raft: &Raft, node: NodeId, election: Duration) -> Res
     if let Some(hazard) = removal_hazard(&status, node, election).filter(|_| status.role == Role::Leader) {
         return Err(failed(hazard));
     }
-    let change = ChangeMembers::RemoveVoters(BTreeSet::from([node]));
-    match timeout(COMMIT_TIMEOUT, raft.change_membership(change, false)).await {
-        Ok(result) => result.map(drop).map_err(rejected),
+    let change = async {
+        announce_removal(raft, node).await?;
+        raft.change_membership(ChangeMembers::RemoveVoters(BTreeSet::from([node])), false)
+            .await
+            .map_err(rejected)
+    };
+    match timeout(COMMIT_TIMEOUT, change).await {
+        Ok(result) => result.map(drop),
         Err(_) => Err(failed(format!("no quorum within {} s", COMMIT_TIMEOUT.as_secs()))),
     }
+}
+
+/// Commits a joint configuration, from which `node` learns of its removal. Left to itself, openraft would skip that
+/// step and stop replicating to the node at once.
+async fn announce_removal(raft: &Raft, node: NodeId) -> Result<(), Error> {
+    let current = raft.metrics().borrow_watched().membership_config.clone();
+    let [voters] = &current.membership().get_joint_config()[..] else { return Ok(()) };
+    let nodes: BTreeMap<_, _> = current.nodes().map(|(id, member)| (*id, member.clone())).collect();
+    let joint =
+        Membership::new(vec![voters.clone(), voters - &BTreeSet::from([node])], nodes).map_err(failed)?;
+    let is_unchanged = Precondition::LastMembershipLogId { last_membership_log_id: *current.log_id() };
+    let entry =
+        raft.append_membership(joint, EntryPayload::Blank, [is_unchanged]).await.map_err(rejected)?.log_id;
+    let has_entry = |metrics: &RaftMetrics<Types>| {
+        metrics
+            .replication
+            .as_ref()
+            .and_then(|matched| matched.get(&node))
+            .is_none_or(|id| *id >= Some(entry))
+    };
+    // The wait fails if the node is down.
+    let _ = raft.wait(Some(JOINT_CONSENSUS_GRACE / 2)).metrics(has_entry, "removal").await;
+    Ok(())
 }
 
 /// Completes a membership change that a crash or a timeout has left in joint consensus. Until then, every
