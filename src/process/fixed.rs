@@ -3,7 +3,7 @@
 use super::helpers::VipReload;
 use super::limits;
 use crate::cluster;
-use haproxy_cfg_parser::model::{Cluster, ClusterOptions, Config, Global, Holding};
+use haproxy_cfg_parser::model::{Cluster, ClusterOptions, Config, CpuMap, Global, Holding};
 use nix::net::if_::if_nametoindex;
 use std::collections::BTreeSet;
 
@@ -46,12 +46,13 @@ impl FixedSettings {
     /// Returns a clause such as "'user' has changed" for each setting of `config` that the worker cannot adopt.
     pub(super) fn changes(&self, config: &Config) -> Vec<String> {
         let (old, new) = (&self.global, &config.global);
+        let pinning = |line: &CpuMap| (line.auto, line.first, line.last, line.cpus.clone());
         let typed = [
             ("nbthread", old.nbthread != new.nbthread),
             ("user", (&old.user, old.uid) != (&new.user, new.uid)),
             ("group", (&old.group, old.gid) != (&new.group, new.gid)),
             ("chroot", old.chroot != new.chroot),
-            ("cpu-map", format!("{:?}", old.cpu_map) != format!("{:?}", new.cpu_map)),
+            ("cpu-map", old.cpu_map.iter().map(pinning).ne(new.cpu_map.iter().map(pinning))),
             ("ulimit-n", old.ulimit_n != new.ulimit_n),
             ("node", old.node != new.node),
             ("stats timeout", old.stats_timeout != new.stats_timeout),
