@@ -19,7 +19,6 @@ fn sessions_match_byte_for_byte() {
             ("prompt;echo a\n", "master> a\n\nmaster> \nmaster> "),
             ("prompt\n@1\necho a\nexpert-mode on\n@", "master> $> a\n\n$> $(e)> master(e)> "),
             ("prompt i\necho a", "a\n\n"),
-            ("@2;echo a", "Can't find the target PID matching the prefix '@2'\n"),
             ("operator;@1 show cli level;user;operator;echo a", "operator\n\nPermission denied!\n"),
             ("user;reload", "Permission denied\n\n"),
             (
@@ -34,9 +33,13 @@ fn sessions_match_byte_for_byte() {
         }
         assert!(site.master("show startup-logs").contains("Loading success."));
         let mut session = connect(&site, "master.sock");
-        for (line, response) in
-            [("echo a\n", "a\n\n"), ("@1 echo b\n", "b\n\n"), ("@@1\n", "\n"), ("echo c\n", "c\n\n")]
-        {
+        for (line, response) in [
+            ("@2;echo x\n", "Can't find the target PID matching the prefix '@2'\n"),
+            ("echo a\n", "a\n\n"),
+            ("@1 echo b\n", "b\n\n"),
+            ("@@1\n", "\n"),
+            ("echo c\n", "c\n\n"),
+        ] {
             session.write_all(line.as_bytes()).unwrap();
             assert_eq!(read_until(&mut session, response), response);
         }

@@ -135,7 +135,8 @@ fn reload_without_free_descriptors_changes_nothing() {
     for pid in [running.pid(), worker] {
         let before = state(&sandbox);
         let (soft, hard) = open_files(pid).unwrap();
-        let open = fs::read_dir(format!("/proc/{pid}/fd")).unwrap().count();
+        // The limit applies to the numbers of descriptors, and those in use have gaps.
+        let open = (0..).find(|fd| fs::read_link(format!("/proc/{pid}/fd/{fd}")).is_err()).unwrap();
         // Only one more descriptor fits. With any more, the monitor would read the file and raise its limit.
         limit(pid, "nofile", &format!("{}:{hard}", open + 1));
         sandbox.write("lb.cfg", &changed);
