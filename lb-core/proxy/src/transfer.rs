@@ -89,7 +89,7 @@ impl State {
                 current: COMPRESSION_RATE.get().unwrap_or(0),
             },
             discoveries: plan.backends.load().iter().map(discoveries).collect(),
-            lists: plan.references.iter().map(|list| ListRecord::of(list)).collect(),
+            lists: plan.keyed_lists().map(|(key, list)| ListRecord::of(key, list)).collect(),
             assignments: plan.variables.config_hash,
             variables: variables(plan),
             ticket_seeds: plan.store.derived_ticket_keys.seeds(),
@@ -184,9 +184,8 @@ impl State {
 }
 
 impl ListRecord {
-    fn of(list: &Reference) -> Self {
-        let ((file, title, content_hash), is_edited, versions) =
-            (list.origin(), list.is_edited(), list.versions());
+    fn of((file, title, content_hash): (Option<&str>, &str, u64), list: &Reference) -> Self {
+        let (is_edited, versions) = (list.is_edited(), list.versions());
         let entries = versions
             .all()
             .take_while(|_| is_edited)

@@ -7,6 +7,7 @@ use super::change::Requester;
 use super::command::{Action, Outcome, RestrictedMode, RingSubscription, Severity};
 use super::{Context, Level, line};
 use crate::extension::LONGEST_PAYLOAD;
+use crate::plan::{Plan, fingerprint};
 use crate::service::{PIECE, Pieces};
 use std::io;
 use std::time::Duration;
@@ -65,6 +66,8 @@ struct Session<'a> {
     by: Requester,
     /// Generation of the configuration that was active when the client connected.
     connected_under: u64,
+    /// That configuration's [`socket_lines`].
+    socket_lines: Vec<u64>,
     mode: Mode,
     /// Whether the prompt shows the uptime.
     timed: bool,
@@ -105,6 +108,7 @@ where
         cluster_write: guest.shares,
         by: guest.by,
         connected_under: context.stage.plan().generation,
+        socket_lines: socket_lines(&context.stage.plan()),
         mode: Mode::Once,
         timed: false,
         severity: Severity::None,
@@ -115,6 +119,11 @@ where
         unread: Vec::new(),
     };
     session.run(stream, said).await
+}
+
+/// Returns the hashes of the `stats socket` lines.
+fn socket_lines(plan: &Plan) -> Vec<u64> {
+    plan.config.global.stats_sockets.iter().map(fingerprint).collect()
 }
 
 /// A command line and its payload, processed as one unit.
@@ -143,6 +152,9 @@ impl Session<'_> {
                     return close_session(stream, true).await;
                 }
                 buffer.drain(..input.consumed);
+                if self.is_revoked() {
+                    return close_session(stream, true).await;
+                }
                 if input.line.trim() == GET_SOCKETS {
                     return Ok(End::Sockets);
                 }
@@ -172,6 +184,15 @@ impl Session<'_> {
                 Ok(Err(error)) => return Err(error),
                 Ok(Ok(_)) => {}
             }
+        }
+    }
+
+    /// Returns whether a reload has changed or removed a `stats socket` line, and with it perhaps the client's rights.
+    fn is_revoked(&self) -> bool {
+        let plan = self.context.stage.plan();
+        plan.generation != self.connected_under && {
+            let lines = socket_lines(&plan);
+            self.socket_lines.iter().any(|line| !lines.contains(line))
         }
     }
 

@@ -4,7 +4,7 @@
 //! changes them, existing connections have not passed the new checks and must close.
 
 use crate::compile::{BindSpec, Plan};
-use crate::plan::{canonical_text, fingerprint};
+use crate::plan::{canonical_text, fingerprint, keeps_changes, named_environment};
 use haproxy_cfg_parser::model::Proxy;
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -63,6 +63,15 @@ fn rules(plan: &Plan, proxy: &Proxy) -> u64 {
         .iter()
         .filter(|table| table.spec.name == proxy.name || mentions(&text, &table.spec.name));
     let tables: Vec<usize> = tables.map(|table| Arc::as_ptr(table).addr()).collect();
-    let variables = text.contains("proc.").then_some(&plan.config.global.set_vars);
-    fingerprint(&(text.as_str(), files, tables, variables))
+    let variables = text.contains("proc.").then_some(plan.variables.config_hash);
+    // Every reload can change what a script decides, and with `reload-state file` what a list or variable holds.
+    let generation = (text.contains("lua.") || !keeps_changes(&plan.config)).then_some(plan.generation);
+    fingerprint(&(
+        text.as_str(),
+        files,
+        tables,
+        variables,
+        named_environment(&plan.config, &text),
+        generation,
+    ))
 }

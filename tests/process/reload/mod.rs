@@ -1,6 +1,7 @@
 //! Reloads by SIGUSR2 and by `reload` on the master socket, under load and with invalid
 //! configurations.
 
+mod access;
 mod failures;
 mod load;
 mod state;

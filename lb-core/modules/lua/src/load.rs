@@ -36,7 +36,12 @@ pub(crate) fn compile(context: &mut Context<'_>, setup: &Setup<'_>) -> State {
         Options { threads: setup.threads, maxconn: 0, world: setup.world, previous: None, held: &[] };
     let previous = setup.previous.map(|plan| &plan.variables);
     let shared = Arc::new(Shared {
-        assignments: Variables::preview(context.config, previous, &check_settings(context.config, &options)),
+        assignments: Variables::preview(
+            context.config,
+            setup.world,
+            previous,
+            &check_settings(context.config, &options),
+        ),
         settings: Settings::of(global),
         limits: context.message_limits(),
         version: setup.world.version(),

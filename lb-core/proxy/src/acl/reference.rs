@@ -26,7 +26,7 @@ pub struct Reference {
     pub file: Option<String>,
     /// Sample expression of the `acl` line, for inline patterns.
     title: String,
-    place: model::Place,
+    pub(crate) place: model::Place,
     id: AtomicU32,
     map: AtomicBool,
     acl: AtomicBool,

@@ -121,7 +121,7 @@ pub fn compile(
     compiler.store.plan_updates();
     let http_client = compiler.http_client(config, options);
     let tracking = compiler.link(config);
-    let (variables, found) = Variables::compile(config);
+    let (variables, found) = Variables::compile(config, options.world);
     compiler.findings.extend(found);
     if compiler.findings.iter().any(|diagnostic| diagnostic.severity == Severity::Alert) {
         // A line in `global` or `defaults` is compiled once per proxy that inherits it. Report each

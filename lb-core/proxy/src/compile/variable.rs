@@ -28,7 +28,7 @@ pub fn evaluate(plan: &Plan, name: &str, words: &[String]) -> Result<Option<Samp
     let text = format!("global\n {keyword} {}\n", words.join(" "));
     let (mut config, found) = parse(&[Source::new("CLI", text)], &SystemWorld::default());
     config.environment.clone_from(&plan.config.environment);
-    let (variables, compiled) = Variables::compile(&config);
+    let (variables, compiled) = Variables::compile(&config, &SystemWorld::default());
     let unmet = supported::check(&config);
     let mut all = found.iter().chain(&unmet).chain(&compiled);
     if let Some(finding) = all.find(|finding| finding.severity == Severity::Alert) {

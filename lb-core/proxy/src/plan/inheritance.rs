@@ -1,10 +1,11 @@
 //! What a plan has inherited from the configuration that it replaces.
 
-use super::Plan;
+use super::{Plan, fingerprint};
 use crate::acl::Reference;
 use crate::server::ServerRecord;
-use haproxy_cfg_parser::model::Config;
+use haproxy_cfg_parser::model::{Config, Place, Proxy};
 use std::collections::{HashMap, HashSet, VecDeque};
+use std::fmt::Debug;
 use std::sync::{Arc, MutexGuard, PoisonError};
 
 /// The environment variable that supplies the default of `reload-state`.
@@ -67,20 +68,56 @@ pub struct Inheritance {
     pub authority: Vec<u8>,
 }
 
+/// Identifies a pattern list across reloads, by its file, its sample expression and a hash.
+pub(crate) type ListKey<'a> = (Option<&'a str>, &'a str, u64);
+
+/// Returns the lines of `proxy` that can have inline patterns, each with what gives those their meaning.
+fn pattern_lines(proxy: &Proxy) -> impl Iterator<Item = (&Place, &dyn Debug)> {
+    let rules = [
+        &proxy.tcp_request_connection,
+        &proxy.tcp_request_session,
+        &proxy.tcp_request_content,
+        &proxy.tcp_response_content,
+        &proxy.http_request,
+        &proxy.http_response,
+        &proxy.http_after_response,
+        &proxy.redirects,
+    ];
+    let rules = rules.into_iter().flatten().map(|rule| (&rule.place, rule as &dyn Debug));
+    rules
+        .chain(proxy.acls.iter().map(|acl| (&acl.test.expr.place, &acl.name as &dyn Debug)))
+        .chain(proxy.use_backend.iter().map(|rule| (&rule.place, rule as &dyn Debug)))
+        .chain(proxy.use_server.iter().map(|rule| (&rule.place, rule as &dyn Debug)))
+}
+
 impl Plan {
+    /// Returns the pattern lists with their keys. The hash covers the configured patterns and, for inline ones, the
+    /// proxy and the ACL's name or the rule, so that an edit never moves to another ACL with the same patterns.
+    pub(crate) fn keyed_lists(&self) -> impl Iterator<Item = (ListKey<'_>, &Arc<Reference>)> {
+        let mut owners = HashMap::new();
+        for proxy in self.config.proxies.iter().rev() {
+            owners.extend(pattern_lines(proxy).map(|(place, line)| (place, (&proxy.name, line))));
+        }
+        self.references.iter().map(move |list| {
+            let (file, title, content) = list.origin();
+            let owner = file.is_none().then(|| owners.get(&list.place).ok_or(list.place.line));
+            ((file, title, fingerprint(&(content, owner))), list)
+        })
+    }
+
     /// Carries runtime edits over to the pattern lists whose source and contents are unchanged. A list that this
     /// plan's scripts have already edited keeps those contents.
     ///
-    /// `previous` yields each old list's [`Reference::origin`] and, if the list was edited, the value for `inherit`.
+    /// `previous` yields each old list's key and, if the list was edited, the value for `inherit`.
     pub(crate) fn inherit_lists<'a, T>(
         &'a self,
-        previous: impl Iterator<Item = ((Option<&'a str>, &'a str, u64), Option<T>)>,
+        previous: impl Iterator<Item = (ListKey<'a>, Option<T>)>,
         inherit: impl Fn(&Reference, T),
     ) {
         let mut known: HashMap<_, VecDeque<_>> = HashMap::new();
         previous.for_each(|(origin, edits)| known.entry(origin).or_default().push_back(edits));
-        for list in &self.references {
-            if let Some(Some(edits)) = known.get_mut(&list.origin()).and_then(VecDeque::pop_front)
+        for (key, list) in self.keyed_lists() {
+            if let Some(Some(edits)) = known.get_mut(&key).and_then(VecDeque::pop_front)
                 && !list.is_edited()
             {
                 inherit(list, edits);

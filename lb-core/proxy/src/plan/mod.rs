@@ -24,7 +24,7 @@ pub(crate) use inheritance::{ReloadState, Setting};
 #[doc(hidden)]
 pub use limits::MessageLimits;
 pub use saved::{Saved, States};
-pub use variables::Variables;
+pub use variables::{Variables, named_environment};
 
 use crate::acl::Reference;
 use crate::check::Settings;

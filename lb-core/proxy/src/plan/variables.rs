@@ -1,13 +1,13 @@
 //! The `set-var` and `set-var-fmt` lines of the `global` section, which set variables before the
 //! first connection.
 
-use super::{Context, fingerprint, keeps_changes};
+use super::{Context, canonical_text, fingerprint, keeps_changes};
 use crate::check::Settings;
 use crate::exchange::Exchange;
 use crate::log::{Format, Style};
 use crate::sample::{Expr, Place, Sample, VarKey, stage_process_variables};
-use haproxy_cfg_parser::Diagnostic;
 use haproxy_cfg_parser::model::{self, ActionArg, Config};
+use haproxy_cfg_parser::{Diagnostic, World};
 use std::sync::OnceLock;
 
 /// Process variables with their new values.
@@ -17,8 +17,9 @@ type Assignments = Vec<(VarKey, Option<Sample<'static>>)>;
 /// ones.
 #[derive(Debug, Default)]
 pub struct Variables {
-    /// Hash of the `set-var` lines, used to detect changes on reload.
-    pub(crate) config_hash: u64,
+    /// Hash of the `set-var` lines and their inputs, used to detect changes on reload.
+    #[doc(hidden)]
+    pub config_hash: u64,
     values: Vec<(VarKey, Value)>,
     /// Set by [`Self::adopt`].
     adopted: OnceLock<Assignments>,
@@ -26,18 +27,27 @@ pub struct Variables {
 
 impl Variables {
     /// Compiles the `set-var` lines and returns any diagnostics.
-    pub(crate) fn compile(config: &Config) -> (Self, Vec<Diagnostic>) {
+    pub(crate) fn compile(config: &Config, world: &dyn World) -> (Self, Vec<Diagnostic>) {
         let lines = &config.global.set_vars;
         let mut context = Context::new(config, None);
+        context.read = Some(world);
         let values = lines.iter().filter_map(|line| compile(&line.action, &mut context)).collect();
-        (Self { config_hash: fingerprint(lines), values, adopted: OnceLock::new() }, context.diagnostics)
+        let text = canonical_text(lines);
+        let maps: Vec<u64> = context.references.finish().iter().map(|map| map.origin().2).collect();
+        let config_hash = fingerprint(&(named_environment(config, &text), &text, maps));
+        (Self { config_hash, values, adopted: OnceLock::new() }, context.diagnostics)
     }
 
     /// Returns the assignments that activating `config` will make, without making them. Scripts need them while
     /// they load, when a reload can still fail. `previous` belongs to the running configuration.
     #[doc(hidden)]
-    pub fn preview(config: &Config, previous: Option<&Self>, settings: &Settings) -> Assignments {
-        let (variables, _) = Self::compile(config);
+    pub fn preview(
+        config: &Config,
+        world: &dyn World,
+        previous: Option<&Self>,
+        settings: &Settings,
+    ) -> Assignments {
+        let (variables, _) = Self::compile(config, world);
         stage_process_variables(|| match previous {
             Some(previous) => _ = variables.replace(previous, config, settings),
             None => variables.set(settings),
@@ -91,6 +101,15 @@ impl Variables {
     pub(crate) fn first(&self, exchange: &Exchange) -> Option<Sample<'static>> {
         self.values.first().and_then(|(_, value)| value.of(exchange))
     }
+}
+
+/// Returns the environment variables that the lines with this [`canonical_text`] may read.
+#[doc(hidden)]
+pub fn named_environment<'a>(config: &'a Config, text: &str) -> Vec<&'a (String, String)> {
+    let is_named = |name: &str| text.contains(&format!("env({name})")) || text.contains(&format!("{name:?}"));
+    let mut named: Vec<_> = config.environment.iter().filter(|(name, _)| is_named(name)).collect();
+    named.sort_unstable();
+    named
 }
 
 #[derive(Debug)]

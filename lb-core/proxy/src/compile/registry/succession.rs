@@ -126,8 +126,10 @@ fn continue_balancing(before: &Backend, backend: &Backend) {
 }
 
 fn inherit_lists(previous: &Plan, plan: &Plan) {
-    let lists = previous.references.iter().map(|list| (list.origin(), list.is_edited().then_some(list)));
-    plan.inherit_lists(lists, |list, known| list.inherit(known.versions().clone()));
+    if previous.references.iter().any(|list| list.is_edited()) {
+        let lists = previous.keyed_lists().map(|(key, list)| (key, list.is_edited().then_some(list)));
+        plan.inherit_lists(lists, |list, known| list.inherit(known.versions().clone()));
+    }
 }
 
 /// Applies the states loaded from server state files.
