@@ -17,9 +17,10 @@ pub(crate) enum Side {
     Daemon(Starter),
 }
 
-/// The daemon's handle to the parent that waits for it to become ready.
+/// The daemon's handle to the parent that waits for it to become ready. It also holds `/dev/null`, which cannot be
+/// opened after `chroot`.
 #[derive(Default)]
-pub(crate) struct Starter(Option<Channel>);
+pub(crate) struct Starter(Option<(Channel, File)>);
 
 impl Starter {
     /// Returns whether the process that started the daemon is still waiting, and so shares its standard streams.
@@ -31,14 +32,15 @@ impl Starter {
 /// Forks the daemon. In the parent, returns once the daemon is ready or has exited.
 ///
 /// # Errors
-/// Fails if `socketpair`, `fork` or `setsid` fails.
+/// Fails if `open`, `socketpair`, `fork` or `setsid` fails.
 pub(crate) fn detach() -> io::Result<Side> {
+    let null = File::options().read(true).write(true).open("/dev/null")?;
     let (ours, theirs) = Channel::pair()?;
     match sys::fork()? {
         ForkResult::Child => {
             drop(ours);
             setsid()?;
-            Ok(Side::Daemon(Starter(Some(theirs))))
+            Ok(Side::Daemon(Starter(Some((theirs, null)))))
         }
         ForkResult::Parent { child } => {
             drop(theirs);
@@ -57,8 +59,8 @@ impl Starter {
     /// Redirects the standard streams to `/dev/null` and notifies the waiting parent process, which then
     /// exits. Does nothing if lb runs in the foreground.
     pub(crate) fn ready(&mut self) {
-        if let Some(channel) = self.0.take() {
-            close_standard_streams();
+        if let Some((channel, null)) = self.0.take() {
+            close_standard_streams(&null);
             let _ = channel.send(Message::Ready, Vec::new()); // fails only if the parent was killed
         }
     }
@@ -66,17 +68,16 @@ impl Starter {
     /// In daemon mode, redirects the worker's standard streams to `/dev/null`. Unlike `ready`, this does
     /// not signal that startup is complete; the worker's parent does that.
     pub(crate) fn detach_worker(&mut self) {
-        if self.0.take().is_some() {
-            close_standard_streams();
+        if let Some((_, null)) = self.0.take() {
+            close_standard_streams(&null);
         }
     }
 }
 
 /// Redirects the standard streams to `/dev/null`. Merely closing them would let files opened later take
 /// descriptors 0 to 2.
-fn close_standard_streams() {
-    let Ok(null) = File::options().read(true).write(true).open("/dev/null") else { return };
-    let _ = dup2_stdin(&null); // fails only if interrupted by a signal, which leaves the stream open
-    let _ = dup2_stdout(&null);
-    let _ = dup2_stderr(&null);
+fn close_standard_streams(null: &File) {
+    let _ = dup2_stdin(null); // fails only if interrupted by a signal, which leaves the stream open
+    let _ = dup2_stdout(null);
+    let _ = dup2_stderr(null);
 }

@@ -1,6 +1,7 @@
 //! Privilege dropping for the worker: `user`, `group`, `uid`, `gid` and `chroot` (HAProxy manual,
 //! section 3.1).
 
+use super::invocation::{FileId, file_id};
 use haproxy_cfg_parser::model::{Class, Config, Global};
 use haproxy_cfg_parser::{Diagnostic, Severity};
 use nix::sys::prctl;
@@ -25,6 +26,8 @@ pub(crate) struct Identity {
     user: Option<Uid>,
     group: Option<Gid>,
     root: Option<String>,
+    /// The directory that `root` named when it was resolved.
+    root_id: Option<FileId>,
 }
 
 impl Identity {
@@ -52,6 +55,7 @@ impl Identity {
             user: user.filter(|id| id.as_raw() != 0),
             group: group.filter(|id| id.as_raw() != 0),
             root: global.chroot.clone(),
+            root_id: global.chroot.as_ref().and_then(|root| file_id(root.as_ref())),
         })
     }
 

@@ -22,7 +22,7 @@ use nix::poll::PollFlags;
 use nix::sys::signal::Signal;
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// Number of old workers above which the oldest is terminated, unless `mworker-max-reloads` is set.
 const MAX_FORMER_WORKERS: usize = 50;
@@ -57,8 +57,10 @@ pub(super) struct Monitor<'a> {
     pub(super) mode: MonitorMode,
     pub(super) invocation: Invocation,
     pub(super) settings: MasterSettings,
-    /// Whether the `pidfile` keyword applies.
-    pub(super) follows_pidfile: bool,
+    /// Whether a PID file is written in this mode.
+    pub(super) has_pidfile: bool,
+    /// `-p`, which overrides `pidfile`.
+    pub(super) pidfile_argument: Option<PathBuf>,
     /// Sender of systemd status notifications.
     pub(super) notify: Notify,
     pub(super) signals: Signals,
@@ -237,12 +239,12 @@ impl Monitor<'_> {
     /// Applies the master's part of a configuration that the worker now runs. Failures are only reported.
     fn apply(&mut self, settings: MasterSettings, hard: bool) {
         let old = std::mem::replace(&mut self.settings, settings);
-        if let Some(path) = &self.settings.pidfile
-            && self.follows_pidfile
-            && old.pidfile.as_ref() != Some(path)
-            && let Err(error) = PidFile::open(Path::new(path)).and_then(|mut file| file.write())
+        if let Some(path) = self.pidfile_argument.as_deref().or(self.settings.pidfile.as_ref().map(Path::new))
+            && self.has_pidfile
+            && (old.pidfile != self.settings.pidfile || !path.exists())
+            && let Err(error) = PidFile::open(path).and_then(|mut file| file.write())
         {
-            self.messages.alert(&super::cannot(&format!("create pidfile {path}"), &error));
+            self.messages.alert(&super::cannot(&format!("create pidfile {}", path.display()), &error));
         }
         for (newer, worker) in self.former.iter_mut().enumerate() {
             worker.reloads = worker.reloads.saturating_add(1);
@@ -320,6 +322,10 @@ impl Master for Monitor<'_> {
             self.notify.reload_failed();
         }
         ReloadOutcome { success, logs }
+    }
+
+    fn environment(&self) -> &[(String, String)] {
+        &self.settings.environment
     }
 
     fn programs(&self) -> Vec<(u32, String, std::time::Duration)> {

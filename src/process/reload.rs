@@ -11,6 +11,7 @@ use super::bundle::{Bundle, Overlay, Recorder, Replay};
 use super::channel::Channel;
 use super::fixed::FixedSettings;
 use super::helpers::VipReload;
+use super::identity::Identity as Privileges;
 use super::protocol::{Attempt, MasterSettings, Message};
 use super::signals::Signals;
 use crate::cli::Options;
@@ -40,8 +41,8 @@ pub(crate) struct Reloader {
     pub(crate) fixed: FixedSettings,
     /// Whether there is a monitor, which can start a new worker.
     pub(crate) has_monitor: bool,
-    /// Whether the worker has changed its user, group or root directory.
-    pub(crate) is_confined: bool,
+    /// The worker's user, group and root directory.
+    pub(crate) privileges: Privileges,
     /// Whether the scripts used the system directly when the worker started.
     pub(crate) scripts_use_system: bool,
     /// The figures of `show info`. Only set in the process that carries traffic.
@@ -60,6 +61,8 @@ pub(crate) struct Reloader {
 pub(super) const LOAD_TIMEOUT: Duration = Duration::from_secs(300);
 
 const PRIVILEGED_SCRIPT: &str = "a Lua script needs privileges while it loads";
+/// The error of a confined worker that cannot compile what its monitor has compiled.
+const NEEDS_PRIVILEGES: &str = "the configuration needs privileges while it loads";
 
 /// Stack size of the reload thread. It matches the main thread's default, so that a configuration that loads
 /// at startup also loads on a reload.
@@ -75,6 +78,10 @@ const OTHER_TERMS_MESSAGE: &str = "config : nodes with different cluster names o
 type ReloadError = String;
 
 impl Reloader {
+    fn is_confined(&self) -> bool {
+        !self.privileges.is_unchanged()
+    }
+
     fn parse(&self, world: &dyn World) -> Result<Parsed, ReloadError> {
         let sources = load::sources(&self.options, world).map_err(|failure| failure_message(&failure))?;
         let parsed = load::parse(&self.options, sources, world);
@@ -117,10 +124,13 @@ impl Reloader {
     /// Returns the reason why `config` needs a new worker, as far as that shows before it is compiled.
     fn needs_worker(&self, config: &Config) -> Option<String> {
         let mut reasons = self.fixed.changes(config);
+        if reasons.is_empty() && Privileges::resolve(config).is_ok_and(|now| now != self.privileges) {
+            reasons.push("its user, group or root directory has been replaced".to_owned());
+        }
         reasons.extend(
             self.fixed.excess_descriptors(config).map(|count| format!("it needs {count} file descriptors")),
         );
-        if self.is_confined && self.scripts_use_system && !config.modules.lua.is_empty() {
+        if self.is_confined() && self.scripts_use_system && !config.modules.lua.is_empty() {
             reasons.push(PRIVILEGED_SCRIPT.to_owned());
         }
         (!reasons.is_empty()).then(|| reasons.join(" and "))
@@ -167,7 +177,7 @@ impl Reloader {
         let (sockets, files) = self.bind(&listen::addresses(&running), &loaded.plan)?;
         engine.reload(Arc::clone(&loaded.plan), sockets, false).map_err(|error| error.to_string())?;
         files.commit();
-        self.commit(loaded);
+        self.commit(engine, loaded);
         Ok(())
     }
 
@@ -193,7 +203,10 @@ impl Reloader {
         fds.extend(sockets.into_fds());
         let grants = lb_core::compile::grants(&loaded.plan);
         self.broker.as_mut().map_or(Ok(()), |broker| broker.extend(&grants)).map_err(failed)?;
-        channel.call(Message::Reload { hard }, fds, LOAD_TIMEOUT, signals)?;
+        match channel.call(Message::Reload { hard }, fds, LOAD_TIMEOUT, signals) {
+            Err(why) if why == NEEDS_PRIVILEGES => return Ok(Attempt::NeedsWorker(why)),
+            reply => drop(reply?),
+        }
         files.commit();
         *known = listen::addresses(&loaded.plan);
         if let Some(broker) = &self.broker {
@@ -214,7 +227,7 @@ impl Reloader {
         }
         let loaded = self.compile(parsed, &recorder, None, &self.messages)?;
         super::programs::check_identities(&loaded.config)?;
-        if self.is_confined && lb_core::scripts_use_system(&loaded.plan) {
+        if self.is_confined() && lb_core::scripts_use_system(&loaded.plan) {
             return Ok(ControlFlow::Break(PRIVILEGED_SCRIPT.to_owned()));
         }
         Ok(ControlFlow::Continue((loaded, recorder.finish())))
@@ -239,17 +252,18 @@ impl Reloader {
                 let loaded = self.compile(self.parse(&replay)?, &replay, Some(&running), &silent)?;
                 raise_limits(&loaded, &silent).map(|()| loaded)
             });
-            loaded.map_err(|why| logs + &why)
+            loaded.map_err(|why| if self.is_confined() { NEEDS_PRIVILEGES.to_owned() } else { logs + &why })
         })?;
         let sockets = Sockets::received(&listen::addresses(&running), &loaded.plan, fds)
             .and_then(|sockets| engine.reload(Arc::clone(&loaded.plan), sockets, hard));
         sockets.map_err(|error| error.to_string())?;
-        self.commit(loaded);
+        self.commit(engine, loaded);
         Ok(())
     }
 
-    /// Applies the parts of the now running configuration that are outside the engine.
-    fn commit(&mut self, loaded: Loaded) {
+    /// Applies the parts of the now running configuration that are outside the plan.
+    fn commit(&mut self, engine: &Engine, loaded: Loaded) {
+        engine.resume();
         if let (Some(identity), Some(renewed)) = (&self.identity, &loaded.renewed_credentials) {
             identity.renew(renewed);
         }

@@ -2,6 +2,7 @@
 
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::signal::{SigSet, Signal};
+use nix::sys::signalfd::{SfdFlags, SignalFd};
 use signal_hook::iterator::backend::SignalDelivery;
 use signal_hook::iterator::exfiltrator::SignalOnly;
 use std::io;
@@ -9,10 +10,18 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::net::UnixStream;
 use std::time::Instant;
 
+const STOP_SIGNALS: [Signal; 3] = [Signal::SIGINT, Signal::SIGTERM, Signal::SIGUSR1];
+
 /// Blocks all signals until [`Signals::install`], leaving them pending. Processes and threads created
 /// in the meantime inherit the mask.
 pub(crate) fn block_all() {
     let _ = SigSet::all().thread_block(); // fails only for an invalid signal set
+}
+
+/// Returns whether a stop signal has arrived since [`block_all`], and consumes it.
+pub(super) fn take_blocked_stop_signal() -> bool {
+    let signals = SignalFd::with_flags(&STOP_SIGNALS.into_iter().collect(), SfdFlags::SFD_NONBLOCK);
+    signals.and_then(|signals| signals.read_signal()).is_ok_and(|signal| signal.is_some())
 }
 
 /// Pollable receiver of the signals that the process handles.
@@ -44,7 +53,7 @@ impl Signals {
     /// Returns whether a stop signal is pending. The signals stay pending, but no longer make the descriptor readable.
     pub(crate) fn has_stop_signal(&mut self) -> bool {
         self.collect();
-        self.held.iter().any(|signal| matches!(signal, Signal::SIGINT | Signal::SIGTERM | Signal::SIGUSR1))
+        self.held.iter().any(|signal| STOP_SIGNALS.contains(signal))
     }
 
     /// Returns a deadline that keeps an event loop from blocking while [`Self::has_stop_signal`] holds signals back.

@@ -7,7 +7,7 @@ use super::exit::WorkerExit;
 use super::master_cli::ReloadOutcome;
 use super::monitor::SIGNALS;
 use super::protocol::{MasterSettings, Message};
-use super::signals::{Signals, wait};
+use super::signals::{Signals, take_blocked_stop_signal, wait};
 use super::supervisor::Supervisor;
 use crate::load::SavedFile;
 use crate::message::Messages;
@@ -49,6 +49,9 @@ impl Successor {
 
     /// Reports the success of a step, waits for the next one, and returns the descriptors for it.
     pub(super) fn next_step(&mut self) -> Result<Vec<OwnedFd>, String> {
+        if take_blocked_stop_signal() {
+            return Err("A signal has cancelled the reload.".to_owned());
+        }
         match self.master.reply(self.request, Message::Done, Vec::new()).and_then(|()| self.master.read()) {
             Ok(Some(Envelope { id, message: Message::Bind | Message::Start, fds, .. })) => {
                 self.request = id;
@@ -68,8 +71,8 @@ impl Successor {
         settings: MasterSettings,
         messages: &Messages,
     ) -> io::Result<u8> {
-        let signals = Signals::install(SIGNALS)?;
-        if channel.await_ready() {
+        let mut signals = Signals::install(SIGNALS)?;
+        if channel.await_ready() && !signals.has_stop_signal() {
             self.socket_files.into_iter().for_each(SocketFiles::commit);
             messages.started();
             let version = version::VERSION.to_owned();

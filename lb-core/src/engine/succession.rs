@@ -3,9 +3,10 @@
 //! These methods block, so they must be called outside a runtime.
 
 use super::Engine;
-use crate::{listen, thread};
+use crate::{listen, process, thread};
 use std::io;
 use std::os::fd::OwnedFd;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
@@ -46,6 +47,7 @@ impl Engine {
     /// connections get a grace period for one more request.
     #[doc(hidden)]
     pub fn retire(&self) {
+        process::live().handed_over.store(true, Relaxed);
         self.repeat_on_threads(|| {
             if !thread::is_superseded() {
                 listen::hold_stats_sockets(true);

@@ -10,6 +10,7 @@ use crate::privileged::{self, Grants, Operation};
 use crate::process::{self, Severity};
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use tokio::task::JoinHandle;
 
@@ -70,12 +71,17 @@ impl Task for Writers {
         let files: Vec<_> =
             self.running.iter().map(|(path, (ring, _))| (path.clone(), content(ring).0)).collect();
         Box::pin(async move {
-            for (path, lines) in files {
+            for (path, lines) in files.into_iter().filter(|_| !has_successor()) {
                 // The process is exiting, and the periodic writer has reported any lasting failure.
                 let _ = privileged::write(Operation::Replace, &path, lines).await;
             }
         })
     }
+}
+
+/// Returns whether the files now belong to a process that replaces this one.
+fn has_successor() -> bool {
+    process::live().handed_over.load(Relaxed) && process::live().stopping.load(Relaxed)
 }
 
 /// Saves the content that an earlier process or ring left in `path` as `.bak`, then keeps the file current.
@@ -85,7 +91,7 @@ async fn keep_writing(path: String, ring: Arc<Ring>) {
         let _ = privileged::write(Operation::Replace, &format!("{path}.bak"), earlier).await;
     }
     let mut is_failing = false;
-    loop {
+    while !has_successor() {
         let (lines, end) = content(&ring);
         let written = privileged::write(Operation::Replace, &path, lines).await;
         if let (Err(error), false) = (&written, is_failing) {

@@ -112,11 +112,13 @@ pub(super) const COMMANDS: &[Command] = &[
         &["show", "env"],
         Level::Operator,
         "dump environment variables known to the process",
-        |_, _, args| {
-            let wanted =
-                std::env::vars_os().filter(|(name, _)| args.first().is_none_or(|wanted| name == wanted));
-            let text: String =
-                wanted.map(|(name, value)| format!("{}={}\n", name.display(), value.display())).collect();
+        |_, view, args| {
+            let wanted = view
+                .master
+                .environment()
+                .iter()
+                .filter(|(name, _)| args.first().is_none_or(|wanted| name == wanted));
+            let text: String = wanted.map(|(name, value)| format!("{name}={value}\n")).collect();
             if text.is_empty() {
                 CommandOutput::Error("Variable not found")
             } else {

@@ -85,6 +85,10 @@ pub(crate) struct WorkerInfo {
 pub(crate) trait Master {
     /// Returns the current worker, followed by the old ones that are still running, newest first.
     fn workers(&self) -> Vec<WorkerInfo>;
+    /// Returns the environment of the running configuration.
+    fn environment(&self) -> &[(String, String)] {
+        &[]
+    }
     /// Returns the PID, name and uptime of each running `program`.
     fn programs(&self) -> Vec<(u32, String, Duration)> {
         Vec::new()

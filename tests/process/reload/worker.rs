@@ -210,3 +210,91 @@ fn scripts_load_with_privileges_on_a_reload() {
         }
     }
 }
+
+#[test]
+fn a_reload_follows_a_replaced_root_and_resolves_names_outside_it() {
+    if !skip::unless_root() || !needs_lb() {
+        return;
+    }
+    let sandbox = Sandbox::new();
+    fs::create_dir(sandbox.path("jail")).unwrap();
+    let text = config(&sandbox, "chroot jail", "one");
+    let _master = start_master(&sandbox, &text);
+    fs::rename(sandbox.path("jail"), sandbox.path("old"))
+        .and_then(|()| fs::create_dir(sandbox.path("jail")))
+        .unwrap();
+    reload_with(&sandbox, &text);
+    assert_eq!(fs::read_link(format!("/proc/{}/root", info(&sandbox, "Pid"))).unwrap(), sandbox.path("jail"));
+    reload_with(&sandbox, &(text + " http-request deny if { src localhost }\n"));
+}
+
+#[test]
+fn a_daemon_releases_its_standard_output_under_chroot() {
+    if !skip::unless_root() {
+        return;
+    }
+    let sandbox = Sandbox::new();
+    sandbox.write("lb.cfg", &config(&sandbox, "chroot .\npidfile lb.pid", "one"));
+    let mut daemon = std::process::Command::new(program::path());
+    assert!(daemon.args(["-D", "-f", "lb.cfg"]).current_dir(sandbox.dir.path()).status().unwrap().success());
+    let output = fs::read_link(format!("/proc/{}/fd/1", info(&sandbox, "Pid"))).unwrap();
+    kill(Pid::from_raw(sandbox.pid_in("lb.pid").unwrap()), Signal::SIGTERM).unwrap();
+    assert_eq!(output.to_str(), Some("/dev/null"));
+}
+
+#[test]
+fn a_reload_resumes_listeners_and_restores_the_pid_file() {
+    let sandbox = Sandbox::new();
+    let master = start_master(&sandbox, &config(&sandbox, "pidfile lb.pid\nsetenv KEY a", "one"));
+    assert!(eventually(TIMEOUT, || fs::remove_file(sandbox.path("lb.pid")).is_ok()));
+    master.signal(Signal::SIGTTOU);
+    assert!(eventually(TIMEOUT, || connect(sandbox.front).is_err()));
+    reload_with(&sandbox, &config(&sandbox, "pidfile lb.pid\nsetenv KEY b", "two"));
+    assert!(eventually(TIMEOUT, || body(sandbox.front).as_deref() == Some("two")));
+    assert_eq!(sandbox.pid_in("lb.pid"), Some(master.pid()));
+    assert_eq!(command(&sandbox.path("master.sock"), "show env KEY; quit").trim(), "KEY=b");
+}
+
+#[test]
+fn a_stop_signal_to_a_loading_successor_only_fails_the_reload() {
+    if !needs_lb() {
+        return;
+    }
+    let sandbox = Sandbox::new();
+    let _master = start_master(&sandbox, &config(&sandbox, "", "one"));
+    sandbox.write("lb.cfg", &scripted(&sandbox, "node b", "os.execute('kill $PPID')"));
+    assert!(reload(&sandbox).starts_with("Success=0\n"));
+    assert_eq!(body(sandbox.front).unwrap(), "one");
+}
+
+#[test]
+fn an_old_worker_leaves_peers_and_ring_files_to_the_new_one() {
+    if !needs_lb() {
+        return;
+    }
+    let (sandbox, peer) = (Sandbox::new(), TcpListener::bind("127.0.0.1:0").unwrap());
+    let (local, remote) = (lb_harness::loopback::free_port().unwrap(), peer.local_addr().unwrap());
+    let peers = format!("peers p\n peer a {local}\n peer b {remote}\n table t type ip size 9\n");
+    let config = |node: &str, peers: &str| {
+        global(&sandbox, &format!("node {node}\nlocalpeer a"))
+            + &format!("{peers}ring r\n backing-file ring\n{DEFAULTS}frontend f\n bind {}\n", sandbox.front)
+            + " log ring@r local0\n log-format %HP\n option http-buffer-request\n timeout client 5m\n \
+               http-request return content-type a/b string x\n"
+    };
+    let mut master = start_master(&sandbox, &config("a", &peers));
+    let (mut session, mut slow) = (peer.accept().unwrap().0, connect(sandbox.front).unwrap());
+    session.write_all(b"200\n").unwrap();
+    super::get(&mut slow, "/first").unwrap();
+    slow.write_all(b"PUT /old HTTP/1.1\r\nhost: a\r\ncontent-length: 1\r\n\r\n").unwrap();
+    reload_with(&sandbox, &config("b", ""));
+    peer.set_nonblocking(true).unwrap();
+    while peer.accept().is_ok() {}
+    drop(session);
+    super::get(&mut connect(sandbox.front).unwrap(), "/new").unwrap();
+    assert!(!eventually(std::time::Duration::from_secs(3), || peer.accept().is_ok()));
+    slow.write_all(b"x").unwrap();
+    drop(slow);
+    master.wait_for_stderr("Former worker", 1);
+    assert!(eventually(TIMEOUT, || fs::read_to_string(sandbox.path("ring"))
+        .is_ok_and(|text| text.contains("/new"))));
+}

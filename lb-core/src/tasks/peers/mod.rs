@@ -13,6 +13,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, HashMap};
 use std::os::fd::OwnedFd;
 use std::rc::Rc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
@@ -241,7 +242,9 @@ impl SectionState {
                 // drops this task.
                 let _ = wakeup.changed().await;
             }
-            let Some(peer) = self.peer(index) else { return };
+            // A peer keeps one session per name, so connecting would displace the process that replaces this one.
+            let is_stopping = crate::process::live().stopping.load(Relaxed);
+            let Some(peer) = self.peer(index).filter(|_| !is_stopping) else { return };
             match handshake::connect(&self.section, peer).await {
                 Ok((io, rest)) => {
                     if std::mem::take(&mut failure_logged) {
