@@ -216,6 +216,10 @@ fn addresses(instance: &Entry, head: &mut GroupHead, out: &mut String, notes: &m
             notes.push(format!("'{}': not an IP address", line.words.join(" ")));
             continue;
         };
+        if [' ', '/'].iter().any(|end| out.contains(&format!("virtual-ip {ip}{end}"))) {
+            notes.push(format!("'{}': the address is already listed", line.words.join(" ")));
+            continue;
+        }
         let after = |word: &str| {
             let at = line.words.iter().position(|known| known == word)?;
             line.words.get(at + 1).map(String::as_str)
@@ -312,7 +316,7 @@ mod tests {
         vrrp_script way {\n script \"/usr/bin/ping -c1 10.0.0.254\"\n interval 2\n weight -20\n fall 3 }\n\
         vrrp_instance VI_1 {\n  state MASTER\n  interface eth0 # here\n  virtual_router_id 51\n  priority 101\n  advert_int 1\n\
         unicast_src_ip 10.0.0.1\n unicast_peer {\n 10.0.0.2\n 10.0.0.3\n }\n  authentication {\n auth_type PASS\n auth_pass s }\n\
-        virtual_ipaddress\n {\n 10.0.0.100/24 dev eth1 label eth1:0\n 10.0.0.101\n }\n track_script { chk\n way }\n track_interface {\n eth2\n }\n}\n";
+        virtual_ipaddress\n {\n 10.0.0.100/24 dev eth1 label eth1:0\n 10.0.0.101\n 10.0.0.100\n }\n track_script { chk\n way }\n track_interface {\n eth2\n }\n}\n";
 
     #[test]
     fn instances_become_a_section() {

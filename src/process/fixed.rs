@@ -61,7 +61,7 @@ impl FixedSettings {
         ];
         let untyped = KEYWORDS.map(|name| (name, !old.arguments(name).eq(new.arguments(name))));
         let mut changes = clauses(typed.into_iter().chain(untyped));
-        if self.changes_only_vips(config) {
+        if self.changes_only_vips(config) || self.is_incompatible_with_peers(config) {
             return changes;
         }
         let of_cluster = cluster::changed(self.cluster.as_ref(), config.cluster.as_ref())
@@ -76,6 +76,16 @@ impl FixedSettings {
         self.cluster.as_ref().zip(config.cluster.as_ref()).is_some_and(|(old, new)| {
             VipReload::suffices((old, &self.cluster_options), (new, &config.cluster_options))
         })
+    }
+
+    /// Returns whether a node that restarts with `config` could not rejoin the nodes that have not restarted yet.
+    pub(super) fn is_incompatible_with_peers(&self, config: &Config) -> bool {
+        let terms = |cluster: &Cluster| {
+            let first = cluster.groups().into_iter().next().filter(|_| cluster.spread);
+            let vips = first.map(|group| group.addresses.iter().map(|vip| vip.ip).collect::<Vec<_>>());
+            (cluster.name.clone(), cluster.guard, vips)
+        };
+        self.cluster.as_ref().zip(config.cluster.as_ref()).is_some_and(|(old, new)| terms(old) != terms(new))
     }
 
     /// Fails if the `cluster` section of `config` adds an interface that does not exist. A starting node waits for
@@ -159,6 +169,20 @@ mod tests {
             ["nbthread", "cpu-map", "set-dumpable"].map(|name| format!("'{name}' has changed"))
         );
         assert!(changes(all, &format!("\n\n{all}")).is_empty());
+    }
+
+    #[test]
+    fn a_node_does_not_restart_if_it_could_not_rejoin() {
+        let section = |vips: &[u8]| {
+            let vips: String =
+                vips.iter().map(|host| format!("virtual-ip 10.0.0.{host} bind-only\n")).collect();
+            format!("cluster a\nnode x 127.0.0.1:1\ndata-dir /d\nspread on\n{vips}")
+        };
+        assert_eq!(
+            changes(&section(&[1, 2]), &section(&[1, 3])),
+            ["cluster setting 'virtual-ip' has changed"]
+        );
+        assert!(changes(&section(&[1, 2]), &section(&[2, 1])).is_empty());
     }
 
     #[test]

@@ -20,7 +20,7 @@ use crate::load::{self, Failure, HostWorld, Loaded, Parsed, Stage};
 use crate::message::Messages;
 use crate::sys;
 use haproxy_cfg_parser::World;
-use haproxy_cfg_parser::model::Config;
+use haproxy_cfg_parser::model::{Cluster, Config};
 use lb_cluster::status::Observer;
 use lb_cluster::transport::Identity;
 use lb_core::compile::Plan;
@@ -28,6 +28,8 @@ use lb_core::engine::{Engine, Yielding};
 use lb_core::listen::{self, SocketFiles, Sockets};
 use lb_core::privileged::Broker;
 use lb_core::stats;
+use std::collections::HashSet;
+use std::net::IpAddr;
 use std::ops::ControlFlow;
 use std::os::fd::OwnedFd;
 use std::sync::atomic::Ordering;
@@ -71,6 +73,9 @@ const RELOAD_STACK_SIZE: usize = 8 << 20;
 /// Error message for a configuration without listeners.
 const NO_LISTENER_MESSAGE: &str = "No enabled listener found (check for 'bind' directives) !";
 
+const INCOMPATIBLE_MESSAGE: &str = "config : the cluster's name, 'guard', 'spread' or first VIP group has changed; \
+    restart lb on all nodes together to apply the section.";
+
 const OTHER_TERMS_MESSAGE: &str = "config : nodes with different cluster names or 'guard' settings reject each \
     other; change these with all nodes stopped.";
 
@@ -111,6 +116,9 @@ impl Reloader {
             .map_err(|why| failure_message(&why))?;
         if !loaded.listens() {
             return Err(NO_LISTENER_MESSAGE.to_owned());
+        }
+        if self.fixed.is_incompatible_with_peers(&loaded.config) {
+            messages.warning(INCOMPATIBLE_MESSAGE);
         }
         if !self.has_monitor {
             let config = &loaded.config;
@@ -266,6 +274,12 @@ impl Reloader {
         engine.resume();
         if let (Some(identity), Some(renewed)) = (&self.identity, &loaded.renewed_credentials) {
             identity.renew(renewed);
+        }
+        if self.fixed.changes_only_vips(&loaded.config) {
+            let vips = |cluster: &Option<Cluster>| -> HashSet<IpAddr> {
+                cluster.iter().flat_map(|cluster| &cluster.addresses).map(|vip| vip.ip).collect()
+            };
+            engine.end_sessions_to(&vips(&self.fixed.cluster) - &vips(&loaded.config.cluster));
         }
         self.adopt_vips(&loaded.config);
         let options = &self.options;

@@ -140,6 +140,12 @@ impl Worker<'_> {
                 self.engine.serve_session(fds.remove(0), level, buffered);
                 return true;
             }
+            Message::OfferSockets
+                if self.cluster.as_ref().is_some_and(|node| node.observer().has_permit()) =>
+            {
+                Err("A new worker would end 'cluster serve-alone'; reload when the quorum is back."
+                    .to_owned())
+            }
             Message::OfferSockets => {
                 self.engine.offer_sockets().map_err(|error| cannot("pass the sockets", &error))
             }

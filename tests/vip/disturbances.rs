@@ -6,8 +6,8 @@ use crate::vip::world::{VIP6, World};
 use lb_harness::{debian, eventually};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use std::io::{Read, Write};
-use std::net::TcpListener;
+use std::io::{ErrorKind, Read, Write};
+use std::net::{TcpListener, UdpSocket};
 use std::process::{Command, Stdio};
 
 /// Starts a cluster with a TCP frontend on port 82 of every VIP. `more` extends the `cluster` section.
@@ -78,6 +78,7 @@ fn a_reload_adds_and_removes_vips_in_place() {
     let Some(site) = start("dr", " virtual-ip 10.77.0.101 interface eth0\n") else { return };
     let holder = site.holder();
     let mut kept = sessions(&site, 2);
+    let mut removed = session(&site, "10.77.0.101:82");
     let edit = |host, old, new| {
         let file = site.world.path(&format!("{}.cfg", Site::name(host)));
         std::fs::write(&file, std::fs::read_to_string(&file).unwrap().replace(old, new)).unwrap();
@@ -91,6 +92,7 @@ fn a_reload_adds_and_removes_vips_in_place() {
         addresses.contains("10.77.0.102") && !addresses.contains("10.77.0.101")
     };
     wait_for(&site, || has_new_list(holder));
+    assert_ne!(removed.read(&mut [0]).map_err(|error| error.kind()), Err(ErrorKind::WouldBlock));
     kept.push(session(&site, "10.77.0.102:82"));
     edit(holder, "102 interface eth0", "102 interface eht0");
     kill(Pid::from_raw(site.process(holder).unwrap().cast_signed()), Signal::SIGUSR2).unwrap();
@@ -101,6 +103,19 @@ fn a_reload_adds_and_removes_vips_in_place() {
         "{}",
         site.all_logs()
     );
+}
+
+#[test]
+fn a_draining_node_still_sends_udp_responses() {
+    let Some(site) = start("du", "") else { return };
+    let holder = site.holder();
+    let _draining = sessions(&site, 1);
+    let client = site.world.on_client(|| UdpSocket::bind("0.0.0.0:5300").unwrap()).join().unwrap();
+    client.set_read_timeout(Some(TIMEOUT)).unwrap();
+    site.step_down(holder);
+    let script = "ip route add 10.77.0.99 dev eth0 src 10.77.0.100; bash -c 'echo >/dev/udp/10.77.0.99/5300'";
+    run(&site.world.host(holder), script);
+    assert_eq!(client.recv_from(&mut [0]).unwrap().1.ip().to_string(), "10.77.0.100");
 }
 
 #[test]

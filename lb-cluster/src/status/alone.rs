@@ -99,7 +99,7 @@ fn all_flags(observer: &Observer) -> impl Iterator<Item = &DriverFlags> {
 }
 
 /// Returns whether `cluster serve-alone on` is in effect.
-fn has_permit(observer: &Observer) -> bool {
+pub(super) fn has_permit(observer: &Observer) -> bool {
     all_flags(observer).any(|flags| is_set(&flags.has_permit))
 }
 

@@ -21,6 +21,12 @@ fn flag(node: &str) -> String {
 }
 
 impl Observer {
+    /// Returns whether `cluster serve-alone on` is in effect, which a restart would end.
+    #[doc(hidden)]
+    pub fn has_permit(&self) -> bool {
+        super::alone::has_permit(self)
+    }
+
     /// Blocks until no other node is restarting, or until `is_wanted` returns false. The restarted node must call
     /// [`Self::end_restart_turn`].
     #[doc(hidden)]

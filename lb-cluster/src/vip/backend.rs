@@ -178,7 +178,6 @@ impl VipBackend for DefaultVipBackend {
 
     fn drain(&mut self, until: Instant) {
         if let Some(agent) = &mut self.agent {
-            agent.set_quic_ports(self.listen_lease.quic_sockets().iter().map(|(port, _)| *port).collect());
             agent.drain(until);
         }
         self.listen_lease.part();

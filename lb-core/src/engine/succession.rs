@@ -1,10 +1,12 @@
-//! The old worker's side of a reload that starts a new worker.
+//! The steps of a reload that wait for all traffic threads, mostly to make way for a new worker.
 //!
 //! These methods block, so they must be called outside a runtime.
 
 use super::Engine;
-use crate::{listen, process, thread};
+use crate::{listen, process, sessions, thread};
+use std::collections::HashSet;
 use std::io;
+use std::net::IpAddr;
 use std::os::fd::OwnedFd;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::mpsc;
@@ -58,12 +60,21 @@ impl Engine {
         self.soft_stop();
     }
 
+    /// Terminates the sessions to `addresses`, and waits until they have closed, so that their clients learn of it
+    /// before the addresses are removed.
+    #[doc(hidden)]
+    pub fn end_sessions_to(&self, addresses: HashSet<IpAddr>) {
+        self.repeat_on_threads(move || {
+            sessions::kill(|row| row.dst.is_some_and(|dst| addresses.contains(&dst.ip().to_canonical()))) == 0
+        });
+    }
+
     /// Runs `step` on all traffic threads until it returns true on each.
-    fn repeat_on_threads(&self, step: impl Fn() -> bool + Copy + Send + 'static) {
+    fn repeat_on_threads(&self, step: impl Fn() -> bool + Clone + Send + 'static) {
         let deadline = Instant::now() + THREAD_TIMEOUT;
         let remaining = || deadline.checked_duration_since(Instant::now());
         while remaining().is_some() && !self.is_finished() {
-            let (sender, results) = mpsc::channel();
+            let ((sender, results), step) = (mpsc::channel(), step.clone());
             // The jobs are queued at once. The returned future would need a runtime.
             drop(self.shared.admin.errands.ask(move || sender.send(step())));
             let results = std::iter::from_fn(|| results.recv_timeout(remaining()?).ok());

@@ -143,11 +143,6 @@ impl<K: Kernel> VipAgent<K> {
         log_relay_error("update the connection relay", self.kernel.route(places, connections, relays));
     }
 
-    fn set_quic_ports(&mut self, ports: Vec<u16>) {
-        self.report.done += 1;
-        self.kernel.set_quic_ports(ports);
-    }
-
     fn set_farewell(&mut self, encoded: &[u8]) {
         self.report.done += 1;
         self.farewell = Farewell::from_bytes(encoded);

@@ -55,7 +55,6 @@ pub struct Remote {
     /// The VIPs whose established connections can drain after a handover, with their interfaces. Empty if
     /// draining is disabled.
     placed: Vec<InterfaceAddress>,
-    quic_ports: BTreeSet<u16>,
     farewell: Vec<u8>,
 }
 
@@ -74,7 +73,6 @@ impl Remote {
             relay_backlog: VecDeque::new(),
             service: None,
             placed: Vec::new(),
-            quic_ports: BTreeSet::new(),
             farewell: Vec::new(),
         }
     }
@@ -90,14 +88,6 @@ impl Remote {
     pub fn at(mut self, placed: Vec<InterfaceAddress>) -> Self {
         self.placed = placed;
         self
-    }
-
-    /// Sets the UDP ports that drain.
-    pub(in crate::vip) fn set_quic_ports(&mut self, ports: BTreeSet<u16>) {
-        if ports != self.quic_ports {
-            self.send_now(&Command::QuicPorts(ports.iter().copied().take(MAX_QUIC_LOCATIONS).collect()));
-            self.quic_ports = ports;
-        }
     }
 
     /// Selects the QUIC sockets and this node's VIPs from the list of a peer, whose configuration may differ.

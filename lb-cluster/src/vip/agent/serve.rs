@@ -112,7 +112,6 @@ pub(crate) fn run_iteration<K: Kernel>(
         match command {
             Command::Order(order) => agent.obey(order),
             Command::Route(places, connections, relays) => agent.route(&places, &connections, relays),
-            Command::QuicPorts(ports) => agent.set_quic_ports(ports),
             Command::Farewell(encoded) => agent.set_farewell(&encoded),
         }
     }

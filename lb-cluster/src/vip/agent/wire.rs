@@ -53,8 +53,6 @@ pub(super) enum Command {
     /// Starts (`true`) or stops (`false`) forwarding the packets of the given connections to another node,
     /// identified by its MAC addresses.
     Route(Vec<VipLocation>, Vec<Connection>, bool),
-    /// Sets the UDP ports that pass the guard during a drain.
-    QuicPorts(Vec<u16>),
     /// Stores an encoded `Farewell`, to be sent if the worker exits.
     Farewell(Vec<u8>),
 }

@@ -33,14 +33,12 @@ pub(super) const ARMED: [&str; 2] = ["armed_a", "armed_b"];
 
 /// Name, without the IP version, of the sets of all VIPs.
 const ADDRESSES: &str = "addresses";
-const QUIC_PORTS: &str = "quic_ports";
 /// Name of the nftables map from each IPv6 VIP to the interface's own address. While a released VIP drains,
 /// neighbour solicitations are sent from that address instead of the VIP.
 const SOLICITATION_SOURCES: &str = "solicitation_sources";
 
 // `nft(8)` data type IDs, with their lengths in bytes.
 const ETHER_TYPE: (u32, u32) = (10, 2);
-const PORT: (u32, u32) = (13, 2);
 
 /// Builder of the nftables batches that guard a set of VIPs on their interfaces.
 #[derive(Clone, Debug, Default)]
@@ -116,18 +114,15 @@ impl Guard {
         })
     }
 
-    /// Returns an nftables batch that sets the UDP ports that drain, and the source addresses for IPv6 neighbour
+    /// Returns an nftables batch that sets the source addresses for IPv6 neighbour
     /// solicitations. Each pair in `sources` is a VIP and the address to use instead. A solicitation from the
     /// released VIP would make the neighbour send the VIP's traffic to this node again.
-    pub(super) fn prepare_drain(&self, quic_ports: &[u16], sources: &[(Ipv6Addr, Ipv6Addr)]) -> Vec<u8> {
+    pub(super) fn prepare_drain(&self, sources: &[(Ipv6Addr, Ipv6Addr)]) -> Vec<u8> {
         let table = self.table();
         let entries = sources.iter().map(|(vip, own)| (vip.octets().to_vec(), Some(own.octets().to_vec())));
-        let ports = quic_ports.iter().map(|port| port.to_be_bytes().to_vec());
         batch(|batch| {
             table.flush_set(batch, SOLICITATION_SOURCES);
             table.entries(batch, ElementChange::Add, SOLICITATION_SOURCES, entries, None);
-            table.flush_set(batch, QUIC_PORTS);
-            table.elements(batch, ElementChange::Add, QUIC_PORTS, ports, None);
             table.table_message(batch, msg_type::NEW_TABLE, CREATE | ACKNOWLEDGE);
         })
     }
@@ -170,7 +165,6 @@ impl Guard {
         for timer in [LEASE, DRAIN, VIRTUAL_MAC].into_iter().chain(ARMED) {
             declare(batch, timer, TIMEOUT, ETHER_TYPE, None);
         }
-        declare(batch, QUIC_PORTS, 0, PORT, None);
         declare(batch, SOLICITATION_SOURCES, 0, address(IpFamily::V6), Some(address(IpFamily::V6)));
         for (name, vips) in &self.sets {
             for family in [IpFamily::V4, IpFamily::V6] {

@@ -71,7 +71,6 @@ pub struct Linux {
     options: VipOptions,
     /// Longest lifetime with which an address may have been added.
     lifetime: Duration,
-    quic_ports: Vec<u16>,
     interfaces: Vec<Interface>,
     routes: Socket,
     filter: Socket,
@@ -131,7 +130,6 @@ impl Linux {
             vips: BTreeSet::new(),
             options: VipOptions::default(),
             lifetime: Duration::ZERO,
-            quic_ports: Vec::new(),
             interfaces: Vec::new(),
             routes: routes()?,
             filter,
@@ -195,6 +193,10 @@ impl Linux {
         self.vips = by_ip.into_keys().collect();
         addresses.iter().for_each(|vip| self.add_interface(&vip.interface));
         for interface in &mut self.interfaces {
+            if options.macs != self.options.macs {
+                // Closing the sockets removes the old MAC addresses from the device's filter.
+                interface.conflict_sockets.clear();
+            }
             interface.vips =
                 addresses.iter().filter(|vip| vip.interface == interface.name).map(|vip| vip.ip).collect();
             interface.frames =
@@ -307,8 +309,8 @@ impl Linux {
                 IpAddr::V4(_) => None,
             }));
         }
-        if let Err(error) = self.filter.execute(&self.guard.prepare_drain(&self.quic_ports, &sources)) {
-            tracing::warn!("cluster: IPv6 and QUIC connections may stall while they drain: {error}");
+        if let Err(error) = self.filter.execute(&self.guard.prepare_drain(&sources)) {
+            tracing::warn!("cluster: IPv6 connections may stall while they drain: {error}");
         }
     }
 
@@ -395,10 +397,6 @@ impl Kernel for Linux {
 
     fn is_guard_in_force(&self) -> bool {
         self.armed_until.is_some()
-    }
-
-    fn set_quic_ports(&mut self, ports: Vec<u16>) {
-        self.quic_ports = ports;
     }
 
     fn settle(&mut self) {

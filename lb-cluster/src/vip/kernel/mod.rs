@@ -167,9 +167,6 @@ pub trait Kernel {
     fn is_guard_in_force(&self) -> bool {
         false
     }
-    /// Sets the UDP ports that pass the guard during the next drain.
-    #[doc(hidden)]
-    fn set_quic_ports(&mut self, _ports: Vec<u16>) {}
     /// Returns whether all interfaces have carrier.
     fn carrier(&self) -> bool;
     /// Returns whether the interfaces of the VIPs have carrier, ignoring other monitored ones.

@@ -1,6 +1,6 @@
 //! The guard's rules that accept or drop a packet.
 
-use super::{ADDRESSES, ARMED, DRAIN, LEASE, QUIC_PORTS, SOLICITATION_SOURCES};
+use super::{ADDRESSES, ARMED, DRAIN, LEASE, SOLICITATION_SOURCES};
 use crate::vip::kernel::frames::ARP;
 use crate::vip::kernel::netlink::MessageBuffer;
 use crate::vip::kernel::nftables::{
@@ -68,11 +68,7 @@ pub(super) fn append(
     accept(&|list| is_active(list, LEASE, true));
     accept(&|list| ARMED.iter().for_each(|timer| is_active(list, timer, false)));
     accept(&|list| is_draining(list, TCP));
-    accept(&|list| {
-        is_draining(list, UDP);
-        payload(list, REGISTER, TRANSPORT_HEADER, if is_ingress { 2 } else { 0 }, 2);
-        lookup(list, REGISTER, QUIC_PORTS, true);
-    });
+    accept(&|list| is_draining(list, UDP));
     if is_ingress {
         // Path MTU discovery must reach draining connections.
         for family in [IpFamily::V4, IpFamily::V6] {
