@@ -249,5 +249,5 @@ impl Applier {
 /// change is also valid if the file does not define the setting.
 fn base_matches(plan: &Plan, entry: &Entry) -> bool {
     let own = if entry.base == 0 { 0 } else { entry.change.base(plan) };
-    own == 0 || own == entry.base
+    own == 0 || own == entry.base || entry.change.former_base(plan) == Some(entry.base)
 }

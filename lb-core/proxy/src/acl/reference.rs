@@ -17,7 +17,7 @@ use std::collections::HashMap;
 use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use xxhash_rust::xxh3::Xxh3;
 
 /// A pattern list, as shown by `show acl` and `show map`.
@@ -27,6 +27,8 @@ pub struct Reference {
     /// Sample expression of the `acl` line, for inline patterns.
     title: String,
     pub(crate) place: model::Place,
+    /// Cache of `Plan::list_hash`.
+    pub(crate) owner: OnceLock<u64>,
     id: AtomicU32,
     map: AtomicBool,
     acl: AtomicBool,
@@ -71,6 +73,7 @@ impl Reference {
             file: file.map(str::to_owned),
             title: title.to_owned(),
             place,
+            owner: OnceLock::new(),
             id: AtomicU32::new(0),
             map: AtomicBool::new(false),
             acl: AtomicBool::new(false),

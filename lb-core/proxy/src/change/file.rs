@@ -34,7 +34,7 @@ impl Change {
                 found.map_or(0, |frontend| fingerprint(&frontend.maxconn))
             }
             Self::GlobalMaxconn { .. } => fingerprint(&plan.maxconn),
-            Self::Patterns { list, .. } => find_list(plan, list).map_or(0, |list| list.origin().2),
+            Self::Patterns { list, .. } => find_list(plan, list).map_or(0, |list| plan.list_hash(list)),
             Self::Publish { backend, .. } => {
                 let found = plan.backends.find(backend);
                 found
@@ -43,6 +43,13 @@ impl Change {
             }
             _ => 0,
         }
+    }
+
+    /// Returns what versions up to 0.3 stored in place of [`Self::base`], for a change where that can differ.
+    #[doc(hidden)]
+    pub fn former_base(&self, plan: &Plan) -> Option<u64> {
+        let Self::Patterns { list, .. } = self else { return None };
+        find_list(plan, list).ok().map(|list| list.origin().2)
     }
 
     /// Returns true if the change forces a server up or down, and that server has health or agent checks.

@@ -1,12 +1,12 @@
 //! What a plan has inherited from the configuration that it replaces.
 
-use super::{Plan, fingerprint};
+use super::Plan;
 use crate::acl::Reference;
 use crate::server::ServerRecord;
-use haproxy_cfg_parser::model::{Config, Place, Proxy};
+use haproxy_cfg_parser::model::{Condition, Config, Place, Proxy};
 use std::collections::{HashMap, HashSet, VecDeque};
-use std::fmt::Debug;
 use std::sync::{Arc, MutexGuard, PoisonError};
+use xxhash_rust::xxh3::xxh3_64;
 
 /// The environment variable that supplies the default of `reload-state`.
 const VARIABLE: &str = "LB_RELOAD_STATE";
@@ -72,7 +72,7 @@ pub struct Inheritance {
 pub(crate) type ListKey<'a> = (Option<&'a str>, &'a str, u64);
 
 /// Returns the lines of `proxy` that can have inline patterns, each with what gives those their meaning.
-fn pattern_lines(proxy: &Proxy) -> impl Iterator<Item = (&Place, &dyn Debug)> {
+fn pattern_lines(proxy: &Proxy) -> impl Iterator<Item = (&Place, [&str; 3])> {
     let rules = [
         &proxy.tcp_request_connection,
         &proxy.tcp_request_session,
@@ -83,26 +83,43 @@ fn pattern_lines(proxy: &Proxy) -> impl Iterator<Item = (&Place, &dyn Debug)> {
         &proxy.http_after_response,
         &proxy.redirects,
     ];
-    let rules = rules.into_iter().flatten().map(|rule| (&rule.place, rule as &dyn Debug));
-    rules
-        .chain(proxy.acls.iter().map(|acl| (&acl.test.expr.place, &acl.name as &dyn Debug)))
-        .chain(proxy.use_backend.iter().map(|rule| (&rule.place, rule as &dyn Debug)))
-        .chain(proxy.use_server.iter().map(|rule| (&rule.place, rule as &dyn Debug)))
+    let rules = rules.into_iter().flatten().map(|rule| (rule.action.name, rule.condition.as_ref()));
+    let conditions = rules
+        .chain(proxy.use_backend.iter().map(|rule| ("use_backend", rule.condition.as_ref())))
+        .chain(proxy.use_server.iter().map(|rule| ("use-server", rule.condition.as_ref())))
+        .chain(proxy.monitor_fail.iter().map(|condition| ("monitor", Some(condition))));
+    let anonymous = conditions.filter_map(|(action, condition)| {
+        let Condition { place, unless, text, .. } = condition?;
+        Some((place, [action, if *unless { "unless" } else { "if" }, text]))
+    });
+    anonymous.chain(proxy.acls.iter().map(|acl| (&acl.test.expr.place, ["acl", "", &acl.name])))
 }
 
 impl Plan {
-    /// Returns the pattern lists with their keys. The hash covers the configured patterns and, for inline ones, the
-    /// proxy and the ACL's name or the rule, so that an edit never moves to another ACL with the same patterns.
+    /// Returns the pattern lists with their keys.
     pub(crate) fn keyed_lists(&self) -> impl Iterator<Item = (ListKey<'_>, &Arc<Reference>)> {
-        let mut owners = HashMap::new();
-        for proxy in self.config.proxies.iter().rev() {
-            owners.extend(pattern_lines(proxy).map(|(place, line)| (place, (&proxy.name, line))));
+        self.references
+            .iter()
+            .map(|list| ((list.file.as_deref(), list.origin().1, self.list_hash(list)), list))
+    }
+
+    /// Hashes the configured patterns of `list` and, for inline ones, the proxy and the ACL's name or the rule, so
+    /// that an edit never moves to another ACL with the same patterns. A cluster stores the result.
+    pub(crate) fn list_hash(&self, list: &Reference) -> u64 {
+        if list.file.is_none() && list.owner.get().is_none() {
+            let mut owners = HashMap::new();
+            for proxy in self.config.proxies.iter().rev() {
+                owners.extend(pattern_lines(proxy).map(|(place, line)| (place, (&proxy.name, line))));
+            }
+            for list in self.references.iter().filter(|list| list.file.is_none()) {
+                let text = match owners.get(&list.place) {
+                    Some((proxy, line)) => format!("{proxy} {}", line.join(" ")),
+                    None => list.place.line.to_string(),
+                };
+                list.owner.get_or_init(|| xxh3_64(text.as_bytes()));
+            }
         }
-        self.references.iter().map(move |list| {
-            let (file, title, content) = list.origin();
-            let owner = file.is_none().then(|| owners.get(&list.place).ok_or(list.place.line));
-            ((file, title, fingerprint(&(content, owner))), list)
-        })
+        list.origin().2 ^ list.owner.get().unwrap_or(&0)
     }
 
     /// Carries runtime edits over to the pattern lists whose source and contents are unchanged. A list that this
