@@ -61,14 +61,18 @@ impl FixedSettings {
         ];
         let untyped = KEYWORDS.map(|name| (name, !old.arguments(name).eq(new.arguments(name))));
         let mut changes = clauses(typed.into_iter().chain(untyped));
-        if self.changes_only_vips(config) || self.is_incompatible_with_peers(config) {
-            return changes;
+        if !self.changes_only_vips(config) && !self.is_incompatible_with_peers(config) {
+            changes.extend(self.cluster_changes(config));
         }
+        changes
+    }
+
+    /// Returns a clause for each changed setting of the `cluster` section.
+    pub(super) fn cluster_changes(&self, config: &Config) -> Vec<String> {
         let of_cluster = cluster::changed(self.cluster.as_ref(), config.cluster.as_ref())
             .into_iter()
             .chain(cluster::changed_options(&self.cluster_options, &config.cluster_options));
-        changes.extend(of_cluster.map(|name| format!("cluster setting '{name}' has changed")));
-        changes
+        of_cluster.map(|name| format!("cluster setting '{name}' has changed")).collect()
     }
 
     /// Returns whether the `cluster` section of `config` differs in a way that the running node can adopt.
@@ -83,9 +87,17 @@ impl FixedSettings {
         let terms = |cluster: &Cluster| {
             let first = cluster.groups().into_iter().next().filter(|_| cluster.spread);
             let vips = first.map(|group| group.addresses.iter().map(|vip| vip.ip).collect::<Vec<_>>());
-            (cluster.name.clone(), cluster.guard, vips)
+            (cluster.name.clone(), cluster.data_dir.clone(), cluster.guard, vips)
         };
-        self.cluster.as_ref().zip(config.cluster.as_ref()).is_some_and(|(old, new)| terms(old) != terms(new))
+        let has_moved_node = |old: &Cluster, new: &Cluster| {
+            old.nodes
+                .iter()
+                .any(|old| new.nodes.iter().any(|new| new.name == old.name && new.address != old.address))
+        };
+        self.cluster
+            .as_ref()
+            .zip(config.cluster.as_ref())
+            .is_some_and(|(old, new)| terms(old) != terms(new) || has_moved_node(old, new))
     }
 
     /// Fails if the `cluster` section of `config` adds an interface that does not exist. A starting node waits for
@@ -182,7 +194,10 @@ mod tests {
             changes(&section(&[1, 2]), &section(&[1, 3])),
             ["cluster setting 'virtual-ip' has changed"]
         );
-        assert!(changes(&section(&[1, 2]), &section(&[2, 1])).is_empty());
+        let old = section(&[1, 2]);
+        for new in [section(&[2, 1]), old.replace("/d", "/e"), old.replace(":1", ":2")] {
+            assert!(changes(&old, &new).is_empty(), "{new}");
+        }
     }
 
     #[test]

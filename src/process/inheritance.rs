@@ -32,12 +32,8 @@ impl Inheritance {
         if let Err(why) = state.and_then(|state| engine::import_state(plan, &state)) {
             messages.warning(&format!("Cannot take over the state of the previous worker: {why}"));
         }
-        let Some(observer) = cluster.map(|cluster| cluster.observer().clone()) else { return };
-        if let Some(Ok(push)) = files.next() {
-            observer.import_push(&push, self.is_fallback);
+        if let (Some(cluster), Some(Ok(push))) = (cluster, files.next()) {
+            cluster.observer().import_push(&push, self.is_fallback);
         }
-        // Without this thread, the turn ends by a timeout.
-        let _ =
-            std::thread::Builder::new().name("lb-rejoin".into()).spawn(move || observer.end_restart_turn());
     }
 }

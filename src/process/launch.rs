@@ -310,6 +310,12 @@ impl Startup {
         if let Some(state) = self.inherited_state {
             state.import(&self.plan, cluster, messages);
         }
+        if let Some(observer) = reloader.observer.clone() {
+            let thread = std::thread::Builder::new().name("lb-rejoin".into());
+            thread
+                .spawn(move || observer.end_restart_turn())
+                .map_err(|error| cannot("start a thread", &error))?;
+        }
         let engine = Engine::start(self.plan, self.sockets, hooks);
         engine.map(Arc::new).map_err(|error| cannot("start the traffic threads", &error))
     }

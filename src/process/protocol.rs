@@ -25,6 +25,8 @@ pub(crate) enum Message {
     },
     /// To a worker: reply with the listening sockets.
     OfferSockets,
+    /// To a worker: reply when its cluster node may restart.
+    AwaitTurn { hard: bool },
     /// To a worker: stop the cluster node, suspend the runtime API, and reply with the files that hold the state.
     Release { hard: bool },
     /// To a worker whose successor has failed: resume the runtime API. No reply.
@@ -110,6 +112,7 @@ mod tests {
             "environment":[["A","b"]],"pidfile":null,"no_exit_on_failure":false,"max_reloads":3,"cluster_sources":[]}"#;
         let text = r#"["Ready",{"Reload":{"hard":true}},{"Session":{"level":"Admin","buffered":[10]}},"OfferSockets",
             {"Release":{"hard":false}},"Resume","Retire",{"Load":{"sources":[["a",[10]]]}},"Bind","Start","JoinHelpers",
+            {"AwaitTurn":{"hard":false}},
             "ReloadWanted","Done",{"Failed":"a"},{"Started":{"worker":7,"version":"1","settings":SETTINGS}},
             {"Attempted":{"result":{"Ok":{"Applied":SETTINGS}},"logs":""}},
             {"Attempted":{"result":{"Ok":{"NeedsWorker":"a"}},"logs":""}},{"Reloaded":{"success":true,"logs":""}}]"#;

@@ -73,9 +73,6 @@ const RELOAD_STACK_SIZE: usize = 8 << 20;
 /// Error message for a configuration without listeners.
 const NO_LISTENER_MESSAGE: &str = "No enabled listener found (check for 'bind' directives) !";
 
-const INCOMPATIBLE_MESSAGE: &str = "config : the cluster's name, 'guard', 'spread' or first VIP group has changed; \
-    restart lb on all nodes together to apply the section.";
-
 const OTHER_TERMS_MESSAGE: &str = "config : nodes with different cluster names or 'guard' settings reject each \
     other; change these with all nodes stopped.";
 
@@ -117,14 +114,15 @@ impl Reloader {
         if !loaded.listens() {
             return Err(NO_LISTENER_MESSAGE.to_owned());
         }
-        if self.fixed.is_incompatible_with_peers(&loaded.config) {
-            messages.warning(INCOMPATIBLE_MESSAGE);
-        }
+        let (config, mut postponed) = (&loaded.config, Vec::new());
         if !self.has_monitor {
-            let config = &loaded.config;
-            for change in [self.fixed.changes(config), self.fixed.layout_changes(config)].concat() {
-                messages.warning(&format!("config : {change}; restart lb to apply it."));
-            }
+            postponed = [self.fixed.changes(config), self.fixed.layout_changes(config)].concat();
+        }
+        if self.fixed.is_incompatible_with_peers(config) {
+            postponed.extend(self.fixed.cluster_changes(config));
+        }
+        for change in postponed {
+            messages.warning(&format!("config : {change}; restart lb to apply it."));
         }
         Ok(loaded)
     }

@@ -5,7 +5,6 @@ use super::worker::VIP_DRAIN_TIMEOUT;
 use lb_cluster::Cluster;
 use lb_core::engine::Engine;
 use lb_core::listen::ListenLease;
-use std::cell::RefCell;
 use std::os::fd::AsFd;
 use std::time::{Duration, Instant};
 
@@ -13,12 +12,14 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Time for another node to take the VIPs, during which new connections may still arrive.
 const HANDOVER_TIME: Duration = Duration::from_millis(500);
 
-/// Waits until no other node is restarting, and moves the VIPs away. Unless `hard` is set, also waits for the
+/// Waits until no other node is restarting, or for a stop signal.
+pub(super) fn await_turn(cluster: &Cluster, hard: bool, signals: &mut Signals) -> Result<(), String> {
+    cluster.observer().await_restart_turn(hard, || !signals.has_stop_signal())
+}
+
+/// Moves the VIPs away. Unless `hard` is set, also waits for the
 /// connections to them. A stop signal ends all waiting.
 pub(super) fn vacate(cluster: &Cluster, engine: &Engine, hard: bool, signals: &mut Signals) {
-    let signals = RefCell::new(signals);
-    let is_wanted = || !signals.borrow_mut().has_stop_signal();
-    cluster.observer().await_restart_turn(is_wanted);
     cluster.retire();
     let (plan, began) = (engine.plan(), Instant::now());
     let limit = plan.hard_stop_after.unwrap_or(VIP_DRAIN_TIMEOUT).min(VIP_DRAIN_TIMEOUT);
@@ -26,8 +27,11 @@ pub(super) fn vacate(cluster: &Cluster, engine: &Engine, hard: bool, signals: &m
         let is_moving = began.elapsed() < HANDOVER_TIME && plan.permits.all().any(ListenLease::is_granted);
         is_moving || plan.permits.running() > 0 || cluster.is_sending()
     };
-    while is_wanted() && began.elapsed() < limit && (cluster.lingers() || !hard && has_clients()) {
+    while !signals.has_stop_signal()
+        && began.elapsed() < limit
+        && (cluster.lingers() || !hard && has_clients())
+    {
         // An error only shortens this pause.
-        let _ = wait(&[Some(signals.borrow().as_fd())], Some(Instant::now() + POLL_INTERVAL));
+        let _ = wait(&[Some(signals.as_fd())], Some(Instant::now() + POLL_INTERVAL));
     }
 }

@@ -9,7 +9,7 @@ use super::protocol::Message;
 use super::reclaimer::PlanReclaimer;
 use super::reload::Reloader;
 use super::signals::{Signals, die_by, wait};
-use super::vacate::vacate;
+use super::vacate::{await_turn, vacate};
 use super::{cannot, inheritance, report};
 use crate::message::Messages;
 use lb_cluster::Cluster;
@@ -140,12 +140,11 @@ impl Worker<'_> {
                 self.engine.serve_session(fds.remove(0), level, buffered);
                 return true;
             }
-            Message::OfferSockets
-                if self.cluster.as_ref().is_some_and(|node| node.observer().has_permit()) =>
-            {
-                Err("A new worker would end 'cluster serve-alone'; reload when the quorum is back."
-                    .to_owned())
-            }
+            Message::AwaitTurn { hard } => self
+                .cluster
+                .iter()
+                .try_for_each(|cluster| await_turn(cluster, hard, signals))
+                .map(|()| Vec::new()),
             Message::OfferSockets => {
                 self.engine.offer_sockets().map_err(|error| cannot("pass the sockets", &error))
             }

@@ -416,3 +416,17 @@ fn node_returns_to_the_previous_version_if_its_new_worker_fails() {
     let (code, output) = fleet.push(0, &two.replace("cluster edge", "cluster other"), "");
     assert!(code == 1 && output.contains("different cluster names"), "{output}");
 }
+
+#[test]
+fn only_one_node_restarts_with_a_version_that_cannot_rejoin() {
+    let fleet = Fleet::start(&["-W"]);
+    let two = fleet.config("two", "");
+    fleet.push_ok(0, &two, "--watch 1");
+    let bad =
+        two.replace("nbthread 1", "nbthread 2").replace("$NODE\"\n secret-file", "$NODE.new\"\n secret-file");
+    fleet.cli(0, &format!("cluster config push <<END\n{bad}END"));
+    let restored =
+        || members().filter(|index| fs::read_to_string(fleet.file(*index)).unwrap() == two).count();
+    let refusals = || fleet.all_stderr().matches("cannot load configuration version 2").count();
+    assert!(eventually(2 * TIMEOUT, || refusals() == 2 && restored() == 2), "{}", fleet.all_stderr());
+}

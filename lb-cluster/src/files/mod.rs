@@ -131,6 +131,12 @@ impl Files {
         self.staging().version
     }
 
+    /// Returns whether the cluster has rolled back the version that this node is still loading.
+    pub(crate) fn is_loading_rejected_version(&self) -> bool {
+        let loading = self.staging().results.loading;
+        self.register().undone.is_some_and(|undone| Some(undone.number) == loading)
+    }
+
     /// Returns what a new worker needs in order to continue a trial.
     pub(crate) fn export(&self) -> Vec<u8> {
         serde_json::to_vec(&self.staging().results).unwrap_or_default()

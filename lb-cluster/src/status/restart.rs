@@ -5,7 +5,7 @@
 //! released version can store.
 
 use super::Observer;
-use crate::control::DriverCommand;
+use crate::control::{DriverCommand, View};
 use crate::runtime::{now, since};
 use std::time::Duration;
 use tokio::sync::oneshot::{self, error::TryRecvError};
@@ -13,7 +13,7 @@ use tokio::sync::oneshot::{self, error::TryRecvError};
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Time after which a node assumes that there is no quorum to commit a flag.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(3);
-/// Time after which a node that has not finished its restart loses its turn.
+/// Time after which a node's restart counts as failed.
 const MAX_TURN: Duration = Duration::from_secs(45);
 
 fn flag(node: &str) -> String {
@@ -21,52 +21,70 @@ fn flag(node: &str) -> String {
 }
 
 impl Observer {
-    /// Returns whether `cluster serve-alone on` is in effect, which a restart would end.
-    #[doc(hidden)]
-    pub fn has_permit(&self) -> bool {
-        super::alone::has_permit(self)
-    }
-
-    /// Blocks until no other node is restarting, or until `is_wanted` returns false. The restarted node must call
+    /// Blocks until no other node is restarting, or until `is_wanted` returns false. Every starting node must call
     /// [`Self::end_restart_turn`].
+    ///
+    /// # Errors
+    /// Fails if the restart could take the VIPs down for long. `is_forced` ignores a peer that has not returned.
     #[doc(hidden)]
-    pub fn await_restart_turn(&self, is_wanted: impl Fn() -> bool) {
+    pub fn await_restart_turn(
+        &self,
+        is_forced: bool,
+        mut is_wanted: impl FnMut() -> bool,
+    ) -> Result<(), String> {
+        if super::alone::has_permit(self) {
+            return Err(
+                "A new worker would end 'cluster serve-alone'; reload when the quorum is back.".to_owned()
+            );
+        }
         let me = &self.about.me.name;
         // Nodes pause for different times, so that they do not collide again.
         let position = self.about.listed.iter().filter(|member| member.name < *me).count();
         let pause = POLL_INTERVAL * (1 + 3 * u32::try_from(position).unwrap_or(0));
         let (mut awaited, mut began) = (None, now());
         while is_wanted() {
+            if self.files.is_loading_rejected_version() {
+                return Err("The cluster has rolled this version back.".to_owned());
+            }
             let restarting = self.restarting_peer();
             if restarting != awaited {
                 (awaited, began) = (restarting, now());
             }
             match &awaited {
-                Some(peer) if since(began) >= MAX_TURN && !self.set_restart_flag(peer, false) => return,
+                Some(peer) if since(began) >= MAX_TURN && !is_forced => {
+                    return Err(format!(
+                        "{peer} has not rejoined after its reload, and this node might not either. Repair or \
+                         remove {peer}, or use 'hard-reload'."
+                    ));
+                }
+                Some(peer) if since(began) >= MAX_TURN && !self.set_restart_flag(peer, false) => break,
                 Some(_) => {}
                 None => {
                     let is_set = self.set_restart_flag(me, true);
                     if self.restarting_peer().is_some() {
                         self.set_restart_flag(me, false);
                     } else if is_set || since(began) >= COMMIT_TIMEOUT {
-                        return;
+                        break;
                     }
                 }
             }
             std::thread::sleep(pause);
         }
+        Ok(())
     }
 
-    /// Blocks until this node has rejoined the cluster, and then lets the next node restart.
+    /// Blocks until this node has rejoined the cluster or has stopped, and lets the next node restart.
     #[doc(hidden)]
     pub fn end_restart_turn(&self) {
-        let began = now();
-        while since(began) < MAX_TURN {
-            let report = self.report();
-            if report.quorum && report.role != "silent" && self.set_restart_flag(&self.about.me.name, false) {
+        let me = &self.about.me.name;
+        let is_current =
+            |view: View| view.quorum && view.status.settled && view.status.applied == view.status.last;
+        let has_turn = || self.replica.look(|state, _| state.in_maintenance(&flag(me)));
+        while !self.orders.is_closed() {
+            if self.view().is_some_and(is_current) && (!has_turn() || self.set_restart_flag(me, false)) {
                 return;
             }
-            std::thread::sleep(POLL_INTERVAL);
+            std::thread::sleep(5 * POLL_INTERVAL);
         }
     }
 

@@ -101,6 +101,7 @@ impl Monitor<'_> {
         successor.call(Message::Load { sources }, vec![log], LOAD_TIMEOUT, signals)?;
         let sockets = old.channel.call(Message::OfferSockets, Vec::new(), REPLY_TIMEOUT, signals)?;
         successor.call(Message::Bind, sockets.fds, LOAD_TIMEOUT, signals)?;
+        old.channel.call(Message::AwaitTurn { hard }, Vec::new(), LOAD_TIMEOUT, signals)?;
         old.has_left_cluster = !self.settings.cluster_sources.is_empty();
         let state = old.channel.call(Message::Release { hard }, Vec::new(), LOAD_TIMEOUT, signals)?;
         old.join_helpers(signals)?;
