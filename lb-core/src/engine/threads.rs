@@ -171,7 +171,8 @@ async fn event_loop(index: usize, shared: &Arc<Shared>, acceptors: &mut Acceptor
             }
             _ = tick.tick() => {
                 beat.update(&shared.plan.load());
-                pool::purge(Instant::now());
+                // A replaced worker's idle connections would occupy servers that the new worker needs.
+                pool::purge(Instant::now() + Duration::from_secs(86_400) * u32::from(thread::is_superseded()));
                 work::trim();
                 tcp::trim();
                 process::trimming::trim_if_due();

@@ -64,8 +64,12 @@ fn rules(plan: &Plan, proxy: &Proxy) -> u64 {
         .filter(|table| table.spec.name == proxy.name || mentions(&text, &table.spec.name));
     let tables: Vec<usize> = tables.map(|table| Arc::as_ptr(table).addr()).collect();
     let variables = text.contains("proc.").then_some(plan.variables.config_hash);
-    // Every reload can change what a script decides, and with `reload-state file` what a list or variable holds.
-    let generation = (text.contains("lua.") || !keeps_changes(&plan.config)).then_some(plan.generation);
+    // Every reload can change what a script decides, and with `reload-state file` what a variable holds.
+    let is_volatile = text.contains("lua.") || variables.is_some() && !keeps_changes(&plan.config);
+    let generation = is_volatile.then_some(plan.generation);
+    // The reload may have discarded runtime edits.
+    let edited = plan.references.iter().filter(|list| list.is_edited()).map(|list| list.origin());
+    let edited = edited.filter(|(file, expression, _)| mentions(&text, file.unwrap_or(expression))).count();
     fingerprint(&(
         text.as_str(),
         files,
@@ -73,5 +77,6 @@ fn rules(plan: &Plan, proxy: &Proxy) -> u64 {
         variables,
         named_environment(&plan.config, &text),
         generation,
+        edited,
     ))
 }

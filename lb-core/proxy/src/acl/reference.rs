@@ -175,7 +175,8 @@ impl Reference {
     }
 
     /// Returns whether the runtime API has modified the list.
-    pub(crate) fn is_edited(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_edited(&self) -> bool {
         self.edited.load(Ordering::Relaxed)
     }
 

@@ -25,12 +25,15 @@ pub(super) struct ResolvedServer {
 
 impl ResolvedServer {
     pub(super) fn new(backend: &Arc<Backend>, server: &Arc<Server>) -> Self {
+        // The server may have its SRV target from the previous configuration or a state file.
+        let target = server.service().and_then(|_| server.hostname());
+        let record = target.map(|target| (target.to_string(), server.address().port()));
         Self {
             backend: Arc::clone(backend),
             server: Arc::clone(server),
             held: None,
-            seat: SrvSlot::default(),
-            told: false,
+            told: record.is_some(),
+            seat: SrvSlot { record, free_since: None },
         }
     }
 
