@@ -93,6 +93,8 @@ pub(crate) struct DriverFlags {
     /// Whether `cluster serve-alone on` is in effect.
     pub(crate) has_permit: AtomicBool,
     pub(crate) tie_breaker_down: AtomicBool,
+    /// Whether this node has taken a turn to restart. Locked while it takes or ends one.
+    pub(crate) is_restarting: std::sync::Mutex<bool>,
     /// The VIPs since the last reload that changed them. Empty until then.
     pub(crate) reloaded_vips: watch::Sender<Vec<InterfaceAddress>>,
 }

@@ -83,6 +83,8 @@ fn a_reload_adds_and_removes_vips_in_place() {
         let file = site.world.path(&format!("{}.cfg", Site::name(host)));
         std::fs::write(&file, std::fs::read_to_string(&file).unwrap().replace(old, new)).unwrap();
     };
+    let standby = (holder + 1) % site.world.hosts;
+    run(&site.world.host(standby), "ip address add 10.77.0.102/32 dev eth0");
     for host in 0..site.world.hosts {
         edit(host, "10.77.0.101", "10.77.0.102");
         site.reload(host);
@@ -91,7 +93,7 @@ fn a_reload_adds_and_removes_vips_in_place() {
         let addresses = addresses(&site, host);
         addresses.contains("10.77.0.102") && !addresses.contains("10.77.0.101")
     };
-    wait_for(&site, || has_new_list(holder));
+    wait_for(&site, || has_new_list(holder) && !addresses(&site, standby).contains("10.77.0.102"));
     assert_ne!(removed.read(&mut [0]).map_err(|error| error.kind()), Err(ErrorKind::WouldBlock));
     kept.push(session(&site, "10.77.0.102:82"));
     edit(holder, "102 interface eth0", "102 interface eht0");

@@ -7,6 +7,7 @@
 use super::Observer;
 use crate::control::{DriverCommand, View};
 use crate::runtime::{now, since};
+use std::sync::PoisonError;
 use std::time::Duration;
 use tokio::sync::oneshot::{self, error::TryRecvError};
 
@@ -38,6 +39,7 @@ impl Observer {
             );
         }
         let me = &self.about.me.name;
+        let mut is_restarting = self.flags.is_restarting.lock().unwrap_or_else(PoisonError::into_inner);
         // Nodes pause for different times, so that they do not collide again.
         let position = self.about.listed.iter().filter(|member| member.name < *me).count();
         let pause = POLL_INTERVAL * (1 + 3 * u32::try_from(position).unwrap_or(0));
@@ -70,6 +72,7 @@ impl Observer {
             }
             std::thread::sleep(pause);
         }
+        *is_restarting = true;
         Ok(())
     }
 
@@ -81,9 +84,13 @@ impl Observer {
             |view: View| view.quorum && view.status.settled && view.status.applied == view.status.last;
         let has_turn = || self.replica.look(|state, _| state.in_maintenance(&flag(me)));
         while !self.orders.is_closed() {
-            if self.view().is_some_and(is_current) && (!has_turn() || self.set_restart_flag(me, false)) {
+            let is_restarting = self.flags.is_restarting.lock().unwrap_or_else(PoisonError::into_inner);
+            if *is_restarting
+                || self.view().is_some_and(is_current) && (!has_turn() || self.set_restart_flag(me, false))
+            {
                 return;
             }
+            drop(is_restarting);
             std::thread::sleep(5 * POLL_INTERVAL);
         }
     }

@@ -290,6 +290,10 @@ impl Pair {
                 answered_within(MAX_GAP)
                     && (is_quiet && silence >= self.election || is_vacated && quiet.is_some())
             };
+        if self.alone && !inputs.holds {
+            // Earlier replies came from the holder that has gone.
+            self.conflict = None;
+        }
         if inputs.holds || defers {
             // Keep the quiet timer reset while this node holds the VIPs. If it loses them, it must again
             // probe for a full `QUIET_WINDOW`, and announce its intent, before it takes them back.

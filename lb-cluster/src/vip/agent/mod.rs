@@ -249,6 +249,9 @@ impl<K: Kernel> VipAgent<K> {
             self.restore();
         } else if let Some(until) = drains {
             self.drain(until);
+        } else {
+            // A new VIP may already be on the interface.
+            self.kernel.remove();
         }
     }
 
