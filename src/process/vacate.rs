@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Time for another node to take the VIPs, during which new connections may still arrive.
-const HANDOVER_TIME: Duration = Duration::from_millis(500);
+const HANDOVER_TIME: Duration = Duration::from_secs(3);
 
 /// Waits until no other node is restarting, or for a stop signal.
 pub(super) fn await_turn(cluster: &Cluster, hard: bool, signals: &mut Signals) -> Result<(), String> {

@@ -44,8 +44,10 @@ use crate::raft::{Node, Replica};
 use crate::runtime::now;
 use availability::Availability;
 use lb_core::admin::ActivePlan;
+use register::Trial;
 use staging::{Candidate, InstallResults, StagingArea, Text};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::Duration;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use writer::{ConfigWriter, Order, Report};
 
@@ -129,6 +131,13 @@ impl Files {
     /// Returns the configuration version running on this node.
     pub(crate) fn version(&self) -> u64 {
         self.staging().version
+    }
+
+    /// Returns whether the version on trial, which this node has run for `time`, is still too doubtful for the next
+    /// node to restart with it.
+    pub(crate) fn is_unproven(&self, time: Duration) -> bool {
+        let is_early = |trial: Trial| time < Duration::from_secs(trial.watch.min(WATCH)) / 6;
+        self.register().trial.is_some_and(|trial| is_early(trial) || self.condition().low.is_some())
     }
 
     /// Returns whether the cluster has rolled back the version that this node is still loading.

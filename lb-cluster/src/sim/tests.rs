@@ -162,7 +162,7 @@ fn rule_3_unnoticed_guard_loss_is_detected() {
 
 #[test]
 fn rule_4_single_announcement_is_detected() {
-    assert_violation_without(4, 0);
+    assert_violation_without(4, 39);
 }
 
 #[test]
@@ -172,7 +172,7 @@ fn rule_5_voting_without_quarantine_is_detected() {
 
 #[test]
 fn rule_6_transfer_before_release_is_detected() {
-    assert_violation_without(6, 0);
+    assert_violation_without(6, 17);
 }
 
 #[test]

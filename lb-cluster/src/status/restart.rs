@@ -83,11 +83,11 @@ impl Observer {
         let is_current =
             |view: View| view.quorum && view.status.settled && view.status.applied == view.status.last;
         let has_turn = || self.replica.look(|state, _| state.in_maintenance(&flag(me)));
+        let began = now();
+        let end_turn = || !self.files.is_unproven(since(began)) && self.set_restart_flag(me, false);
         while !self.orders.is_closed() {
             let is_restarting = self.flags.is_restarting.lock().unwrap_or_else(PoisonError::into_inner);
-            if *is_restarting
-                || self.view().is_some_and(is_current) && (!has_turn() || self.set_restart_flag(me, false))
-            {
+            if *is_restarting || self.view().is_some_and(is_current) && (!has_turn() || end_turn()) {
                 return;
             }
             drop(is_restarting);
