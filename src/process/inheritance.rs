@@ -28,7 +28,9 @@ impl Inheritance {
     /// Continues from this state.
     pub(super) fn import(self, plan: &Plan, cluster: Option<&Cluster>, messages: &Messages) {
         let mut files = self.files.into_iter().map(memory_file::read);
-        let state = files.next().unwrap_or(Ok(Vec::new())).map_err(|error| error.to_string());
+        // A worker that was killed has left no state.
+        let Some(state) = files.next() else { return };
+        let state = state.map_err(|error| error.to_string());
         if let Err(why) = state.and_then(|state| engine::import_state(plan, &state)) {
             messages.warning(&format!("Cannot take over the state of the previous worker: {why}"));
         }

@@ -23,9 +23,13 @@ use nix::sys::signal::Signal;
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 /// Number of old workers above which the oldest is terminated, unless `mworker-max-reloads` is set.
 const MAX_FORMER_WORKERS: usize = 50;
+
+/// Time after which a worker that does not respond counts as hung.
+const PING_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Signals that the monitor handles.
 pub(super) const SIGNALS: &[Signal] = &[
@@ -220,7 +224,14 @@ impl Monitor<'_> {
 
     /// Reloads in place if that gives the result of a start, and otherwise with a new worker.
     fn load(&mut self, hard: bool) -> Result<MasterSettings, String> {
-        let attempt = if file_id(&self.invocation.program).is_some_and(|id| Some(id) != self.current.binary) {
+        let ping = self.current.channel.call(Message::Ping, Vec::new(), PING_TIMEOUT, &mut self.signals);
+        self.current.is_hung = ping.is_err();
+        let attempt = if let Err(why) = ping {
+            if !hard {
+                return Err(why);
+            }
+            Attempt::NeedsWorker("the worker does not respond".to_owned())
+        } else if file_id(&self.invocation.program).is_some_and(|id| Some(id) != self.current.binary) {
             Attempt::NeedsWorker("the binary has changed".to_owned())
         } else if self.current.has_left_cluster {
             Attempt::NeedsWorker("the cluster node has stopped".to_owned())
@@ -328,7 +339,7 @@ impl Master for Monitor<'_> {
         &self.settings.environment
     }
 
-    fn programs(&self) -> Vec<(u32, String, std::time::Duration)> {
+    fn programs(&self) -> Vec<(u32, String, Duration)> {
         self.programs.list()
     }
 

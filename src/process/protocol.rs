@@ -23,6 +23,8 @@ pub(crate) enum Message {
         level: Level,
         buffered: Vec<u8>,
     },
+    /// To a worker: reply at once.
+    Ping,
     /// To a worker: reply with the listening sockets.
     OfferSockets,
     /// To a worker: reply when its cluster node may restart.
@@ -112,7 +114,7 @@ mod tests {
             "environment":[["A","b"]],"pidfile":null,"no_exit_on_failure":false,"max_reloads":3,"cluster_sources":[]}"#;
         let text = r#"["Ready",{"Reload":{"hard":true}},{"Session":{"level":"Admin","buffered":[10]}},"OfferSockets",
             {"Release":{"hard":false}},"Resume","Retire",{"Load":{"sources":[["a",[10]]]}},"Bind","Start","JoinHelpers",
-            {"AwaitTurn":{"hard":false}},
+            {"AwaitTurn":{"hard":false}},"Ping",
             "ReloadWanted","Done",{"Failed":"a"},{"Started":{"worker":7,"version":"1","settings":SETTINGS}},
             {"Attempted":{"result":{"Ok":{"Applied":SETTINGS}},"logs":""}},
             {"Attempted":{"result":{"Ok":{"NeedsWorker":"a"}},"logs":""}},{"Reloaded":{"success":true,"logs":""}}]"#;

@@ -145,6 +145,7 @@ impl Worker<'_> {
                 .iter()
                 .try_for_each(|cluster| await_turn(cluster, hard, signals))
                 .map(|()| Vec::new()),
+            Message::Ping => Ok(Vec::new()),
             Message::OfferSockets => {
                 self.engine.offer_sockets().map_err(|error| cannot("pass the sockets", &error))
             }

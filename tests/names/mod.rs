@@ -174,6 +174,33 @@ fn check_srv_additional_records(program: &Path) -> TestResult {
     Ok(())
 }
 
+#[test]
+fn a_new_worker_frees_the_server_of_a_withdrawn_srv_record() -> TestResult {
+    let mut site = crate::support::site::Site::new();
+    for (threads, hosts) in [(1, vec![1, 2]), (2, vec![2])] {
+        // Each worker has its own name server, so that the old one never learns of the change.
+        let server = NameServer::start()?;
+        let targets = hosts.iter().map(|last| (0, 80, format!("h{last}.test"))).collect();
+        let ips =
+            hosts.iter().map(|last| (format!("h{last}.test"), IpAddr::from([127, 0, 7, *last]))).collect();
+        server.srv("_web._tcp.test", DnsReply::ServicesWithAddresses(targets, ips));
+        let config = format!(
+            "listen b\n bind <0>\n server-template s 2 _web._tcp.test resolvers r init-addr none\n\
+             resolvers r\n nameserver ns {}\n",
+            server.address()
+        );
+        site.threads = threads;
+        if threads == 1 {
+            site.start(&config);
+        } else {
+            site.reload(&config);
+        }
+        assert!(eventually(TIMEOUT, || site.master("@1 show servers state").matches("127.0.7.").count()
+            == hosts.len()));
+    }
+    Ok(())
+}
+
 /// Returns each server's address from `show servers state`.
 fn addresses(socket: &Path) -> std::io::Result<HashMap<String, String>> {
     let mut socket = UnixStream::connect(socket)?;

@@ -124,6 +124,12 @@ async fn event_loop(index: usize, shared: &Arc<Shared>, acceptors: &mut Acceptor
     let mut errands = shared.mailboxes.get(index).and_then(|slot| slot.lock().ok()?.take());
     let mut beat = ActivityReporter::default();
     let mut tenures = Vec::new();
+    let serves_master = visitors.is_some();
+    let is_needed = || {
+        phase_watchers() > 0
+            || thread::is_superseded() && listen::has_sessions()
+            || serves_master && shared.alive.load(Ordering::Acquire) > 1
+    };
     loop {
         let end = hard_stops.front().copied();
         let mut entrances = shared.plan.load().frontend_changes.subscribe();
@@ -177,7 +183,7 @@ async fn event_loop(index: usize, shared: &Arc<Shared>, acceptors: &mut Acceptor
                 tcp::trim();
                 process::trimming::trim_if_due();
             }
-            () = drained(), if phase() == Phase::Draining => return,
+            () = wait_while(is_needed), if phase() == Phase::Draining => return,
         }
         if phase() == Phase::Stopped {
             return hard_stop().await;
@@ -213,7 +219,11 @@ fn take_sockets(index: usize, shared: &Shared, acceptors: &mut Acceptors) {
 
 /// Waits until this thread has no connections or accept loops left.
 async fn drained() {
-    while phase_watchers() > 0 {
+    wait_while(|| phase_watchers() > 0).await;
+}
+
+async fn wait_while(condition: impl Fn() -> bool) {
+    while condition() {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
 }

@@ -29,5 +29,7 @@ pub(crate) use probe::{ListenerProber, ProbeTarget, probe_targets};
 pub use reload::{addresses, hand_over};
 #[doc(hidden)]
 pub use socket_file::SocketFiles;
-pub(crate) use stats_socket::{ForwardedSession, has_new_sessions, hold_stats_sockets, serve_forwarded};
+pub(crate) use stats_socket::{
+    ForwardedSession, has_new_sessions, has_sessions, hold_stats_sockets, serve_forwarded,
+};
 pub(crate) use succession::{offer, reclaim};

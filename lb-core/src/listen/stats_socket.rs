@@ -46,6 +46,11 @@ pub(crate) fn has_new_sessions() -> bool {
     })
 }
 
+/// Returns whether the calling thread has an accepted session.
+pub(crate) fn has_sessions() -> bool {
+    SESSIONS.with_borrow(|all| all.iter().any(|start| start.strong_count() > 0))
+}
+
 /// Lists a session in [`SESSIONS`] until the result is dropped.
 fn track_session() -> Arc<Instant> {
     let start = Arc::new(Instant::now());

@@ -28,6 +28,8 @@ pub(in crate::process) struct Generation {
     pub(super) reloads: u32,
     /// Whether the worker has stopped its cluster node for a successor.
     pub(super) has_left_cluster: bool,
+    /// Whether the worker failed to respond at the start of the last reload.
+    pub(super) is_hung: bool,
     pub(super) exit: Option<WorkerExit>,
     started: Instant,
 }
@@ -58,6 +60,7 @@ impl Generation {
             binary,
             reloads: 0,
             has_left_cluster: false,
+            is_hung: false,
             exit: None,
             started: Instant::now(),
         }

@@ -25,6 +25,7 @@ use std::time::{Duration, Instant};
 const REPLY_TIMEOUT: Duration = Duration::from_secs(30);
 /// Time for a failed successor to print its messages and exit.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 impl Monitor<'_> {
     /// Replaces the worker with one that runs the binary and the configuration on the disk.
@@ -99,6 +100,16 @@ impl Monitor<'_> {
     ) -> Result<Envelope, String> {
         let (old, signals) = (&mut self.current, &mut self.signals);
         successor.call(Message::Load { sources }, vec![log], LOAD_TIMEOUT, signals)?;
+        if old.is_hung {
+            // This frees its sockets and its VIPs. It fails if the worker has exited.
+            let _ = kill(old.worker, Signal::SIGKILL);
+            let deadline = Instant::now() + REPLY_TIMEOUT;
+            while matches!(old.reap(), Ok(None)) && old.exit.is_none() && Instant::now() < deadline {
+                std::thread::sleep(POLL_INTERVAL);
+            }
+            successor.call(Message::Bind, Vec::new(), LOAD_TIMEOUT, signals)?;
+            return successor.call(Message::Start, Vec::new(), LOAD_TIMEOUT, signals);
+        }
         let sockets = old.channel.call(Message::OfferSockets, Vec::new(), REPLY_TIMEOUT, signals)?;
         successor.call(Message::Bind, sockets.fds, LOAD_TIMEOUT, signals)?;
         old.channel.call(Message::AwaitTurn { hard }, Vec::new(), LOAD_TIMEOUT, signals)?;
@@ -128,7 +139,7 @@ fn end_successor(child: Pid) -> WorkerExit {
         if let Ok(Some(exit)) = WorkerExit::reap(child) {
             return exit;
         }
-        std::thread::sleep(Duration::from_millis(2));
+        std::thread::sleep(POLL_INTERVAL);
     }
     let _ = kill(child, Signal::SIGKILL).and_then(|()| waitpid(child, None)); // nothing else can be done
     WorkerExit::Signal(Signal::SIGKILL)

@@ -9,6 +9,7 @@ use std::fs;
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::os::unix::fs::{DirBuilderExt, symlink};
+use std::os::unix::net::UnixStream;
 
 fn global(sandbox: &Sandbox, lines: &str) -> String {
     format!("global\n stats socket {} level admin\n{lines}\n", sandbox.path("cli").display())
@@ -281,7 +282,7 @@ fn an_old_worker_leaves_peers_and_ring_files_to_the_new_one() {
             + " log ring@r local0\n log-format %HP\n option http-buffer-request\n timeout client 5m\n \
                http-request return content-type a/b string x\n"
     };
-    let mut master = start_master(&sandbox, &config("a", &peers));
+    let master = start_master(&sandbox, &config("a", &peers));
     let (mut session, mut slow) = (peer.accept().unwrap().0, connect(sandbox.front).unwrap());
     session.write_all(b"200\n").unwrap();
     super::get(&mut slow, "/first").unwrap();
@@ -297,4 +298,30 @@ fn an_old_worker_leaves_peers_and_ring_files_to_the_new_one() {
     master.wait_for_stderr("Former worker", 1);
     assert!(eventually(TIMEOUT, || fs::read_to_string(sandbox.path("ring"))
         .is_ok_and(|text| text.contains("/new"))));
+}
+
+#[test]
+fn a_hard_reload_replaces_a_hung_worker() {
+    let sandbox = Sandbox::new();
+    let _master = start_master(&sandbox, &config(&sandbox, "", "one"));
+    kill(Pid::from_raw(info(&sandbox, "Pid")), Signal::SIGSTOP).unwrap();
+    sandbox.write("lb.cfg", &config(&sandbox, "", "two"));
+    let answer = lb_harness::command(&sandbox.path("master.sock"), "hard-reload", 3 * TIMEOUT).unwrap();
+    assert!(answer.starts_with("Success=1\n"), "{answer}");
+    assert_eq!(body(sandbox.front).unwrap(), "two");
+}
+
+#[test]
+fn an_old_worker_keeps_its_runtime_api() {
+    let sandbox = Sandbox::new();
+    let _master = start_master(&sandbox, &config(&sandbox, "nbthread 8\nstats timeout 5m", "one"));
+    let (old, mut session) = (info(&sandbox, "Pid"), UnixStream::connect(sandbox.path("cli")).unwrap());
+    session.write_all(b"prompt\n").and_then(|()| session.read_exact(&mut [0])).unwrap();
+    reload_with(&sandbox, &config(&sandbox, "nbthread 1", "two"));
+    assert!(!eventually(std::time::Duration::from_secs(1), || !exists(old)));
+    assert!(
+        command(&sandbox.path("master.sock"), &format!("@!{old} show info; quit")).contains("Nbthread: 8")
+    );
+    session.write_all(b"echo still here;quit\n").unwrap();
+    assert!(std::io::read_to_string(session).unwrap().contains("still here"));
 }
