@@ -187,5 +187,5 @@ fn rule_8_witness_holding_vips_is_detected() {
 
 #[test]
 fn rule_9_reused_node_id_is_detected() {
-    assert_violation_without(9, 62);
+    assert_violation_without(9, 211);
 }
