@@ -37,7 +37,8 @@ fn run(seeds: Range<u64>, create: fn(&Servers) -> Node) {
     let files = |seed| generate::files(seed).replace("<command>", "'no command'");
     let servers = Servers::start();
     let mut nodes = [create(&servers), Node::new(&servers)];
-    let mut udp_clients = Vec::new();
+    // One session serves the whole chain. An idle one would follow a changed server at an arbitrary time.
+    let mut udp_clients = None;
     for seed in seeds.clone() {
         for node in &mut nodes {
             if seed == seeds.start {
@@ -47,12 +48,11 @@ fn run(seeds: Range<u64>, create: fn(&Servers) -> Node) {
                 node.reload();
             }
         }
-        // The sockets stay open, so that no later client gets the same port and with it the same session.
-        udp_clients.push(compare(seed, &nodes, &servers));
+        compare(seed, &nodes, udp_clients.get_or_insert_with(|| nodes.each_ref().map(udp_client)), &servers);
     }
 }
 
-fn compare(seed: u64, nodes: &[Node; 2], servers: &Servers) -> [UdpSocket; 2] {
+fn compare(seed: u64, nodes: &[Node; 2], udp: &[UdpSocket; 2], servers: &Servers) {
     let mut rng = Rng::new(seed);
     let on_both = |line: &str| nodes.iter().for_each(|node| drop(node.cli(line)));
     on_both(&generate::change(&mut rng));
@@ -67,7 +67,7 @@ fn compare(seed: u64, nodes: &[Node; 2], servers: &Servers) -> [UdpSocket; 2] {
     }
 
     let gate = servers.gate.write().unwrap();
-    let mut clients = nodes.each_ref().map(|node| Clients::open(node, seed));
+    let mut clients = [0, 1].map(|index| Clients::open(&nodes[index], &udp[index], seed));
     for is_reloaded in [false, true] {
         if is_reloaded {
             let requests = reload_under_traffic(&nodes[0]);
@@ -78,10 +78,9 @@ fn compare(seed: u64, nodes: &[Node; 2], servers: &Servers) -> [UdpSocket; 2] {
     }
     assert_same_counters(seed, nodes);
     drop(gate);
-    let [(reloaded, first), (expected, second)] = clients.map(Clients::finish);
+    let [reloaded, expected] = clients.map(Clients::finish);
     assert_same(seed, &reloaded, &expected);
     assert_same_counters(seed, nodes);
-    [first, second]
 }
 
 /// Reloads while a client sends requests. Returns their number.
@@ -129,14 +128,14 @@ struct Clients<'a> {
     rng: Rng,
     /// HTTP/1 and HTTP/2 connections, a TCP session and a tunnel.
     connections: [Connection; 4],
-    udp: UdpSocket,
+    udp: &'a UdpSocket,
     /// The connection of the `held` requests, of which one is at the server and the others are queued.
     waiting: Connection,
     held: Vec<Pending>,
 }
 
 impl<'a> Clients<'a> {
-    fn open(node: &'a Node, seed: u64) -> Self {
+    fn open(node: &'a Node, udp: &'a UdpSocket, seed: u64) -> Self {
         let tls = Tls::new(None);
         let open = |listener, is_http2| {
             Connection::open(node.address(listener), is_http2, (listener == "tls").then_some(&tls)).unwrap()
@@ -147,13 +146,13 @@ impl<'a> Clients<'a> {
         let mut rng = Rng::new(seed);
         let [first, second] = rng.choose(&[["web", "tls"], ["tls", "web"]]);
         let connections = [open(first, false), open(second, true), open("tcp", false), tunnel];
-        let (udp, waiting) = (udp_client(node), open("web", true));
+        let waiting = open("web", true);
         Self { node, key: seed.to_string(), rng, connections, udp, waiting, held: Vec::new() }
     }
 
     /// Uses every session, and adds two requests to the queue.
     fn send(&mut self) -> Vec<String> {
-        let mut lines = vec![exchange_datagram(&self.udp)];
+        let mut lines = vec![exchange_datagram(self.udp)];
         let headers = [("x-key", self.key.as_str()), ("accept-encoding", "gzip")];
         for (number, connection) in self.connections.iter_mut().enumerate() {
             let paths = ["/kept", "/rotation", self.rng.choose(&PATHS), self.rng.choose(&PATHS)];
@@ -173,11 +172,11 @@ impl<'a> Clients<'a> {
     }
 
     /// Receives the responses to the held requests and closes the connections.
-    fn finish(self) -> (Vec<String>, UdpSocket) {
+    fn finish(self) -> Vec<String> {
         let lines = self.held.into_iter().map(|request| describe(request.wait())).collect();
         drop((self.connections, self.waiting));
         wait_for_rows(self.node, "-1 1 -1", "scur", &["web/FRONTEND scur=0", "stream/FRONTEND scur=0"]);
-        (lines, self.udp)
+        lines
     }
 }
 
