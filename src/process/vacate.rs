@@ -9,8 +9,11 @@ use std::os::fd::AsFd;
 use std::time::{Duration, Instant};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// Time for another node to take the VIPs, during which new connections may still arrive.
-const HANDOVER_TIME: Duration = Duration::from_secs(3);
+/// Time for another node to take the VIPs, during which new connections may still arrive. A handover can first
+/// wait 5 s for the previous one to complete.
+const HANDOVER_TIME: Duration = Duration::from_secs(8);
+/// Time for the node to report the end of its drain, without which the new holder's next handover would wait.
+const REPORT_TIME: Duration = Duration::from_millis(200);
 
 /// Waits until no other node is restarting, or for a stop signal.
 pub(super) fn await_turn(cluster: &Cluster, hard: bool, signals: &mut Signals) -> Result<(), String> {
@@ -34,4 +37,5 @@ pub(super) fn vacate(cluster: &Cluster, engine: &Engine, hard: bool, signals: &m
         // An error only shortens this pause.
         let _ = wait(&[Some(signals.as_fd())], Some(Instant::now() + POLL_INTERVAL));
     }
+    std::thread::sleep(REPORT_TIME);
 }
