@@ -26,8 +26,12 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
 
 const FILE: &str = "log.redb";
+/// Time that the previous owner of the directory gets to close the file.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(30);
+const CLOSE_POLL_INTERVAL: Duration = Duration::from_millis(5);
 const FACTS: TableDefinition<'_, u8, &[u8]> = TableDefinition::new("facts");
 const LOG: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("log");
 /// Version of the on-disk encoding. Files with a later version are rejected.
@@ -176,7 +180,16 @@ impl Store {
         if !path.try_exists().map_err(|error| io_error(&path, error))? {
             Self::create(directory, &path)?;
         }
-        let store = Self::with_backend(ChecksummedFile::open(&path), path)?;
+        // The writer thread of a node that has just stopped closes the file after the directory is unlocked.
+        let deadline = Instant::now() + CLOSE_TIMEOUT;
+        let store = loop {
+            match Self::with_backend(ChecksummedFile::open(&path), path.clone()) {
+                Err(Error::Locked { .. }) if Instant::now() < deadline => {
+                    std::thread::sleep(CLOSE_POLL_INTERVAL)
+                }
+                result => break result?,
+            }
+        };
         let contents = store.read().map_err(|error| database_error(&store.path, error))?;
         store.verify(&contents)?;
         let snapshot = contents.fact(Fact::Snapshot).map_or(0, <[u8]>::len);

@@ -50,6 +50,17 @@ fn data_directory_lock_is_exclusive() {
 }
 
 #[test]
+fn opening_waits_until_the_previous_owner_has_closed_the_file() {
+    let dir = tempfile::tempdir().unwrap();
+    let (store, _) = Store::open(&Directory::open(dir.path()).unwrap()).unwrap();
+    std::thread::spawn(move || {
+        std::thread::sleep(std::time::Duration::from_millis(200));
+        drop(store);
+    });
+    open(dir.path()).unwrap();
+}
+
+#[test]
 fn disk_space_is_preallocated() {
     use std::os::unix::fs::MetadataExt;
     let dir = tempfile::tempdir().unwrap();
