@@ -108,6 +108,23 @@ fn a_reload_adds_and_removes_vips_in_place() {
 }
 
 #[test]
+fn late_packets_follow_a_vip_that_returns_to_their_node() {
+    let Some(site) = start("db", "") else { return };
+    let (first, mut kept) = (site.holder(), session(&site, "10.77.0.100:82"));
+    let second = site.step_down(first);
+    let _draining = session(&site, "10.77.0.100:82");
+    wait_for(&site, || site.log(second).contains("which is draining them"));
+    for other in (0..site.world.hosts).filter(|host| ![first, second].contains(host)) {
+        site.command(second, &format!("cluster maintenance on {}", Site::name(other)));
+    }
+    let mac = format!("02:4c:42:00:00:0{}", second + 1);
+    run(&site.world.client(), &format!("ip neigh replace 10.77.0.100 lladdr {mac} dev eth0"));
+    assert_eq!(site.command(second, "cluster step-down"), "\n");
+    wait_for(&site, || site.log(second).contains("cluster: draining "));
+    assert!(responds(&mut kept), "{}", site.all_logs());
+}
+
+#[test]
 fn a_draining_node_still_sends_udp_responses() {
     let Some(site) = start("du", "") else { return };
     let holder = site.holder();

@@ -42,6 +42,11 @@ pub(super) async fn register(
             () = sleep(KEEPALIVE_INTERVAL) => {}
         }
     }
+    // Connections remain if this node has taken the VIPs back. Their packets reach the peer until the announcement
+    // has spread, and it would reset them without its relay, so let that time out.
+    if !list.borrow().is_empty() {
+        return;
+    }
     // Notify the peer that draining has ended. An error is harmless: the peer then stops relaying packets
     // after a timeout.
     let _ = line.send_handover(HandoverMessage::Over, MESSAGE_TIMEOUT).await;
