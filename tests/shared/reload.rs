@@ -47,6 +47,6 @@ fn reload_replays_nothing_on_live_servers_and_local_changes_are_reported() {
     };
     wait_for("lb1 added @local server b/added weight\nlb1 added @local server b/s3 state\n");
     trio.command(0, "@local set weight b/added 1");
-    trio.command(2, "set server b/s3 state maint");
+    trio.command(1, "set server b/s3 state maint");
     wait_for("alike: yes");
 }
