@@ -28,6 +28,8 @@ pub(super) struct Disk {
     in_flight: Option<Vec<Write>>,
     pub(super) latency: FlushLatency,
     pub(super) full: bool,
+    /// Whether a write of the running process has failed. Raft may learn of it only from a later write.
+    pub(super) has_failed: bool,
 }
 
 impl Disk {
@@ -36,7 +38,14 @@ impl Disk {
         let mut contents = Contents::default();
         contents.facts.insert(Fact::Format as u8, vec![1]);
         contents.facts.insert(Fact::Node as u8, id.to_le_bytes().to_vec());
-        Self { contents, buffered: Vec::new(), in_flight: None, latency: FlushLatency::Normal, full: false }
+        Self {
+            contents,
+            buffered: Vec::new(),
+            in_flight: None,
+            latency: FlushLatency::Normal,
+            full: false,
+            has_failed: false,
+        }
     }
 
     /// Simulates a process or machine crash. `finishes` decides whether the batch in flight reaches
@@ -46,6 +55,7 @@ impl Disk {
             self.apply(writes);
         }
         self.buffered.clear();
+        self.has_failed = false;
     }
 
     fn apply(&mut self, writes: Vec<Write>) {
@@ -82,6 +92,7 @@ pub(super) async fn write(machine: usize, mut work: WriteQueue) {
             let disk = &mut sim.world.machines[machine].disk;
             let writes = disk.in_flight.take().unwrap_or_default();
             failed |= disk.full && !volatile;
+            disk.has_failed = failed;
             if failed {
                 let source = io::Error::from(io::ErrorKind::StorageFull);
                 return Err(Error::Io { path: PathBuf::from("log"), source });

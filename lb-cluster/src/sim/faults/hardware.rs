@@ -80,8 +80,9 @@ pub(super) fn full_disk(index: usize) {
 /// Restarts the process if Raft has stopped after a disk error, from which a node cannot recover.
 pub(super) fn restart_failed(index: usize) {
     let failed = with(|sim| {
-        let status = sim.world.machines[index].status();
-        status.is_some_and(|status| status.role == crate::raft::Role::Stopped)
+        let this = &sim.world.machines[index];
+        let will_stop = sim.world.faults_ended && this.disk.has_failed;
+        this.status().is_some_and(|status| will_stop || status.role == crate::raft::Role::Stopped)
     });
     if failed {
         machine::kill(index);
