@@ -11,6 +11,8 @@ use crate::state::Member;
 const FAULTS_START: u64 = 900 * MS;
 const FAULTS_DURATION: u64 = 3500 * MS;
 const RECOVERY_TIMEOUT: u64 = 5 * ELECTION.1.as_nanos() as u64;
+/// Time that a planned handover may take on a faultless network.
+const HANDOVER_TIME: u64 = 20 * MS;
 
 /// Result of one simulation run.
 pub(super) struct RunResult {
@@ -55,7 +57,14 @@ pub(super) fn simulate(options: RunOptions) -> RunResult {
         run_until(with(|sim| sim.executor.now()) + 10 * MS);
     }
     let settled = with(|sim| sim.executor.now()) + RECOVERY_TIMEOUT;
-    run_until(settled);
+    let is_served_at = |time| {
+        run_until(time);
+        with(|sim| !sim.world.serving_machines(time).is_empty())
+    };
+    // A step-down is retried for seconds, so a cluster that has recovered may just be handing over.
+    if [settled - HANDOVER_TIME, settled].map(is_served_at) == [true, false] {
+        run_until(settled + HANDOVER_TIME);
+    }
     check_liveness();
     let history = with(|sim| std::mem::take(&mut sim.world.history));
     if let Some(wrong) = history.find_violation() {
