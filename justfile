@@ -109,7 +109,7 @@ health *ARGUMENTS:
 bench-vip ROUNDS="20" BESIDE="5":
     LB_VIP_BESIDE={{BESIDE}} LB_VIP_ROUNDS={{ROUNDS}} {{campaign}} vip::outages::outages
 
-# A round takes ten minutes. LB_VIP_FAULTS="machine dies,worker crash" selects rows.
+# A round takes fifteen minutes. LB_VIP_FAULTS="machine dies,worker crash" selects rows.
 # Print a table of outages and broken connections for lb and keepalived, in every disturbance (needs root).
 bench-keepalived ROUNDS="3":
     LB_VIP_ROUNDS={{ROUNDS}} {{campaign}} vip::comparison::

@@ -205,6 +205,13 @@ fn round(vips: u32, disturbance: Disturbance, round: usize) -> Vec<Option<Outcom
     let first = Ipv4Addr::new(10, 76, 0, 0).to_bits();
     let extra: Vec<IpAddr> = (1..vips).map(|number| Ipv4Addr::from_bits(first + number).into()).collect();
     let extra = &extra;
+    // With many VIPs, contenders that run side by side cause each other outages even while idle.
+    if vips > 1 {
+        let alone = |contender: Contender| {
+            disturbance.measure(&mut contender.start("b0", extra), extra.last().copied(), round)
+        };
+        return CONTENDERS.map(|(_, contender)| std::panic::catch_unwind(|| alone(contender)).ok()).into();
+    }
     let mut sites: Vec<Option<Site>> = thread::scope(|scope| {
         let start =
             |index: usize| scope.spawn(move || CONTENDERS[index].1.start(&format!("b{index}"), extra));
@@ -214,9 +221,7 @@ fn round(vips: u32, disturbance: Disturbance, round: usize) -> Vec<Option<Outcom
     thread::scope(|scope| {
         let mut running = Vec::new();
         for site in &mut sites {
-            running.push(
-                scope.spawn(move || Some(disturbance.measure(site.as_mut()?, extra.last().copied(), round))),
-            );
+            running.push(scope.spawn(move || Some(disturbance.measure(site.as_mut()?, None, round))));
             sleep(STAGGER);
         }
         running.into_iter().map(|outcome| outcome.join().ok().flatten()).collect()
@@ -232,7 +237,7 @@ fn cell(mut outcomes: Vec<Outcome>) -> String {
 }
 
 #[test]
-#[ignore = "takes ten minutes per round; `just bench-keepalived` runs it"]
+#[ignore = "takes fifteen minutes per round; `just bench-keepalived` runs it"]
 fn outages_and_broken_connections() {
     let Some(_) = lb_harness::debian::KEEPALIVED.require().and_then(|_| World::new("b", 1)) else { return };
     let rounds = env_number("LB_VIP_ROUNDS").unwrap_or(1).max(1);
@@ -255,6 +260,6 @@ fn outages_and_broken_connections() {
         let column = |index: usize| results.iter().map(|round| round[index]).collect::<Option<Vec<_>>>();
         let cells: Vec<_> =
             (0..CONTENDERS.len()).map(|index| column(index).map_or("failed".into(), cell)).collect();
-        println!("| {name} | {} |", cells.join(" | "));
+        println!("| {} | {} |", name.replace('|', "/"), cells.join(" | "));
     }
 }
