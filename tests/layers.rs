@@ -68,17 +68,7 @@ const CRATES: &[(&str, &[&str])] = &[
     ),
     (
         "lb-core/proxy",
-        &[
-            "transfer",
-            "testing change",
-            "compile",
-            // Layer of the modules that run as tasks and perform network I/O.
-            "http::carried http::client http::exchange http::multiplex http::private http::relay tcp arrival datagram",
-            // These modules implement the configuration's directives, rules and sample fetches. They depend
-            // on each other, so they share one layer.
-            "exchange sample acl rule log proxy server balance forwarded connect service check discover resolve mail plan table peers http http_client filter module",
-            "handle lease privileged task",
-        ],
+        &["api", "transfer", "testing change", "compile", "serve", "builtin", "upstream", "model", "base"],
     ),
 ];
 
@@ -89,4 +79,22 @@ fn no_module_depends_on_a_higher_layer() {
     };
     let found: Vec<String> = CRATES.iter().flat_map(found).collect();
     assert!(found.is_empty(), "\n{}", found.join("\n"));
+}
+
+/// Counts the lines of the Rust files at or below `path`.
+fn lines(path: &Path) -> usize {
+    match std::fs::read_dir(path) {
+        Ok(entries) => entries.map(|entry| lines(&entry.unwrap().path())).sum(),
+        Err(_) if path.extension() == Some("rs".as_ref()) => {
+            std::fs::read_to_string(path).unwrap().lines().count()
+        }
+        Err(_) => 0,
+    }
+}
+
+#[test]
+fn mutually_dependent_modules_are_at_most_a_third_of_lb_proxy() {
+    let source = Path::new("lb-core/proxy/src");
+    let (model, all) = (lines(&source.join("model")), lines(source));
+    assert!(model > 0 && model * 3 <= all, "`model` has {model} of {all} lines; move code to another layer");
 }

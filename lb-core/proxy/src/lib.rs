@@ -4,56 +4,26 @@
 //! Programs that embed lb use these modules through `lb_core`, which re-exports them. Hidden items exist
 //! only for lb's other crates and may change in any release.
 //!
-//! The modules form layers, which `tests/layers.rs` enforces. `ARCHITECTURE.md` lists them in the order in
-//! which a request passes through them.
+//! The source is arranged in layers, which `ARCHITECTURE.md` describes. `api` maps them to the public paths.
 
-pub mod acl;
-#[doc(hidden)]
-pub mod arrival;
-pub mod balance;
+mod api;
+mod base;
+mod builtin;
 #[doc(hidden)]
 pub mod change;
-pub mod check;
 mod compat;
 pub mod compile;
-pub mod connect;
-#[doc(hidden)]
-pub mod datagram;
-#[doc(hidden)]
-pub mod discover;
-pub mod exchange;
-pub mod filter;
-pub mod forwarded;
-#[doc(hidden)]
-pub mod handle;
-pub mod http;
-#[doc(hidden)]
-pub mod http_client;
-#[doc(hidden)]
-pub mod lease;
-pub mod log;
-#[doc(hidden)]
-pub mod mail;
-pub mod module;
-pub mod peers;
-#[doc(hidden)]
-pub mod plan;
-#[doc(hidden)]
-pub mod privileged;
-pub mod proxy;
-pub mod resolve;
-pub mod rule;
-pub mod sample;
-pub mod server;
-pub mod service;
-pub mod table;
-#[doc(hidden)]
-pub mod task;
-pub mod tcp;
+mod model;
+mod serve;
 #[doc(hidden)]
 pub mod testing;
 #[doc(hidden)]
 pub mod transfer;
+mod upstream;
 
-use lb_tls as tls;
-use lb_wire::{clock, net, process, proxy_protocol, rdp, sessions, sys, thread, tls_hello};
+pub use api::{
+    acl, balance, check, connect, exchange, filter, forwarded, http, log, module, peers, proxy, resolve,
+    rule, sample, server, service, table, tcp,
+};
+#[doc(hidden)]
+pub use api::{arrival, datagram, discover, handle, http_client, lease, mail, plan, privileged, task};

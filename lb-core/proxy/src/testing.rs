@@ -1,13 +1,14 @@
 //! Test helpers that build an exchange from a configuration and raw request bytes, without sockets.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
-use crate::compile::{Options, Plan, compile};
-use crate::exchange::{Exchange, Session, Times};
-use crate::http::Request;
-use crate::http::h1::{Connection, Parsed, parse_request, parse_response};
-use crate::proxy::Frontend;
-use crate::sample::Vars;
+use crate::compile::{Options, compile};
+use crate::model::exchange::{Exchange, Session, Times};
+use crate::model::plan::Plan;
+use crate::model::proxy::Frontend;
+use crate::model::sample::Vars;
 use haproxy_cfg_parser::{Diagnostic, Severity, Source, SystemWorld, parse};
+use lb_wire::http::Request;
+use lb_wire::http::h1::{Connection, Parsed, parse_request, parse_response};
 use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant, UNIX_EPOCH};
 

@@ -4,17 +4,18 @@
 //! fields and accepts missing ones. Add fields freely, and change the version only if a field changes its meaning.
 //! The data includes secrets and must never reach a disk.
 
-use crate::acl::{Reference, Versions};
+use crate::base::discover::{DiscoveredServer, ServerChange};
+use crate::base::pattern::{Reference, Versions};
 use crate::change::Value;
 use crate::compile::{Snapshot, Tunable, add_discovered};
-use crate::discover::{DiscoveredServer, ServerChange};
-use crate::plan::{Plan, Setting, fingerprint, keeps_changes};
-use crate::proxy::{Backend, ProxyStats, Totals};
-use crate::sample::RuntimeName;
-use crate::tls::Seeds;
+use crate::model::plan::{Plan, Setting, keeps_changes};
+use crate::model::proxy::{Backend, ProxyStats, Totals};
+use crate::model::sample::RuntimeName;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use haproxy_cfg_parser::fingerprint::fingerprint;
 use haproxy_cfg_parser::model::Scope;
+use lb_tls::Seeds;
 use lb_wire::tuning::{self, COMPRESSION_RATE};
 use serde::{Deserialize, Serialize};
 use std::collections::HashMap;

@@ -1,18 +1,19 @@
 //! Applies runtime API changes to the running compiled configuration (the plan).
 
-use super::Applied;
 use super::clear::{clear, clear_server};
-use super::{Change, PatternEdit, find, find_list};
-use crate::acl::Versions;
-use crate::check::apply_targets;
-use crate::compile::{self, Plan};
-use crate::lease::FrontendState;
-use crate::process;
-use crate::proxy::{Backend, Frontend};
-use crate::sample::VarKey;
-use crate::server::{Cause, Operational, Server, ServerAddress, admin, report};
+use super::{Applied, Change, PatternEdit, find, find_list};
+use crate::base::lease::FrontendState;
+use crate::base::pattern::Versions;
+use crate::compile;
+use crate::model::plan::Plan;
+use crate::model::proxy::{Backend, Frontend};
+use crate::model::sample::VarKey;
+use crate::model::server::{Cause, Operational, Server, admin, report};
+use crate::upstream::check::retarget::apply_targets;
 use haproxy_cfg_parser::Severity;
 use haproxy_cfg_parser::model::Mode;
+use lb_wire::net::ServerAddress;
+use lb_wire::process;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

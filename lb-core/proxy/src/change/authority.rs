@@ -1,10 +1,10 @@
 //! Commits runtime changes, either on this node alone or through a cluster.
 
 use super::Change;
-use crate::compile::Plan;
-use crate::tls::FileCopy;
+use crate::model::plan::Plan;
 use arc_swap::ArcSwap;
 use async_trait::async_trait;
+use lb_tls::FileCopy;
 use serde::{Deserialize, Serialize};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};

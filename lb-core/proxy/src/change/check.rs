@@ -1,9 +1,9 @@
 //! Validates a change locally before it is proposed to the cluster.
 
-use super::Applied;
-use super::{Change, PatternEdit, find, find_list};
-use crate::acl::Versions;
-use crate::compile::{self, DeleteBlocker, Plan};
+use super::{Applied, Change, PatternEdit, find, find_list};
+use crate::base::pattern::Versions;
+use crate::compile::{self, DeleteBlocker};
+use crate::model::plan::Plan;
 
 impl Change {
     /// Checks whether this node could apply the change, without modifying anything. The check is

@@ -1,9 +1,9 @@
 //! Resets statistics counters (`clear counters`).
 
-use crate::compile::Plan;
-use crate::proxy::{ProxyCounters, ProxyStats};
-use crate::server::Server;
-use crate::thread::{PerThread, RateLimit};
+use crate::model::plan::Plan;
+use crate::model::proxy::{ProxyCounters, ProxyStats};
+use crate::model::server::Server;
+use lb_wire::thread::{PerThread, RateLimit};
 use std::sync::Weak;
 use std::sync::atomic::{AtomicU32, Ordering};
 

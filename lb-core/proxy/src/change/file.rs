@@ -2,8 +2,9 @@
 //! If a reload changes that value in the file, the file takes precedence over the runtime change.
 
 use super::{Change, find, find_list};
-use crate::compile::{Plan, fingerprint};
-use crate::server::Server;
+use crate::model::plan::Plan;
+use crate::model::server::Server;
+use haproxy_cfg_parser::fingerprint::fingerprint;
 use std::sync::Arc;
 
 impl Change {

@@ -1,7 +1,7 @@
 //! Changes made through the runtime API, such as `set weight`, as serialisable values. They refer to backends
 //! and servers by name, so that they can be replicated to other cluster nodes before they are applied.
 
-pub use crate::check::CheckTarget;
+pub use crate::model::check::CheckTarget;
 pub use apply::VERSION_CONFLICT;
 
 mod apply;
@@ -17,12 +17,12 @@ pub use authority::COMMIT_TIMEOUT;
 pub use authority::{ActivePlan, Applied, Authority, Local, Requester};
 pub use replicated::{added_servers, pristine_lists, renumber_patterns, settle_patterns};
 
-use crate::acl::Reference;
-use crate::compile::Plan;
-use crate::lease::FrontendState;
-use crate::proxy::Backend;
-use crate::sample::Sample;
-use crate::server::{Server, ServerState};
+use crate::base::lease::FrontendState;
+use crate::base::pattern::Reference;
+use crate::base::sample::Sample;
+use crate::model::plan::Plan;
+use crate::model::proxy::Backend;
+use crate::model::server::{Server, ServerState};
 use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -198,7 +198,7 @@ pub enum Change {
         value: Value,
     },
     /// Edits a certificate or another file in the TLS store.
-    Tls(crate::tls::Edit),
+    Tls(lb_tls::Edit),
     /// Resets all counters of one server.
     ClearServer {
         /// The backend name.

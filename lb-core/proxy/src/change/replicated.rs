@@ -1,13 +1,13 @@
 //! Applies runtime API changes that are replicated through the Raft log. All nodes apply them in the same
 //! order, possibly more than once, and each node applies them on top of its own configuration.
 
-use super::Applied;
-use super::{Change, PatternEdit, find, find_list};
-use crate::acl::Versions;
-use crate::compile::{self, Plan};
-use crate::lease::FrontendState;
-use crate::proxy::Backend;
-use crate::server::admin;
+use super::{Applied, Change, PatternEdit, find, find_list};
+use crate::base::lease::FrontendState;
+use crate::base::pattern::Versions;
+use crate::compile;
+use crate::model::plan::Plan;
+use crate::model::proxy::Backend;
+use crate::model::server::admin;
 use std::sync::Arc;
 
 impl Change {

@@ -1,8 +1,9 @@
 //! Identifies the setting that a change overrides.
 
 use super::{Change, find};
-use crate::plan::{Plan, Setting, fingerprint};
-use crate::server::{Server, ServerSetting, admin};
+use crate::model::plan::{Plan, Setting};
+use crate::model::server::{Server, ServerSetting, admin};
+use haproxy_cfg_parser::fingerprint::fingerprint;
 use std::sync::atomic::Ordering::Relaxed;
 
 impl Change {

@@ -1,14 +1,15 @@
 //! Compiles `bind` lines into listeners, one per address and port.
 
 use super::ids::IdAllocator;
-use super::{BindSpec, Context, Options, Plan, Vip, guid, registry, tls};
-use crate::lease::{Covered, ListenLeases};
-use crate::net::SocketOptions;
-use crate::peers::Section;
-use crate::proxy::{Calls, Listener};
-use crate::tls::Endpoint;
+use super::{Options, Vip, registry, tls};
+use crate::base::lease::{Covered, ListenLeases};
+use crate::model::peers::Section;
+use crate::model::plan::{BindSpec, Context, Plan, guid};
+use crate::model::proxy::{Calls, Listener};
 use haproxy_cfg_parser::model::{self, Address, Host, ProxyKind};
 use haproxy_cfg_parser::{Diagnostic, Severity};
+use lb_tls::Endpoint;
+use lb_wire::net::SocketOptions;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 
@@ -430,7 +431,7 @@ fn wildcard_probe_address(
     held: &[Vip],
 ) -> Option<SocketAddr> {
     let Address::Inet { host, ports, .. } = address else { return None };
-    let by_default = || !has_unguarded_ipv4(held) && crate::net::is_dual_stack_by_default();
+    let by_default = || !has_unguarded_ipv4(held) && lb_wire::net::is_dual_stack_by_default();
     let is_dual_stack = || !options.v6only && (options.v4v6 || by_default());
     let (v4, v6) = match host {
         Host::Any | Host::AnyV4 => (true, false),

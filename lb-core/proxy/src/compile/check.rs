@@ -1,13 +1,16 @@
 //! Compiles a backend's health checks and its `track` relations.
 
-use super::{Context, Options, TrackingPairs, frontend, server_address};
-use crate::check::{Announcer, CheckSpec, External, Method, Settings, agent_script, check_script};
-use crate::log::{Identity, Logger, resolve};
-use crate::mail::Mailbox;
-use crate::proxy::{Backend, Listener, ProxyStats};
-use crate::proxy_protocol::Style;
-use crate::server::{KillRegistry, Server, ServerAddress, ServerList};
+use super::{Options, frontend};
+use crate::model::check::{Announcer, CheckSpec, External, Method, Settings};
+use crate::model::log::{Identity, Logger, resolve};
+use crate::model::mail::Mailbox;
+use crate::model::plan::{Context, TrackingPairs, server_address};
+use crate::model::proxy::{Backend, Listener, ProxyStats};
+use crate::model::server::{KillRegistry, Server, ServerList};
+use crate::upstream::check::compile::{agent as agent_script, checks as check_script};
 use haproxy_cfg_parser::model::{self, Address, CheckKind, Config, Host, ProxyKind};
+use lb_wire::net::ServerAddress;
+use lb_wire::proxy_protocol::Style;
 use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
 
@@ -26,8 +29,11 @@ pub(super) fn watches(
     let mut methods: HashMap<&model::Place, (Option<Method>, u64)> = HashMap::new();
     let mut watches = Vec::new();
     let fingerprint_of = |section: &model::Proxy| {
-        crate::plan::fingerprint(&(&section.checks, proxy.timeouts.check, proxy.timeouts.connect))
-            ^ u64::from(section.checks_over_udp())
+        haproxy_cfg_parser::fingerprint::fingerprint(&(
+            &section.checks,
+            proxy.timeouts.check,
+            proxy.timeouts.connect,
+        )) ^ u64::from(section.checks_over_udp())
     };
     let backend_fingerprint = fingerprint_of(proxy);
     for server in servers {

@@ -4,8 +4,6 @@ use haproxy_cfg_parser::model::{Config, Directory, Discover, Kubernetes, Place};
 use haproxy_cfg_parser::{Diagnostic, Severity, World};
 use std::path::Path;
 
-pub(super) use haproxy_cfg_parser::Rebased;
-
 /// The `global` keywords whose files are read during compilation.
 const GLOBAL_FILES: [&str; 6] = [
     "h1-case-adjust-file",

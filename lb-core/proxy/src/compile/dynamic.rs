@@ -3,18 +3,19 @@
 use super::ids::IdAllocator;
 use super::tls::connector;
 use super::transport::{pool_name, tlvs, transport_options};
-use super::{Context, Plan, check, fingerprint, guid, registry, supported};
-use crate::check::CheckSpec;
-use crate::connect::TransportOptions;
-use crate::discover::{DiscoveredServer, Discovery, ServerChange};
-use crate::plan::keeps_changes;
-use crate::process;
-use crate::proxy::Backend;
-use crate::server::events;
-use crate::server::{Heritage, Server, ServerAddress, ServerRecord, ServerSetting};
+use super::{check, registry, supported};
+use crate::base::discover::{DiscoveredServer, Discovery, ServerChange};
+use crate::model::check::CheckSpec;
+use crate::model::connect::TransportOptions;
+use crate::model::plan::{Context, Plan, guid, keeps_changes};
+use crate::model::proxy::Backend;
+use crate::model::server::{Heritage, Server, ServerRecord, ServerSetting, events};
 use haproxy_cfg_parser::diagnostic::ADVISORY;
+use haproxy_cfg_parser::fingerprint::fingerprint;
 use haproxy_cfg_parser::model::{Address, Config, Host, ServerLine};
 use haproxy_cfg_parser::{Diagnostic, Severity, Source, SystemWorld, parse_added_server};
+use lb_wire::net::ServerAddress;
+use lb_wire::process;
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -577,7 +578,7 @@ fn address(line: &ServerLine) -> Result<ServerAddress, String> {
         Address::Inet { host: Host::Name(name), .. } => {
             Err(format!("'server' : expects an IP address or a UNIX socket here, not the hostname '{name}'."))
         }
-        address => crate::plan::literal_address(address),
+        address => crate::model::plan::literal_address(address),
     }
 }
 

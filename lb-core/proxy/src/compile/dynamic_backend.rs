@@ -2,8 +2,9 @@
 //! guide 9.3 "add backend", "del backend").
 
 use super::dynamic::{DeleteBlocker, reason};
-use super::{Context, Options, Plan, backend, frontend, guid, registry};
-use crate::proxy::Backend;
+use super::{Options, backend, frontend, registry};
+use crate::model::plan::{Context, Plan, guid};
+use crate::model::proxy::Backend;
 use haproxy_cfg_parser::model::Mode;
 use haproxy_cfg_parser::{Severity, SystemWorld};
 use std::sync::Arc;

@@ -1,13 +1,13 @@
 //! Compiles the rarely used settings of a proxy into [`Extras`].
 
-use super::Context;
-use crate::acl::Condition;
-use crate::http::HeaderKey;
-use crate::log::{Format, Steps, resolve};
-use crate::proxy::{Extras, InitialAction, Persist};
-use crate::sample::Place;
+use crate::base::sample::Place;
+use crate::model::acl::Condition;
+use crate::model::log::{Format, Steps, resolve};
+use crate::model::plan::Context;
+use crate::model::proxy::{Extras, InitialAction, Persist};
 use haproxy_cfg_parser::model::{self, Mode, Proxy};
 use haproxy_cfg_parser::{Severity, raw};
+use lb_wire::http::HeaderKey;
 
 /// Compiles the frontend's settings. Returns `None` if it has none.
 pub(super) fn of_frontend(proxy: &Proxy, context: &mut Context<'_>) -> Option<Box<Extras>> {
@@ -109,7 +109,7 @@ fn name_header(proxy: &Proxy, context: &mut Context<'_>) -> Option<HeaderKey> {
         return None;
     }
     let name = raw::bytes(name);
-    if !crate::http::header::is_token(&name) {
+    if !lb_wire::http::header::is_token(&name) {
         context.error(place, "'http-send-name-header' : the header name contains an invalid character.");
     }
     Some(HeaderKey::new(&name))

@@ -1,7 +1,7 @@
 //! `filter-sequence`: selects and orders a proxy's filters for one direction.
 
-use super::Context;
-use crate::filter::{Positions, Side};
+use crate::model::filter::{Positions, Side};
+use crate::model::plan::Context;
 use haproxy_cfg_parser::model::Proxy;
 
 /// Filters that lb cannot disable in the given direction, because rules or `use-fcgi-app` enable them.

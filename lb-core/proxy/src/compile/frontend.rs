@@ -1,19 +1,20 @@
 //! Compiles a proxy section into a frontend.
 
 use super::page::page;
-use super::registry;
-use super::{Context, Options, condition};
-use crate::acl::Selector;
-use crate::filter::FilterEntry;
-use crate::http::HeaderKey;
-use crate::log::{Builtin, Format, Identity, Logger, Steps, Style, resolve};
-use crate::net::Probes;
-use crate::proxy::{Compression, ForwardFor, Frontend, Listener, Logging, Rules, Switch, SwitchTarget};
-use crate::rule::{Kind, Replies, Ruleset};
-use crate::sample::Place;
-use haproxy_cfg_parser::may_serve_http;
+use super::{Options, condition, registry};
+use crate::base::http::compression::Compression;
+use crate::base::log::builtin::Builtin;
+use crate::base::sample::Place;
+use crate::model::acl::Selector;
+use crate::model::filter::FilterEntry;
+use crate::model::log::{Format, Identity, Logger, Steps, Style, resolve};
+use crate::model::plan::Context;
+use crate::model::proxy::{ForwardFor, Frontend, Listener, Logging, Rules, Switch, SwitchTarget};
+use crate::model::rule::{Kind, Replies, Ruleset};
 use haproxy_cfg_parser::model::{self, FormatPart, Mode};
-use haproxy_cfg_parser::raw;
+use haproxy_cfg_parser::{may_serve_http, raw};
+use lb_wire::http::HeaderKey;
+use lb_wire::net::Probes;
 use std::sync::{Arc, OnceLock, Weak};
 
 /// Default of `tune.http.cookielen`.
@@ -62,7 +63,7 @@ pub(super) fn frontend(
         mode: proxy.mode,
         connections: registry::frontend_connections(options.previous, &proxy.name, limit),
         gate: registry::gate(
-            options.previous.filter(|_| crate::plan::keeps_changes(context.config)),
+            options.previous.filter(|_| crate::model::plan::keeps_changes(context.config)),
             &proxy.name,
         ),
         maxconn: limit,

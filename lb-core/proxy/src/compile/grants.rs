@@ -1,8 +1,8 @@
 //! The files that a running configuration reads or writes after privileges are dropped.
 
-use super::Plan;
-use crate::module;
-use crate::privileged::Grants;
+use crate::base::privileged::Grants;
+use crate::model::module;
+use crate::model::plan::Plan;
 
 /// Lists the file operations that the configuration `plan` needs after the worker process drops its
 /// privileges. A privileged parent process (the monitor) performs them for the worker.

@@ -1,11 +1,12 @@
 //! The `httpclient.*` settings, and TLS configurations for lb's own requests.
 
-use super::Context;
 use super::tls::build_connector;
-use crate::http_client::{NameSources, Settings};
-use crate::resolve::{Families, Lookup, Resolvers};
-use crate::tls::{Connector, HttpUse, SniSources};
+use crate::model::plan::Context;
+use crate::model::plan::http_client::Settings;
+use crate::model::resolve::names::NameSources;
+use crate::model::resolve::{Families, Lookup, Resolvers};
 use haproxy_cfg_parser::model::{Place, ServerLine};
+use lb_tls::{Connector, HttpUse, SniSources};
 use std::path::Path;
 use std::sync::Arc;
 

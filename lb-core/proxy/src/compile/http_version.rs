@@ -1,11 +1,12 @@
 //! Determines the HTTP version used towards a server from its `proto`, `alpn` and `ws` options.
 
-use super::{Context, http2};
-use crate::connect::HttpVersions;
-use crate::http::h2;
-use crate::module;
-use crate::tls::Protocols;
+use super::http2;
+use crate::model::connect::HttpVersions;
+use crate::model::module;
+use crate::model::plan::Context;
 use haproxy_cfg_parser::model::{Address, Refusal, ServerLine};
+use lb_tls::Protocols;
+use lb_wire::http::h2;
 
 /// Compiles the HTTP version settings of a `server` line.
 ///

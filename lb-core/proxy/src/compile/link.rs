@@ -1,8 +1,8 @@
 //! Resolves the references between compiled proxies and servers.
 
 use super::{Compiler, check};
-use crate::plan::{Plan, TrackingPairs};
-use crate::proxy::{Backend, Frontend, SwitchTarget};
+use crate::model::plan::{Plan, TrackingPairs};
+use crate::model::proxy::{Backend, Frontend, SwitchTarget};
 use haproxy_cfg_parser::model::{self, Config};
 use haproxy_cfg_parser::{Diagnostic, Severity};
 use std::collections::{HashMap, HashSet};

@@ -53,32 +53,36 @@ pub use supported::{Gap, Kind, Support, gaps, supports};
 pub use variable::evaluate;
 pub use vip::Vip;
 
-pub use crate::plan::{BindSpec, Context, Directory, Plan, Saved, States, Variables, fingerprint};
+pub use crate::model::plan::{BindSpec, Context, Directory, Plan, Saved, States, Variables};
+pub use haproxy_cfg_parser::fingerprint::fingerprint;
 
+use crate::base::handle::Cache;
+use crate::base::http::case::Cases;
+use crate::base::lease::ListenLeases;
+use crate::base::log::ring::Ring;
+use crate::base::pattern::References;
+use crate::base::sample::Place;
+use crate::base::table::Tables;
+use crate::model::acl::Condition;
+use crate::model::log::Outlet;
+use crate::model::module;
+use crate::model::peers::Section;
+use crate::model::plan::{MessageLimits, ReloadState, guid};
+use crate::model::proxy::{Backend, Backends, Frontend, Listener};
+use crate::model::resolve::Resolvers;
+use crate::model::server::Server;
 use haproxy_cfg_parser::diagnostic::ADVISORY;
-use ids::IdAllocator;
-
-use crate::acl::{Condition, References};
-use crate::handle::Cache;
-use crate::http::{Cases, h2};
-use crate::lease::ListenLeases;
-use crate::log::{Outlet, Ring};
-use crate::module;
-use crate::peers::Section;
-use crate::plan::{MessageLimits, ReloadState, TrackingPairs, guid, server_address};
-use crate::proxy::{Backend, Backends, Frontend, Listener};
-use crate::resolve::Resolvers;
-use crate::sample::Place;
-use crate::server::Server;
-use crate::table::Tables;
-use crate::tls::Store;
-pub use grants::grants;
 use haproxy_cfg_parser::model::{self, Config};
 use haproxy_cfg_parser::raw::list;
 use haproxy_cfg_parser::{Diagnostic, Severity, World};
+use ids::IdAllocator;
+use lb_tls::Store;
+use lb_wire::http::h2;
 use std::collections::{HashMap, HashSet};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, Weak};
+
+pub use grants::grants;
 
 /// Inputs to the configuration compiler other than the configuration itself, supplied by the calling
 /// process.
@@ -107,7 +111,7 @@ pub fn compile(
     options: &Options<'_>,
 ) -> Result<(Plan, Vec<Diagnostic>), Vec<Diagnostic>> {
     let original = options;
-    let world = default_path::Rebased::new(options.world, config, &default_path::shared_place(config));
+    let world = haproxy_cfg_parser::Rebased::new(options.world, config, &default_path::shared_place(config));
     let options = &Options { world: &world, ..*options };
     let mut compiler = Compiler::new(config, options, original.world);
     compiler.modules(config, options);
@@ -334,7 +338,11 @@ impl Compiler {
     }
 
     /// Compiles the settings of lb's internal HTTP client.
-    fn http_client(&mut self, config: &Config, options: &Options<'_>) -> Arc<crate::http_client::Settings> {
+    fn http_client(
+        &mut self,
+        config: &Config,
+        options: &Options<'_>,
+    ) -> Arc<crate::model::plan::http_client::Settings> {
         let mut context = self.context(config, None, options.world);
         let needs_tls = self.store.updates.is_wanted() || self.scripts.is_some();
         let settings = http_client::settings(&self.resolvers, needs_tls, &mut context);
@@ -430,7 +438,7 @@ impl Compiler {
     fn proxy(&mut self, config: &Config, proxy: &model::Proxy, id: u32, reach: u64, options: &Options<'_>) {
         // As in HAProxy, `default-path` does not apply to state files.
         let state_files = options.world;
-        let world = default_path::Rebased::new(options.world, config, &proxy.place);
+        let world = haproxy_cfg_parser::Rebased::new(options.world, config, &proxy.place);
         let options = &Options { world: &world, ..*options };
         let mut context = self.context(config, Some(proxy), options.world);
         context.reach = reach;

@@ -1,9 +1,10 @@
 //! Compiles the configuration of extension modules, such as the cache, and the filters of each proxy.
 
+use super::Options;
 use super::filter_sequence::{Sequences, name_of};
-use super::{Context, Options, Plan};
-use crate::filter::FilterEntry;
-use crate::module::{self, FilterLine, FilterSpec, Setup, States};
+use crate::model::filter::FilterEntry;
+use crate::model::module::{self, FilterLine, FilterSpec, Setup, States};
+use crate::model::plan::{Context, Plan};
 use haproxy_cfg_parser::Diagnostic;
 use haproxy_cfg_parser::model::{Place, Proxy};
 use std::sync::Arc;

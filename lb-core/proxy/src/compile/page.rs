@@ -1,9 +1,10 @@
 //! Compiles `stats` directives into a statistics page.
 
-use super::{Context, condition};
-use crate::proxy::{DEFAULT_REALM, DEFAULT_URI, Page};
-use crate::rule::{Kind, Ruleset};
-use crate::sample::Place;
+use super::condition;
+use crate::base::sample::Place;
+use crate::model::plan::Context;
+use crate::model::proxy::{DEFAULT_REALM, DEFAULT_URI, Page};
+use crate::model::rule::{Kind, Ruleset};
 use haproxy_cfg_parser::may_serve_http;
 use haproxy_cfg_parser::model::{self, ProxyKind};
 use std::sync::Arc;

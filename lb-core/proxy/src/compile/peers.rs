@@ -1,11 +1,12 @@
 //! Compiles `peers` sections: their members, their shared tables and the local listener.
 
-use super::{Context, Options, server_address, tls, transport};
-use crate::connect::TransportOptions;
-use crate::peers::{self, Peer, Section, SectionParts};
-use crate::plan::fingerprint;
-use crate::table::Tables;
+use super::{Options, tls, transport};
+use crate::base::table::Tables;
+use crate::model::connect::TransportOptions;
+use crate::model::peers::{self, Peer, Section, SectionParts};
+use crate::model::plan::{Context, server_address};
 use haproxy_cfg_parser::Rebased;
+use haproxy_cfg_parser::fingerprint::fingerprint;
 use haproxy_cfg_parser::model::{self, Bind, Config};
 use std::sync::Arc;
 
@@ -20,7 +21,7 @@ pub(super) fn sections(
     let local = peers::local(config);
     let mut sections = Vec::new();
     // Skip `peers` sections that do not list the local peer; the parser has already warned about them.
-    for peers in peers::local_sections(config) {
+    for peers in crate::base::table::all::local_sections(config) {
         let Some(own) = peers.peers.iter().find(|peer| peer.name == local) else { continue };
         let bind = peers.bind.clone().or_else(|| local_bind(own, &peers.default_bind));
         let endpoint = bind.as_ref().and_then(|bind| {

@@ -1,7 +1,7 @@
 //! Per-section hashes with which cluster nodes compare their configurations.
 
-use super::Plan;
-use crate::plan::canonical_text;
+use crate::model::plan::Plan;
+use haproxy_cfg_parser::fingerprint::canonical_text;
 use haproxy_cfg_parser::model::{Config, Holding, ProxyKind};
 use xxhash_rust::xxh3::xxh3_64;
 

@@ -1,7 +1,7 @@
 //! Compiles the socket options that `bind` and `server` lines share.
 
-use crate::net::{Namespace, SocketOptions};
 use haproxy_cfg_parser::model::Global;
+use lb_wire::net::{Namespace, SocketOptions};
 
 /// Compiles the options of a line with the given `address`. `setting` returns an option's argument. `side` is the
 /// last part of the `tune.*` keywords that apply, such as `client`.

@@ -2,7 +2,7 @@
 //! "load-server-state-from-file"). The management guide describes the format under "show servers
 //! state".
 
-use crate::plan::{Saved, States};
+use crate::model::plan::{Saved, States};
 use haproxy_cfg_parser::model::{Config, Proxy};
 use haproxy_cfg_parser::raw::list;
 use haproxy_cfg_parser::{Severity, World};
@@ -108,7 +108,7 @@ pub(super) fn load<'a>(
 mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
-    use crate::server::testing::servers;
+    use crate::model::server::testing::servers;
 
     /// Expected states were recorded from HAProxy 3.2.
     #[test]
@@ -132,7 +132,7 @@ mod tests {
         ] {
             let server = &servers(&[1], |line| line.disabled = disabled)[0];
             let line = format!("3 b 1 s 127.0.0.7 {saved} 1 1 1 1 0 2 0 0 0 0 - 90 - 0 0 - - 0");
-            super::parse_line(&line).unwrap().2.restore(server);
+            crate::compile::state_file::parse_line(&line).unwrap().2.restore(server);
             let found = (server.state() as u8, server.admin.load(std::sync::atomic::Ordering::Relaxed));
             assert_eq!(found, state, "{disabled} {saved}");
         }

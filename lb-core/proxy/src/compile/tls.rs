@@ -1,14 +1,16 @@
 //! Compiles the TLS settings of `bind` and `server` lines.
 
-use super::{Context, Options};
-use crate::sample::{Expr, Place};
-use crate::tls::{
-    Connector, Endpoint, EndpointError, EndpointUse, HttpUse, SniExpression, SniSources, Store, needs_capture,
-};
+use super::Options;
+use crate::base::sample::Place;
+use crate::model::plan::Context;
+use crate::model::sample::Expr;
 use haproxy_cfg_parser::model::{
     self, Arg, Bind, Call, CheckAction, CheckKind, CheckStep, Config, FormatPart, Mode, Proxy, ServerLine,
 };
 use haproxy_cfg_parser::{Diagnostic, Severity, SystemWorld};
+use lb_tls::{
+    Connector, Endpoint, EndpointError, EndpointUse, HttpUse, SniExpression, SniSources, Store, needs_capture,
+};
 use std::sync::Arc;
 
 /// Reads the certificates that the global and `crt-store` sections name.

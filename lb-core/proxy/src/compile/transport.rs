@@ -1,15 +1,15 @@
 //! Compiles the transport options and PROXY protocol TLVs of a `server` line.
 
-use super::Context;
 use super::http_version::http_version;
-use super::server_address;
 use super::tls::build_connector;
-use crate::connect::{Source, TransportOptions};
-use crate::log::{Format, Style};
-use crate::sample::{Expr, Place};
-use crate::tls::{HttpUse, SniSources};
+use crate::base::sample::Place;
+use crate::model::connect::{Source, TransportOptions};
+use crate::model::log::{Format, Style};
+use crate::model::plan::{Context, server_address};
+use crate::model::sample::Expr;
 use haproxy_cfg_parser::model::{Global, Refusal, ServerLine};
 use haproxy_cfg_parser::{Rebased, World};
+use lb_tls::{HttpUse, SniSources};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -64,7 +64,7 @@ pub(super) fn transport_options(
         fast_open: line.tfo,
         tls: None,
         pool_name: None,
-        socket: (socket != crate::net::SocketOptions::default()).then(|| Box::new(socket)),
+        socket: (socket != lb_wire::net::SocketOptions::default()).then(|| Box::new(socket)),
         idle_ping: line
             .setting("idle-ping")
             .and_then(haproxy_cfg_parser::parse_time)

@@ -1,9 +1,10 @@
 //! Evaluates the value of a `set var` command (management guide 9.3 "set var").
 
 use super::dynamic::{quoted, reason};
-use super::{Plan, supported};
-use crate::plan::Variables;
-use crate::sample::{Sample, VarKey};
+use super::supported;
+use crate::base::sample::Sample;
+use crate::model::plan::{Plan, Variables};
+use crate::model::sample::VarKey;
 use haproxy_cfg_parser::{Severity, Source, SystemWorld, parse};
 
 /// Evaluates the arguments after `set var <name>` as an expression, or as a log format after `fmt`.
@@ -45,7 +46,8 @@ pub fn evaluate(plan: &Plan, name: &str, words: &[String]) -> Result<Option<Samp
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
-    use crate::sample::{Sample, VarKey};
+    use crate::base::sample::Sample;
+    use crate::model::sample::VarKey;
     use crate::testing::{exchange, frontend};
 
     #[test]

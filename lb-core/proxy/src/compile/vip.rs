@@ -98,8 +98,9 @@ fn vip_conflict(bind: &Bind, keyword: &str, text: &str, held: IpAddr, help: &str
 mod tests {
     #![allow(clippy::unwrap_used)]
 
-    use super::Vip;
-    use crate::compile::{Options, Plan, compile};
+    use crate::compile::Vip;
+    use crate::compile::{Options, compile};
+    use crate::model::plan::Plan;
     use crate::testing::options;
     use haproxy_cfg_parser::{Source, SystemWorld, parse};
     use std::sync::Arc;
@@ -167,10 +168,8 @@ mod tests {
         let needs_lease: Vec<_> = plan.binds.iter().map(|spec| spec.listener.permit.is_some()).collect();
         assert_eq!(needs_lease, [true, false, true]);
         plan.permit.grant(std::time::Instant::now() + std::time::Duration::from_secs(60));
-        assert!(
-            plan.binds.iter().all(|spec| {
-                spec.listener.permit.as_ref().is_none_or(crate::lease::ListenLease::is_granted)
-            })
-        );
+        assert!(plan.binds.iter().all(|spec| {
+            spec.listener.permit.as_ref().is_none_or(crate::base::lease::ListenLease::is_granted)
+        }));
     }
 }

@@ -2,9 +2,9 @@
 
 use super::h2::{H2Check, uses_h2};
 use super::udp::UdpCheck;
-use crate::check::script::expect::{ExpectInput, Verdict};
 use crate::check::script::response::{Answer, ParseOutcome, leaves_connection_reusable, read};
 use crate::check::script::{Action, Connect, Expect, Script, Send, Step, builtin};
+use crate::check::script::{ExpectInput, Verdict};
 use crate::check::{Report, Status};
 use crate::connect::Gateway;
 use crate::connect::borrowed::{Borrowed, borrow};

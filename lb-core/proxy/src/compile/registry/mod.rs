@@ -17,17 +17,18 @@ pub(crate) use snapshot::{Snapshot, Tunable};
 pub use succession::{activate, prepare, retire, succeed};
 pub(super) use succession::{configure_backend, initialise};
 
-use super::{Options, Plan};
-use crate::connect::TransportOptions;
-use crate::discover::Discovery;
-use crate::lease::{Gate, ListenLeases, Probe};
-use crate::plan::{canonical_text, fingerprint};
-use crate::proxy::{Backend, Frontend, ProxyStats};
-use crate::resolve::{Families, Resolvers, StreamOptions};
-use crate::server::Server;
-use crate::thread::{Limit, RateLimit};
-use crate::tls::Connector;
+use super::Options;
+use crate::base::discover::Discovery;
+use crate::base::lease::{Gate, ListenLeases, Probe};
+use crate::model::connect::TransportOptions;
+use crate::model::plan::Plan;
+use crate::model::proxy::{Backend, Frontend, ProxyStats};
+use crate::model::resolve::{Families, Resolvers, StreamOptions};
+use crate::model::server::Server;
+use haproxy_cfg_parser::fingerprint::{canonical_text, fingerprint};
 use haproxy_cfg_parser::model::{self, Address, Cluster, Config, FormatPart, Host, ServerLine};
+use lb_tls::Connector;
+use lb_wire::thread::{Limit, RateLimit};
 use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -171,7 +172,10 @@ pub(super) fn servers(backend: Option<&Backend>) -> HashMap<String, Arc<Server>>
 }
 
 /// Compiles the `resolvers` sections. An unchanged section is reused with its cache and counters.
-pub(super) fn resolvers(previous: Option<&Plan>, context: &mut super::Context<'_>) -> Vec<Arc<Resolvers>> {
+pub(super) fn resolvers(
+    previous: Option<&Plan>,
+    context: &mut crate::model::plan::Context<'_>,
+) -> Vec<Arc<Resolvers>> {
     let config = context.config;
     let known: Vec<_> = previous.into_iter().flat_map(|plan| &plan.resolvers).collect();
     let families = Families::of(&config.global);

@@ -1,12 +1,12 @@
 //! The runtime settings of a plan, and the rules by which the next plan inherits them. Both kinds of reload use these
 //! rules: the one in place, and the one that sends the snapshot to a new process.
 
-use crate::lease::FrontendState;
-use crate::plan::{Plan, Setting, keeps_changes};
-use crate::proxy::{Backend, Frontend, Totals};
-use crate::server::persistence::DynamicCookie;
-use crate::server::{Heritage, Server, ServerRecord};
-use crate::thread::RateLimit;
+use crate::base::lease::FrontendState;
+use crate::model::plan::{Plan, Setting, keeps_changes};
+use crate::model::proxy::{Backend, Frontend, Totals};
+use crate::model::server::cookie::DynamicCookie;
+use crate::model::server::{Heritage, Server, ServerRecord};
+use lb_wire::thread::RateLimit;
 use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -2,13 +2,13 @@
 //! swaps it in, and [`retire`] detaches the old one.
 
 use super::{Snapshot, servers};
-use crate::check::apply_targets;
 use crate::compile::dynamic::carry_over_discovered;
-use crate::module;
-use crate::plan::{Plan, Setting, keeps_changes};
-use crate::proxy::Backend;
-use crate::sample::stage_process_variables;
-use crate::server::Server;
+use crate::model::module;
+use crate::model::plan::{Plan, Setting, keeps_changes};
+use crate::model::proxy::Backend;
+use crate::model::sample::stage_process_variables;
+use crate::model::server::Server;
+use crate::upstream::check::retarget::apply_targets;
 use lb_wire::tuning::COMPRESSION_RATE;
 use std::collections::{HashMap, HashSet};
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};

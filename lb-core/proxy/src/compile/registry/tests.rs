@@ -1,7 +1,7 @@
 //! Tests of the state that survives a reload.
 #![allow(clippy::unwrap_used, clippy::panic)]
 use super::*;
-use crate::server::Operational;
+use crate::model::server::Operational;
 use crate::testing;
 use std::fs;
 use std::sync::atomic::Ordering::Relaxed;
@@ -40,7 +40,7 @@ fn touch(plan: &Plan) {
     server.set_operational(Operational::Stopped);
     server.counters.mine().sess_tot.inc();
     server.check.as_ref().unwrap().failures.store(3, Relaxed);
-    find(plan, "t").set_admin(crate::server::admin::FORCED_DRAIN, 0);
+    find(plan, "t").set_admin(crate::model::server::admin::FORCED_DRAIN, 0);
 }
 
 #[test]
@@ -72,7 +72,7 @@ fn changed_settings_override_runtime_state() {
 
 #[test]
 fn check_fingerprints_are_stable_across_builds() {
-    assert_eq!(crate::plan::fingerprint(&"a"), 0x06c8_8f6f_46b0_473b);
+    assert_eq!(haproxy_cfg_parser::fingerprint::fingerprint(&"a"), 0x06c8_8f6f_46b0_473b);
     let definition = |text: &str| compile(text, None).backends.load()[0].watches.load()[0].definition();
     assert_eq!(definition(TWO), definition(&format!("\n{TWO}")), "line numbers are excluded");
     assert_eq!(
@@ -99,7 +99,7 @@ fn health_resets_when_address_or_checks_change() {
 
 #[test]
 fn commands_about_addresses_last_until_the_line_changes() {
-    let elsewhere = crate::server::ServerAddress::Inet("127.0.0.5:5".parse().unwrap());
+    let elsewhere = lb_wire::net::ServerAddress::Inet("127.0.0.5:5".parse().unwrap());
     let set = |plan: &Plan| _ = find(plan, "s").set_address(elsewhere.clone());
     let (_, new) = reload(TWO, set, TWO);
     assert_eq!(find(&new, "s").address(), elsewhere);
@@ -115,13 +115,13 @@ fn changes_made_during_compilation_are_kept() {
     let text = |weight: u32| format!("{head}{HEAD}{TWO}").replace("weight 5", &format!("weight {weight}"));
     let old = testing::plan(&text(5), None).unwrap();
     let new = testing::plan(&text(6), Some(&old)).unwrap();
-    let elsewhere = crate::server::ServerAddress::Inet("127.0.0.5:5".parse().unwrap());
+    let elsewhere = lb_wire::net::ServerAddress::Inet("127.0.0.5:5".parse().unwrap());
     find(&old, "s").set_address(elsewhere.clone());
     old.connection_rate.set_max(3);
     old.session_rate.set_max(4);
     let gone = find(&old, "t");
-    gone.set_admin(crate::server::admin::FORCED_MAINT, 0);
-    crate::compile::delete_server(&old, &old.backends.load()[0], "t").unwrap();
+    gone.set_admin(crate::model::server::admin::FORCED_MAINT, 0);
+    crate::compile::dynamic::delete_server(&old, &old.backends.load()[0], "t").unwrap();
     assert!(gone.retired.load(Relaxed));
     succeed(&old, &new);
     assert_eq!(find(&new, "s").address(), elsewhere);
@@ -131,7 +131,7 @@ fn changes_made_during_compilation_are_kept() {
 
 #[test]
 fn disabled_in_the_file_or_by_command() {
-    let maint = |plan: &Plan| _ = find(plan, "s").set_admin(crate::server::admin::FORCED_MAINT, 0);
+    let maint = |plan: &Plan| _ = find(plan, "s").set_admin(crate::model::server::admin::FORCED_MAINT, 0);
     let heavier = TWO.replace("weight 5", "weight 6");
     let (_, new) = reload(TWO, maint, &heavier);
     assert!(find(&new, "s").in_maintenance() && find(&new, "s").state() == Operational::Stopped);
@@ -189,7 +189,7 @@ fn list_edits_persist_until_the_file_changes() {
         file.display()
     );
     let keys = |plan: &Plan| {
-        let keys = |list: &Arc<crate::acl::Reference>| {
+        let keys = |list: &Arc<crate::base::pattern::Reference>| {
             list.versions().entries().map(|entry| entry.key.to_string()).collect::<Vec<_>>()
         };
         plan.references.iter().map(keys).collect::<Vec<_>>()
@@ -227,10 +227,10 @@ fn a_refused_plan_leaves_no_trace() {
     let old = testing::plan(&text, None).unwrap();
     touch(&old);
     let before = numbers(&find(&old, "s"));
-    let key = crate::sample::VarKey::parse("proc.reg_trace").unwrap();
+    let key = crate::model::sample::VarKey::parse("proc.reg_trace").unwrap();
     let value = || {
         let exchange = old.checks.exchange();
-        exchange.var(key).map(crate::sample::Sample::into_owned)
+        exchange.var(key).map(crate::base::sample::Sample::into_owned)
     };
     // `wrong` compiles a new configuration as a reload would, but never activates it. It returns `true` on a
     // compile error. Neither outcome may change the running configuration.
@@ -242,11 +242,11 @@ fn a_refused_plan_leaves_no_trace() {
     assert!(wrong(set.clone() + " http-request set-header x %[path,map(/nowhere)]\n"));
     assert!(wrong(set.replace("weight 5", "weight 6 track b/nobody")));
     assert_eq!(numbers(&find(&old, "s")), before);
-    assert_eq!(value(), Some(crate::sample::Sample::Int(1)));
+    assert_eq!(value(), Some(crate::base::sample::Sample::Int(1)));
     assert!(!find(&old, "s").retired.load(Relaxed));
     let new = testing::plan(&set, Some(&old)).unwrap();
     succeed(&old, &new);
-    assert_eq!(value(), Some(crate::sample::Sample::Int(2)));
+    assert_eq!(value(), Some(crate::base::sample::Sample::Int(2)));
 }
 
 #[test]

@@ -13,7 +13,7 @@ mod reason;
 
 pub use gap::{Gap, Kind, gaps};
 
-use crate::module;
+use crate::model::module;
 use haproxy_cfg_parser::model::{Class, Config, Use, Word};
 use haproxy_cfg_parser::tables::section_of;
 use haproxy_cfg_parser::{Diagnostic, Severity};
@@ -37,7 +37,7 @@ pub enum Support {
 /// [`Row::section`](haproxy_cfg_parser::tables::Row::section).
 pub fn supports(class: Class, section: &str, name: &str) -> Support {
     if let (Class::Keyword | Class::Bind | Class::Server, Some(why)) =
-        (class, crate::tls::unsupported_reason(name))
+        (class, lb_tls::unsupported_reason(name))
     {
         return Support::Refused(why);
     }
@@ -69,17 +69,17 @@ pub fn supports(class: Class, section: &str, name: &str) -> Support {
         Class::Server if section == "peers" && name == "shard" => true,
         Class::Server if has_internal_servers(section) => options::RING_SERVER.contains(&name),
         Class::Server => options::SERVER.contains(&name),
-        Class::Action => crate::rule::supports(name) && !is_priority(name),
-        Class::Fetch if crate::sample::fetch::is_absent(name) => false,
-        Class::Fetch | Class::Converter => crate::sample::supports(class, name),
-        Class::Matcher => crate::acl::supports(name),
+        Class::Action => crate::model::rule::supports(name) && !is_priority(name),
+        Class::Fetch if crate::builtin::fetch::absent::is_absent(name) => false,
+        Class::Fetch | Class::Converter => crate::model::sample::supports(class, name),
+        Class::Matcher => crate::model::acl::supports(name),
     };
     let ignored = match class {
         Class::Keyword => listed(keywords::IGNORED) || name.starts_with("tune."),
         Class::Bind => options::IGNORED_BIND.contains(&name),
         Class::Server if is_refused_internally(class, section, name) => false,
         Class::Server if has_internal_servers(section) && options::SERVER.contains(&name) => true,
-        Class::Fetch => crate::sample::fetch::is_absent(name),
+        Class::Fetch => crate::builtin::fetch::absent::is_absent(name),
         Class::Server => options::IGNORED_SERVER.contains(&name),
         Class::Action => is_priority(name),
         _ => false,
@@ -133,7 +133,7 @@ fn unsupported_uses(config: &Config) -> impl Iterator<Item = Use> {
 
 /// Returns a diagnostic for each use of an ignored or rejected keyword, and for the forms that the parser noted.
 pub(super) fn check(config: &Config) -> Vec<Diagnostic> {
-    let mut context = super::Context::new(config, None);
+    let mut context = crate::model::plan::Context::new(config, None);
     for (place, refusal) in &config.modules.refusals {
         context.error(place, format!("{refusal}."));
     }
@@ -206,7 +206,7 @@ mod tests {
     #[test]
     fn keywords_missing_from_the_tls_library_are_rejected() {
         let rows = tables::rows();
-        for (name, why) in crate::tls::UNSUPPORTED_KEYWORDS {
+        for (name, why) in lb_tls::UNSUPPORTED_KEYWORDS {
             let mut known = rows.iter().filter(|row| row.name == *name).peekable();
             assert!(known.peek().is_some(), "{name}");
             assert!(

@@ -1,5 +1,6 @@
 //! Explanations for the keywords that the engine rejects.
 
+use Scope::{Any, Section};
 use haproxy_cfg_parser::model::Class;
 
 /// Restricts an entry of `REASONS` to certain keywords.
@@ -9,8 +10,6 @@ enum Scope {
     /// A whole section: its name and every keyword in it.
     Section(&'static str),
 }
-
-use Scope::{Any, Section};
 
 /// The feature area of a rejected keyword and the reason for rejecting it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,0 +1,284 @@
+//! Service discovery (`discover`). Records which servers have been discovered for a backend, and computes
+//! which ones to add, update or remove. A separate module queries the discovery source, such as Kubernetes,
+//! and applies these changes.
+
+use arc_swap::ArcSwapOption;
+use haproxy_cfg_parser::{Severity, model};
+use lb_tls::Connector;
+use lb_wire::process;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, HashSet};
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, PoisonError};
+
+/// A server reported by a discovery source.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DiscoveredServer {
+    /// The server's name, unique within the source.
+    pub name: String,
+    /// The server's IP address and port.
+    pub address: SocketAddr,
+    /// The server's weight; `None` uses that of the `discover` directive.
+    pub weight: Option<u32>,
+}
+
+/// Status of a discovered server in its backend.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum ServerStatus {
+    /// The server is in the backend.
+    Serving,
+    /// Service discovery no longer reports the server. It receives no new traffic and is deleted once its
+    /// last connection closes.
+    Draining,
+    /// The backend refused to add the server. The attempt is repeated when the server's entry in the
+    /// discovery source changes.
+    Refused,
+}
+
+/// A change to apply to the backend.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[doc(hidden)]
+pub enum ServerChange {
+    /// Add a new server.
+    Add(DiscoveredServer),
+    /// Restore a server that was draining.
+    Restore(DiscoveredServer),
+    /// Change a server's address or weight.
+    Update(DiscoveredServer),
+    /// Stop sending new traffic to a server.
+    Drain(String),
+    /// Delete a drained server if it has no connections.
+    Delete(String),
+}
+
+/// A `discover` directive and the servers it has added. Survives reloads.
+#[derive(Debug)]
+pub struct Discovery {
+    /// Name of the backend.
+    #[doc(hidden)]
+    pub backend: String,
+    /// The parsed `discover` directive.
+    #[doc(hidden)]
+    pub line: model::Discover,
+    /// TLS configuration for an `https` URL.
+    #[doc(hidden)]
+    pub connector: ArcSwapOption<Connector>,
+    /// TLS configuration compiled during a reload. It replaces `connector` only if the reload succeeds.
+    staged_connector: ArcSwapOption<Connector>,
+    /// The last warning logged about the discovery source's data, kept to avoid logging it again.
+    last_warning: Mutex<String>,
+    known: Mutex<BTreeMap<String, (DiscoveredServer, ServerStatus)>>,
+}
+
+impl Discovery {
+    /// Creates the server list for a `discover` directive. On a reload, it starts with the servers that
+    /// `before`, the old version of the directive, had discovered.
+    pub(crate) fn new(
+        backend: &str,
+        line: &model::Discover,
+        connector: Option<Arc<Connector>>,
+        before: Option<&Self>,
+    ) -> Self {
+        let known = before.map(|before| before.known.lock().unwrap_or_else(PoisonError::into_inner).clone());
+        Self {
+            backend: backend.to_owned(),
+            line: line.clone(),
+            connector: ArcSwapOption::new(connector),
+            staged_connector: ArcSwapOption::empty(),
+            last_warning: Mutex::default(),
+            known: Mutex::new(known.unwrap_or_default()),
+        }
+    }
+
+    /// Stores the TLS configuration read by a reload. It takes effect when [`Self::commit_connector`] is
+    /// called.
+    pub(crate) fn stage_connector(&self, connector: Option<Arc<Connector>>) {
+        self.staged_connector.store(connector);
+    }
+
+    pub(crate) fn commit_connector(&self) {
+        if let Some(connector) = self.staged_connector.swap(None) {
+            self.connector.store(Some(connector));
+        }
+    }
+
+    /// Logs `warning` unless it repeats the previous warning. Passing `None` resets this, so the next warning
+    /// is always logged.
+    #[doc(hidden)]
+    pub fn warn_once(&self, warning: Option<String>) {
+        let mut last = self.last_warning.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(text) = warning.as_ref().filter(|text| **text != *last) {
+            process::report(Severity::Warning, &format!("backend '{}': discover: {text}.", self.backend));
+        }
+        *last = warning.unwrap_or_default();
+    }
+
+    /// Returns the changes that make the backend match the discovered servers, limited to `max`
+    /// servers.
+    #[doc(hidden)]
+    pub fn diff(&self, discovered: &[DiscoveredServer]) -> Vec<ServerChange> {
+        let known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let discovered: BTreeMap<&str, &DiscoveredServer> =
+            discovered.iter().map(|found| (&*found.name, found)).collect();
+        // Servers with weight 0 come last. They must not displace others under `max`, nor lose their weight before
+        // their successors are in service.
+        let mut discovered = Vec::from_iter(discovered);
+        discovered.sort_by_key(|(_, found)| found.weight == Some(0));
+        discovered.truncate(self.line.max);
+        let names: HashSet<&str> = discovered.iter().map(|(name, _)| *name).collect();
+        let mut steps = Vec::new();
+        for (name, found) in discovered {
+            match known.get(name) {
+                None => steps.push(ServerChange::Add(found.clone())),
+                Some((before, ServerStatus::Refused)) if before != found => {
+                    steps.push(ServerChange::Add(found.clone()))
+                }
+                Some((_, ServerStatus::Draining)) => steps.push(ServerChange::Restore(found.clone())),
+                Some((before, ServerStatus::Serving)) if before != found => {
+                    steps.push(ServerChange::Update(found.clone()))
+                }
+                Some(_) => {}
+            }
+        }
+        // Removals come last, so that the backend is never empty when all servers are replaced.
+        for (name, (_, place)) in known.iter().filter(|(name, _)| !names.contains(name.as_str())) {
+            if *place == ServerStatus::Serving {
+                steps.push(ServerChange::Drain(name.clone()));
+            }
+            steps.push(ServerChange::Delete(name.clone()));
+        }
+        steps
+    }
+
+    /// Returns the pending deletions of draining servers.
+    #[doc(hidden)]
+    pub fn pending_deletions(&self) -> Vec<ServerChange> {
+        let known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let leaving = known.iter().filter(|(_, (_, place))| *place == ServerStatus::Draining);
+        leaving.map(|(name, _)| ServerChange::Delete(name.clone())).collect()
+    }
+
+    /// Records the result of applying the change `step` to the backend. `done` is `true` if it succeeded.
+    #[doc(hidden)]
+    pub fn record(&self, step: ServerChange, done: bool) {
+        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        match (step, done) {
+            (ServerChange::Add(found) | ServerChange::Restore(found) | ServerChange::Update(found), true) => {
+                known.insert(found.name.clone(), (found, ServerStatus::Serving));
+            }
+            (ServerChange::Add(found), false) => {
+                known.insert(found.name.clone(), (found, ServerStatus::Refused));
+            }
+            (ServerChange::Drain(name), true) => {
+                if let Some((_, place)) = known.get_mut(&name) {
+                    *place = ServerStatus::Draining;
+                }
+            }
+            (ServerChange::Delete(name), true) => drop(known.remove(&name)),
+            // The deletion failed because the server still has connections, so it stays pending.
+            (ServerChange::Delete(_), false) => {}
+            // The server was deleted externally, for example with `del server`. Forget it, so that it is
+            // added again if service discovery still reports it.
+            (
+                ServerChange::Restore(DiscoveredServer { name, .. })
+                | ServerChange::Update(DiscoveredServer { name, .. })
+                | ServerChange::Drain(name),
+                false,
+            ) => {
+                known.remove(&name);
+            }
+        }
+    }
+
+    /// Returns the servers that the source reported last and that the backend has.
+    pub(crate) fn serving(&self) -> Vec<DiscoveredServer> {
+        let known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        known
+            .values()
+            .filter(|(_, status)| *status == ServerStatus::Serving)
+            .map(|(found, _)| found.clone())
+            .collect()
+    }
+
+    /// Returns the discovered servers that must be carried over into a reloaded configuration.
+    pub(crate) fn present(&self) -> Vec<DiscoveredServer> {
+        let known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        known
+            .values()
+            .filter(|(_, place)| *place != ServerStatus::Refused)
+            .map(|(found, _)| found.clone())
+            .collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn found(name: &str, port: u16) -> DiscoveredServer {
+        DiscoveredServer {
+            name: name.into(),
+            address: SocketAddr::from(([127, 0, 0, 1], port)),
+            weight: None,
+        }
+    }
+
+    fn discovery(max: usize) -> Discovery {
+        let place = model::Place { file: "f".into(), line: 1 };
+        let directory = model::Directory::File("f".into());
+        Discovery::new("b", &model::Discover { place, directory, max, words: Vec::new() }, None, None)
+    }
+
+    /// Applies all changes; those for servers named in `refused` fail.
+    fn take(discovery: &Discovery, discovered: &[DiscoveredServer], refused: &[&str]) -> Vec<ServerChange> {
+        let steps = discovery.diff(discovered);
+        for step in &steps {
+            let (ServerChange::Add(DiscoveredServer { name, .. })
+            | ServerChange::Restore(DiscoveredServer { name, .. })
+            | ServerChange::Update(DiscoveredServer { name, .. })
+            | ServerChange::Drain(name)
+            | ServerChange::Delete(name)) = step;
+            let is_leave = matches!(step, ServerChange::Drain(_));
+            discovery.record(step.clone(), is_leave || !refused.contains(&name.as_str()));
+        }
+        steps
+    }
+
+    #[test]
+    fn servers_come_move_leave_and_return() {
+        let one = discovery(9);
+        let (a, b) = (found("a", 1), found("b", 2));
+        assert_eq!(
+            take(&one, &[b.clone(), a.clone()], &[]),
+            [ServerChange::Add(a.clone()), ServerChange::Add(b.clone())]
+        );
+        assert_eq!(take(&one, &[a.clone(), b.clone()], &[]), []);
+        let moved = found("a", 3);
+        assert_eq!(take(&one, &[moved.clone(), b.clone()], &[]), [ServerChange::Update(moved.clone())]);
+        // Discovery no longer reports server `b`. The test makes its deletion fail, as if it still had
+        // connections, so the deletion must stay pending.
+        let gone = [ServerChange::Drain("b".into()), ServerChange::Delete("b".into())];
+        assert_eq!(take(&one, std::slice::from_ref(&moved), &["b"]), gone);
+        assert_eq!(one.pending_deletions(), [ServerChange::Delete("b".into())]);
+        assert_eq!(take(&one, &[moved.clone(), b.clone()], &[]), [ServerChange::Restore(b)]);
+        assert_eq!(take(&one, &[moved], &[]), gone);
+        assert!(one.pending_deletions().is_empty() && one.present().len() == 1);
+    }
+
+    #[test]
+    fn rejected_server_is_retried_only_after_it_changes() {
+        let one = discovery(9);
+        assert_eq!(take(&one, &[found("a", 1)], &["a"]).len(), 1);
+        assert_eq!(take(&one, &[found("a", 1)], &[]), []);
+        assert!(one.present().is_empty());
+        assert_eq!(take(&one, &[found("a", 2)], &[]), [ServerChange::Add(found("a", 2))]);
+    }
+
+    #[test]
+    fn discovered_servers_are_limited_to_max() {
+        let one = discovery(2);
+        let all: Vec<_> = ["c", "a", "b"].iter().map(|name| found(name, 1)).collect();
+        take(&one, &all, &[]);
+        assert_eq!(one.present(), [found("a", 1), found("b", 1)]);
+    }
+}

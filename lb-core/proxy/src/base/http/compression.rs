@@ -1,0 +1,276 @@
+//! A proxy's `compression` settings, and the choice of an algorithm from `Accept-Encoding` (HAProxy manual
+//! 4.2, `compression algo`). The compression of bodies is implemented elsewhere.
+
+use haproxy_cfg_parser::model::Proxy;
+use lb_wire::http::header::list_elements;
+use lb_wire::http::{HeaderId, HeaderKey, Headers};
+use std::sync::LazyLock;
+
+/// One of HAProxy's compression algorithms.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Algorithm {
+    /// No compression; the body is unchanged.
+    Identity,
+    /// The gzip format (RFC 1952).
+    Gzip,
+    /// The zlib format (RFC 1950).
+    Deflate,
+    /// Raw DEFLATE (RFC 1951), which browsers also accept as `deflate`.
+    RawDeflate,
+}
+
+impl Algorithm {
+    /// Returns the `Content-Encoding` token, or `None` for `identity`.
+    pub fn token(self) -> Option<&'static str> {
+        match self {
+            Self::Identity => None,
+            Self::Gzip => Some("gzip"),
+            Self::Deflate | Self::RawDeflate => Some("deflate"),
+        }
+    }
+}
+
+/// A content coding that lb can produce.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Coding {
+    Classic(Algorithm),
+    /// Brotli (RFC 7932).
+    Brotli,
+    /// Zstandard (RFC 8878).
+    Zstd,
+}
+
+impl Coding {
+    /// All codings, with their names in `compression algo`.
+    pub const ALL: [(&'static str, Self); 6] = [
+        ("identity", Self::Classic(Algorithm::Identity)),
+        ("deflate", Self::Classic(Algorithm::Deflate)),
+        ("raw-deflate", Self::Classic(Algorithm::RawDeflate)),
+        ("gzip", Self::Classic(Algorithm::Gzip)),
+        ("br", Self::Brotli),
+        ("zstd", Self::Zstd),
+    ];
+
+    fn named(word: &str) -> Option<Self> {
+        Self::ALL.iter().find(|(name, _)| *name == word).map(|(_, coding)| *coding)
+    }
+
+    /// Returns the name in `compression algo`.
+    pub fn name(self) -> &'static str {
+        Self::ALL.iter().find(|(_, coding)| *coding == self).map_or("", |(name, _)| name)
+    }
+
+    /// Returns the `Content-Encoding` token, or `None` for `identity`.
+    pub fn token(self) -> Option<&'static str> {
+        match self {
+            Self::Classic(algorithm) => algorithm.token(),
+            Self::Brotli | Self::Zstd => Some(self.name()),
+        }
+    }
+}
+
+/// Settings from a section's `compression` directives.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Compression {
+    #[doc(hidden)]
+    pub requests: MessageSettings,
+    #[doc(hidden)]
+    pub responses: MessageSettings,
+    /// The `compression direction` setting, as `(compress requests, compress responses)`.
+    direction: Option<(bool, bool)>,
+    /// Whether to remove `Accept-Encoding` so that servers do not compress (`compression offload`).
+    pub offload: bool,
+}
+
+/// Compression settings for either requests or responses.
+#[doc(hidden)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct MessageSettings {
+    /// The configured compression algorithms, in configuration order.
+    pub codings: Vec<Coding>,
+    /// Lowercased prefixes of the content types to compress; empty means all.
+    pub types: Vec<Vec<u8>>,
+    /// Minimum body size to compress.
+    pub min_size: u64,
+}
+
+static ACCEPT: LazyLock<HeaderKey> = LazyLock::new(|| HeaderKey::new(b"accept-encoding"));
+
+impl Compression {
+    /// Reads a section's `compression` directives. Returns `None` if they set nothing.
+    pub fn of(proxy: &Proxy) -> Option<Self> {
+        let mut settings = Self::default();
+        for (keyword, words, _) in &proxy.others {
+            let Some(keyword) = keyword.strip_prefix("compression ") else { continue };
+            let first = words.first().map_or("", String::as_str);
+            let message =
+                if keyword.ends_with("-req") { &mut settings.requests } else { &mut settings.responses };
+            match keyword {
+                "algo" | "algo-res" => {
+                    for coding in words.iter().filter_map(|word| Coding::named(word)) {
+                        if !message.codings.contains(&coding) {
+                            message.codings.push(coding);
+                        }
+                    }
+                }
+                "algo-req" => message.codings = Coding::named(first).into_iter().collect(),
+                "type" | "type-res" | "type-req" => {
+                    message.types.extend(words.iter().map(|word| word.to_ascii_lowercase().into_bytes()));
+                }
+                "minsize-res" | "minsize-req" => {
+                    message.min_size = haproxy_cfg_parser::extension::size(first).unwrap_or(0);
+                }
+                "direction" => settings.direction = Some((first != "response", first != "request")),
+                "offload" => settings.offload = true,
+                _ => {}
+            }
+        }
+        (settings != Self::default()).then_some(settings)
+    }
+
+    /// Returns the `compression direction` setting as `(compress requests, compress responses)`.
+    #[doc(hidden)]
+    pub fn direction(&self) -> (bool, bool) {
+        self.direction.unwrap_or((false, true))
+    }
+
+    /// Returns the configured algorithm that the client prefers according to `Accept-Encoding`. Ignores `br`
+    /// and `zstd`, which HAProxy does not have.
+    pub fn choose(&self, request: &Headers) -> Option<Algorithm> {
+        match self.negotiate(request, |coding| matches!(coding, Coding::Classic(_)))? {
+            Coding::Classic(algorithm) => Some(algorithm),
+            Coding::Brotli | Coding::Zstd => None,
+        }
+    }
+
+    /// Returns the configured coding with the highest q-value in `Accept-Encoding`. Only codings that pass
+    /// `is_allowed` are considered.
+    ///
+    /// On a tie, `br` and `zstd` win, in configuration order. Other ties go to the coding that the client
+    /// lists first, as in HAProxy. That rule alone would never select `br` or `zstd`, because browsers list
+    /// `gzip` first.
+    #[doc(hidden)]
+    pub fn negotiate(&self, request: &Headers, is_allowed: fn(Coding) -> bool) -> Option<Coding> {
+        if request.first_of(HeaderId::UserAgent).is_some_and(has_broken_compression) {
+            return None;
+        }
+        let codings = &self.responses.codings;
+        let mut best: Option<((u32, usize), Coding)> = None;
+        for element in request.values(&ACCEPT).flat_map(list_elements) {
+            let mut parts = element.split(|byte| *byte == b';');
+            let token = parts.next().unwrap_or_default().trim_ascii();
+            let quality =
+                parts.find_map(|part| part.trim_ascii().strip_prefix(b"q=")).map_or(1000, thousandths);
+            // `Accept-Encoding: *` does not select `br` or `zstd`. A client that can decode those lists them
+            // explicitly.
+            let matches = |(_, coding): &(usize, &Coding)| match coding {
+                Coding::Classic(_) if token == b"*" => true,
+                coding => coding.token().is_some_and(|name| token.eq_ignore_ascii_case(name.as_bytes())),
+            };
+            let mut latest_first =
+                codings.iter().rev().enumerate().filter(|(_, coding)| is_allowed(**coding));
+            let Some((age, coding)) = latest_first.find(matches) else { continue };
+            let rank = (quality, if matches!(coding, Coding::Classic(_)) { 0 } else { age + 1 });
+            if quality > 0 && best.is_none_or(|(best, _)| rank > best) {
+                best = Some((rank, *coding));
+            }
+        }
+        let identity = Coding::Classic(Algorithm::Identity);
+        best.map(|(_, coding)| coding).or_else(|| codings.contains(&identity).then_some(identity))
+    }
+
+    /// Returns whether any algorithm is configured for responses.
+    pub fn is_active(&self) -> bool {
+        !self.responses.codings.is_empty()
+    }
+}
+
+/// Returns whether the user agent mishandles compressed bodies: any `Mozilla/4` except Internet
+/// Explorer 6 SP2 and later.
+fn has_broken_compression(agent: &[u8]) -> bool {
+    let Some(rest) = agent.strip_prefix(b"Mozilla/4") else { return false };
+    let Some(at) = memchr::memmem::find(rest, b"MSIE ") else { return true };
+    match rest.get(at + 5) {
+        Some(b'6') => memchr::memmem::find(rest, b"SV1").is_none(),
+        Some(b'7'..=b'9' | b'1') => false,
+        _ => true,
+    }
+}
+
+/// Parses a quality value (RFC 9110 12.4.2) into thousandths.
+fn thousandths(text: &[u8]) -> u32 {
+    let digit = |index: usize| {
+        text.get(index).filter(|byte| byte.is_ascii_digit()).map_or(0, |byte| u32::from(byte - b'0'))
+    };
+    (digit(0) * 1000 + digit(2) * 100 + digit(3) * 10 + digit(4)).min(1000)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn settings(names: &str) -> Compression {
+        let codings = names.split(' ').filter_map(Coding::named).collect();
+        Compression {
+            responses: MessageSettings { codings, ..MessageSettings::default() },
+            ..Compression::default()
+        }
+    }
+
+    fn accepting(accept: &str) -> Headers {
+        let mut request = Headers::default();
+        request.append(b"accept-encoding", accept.as_bytes());
+        request
+    }
+
+    #[test]
+    fn accept_encoding_selects_the_algorithm() {
+        use crate::base::http::compression::Algorithm::*;
+        let both = settings("gzip deflate");
+        for (accept, chosen) in [
+            ("gzip", Some(Gzip)),
+            ("GZIP", Some(Gzip)),
+            ("*", Some(Deflate)),
+            ("gzip;q=0.1, deflate", Some(Deflate)),
+            ("deflate, gzip", Some(Deflate)),
+            ("br, gzip;q=0.2,*;q=0", Some(Gzip)),
+            ("gzip;q=0, deflate;q=0", None),
+            ("identity", None),
+            ("x-gzip", None),
+        ] {
+            assert_eq!(both.choose(&accepting(accept)), chosen, "{accept}");
+        }
+        assert_eq!(both.choose(&Headers::default()), None);
+        assert_eq!(settings("gzip identity").choose(&Headers::default()), Some(Identity));
+    }
+
+    #[test]
+    fn brotli_and_zstd_win_ties_in_order_of_declaration() {
+        for (names, accept, chosen) in [
+            ("gzip br zstd", "gzip, deflate, br, zstd", "br"),
+            ("zstd br gzip", "gzip, deflate, br, zstd", "zstd"),
+            ("zstd br gzip", "gzip, br;q=0.9, zstd;q=0.8", "gzip"),
+            ("zstd br gzip", "gzip;q=0.1, br;q=0.9, zstd;q=0", "br"),
+            ("gzip br", "*", "gzip"),
+            ("br", "*", ""),
+        ] {
+            let found = settings(names).negotiate(&accepting(accept), |_| true);
+            assert_eq!(found.map_or("", Coding::name), chosen, "{names}: {accept}");
+        }
+    }
+
+    #[test]
+    fn broken_user_agents_are_detected() {
+        for (agent, confused) in [
+            ("Mozilla/5.0 (X11)", false),
+            ("Mozilla/4.0 (x)", true),
+            ("Mozilla/4.0 (compatible; MSIE 5.5)", true),
+            ("Mozilla/4.0 (compatible; MSIE 6.0; Windows NT 5.1)", true),
+            ("Mozilla/4.0 (compatible; MSIE 6.0; Windows NT 5.1; SV1)", false),
+            ("Mozilla/4.0 (compatible; MSIE 7.0)", false),
+        ] {
+            assert_eq!(has_broken_compression(agent.as_bytes()), confused, "{agent}");
+        }
+    }
+}

@@ -1,0 +1,225 @@
+//! JSON and CBOR encoding of log items (HAProxy manual 8.2.6; RFC 8259, RFC 8949).
+
+use haproxy_cfg_parser::model::FormatFlags;
+use std::borrow::Cow;
+
+/// Typed value of a log item.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Value<'a> {
+    /// A missing value.
+    Null,
+    Bool(bool),
+    Int(i64),
+    Text(Cow<'a, [u8]>),
+    List(Vec<Vec<u8>>),
+}
+
+/// Output encoding of log items.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Encoding {
+    /// JSON. With `utf8`, valid UTF-8 is not escaped.
+    Json { utf8: bool },
+    /// CBOR: raw bytes with `binary`, otherwise hex-encoded.
+    Cbor { binary: bool },
+}
+
+impl Encoding {
+    /// Returns the encoding selected by an item's flags, if any.
+    pub(crate) fn of(flags: FormatFlags) -> Option<Self> {
+        match flags {
+            FormatFlags { cbor: true, bin, .. } => Some(Self::Cbor { binary: bin }),
+            FormatFlags { json: true, utf8, .. } => Some(Self::Json { utf8 }),
+            _ => None,
+        }
+    }
+
+    /// Writes the start of an object.
+    pub(crate) fn open(self, out: &mut Vec<u8>) {
+        self.raw(b"{", 0xbf, out);
+    }
+
+    /// Writes the end of an object.
+    pub(crate) fn close(self, out: &mut Vec<u8>) {
+        self.raw(b"}", BREAK, out);
+    }
+
+    /// Writes the key of the next object member.
+    pub(crate) fn key(self, name: &[u8], first: bool, out: &mut Vec<u8>) {
+        if let Self::Json { .. } = self {
+            out.extend_from_slice(if first { b"" } else { b", " });
+            self.value(&Value::Text(name.into()), out);
+            out.extend_from_slice(b": ");
+        } else {
+            self.value(&Value::Text(name.into()), out);
+        }
+    }
+
+    pub(crate) fn value(self, value: &Value<'_>, out: &mut Vec<u8>) {
+        match self {
+            Self::Json { utf8 } => json(value, utf8, out),
+            Self::Cbor { .. } if *value == Value::Text(Cow::Borrowed(b"")) => self.value(&Value::Null, out),
+            Self::Cbor { binary: true } => cbor(value, out),
+            Self::Cbor { binary: false } => {
+                let mut bytes = Vec::new();
+                cbor(value, &mut bytes);
+                hex(&bytes, out);
+            }
+        }
+    }
+
+    fn raw(self, json: &[u8], cbor: u8, out: &mut Vec<u8>) {
+        match self {
+            Self::Json { .. } => out.extend_from_slice(json),
+            Self::Cbor { binary: true } => out.push(cbor),
+            Self::Cbor { binary: false } => hex(&[cbor], out),
+        }
+    }
+}
+
+const DIGITS: &[u8; 16] = b"0123456789ABCDEF";
+
+fn hex(bytes: &[u8], out: &mut Vec<u8>) {
+    out.extend(
+        bytes.iter().flat_map(|byte| [DIGITS[usize::from(byte >> 4)], DIGITS[usize::from(byte & 15)]]),
+    );
+}
+
+fn json(value: &Value<'_>, utf8: bool, out: &mut Vec<u8>) {
+    match value {
+        Value::Null => out.extend_from_slice(b"null"),
+        Value::Bool(value) => out.extend_from_slice(if *value { b"true" } else { b"false" }),
+        Value::Int(number) => out.extend_from_slice(itoa::Buffer::new().format(*number).as_bytes()),
+        Value::Text(text) => string(text, utf8, out),
+        Value::List(texts) => {
+            out.push(b'[');
+            for (index, text) in texts.iter().enumerate() {
+                out.extend_from_slice(if index > 0 { b", " } else { b"" });
+                string(text, utf8, out);
+            }
+            out.push(b']');
+        }
+    }
+}
+
+/// Writes `text` as a JSON string. Non-printable and non-ASCII bytes are escaped, for example 0xe9 as
+/// `\u00e9`, so any input yields valid JSON. With `utf8`, valid UTF-8 characters from U+00A0 upwards stay
+/// unescaped.
+fn string(text: &[u8], utf8: bool, out: &mut Vec<u8>) {
+    out.push(b'"');
+    if utf8 {
+        for chunk in text.utf8_chunks() {
+            for character in chunk.valid().chars() {
+                match u32::from(character) {
+                    code @ ..=0x9f => escape(code as u8, out),
+                    _ => out.extend_from_slice(character.encode_utf8(&mut [0; 4]).as_bytes()),
+                }
+            }
+            chunk.invalid().iter().for_each(|byte| escape(*byte, out));
+        }
+    } else {
+        text.iter().for_each(|byte| escape(*byte, out));
+    }
+    out.push(b'"');
+}
+
+fn escape(byte: u8, out: &mut Vec<u8>) {
+    let short = match byte {
+        b'"' | b'\\' => byte,
+        0x08 => b'b',
+        0x0c => b'f',
+        b'\n' => b'n',
+        b'\r' => b'r',
+        b'\t' => b't',
+        b' '..=b'~' => return out.push(byte),
+        _ => {
+            out.extend_from_slice(b"\\u00");
+            return hex(&[byte], out);
+        }
+    };
+    out.extend_from_slice(&[b'\\', short]);
+}
+
+/// CBOR stop code that terminates an indefinite-length item.
+const BREAK: u8 = 0xff;
+
+fn cbor(value: &Value<'_>, out: &mut Vec<u8>) {
+    match value {
+        Value::Null => out.push(0xf6),
+        Value::Bool(value) => out.push(0xf4 + u8::from(*value)),
+        Value::Int(number @ 0..) => head(0, number.unsigned_abs(), out),
+        Value::Int(number) => head(1, number.unsigned_abs() - 1, out),
+        Value::Text(text) => {
+            head(3, text.len() as u64, out);
+            out.extend_from_slice(text);
+        }
+        Value::List(texts) => {
+            out.push(0x9f);
+            for text in texts {
+                cbor(&Value::Text(text.into()), out);
+            }
+            out.push(BREAK);
+        }
+    }
+}
+
+/// Writes a CBOR major type and its argument in the shortest encoding.
+fn head(kind: u8, number: u64, out: &mut Vec<u8>) {
+    let kind = kind << 5;
+    let bytes = number.to_be_bytes();
+    let (size, from) = match number {
+        0..24 => return out.push(kind | number as u8),
+        24..0x100 => (24, 7),
+        0x100..0x1_0000 => (25, 6),
+        0x1_0000..0x1_0000_0000 => (26, 4),
+        _ => (27, 0),
+    };
+    out.push(kind | size);
+    out.extend_from_slice(&bytes[from..]);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn written(encoding: Encoding, values: &[Value<'_>]) -> String {
+        let mut out = Vec::new();
+        values.iter().for_each(|value| encoding.value(value, &mut out));
+        String::from_utf8_lossy(&out).into_owned()
+    }
+
+    #[test]
+    fn json_stays_printable() {
+        let text = b"A \"b\" \\c]\xc3\xa9\xe9\t#{\0\x7f/";
+        let (plain, utf8) = (Encoding::Json { utf8: false }, Encoding::Json { utf8: true });
+        let value = || [Value::Text(text[..].into())];
+        assert_eq!(written(plain, &value()), r#""A \"b\" \\c]\u00C3\u00A9\u00E9\t#{\u0000\u007F/""#);
+        assert_eq!(written(utf8, &value()), r#""A \"b\" \\c]é\u00E9\t#{\u0000\u007F/""#);
+        let control = [Value::Text("\u{85}".as_bytes().into())];
+        assert_eq!(written(utf8, &control), r#""\u0085""#);
+        let others =
+            [Value::Null, Value::Bool(true), Value::Int(-1), Value::List(vec![b"a".into(), b"-".into()])];
+        assert_eq!(written(plain, &others), r#"nulltrue-1["a", "-"]"#);
+    }
+
+    /// The examples of RFC 8949, appendix A.
+    #[test]
+    fn cbor_uses_the_shortest_encoding() {
+        for (value, bytes) in [
+            (Value::Int(0), "00"),
+            (Value::Int(23), "17"),
+            (Value::Int(24), "1818"),
+            (Value::Int(1000), "1903E8"),
+            (Value::Int(1_000_000), "1A000F4240"),
+            (Value::Int(1_000_000_000_000), "1B000000E8D4A51000"),
+            (Value::Int(-1), "20"),
+            (Value::Int(-1000), "3903E7"),
+            (Value::Bool(false), "F4"),
+            (Value::Bool(true), "F5"),
+            (Value::Null, "F6"),
+            (Value::Text(b"IETF"[..].into()), "6449455446"),
+            (Value::List(vec![b"a".into()]), "9F6161FF"),
+        ] {
+            assert_eq!(written(Encoding::Cbor { binary: false }, &[value]), bytes);
+        }
+    }
+}

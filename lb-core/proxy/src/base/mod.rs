@@ -1,0 +1,20 @@
+//! Data structures and formats that know no exchange, proxy or server.
+
+pub(crate) mod check;
+#[doc(hidden)]
+pub mod discover;
+#[doc(hidden)]
+pub mod handle;
+pub(crate) mod hash;
+pub(crate) mod http;
+#[doc(hidden)]
+pub mod lease;
+pub(crate) mod log;
+pub(crate) mod pattern;
+pub(crate) mod peeked;
+#[doc(hidden)]
+pub mod privileged;
+pub(crate) mod sample;
+pub mod table;
+#[doc(hidden)]
+pub mod task;

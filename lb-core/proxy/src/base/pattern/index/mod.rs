@@ -1,0 +1,161 @@
+//! Indexes for large pattern sets, with near-constant lookup time and incremental updates.
+//!
+//! Clones are cheap and share structure with the original, so requests can read one version while
+//! the next is built.
+
+mod bucket;
+mod exact;
+mod literals;
+mod networks;
+mod numbers;
+mod regexes;
+mod simple_regex;
+mod substrings;
+mod trie;
+
+use super::regex::Pattern;
+use crate::base::sample::{Sample, Type};
+use bucket::Bucket;
+use exact::ExactIndex;
+use haproxy_cfg_parser::raw;
+use networks::Networks;
+use numbers::Numbers;
+use regexes::RegexIndex;
+use std::borrow::Cow;
+use std::sync::Arc;
+use substrings::{Anchor, SubstringIndex};
+
+/// Entries indexed by pattern. Each entry has an ID, which defines their order.
+#[derive(Clone, Debug)]
+pub struct Index<T>(IndexKind<T>);
+
+#[derive(Clone, Debug)]
+enum IndexKind<T> {
+    Exact(ExactIndex<T>),
+    Substring(SubstringIndex<T>),
+    Networks(Networks<T>),
+    Numbers(Numbers<T>),
+    Regex(RegexIndex<T>),
+}
+
+impl<T: Clone> Index<T> {
+    /// Creates an empty index, or returns `None` if the match method cannot be indexed.
+    pub(crate) fn new(matcher: &str, ignore_case: bool) -> Option<Self> {
+        let parts = |place| IndexKind::Substring(SubstringIndex::new(place, ignore_case));
+        Some(Self(match matcher {
+            "str" => IndexKind::Exact(ExactIndex::new(ignore_case)),
+            "beg" => parts(Anchor::Beginning),
+            "end" => parts(Anchor::End),
+            "sub" => parts(Anchor::Anywhere),
+            "dir" => parts(Anchor::Between(b"/?")),
+            "dom" => parts(Anchor::Between(b"/?.:")),
+            "ip" => IndexKind::Networks(Networks::default()),
+            "int" => IndexKind::Numbers(Numbers::default()),
+            "reg" | "regm" => IndexKind::Regex(RegexIndex::new(ignore_case)),
+            _ => return None,
+        }))
+    }
+
+    /// Inserts an entry or updates its value.
+    ///
+    /// # Errors
+    /// Fails if the text is not a valid pattern.
+    pub(crate) fn put(&mut self, text: &Arc<str>, id: u64, value: T) -> Result<(), String> {
+        match &mut self.0 {
+            IndexKind::Exact(keys) => keys.put(&bytes(text), id, value),
+            IndexKind::Substring(keys) => keys.put(&raw::bytes(text), id, value),
+            IndexKind::Networks(keys) => return keys.put(text, id, value),
+            IndexKind::Numbers(keys) => return keys.put(text, id, value),
+            IndexKind::Regex(keys) => return keys.put(text, id, value),
+        }
+        Ok(())
+    }
+
+    /// Removes the entry with this pattern and ID.
+    pub(super) fn remove(&mut self, text: &Arc<str>, id: u64) {
+        match &mut self.0 {
+            IndexKind::Exact(keys) => keys.remove(&bytes(text), id),
+            IndexKind::Substring(keys) => keys.remove(&raw::bytes(text), id),
+            IndexKind::Networks(keys) => keys.remove(text, id),
+            IndexKind::Numbers(keys) => keys.remove(text, id),
+            IndexKind::Regex(keys) => keys.remove(text, id),
+        }
+    }
+
+    /// Returns the entry that matches the sample. If several do, the longest prefix or most specific
+    /// network wins; for other match methods, the first in list order.
+    #[inline]
+    pub(super) fn find(&self, sample: &Sample<'_>) -> Option<(u64, &T)> {
+        match &self.0 {
+            IndexKind::Exact(keys) => keys.find(&text(sample)?),
+            IndexKind::Substring(keys) => keys.find(&text(sample)?),
+            IndexKind::Networks(keys) => keys.find(sample.to_ip()?),
+            IndexKind::Numbers(keys) => keys.find(sample.to_int()?),
+            IndexKind::Regex(keys) => {
+                let text = text(sample)?;
+                keys.find(&text, |pattern, value| pattern.is_match(&text).then_some(value))
+            }
+        }
+    }
+
+    /// Calls the callback with the ID of every matching entry. Does nothing for regex and integer
+    /// indexes.
+    pub(crate) fn for_each_match(&self, sample: &Sample<'_>, visit: &mut dyn FnMut(u64)) {
+        let mut all = |bucket: &Bucket<T>| {
+            bucket.iter().for_each(|(id, _)| visit(id));
+            false
+        };
+        match &self.0 {
+            IndexKind::Exact(keys) => {
+                if let Some(bucket) = text(sample).as_deref().and_then(|text| keys.entries(text)) {
+                    all(bucket);
+                }
+            }
+            IndexKind::Substring(keys) => {
+                if let Some(text) = text(sample) {
+                    keys.for_each_match(&text, &mut all);
+                }
+            }
+            IndexKind::Networks(keys) => {
+                if let Some(address) = sample.to_ip() {
+                    keys.for_each_match(address, visit);
+                }
+            }
+            IndexKind::Numbers(_) | IndexKind::Regex(_) => {}
+        }
+    }
+
+    /// Calls `compose` with each regex that may match the sample, in list order, until it returns `Some`.
+    /// Returns that result. Always returns `None` if the patterns are not regexes.
+    pub(super) fn compose(
+        &self,
+        sample: &Sample<'_>,
+        compose: impl Fn(&Pattern, &[u8], &T) -> Option<Vec<u8>>,
+    ) -> Option<Vec<u8>> {
+        let IndexKind::Regex(keys) = &self.0 else { return None };
+        let text = text(sample)?;
+        keys.find(&text, |pattern, value| compose(pattern, &text, value)).map(|(_, composed)| composed)
+    }
+
+    /// Returns whether any pattern matches the sample.
+    #[inline]
+    pub(super) fn matches(&self, sample: &Sample<'_>) -> bool {
+        match &self.0 {
+            IndexKind::Substring(keys) => text(sample).is_some_and(|text| keys.any(&text)),
+            _ => self.find(sample).is_some(),
+        }
+    }
+}
+
+fn text<'a>(sample: &'a Sample<'_>) -> Option<Cow<'a, [u8]>> {
+    sample.borrow().cast(Type::Str).map(Sample::into_bytes)
+}
+
+/// Converts an ACL pattern to raw bytes, decoding the escapes that stand for non-UTF-8 bytes. If there are no
+/// such escapes, the result shares the allocation of `text`.
+pub(super) fn bytes(text: &Arc<str>) -> Arc<[u8]> {
+    match raw::bytes(text) {
+        Cow::Borrowed(_) => Arc::clone(text).into(),
+        Cow::Owned(bytes) => bytes.into(),
+    }
+}

@@ -1,0 +1,213 @@
+//! Index of IP networks with longest-prefix matching.
+
+use super::bucket::Bucket;
+use crate::base::pattern::cidr::{self, Network};
+use imbl::OrdMap;
+use std::net::IpAddr;
+
+#[derive(Clone, Debug)]
+pub(super) struct Networks<T> {
+    v4: Family<T>,
+    v6: Family<T>,
+    /// First and last address of each IPv4 network with a non-contiguous mask, by entry ID.
+    non_contiguous: OrdMap<u64, (u32, u32, T)>,
+}
+
+/// Networks of one address family, keyed by first address (left-aligned in 128 bits) and prefix
+/// length.
+#[derive(Clone, Debug)]
+struct Family<T>(OrdMap<(u128, u32), Bucket<T>>);
+
+/// The map and key under which a network is stored.
+enum NetworkKey {
+    V4(u128, u32),
+    V6(u128, u32),
+    NonContiguous(u32, u32),
+}
+
+impl<T> Default for Networks<T> {
+    fn default() -> Self {
+        Self { v4: Family(OrdMap::new()), v6: Family(OrdMap::new()), non_contiguous: OrdMap::new() }
+    }
+}
+
+fn network_key(text: &str) -> Option<NetworkKey> {
+    Some(match cidr::network(text)? {
+        Network::V4(low, high) => {
+            let bits = (low ^ high).leading_zeros();
+            let whole = low ^ high == u32::MAX.checked_shr(bits).unwrap_or(0);
+            if whole { NetworkKey::V4(left_align(low), bits) } else { NetworkKey::NonContiguous(low, high) }
+        }
+        Network::V6(low, high) => NetworkKey::V6(low, (low ^ high).leading_zeros()),
+    })
+}
+
+fn left_align(address: u32) -> u128 {
+    u128::from(address) << 96
+}
+
+impl<T: Clone> Networks<T> {
+    /// Inserts an entry or updates its value.
+    ///
+    /// # Errors
+    /// Fails if the text is not a valid network.
+    pub(super) fn put(&mut self, text: &str, id: u64, value: T) -> Result<(), String> {
+        match network_key(text) {
+            Some(NetworkKey::V4(low, bits)) => self.v4.0.entry((low, bits)).or_default().put(id, value),
+            Some(NetworkKey::V6(low, bits)) => self.v6.0.entry((low, bits)).or_default().put(id, value),
+            Some(NetworkKey::NonContiguous(low, high)) => {
+                drop(self.non_contiguous.insert(id, (low, high, value)))
+            }
+            None => return Err(format!("'{text}' is not a valid network address")),
+        }
+        Ok(())
+    }
+
+    pub(super) fn remove(&mut self, text: &str, id: u64) {
+        match network_key(text) {
+            Some(NetworkKey::V4(low, bits)) => self.v4.remove(low, bits, id),
+            Some(NetworkKey::V6(low, bits)) => self.v6.remove(low, bits, id),
+            Some(NetworkKey::NonContiguous(..)) => drop(self.non_contiguous.remove(&id)),
+            None => {}
+        }
+    }
+
+    /// Returns the most specific network that contains the address. If there is none, tries the equivalent
+    /// address of the other family, such as `::ffff:192.0.2.1` for `192.0.2.1` or vice versa.
+    pub(super) fn find(&self, address: IpAddr) -> Option<(u64, &T)> {
+        let v4 = match address {
+            IpAddr::V4(address) => Some(address),
+            IpAddr::V6(address) => cidr::embedded_ipv4(address),
+        };
+        let in_v4 = || self.v4.find(left_align(v4?.into()), 32);
+        let found = match address {
+            IpAddr::V4(address) => in_v4().or_else(|| self.v6.find(address.to_ipv6_mapped().into(), 128)),
+            IpAddr::V6(address) => self.v6.find(address.into(), 128).or_else(in_v4),
+        };
+        found.or_else(|| {
+            let v4 = u32::from(v4?);
+            // The mask consists of the bits in which the first and last address agree.
+            let held = |(_, (low, high, _)): &(&u64, &(u32, u32, T))| v4 & !(low ^ high) == *low;
+            self.non_contiguous.iter().find(held).map(|(id, (.., value))| (*id, value))
+        })
+    }
+}
+
+impl<T: Clone> Networks<T> {
+    /// Calls the callback with the ID of every network that contains the address.
+    pub(super) fn for_each_match(&self, address: IpAddr, visit: &mut dyn FnMut(u64)) {
+        let (v4, v6) = match address {
+            IpAddr::V4(address) => (Some(address), address.to_ipv6_mapped()),
+            IpAddr::V6(address) => (cidr::embedded_ipv4(address), address),
+        };
+        self.v6.for_each_match(v6.into(), 128, visit);
+        let Some(v4) = v4.map(u32::from) else { return };
+        self.v4.for_each_match(left_align(v4), 32, visit);
+        let held = |(_, (low, high, _)): &(&u64, &(u32, u32, T))| v4 & !(low ^ high) == *low;
+        self.non_contiguous.iter().filter(held).for_each(|(id, _)| visit(*id));
+    }
+}
+
+impl<T: Clone> Family<T> {
+    /// Calls the callback for every network that contains the address, most specific first.
+    fn for_each_match(&self, address: u128, bits: u32, visit: &mut dyn FnMut(u64)) {
+        let mut key = (address, bits);
+        while let Some(((low, bits), held)) = self.0.get_prev(&key) {
+            let common = (low ^ address).leading_zeros();
+            let wider = if common >= *bits {
+                held.iter().for_each(|(id, _)| visit(id));
+                let Some(wider) = bits.checked_sub(1) else { return };
+                wider
+            } else {
+                common
+            };
+            key = (address & !u128::MAX.checked_shr(wider).unwrap_or(0), wider);
+        }
+    }
+
+    fn remove(&mut self, low: u128, bits: u32, id: u64) {
+        if let Some(held) = self.0.get_mut(&(low, bits)) {
+            held.remove(id);
+            if held.is_empty() {
+                self.0.remove(&(low, bits));
+            }
+        }
+    }
+
+    /// Finds the most specific network that contains the address.
+    ///
+    /// The first candidate is the last network that sorts at or before the address. If the candidate does not
+    /// contain the address, the address is cut to the leading bits that it shares with the candidate. The
+    /// search then repeats with that shorter prefix.
+    fn find(&self, address: u128, bits: u32) -> Option<(u64, &T)> {
+        let mut key = (address, bits);
+        loop {
+            let ((low, bits), held) = self.0.get_prev(&key)?;
+            let common = (low ^ address).leading_zeros();
+            if common >= *bits {
+                return held.first();
+            }
+            key = (address & !u128::MAX.checked_shr(common).unwrap_or(0), common);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+    use proptest::prelude::*;
+    use std::net::Ipv4Addr;
+
+    proptest! {
+        #[test]
+        fn longest_prefix_wins(nets in proptest::collection::vec((0..64_u32, 24..=32_u32), 0..40), address in 0..64_u32) {
+            let text = |low: u32, bits: u32| format!("{}/{bits}", Ipv4Addr::from(low << 2));
+            let mut networks = Networks::default();
+            for (id, (low, bits)) in (0..).zip(&nets) {
+                networks.put(&text(*low, *bits), id, *bits).unwrap();
+            }
+            let holds = |low: u32, bits: u32| low << 2 >> (32 - bits) == address << 2 >> (32 - bits);
+            let expected = nets.iter().filter(|(low, bits)| holds(*low, *bits)).map(|(_, bits)| *bits).max();
+            let found = networks.find(Ipv4Addr::from(address << 2).into()).map(|(_, bits)| *bits);
+            prop_assert_eq!(found, expected);
+            let mut all = Vec::new();
+            networks.for_each_match(Ipv4Addr::from(address << 2).into(), &mut |id| all.push(id));
+            all.sort_unstable();
+            let holding = (0..).zip(&nets).filter(|(_, (low, bits))| holds(*low, *bits)).map(|(id, _)| id);
+            prop_assert_eq!(all, holding.collect::<Vec<u64>>());
+            for (id, (low, bits)) in (0..).zip(&nets) {
+                networks.remove(&text(*low, *bits), id);
+            }
+            prop_assert!(networks.v4.0.is_empty());
+        }
+    }
+
+    #[test]
+    fn mixed_families_and_non_contiguous_masks_match() {
+        let mut networks = Networks::default();
+        for (id, text) in (0..).zip([
+            "10.0.0.0/8",
+            "::ffff:11.0.0.0/104",
+            "12.0.0.5/255.0.0.255",
+            "0.0.0.0/32",
+            "2001:db8::/32",
+        ]) {
+            networks.put(text, id, ()).unwrap();
+        }
+        assert!(networks.put("example.com", 9, ()).is_err());
+        for (address, id) in [
+            ("10.1.1.1", Some(0)),
+            ("::ffff:10.1.1.1", Some(0)),
+            ("2002:0a00:0001::", Some(0)),
+            ("11.1.1.1", Some(1)),
+            ("12.9.9.5", Some(2)),
+            ("12.9.9.6", None),
+            ("0.0.0.0", Some(3)),
+            ("2001:db8::1", Some(4)),
+            ("2001:db9::1", None),
+        ] {
+            assert_eq!(networks.find(address.parse().unwrap()).map(|(id, ())| id), id, "{address}");
+        }
+    }
+}

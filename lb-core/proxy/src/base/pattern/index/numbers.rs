@@ -1,0 +1,50 @@
+//! Index of integers and integer ranges, in which the first match in list order wins.
+
+use super::bucket::Bucket;
+use crate::base::pattern::ranges::{Ranges, parse_ranges};
+use imbl::OrdMap;
+use std::sync::Arc;
+
+#[derive(Clone, Debug)]
+pub(super) struct Numbers<T> {
+    single: OrdMap<i64, Bucket<T>>,
+    /// Range patterns by entry ID.
+    ranges: OrdMap<u64, (Arc<Ranges<i64>>, T)>,
+}
+
+impl<T> Default for Numbers<T> {
+    fn default() -> Self {
+        Self { single: OrdMap::new(), ranges: OrdMap::new() }
+    }
+}
+
+impl<T: Clone> Numbers<T> {
+    /// Inserts an entry or updates its value.
+    ///
+    /// # Errors
+    /// Fails if the text is neither an integer nor a range.
+    pub(super) fn put(&mut self, text: &str, id: u64, value: T) -> Result<(), String> {
+        match text.parse() {
+            Ok(number) => self.single.entry(number).or_default().put(id, value),
+            Err(_) => drop(self.ranges.insert(id, (Arc::new(parse_ranges(&[text])?), value))),
+        }
+        Ok(())
+    }
+
+    pub(super) fn remove(&mut self, text: &str, id: u64) {
+        let Ok(number) = text.parse::<i64>() else { return drop(self.ranges.remove(&id)) };
+        if let Some(bucket) = self.single.get_mut(&number) {
+            bucket.remove(id);
+            if bucket.is_empty() {
+                self.single.remove(&number);
+            }
+        }
+    }
+
+    pub(super) fn find(&self, number: i64) -> Option<(u64, &T)> {
+        let single = self.single.get(&number).and_then(Bucket::first);
+        let ranges = self.ranges.iter().find(|(_, (ranges, _))| ranges.contains(number));
+        let ranges = ranges.map(|(id, (_, value))| (*id, value));
+        single.into_iter().chain(ranges).min_by_key(|(id, _)| *id)
+    }
+}

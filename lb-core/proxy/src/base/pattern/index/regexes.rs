@@ -1,0 +1,198 @@
+//! Index that finds the first matching regex in a list.
+//!
+//! Many regexes contain a fixed substring, such as `.php` in `\.php$`. Such a regex is run only on texts that
+//! contain its substring. The first `MAX_PRECOMPILED` regexes are compiled in advance. The rest are compiled
+//! on demand and cached.
+
+use super::literals::{estimate_states, required_literals};
+use super::simple_regex;
+use super::substrings::{Anchor, SubstringIndex};
+use crate::base::pattern::regex as pattern;
+use crate::base::pattern::regex::Pattern;
+use arc_swap::ArcSwapOption;
+use imbl::OrdMap;
+use smallvec::SmallVec;
+use std::cmp::Reverse;
+use std::sync::{Arc, OnceLock};
+
+/// Number of regexes that are compiled eagerly and never evicted.
+const MAX_PRECOMPILED: usize = 256;
+/// Number of cache slots for regexes compiled on demand.
+const CACHE_SLOTS: u64 = 2048;
+/// A regex with more estimated automaton states than this is compiled when it is inserted, not on first use.
+/// It might exceed the regex engine's size limit, which only compiling can detect.
+const MAX_LAZY_STATES: usize = 5_000;
+
+#[derive(Clone, Debug)]
+pub(super) struct RegexIndex<T> {
+    ignore_case: bool,
+    by_literal: SubstringIndex<RegexEntry<T>>,
+    /// Regexes that cannot be indexed because no literal substring occurs in all their matches, by entry
+    /// ID.
+    unindexed: OrdMap<u64, RegexEntry<T>>,
+    count: usize,
+    compiled: Arc<RegexCache>,
+}
+
+#[derive(Clone, Debug)]
+struct RegexEntry<T> {
+    text: Arc<str>,
+    precompiled: Option<Arc<Pattern>>,
+    value: T,
+}
+
+/// Cache slot that holds an entry ID and its compiled regex.
+type Slot = ArcSwapOption<(u64, Pattern)>;
+
+/// Direct-mapped cache of recently used regexes, indexed by entry ID.
+#[derive(Debug, Default)]
+struct RegexCache(OnceLock<Box<[Slot]>>);
+
+impl RegexCache {
+    /// Calls the closure with an entry's regex, compiling and caching it on a miss.
+    fn with_regex<R>(
+        &self,
+        id: u64,
+        text: &str,
+        ignore_case: bool,
+        run: impl Fn(&Pattern) -> Option<R>,
+    ) -> Option<R> {
+        let places = self.0.get_or_init(|| (0..CACHE_SLOTS).map(|_| ArcSwapOption::empty()).collect());
+        let place = places.get(usize::try_from(id % CACHE_SLOTS).ok()?)?;
+        if let Some(known) = place.load().as_deref().filter(|known| known.0 == id) {
+            return run(&known.1);
+        }
+        let pattern = Pattern::new(text, ignore_case).ok()?;
+        let answer = run(&pattern);
+        place.store(Some(Arc::new((id, pattern))));
+        answer
+    }
+}
+
+impl<T: Clone> RegexIndex<T> {
+    pub(super) fn new(ignore_case: bool) -> Self {
+        Self {
+            ignore_case,
+            by_literal: SubstringIndex::new(Anchor::Anywhere, true),
+            unindexed: OrdMap::new(),
+            count: 0,
+            compiled: Arc::default(),
+        }
+    }
+
+    /// Inserts an entry or updates its value.
+    ///
+    /// # Errors
+    /// Fails if the text is not a valid regex.
+    pub(super) fn put(&mut self, text: &Arc<str>, id: u64, value: T) -> Result<(), String> {
+        let pieces = self.required_literals(text);
+        let precompiled = if pieces.is_none() || self.count < MAX_PRECOMPILED {
+            Some(Arc::new(Pattern::new(text, self.ignore_case)?))
+        } else {
+            None
+        };
+        let pieces = pieces.unwrap_or_default();
+        self.remove_entry(&pieces, id);
+        let rule = RegexEntry { text: Arc::clone(text), precompiled, value };
+        // `pieces` are the literal substrings that every match of this regex must contain. Index the regex
+        // under the one that the fewest other regexes use, because it is the most selective.
+        match pieces.iter().min_by_key(|literal| (self.by_literal.count(literal), Reverse(literal.len()))) {
+            Some(literal) => self.by_literal.put(literal, id, rule),
+            None => drop(self.unindexed.insert(id, rule)),
+        }
+        self.count += 1;
+        Ok(())
+    }
+
+    pub(super) fn remove(&mut self, text: &str, id: u64) {
+        self.remove_entry(&self.required_literals(text).unwrap_or_default(), id);
+    }
+
+    /// Returns the literals that every match must contain. Returns `None` if parsing alone cannot prove the
+    /// regex valid, in which case the caller must compile it.
+    fn required_literals(&self, text: &str) -> Option<Vec<Vec<u8>>> {
+        simple_regex::required_literals(text).or_else(|| {
+            let parsed = pattern::parse(text, self.ignore_case)
+                .filter(|parsed| estimate_states(parsed) <= MAX_LAZY_STATES);
+            parsed.map(|parsed| required_literals(&parsed))
+        })
+    }
+
+    /// Removes the regex `id` from the index. `pieces` are the substrings under which it may be indexed.
+    fn remove_entry(&mut self, pieces: &[Vec<u8>], id: u64) {
+        match pieces.iter().find(|literal| self.by_literal.has(literal, id)) {
+            Some(literal) => self.by_literal.remove(literal, id),
+            None if self.unindexed.remove(&id).is_none() => return,
+            None => {}
+        }
+        self.count -= 1;
+    }
+
+    /// Returns the ID and result of the first regex for which the closure returns `Some`.
+    pub(super) fn find<'a, R>(
+        &'a self,
+        text: &[u8],
+        run: impl Fn(&Pattern, &'a T) -> Option<R>,
+    ) -> Option<(u64, R)> {
+        let answer = |id: u64, rule: &'a RegexEntry<T>| {
+            let run = |pattern: &Pattern| run(pattern, &rule.value);
+            let answer = match &rule.precompiled {
+                Some(ready) => run(ready),
+                None => self.compiled.with_regex(id, &rule.text, self.ignore_case, run),
+            };
+            answer.map(|answer| (id, answer))
+        };
+        let mut candidates: SmallVec<[(u64, &RegexEntry<T>); 8]> = SmallVec::new();
+        self.by_literal.for_each_match(text, &mut |bucket| {
+            candidates.extend(bucket.iter());
+            false
+        });
+        candidates.sort_unstable_by_key(|(id, _)| *id);
+        candidates.dedup_by_key(|(id, _)| *id);
+        let first = candidates.into_iter().find_map(|(id, rule)| answer(id, rule));
+        let before = first.as_ref().map_or(u64::MAX, |(id, _)| *id);
+        let other = self.unindexed.range(..before).find_map(|(id, rule)| answer(*id, rule));
+        other.or(first)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+
+    fn first(expressions: &RegexIndex<()>, text: &str) -> Option<u64> {
+        let found =
+            expressions.find(text.as_bytes(), |pattern, ()| pattern.is_match(text.as_bytes()).then_some(()));
+        found.map(|(id, ())| id)
+    }
+
+    #[test]
+    fn regexes_that_cannot_match_are_not_compiled() {
+        let mut expressions = RegexIndex::new(false);
+        let text = |number: u64| format!("^/[a-z]+/item{number}x[0-9]*\\.html$").into();
+        for id in 0..5000 {
+            expressions.put(&text(id), id, ()).unwrap();
+        }
+        assert!(expressions.put(&"a(".into(), 9000, ()).is_err());
+        assert_eq!(first(&expressions, "/shop/item4321x7.html"), Some(4321));
+        assert_eq!(first(&expressions, "/shop/item4321y.html"), None);
+        let places = expressions.compiled.0.get().unwrap();
+        assert_eq!(places.iter().filter(|place| place.load().is_some()).count(), 1);
+        expressions.remove(&text(4321), 4321);
+        assert_eq!((first(&expressions, "/shop/item4321x7.html"), expressions.count), (None, 4999));
+    }
+
+    #[test]
+    fn first_match_in_list_order_wins() {
+        let mut expressions = RegexIndex::new(false);
+        for (id, text) in (0..).zip(["(?i)^/ADMIN", "shop|sale", "/shop/[0-9]+", "^(?!/api)", ".*"]) {
+            expressions.put(&text.into(), id, ()).unwrap();
+        }
+        for (text, id) in [("/admin/shop/1", 0), ("/shop/1", 1), ("/web", 3), ("/api", 4)] {
+            assert_eq!(first(&expressions, text), Some(id), "{text}");
+        }
+        expressions.remove("shop|sale", 1);
+        assert_eq!(first(&expressions, "/shop/1"), Some(2));
+    }
+}

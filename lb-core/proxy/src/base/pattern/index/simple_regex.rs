@@ -1,0 +1,129 @@
+//! Fast parser for the simple regexes that make up most pattern lists. Skipping the full regex parser loads
+//! them about ten times faster.
+
+/// Returns the substrings that every match of a simple regex must contain. A simple regex has only literal
+/// text, `.`, basic character classes, `*`, `+` and `?`, and is always valid. Returns `None` if the regex is
+/// not simple.
+pub(super) fn required_literals(expression: &str) -> Option<Vec<Vec<u8>>> {
+    let (mut pieces, mut piece) = (Vec::new(), Vec::new());
+    let mut end = |piece: &mut Vec<u8>| {
+        if !piece.is_empty() {
+            pieces.push(std::mem::take(piece));
+        }
+    };
+    let mut rest = expression.strip_prefix('^').unwrap_or(expression);
+    rest = rest.strip_suffix('$').filter(|rest| !rest.ends_with('\\')).unwrap_or(rest);
+    while let Some(first) = rest.bytes().next() {
+        let (literal, length) = match first {
+            b'a'..=b'z'
+            | b'A'..=b'Z'
+            | b'0'..=b'9'
+            | b'/'
+            | b'_'
+            | b'-'
+            | b'%'
+            | b'='
+            | b','
+            | b';'
+            | b':'
+            | b' ' => (Some(first.to_ascii_lowercase()), 1),
+            b'\\' => match rest.as_bytes().get(1) {
+                Some(escaped @ (b'.' | b'/' | b'?' | b'+' | b'*' | b'$' | b'-')) => (Some(*escaped), 2),
+                _ => return None,
+            },
+            b'.' => (None, 1),
+            b'[' => (None, simple_class_len(rest)?),
+            _ => return None,
+        };
+        rest = rest.get(length..)?;
+        let repeated = rest.bytes().next().filter(|byte| matches!(byte, b'*' | b'+' | b'?'));
+        if repeated.is_some() {
+            rest = rest.get(1..)?;
+            // A second quantifier could make the repetition lazy or possessive, so leave such a regex to
+            // the full parser.
+            if rest.starts_with(['*', '+', '?']) {
+                return None;
+            }
+        }
+        match (literal, repeated) {
+            (Some(byte), None) => piece.push(byte),
+            (Some(byte), Some(b'+')) => {
+                end(&mut piece);
+                end(&mut vec![byte]);
+            }
+            _ => end(&mut piece),
+        }
+    }
+    end(&mut piece);
+    Some(pieces)
+}
+
+/// Returns the length of a character class, provided that it contains only letters, digits, the ranges
+/// `a-z`, `A-Z` and `0-9`, and a few punctuation characters.
+fn simple_class_len(text: &str) -> Option<usize> {
+    let end = text.find(']')?;
+    let mut inside = text.get(1..end)?;
+    inside = inside.strip_prefix('^').unwrap_or(inside);
+    if inside.is_empty() {
+        return None;
+    }
+    while let Some(first) = inside.bytes().next() {
+        let range = ["a-z", "A-Z", "0-9"].iter().any(|range| inside.starts_with(range));
+        let single = first.is_ascii_alphanumeric() || matches!(first, b'/' | b'.' | b'_');
+        let rest = inside.get(if range { 3 } else { 1 }..)?;
+        // Only the ranges `a-z`, `A-Z` and `0-9` are recognised here; leave any other dash in a character
+        // class to the full regex parser.
+        if !(range || single) || rest.starts_with('-') {
+            return None;
+        }
+        inside = rest;
+    }
+    Some(end + 1)
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+    use crate::base::pattern::index::literals::required_literals as parsed;
+    use crate::base::pattern::regex as pattern;
+    use memchr::memmem;
+    use proptest::prelude::*;
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(2000))]
+        #[test]
+        fn fast_path_agrees_with_the_full_parser(text in r"\^?([a-cB/.*+?$^]|\\\\[.dw]|\[\^?[a-c0/-]{0,4}\]){0,8}\$?") {
+            if let Some(found) = required_literals(&text) {
+                let expression = pattern::parse(&text, false);
+                prop_assert!(expression.is_some(), "{} is wrong", text);
+                // The full regex parser may find longer literals than the fast parser. For `x[a]y`, it finds
+                // `xay` instead of `x` and `y`. So check for substrings rather than for equality.
+                let expected = expression.map(|expression| parsed(&expression)).unwrap_or_default();
+                let known = |piece: &Vec<u8>| expected.iter().any(|all| memmem::find(all, piece).is_some());
+                prop_assert!(found.iter().all(known), "{} {:?} {:?}", text, found, expected);
+            }
+        }
+    }
+
+    #[test]
+    fn common_regexes_take_the_fast_path() {
+        for (expression, expected) in [
+            (r"^www\.Example\.com$", &["www.example.com"][..]),
+            ("^/a/item7[0-9]+$", &["/a/item7"]),
+            ("/ab?c.*d+", &["/a", "c", "d"]),
+        ] {
+            let found = required_literals(expression).unwrap();
+            assert_eq!(
+                found,
+                expected.iter().map(|piece| piece.as_bytes()).collect::<Vec<_>>(),
+                "{expression}"
+            );
+        }
+        assert!(
+            ["a(b)", "a{2}", "a|b", "[z-a]", "a**", "*a", r"a\", r"\d"]
+                .iter()
+                .all(|text| required_literals(text).is_none())
+        );
+    }
+}

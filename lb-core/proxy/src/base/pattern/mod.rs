@@ -1,0 +1,22 @@
+//! Pattern lists and maps, with their indexes and versions (HAProxy manual 7.1).
+
+mod cidr;
+pub(crate) mod index;
+pub(crate) mod lookup_key;
+mod map;
+pub(crate) mod matcher;
+mod ranges;
+mod reference;
+mod regex;
+mod strings;
+pub(crate) mod versions;
+pub(crate) mod view;
+mod words;
+
+pub(crate) use cidr::embedded_ipv4;
+pub use map::Map;
+pub use matcher::Matcher;
+pub use reference::{ListObserver, Reference, References};
+pub use regex::Pattern;
+pub use versions::{Entry, ListEvent, Versions};
+pub use view::{AclView, MapView};

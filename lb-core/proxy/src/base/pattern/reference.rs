@@ -1,0 +1,354 @@
+//! Pattern lists of ACLs and maps, which the runtime API can modify (management guide 9.3). A list is loaded
+//! from a file or written on an `acl` line.
+//!
+//! Expressions that name the same file share one list. Each expression uses a [`View`], a lookup structure
+//! compiled from the list. A change replaces that structure atomically, so requests read it without locking.
+//! A map lookup returns a copy of the value, because the next change may free the original.
+//!
+//! A list can have several versions (`prepare map`), but lookups use only the current one. Rebuilding a
+//! lookup structure takes time proportional to the size of the list. It is therefore best to send many
+//! changes in one command.
+
+use super::versions::{ListEvent, PendingChanges, Versions};
+use super::view::{MapView, View};
+use crate::base::sample::Type;
+use haproxy_cfg_parser::model;
+use std::collections::HashMap;
+use std::fmt;
+use std::hash::{Hash, Hasher};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use xxhash_rust::xxh3::Xxh3;
+
+/// A pattern list, as shown by `show acl` and `show map`.
+pub struct Reference {
+    /// Source file; `None` for the inline patterns of an `acl` line.
+    pub file: Option<String>,
+    /// Sample expression of the `acl` line, for inline patterns.
+    title: String,
+    pub(crate) place: model::Place,
+    /// Cache of `Plan::list_hash`.
+    pub(crate) owner: OnceLock<u64>,
+    id: AtomicU32,
+    map: AtomicBool,
+    acl: AtomicBool,
+    /// Hash of the entries as loaded from the configuration.
+    content_hash: AtomicU64,
+    /// Whether the runtime API has modified the list.
+    edited: AtomicBool,
+    /// Serialises writers. Held until a change has been applied to every compiled form (view) of the list.
+    write_lock: Mutex<()>,
+    versions: Mutex<Versions>,
+    views: Mutex<Vec<Weak<dyn View>>>,
+    observers: Mutex<Vec<Weak<ListObserver>>>,
+}
+
+impl fmt::Debug for Reference {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Reference").field("file", &self.file).field("title", &self.title).finish()
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// A function that records a change to a list's current version. It must not access the list.
+#[doc(hidden)]
+pub type ListObserver = dyn Fn(ListEvent) + Send + Sync;
+
+impl Reference {
+    /// Reports all further changes to `observer`, until it is dropped.
+    #[doc(hidden)]
+    pub fn observe(&self, observer: Weak<ListObserver>) {
+        self.versions().record_events();
+        let mut observers = lock(&self.observers);
+        observers.retain(|known| known.strong_count() > 0);
+        observers.push(observer);
+    }
+
+    /// Creates an empty list. `title` is the sample expression of the `acl` line.
+    pub fn new(file: Option<&str>, title: &str, place: model::Place) -> Self {
+        Self {
+            file: file.map(str::to_owned),
+            title: title.to_owned(),
+            place,
+            owner: OnceLock::new(),
+            id: AtomicU32::new(0),
+            map: AtomicBool::new(false),
+            acl: AtomicBool::new(false),
+            content_hash: AtomicU64::new(0),
+            edited: AtomicBool::new(false),
+            write_lock: Mutex::new(()),
+            versions: Mutex::default(),
+            views: Mutex::default(),
+            observers: Mutex::default(),
+        }
+    }
+
+    /// Returns the numeric ID used by runtime API commands.
+    pub fn id(&self) -> u32 {
+        self.id.load(Ordering::Relaxed)
+    }
+
+    /// Returns the name by which runtime changes refer to the list: its file name, or else `#<id>`.
+    pub fn name(&self) -> String {
+        self.file.clone().unwrap_or_else(|| format!("#{}", self.id()))
+    }
+
+    /// Returns whether the list is used as a map.
+    pub fn is_map(&self) -> bool {
+        self.map.load(Ordering::Relaxed)
+    }
+
+    /// Returns whether the list is used by an ACL.
+    pub fn is_acl(&self) -> bool {
+        self.acl.load(Ordering::Relaxed)
+    }
+
+    /// Locks the list's versioned entries for reading.
+    pub fn versions(&self) -> MutexGuard<'_, Versions> {
+        lock(&self.versions)
+    }
+
+    /// Describes the list's origin and versions in the format of `show map` and `show acl`.
+    pub fn describe(&self) -> String {
+        let (file, line) = (&self.place.file, self.place.line);
+        let versions = self.versions();
+        let numbers = format!(
+            "curr_ver={} next_ver={} entry_cnt={}",
+            versions.current(),
+            versions.next(),
+            versions.count()
+        );
+        let id = self.id();
+        match &self.file {
+            Some(name) => {
+                let by = if self.is_map() { "map" } else { "acl" };
+                format!(
+                    "{id} ({name}) pattern loaded from file '{name}' used by {by} at file '{file}' line {line}. {numbers}"
+                )
+            }
+            None => format!("{id} () acl '{}' file '{file}' line {line}. {numbers}", self.title),
+        }
+    }
+
+    /// Checks that the entry is valid for every map and ACL that uses this list.
+    ///
+    /// # Errors
+    /// Returns the reason why the key or value is invalid.
+    pub fn check(&self, key: &str, value: Option<&str>) -> Result<(), String> {
+        self.all_views().iter().try_for_each(|view| view.check(key, value))
+    }
+
+    /// Matches the text against each map and ACL that uses this list, and formats the results for `get map`
+    /// and `get acl`.
+    pub fn find(&self, text: &str) -> Vec<String> {
+        self.all_views().iter().filter_map(|view| view.find(text)).collect()
+    }
+
+    /// Applies a change to the list and updates the compiled patterns of every map and ACL that uses it.
+    ///
+    /// # Errors
+    /// Returns the reason why the change was rejected.
+    pub fn change<T>(&self, change: impl FnOnce(&mut Versions) -> Result<T, String>) -> Result<T, String> {
+        let _writing = lock(&self.write_lock);
+        let (done, pending, events) = {
+            let mut versions = self.versions();
+            (change(&mut versions), versions.take_pending(), versions.take_events())
+        };
+        if done.is_ok() {
+            self.edited.store(true, Ordering::Relaxed);
+        }
+        if !events.is_empty() {
+            let observers: Vec<_> = lock(&self.observers).iter().filter_map(Weak::upgrade).collect();
+            events.iter().for_each(|event| observers.iter().for_each(|observer| observer(*event)));
+        }
+        match pending {
+            PendingChanges::Edits(edits) if edits.is_empty() => {}
+            PendingChanges::Edits(edits) => {
+                self.all_views().iter().for_each(|view| view.update(self, &edits))
+            }
+            PendingChanges::All => self.all_views().iter().for_each(|view| view.rebuild()),
+        }
+        done
+    }
+
+    /// Returns whether the runtime API has modified the list.
+    #[doc(hidden)]
+    pub fn is_edited(&self) -> bool {
+        self.edited.load(Ordering::Relaxed)
+    }
+
+    /// Returns the values that identify this pattern list across reloads: its file name, the sample
+    /// expression of its `acl` line (for inline patterns), and the hash of its content as first loaded.
+    #[doc(hidden)]
+    pub fn origin(&self) -> (Option<&str>, &str, u64) {
+        (self.file.as_deref(), &self.title, self.content_hash.load(Ordering::Relaxed))
+    }
+
+    /// Replaces this list's entries with `versions`, those of the same list in the previous configuration, so
+    /// that runtime API changes survive a reload.
+    pub(crate) fn inherit(&self, mut versions: Versions) {
+        if !lock(&self.observers).is_empty() {
+            versions.record_events();
+        }
+        let _writing = lock(&self.write_lock);
+
+        *lock(&self.versions) = versions;
+        self.edited.store(true, Ordering::Relaxed);
+        self.all_views().iter().for_each(|view| view.rebuild());
+    }
+
+    fn store_content_hash(&self) {
+        // The hash must be deterministic, because cluster nodes compare it.
+        let mut hasher = Xxh3::new();
+        for entry in self.versions().entries() {
+            (&entry.key, &entry.value).hash(&mut hasher);
+        }
+        self.content_hash.store(hasher.finish(), Ordering::Relaxed);
+    }
+
+    fn all_views(&self) -> Vec<Arc<dyn View>> {
+        lock(&self.views).iter().filter_map(Weak::upgrade).collect()
+    }
+
+    /// Returns the lookup structure already compiled from this map for `matcher` and `output`, if there is
+    /// one.
+    pub(super) fn find_map_view(&self, matcher: &str, output: Type) -> Option<Arc<MapView>> {
+        self.all_views().into_iter().find_map(|view| view.as_map(matcher, output))
+    }
+
+    /// Registers `view`, a compiled form of this pattern list used by a map or ACL, so that it is updated
+    /// when the list changes.
+    pub(crate) fn attach(&self, view: &Arc<impl View + 'static>, map: bool) {
+        if map { &self.map } else { &self.acl }.store(true, Ordering::Relaxed);
+        let weak: Weak<dyn View> = Arc::downgrade(view) as Weak<dyn View>;
+        lock(&self.views).push(weak);
+    }
+}
+
+/// Registry of pattern lists, filled while the configuration is compiled.
+#[derive(Debug, Default)]
+pub struct References {
+    all: Mutex<Vec<Arc<Reference>>>,
+    /// For each configuration line, the pattern lists written inline on it, as indices into `all`.
+    lines: Mutex<HashMap<model::Place, Vec<usize>>>,
+}
+
+impl References {
+    /// Returns the shared pattern list of the file `name`. On first use, calls `read` to load the patterns
+    /// and, for a map file, their values.
+    ///
+    /// # Errors
+    /// Propagates the error from `read`.
+    pub fn file(
+        &self,
+        name: &str,
+        place: &model::Place,
+        read: impl FnOnce() -> Result<Vec<(String, Option<String>)>, String>,
+    ) -> Result<Arc<Reference>, String> {
+        let mut all = lock(&self.all);
+        if let Some(known) = all.iter().find(|known| known.file.as_deref() == Some(name)) {
+            return Ok(Arc::clone(known));
+        }
+        let reference = Arc::new(Reference::new(Some(name), "", place.clone()));
+        reference.versions().fill(read()?);
+        all.push(Arc::clone(&reference));
+        Ok(reference)
+    }
+
+    /// Returns the pattern list loaded from the file `name`, if any expression uses that file.
+    pub fn find(&self, name: &str) -> Option<Arc<Reference>> {
+        lock(&self.all).iter().find(|known| known.file.as_deref() == Some(name)).cloned()
+    }
+
+    /// Returns the list that holds an `acl` line's inline patterns, creating it on first use. One line may be
+    /// compiled several times, for example for request rules and for response rules. All those copies share
+    /// the list.
+    pub fn line(&self, title: &str, place: &model::Place, patterns: &[String]) -> Arc<Reference> {
+        let mut all = lock(&self.all);
+        let mut lines = lock(&self.lines);
+        let of_line = lines.entry(place.clone()).or_default();
+        let same = |known: &&Arc<Reference>| {
+            known.title == title
+                && known.versions().entries().map(|entry| &*entry.key).eq(patterns.iter().map(String::as_str))
+        };
+        if let Some(known) = of_line.iter().filter_map(|index| all.get(*index)).find(same) {
+            return Arc::clone(known);
+        }
+        of_line.push(all.len());
+        let reference = Arc::new(Reference::new(None, title, place.clone()));
+        reference.versions().fill(patterns.iter().map(|pattern| (pattern.clone(), None)));
+        all.push(Arc::clone(&reference));
+        reference
+    }
+
+    /// Assigns IDs to all map and ACL pattern lists, in order of first use in the configuration, and
+    /// returns the lists.
+    pub fn finish(&self) -> Vec<Arc<Reference>> {
+        let mut all = lock(&self.all).clone();
+        all.sort_by(|one, other| one.place.cmp(&other.place));
+        for (reference, id) in all.iter().zip(0..) {
+            reference.id.store(id, Ordering::Relaxed);
+            reference.store_content_hash();
+        }
+        all
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+    use crate::base::pattern::versions::Edit;
+    use std::sync::atomic::AtomicUsize;
+
+    /// Mock subscriber to a pattern list. Counts the edits and rebuilds it receives.
+    #[derive(Default)]
+    struct CountingView {
+        edits: AtomicUsize,
+        rebuilds: AtomicUsize,
+    }
+
+    impl View for CountingView {
+        fn check(&self, _: &str, _: Option<&str>) -> Result<(), String> {
+            Ok(())
+        }
+        fn update(&self, _: &Reference, edits: &[Edit]) {
+            self.edits.fetch_add(edits.len(), Ordering::Relaxed);
+        }
+        fn rebuild(&self) {
+            self.rebuilds.fetch_add(1, Ordering::Relaxed);
+        }
+        fn find(&self, _: &str) -> Option<String> {
+            None
+        }
+    }
+
+    #[test]
+    fn views_get_single_edits_and_one_rebuild_per_commit() {
+        let place = model::Place { file: "a.cfg".into(), line: 1 };
+        let list = Reference::new(Some("a.map"), "", place);
+        list.versions().fill((0..100).map(|number| (format!("k{number}"), Some("v".to_owned()))));
+        let view = Arc::new(CountingView::default());
+        list.attach(&view, true);
+        let seen = || (view.edits.load(Ordering::Relaxed), view.rebuilds.load(Ordering::Relaxed));
+        list.change(|versions| versions.set("k7", "w")).unwrap();
+        list.change(|versions| versions.add(None, "new", Some("v"), "map")).unwrap();
+        list.change(|versions| versions.delete("k8")).unwrap();
+        assert!(list.change(|versions| versions.delete("k8")).is_err());
+        assert_eq!(seen(), (3, 0));
+        list.change(|versions| {
+            versions.prepare(1);
+            Ok(())
+        })
+        .unwrap();
+        for number in 0..100 {
+            list.change(|versions| versions.add(Some(1), &format!("n{number}"), Some("v"), "map")).unwrap();
+        }
+        assert_eq!(seen(), (3, 0), "a prepared version does not affect lookups");
+        list.change(|versions| versions.commit(1)).unwrap();
+        assert_eq!(seen(), (3, 1));
+    }
+}

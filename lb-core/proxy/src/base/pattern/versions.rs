@@ -1,0 +1,451 @@
+//! Stores the entries of an ACL or map, in several versions (`prepare map`), and implements the runtime API
+//! commands that edit them. Each edit is also recorded, so that the compiled lookup structures can be updated
+//! afterwards.
+//!
+//! The cost of a change depends only on the entries it touches, not on the size of the list.
+
+use smallvec::SmallVec;
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::sync::Arc;
+
+/// An entry of a pattern list.
+#[derive(Clone, Debug)]
+pub struct Entry {
+    /// ID that is unique within the list.
+    pub id: u64,
+    /// The pattern, as written.
+    pub key: Arc<str>,
+    /// The value, if the list is a map.
+    pub value: Option<Arc<str>>,
+}
+
+/// Entries of a pattern list, grouped by version and kept in insertion order.
+#[derive(Clone, Debug, Default)]
+pub struct Versions {
+    current: u32,
+    next: u32,
+    last_id: u64,
+    entries: BTreeMap<u32, Entries>,
+    pending: PendingChanges,
+    /// Changes that observers have not received yet. `None` if the list has never had an observer.
+    events: Option<Vec<ListEvent>>,
+}
+
+/// A change to the current version of a list.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ListEvent {
+    Added,
+    Deleted,
+    Set,
+    Cleared,
+    Committed,
+}
+
+/// The entries of one version.
+#[derive(Clone, Debug, Default)]
+struct Entries {
+    by_id: BTreeMap<u64, Entry>,
+    by_key: HashMap<Arc<str>, SmallVec<[u64; 1]>>,
+}
+
+/// Changes to the list's current version that have not been applied yet to the lookup structures compiled
+/// from it.
+#[derive(Clone, Debug)]
+pub(super) enum PendingChanges {
+    /// Individual edits, in order.
+    Edits(Vec<Edit>),
+    /// Any entry may have changed, so the lookup structures compiled from the list must be rebuilt.
+    All,
+}
+
+/// A change to one entry.
+#[derive(Clone, Debug)]
+pub(crate) enum Edit {
+    /// The entry was added, or its value changed.
+    Put(Entry),
+    /// The entry was removed.
+    Drop(Entry),
+}
+
+impl Default for PendingChanges {
+    fn default() -> Self {
+        Self::Edits(Vec::new())
+    }
+}
+
+impl PendingChanges {
+    fn record(&mut self, edit: Edit) {
+        if let Self::Edits(edits) = self {
+            edits.push(edit);
+        }
+    }
+}
+
+impl Entries {
+    fn push(&mut self, entry: Entry) {
+        self.by_key.entry(Arc::clone(&entry.key)).or_default().push(entry.id);
+        self.by_id.insert(entry.id, entry);
+    }
+
+    /// Returns the IDs of the entries with this key, in insertion order.
+    fn ids(&self, key: &str) -> &[u64] {
+        self.by_key.get(key).map_or(&[], SmallVec::as_slice)
+    }
+
+    /// Returns the IDs of the entries that a command argument designates, by key or by ID
+    /// (`#0x1f`).
+    fn select_ids(&self, word: &str) -> SmallVec<[u64; 1]> {
+        let mut ids: SmallVec<[u64; 1]> = self.ids(word).into();
+        ids.extend(by_id(word).filter(|id| self.by_id.contains_key(id) && !self.ids(word).contains(id)));
+        ids
+    }
+
+    fn remove(&mut self, id: u64) -> Option<Entry> {
+        let entry = self.by_id.remove(&id)?;
+        if let Some(ids) = self.by_key.get_mut(&entry.key) {
+            ids.retain(|known| *known != id);
+            if ids.is_empty() {
+                self.by_key.remove(&entry.key);
+            }
+        }
+        Some(entry)
+    }
+
+    /// Removes and returns the entries that [`Self::select_ids`] would select.
+    fn take(&mut self, word: &str) -> Vec<Entry> {
+        let ids = self.by_key.remove(word).unwrap_or_default();
+        let mut taken: Vec<Entry> = ids.iter().filter_map(|id| self.by_id.remove(id)).collect();
+        taken.extend(by_id(word).and_then(|id| self.remove(id)));
+        taken
+    }
+}
+
+impl Versions {
+    /// Returns the version used for matching.
+    pub fn current(&self) -> u32 {
+        self.current
+    }
+
+    /// Returns the most recently prepared version.
+    pub fn next(&self) -> u32 {
+        self.next
+    }
+
+    /// Returns the number of entries across all versions.
+    pub fn count(&self) -> usize {
+        self.entries.values().map(|entries| entries.by_id.len()).sum()
+    }
+
+    /// Iterates over the entries of the current version.
+    pub fn entries(&self) -> impl Iterator<Item = &Entry> {
+        self.of(self.current)
+    }
+
+    /// Iterates over the entries of the given version.
+    pub fn of(&self, version: u32) -> impl Iterator<Item = &Entry> {
+        self.entries.get(&version).into_iter().flat_map(|entries| entries.by_id.values())
+    }
+
+    /// Iterates over the entries of `version`, starting at the entry ID `first`.
+    #[doc(hidden)]
+    pub fn starting_at(&self, version: u32, first: u64) -> impl Iterator<Item = &Entry> {
+        self.entries
+            .get(&version)
+            .into_iter()
+            .flat_map(move |entries| entries.by_id.range(first..).map(|(_, entry)| entry))
+    }
+
+    /// Iterates over the entries of all versions, each with its version.
+    pub(crate) fn all(&self) -> impl Iterator<Item = (u32, &Entry)> {
+        self.entries.keys().flat_map(|version| self.of(*version).map(move |entry| (*version, entry)))
+    }
+
+    /// Creates a list from its version numbers and the result of [`Self::all`].
+    pub(crate) fn from_entries(current: u32, next: u32, entries: &[(u32, String, Option<String>)]) -> Self {
+        let mut versions = Self { current, next, pending: PendingChanges::All, ..Self::default() };
+        entries.iter().for_each(|(version, key, value)| versions.push(*version, key, value.as_deref()));
+        Self { pending: PendingChanges::default(), ..versions }
+    }
+
+    /// Returns the entry with this ID in the current version.
+    pub(super) fn entry(&self, id: u64) -> Option<&Entry> {
+        self.current_entries()?.by_id.get(&id)
+    }
+
+    /// Returns whether the current version contains the key.
+    pub fn has(&self, key: &str) -> bool {
+        self.current_entries().is_some_and(|entries| entries.by_key.contains_key(key))
+    }
+
+    fn current_entries(&self) -> Option<&Entries> {
+        self.entries.get(&self.current)
+    }
+
+    /// Returns and clears the changes accumulated since the previous call.
+    pub(super) fn take_pending(&mut self) -> PendingChanges {
+        std::mem::take(&mut self.pending)
+    }
+
+    pub(super) fn record_events(&mut self) {
+        self.events.get_or_insert_default();
+    }
+
+    pub(super) fn take_events(&mut self) -> Vec<ListEvent> {
+        self.events.as_mut().map(std::mem::take).unwrap_or_default()
+    }
+
+    fn record(&mut self, event: ListEvent) {
+        if let Some(events) = &mut self.events {
+            events.push(event);
+        }
+    }
+
+    /// Loads initial entries into the current version. The entries are not recorded as pending changes, so
+    /// this must be called before any lookup structure is compiled from the list.
+    pub fn fill(&mut self, entries: impl IntoIterator<Item = (String, Option<String>)>) {
+        for (key, value) in entries {
+            self.push(self.current, &key, value.as_deref());
+        }
+        self.pending = PendingChanges::default();
+    }
+
+    fn push(&mut self, version: u32, key: &str, value: Option<&str>) {
+        self.last_id += 1;
+        let entry = Entry { id: self.last_id, key: key.into(), value: value.map(Arc::from) };
+        if version == self.current {
+            self.record(ListEvent::Added);
+            self.pending.record(Edit::Put(entry.clone()));
+        }
+        self.entries.entry(version).or_default().push(entry);
+    }
+
+    /// Adds an entry to the given version, or to the current one if `None`.
+    ///
+    /// # Errors
+    /// Fails if the version has not been prepared.
+    pub fn add(
+        &mut self,
+        version: Option<u32>,
+        key: &str,
+        value: Option<&str>,
+        kind: &str,
+    ) -> Result<(), String> {
+        let version = version.unwrap_or(self.current);
+        if version > self.next {
+            return Err(format!("Version number in the future, please use 'prepare {kind}' before."));
+        }
+        self.push(version, key, value);
+        Ok(())
+    }
+
+    /// Sets the value of all entries with this key. If `key` is an entry ID such as `#0x1f`, sets only that
+    /// entry.
+    ///
+    /// # Errors
+    /// Fails if no entry matches.
+    pub fn set(&mut self, key: &str, value: &str) -> Result<(), String> {
+        let ids = self.current_entries().map(|entries| entries.select_ids(key)).unwrap_or_default();
+        self.set_values(&ids, value)
+    }
+
+    fn set_values(&mut self, ids: &[u64], value: &str) -> Result<(), String> {
+        let entries = self.entries.get_mut(&self.current).filter(|_| !ids.is_empty());
+        let entries = entries.ok_or("entry not found.")?;
+        let value: Arc<str> = value.into();
+        for id in ids {
+            if let Some(entry) = entries.by_id.get_mut(id) {
+                entry.value = Some(Arc::clone(&value));
+                self.pending.record(Edit::Put(entry.clone()));
+            }
+        }
+        self.record(ListEvent::Set);
+        Ok(())
+    }
+
+    /// Removes all entries with this key. If `key` is an entry ID such as `#0x1f`, removes only that entry.
+    ///
+    /// # Errors
+    /// Fails if no entry matches.
+    pub fn delete(&mut self, key: &str) -> Result<(), String> {
+        let taken = self.entries.get_mut(&self.current).map(|entries| entries.take(key)).unwrap_or_default();
+        self.record_removals(taken)
+    }
+
+    /// Sets the value of the entries with this key in a prepared version, or removes them with `None`.
+    ///
+    /// # Errors
+    /// Fails if no entry matches, or if `version` is the current one.
+    #[doc(hidden)]
+    pub fn edit_prepared(&mut self, version: u32, key: &str, value: Option<&str>) -> Result<(), String> {
+        let entries = self.entries.get_mut(&version).filter(|_| version != self.current);
+        let entries = entries.filter(|entries| !entries.ids(key).is_empty()).ok_or("entry not found.")?;
+        for entry in entries.take(key).into_iter().filter(|_| value.is_some()) {
+            entries.push(Entry { value: value.map(Arc::from), ..entry });
+        }
+        Ok(())
+    }
+
+    fn record_removals(&mut self, entries: Vec<Entry>) -> Result<(), String> {
+        if entries.is_empty() {
+            return Err("Key not found.".into());
+        }
+        self.record(ListEvent::Deleted);
+        entries.into_iter().for_each(|entry| self.pending.record(Edit::Drop(entry)));
+        Ok(())
+    }
+
+    /// Removes all entries of the given version, or of the current one if `None`.
+    pub fn clear(&mut self, version: Option<u32>) {
+        let version = version.unwrap_or(self.current);
+        self.entries.remove(&version);
+        if version == self.current {
+            self.record(ListEvent::Cleared);
+            self.pending = PendingChanges::All;
+        }
+    }
+
+    /// Allocates the list's versions up to and including `version`, like `prepare map`, so that entries can
+    /// be added to them. Existing versions keep their entries.
+    pub fn prepare(&mut self, version: u32) {
+        self.next = self.next.max(version);
+    }
+
+    /// Returns the distinct key/value pairs of `entries` that this ACL or map does not contain yet. Checks
+    /// the given version of the list (see `prepare map`), or the current version if `None`.
+    pub fn lacking<'a>(
+        &self,
+        version: Option<u32>,
+        entries: &'a [(String, Option<String>)],
+    ) -> Vec<&'a (String, Option<String>)> {
+        let known = self.entries.get(&version.unwrap_or(self.current));
+        let has = |key: &str, value: Option<&str>| {
+            let of =
+                |entries: &Entries, id| entries.by_id.get(id).is_some_and(|e| e.value.as_deref() == value);
+            known.is_some_and(|entries| entries.ids(key).iter().any(|id| of(entries, id)))
+        };
+        let mut seen = HashSet::new();
+        let lacks = |(key, value): &&'a (String, Option<String>)| {
+            seen.insert((&**key, value.as_deref())) && !has(key, value.as_deref())
+        };
+        entries.iter().filter(lacks).collect()
+    }
+
+    /// Converts an entry ID such as `#0x1f` to `(key, n)`: the entry is the `n`th with that key in the
+    /// current version, counting from 0. Unlike an ID, this pair is valid on every cluster node.
+    pub fn ordinal(&self, id: &str) -> Option<(String, u32)> {
+        let (id, entries) = (by_id(id)?, self.current_entries()?);
+        let key = &entries.by_id.get(&id)?.key;
+        let before = entries.ids(key).iter().position(|known| *known == id)?;
+        Some((key.to_string(), u32::try_from(before).ok()?))
+    }
+
+    fn nth(&self, key: &str, nth: u32) -> Option<u64> {
+        self.current_entries()?.ids(key).get(usize::try_from(nth).ok()?).copied()
+    }
+
+    /// Sets the value of the `nth` entry with this key, counting from 0.
+    ///
+    /// # Errors
+    /// Fails if there is no such entry.
+    pub fn set_nth(&mut self, key: &str, nth: u32, value: &str) -> Result<(), String> {
+        let id = self.nth(key, nth).ok_or("entry not found.")?;
+        self.set_values(&[id], value)
+    }
+
+    /// Removes the `nth` entry with this key, counting from 0.
+    ///
+    /// # Errors
+    /// Fails if there is no such entry.
+    pub fn delete_nth(&mut self, key: &str, nth: u32) -> Result<(), String> {
+        let id = self.nth(key, nth).ok_or("Key not found.")?;
+        let taken = self.entries.get_mut(&self.current).and_then(|entries| entries.remove(id));
+        self.record_removals(taken.into_iter().collect())
+    }
+
+    /// Sets the current and latest version numbers, keeping only the current version's entries.
+    pub fn renumber(&mut self, current: u32, next: u32) {
+        let kept = self.entries.remove(&self.current);
+        self.entries = kept.map(|entries| (current, entries)).into_iter().collect();
+        self.current = current;
+        self.next = next.max(current);
+    }
+
+    /// Makes a version current and discards all earlier versions.
+    ///
+    /// # Errors
+    /// Fails if the version is not newer than the current one or has not been prepared.
+    pub fn commit(&mut self, version: u32) -> Result<(), String> {
+        if version <= self.current || version > self.next {
+            return Err("Version number out of range.".into());
+        }
+        self.current = version;
+        self.record(ListEvent::Committed);
+        self.entries = self.entries.split_off(&version);
+        self.pending = PendingChanges::All;
+        Ok(())
+    }
+}
+
+/// Parses an entry ID of the form `#0x1f`.
+fn by_id(word: &str) -> Option<u64> {
+    u64::from_str_radix(word.strip_prefix("#0x")?, 16).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+
+    fn keys(versions: &Versions) -> Vec<String> {
+        versions.entries().map(|entry| entry.key.to_string()).collect()
+    }
+
+    #[test]
+    fn commit_replaces_all_entries() {
+        let mut versions = Versions::default();
+        versions.fill([("a".into(), None), ("b".into(), None)]);
+        assert!(versions.add(Some(1), "x", None, "map").is_err());
+        versions.prepare(1);
+        versions.prepare(2);
+        versions.add(Some(1), "x", None, "map").unwrap();
+        versions.add(Some(2), "y", None, "map").unwrap();
+        assert_eq!((keys(&versions), versions.count()), (vec!["a".to_owned(), "b".to_owned()], 4));
+        versions.commit(2).unwrap();
+        assert_eq!((keys(&versions), versions.count()), (vec!["y".to_owned()], 1));
+        assert!(versions.commit(2).is_err() && versions.commit(3).is_err());
+    }
+
+    #[test]
+    fn entries_are_addressed_by_key_and_index() {
+        let mut versions = Versions::default();
+        versions.fill(["a", "b", "a"].map(|key| (key.to_owned(), Some("1".to_owned()))));
+        assert_eq!(versions.ordinal("#0x3"), Some(("a".to_owned(), 1)));
+        assert_eq!((versions.ordinal("#0x4"), versions.ordinal("a")), (None, None));
+        versions.set_nth("a", 1, "2").unwrap();
+        versions.delete_nth("a", 0).unwrap();
+        assert!(versions.delete_nth("a", 1).is_err() && versions.set_nth("b", 1, "x").is_err());
+        let pair = |value: &str| ("a".to_owned(), Some(value.to_owned()));
+        assert_eq!(versions.lacking(None, &[pair("2"), pair("1")]), [&pair("1")]);
+        versions.renumber(4, 6);
+        assert_eq!(
+            (keys(&versions), versions.current(), versions.next()),
+            (vec!["b".into(), "a".into()], 4, 6)
+        );
+    }
+
+    #[test]
+    fn entries_are_addressed_by_key_or_id() {
+        let mut versions = Versions::default();
+        versions.fill([("a".into(), Some("1".into())), ("a".into(), Some("2".into())), ("b".into(), None)]);
+        versions.set("#0x2", "3").unwrap();
+        let values: Vec<_> = versions.entries().map(|entry| entry.value.clone()).collect();
+        assert_eq!(values, [Some("1".into()), Some("3".into()), None]);
+        assert!(versions.set("c", "3").is_err());
+        versions.delete("a").unwrap();
+        assert!(versions.delete("a").is_err());
+        assert_eq!(keys(&versions), ["b"]);
+        versions.clear(None);
+        assert_eq!(versions.count(), 0);
+    }
+}

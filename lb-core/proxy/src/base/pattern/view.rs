@@ -1,0 +1,390 @@
+//! Lookup structures ("views") compiled from the entries of an ACL or map, each for one match method. A
+//! change to the entries atomically swaps in a new structure, so requests read without locking.
+
+use super::index::Index;
+use super::matcher::{self, Matcher};
+use super::versions::{Edit, Versions};
+use super::{Map, Reference, regex as pattern};
+use crate::base::sample::{Sample, Type};
+use arc_swap::{ArcSwap, Guard};
+use haproxy_cfg_parser::raw;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+use std::{fmt, thread};
+
+/// A lookup structure compiled from the entries of an ACL or map.
+pub(crate) trait View: Send + Sync {
+    /// Checks that the key is a valid pattern for this match method, and that the value is valid for the
+    /// output type.
+    fn check(&self, key: &str, value: Option<&str>) -> Result<(), String>;
+    /// Updates this lookup structure with the `edits` that were made to `list`.
+    fn update(&self, list: &Reference, edits: &[Edit]);
+    /// Rebuilds this lookup structure from all entries of its pattern lists.
+    fn rebuild(&self);
+    /// Looks up `text` and formats the result for the `get map` and `get acl` commands. Returns `None` if
+    /// this lookup structure does not appear in their output.
+    fn find(&self, text: &str) -> Option<String>;
+    /// Returns `self` as a [`MapView`] if it is one and has the given match method and output type.
+    fn as_map(self: Arc<Self>, _matcher: &str, _output: Type) -> Option<Arc<MapView>> {
+        None
+    }
+}
+
+/// Frees a pattern set that has been replaced. First waits briefly for requests to stop using it. Otherwise a
+/// request thread would drop the last reference, and be delayed by freeing a large set.
+fn retire<T>(mut old: Arc<T>) {
+    for _ in 0..20 {
+        match Arc::try_unwrap(old) {
+            Ok(_) => return,
+            Err(used) => old = used,
+        }
+        thread::sleep(Duration::from_millis(1));
+    }
+}
+
+/// A pattern list compiled as a map, for one match method and output type.
+pub struct MapView {
+    matcher: &'static str,
+    output: Type,
+    reference: Arc<Reference>,
+    current: ArcSwap<Map>,
+}
+
+impl MapView {
+    /// Compiles a map's pattern list into a lookup structure. Expressions that use the list with the same
+    /// match method and output type share one such structure.
+    ///
+    /// # Errors
+    /// Fails if an entry has an invalid key or value.
+    pub fn new(reference: &Arc<Reference>, matcher: &'static str, output: Type) -> Result<Arc<Self>, String> {
+        if let Some(known) = reference.find_map_view(matcher, output) {
+            return Ok(known);
+        }
+        let mut map = Map::new(matcher)?;
+        reference.versions().entries().try_for_each(|entry| map.put(entry, output))?;
+        let current = ArcSwap::from_pointee(map);
+        let view = Arc::new(Self { matcher, output, reference: Arc::clone(reference), current });
+        reference.attach(&view, true);
+        Ok(view)
+    }
+
+    /// Returns the value of the key that matches the sample.
+    #[inline]
+    pub fn value(&self, sample: &Sample<'_>) -> Option<Sample<'static>> {
+        self.current.load().find(sample).map(Sample::into_owned)
+    }
+}
+
+impl View for MapView {
+    fn check(&self, key: &str, value: Option<&str>) -> Result<(), String> {
+        check_key(self.matcher, key)?;
+        if let Some(value) = value {
+            Map::read(&raw::bytes(value), self.output)?;
+        }
+        Ok(())
+    }
+
+    fn update(&self, _: &Reference, edits: &[Edit]) {
+        let mut map = Map::clone(&self.current.load());
+        for edit in edits {
+            match edit {
+                Edit::Put(entry) if map.put(entry, self.output).is_ok() => {}
+                // Remove an entry that was deleted, or whose new content fails to parse.
+                Edit::Put(entry) | Edit::Drop(entry) => map.remove(entry),
+            }
+        }
+        self.current.store(Arc::new(map));
+    }
+
+    fn rebuild(&self) {
+        let Ok(mut map) = Map::new(self.matcher) else { return };
+        for entry in self.reference.versions().entries() {
+            // An entry that fails to parse is omitted.
+            let _ = map.put(entry, self.output);
+        }
+        retire(self.current.swap(Arc::new(map)));
+    }
+
+    fn find(&self, text: &str) -> Option<String> {
+        let index = if matches!(self.matcher, "str" | "beg" | "ip") { "tree" } else { "list" };
+        let head = format!("type={}, case=sensitive", self.matcher);
+        let id = self.current.load().entry(&Sample::str(&raw::bytes(text)));
+        let versions = self.reference.versions();
+        Some(match id.and_then(|id| versions.entry(id)) {
+            None => format!("{head}, found=no"),
+            Some(entry) => {
+                let value = entry.value.as_deref().unwrap_or_default();
+                format!(
+                    "{head}, found=yes, idx={index}, key=\"{}\", value=\"{value}\", type=\"str\"",
+                    entry.key
+                )
+            }
+        })
+    }
+
+    fn as_map(self: Arc<Self>, matcher: &str, output: Type) -> Option<Arc<MapView>> {
+        (self.matcher == matcher && self.output == output).then_some(self)
+    }
+}
+
+/// The patterns of one or more lists, compiled for one ACL.
+pub struct AclView {
+    matcher: &'static str,
+    options: matcher::Options,
+    references: Vec<Arc<Reference>>,
+    current: ArcSwap<Matcher>,
+    /// Serialises updates, because several lists may change concurrently.
+    write_lock: Mutex<()>,
+}
+
+/// Maximum size of a small pattern set, which is recompiled after each change instead of being
+/// updated incrementally.
+pub(crate) const MAX_SMALL_SET: usize = 64;
+
+/// Combines a list's index and an entry's ID into an ID that is unique across lists.
+fn combined_id(list: usize, id: u64) -> u64 {
+    (list as u64) << 48 | id
+}
+
+impl fmt::Debug for AclView {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("AclView").field(&**self.current.load()).finish()
+    }
+}
+
+impl AclView {
+    /// Compiles the lists' patterns for the given match method.
+    ///
+    /// # Errors
+    /// Fails if a pattern is invalid.
+    pub fn new(
+        references: Vec<Arc<Reference>>,
+        matcher: &'static str,
+        options: matcher::Options,
+    ) -> Result<Arc<Self>, String> {
+        let current = ArcSwap::from_pointee(build(&references, matcher, options)?);
+        let view = Arc::new(Self { matcher, options, references, current, write_lock: Mutex::new(()) });
+        for reference in &view.references {
+            reference.attach(&view, false);
+        }
+        Ok(view)
+    }
+
+    pub(crate) fn references(&self) -> &[Arc<Reference>] {
+        &self.references
+    }
+
+    /// Returns the current compiled patterns.
+    #[inline]
+    pub fn patterns(&self) -> Guard<Arc<Matcher>> {
+        self.current.load()
+    }
+}
+
+fn build(references: &[Arc<Reference>], matcher: &str, options: matcher::Options) -> Result<Matcher, String> {
+    let locked: Vec<_> = references.iter().map(|reference| reference.versions()).collect();
+    if let Some(index) = index(locked.iter().map(|versions| &**versions), matcher, options) {
+        return Ok(Matcher::Many(index));
+    }
+    let patterns: Vec<&str> =
+        locked.iter().flat_map(|versions| versions.entries().map(|entry| &*entry.key)).collect();
+    Matcher::compile(matcher, &patterns, options)
+}
+
+/// Builds an index that can be updated one pattern at a time. Returns `None` if there are few patterns, or if
+/// they are integers or host names, which the index cannot parse. An integer may depend on an operator before
+/// it, as in `gt 5`.
+fn index<'a>(
+    lists: impl Iterator<Item = &'a Versions> + Clone,
+    matcher: &str,
+    options: matcher::Options,
+) -> Option<Index<()>> {
+    if matcher == "int" || lists.clone().flat_map(Versions::entries).nth(MAX_SMALL_SET).is_none() {
+        return None;
+    }
+    let mut index = Index::new(matcher, options.ignore_case)?;
+    for (number, list) in lists.enumerate() {
+        for entry in list.entries() {
+            index.put(&entry.key, combined_id(number, entry.id), ()).ok()?;
+        }
+    }
+    Some(index)
+}
+
+impl View for AclView {
+    fn check(&self, key: &str, _: Option<&str>) -> Result<(), String> {
+        check_key(self.matcher, key)
+    }
+
+    fn update(&self, list: &Reference, edits: &[Edit]) {
+        let writing = self.write_lock.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut now = Arc::clone(&self.current.load());
+        let Matcher::Many(index) = &*now else {
+            drop(writing);
+            return self.rebuild();
+        };
+        let mut index = index.clone();
+        for (number, _) in
+            self.references.iter().enumerate().filter(|(_, known)| std::ptr::eq(&***known, list))
+        {
+            for edit in edits {
+                match edit {
+                    Edit::Put(entry) => drop(index.put(&entry.key, combined_id(number, entry.id), ())),
+                    Edit::Drop(entry) => index.remove(&entry.key, combined_id(number, entry.id)),
+                }
+            }
+        }
+        now = Arc::new(Matcher::Many(index));
+        self.current.store(now);
+    }
+
+    fn rebuild(&self) {
+        let _writing = self.write_lock.lock().unwrap_or_else(PoisonError::into_inner);
+        // `build` is not expected to fail, because every entry was validated when it was added.
+        if let Ok(matcher) = build(&self.references, self.matcher, self.options) {
+            let old = self.current.swap(Arc::new(matcher));
+            if matches!(*old, Matcher::Many(_)) {
+                retire(old);
+            }
+        }
+    }
+
+    fn find(&self, text: &str) -> Option<String> {
+        let fold = self.options.ignore_case;
+        let index = if matches!(self.matcher, "str" | "beg" | "ip") && !fold { "tree" } else { "list" };
+        let case = if fold { "insensitive" } else { "sensitive" };
+        let head = format!("type={}, case={case}", self.matcher);
+        let text = raw::bytes(text);
+        let sample = Sample::str(&text);
+        let many = match &**self.current.load() {
+            Matcher::Many(index) => Some(index.find(&sample).map(|(number, ())| number)),
+            _ => None,
+        };
+        for (list, reference) in self.references.iter().enumerate() {
+            let versions = reference.versions();
+            let found = match many {
+                Some(number) => number
+                    .and_then(|number| number.checked_sub(combined_id(list, 0)))
+                    .and_then(|id| versions.entry(id))
+                    .map(|entry| &*entry.key),
+                None => best_match(
+                    versions.entries().map(|entry| (&*entry.key, &*entry.key)),
+                    self.matcher,
+                    fold,
+                    &sample,
+                ),
+            };
+            if let Some(pattern) = found {
+                return Some(format!("{head}, match=yes, idx={index}, pattern=\"{pattern}\""));
+            }
+        }
+        Some(format!("{head}, match=no"))
+    }
+}
+
+/// Returns the matching entry. If several match, the longest prefix or most specific network wins; for
+/// other match methods, the first in list order. Scans linearly, so it is only for runtime API commands.
+fn best_match<'a, T>(
+    entries: impl Iterator<Item = (&'a str, T)>,
+    matcher: &str,
+    ignore_case: bool,
+    sample: &Sample<'_>,
+) -> Option<T> {
+    let options = matcher::Options { ignore_case, resolve: false };
+    let mut best: Option<(usize, T)> = None;
+    for (key, entry) in entries {
+        let Ok(one) = Matcher::compile(matcher, &[key], options) else { continue };
+        if !one.matches(sample.clone()) {
+            continue;
+        }
+        let rank = match matcher {
+            "beg" => key.len(),
+            "ip" => key.split_once('/').map_or(128, |(_, bits)| bits.parse().unwrap_or(0)),
+            _ => return Some(entry),
+        };
+        if best.as_ref().is_none_or(|(known, _)| rank > *known) {
+            best = Some((rank, entry));
+        }
+    }
+    best.map(|(_, entry)| entry)
+}
+
+/// Checks that the key is a valid pattern for the match method.
+fn check_key(matcher: &str, key: &str) -> Result<(), String> {
+    let matcher = if matcher == "regm" { "reg" } else { matcher };
+    if matcher == "reg" && pattern::parse(key, false).is_some() {
+        return Ok(());
+    }
+    let options = matcher::Options { ignore_case: false, resolve: false };
+    Matcher::compile(matcher, &[key], options).map(|_| ()).map_err(|reason| match matcher {
+        "int" | "len" => format!("'{key}' is not a number."),
+        "ip" => format!("'{key}' is not a valid IPv4 or IPv6 address."),
+        _ => format!("{reason}."),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+    use haproxy_cfg_parser::model::Place;
+    use proptest::prelude::*;
+
+    const MATCHERS: &[&str] = &["str", "beg", "end", "sub", "dir", "dom", "reg", "ip", "int"];
+
+    fn list() -> Arc<Reference> {
+        Arc::new(Reference::new(Some("a.map"), "", Place { file: "a.cfg".into(), line: 1 }))
+    }
+
+    /// Generates random edits of a pattern list. The keys are digit strings, which every match method
+    /// accepts.
+    fn edits() -> impl Strategy<Value = Vec<(u8, String, String)>> {
+        proptest::collection::vec((0..4_u8, "[12]{1,3}", "[a-d]"), 0..30)
+    }
+
+    proptest! {
+        #[test]
+        fn incremental_updates_match_a_full_rebuild(
+            edits in edits(), texts in proptest::collection::vec("[12./]{1,8}", 1..8), many: bool,
+        ) {
+            let (list, lines) = (list(), list());
+            if many {
+                let more = (0..MAX_SMALL_SET).map(|number| (format!("9{number}"), Some("v".to_owned())));
+                list.versions().fill(more);
+            }
+            let maps = |list: &Arc<Reference>| -> Vec<_> {
+                MATCHERS.iter().filter_map(|matcher| MapView::new(list, matcher, Type::Str).ok()).collect()
+            };
+            let acls = |list: &Arc<Reference>| -> Vec<_> {
+                let options = matcher::Options { ignore_case: true, resolve: false };
+                let lists = vec![Arc::clone(list), Arc::clone(&lines)];
+                MATCHERS.iter().filter_map(|matcher| AclView::new(lists.clone(), matcher, options).ok()).collect()
+            };
+            let (changed_maps, changed_acls) = (maps(&list), acls(&list));
+            for (operation, key, value) in edits {
+                let _ = list.change(|versions| match operation {
+                    0 => versions.set(&key, &value),
+                    1 => versions.delete(&key),
+                    _ => versions.add(None, &key, Some(&value), "map"),
+                });
+            }
+            let rebuilt = self::list();
+            rebuilt.inherit(list.versions().clone());
+            for text in &texts {
+                let sample = Sample::str(text.as_bytes());
+                for (changed, read) in changed_maps.iter().zip(maps(&rebuilt)) {
+                    prop_assert_eq!(changed.value(&sample), read.value(&sample), "{} {}", read.matcher, text);
+                }
+                for (changed, read) in changed_acls.iter().zip(acls(&rebuilt)) {
+                    let holds = |view: &AclView| view.patterns().matches(sample.clone());
+                    prop_assert_eq!(holds(changed), holds(&read), "{} {}", read.matcher, text);
+                    let patterns: Vec<_> =
+                        list.versions().entries().map(|entry| entry.key.to_string()).collect();
+                    let patterns: Vec<_> = patterns.iter().map(String::as_str).collect();
+                    let plain = Matcher::compile(read.matcher, &patterns, read.options).unwrap();
+                    prop_assert_eq!(holds(&read), plain.matches(sample.clone()), "{} {}", read.matcher, text);
+                }
+            }
+        }
+    }
+}

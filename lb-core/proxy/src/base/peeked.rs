@@ -1,0 +1,119 @@
+//! Buffered payload that content rules may inspect before it is forwarded.
+
+use lb_wire::http::Request;
+use lb_wire::http::h1::{Connection, Parsed, parse_request};
+use lb_wire::http::h2::PREFACE;
+use lb_wire::net::Buffer;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+/// Bytes of a TCP session that were received but not yet forwarded, so that content rules can inspect them.
+///
+/// A sample fetch that needs more bytes calls [`Self::unsettle`]. The rule that uses the fetch then waits,
+/// unless no more bytes can arrive.
+#[derive(Debug)]
+pub struct Peeked {
+    /// Bytes received from the client.
+    pub request: Buffer,
+    /// Bytes received from the server.
+    pub response: Buffer,
+    /// Whether content rules are being evaluated for the last time, because the inspect delay has expired,
+    /// the peer has closed, or the buffer is full.
+    pub last: bool,
+    /// Bytes that a script has written to the client, which precede the server's.
+    #[doc(hidden)]
+    pub injected: Vec<u8>,
+    /// Bytes that a script has written or forwarded to the server, which precede those in `request`.
+    #[doc(hidden)]
+    pub forwarded: Vec<u8>,
+    /// Whether the peer whose bytes are being inspected will send no more.
+    #[doc(hidden)]
+    pub has_ended: bool,
+    /// The end of the inspect delay of the running ruleset, if it has one.
+    #[doc(hidden)]
+    pub deadline: Option<std::time::Instant>,
+    /// Result of parsing the client's bytes as HTTP.
+    http: Http,
+    unsettled: AtomicBool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Http {
+    /// Too few bytes to decide.
+    Undecided,
+    /// An HTTP request, whose head is stored in the exchange.
+    Request,
+    /// Not HTTP.
+    Other,
+}
+
+impl Peeked {
+    /// Creates the buffers that content rules inspect. `request` holds the client's bytes.
+    pub fn new(request: Buffer) -> Self {
+        Self {
+            request,
+            response: Buffer::none(),
+            last: false,
+            injected: Vec::new(),
+            forwarded: Vec::new(),
+            has_ended: false,
+            deadline: None,
+            http: Http::Undecided,
+            unsettled: AtomicBool::new(false),
+        }
+    }
+
+    /// Records that a sample may change once more bytes arrive.
+    pub fn unsettle(&self) {
+        if !self.last {
+            self.unsettled.store(true, Ordering::Relaxed);
+        }
+    }
+
+    /// Returns and clears the flag that a sample fetch sets with [`Self::unsettle`] when it needs more data.
+    pub fn take_unsettled(&self) -> bool {
+        // A load and a rare store are cheaper than an atomic swap. There is no race, because only this
+        // session's task writes the flag.
+        let unsettled = self.unsettled.load(Ordering::Relaxed);
+        if unsettled {
+            self.unsettled.store(false, Ordering::Relaxed);
+        }
+        unsettled
+    }
+
+    /// Tries to parse the client's bytes as an HTTP request head into `request`.
+    pub fn read_http(&mut self, max_headers: usize, request: &mut Request) {
+        if self.http != Http::Undecided {
+            return;
+        }
+        request.clear();
+        if self.request.filled().starts_with(PREFACE) {
+            // Treat the HTTP/2 preface as an HTTP request, because its first line (`PRI * HTTP/2.0`) is a
+            // valid HTTP/1 request line.
+            request.set_method(b"PRI");
+            request.set_target(b"*");
+            self.http = Http::Request;
+            return;
+        }
+        if PREFACE.starts_with(self.request.filled()) {
+            return;
+        }
+        let parsed = parse_request(self.request.filled(), max_headers, request, &mut Connection::default());
+        self.http = match parsed {
+            Parsed::Complete(_) => Http::Request,
+            Parsed::Partial => Http::Undecided,
+            Parsed::Invalid(..) => Http::Other,
+        };
+        if self.http != Http::Request {
+            request.clear();
+        }
+    }
+
+    /// Returns whether the client's bytes are an HTTP request head. If there are too few bytes to decide,
+    /// returns `false` and makes the current rule wait for more.
+    pub fn is_http(&self) -> bool {
+        if self.http == Http::Undecided {
+            self.unsettle();
+        }
+        self.http == Http::Request
+    }
+}

@@ -1,0 +1,12 @@
+//! The values that fetches yield, and the stages at which they are available.
+
+pub(crate) mod encoding;
+pub(crate) mod number;
+mod place;
+pub(crate) mod printf;
+pub(crate) mod value;
+
+pub use encoding::unhex;
+pub use number::{parse_address, parse_int};
+pub use place::{Needs, Place};
+pub use value::{Sample, Type};

@@ -1,0 +1,145 @@
+//! Enforces cluster-wide rate limits without making any request wait for another node.
+//!
+//! A node's stick-table counts take a few milliseconds to reach the other nodes. To stay within a limit
+//! despite this delay, each node assumes that every other node has just counted as many events as it has.
+//!
+//! For example, in a cluster of 3 nodes, the known total is 10, and 2 of this node's events are not
+//! acknowledged yet. Rules then read 10 + 2 * 2 = 14. Each new event raises that estimate by 3, so a node can
+//! use only a third of the remaining allowance before it needs an acknowledgement. The nodes together
+//! therefore never exceed the limit.
+//!
+//! This relies on one rule: a node must send all of its own counts before it acknowledges a batch of updates.
+
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicU32, AtomicU64};
+
+/// Tracks which batches of this node's table updates the other nodes have acknowledged.
+#[derive(Debug, Default)]
+pub struct AckTracker {
+    /// Sequence number of the most recent batch of stick-table updates.
+    made: AtomicU64,
+    /// Sequence number of the last batch of stick-table updates that all other nodes have acknowledged.
+    acked: AtomicU64,
+    /// Number of other nodes.
+    others: AtomicU32,
+}
+
+impl AckTracker {
+    /// Sets the number of other cluster nodes that contribute counts to the shared stick tables.
+    pub fn expect(&self, others: usize) {
+        self.others.store(u32::try_from(others).unwrap_or(u32::MAX), Relaxed);
+    }
+
+    /// Records that all other nodes have acknowledged update batch `batch`. The counts that they had at the
+    /// time of acknowledging must already have been received.
+    pub fn settle(&self, batch: u64) {
+        self.acked.fetch_max(batch, Relaxed);
+    }
+
+    /// Returns the sequence number of the most recent batch of stick-table updates.
+    pub fn made(&self) -> u64 {
+        self.made.load(Relaxed)
+    }
+
+    /// Allocates the sequence number for a new batch of stick-table updates.
+    pub(super) fn next(&self) -> u64 {
+        self.made.fetch_add(1, Relaxed) + 1
+    }
+
+    /// Estimates how many events the other cluster nodes have counted but not yet sent to this node.
+    /// `unheard` is the number of this node's own unacknowledged events. The estimate assumes that every
+    /// other node has the same number.
+    pub(super) fn max_unseen(&self, unheard: u64) -> u64 {
+        unheard.saturating_mul(self.others.load(Relaxed).into())
+    }
+}
+
+/// Returns how many 32-bit words a stick-table entry needs to track unacknowledged events. `values` is the
+/// entry's number of counters.
+///
+/// The first two words hold the sequence number of the update batch that awaits acknowledgement. Each counter
+/// then has two words: the events counted after that batch was sent, and the events in that batch.
+pub(super) fn words(values: u32) -> usize {
+    2 + 2 * values as usize
+}
+
+fn batch(words: &[u32]) -> u64 {
+    match words {
+        [low, high, ..] => u64::from(*high) << 32 | u64::from(*low),
+        _ => 0,
+    }
+}
+
+/// Adds `events` to the unacknowledged count of the entry's counter at index `value`.
+#[inline]
+#[doc(hidden)]
+pub fn count(words: &mut [u32], value: usize, events: u64) {
+    if let Some(word) = words.get_mut(2 + 2 * value) {
+        *word = word.saturating_add(u32::try_from(events).unwrap_or(u32::MAX));
+    }
+}
+
+/// Returns the number of this node's events that at least one other node has not acknowledged. `value` is the
+/// index of the counter within the stick-table entry.
+#[inline]
+pub(super) fn unacked(words: &[u32], value: usize, acks: &AckTracker) -> u64 {
+    let Some([since, in_flight]) = words.get(2 + 2 * value..).and_then(|rest| rest.first_chunk()) else {
+        return 0;
+    };
+    let in_flight = if batch(words) > acks.acked.load(Relaxed) { *in_flight } else { 0 };
+    u64::from(*since) + u64::from(in_flight)
+}
+
+/// Discards the unacknowledged counts of the counter at index `value`, when that counter is reset on all
+/// nodes.
+pub(super) fn reset(words: &mut [u32], value: usize) {
+    if let Some(pair) = words.get_mut(2 + 2 * value..4 + 2 * value) {
+        pair.fill(0);
+    }
+}
+
+/// Records that a stick-table entry's counts were sent to the other nodes in update batch `number`.
+///
+/// An entry waits for the acknowledgement of one batch at a time, so this does nothing while it is still
+/// waiting. If each new batch replaced the awaited one, a busy entry would wait forever.
+pub(super) fn mark_sent(words: &mut [u32], number: u64, acks: &AckTracker) {
+    if batch(words) > acks.acked.load(Relaxed) {
+        return;
+    }
+    let Some((in_flight, values)) = words.split_first_chunk_mut() else { return };
+    *in_flight = [number as u32, (number >> 32) as u32];
+    values.chunks_exact_mut(2).for_each(|pair| {
+        pair.swap(0, 1);
+        pair.iter_mut().take(1).for_each(|since| *since = 0);
+    });
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn events_count_for_other_nodes_until_acknowledged() {
+        let (acks, mut entry) = (AckTracker::default(), vec![0; words(2)]);
+        acks.expect(2);
+        count(&mut entry, 1, 5);
+        let all = |entry: &[u32]| acks.max_unseen(unacked(entry, 1, &acks));
+        assert_eq!((all(&entry), unacked(&entry, 0, &acks)), (10, 0));
+        mark_sent(&mut entry, acks.next(), &acks);
+        count(&mut entry, 1, 1);
+        assert_eq!(all(&entry), 12);
+        // An entry waits for the acknowledgement of one update batch at a time. It still waits for batch 1,
+        // so it ignores batch 2. Its latest event is therefore acknowledged only with batch 3.
+        mark_sent(&mut entry, acks.next(), &acks);
+        acks.settle(1);
+        assert_eq!(all(&entry), 2);
+        mark_sent(&mut entry, acks.next(), &acks);
+        acks.settle(2);
+        assert_eq!(all(&entry), 2);
+        acks.settle(3);
+        assert_eq!(all(&entry), 0);
+        count(&mut entry, 1, 1);
+        reset(&mut entry, 1);
+        assert_eq!(all(&entry), 0);
+    }
+}

@@ -1,0 +1,113 @@
+//! The set of stick tables of a configuration.
+
+use super::{AckTracker, Table, Usage};
+use crate::model::peers::local;
+use haproxy_cfg_parser::model::{self, Config, StickTable};
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+use tokio::sync::watch;
+
+/// All stick tables, in configuration order and indexed by name.
+#[derive(Debug, Default)]
+pub struct Tables {
+    all: Vec<Arc<Table>>,
+    by_name: HashMap<String, usize>,
+    /// Signalled when a table that is replicated to peers has changed.
+    pub(crate) peers_notify: Arc<watch::Sender<()>>,
+    /// Signalled when a table that is shared by cluster nodes has changed.
+    pub(super) cluster_notify: Arc<watch::Sender<()>>,
+    /// Tracks which stick table updates the other cluster nodes have acknowledged.
+    pub heard: Arc<AckTracker>,
+}
+
+impl Tables {
+    /// Creates the tables of a configuration, carrying over the same-named tables from `before`.
+    pub fn succeed(config: &Config, before: Option<&Self>) -> Self {
+        let rules = config.proxies.iter().filter(|proxy| !proxy.disabled);
+        let sticky: HashSet<&str> = rules
+            .flat_map(|proxy| proxy.stick.iter().map(|rule| rule.table.as_deref().unwrap_or(&proxy.name)))
+            .collect();
+        let of_peers = config.peers.iter().flat_map(|peers| &peers.stick_tables);
+        let of_proxies = config.proxies.iter().filter_map(|proxy| proxy.stick_table.as_ref());
+        let shared: HashMap<&str, i32> =
+            local_sections(config).map(|peers| (peers.name.as_str(), peers.shards)).collect();
+        let mut tables = Self::default();
+        if let Some(before) = before {
+            tables.peers_notify = Arc::clone(&before.peers_notify);
+            tables.cluster_notify = Arc::clone(&before.cluster_notify);
+            tables.heard = Arc::clone(&before.heard);
+        }
+        for spec in of_peers.chain(of_proxies) {
+            let known = before.and_then(|before| before.get(&spec.name));
+            let stores_servers = sticky.contains(spec.name.as_str());
+            tables.by_name.insert(spec.name.clone(), tables.all.len());
+            let shards = section(spec).and_then(|name| shared.get(name).copied());
+            let notify = match shards.filter(|_| !spec.recv_only) {
+                _ if spec.cluster => Some(&tables.cluster_notify),
+                peers => peers.map(|_| &tables.peers_notify),
+            };
+            let usage = Usage {
+                stores_servers,
+                notify,
+                shards: shards.unwrap_or(0),
+                heard: Arc::clone(&tables.heard),
+            };
+            tables.all.push(Table::reuse_or_migrate(spec, &usage, known.as_ref()));
+        }
+        tables
+    }
+
+    /// Links each table to its `write-to` target.
+    ///
+    /// # Errors
+    /// Fails with HAProxy's message if a target is missing or has a different key type or size.
+    pub(crate) fn link_write_to(&self) -> Result<(), String> {
+        for table in &self.all {
+            let StickTable { name, key, length, write_to: Some(other), .. } = &table.spec else { continue };
+            let title = format!("Proxy '{name}': failed to initialize stick-table: write-to: ");
+            let Some(target) = self.get(other) else {
+                return Err(format!("{title}table '{other}' doesn't exist."));
+            };
+            if target.spec.key != *key {
+                let (theirs, ours) = (target.spec.key.name(), key.name());
+                return Err(format!(
+                    "{title}cannot mix table types ('{other}' has '{theirs}' type and '{name}' has '{ours}' type)."
+                ));
+            }
+            if target.spec.length != *length {
+                return Err(format!("{title}cannot mix key sizes ('{other}' and '{name}')."));
+            }
+            if !Arc::ptr_eq(&target, table) {
+                table.set_write_to(target);
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the tables replicated by the named `peers` section.
+    pub(crate) fn of_peers(&self, name: &str) -> Vec<Arc<Table>> {
+        self.all.iter().filter(|table| section(&table.spec) == Some(name)).cloned().collect()
+    }
+
+    /// Returns the table with this name.
+    pub fn get(&self, name: &str) -> Option<Arc<Table>> {
+        self.by_name.get(name).and_then(|index| self.all.get(*index)).cloned()
+    }
+
+    /// Returns all tables in configuration order.
+    pub fn all(&self) -> &[Arc<Table>] {
+        &self.all
+    }
+}
+
+/// Returns the name of the `peers` section that replicates a table.
+fn section(spec: &StickTable) -> Option<&str> {
+    spec.peers.as_deref().or_else(|| spec.name.split_once('/').map(|(name, _)| name))
+}
+
+/// Returns the enabled `peers` sections that include this process.
+pub(crate) fn local_sections(config: &Config) -> impl Iterator<Item = &model::Peers> {
+    let local = local(config);
+    let is_in = move |peers: &&model::Peers| peers.peers.iter().any(|peer| peer.name == local);
+    config.peers.iter().filter(|peers| !peers.disabled).filter(is_in)
+}

@@ -1,0 +1,567 @@
+//! Stick tables shared by all cluster nodes (`stick-table ... cluster`).
+//!
+//! Each node counts locally and sends its counts to the other nodes. An entry stores every node's count
+//! separately, and reading it returns the sum. Concurrent updates are therefore never lost, and no request
+//! waits for another node.
+//!
+//! Overwriting a counter discards all nodes' earlier counts. For values that are not counters, such as `gpt0`
+//! and `server_id`, the last write wins.
+//!
+//! Cumulative counters such as `gpc0` must survive the loss of a node, because rules use them to ban clients.
+//! A node that restarts gets them back from the other nodes. When a node is removed, one remaining node takes
+//! them over. Rates and `conn_cur` are not preserved.
+
+use super::column::Cell;
+use super::wire::{DICTIONARY_SIZE, Definition, ReceivedValue, put_varint, take_bytes, take_varint};
+use super::{Data, Entry, Key, Table, Tables, Timestamp, acks};
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+use tokio::sync::watch;
+
+/// Size in bytes at which a replication message is considered full.
+const MESSAGE_SIZE: usize = 32 << 10;
+/// First byte of a restore message, which gives a restarted node its stick-table counters back. No other
+/// message starts with 0, so older versions of lb reject a restore message as malformed.
+const RESTORE: u8 = 0;
+/// Maximum number of other cluster nodes for which a stick table entry stores counter values.
+pub const MAX_OTHER_NODES: usize = 15;
+
+/// Sequence number for the next table created.
+static NEXT_TABLE_NUMBER: AtomicU64 = AtomicU64::new(1);
+
+/// Allocates the sequence number of a new table.
+pub(super) fn number() -> u64 {
+    NEXT_TABLE_NUMBER.fetch_add(1, Relaxed)
+}
+
+/// Progress of a full sync, which sends all of this node's counts to another node.
+#[derive(Debug, Default)]
+pub struct FullSync {
+    table: usize,
+    part: usize,
+    entries: Vec<Arc<Entry>>,
+}
+
+impl Tables {
+    fn shared(&self) -> impl Iterator<Item = &Arc<Table>> {
+        self.all().iter().filter(|table| table.spec.cluster)
+    }
+
+    /// Returns the creation sequence number of the newest cluster-wide stick table, or 0 if there is none.
+    /// The number grows when a reload creates or recreates such a table. The new table still lacks the other
+    /// nodes' counts.
+    pub fn newest_shared(&self) -> u64 {
+        self.shared().map(|table| table.number).max().unwrap_or(0)
+    }
+
+    /// Returns a receiver that is signalled when this process changes a cluster table.
+    pub fn counted(&self) -> watch::Receiver<()> {
+        self.cluster_notify.subscribe()
+    }
+
+    /// Encodes the stick table changes since the previous call as messages for all other nodes. The
+    /// messages of one call form a numbered batch, which those nodes acknowledge as a whole. No batch is
+    /// created if nothing has changed.
+    pub fn news(&self) -> Vec<Vec<u8>> {
+        let (mut messages, mut batch) = (Vec::new(), None);
+        for table in self.shared() {
+            let mut changes = table.changes();
+            while !changes.is_empty() {
+                let batch = *batch.get_or_insert_with(|| self.heard.next());
+                messages.push(table.message(&mut changes, Some(batch)));
+            }
+        }
+        messages
+    }
+
+    /// Returns the next message of a full sync, or `None` once it is complete.
+    pub fn teach(&self, lesson: &mut FullSync) -> Option<Vec<u8>> {
+        loop {
+            let table = self.shared().nth(lesson.table)?;
+            if !lesson.entries.is_empty() {
+                return Some(table.message(&mut lesson.entries, None));
+            }
+            match table.partition_entries(lesson.part) {
+                Some(entries) => (lesson.entries, lesson.part) = (entries, lesson.part + 1),
+                None => *lesson = FullSync { table: lesson.table + 1, ..FullSync::default() },
+            }
+        }
+    }
+
+    /// Applies a stick-table message from another cluster node. Returns `None` if the message is malformed.
+    ///
+    /// `node` is the sender's index, from 1 to [`MAX_OTHER_NODES`]. `lesson` is true if the message is part
+    /// of a full sync.
+    pub fn hear(&self, node: usize, lesson: bool, mut message: &[u8]) -> Option<()> {
+        let restores = message.first() == Some(&RESTORE);
+        message = message.get(usize::from(restores)..)?;
+        let rest = &mut message;
+        let length = usize::try_from(take_varint(rest)?).ok()?;
+        let definition = Definition::parse(take_bytes(rest, length)?)?;
+        // Ignore unknown tables, because the nodes' configurations may differ.
+        let Some(table) = self.shared().find(|table| table.spec.name == definition.name) else {
+            return Some(());
+        };
+        let mut strings = [const { None }; DICTIONARY_SIZE];
+        while !rest.is_empty() {
+            let mut marks = Vec::new();
+            for _ in 0..take_varint(rest)? {
+                marks.push((take_varint(rest)?, take_varint(rest)?));
+            }
+            let left = take_varint(rest)?;
+            let (key, values) = definition.entry(rest, &mut strings)?;
+            match table.local_key(&definition, key) {
+                Some(key) if restores => table.restore(left, &key, &values),
+                Some(key) => {
+                    table.apply_update(node.clamp(1, MAX_OTHER_NODES), lesson, &marks, left, &key, &values)
+                }
+                None => {}
+            }
+        }
+        Some(())
+    }
+
+    /// Handles the restart of another node. Discards the rates and `conn_cur` received from that node.
+    /// Returns messages for it that restore its cumulative counters, such as `gpc0`.
+    #[doc(hidden)]
+    pub fn restart_node(&self, node: usize) -> Vec<Vec<u8>> {
+        let mut messages = Vec::new();
+        for table in self.shared() {
+            let header = [vec![RESTORE], table.message(&mut Vec::new(), None)].concat();
+            let mut out = header.clone();
+            table.each(|entry| {
+                if table.keep_totals(entry, node, &mut out) && out.len() >= MESSAGE_SIZE {
+                    messages.push(std::mem::replace(&mut out, header.clone()));
+                }
+            });
+            messages.extend(Some(out).filter(|out| *out != header));
+        }
+        messages
+    }
+
+    /// Adds the cumulative counters (all except rates and `conn_cur`) of a removed node to this node's own.
+    #[doc(hidden)]
+    pub fn adopt_totals(&self, node: usize) {
+        for table in self.shared() {
+            table.each(|entry| {
+                let mut words = entry.words();
+                let mut is_changed = false;
+                for (cell, _) in table.summed_cells().filter(|(_, is_total)| *is_total) {
+                    let total = cell.for_node(node).own(&words, 0);
+                    cell.add(&mut words, 0, total);
+                    cell.for_node(node).set(&mut words, 0, 0);
+                    is_changed |= total != 0;
+                }
+                drop(words);
+                if is_changed {
+                    table.queue_for_cluster(entry);
+                }
+            });
+        }
+    }
+
+    /// Discards the stick-table counts received from cluster node `node`. If `open` is true, discards only
+    /// its count of open connections (`conn_cur`).
+    pub fn forget(&self, node: usize, open: bool) {
+        for table in self.shared() {
+            let cell = table.layout.cell(Data::ConnCur, 0).map(|cell| cell.for_node(node));
+            if open {
+                let Some(cell) = cell else { continue };
+                table.each(|entry| cell.set(&mut entry.words(), 0, 0));
+                continue;
+            }
+            let blocks = table.layout.blocks;
+            table.each(|entry| {
+                if let Some(words) = entry.words().get_mut(blocks.begin(node)..blocks.begin(node + 1)) {
+                    words.fill(0);
+                }
+            });
+        }
+    }
+}
+
+impl Table {
+    /// Iterates over the counters that are summed across cluster nodes. The `bool` is true for a cumulative
+    /// counter such as `gpc0`, and false for a rate or `conn_cur`.
+    fn summed_cells(&self) -> impl Iterator<Item = (Cell, bool)> {
+        let cells = self.layout.columns().flat_map(|column| {
+            (0..column.count).filter_map(|index| Some((column.cell(index)?, is_total(column.data))))
+        });
+        cells.filter(|(cell, _)| cell.is_summed())
+    }
+
+    /// Updates `entry` after cluster node `node` has restarted: zeroes that node's rates and `conn_cur`, but
+    /// keeps its cumulative counters. Encodes the kept counters into `out` and returns true, unless they are
+    /// all zero.
+    fn keep_totals(&self, entry: &Entry, node: usize, out: &mut Vec<u8>) -> bool {
+        let (mut words, mut has_totals) = (entry.words(), false);
+        for (cell, is_total) in self.summed_cells() {
+            if is_total {
+                has_totals |= cell.for_node(node).own(&words, 0) != 0;
+            } else {
+                cell.for_node(node).set(&mut words, 0, 0);
+            }
+        }
+        if let Some(block) = words.get(self.layout.blocks.begin(node)..).filter(|_| has_totals) {
+            // An encoded entry starts with the number of overwritten values, which is 0 here.
+            put_varint(out, 0);
+            put_varint(out, self.left(entry).unwrap_or(0));
+            self.encode_locked_entry(entry, block, out);
+        }
+        has_totals
+    }
+
+    /// Restores this node's cumulative counters for `key` after a restart, from the copy that another node
+    /// kept. Every other node sends its copy, so each counter takes the highest value instead of the sum.
+    fn restore(&self, left: u64, key: &Key, values: &[ReceivedValue]) {
+        let now = Timestamp::now();
+        let Some(entry) = self.find_or_add(key, now, false) else { return };
+        if self.spec.expire.is_some() {
+            entry.expires_at.fetch_max(now.0.saturating_add(left.saturating_mul(1000)), Relaxed);
+        }
+        let mut words = entry.words();
+        for ReceivedValue { shape, index, value } in values.iter().filter(|value| is_total(value.shape.data))
+        {
+            if let Some(cell) = self.layout.cell(shape.data, *index).filter(|cell| cell.is_summed()) {
+                let current = cell.own(&words, 0);
+                self.store_value(cell, &mut words, now, shape, value);
+                let highest = cell.own(&words, 0).max(current);
+                cell.set(&mut words, 0, highest);
+            }
+        }
+        drop(words);
+        self.queue_for_cluster(&entry);
+    }
+
+    /// Encodes one message, popping entries from the end of `entries` until it is full.
+    fn message(&self, entries: &mut Vec<Arc<Entry>>, batch: Option<u64>) -> Vec<u8> {
+        let (mut out, mut definition) = (Vec::with_capacity(1024), Vec::new());
+        self.encode_definition(0, &mut definition);
+        put_varint(&mut out, definition.len() as u64);
+        out.append(&mut definition);
+        while out.len() < MESSAGE_SIZE
+            && let Some(entry) = entries.pop()
+        {
+            if !entry.is_removed() {
+                self.encode_update(&entry, batch, &mut out);
+            }
+        }
+        out
+    }
+
+    fn encode_update(&self, entry: &Entry, batch: Option<u64>, out: &mut Vec<u8>) {
+        let mut words = entry.words();
+        if let (Some(batch), Some(unheard)) = (batch, self.layout.unacked_words(&mut words)) {
+            acks::mark_sent(unheard, batch, &self.heard);
+        }
+        let marked: Vec<(u32, u32)> = self.layout.take_marks(&mut words);
+        put_varint(out, marked.len() as u64);
+        for (bit, index) in marked {
+            put_varint(out, bit.into());
+            put_varint(out, index.into());
+        }
+        put_varint(out, self.left(entry).unwrap_or(0));
+        self.encode_locked_entry(entry, &words, out);
+    }
+
+    /// Stores another node's values for a key. `marks` lists the values that the node overwrote.
+    fn apply_update(
+        &self,
+        node: usize,
+        lesson: bool,
+        marks: &[(u64, u64)],
+        left: u64,
+        key: &Key,
+        values: &[ReceivedValue],
+    ) {
+        let now = Timestamp::now();
+        // Drop the update if the table is full.
+        let Some(entry) = self.find_or_add(key, now, false) else { return };
+        if self.spec.expire.is_some() {
+            entry.expires_at.fetch_max(now.0.saturating_add(left.saturating_mul(1000)), Relaxed);
+        }
+        let mut words = entry.words();
+        let needed = self.layout.blocks.begin(node + 1);
+        if words.len() < needed {
+            let mut longer = std::mem::take(&mut *words).into_vec();
+            longer.resize(needed, 0);
+            *words = longer.into();
+        }
+        for ReceivedValue { shape, index, value } in values {
+            let Some(cell) = self.layout.cell(shape.data, *index) else { continue };
+            let is_set = marks.contains(&(u64::from(shape.data.bit()), u64::from(*index)));
+            if cell.is_summed() {
+                if is_set {
+                    self.layout.reset(cell, &mut words);
+                }
+                self.store_value(cell.for_node(node), &mut words, now, shape, value);
+            } else if is_set || (lesson && cell.own(&words, 0) == 0) {
+                self.store_value(cell, &mut words, now, shape, value);
+            }
+        }
+    }
+}
+
+/// Returns whether a counter stays meaningful after the node that counted it has gone.
+fn is_total(data: Data) -> bool {
+    data != Data::ConnCur && data.format() != super::column::StorageFormat::Rate
+}
+
+/// Overwrites a value. In a cluster table, also resets the other nodes' counts and marks the
+/// overwrite for replication.
+pub(super) fn replace(table: &Table, words: &mut [u32], now: u32, cell: Cell, value: u64) {
+    if table.spec.cluster {
+        table.layout.reset(cell, words);
+        table.layout.mark(words, cell);
+    }
+    cell.set(words, now, value);
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+    use crate::base::table::tests::{spec, tables};
+    use crate::base::table::tracker::{Event, Tracker};
+    use std::collections::VecDeque;
+
+    /// Simulated cluster whose nodes exchange all updates reliably.
+    struct Nodes(Vec<Tables>);
+
+    impl Nodes {
+        fn new(count: usize, names: &[&'static str]) -> Self {
+            let shared = || {
+                let mut spec = spec(1000, names);
+                spec.cluster = true;
+                tables(spec)
+            };
+            Self((0..count).map(|_| shared()).collect())
+        }
+
+        fn table(&self, node: usize) -> &Arc<Table> {
+            &self.0[node].all()[0]
+        }
+
+        /// Returns the index that simulated node `on` uses for node `of`. Each node numbers the others from
+        /// 1.
+        fn number(of: usize, on: usize) -> usize {
+            if of < on { of + 1 } else { of }
+        }
+
+        fn exchange_updates(&self) {
+            for (from, tables) in self.0.iter().enumerate() {
+                for message in tables.news() {
+                    for (to, other) in self.0.iter().enumerate().filter(|(to, _)| *to != from) {
+                        other.hear(Self::number(from, to), false, &message).unwrap();
+                    }
+                }
+            }
+        }
+
+        fn read(&self, key: &[u8], data: Data) -> Vec<u64> {
+            let read = |table: &Arc<Table>| table.read(&table.find(key).unwrap(), data, 0).unwrap();
+            (0..self.0.len()).map(|node| read(self.table(node))).collect()
+        }
+    }
+
+    #[test]
+    fn entry_value_is_the_sum_over_all_nodes() {
+        let nodes = Nodes::new(3, &["http_req_cnt", "http_req_rate", "conn_cur", "gpc0", "gpt0"]);
+        let track = |node: usize, events| Tracker::new(nodes.table(node), b"a", events).unwrap();
+        let open = [track(0, &[(Event::Request, 3)]), track(1, &[(Event::Request, 4)])];
+        nodes.exchange_updates();
+        open[0].count(&[(Event::Request, 1)]);
+        nodes.exchange_updates();
+        for data in [Data::HttpReqCnt, Data::HttpReqRate] {
+            assert_eq!(nodes.read(b"a", data), [8, 8, 8], "{data:?}");
+        }
+        assert_eq!(nodes.read(b"a", Data::ConnCur), [2, 2, 2]);
+        drop(open);
+        nodes.exchange_updates();
+        assert_eq!(nodes.read(b"a", Data::ConnCur), [0, 0, 0]);
+        // Overwriting a counter discards all nodes' earlier counts.
+        let entry = |node: usize| nodes.table(node).find(b"a").unwrap();
+        for node in 0..3 {
+            nodes.table(node).add(&entry(node), Data::Gpc0, 0, 5);
+            nodes.table(node).touch(&entry(node));
+        }
+        nodes.exchange_updates();
+        nodes.table(2).set(&entry(2), Data::Gpc0, 0, 1);
+        nodes.table(2).set(&entry(2), Data::Gpt0, 0, 9);
+        nodes.table(2).touch(&entry(2));
+        nodes.exchange_updates();
+        nodes.table(0).add(&entry(0), Data::Gpc0, 0, 1);
+        nodes.table(0).touch(&entry(0));
+        nodes.exchange_updates();
+        assert_eq!((nodes.read(b"a", Data::Gpc0), nodes.read(b"a", Data::Gpt0)), (vec![2; 3], vec![9; 3]));
+        assert!(nodes.table(1).clear(&entry(1)), "a command clears the entry on all nodes");
+        nodes.exchange_updates();
+        assert_eq!(
+            (nodes.read(b"a", Data::Gpc0), nodes.read(b"a", Data::HttpReqCnt)),
+            (vec![0; 3], vec![0; 3])
+        );
+    }
+
+    /// Stick-table updates in transit between two simulated nodes. `told` is the number of the sender's
+    /// latest batch of updates. `heard` is an acknowledgement: the number of the last batch received from the
+    /// recipient.
+    struct InFlight {
+        news: Vec<Vec<u8>>,
+        told: u64,
+        heard: u64,
+    }
+
+    /// Three simulated nodes that enforce a shared limit over delayed links.
+    struct DelayedCluster {
+        nodes: Nodes,
+        links: [[VecDeque<InFlight>; 3]; 3],
+        /// `received[a][b]` is the number of the last batch of updates that node `a` received from node `b`.
+        received: [[u64; 3]; 3],
+        /// `acked[a][b]` is the number of node `a`'s last batch of updates that node `b` has acknowledged.
+        acked: [[u64; 3]; 3],
+        limit: u64,
+    }
+
+    impl DelayedCluster {
+        fn new(limit: u64) -> Self {
+            let nodes = Nodes::new(3, &["gpc0"]);
+            nodes.0.iter().for_each(|tables| tables.heard.expect(2));
+            Self { nodes, links: Default::default(), received: [[0; 3]; 3], acked: [[0; 3]; 3], limit }
+        }
+
+        /// Counts a client request on a node and returns whether it is within the limit.
+        fn admit(&self, node: usize) -> bool {
+            let table = self.nodes.table(node);
+            let entry = table.enter(b"a").unwrap();
+            table.add(&entry, Data::Gpc0, 0, 1).unwrap() <= self.limit
+        }
+
+        /// Sends a node's pending updates to the other nodes.
+        fn write(&mut self, node: usize) {
+            let (come, tables) = (self.received[node], &self.nodes.0[node]);
+            let (updates, batch) = (tables.news(), tables.heard.made());
+            for to in (0..3).filter(|to| *to != node) {
+                self.links[node][to].push_back(InFlight {
+                    news: updates.clone(),
+                    told: batch,
+                    heard: come[to],
+                });
+            }
+            let ack = (0..3).filter(|by| *by != node).map(|by| self.acked[node][by]).min();
+            tables.heard.settle(ack.unwrap());
+        }
+
+        /// Delivers the oldest in-flight message from one node to another.
+        fn read(&mut self, from: usize, to: usize) {
+            let Some(letter) = self.links[from][to].pop_front() else { return };
+            for message in &letter.news {
+                self.nodes.0[to].hear(Nodes::number(from, to), false, message).unwrap();
+            }
+            self.received[to][from] = letter.told;
+            self.acked[to][from] = letter.heard;
+        }
+    }
+
+    #[test]
+    fn limit_is_never_exceeded_despite_delays() {
+        let mut most = 0;
+        for seed in 0..300 {
+            let mut rng = fastrand::Rng::with_seed(seed);
+            let mut late = DelayedCluster::new(rng.u64(3..200));
+            let (busy, mut passed) = (rng.usize(1..12), 0);
+            for _ in 0..3000 {
+                let (one, other) = (rng.usize(..3), rng.usize(..3));
+                match rng.usize(..busy + 8) {
+                    0..3 => late.write(one),
+                    3..8 => late.read(one, other),
+                    _ => passed += u64::from(late.admit(one)),
+                }
+            }
+            assert!(passed <= late.limit, "{seed}: {passed} of {}", late.limit);
+            most = most.max(passed * 100 / late.limit);
+        }
+        assert!(most >= 90, "{most} %");
+    }
+
+    #[test]
+    fn limit_is_nearly_reached_when_updates_are_prompt() {
+        let mut late = DelayedCluster::new(50);
+        let mut passed = 0;
+        for round in 0..60 {
+            passed += usize::from(late.admit(round % 3));
+            for _ in 0..3 {
+                (0..3).for_each(|node| late.write(node));
+                for (from, to) in (0..9).map(|pair| (pair / 3, pair % 3)) {
+                    late.read(from, to);
+                }
+            }
+        }
+        // The limit is 50, but the cluster may admit slightly fewer requests. A node that admits one assumes,
+        // to be safe, that the other two nodes have each just admitted one too.
+        assert!((48..=50).contains(&passed), "{passed}");
+    }
+
+    #[test]
+    fn new_node_gets_a_full_sync_and_departed_node_is_dropped() {
+        let nodes = Nodes::new(2, &["http_req_cnt", "conn_cur", "gpt0"]);
+        for key in 0..500_u32 {
+            let tracked = Tracker::new(nodes.table(0), &key.to_be_bytes(), &[(Event::Request, 2)]).unwrap();
+            nodes.table(0).set(&tracked.entry, Data::Gpt0, 0, 7);
+            std::mem::forget(tracked);
+        }
+        nodes.0[0].news();
+        let (mut lesson, mut messages) = (FullSync::default(), 0);
+        while let Some(message) = nodes.0[0].teach(&mut lesson) {
+            nodes.0[1].hear(1, true, &message).unwrap();
+            messages += 1;
+        }
+        assert!((1..=2).contains(&messages), "{messages}");
+        let read = |data| nodes.read(&77_u32.to_be_bytes(), data);
+        let all = || [Data::HttpReqCnt, Data::ConnCur, Data::Gpt0].map(read);
+        assert_eq!((nodes.table(1).used(), all()), (500, [vec![2, 2], vec![1, 1], vec![7, 7]]));
+        nodes.0[1].forget(1, true);
+        assert_eq!(all(), [vec![2, 2], vec![1, 0], vec![7, 7]]);
+        nodes.0[1].forget(1, false);
+        assert_eq!(all(), [vec![2, 0], vec![1, 0], vec![7, 7]]);
+    }
+
+    #[test]
+    fn totals_survive_a_restart_and_a_removal() {
+        let names = ["gpc0", "conn_cur"];
+        let mut nodes = Nodes::new(3, &names);
+        let tracked = Tracker::new(nodes.table(0), b"banned", &[]).unwrap();
+        nodes.table(0).set(&tracked.entry, Data::Gpc0, 0, 5);
+        nodes.exchange_updates();
+        assert_eq!(nodes.read(b"banned", Data::ConnCur), [1, 1, 1]);
+
+        nodes.0[0] = Nodes::new(1, &names).0.remove(0);
+        for peer in [1, 2] {
+            for message in nodes.0[peer].restart_node(1) {
+                nodes.0[0].hear(peer, false, &message).unwrap();
+            }
+        }
+        nodes.exchange_updates();
+        assert_eq!([Data::Gpc0, Data::ConnCur].map(|data| nodes.read(b"banned", data)), [[5; 3], [0; 3]]);
+
+        nodes.0[1].adopt_totals(1);
+        nodes.0[1..].iter().for_each(|tables| tables.forget(1, false));
+        nodes.exchange_updates();
+        assert_eq!(nodes.read(b"banned", Data::Gpc0)[1..], [5, 5]);
+    }
+
+    #[test]
+    fn malformed_messages_are_rejected() {
+        let nodes = Nodes::new(1, &["gpc0"]);
+        nodes.table(0).enter(b"a").unwrap();
+        let message = nodes.0[0].teach(&mut FullSync::default()).unwrap();
+        assert_eq!(nodes.0[0].hear(1, true, &message), Some(()));
+        for length in 0..message.len() {
+            // A truncated message must not cause a panic. Ignore the result, because a message that is cut
+            // between two entries is still valid.
+            let _ = nodes.0[0].hear(1, true, &message[..length]);
+        }
+        assert_eq!(nodes.0[0].hear(1, true, &message[..message.len() - 1]), None);
+        assert_eq!(nodes.0[0].hear(1, true, b"\xff\xff\xff"), None);
+    }
+}

@@ -1,0 +1,429 @@
+//! Stick tables: per-key counters and server assignments (HAProxy manual 4.2, `stick-table`).
+//!
+//! Tables are shared by all threads. Each is partitioned by key hash, and every partition and entry
+//! has its own lock, which is held only briefly.
+
+mod acks;
+pub(crate) mod all;
+mod cluster;
+mod column;
+mod journal;
+mod key;
+mod names;
+mod partition;
+mod rate;
+mod shard;
+#[cfg(test)]
+mod tests;
+mod tracker;
+mod transfer;
+mod values;
+#[doc(hidden)]
+pub mod wire;
+
+pub use acks::AckTracker;
+pub use all::Tables;
+pub use cluster::{FullSync, MAX_OTHER_NODES as MOST_NODES};
+pub use column::{Cell, Column, Data, Layout};
+pub use key::Key;
+pub(crate) use key::sample as key_sample;
+#[doc(hidden)]
+pub use key::{of_sample, sample_type};
+#[doc(hidden)]
+pub use key::{parse as parse_key, write as write_key};
+#[doc(hidden)]
+pub use tracker::Hold;
+pub use tracker::{Event, Tracked, Tracker};
+
+use arc_swap::ArcSwapOption;
+use foldhash::fast::RandomState;
+use haproxy_cfg_parser::model::StickTable;
+use journal::Journal;
+use lb_wire::clock;
+use names::Names;
+use partition::Partition;
+use shard::Shards;
+use std::hash::BuildHasher;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use tokio::sync::watch;
+
+/// Number of separately locked partitions in a large stick table. Eviction picks the oldest entry of one
+/// partition. A small table has a single partition, so it always evicts its oldest entry overall.
+const PARTITIONS: usize = 32;
+const MAX_SMALL_TABLE_SIZE: u64 = 4096;
+
+/// A stick table.
+#[derive(Debug)]
+pub struct Table {
+    /// Settings from the `stick-table` directive.
+    pub spec: StickTable,
+    /// Layout of the data stored in each entry.
+    pub layout: Layout,
+    /// Whether `stick` rules record the selected server in this table's entries.
+    stores_servers: bool,
+    /// `expire` in microseconds, or 0.
+    lifetime: u64,
+    /// The partitions. Their number is a power of two.
+    parts: Box<[Mutex<Partition>]>,
+    /// Number of entries across all partitions.
+    used: AtomicUsize,
+    hasher: RandomState,
+    /// Interned server names that entries refer to.
+    names: Names,
+    /// Changes waiting to be replicated; `None` if the table is not replicated.
+    journal: Option<Journal>,
+    /// Sharding of the keys among peers.
+    shards: Shards,
+    /// Progress of replication to the other cluster nodes.
+    heard: Arc<AckTracker>,
+    /// Creation sequence number, which increases with each new table.
+    number: u64,
+    /// Table that also receives this table's updates from peers (`write-to`).
+    write_to: ArcSwapOption<Self>,
+}
+
+/// How the rest of the configuration uses a table.
+#[derive(Default)]
+pub(crate) struct Usage<'b> {
+    /// Whether `stick` rules record the selected server in this table's entries.
+    pub(crate) stores_servers: bool,
+    /// Notifies the replication task of changes; `None` if the table is not replicated.
+    pub(crate) notify: Option<&'b Arc<watch::Sender<()>>>,
+    /// The `shards` setting of the table's `peers` section.
+    pub(crate) shards: i32,
+    /// Progress of replication to the other cluster nodes.
+    pub(crate) heard: Arc<AckTracker>,
+}
+
+/// A stick table entry: a key and its stored data.
+#[derive(Debug)]
+pub struct Entry {
+    /// The key, in the table's binary format.
+    pub key: Key,
+    /// Cached hash of the key.
+    hash: u64,
+    /// Expiry time in microseconds since process start. In a table without `expire`, the time of
+    /// last use.
+    expires_at: AtomicU64,
+    /// Number of requests and connections that track the entry (`track-sc`). A tracked entry is never
+    /// removed.
+    trackers: AtomicU32,
+    /// Whether the entry has been removed from the table.
+    removed: AtomicBool,
+    /// Whether the entry is queued in the journal for replication.
+    is_journaled: AtomicBool,
+    words: Mutex<Box<[u32]>>,
+}
+
+impl Entry {
+    /// Returns the number of requests and connections that track the entry (`track-sc`).
+    pub fn trackers(&self) -> u32 {
+        self.trackers.load(Relaxed)
+    }
+
+    /// Returns whether the entry has been removed from the table.
+    #[doc(hidden)]
+    pub fn is_removed(&self) -> bool {
+        self.removed.load(Relaxed)
+    }
+
+    /// Returns a copy that belongs to no table and is never replicated.
+    fn detached_copy(&self) -> Self {
+        Self {
+            key: self.key.clone(),
+            hash: self.hash,
+            expires_at: AtomicU64::new(self.expires_at.load(Relaxed)),
+            trackers: AtomicU32::new(self.trackers()),
+            removed: AtomicBool::new(true),
+            // The journal skips an entry that appears to be queued already.
+            is_journaled: AtomicBool::new(true),
+            words: Mutex::new(self.words().clone()),
+        }
+    }
+
+    fn words(&self) -> MutexGuard<'_, Box<[u32]>> {
+        self.words.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// A table timestamp, in microseconds since process start.
+#[derive(Clone, Copy, Debug)]
+struct Timestamp(u64);
+
+impl Timestamp {
+    #[inline]
+    fn now() -> Self {
+        Self(clock::micros_at(clock::now()))
+    }
+
+    /// Returns the time as wrapping milliseconds, as used by rate counters.
+    #[inline]
+    fn millis(self) -> u32 {
+        (self.0 / 1000) as u32
+    }
+}
+
+impl Table {
+    /// Returns the stick table to use after a reload. Reuses the previous table, `before`, if `spec` and
+    /// `usage` are unchanged. Otherwise creates a new table and copies the compatible data from `before`.
+    pub(crate) fn reuse_or_migrate(
+        spec: &StickTable,
+        usage: &Usage<'_>,
+        before: Option<&Arc<Self>>,
+    ) -> Arc<Self> {
+        let &Usage { stores_servers, notify, shards, ref heard } = usage;
+        let shards = Shards::new(spec, shards);
+        let same = |known: &&Arc<Self>| {
+            known.stores_servers == stores_servers
+                && known.shards == shards
+                && known.journal.is_some() == notify.is_some()
+                && StickTable { place: spec.place.clone(), ..known.spec.clone() } == *spec
+        };
+        if let Some(known) = before.filter(same) {
+            return Arc::clone(known);
+        }
+        let mut table = Self::new(spec.clone(), stores_servers);
+        (table.shards, table.heard) = (shards, Arc::clone(heard));
+        table.journal = notify.map(|notify| Journal::new(notify, spec.size));
+        let fits = |known: &&Arc<Self>| known.spec.key == spec.key && known.spec.length == spec.length;
+        if let Some(before) = before.filter(fits) {
+            table.copy_entries_from(before);
+        }
+        Arc::new(table)
+    }
+
+    /// Creates an empty table.
+    pub fn new(spec: StickTable, stores_servers: bool) -> Self {
+        let parts = if spec.size > MAX_SMALL_TABLE_SIZE { PARTITIONS } else { 1 };
+        Self {
+            layout: Layout::new(&spec.store, stores_servers, spec.cluster),
+            lifetime: spec.expire.map_or(0, |expire| u64::try_from(expire.as_micros()).unwrap_or(u64::MAX)),
+            spec,
+            stores_servers,
+            parts: (0..parts).map(|_| Mutex::default()).collect(),
+            used: AtomicUsize::new(0),
+            hasher: RandomState::default(),
+            names: Names::default(),
+            journal: None,
+            shards: Shards::default(),
+            heard: Arc::default(),
+            number: cluster::number(),
+            write_to: ArcSwapOption::empty(),
+        }
+    }
+
+    /// Makes `other` also receive this table's updates from peers (`write-to`).
+    pub(crate) fn set_write_to(&self, other: Arc<Self>) {
+        self.write_to.store(Some(other));
+    }
+
+    /// Copies the entries of `other`, which must have the same key type. Skips `conn_cur`: connections that
+    /// are already open will decrement it in `other` when they close, not in this table.
+    fn copy_entries_from(&self, other: &Self) {
+        let now = Timestamp::now();
+        other.each(|entry| {
+            let Some(new) = self.find_or_add(&entry.key, now, false) else { return };
+            let (mut words, others) = (new.words(), entry.words());
+            for column in self.layout.columns().filter(|column| column.data != Data::ConnCur) {
+                let like = |other: &&Column| other.data == column.data && other.period == column.period;
+                let Some(from) = other.layout.columns().find(like) else { continue };
+                for index in 0..column.count.min(from.count) {
+                    let Some((to, from)) = column.cell(index).zip(from.cell(index)) else { continue };
+                    to.copy(&mut words, from, &others);
+                    if column.data == Data::ServerKey {
+                        let name = other.names.get(from.read(&others, 0));
+                        to.set(&mut words, 0, name.map_or(0, |name| self.names.intern(&name)));
+                    }
+                }
+            }
+        });
+    }
+
+    /// Returns an entry's 1-based shard, or 0 if the table is not sharded.
+    pub fn shard(&self, entry: &Entry) -> i32 {
+        self.shards.of(self.spec.key, &entry.key)
+    }
+
+    /// Removes expired entries and returns the number that remain.
+    pub fn used(&self) -> usize {
+        let now = Timestamp::now();
+        if self.spec.expire.is_some() {
+            for part in &self.parts {
+                let expired = lock(part).expire(now.0, usize::MAX);
+                self.used.fetch_sub(expired, Relaxed);
+            }
+        }
+        self.used.load(Relaxed)
+    }
+
+    /// Returns the partition index for a key hash.
+    fn part(&self, hash: u64) -> usize {
+        (hash >> 32) as usize & (self.parts.len() - 1)
+    }
+
+    /// Returns the expiry time of an entry that is used at `now`.
+    fn expires_at(&self, now: Timestamp) -> u64 {
+        now.0.saturating_add(self.lifetime)
+    }
+
+    /// Returns the entry for a key, unless it is missing or expired.
+    pub fn find(&self, key: &[u8]) -> Option<Arc<Entry>> {
+        self.find_at(key, Timestamp::now())
+    }
+
+    #[inline]
+    fn find_at(&self, key: &[u8], now: Timestamp) -> Option<Arc<Entry>> {
+        let hash = self.hasher.hash_one(key);
+        let entry = lock(self.parts.get(self.part(hash))?).find(hash, key)?;
+        (!self.is_expired(&entry, now)).then_some(entry)
+    }
+
+    /// Returns whether the entry has expired, even if it has not been removed yet.
+    fn is_expired(&self, entry: &Entry, now: Timestamp) -> bool {
+        self.spec.expire.is_some() && entry.expires_at.load(Relaxed) <= now.0 && entry.trackers() == 0
+    }
+
+    /// Returns the entry for a key, creating it if needed. Returns `None` if the table is full and
+    /// nothing can be evicted.
+    pub fn enter(&self, key: &[u8]) -> Option<Arc<Entry>> {
+        self.find_or_add(key, Timestamp::now(), false)
+    }
+
+    /// Returns the entry for a key, creating it if needed. If `tracked` is true, also marks the entry as in
+    /// use while the lock is still held, so that no other thread can evict it first.
+    fn find_or_add(&self, key: &[u8], now: Timestamp, tracked: bool) -> Option<Arc<Entry>> {
+        let kept = |entry: Arc<Entry>| {
+            entry.trackers.fetch_add(tracked.into(), Relaxed);
+            entry
+        };
+        let hash = self.hasher.hash_one(key);
+        let index = self.part(hash);
+        {
+            let mut part = lock(self.parts.get(index)?);
+            // Expire only a few entries at a time, to bound the cost per request.
+            if self.spec.expire.is_some() && part.has_due(now.0) {
+                self.used.fetch_sub(part.expire(now.0, 4), Relaxed);
+            }
+            if let Some(entry) = part.find(hash, key) {
+                if !self.is_expired(&entry, now) {
+                    return Some(kept(entry));
+                }
+                self.used.fetch_sub(part.remove(&entry).into(), Relaxed);
+            }
+        }
+        self.make_room(index, now)?;
+        let entry = self.new_entry(key, hash, self.expires_at(now));
+        let mut part = lock(self.parts.get(index)?);
+        match part.find(hash, key) {
+            // Another thread inserted the key first.
+            Some(entry) => {
+                self.used.fetch_sub(1, Relaxed);
+                Some(kept(entry))
+            }
+            None => {
+                part.add(Arc::clone(&entry));
+                Some(kept(entry))
+            }
+        }
+    }
+
+    #[inline]
+    fn new_entry(&self, key: &[u8], hash: u64, expires_at: u64) -> Arc<Entry> {
+        Arc::new(Entry {
+            key: Key::from_slice(key),
+            hash,
+            expires_at: AtomicU64::new(expires_at),
+            trackers: AtomicU32::new(0),
+            removed: AtomicBool::new(false),
+            is_journaled: AtomicBool::new(false),
+            words: Mutex::new(vec![0; self.layout.words].into()),
+        })
+    }
+
+    /// Reserves capacity for a new entry, evicting the oldest one if the table is full.
+    fn make_room(&self, first: usize, now: Timestamp) -> Option<()> {
+        let size = usize::try_from(self.spec.size).unwrap_or(usize::MAX);
+        let room = |used: usize| (used < size).then_some(used + 1);
+        loop {
+            if self.used.fetch_update(Relaxed, Relaxed, room).is_ok() {
+                return Some(());
+            }
+            let count = self.parts.len();
+            let others = (0..count).map(|step| (first + step) % count);
+            let mut parts = others.filter_map(|index| self.parts.get(index));
+            let removed = parts.any(|part| {
+                let mut part = lock(part);
+                match (self.spec.nopurge, self.spec.expire) {
+                    (false, _) => part.drop_oldest(now.0),
+                    (true, Some(_)) => part.expire(now.0, 1) > 0,
+                    (true, None) => false,
+                }
+            });
+            if !removed {
+                return None;
+            }
+            self.used.fetch_sub(1, Relaxed);
+        }
+    }
+
+    /// Marks an entry as used: resets its expiry and queues it for replication.
+    pub fn touch(&self, entry: &Arc<Entry>) {
+        self.touch_at(entry, Timestamp::now());
+    }
+
+    #[inline]
+    fn touch_at(&self, entry: &Arc<Entry>, now: Timestamp) {
+        entry.expires_at.store(self.expires_at(now), Relaxed);
+        if let Some(journal) = &self.journal {
+            journal.record(entry);
+        }
+    }
+
+    /// Returns an entry's remaining lifetime in milliseconds, or `None` if the table has no
+    /// `expire`.
+    pub fn left(&self, entry: &Entry) -> Option<u64> {
+        self.spec.expire?;
+        Some(entry.expires_at.load(Relaxed).saturating_sub(Timestamp::now().0).div_ceil(1000))
+    }
+
+    /// Returns the unexpired entries of a partition, or `None` if the index is out of range.
+    #[doc(hidden)]
+    pub fn partition_entries(&self, part: usize) -> Option<Vec<Arc<Entry>>> {
+        let now = Timestamp::now();
+        let mut entries = lock(self.parts.get(part)?).entries();
+        entries.retain(|entry| !self.is_expired(entry, now));
+        Some(entries)
+    }
+
+    /// Visits every entry. Snapshots one partition at a time, so the callback never blocks traffic
+    /// on a partition lock.
+    pub fn each(&self, mut visit: impl FnMut(&Arc<Entry>)) {
+        (0..)
+            .map_while(|part| self.partition_entries(part))
+            .for_each(|entries| entries.iter().for_each(&mut visit));
+    }
+
+    /// Removes an entry. Returns false and keeps the entry if a session is tracking it. In a table shared
+    /// across the cluster, resets the entry's values on all nodes instead of removing it.
+    pub fn clear(&self, entry: &Arc<Entry>) -> bool {
+        if self.spec.cluster {
+            let counts = self.layout.columns().filter(|column| column.data != Data::ConnCur);
+            let all = counts.flat_map(|column| (0..column.count).map(|index| column.cell(index)));
+            let now = Timestamp::now();
+            for cell in all.flatten() {
+                cluster::replace(self, &mut entry.words(), now.millis(), cell, 0);
+            }
+            self.touch_at(entry, now);
+            return true;
+        }
+        let removed = self.parts.get(self.part(entry.hash)).is_some_and(|part| lock(part).remove(entry));
+        self.used.fetch_sub(removed.into(), Relaxed);
+        removed
+    }
+}
+
+fn lock(part: &Mutex<Partition>) -> MutexGuard<'_, Partition> {
+    part.lock().unwrap_or_else(PoisonError::into_inner)
+}

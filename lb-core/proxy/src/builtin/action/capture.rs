@@ -1,0 +1,56 @@
+//! The `capture` action, which stores a sample for logging.
+
+use super::HTTP;
+use crate::model::rule::action::{ActionBuilder, ActionSpec, BuildResult, act, action};
+use crate::model::rule::{Kind, Verdict};
+
+pub(super) const ROWS: &[ActionSpec] =
+    &[action("capture", HTTP, capture), action("capture", &[Kind::TcpContent], capture)];
+
+/// Compiles the `capture` action. `capture EXPR len N` stores the sample in a capture slot of its own, and
+/// `capture EXPR id N` stores it in a slot created by `declare capture`.
+fn capture(build: &mut ActionBuilder<'_, '_>) -> BuildResult {
+    let expr = build.expr(0)?;
+    let response = build.kind.is_response();
+    let (slot, length) = match (build.number("slot"), build.number("id")) {
+        (Some(slot), _) => {
+            let length = build.number("len").and_then(|length| usize::try_from(length).ok());
+            let slot = usize::try_from(slot).map_err(|_| "too many capture slots")?;
+            (slot, length.ok_or("length must be > 0")?)
+        }
+        // With `id`, the maximum length comes from the frontend's `declare capture`. A rule in a backend can
+        // run for any frontend, so its limit is looked up at run time.
+        (None, Some(id)) => {
+            let slot = usize::try_from(id).map_err(|_| format!("cannot parse id '{id}'"))?;
+            let slots =
+                if response { &build.context.response_captures } else { &build.context.request_captures };
+            let own = build.context.proxy.is_some_and(|proxy| proxy.kind.is_frontend());
+            match slots.get(slot) {
+                Some((_, length)) if own => (slot, *length),
+                None if own => {
+                    return Err(format!("unable to find capture id '{id}' referenced by the rule").into());
+                }
+                _ => (slot, usize::MAX),
+            }
+        }
+        (None, None) => return Err("expects 'len' or 'id'".into()),
+    };
+    act((expr, slot, length, response), |(expr, slot, length, response), exchange| {
+        let Some(value) = expr.eval(exchange) else { return Verdict::Continue };
+        let value = value.into_bytes();
+        let frontend = &exchange.frontend;
+        let slots = if *response { &frontend.response_captures } else { &frontend.request_captures };
+        let Some((_, limit)) = slots.get(*slot) else { return Verdict::Continue };
+        let value = value.get(..(*length).min(*limit)).unwrap_or(&value).to_vec();
+        let captures =
+            if *response { &mut exchange.response_captures } else { &mut exchange.request_captures };
+        if captures.len() <= *slot {
+            captures.resize(*slot + 1, None);
+        }
+        if let Some(capture) = captures.get_mut(*slot) {
+            *capture = Some(value);
+        }
+        exchange.drop_converter_capture(*response, *slot);
+        Verdict::Continue
+    })
+}

@@ -1,0 +1,151 @@
+//! The `set-header`, `add-header`, `del-header`, `replace-header`, `replace-value` and `set-status`
+//! actions.
+
+use super::{HTTP, RESPONSES, headers};
+use crate::base::pattern::{Matcher, Pattern};
+use crate::base::sample::Sample;
+use crate::model::exchange::Exchange;
+use crate::model::rule::action::{ActionBuilder, ActionSpec, BuildResult, Error, act, action, with_text};
+use crate::model::rule::{Kind, Verdict};
+use haproxy_cfg_parser::model::ActionArg;
+use haproxy_cfg_parser::raw;
+use lb_wire::http::{HeaderId, HeaderKey};
+
+pub(super) const ROWS: &[ActionSpec] = &[
+    action("set-header", HTTP, |build| {
+        act((key(build)?, build.format(1)?, build.kind), |(key, format, kind), exchange| {
+            with_text(format, exchange, |value, exchange| {
+                if !exchange.reserve_rewrite_space(*kind, key.name().len() + value.len()) {
+                    return exchange.rewrite_failed(*kind);
+                }
+                headers(*kind, exchange).set(key, value);
+                on_header_changed(*kind, key, exchange);
+                Verdict::Continue
+            })
+        })
+    }),
+    action("add-header", HTTP, |build| {
+        act((key(build)?, build.format(1)?, build.kind), |(key, format, kind), exchange| {
+            with_text(format, exchange, |value, exchange| {
+                if !exchange.reserve_rewrite_space(*kind, key.name().len() + value.len()) {
+                    return exchange.rewrite_failed(*kind);
+                }
+                headers(*kind, exchange).append_key(key, value);
+                on_header_changed(*kind, key, exchange);
+                Verdict::Continue
+            })
+        })
+    }),
+    action("del-header", HTTP, del_header),
+    action("replace-header", HTTP, |build| replace(build, false)),
+    action("replace-value", HTTP, |build| replace(build, true)),
+    action("set-status", RESPONSES, |build| {
+        let Some(ActionArg::Int(status)) = build.args.first() else { return Err("missing status".into()) };
+        let status = u16::try_from(*status).map_err(|_| Error::from("the status is out of range"))?;
+        let reason = match build.keyed("reason") {
+            Some(ActionArg::Str(text)) => text.clone(),
+            _ => lb_wire::http::reason::reason(status).to_owned(),
+        };
+        act((status, raw::bytes(&reason).into_owned()), |(status, reason), exchange| {
+            exchange.response.set_status(*status, reason);
+            Verdict::Continue
+        })
+    }),
+];
+
+fn key(build: &ActionBuilder<'_, '_>) -> Result<HeaderKey, Error> {
+    let name = build.text(0)?;
+    if name.is_empty() {
+        Err("the header name is empty".into())
+    } else {
+        Ok(HeaderKey::new(&raw::bytes(name)))
+    }
+}
+
+/// Compiles `del-header NAME [-m METHOD]`.
+fn del_header(build: &mut ActionBuilder<'_, '_>) -> BuildResult {
+    let name = build.text(0)?;
+    let method = match build.keyed("-m") {
+        Some(ActionArg::Str(method)) if method != "str" => method.as_str(),
+        _ => {
+            return act((key(build)?, build.kind), |(key, kind), exchange| {
+                headers(*kind, exchange).remove(key);
+                Verdict::Continue
+            });
+        }
+    };
+    // Names are compared in lower case.
+    let lower = name.to_ascii_lowercase();
+    let pattern = if method == "reg" { name } else { lower.as_str() };
+    let matcher = Matcher::compile(method, &[pattern], Default::default())?;
+    act((matcher, build.kind), |(matcher, kind), exchange| {
+        headers(*kind, exchange).remove_if(|name, _| matcher.matches(Sample::str(name)));
+        Verdict::Continue
+    })
+}
+
+/// Compiles `replace-header NAME REGEX FORMAT` or `replace-value`. `replace-header` matches the regex against
+/// each header line, and `replace-value` against each comma-separated element. A matching line or element is
+/// replaced entirely by FORMAT, which may refer to capture groups.
+fn replace(build: &mut ActionBuilder<'_, '_>, values: bool) -> BuildResult {
+    let pattern = Pattern::new(build.text(1)?, false)?;
+    let data = (key(build)?, pattern, build.format(2)?, build.kind, values);
+    act(data, |(key, pattern, format, kind, values), exchange| {
+        let kind: Kind = *kind;
+        if !headers(kind, exchange).contains(key) {
+            return Verdict::Continue;
+        }
+        with_text(format, exchange, |with, exchange| {
+            let mut more = 0;
+            headers(kind, exchange).edit_values(key, |line| {
+                let new =
+                    if *values { replace_elements(pattern, line, with) } else { pattern.compose(line, with) };
+                more += new.as_ref().map_or(0, |new| new.len().saturating_sub(line.len()));
+                new
+            });
+            on_header_changed(kind, key, exchange);
+            if exchange.reserve_rewrite_space(kind, more) {
+                Verdict::Continue
+            } else {
+                exchange.rewrite_failed(kind)
+            }
+        })
+    })
+}
+
+/// If a rule changed the request's `Host` header, copies the new host into an absolute request target such as
+/// `http://host/path`.
+fn on_header_changed(kind: Kind, key: &HeaderKey, exchange: &mut Exchange) {
+    if key.id() == HeaderId::Host && !kind.is_response() {
+        exchange.request.follow_host();
+    }
+}
+
+/// Replaces each matching element of a comma-separated list, along with its surrounding whitespace.
+/// Returns `None` if no element matches.
+#[doc(hidden)]
+pub fn replace_elements(pattern: &Pattern, line: &[u8], with: &[u8]) -> Option<Vec<u8>> {
+    let mut out = Vec::with_capacity(line.len());
+    let mut changed = false;
+    let mut rest = 0;
+    for element in lb_wire::http::header::list_elements(line) {
+        // Elements are subslices of the line, so the pointer difference is their offset.
+        let start = element.as_ptr() as usize - line.as_ptr() as usize;
+        let before = line.get(rest..start)?;
+        rest = start + element.len();
+        match pattern.compose(element, with) {
+            Some(new) => {
+                out.extend_from_slice(before.trim_ascii_end());
+                out.extend_from_slice(&new);
+                rest += line.get(rest..)?.iter().take_while(|byte| matches!(byte, b' ' | b'\t')).count();
+                changed = true;
+            }
+            None => {
+                out.extend_from_slice(before);
+                out.extend_from_slice(element);
+            }
+        }
+    }
+    out.extend_from_slice(line.get(rest..)?);
+    changed.then_some(out)
+}

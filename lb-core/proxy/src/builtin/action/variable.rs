@@ -1,0 +1,54 @@
+//! The `set-var`, `set-var-fmt` and `unset-var` actions.
+
+use super::ALL;
+use crate::base::sample::Sample;
+use crate::model::exchange::Exchange;
+use crate::model::rule::Verdict;
+use crate::model::rule::action::{ActionBuilder, ActionSpec, Error, act, action};
+use crate::model::sample::{Conditions, VarKey};
+use haproxy_cfg_parser::model::ActionArg;
+
+pub(super) const ROWS: &[ActionSpec] = &[
+    action("set-var", ALL, |build| {
+        act(
+            (build.var(0)?, build.expr(1)?, conditions(build, build.var(0)?)?),
+            |(key, expr, conditions), exchange| {
+                // If the expression yields no value, the variable is left unchanged.
+                if let Some(value) = expr.eval(exchange).map(Sample::into_owned) {
+                    set(*key, value, conditions, exchange);
+                }
+                Verdict::Continue
+            },
+        )
+    }),
+    action("set-var-fmt", ALL, |build| {
+        act(
+            (build.var(0)?, build.plain_format(1)?, conditions(build, build.var(0)?)?),
+            |(key, format, conditions), exchange| {
+                let value = Sample::owned(format.text(exchange));
+                set(*key, value, conditions, exchange);
+                Verdict::Continue
+            },
+        )
+    }),
+    action("unset-var", ALL, |build| {
+        act(build.var(0)?, |key, exchange| {
+            exchange.set_var(*key, None);
+            Verdict::Continue
+        })
+    }),
+];
+
+fn conditions(build: &ActionBuilder<'_, '_>, key: VarKey) -> Result<Conditions, Error> {
+    let names = build.args.iter().filter_map(|arg| match arg {
+        ActionArg::Keyed(name, None) => Some(*name),
+        _ => None,
+    });
+    Conditions::new(names, key).map_err(Error::Text)
+}
+
+fn set(key: VarKey, value: Sample<'static>, conditions: &Conditions, exchange: &mut Exchange) {
+    if conditions.hold(|| exchange.var(key), &value) {
+        exchange.set_var(key, Some(value));
+    }
+}

@@ -1,0 +1,91 @@
+//! Converters for base64, hexadecimal and other text encodings of bytes.
+
+use crate::base::sample::encoding::{BASE64, BASE64_URL};
+use crate::base::sample::value::hex;
+use crate::base::sample::{Sample, Type};
+use crate::model::sample::converter::{Built, ConverterSpec, convert, plain, with};
+use crate::model::sample::fetch::Args;
+use base64::engine::Engine as _;
+use haproxy_cfg_parser::raw;
+
+pub(super) const ROWS: &[ConverterSpec] = &[
+    convert("base64", Type::Bin, Type::Str, |_, _| {
+        plain(|input| Some(Sample::owned(BASE64.encode(input.into_bytes()).into_bytes())))
+    }),
+    convert("ub64enc", Type::Bin, Type::Str, |_, _| {
+        plain(|input| Some(Sample::owned(BASE64_URL.encode(input.into_bytes()).into_bytes())))
+    }),
+    convert("b64dec", Type::Str, Type::Bin, |_, _| {
+        plain(|input| Some(Sample::Bin(BASE64.decode(input.into_bytes()).ok()?.into())))
+    }),
+    convert("ub64dec", Type::Str, Type::Bin, |_, _| {
+        plain(|input| Some(Sample::Bin(BASE64_URL.decode(input.into_bytes()).ok()?.into())))
+    }),
+    convert("hex", Type::Bin, Type::Str, |_, _| plain(|input| Some(Sample::owned(hex(&input.into_bin()?))))),
+    convert("hex2i", Type::Str, Type::Int, |_, _| {
+        plain(|input| {
+            let text = input.into_bytes();
+            // `hex2i` parses the text up to the first NUL. With more than 16 digits, only the low 64 bits
+            // are kept.
+            text.split(|byte| *byte == 0)
+                .next()
+                .unwrap_or_default()
+                .iter()
+                .try_fold(0i64, |value, byte| {
+                    char::from(*byte).to_digit(16).map(|digit| value << 4 | i64::from(digit))
+                })
+                .map(Sample::Int)
+        })
+    }),
+    convert("be2dec", Type::Bin, Type::Str, |args, _| {
+        chunks(args, 8, |chunk, out| {
+            let value = chunk.iter().fold(0u64, |value, byte| value << 8 | u64::from(*byte));
+            out.extend_from_slice(itoa::Buffer::new().format(value).as_bytes());
+        })
+    }),
+    convert("le2dec", Type::Bin, Type::Str, |args, _| {
+        chunks(args, 8, |chunk, out| {
+            let value = chunk.iter().rev().fold(0u64, |value, byte| value << 8 | u64::from(*byte));
+            out.extend_from_slice(itoa::Buffer::new().format(value).as_bytes());
+        })
+    }),
+    convert("base2", Type::Bin, Type::Str, |_, _| {
+        plain(|input| {
+            let bytes = input.into_bin()?;
+            let bits = bytes.iter().flat_map(|byte| (0..8).rev().map(move |bit| b'0' + (byte >> bit & 1)));
+            Some(Sample::owned(bits.collect()))
+        })
+    }),
+    convert("be2hex", Type::Bin, Type::Str, |args, _| {
+        chunks(args, usize::MAX, |chunk, out| out.extend(hex(chunk)))
+    }),
+];
+
+/// Compiles a converter like `be2dec(separator[,size[,truncate]])`, which prints fixed-size chunks
+/// joined by a separator.
+fn chunks(args: &Args<'_>, max_size: usize, print: fn(&[u8], &mut Vec<u8>)) -> Built {
+    let separator = raw::bytes(args.text(0).unwrap_or_default()).into_owned();
+    // Choose the default chunk size. `be2hex` passes an unlimited `max_size` and defaults to a single chunk.
+    // `be2dec` has no default, so it gets 0, which is rejected below.
+    let whole = if max_size == usize::MAX { i64::MAX } else { 0 };
+    let given = args.int(1)?.unwrap_or(whole);
+    let size = usize::try_from(given).ok().filter(|size| (1..=max_size).contains(size));
+    let size = size.ok_or_else(|| match max_size {
+        usize::MAX => format!("chunk_size needs to be positive ({given})"),
+        _ => format!("chunk_size out of [1..8] range ({given})"),
+    })?;
+    let truncate = args.int(2)?.unwrap_or(0) != 0;
+    with((separator, size, truncate, print), |(separator, size, truncate, print), input, _| {
+        let mut out = Vec::new();
+        for chunk in input.into_bytes().chunks(*size) {
+            if *truncate && chunk.len() < *size {
+                break;
+            }
+            if !out.is_empty() {
+                out.extend_from_slice(separator);
+            }
+            print(chunk, &mut out);
+        }
+        Some(Sample::owned(out))
+    })
+}

@@ -1,0 +1,279 @@
+//! The `json_query` converter, which extracts a value by JSONPath (HAProxy manual 7.3.1; a subset
+//! of RFC 9535).
+//!
+//! The document is scanned instead of fully parsed, so values are still found in a truncated body.
+
+use crate::base::sample::{Sample, Type, parse_int, printf};
+use crate::model::sample::converter::{ConverterSpec, convert, with};
+use crate::model::sample::fetch::Args;
+
+pub(super) const ROWS: &[ConverterSpec] = &[convert("json_query", Type::Str, Type::Any, |args, _| {
+    let query = Query::new(args, 0)?.ok_or("the path is missing")?;
+    with(query, |query, input, _| query.run(&input.into_bytes()))
+})];
+
+/// A compiled JSONPath and the output type for numbers.
+pub(super) struct Query {
+    path: Vec<Step>,
+    integer: bool,
+}
+
+enum Step {
+    Key(Vec<u8>),
+    Index(usize),
+}
+
+impl Query {
+    /// Parses the arguments `path[,int]` starting at index `first`. Returns `None` if the path is
+    /// absent.
+    pub(super) fn new(args: &Args<'_>, first: usize) -> Result<Option<Self>, String> {
+        let Some(path) = args.text(first).filter(|path| !path.is_empty()) else { return Ok(None) };
+        let integer = match args.text(first + 1) {
+            None | Some("") => false,
+            Some("int") => true,
+            Some(other) => return Err(format!("invalid output type '{other}'; only 'int' is supported")),
+        };
+        let path =
+            path.strip_prefix('$').and_then(steps).ok_or("invalid JSON path; it must begin with '$'")?;
+        Ok(Some(Self { path, integer }))
+    }
+
+    /// Returns the value at the path, or `None` if it is missing, an object or `null`.
+    pub(super) fn run(&self, document: &[u8]) -> Option<Sample<'static>> {
+        let mut at = Cursor(document);
+        for step in &self.path {
+            match step {
+                Step::Key(key) => at.enter_object(key)?,
+                Step::Index(index) => at.enter_array(*index)?,
+            }
+        }
+        at.skip_whitespace();
+        match at.0.first()? {
+            b'"' => at.string().map(Sample::owned),
+            b'[' => {
+                let start = at.0;
+                at.skip(0)?;
+                start.get(..start.len() - at.0.len()).map(|text| Sample::owned(text.to_vec()))
+            }
+            b't' => at.word(b"true").map(|()| Sample::Bool(true)),
+            b'f' => at.word(b"false").map(|()| Sample::Bool(false)),
+            b'-' | b'0'..=b'9' => {
+                let text = at.0;
+                let number = at.number()?;
+                if !self.integer {
+                    return Some(Sample::owned(printf::format_g(number)));
+                }
+                // Return the number's integer part. Reject magnitudes of 2^53 or more, which not all JSON
+                // parsers represent exactly (RFC 8259 6).
+                let whole = parse_int(text);
+                (whole.unsigned_abs() < 1 << 53).then_some(Sample::Int(whole))
+            }
+            _ => None,
+        }
+    }
+}
+
+/// Parses a sequence of `.key` and `[index]` steps. A backslash escapes a dot or bracket in a key.
+fn steps(path: &str) -> Option<Vec<Step>> {
+    let mut steps = Vec::new();
+    let mut rest = path;
+    while !rest.is_empty() {
+        if let Some(after) = rest.strip_prefix('[') {
+            let (index, after) = after.split_once(']')?;
+            steps.push(Step::Index(index.parse().ok()?));
+            rest = after;
+            continue;
+        }
+        let mut key = Vec::new();
+        let mut bytes = rest.strip_prefix('.')?.as_bytes();
+        while let Some((byte, after)) = bytes.split_first() {
+            match (byte, after.first()) {
+                (b'\\', Some(escaped @ (b'.' | b'[' | b'\\'))) => {
+                    key.push(*escaped);
+                    bytes = after.get(1..)?;
+                }
+                (b'.' | b'[', _) => break,
+                (byte, _) => {
+                    key.push(*byte);
+                    bytes = after;
+                }
+            }
+        }
+        if key.is_empty() {
+            return None;
+        }
+        steps.push(Step::Key(key));
+        rest = rest.get(rest.len() - bytes.len()..)?;
+    }
+    Some(steps)
+}
+
+/// Maximum nesting depth of JSON values.
+const MAX_DEPTH: usize = 32;
+
+/// The unread remainder of a JSON document.
+struct Cursor<'a>(&'a [u8]);
+
+impl Cursor<'_> {
+    fn skip_whitespace(&mut self) {
+        self.0 = self.0.trim_ascii_start();
+    }
+
+    fn eat(&mut self, byte: u8) -> Option<()> {
+        self.skip_whitespace();
+        self.0 = self.0.strip_prefix(&[byte])?;
+        Some(())
+    }
+
+    fn word(&mut self, word: &[u8]) -> Option<()> {
+        self.0 = self.0.strip_prefix(word)?;
+        Some(())
+    }
+
+    /// Advances to the value of `key` in an object.
+    fn enter_object(&mut self, key: &[u8]) -> Option<()> {
+        self.eat(b'{')?;
+        loop {
+            self.skip_whitespace();
+            let found = self.string()?;
+            self.eat(b':')?;
+            if found == key {
+                return Some(());
+            }
+            self.skip(0)?;
+            self.eat(b',')?;
+        }
+    }
+
+    /// Advances to the element at `index` in an array.
+    fn enter_array(&mut self, index: usize) -> Option<()> {
+        self.eat(b'[')?;
+        for _ in 0..index {
+            self.skip(0)?;
+            self.eat(b',')?;
+        }
+        Some(())
+    }
+
+    /// Skips one JSON value.
+    fn skip(&mut self, depth: usize) -> Option<()> {
+        self.skip_whitespace();
+        match self.0.first()? {
+            b'"' => self.string().map(|_| ()),
+            b'{' | b'[' if depth >= MAX_DEPTH => None,
+            b'{' => {
+                self.eat(b'{')?;
+                self.items(b'}', |cursor| {
+                    cursor.skip_whitespace();
+                    cursor.string()?;
+                    cursor.eat(b':')?;
+                    cursor.skip(depth + 1)
+                })
+            }
+            b'[' => {
+                self.eat(b'[')?;
+                self.items(b']', |cursor| cursor.skip(depth + 1))
+            }
+            b't' => self.word(b"true"),
+            b'f' => self.word(b"false"),
+            b'n' => self.word(b"null"),
+            _ => self.number().map(|_| ()),
+        }
+    }
+
+    /// Skips comma-separated items and the closing bracket.
+    fn items(&mut self, end: u8, item: impl Fn(&mut Self) -> Option<()>) -> Option<()> {
+        if self.eat(end).is_some() {
+            return Some(());
+        }
+        loop {
+            item(self)?;
+            if self.eat(end).is_some() {
+                return Some(());
+            }
+            self.eat(b',')?;
+        }
+    }
+
+    fn number(&mut self) -> Option<f64> {
+        let digits = |byte: &u8| !matches!(byte, b'-' | b'+' | b'.' | b'e' | b'E' | b'0'..=b'9');
+        let end = self.0.iter().position(digits).unwrap_or(self.0.len());
+        let (number, rest) = self.0.split_at_checked(end)?;
+        self.0 = rest;
+        std::str::from_utf8(number).ok()?.parse().ok()
+    }
+
+    /// Reads and unescapes a JSON string.
+    fn string(&mut self) -> Option<Vec<u8>> {
+        self.0 = self.0.strip_prefix(b"\"")?;
+        let mut out = Vec::new();
+        loop {
+            let end = memchr::memchr2(b'"', b'\\', self.0)?;
+            out.extend_from_slice(self.0.get(..end)?);
+            let escaped = self.0.get(end)? == &b'\\';
+            self.0 = self.0.get(end + 1..)?;
+            if !escaped {
+                return Some(out);
+            }
+            let (kind, rest) = self.0.split_first()?;
+            self.0 = rest;
+            match kind {
+                b'n' => out.push(b'\n'),
+                b'r' => out.push(b'\r'),
+                b't' => out.push(b'\t'),
+                b'b' => out.push(8),
+                b'f' => out.push(12),
+                b'u' => {
+                    // Reject NUL, which some consumers would treat as the end of the string.
+                    let character = self.unicode_escape().filter(|character| *character != '\0')?;
+                    out.extend_from_slice(character.encode_utf8(&mut [0; 4]).as_bytes());
+                }
+                b'"' | b'\\' | b'/' => out.push(*kind),
+                _ => return None,
+            }
+        }
+    }
+
+    /// Decodes the digits after `\u`, including the second escape of a surrogate pair.
+    fn unicode_escape(&mut self) -> Option<char> {
+        let first = self.hex4()?;
+        let mut units = vec![first];
+        if (0xd800..0xdc00).contains(&first) {
+            self.word(b"\\u")?;
+            units.push(self.hex4()?);
+        }
+        char::decode_utf16(units).next()?.ok()
+    }
+
+    fn hex4(&mut self) -> Option<u16> {
+        let (digits, rest) = self.0.split_at_checked(4)?;
+        self.0 = rest;
+        u16::from_str_radix(std::str::from_utf8(digits).ok()?, 16).ok()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+
+    fn query(path: &str, document: &str) -> Option<Sample<'static>> {
+        Query { path: steps(path.strip_prefix('$').unwrap()).unwrap(), integer: false }
+            .run(document.as_bytes())
+    }
+
+    #[test]
+    fn escapes_in_keys_and_strings_are_decoded() {
+        assert_eq!(query(r"$.k\.y", r#"{"k":{"y":1},"k.y":"dot"}"#), Some(Sample::str(b"dot")));
+        assert_eq!(query("$.s", r#"{"s":"\u00e9\ud83d\ude00\n"}"#), Some(Sample::str("é😀\n".as_bytes())));
+    }
+
+    #[test]
+    fn arrays_yield_text_and_malformed_documents_nothing() {
+        assert_eq!(query("$.a", r#"{"a":[1, {"b":[]}] }"#), Some(Sample::str(br#"[1, {"b":[]}]"#)));
+        for broken in ["", "{", r#"{"a""#, r#"{"a":[1"#, r#"{"b":tru,"a":1}"#, r#"{"a":{}}"#] {
+            assert_eq!(query("$.a", broken), None, "{broken}");
+        }
+        assert_eq!(query("$.a", &format!("{{\"b\":{}1,\"a\":1}}", "[".repeat(100_000))), None);
+    }
+}

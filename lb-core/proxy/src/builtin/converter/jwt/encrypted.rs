@@ -1,0 +1,389 @@
+//! Decryption of JWE tokens in five-part compact form (RFC 7516), with the algorithms of RFC 7518
+//! sections 4 and 5.
+
+use super::allowed::Allowed;
+use crate::base::sample::encoding::BASE64_URL;
+use base64::Engine as _;
+use openssl::bn::{BigNum, BigNumContext};
+use openssl::derive::Deriver;
+use openssl::ec::{EcGroup, EcKey, EcPoint};
+use openssl::encrypt::Decrypter;
+use openssl::error::ErrorStack;
+use openssl::hash::{MessageDigest, hash};
+use openssl::memcmp;
+use openssl::nid::Nid;
+use openssl::pkey::{PKey, Private, Public};
+use openssl::rand::rand_bytes;
+use openssl::rsa::{Padding, Rsa};
+use openssl::sign::Signer;
+use openssl::symm::{Cipher, Crypter, Mode, decrypt, decrypt_aead};
+use serde_json::Value;
+use std::hint::black_box;
+
+/// Symmetric or private key for decrypting tokens.
+pub(super) enum DecryptionKey {
+    Secret(Vec<u8>),
+    Private(PKey<Private>),
+}
+
+/// Maximum length of a symmetric key in any algorithm, in bytes.
+const MAX_KEY_LEN: usize = 64;
+
+impl DecryptionKey {
+    /// Parses a JSON Web Key (RFC 7517) of type `oct`, `RSA` or `EC`.
+    pub(super) fn from_jwk(text: &[u8]) -> Option<Self> {
+        let jwk: Value = serde_json::from_slice(text).ok()?;
+        let number = |name| BigNum::from_slice(&field(&jwk, name)?).ok();
+        match jwk.get("kty")?.as_str()? {
+            "oct" => Some(Self::Secret(field(&jwk, "k")?)),
+            "RSA" => {
+                let all = (number("n")?, number("e")?, number("d")?);
+                let factors = (number("p")?, number("q")?);
+                let (n, e, d) = all;
+                let (p, q) = factors;
+                let rest = (number("dp")?, number("dq")?, number("qi")?);
+                let rsa = Rsa::from_private_components(n, e, d, p, q, rest.0, rest.1, rest.2).ok()?;
+                PKey::from_rsa(rsa).ok().map(Self::Private)
+            }
+            "EC" => {
+                let (group, point) = point(&jwk)?;
+                let key = EcKey::from_private_components(&group, &*number("d")?, &point).ok()?;
+                key.check_key().ok()?;
+                PKey::from_ec_key(key).ok().map(Self::Private)
+            }
+            _ => None,
+        }
+    }
+
+    /// Decrypts a token. Returns `None` if it is malformed or was not encrypted for this key.
+    pub(super) fn decrypt(&self, token: &[u8], allowed: &Allowed) -> Option<Vec<u8>> {
+        let parts: Vec<&[u8]> = token.splitn(6, |byte| *byte == b'.').collect();
+        let &[head, key, nonce, content, tag] = &parts[..] else { return None };
+        let part = |text: &[u8]| BASE64_URL.decode(text).ok();
+        let header: Value = serde_json::from_slice(&part(head)?).ok()?;
+        // Critical extensions (RFC 7516 4.1.13) and compressed content are unsupported.
+        if header.get("crit").is_some() || header.get("zip").is_some() {
+            return None;
+        }
+        if !allowed.includes(header.get("alg")?.as_str()?, header.get("enc")?.as_str()?) {
+            return None;
+        }
+        let wrapping = KeyManagement::of(header.get("alg")?.as_str()?)?;
+        let content_key = self.unwrap(wrapping, &header, &part(key)?)?;
+        let (nonce, content, tag) = (part(nonce)?, part(content)?, part(tag)?);
+        match ContentEncryption::of(header.get("enc")?.as_str()?)? {
+            ContentEncryption::Gcm(cipher) => decrypt_gcm(cipher, &content_key, &nonce, head, &content, &tag),
+            ContentEncryption::CbcHmac(cipher, digest) => {
+                let (mac_key, enc_key) = content_key.split_at_checked(cipher.key_len())?;
+                let fits = enc_key.len() == cipher.key_len() && nonce.len() == 16;
+                let length = (head.len() as u64 * 8).to_be_bytes();
+                let authenticated = [head, &nonce, &content, &length].concat();
+                let own = fits.then(|| mac(digest, mac_key, &authenticated)).flatten()?;
+                let own = own.get(..mac_key.len())?;
+                if own.len() != tag.len() || !memcmp::eq(own, &tag) {
+                    return None;
+                }
+                decrypt(cipher, enc_key, Some(&nonce), &content).ok()
+            }
+        }
+    }
+
+    /// Recovers the content encryption key.
+    fn unwrap(&self, wrapping: KeyManagement, header: &Value, wrapped: &[u8]) -> Option<Vec<u8>> {
+        let secret = || match self {
+            Self::Secret(secret) if secret.len() <= MAX_KEY_LEN => Some(secret),
+            _ => None,
+        };
+        match (wrapping, self) {
+            (KeyManagement::None, _) => secret().filter(|_| wrapped.is_empty()).cloned(),
+            (KeyManagement::Wrap(length), _) => {
+                unwrap_key(secret().filter(|key| key.len() == length)?, wrapped)
+            }
+            (KeyManagement::Gcm(length), _) => {
+                let key = secret().filter(|key| key.len() == length)?;
+                decrypt_gcm(gcm(length)?, key, &field(header, "iv")?, b"", wrapped, &field(header, "tag")?)
+            }
+            (KeyManagement::Pkcs1, Self::Private(key)) => {
+                unwrap_pkcs1(key, wrapped, ContentEncryption::of(header.get("enc")?.as_str()?)?.key_length())
+            }
+            (KeyManagement::Oaep(digest), Self::Private(key)) => {
+                let open = || -> Result<Vec<u8>, ErrorStack> {
+                    let mut decrypter = Decrypter::new(key)?;
+                    decrypter.set_rsa_padding(Padding::PKCS1_OAEP)?;
+                    decrypter.set_rsa_oaep_md(digest)?;
+                    decrypter.set_rsa_mgf1_md(digest)?;
+                    let mut opened = vec![0; decrypter.decrypt_len(wrapped)?];
+                    let length = decrypter.decrypt(wrapped, &mut opened)?;
+                    opened.truncate(length);
+                    Ok(opened)
+                };
+                key.rsa().ok().and_then(|_| open().ok())
+            }
+            (KeyManagement::Ecdh(length), Self::Private(key)) => {
+                let (group, point) = point(header.get("epk")?)?;
+                let own = key.ec_key().ok()?;
+                (own.group().curve_name() == group.curve_name()).then_some(())?;
+                let theirs = EcKey::from_public_key(&group, &point).ok()?;
+                let shared = agree(key, &PKey::from_ec_key(theirs).ok()?).ok()?;
+                // The derived key either unwraps the content key or is the content key itself. The `alg`
+                // header determines its length in the first case, and the `enc` header in the second.
+                let (name, length, wraps) = match length {
+                    Some(length) => (header.get("alg")?.as_str()?, length, true),
+                    None => {
+                        let name = header.get("enc")?.as_str()?;
+                        (name, ContentEncryption::of(name)?.key_length(), false)
+                    }
+                };
+                let derived = derive(&shared, name, header, length)?;
+                if wraps { unwrap_key(&derived, wrapped) } else { wrapped.is_empty().then_some(derived) }
+            }
+            _ => None,
+        }
+    }
+}
+
+/// Key management algorithm (`alg`), which conveys the content encryption key.
+#[derive(Clone, Copy)]
+enum KeyManagement {
+    /// Direct encryption (`"alg":"dir"`): the shared secret itself encrypts the content.
+    None,
+    /// AES key wrap (RFC 3394) such as `A128KW`, with the key length in bytes.
+    Wrap(usize),
+    /// AES-GCM key wrap such as `A128GCMKW`, with the key length in bytes.
+    Gcm(usize),
+    /// `RSA1_5`.
+    Pkcs1,
+    /// `RSA-OAEP`.
+    Oaep(MessageDigest),
+    /// `ECDH-ES`, with the length in bytes of the key-wrapping key; `None` for direct key
+    /// agreement.
+    Ecdh(Option<usize>),
+}
+
+impl KeyManagement {
+    fn of(name: &str) -> Option<Self> {
+        let bytes = |name: &str| match name {
+            "A128" => Some(16),
+            "A192" => Some(24),
+            "A256" => Some(32),
+            _ => None,
+        };
+        Some(match name {
+            "dir" => Self::None,
+            "RSA1_5" => Self::Pkcs1,
+            "RSA-OAEP" => Self::Oaep(MessageDigest::sha1()),
+            "RSA-OAEP-256" => Self::Oaep(MessageDigest::sha256()),
+            "ECDH-ES" => Self::Ecdh(None),
+            name => match (name.strip_prefix("ECDH-ES+"), name.strip_suffix("GCMKW")) {
+                (Some(rest), _) => Self::Ecdh(Some(bytes(rest.strip_suffix("KW")?)?)),
+                (_, Some(size)) => Self::Gcm(bytes(size)?),
+                _ => Self::Wrap(bytes(name.strip_suffix("KW")?)?),
+            },
+        })
+    }
+}
+
+/// Content encryption algorithm (`enc`).
+enum ContentEncryption {
+    Gcm(Cipher),
+    /// AES-CBC, authenticated by an HMAC with the given digest.
+    CbcHmac(Cipher, MessageDigest),
+}
+
+impl ContentEncryption {
+    fn of(name: &str) -> Option<Self> {
+        Some(match name {
+            "A128GCM" => Self::Gcm(Cipher::aes_128_gcm()),
+            "A192GCM" => Self::Gcm(Cipher::aes_192_gcm()),
+            "A256GCM" => Self::Gcm(Cipher::aes_256_gcm()),
+            "A128CBC-HS256" => Self::CbcHmac(Cipher::aes_128_cbc(), MessageDigest::sha256()),
+            "A192CBC-HS384" => Self::CbcHmac(Cipher::aes_192_cbc(), MessageDigest::sha384()),
+            "A256CBC-HS512" => Self::CbcHmac(Cipher::aes_256_cbc(), MessageDigest::sha512()),
+            _ => return None,
+        })
+    }
+
+    fn key_length(&self) -> usize {
+        match self {
+            Self::Gcm(cipher) => cipher.key_len(),
+            Self::CbcHmac(cipher, _) => 2 * cipher.key_len(),
+        }
+    }
+}
+
+/// Decrypts a key of `length` bytes with RSAES-PKCS1-v1_5. Invalid padding yields a random key, without a branch
+/// on the plaintext, so that a client cannot distinguish it from a wrong authentication tag (RFC 7516 11.5).
+fn unwrap_pkcs1(key: &PKey<Private>, wrapped: &[u8], length: usize) -> Option<Vec<u8>> {
+    let rsa = key.rsa().ok().filter(|rsa| rsa.size() as usize == wrapped.len())?;
+    let (mut block, mut random) = (vec![0; wrapped.len()], vec![0; length]);
+    rand_bytes(&mut random).ok()?;
+    rsa.private_decrypt(wrapped, &mut block, Padding::NONE).ok()?;
+    // The block is 0, 2, at least eight non-zero bytes, 0 and the key (RFC 8017 7.2.2).
+    let (head, found) = block.split_at(block.len().checked_sub(length).filter(|head| *head >= 11)?);
+    let [first, kind, padding @ .., separator] = head else { return None };
+    let mask_if_zero = |byte: u8| black_box((u16::from(byte).wrapping_sub(1) >> 8) as u8);
+    let errors =
+        padding.iter().fold(first | (kind ^ 2) | separator, |errors, byte| errors | mask_if_zero(*byte));
+    let valid = mask_if_zero(errors);
+    Some(found.iter().zip(random).map(|(found, random)| (found & valid) | (random & !valid)).collect())
+}
+
+fn gcm(length: usize) -> Option<Cipher> {
+    match length {
+        16 => Some(Cipher::aes_128_gcm()),
+        24 => Some(Cipher::aes_192_gcm()),
+        32 => Some(Cipher::aes_256_gcm()),
+        _ => None,
+    }
+}
+
+/// Decodes a base64url member of a JSON object.
+fn field(of: &Value, name: &str) -> Option<Vec<u8>> {
+    BASE64_URL.decode(of.get(name)?.as_str()?).ok()
+}
+
+fn mac(digest: MessageDigest, key: &[u8], bytes: &[u8]) -> Option<Vec<u8>> {
+    let key = PKey::hmac(key).ok()?;
+    Signer::new(digest, &key).ok()?.sign_oneshot_to_vec(bytes).ok()
+}
+
+fn decrypt_gcm(
+    cipher: Cipher,
+    key: &[u8],
+    nonce: &[u8],
+    authenticated: &[u8],
+    content: &[u8],
+    tag: &[u8],
+) -> Option<Vec<u8>> {
+    let fits = key.len() == cipher.key_len() && nonce.len() == 12 && tag.len() == 16;
+    fits.then(|| decrypt_aead(cipher, key, Some(nonce), authenticated, content, tag).ok()).flatten()
+}
+
+/// Parses the curve and public point of an EC JSON Web Key.
+fn point(jwk: &Value) -> Option<(EcGroup, EcPoint)> {
+    let curve = match jwk.get("crv")?.as_str()? {
+        "P-256" => Nid::X9_62_PRIME256V1,
+        "P-384" => Nid::SECP384R1,
+        "P-521" => Nid::SECP521R1,
+        _ => return None,
+    };
+    let number = |name| BigNum::from_slice(&field(jwk, name)?).ok();
+    let group = EcGroup::from_curve_name(curve).ok()?;
+    // Reject points that are not on the curve: an invalid-curve attack would leak the private key.
+    let key = EcKey::from_public_key_affine_coordinates(&group, &*number("x")?, &*number("y")?).ok()?;
+    let mut context = BigNumContext::new().ok()?;
+    let point = key.public_key().to_owned(&group).ok()?;
+    point.is_on_curve(&group, &mut context).ok()?.then_some((group, point))
+}
+
+fn agree(own: &PKey<Private>, theirs: &PKey<Public>) -> Result<Vec<u8>, ErrorStack> {
+    let mut deriver = Deriver::new(own)?;
+    deriver.set_peer(theirs)?;
+    deriver.derive_to_vec()
+}
+
+/// Derives a key of `length` bytes from the ECDH shared secret with Concat KDF (RFC 7518 4.6.2).
+fn derive(shared: &[u8], name: &str, header: &Value, length: usize) -> Option<Vec<u8>> {
+    let counted =
+        |bytes: &[u8]| [&u32::try_from(bytes.len()).unwrap_or(u32::MAX).to_be_bytes(), bytes].concat();
+    let party = |name| match header.get(name) {
+        Some(_) => field(header, name),
+        None => Some(Vec::new()),
+    };
+    let about = [counted(name.as_bytes()), counted(&party("apu")?), counted(&party("apv")?)].concat();
+    let bits = u32::try_from(length * 8).ok()?.to_be_bytes();
+    let mut key = Vec::new();
+    for round in 1_u32.. {
+        if key.len() >= length {
+            break;
+        }
+        let input = [&round.to_be_bytes(), shared, &about, &bits].concat();
+        key.extend_from_slice(&hash(MessageDigest::sha256(), &input).ok()?);
+    }
+    key.truncate(length);
+    Some(key)
+}
+
+/// Unwraps a key (RFC 3394 2.2.2).
+fn unwrap_key(key: &[u8], wrapped: &[u8]) -> Option<Vec<u8>> {
+    let cipher = match key.len() {
+        16 => Cipher::aes_128_ecb(),
+        24 => Cipher::aes_192_ecb(),
+        32 => Cipher::aes_256_ecb(),
+        _ => return None,
+    };
+    if !wrapped.len().is_multiple_of(8) || !(24..=MAX_KEY_LEN + 8).contains(&wrapped.len()) {
+        return None;
+    }
+    let (check, blocks) = wrapped.split_at(8);
+    let (mut check, mut blocks) = (check.to_vec(), blocks.to_vec());
+    let count = blocks.len() / 8;
+    for step in (1..=6 * count).rev() {
+        let at = (step - 1) % count * 8;
+        for (byte, turn) in check.iter_mut().zip((step as u64).to_be_bytes()) {
+            *byte ^= turn;
+        }
+        let mut crypter = Crypter::new(cipher, Mode::Decrypt, key, None).ok()?;
+        crypter.pad(false);
+        let mut block = [0; 32];
+        crypter.update(&[&check, blocks.get(at..at + 8)?].concat(), &mut block).ok()?;
+        check.copy_from_slice(&block[..8]);
+        blocks.get_mut(at..at + 8)?.copy_from_slice(&block[8..16]);
+    }
+    memcmp::eq(&check, &[0xA6; 8]).then_some(blocks)
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+
+    /// Test tokens produced by an independent implementation, with their keys.
+    const TOKENS: &str = include_str!("../../testdata/encrypted-tokens.json");
+
+    #[test]
+    fn tokens_decrypt_only_with_the_right_key() {
+        let all: Value = serde_json::from_str(TOKENS).unwrap();
+        let key = |name: &str| match name.strip_prefix("oct") {
+            Some(length) => DecryptionKey::Secret((0..length.parse().unwrap()).collect()),
+            None => {
+                let jwk = all.get(name).or_else(|| all["ec"].get(name)).unwrap();
+                DecryptionKey::from_jwk(jwk.to_string().as_bytes()).unwrap()
+            }
+        };
+        for token in all["tokens"].as_array().unwrap() {
+            let [name, algorithm, _, text] = [0, 1, 2, 3].map(|index| token[index].as_str().unwrap());
+            let opened = key(name).decrypt(text.as_bytes(), &Allowed::default());
+            if algorithm == "RSA1_5" {
+                assert_eq!(opened, None);
+                continue;
+            }
+            assert_eq!(opened.as_deref(), Some(&br#"{"sub":"lb"}"#[..]), "{token}");
+            assert_eq!(
+                DecryptionKey::Secret(vec![7; 32]).decrypt(text.as_bytes(), &Allowed::default()),
+                None,
+                "{token}"
+            );
+            // Changing one character of any part must make decryption fail.
+            for (at, _) in text.match_indices('.').map(|(at, dot)| (at - 2, dot)).filter(|(at, _)| *at > 2) {
+                let mut other = text.as_bytes().to_vec();
+                if other[at] != b'.' {
+                    other[at] = if other[at] == b'A' { b'B' } else { b'A' };
+                    assert_eq!(key(name).decrypt(&other, &Allowed::default()), None, "{token} {at}");
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn malformed_tokens_and_keys_are_rejected() {
+        let decryption_key = DecryptionKey::Secret(vec![0; 16]);
+        for text in ["", "....", "a.b.c.d.e", "e30.e30.e30.e30.e30", "e30....", "a.b.c"] {
+            assert_eq!(decryption_key.decrypt(text.as_bytes(), &Allowed::default()), None, "{text}");
+        }
+        assert!(
+            DecryptionKey::from_jwk(b"{}").is_none()
+                && DecryptionKey::from_jwk(br#"{"kty":"RSA"}"#).is_none()
+        );
+    }
+}

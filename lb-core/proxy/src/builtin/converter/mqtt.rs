@@ -1,0 +1,450 @@
+//! Converters for the CONNECT and CONNACK packets of MQTT 3.1, 3.1.1 and 5.0.
+
+use super::fix::{final_result, need_more_data};
+use crate::base::sample::{Sample, Type};
+use crate::model::sample::converter::{ConverterSpec, convert, with};
+use PropertyScope::{Connack, Connect, Will};
+
+pub(super) const ROWS: &[ConverterSpec] = &[
+    convert("mqtt_is_valid", Type::Bin, Type::Bool, |_, _| {
+        with((), |(), input, exchange| match packet(&input.into_bytes()) {
+            Ok(_) => final_result(true, exchange),
+            Err(ParseError::Invalid) => final_result(false, exchange),
+            Err(ParseError::Incomplete) => need_more_data(exchange),
+        })
+    }),
+    convert("mqtt_field_value", Type::Bin, Type::Str, |args, _| {
+        let (kind_name, name) = (args.required(0)?, args.text(1).unwrap_or_default());
+        let kind = kind(kind_name).ok_or_else(|| format!("Unknown MQTT type '{kind_name}'"))?;
+        let field = field(kind, name)
+            .ok_or_else(|| format!("Unknown MQTT field name '{name}' for packet type '{kind_name}'"))?;
+        with((kind, field), |(kind, field), input, exchange| match packet(&input.into_bytes()) {
+            Ok(packet) if packet.kind == *kind => packet.value(*field).map(|value| match value {
+                Value::Number(number) => Sample::owned(number.to_string().into_bytes()),
+                Value::Text(text) => Sample::owned(text.to_vec()),
+            }),
+            Err(ParseError::Incomplete) => need_more_data(exchange),
+            _ => None,
+        })
+    }),
+];
+
+const CONNECT: u8 = 1;
+const CONNACK: u8 = 2;
+
+/// A field that `mqtt_field_value` can extract.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Field {
+    Flags,
+    ProtocolName,
+    ProtocolVersion,
+    ClientIdentifier,
+    WillTopic,
+    WillPayload,
+    Username,
+    Password,
+    Keepalive,
+    ReasonCode,
+    /// An MQTT 5.0 property, by identifier.
+    Property(u8),
+}
+
+/// Field names and the packet type that contains each; 0 means both CONNECT and CONNACK.
+const FIELDS: [(&str, u8, Field); 10] = [
+    ("flags", 0, Field::Flags),
+    ("protocol_name", CONNECT, Field::ProtocolName),
+    ("protocol_version", 0, Field::ProtocolVersion),
+    ("client_identifier", CONNECT, Field::ClientIdentifier),
+    ("will_topic", CONNECT, Field::WillTopic),
+    ("will_payload", CONNECT, Field::WillPayload),
+    ("username", CONNECT, Field::Username),
+    ("password", CONNECT, Field::Password),
+    ("keepalive", CONNECT, Field::Keepalive),
+    ("reason_code", CONNACK, Field::ReasonCode),
+];
+
+/// Packet type names, starting at type 1.
+const PACKET_TYPES: [&str; 15] = [
+    "connect",
+    "connack",
+    "publish",
+    "puback",
+    "pubrec",
+    "pubrel",
+    "pubcomp",
+    "subscribe",
+    "suback",
+    "unsubscribe",
+    "unsuback",
+    "pingreq",
+    "pingresp",
+    "disconnect",
+    "auth",
+];
+
+fn kind(name: &str) -> Option<u8> {
+    (1..=15)
+        .zip(PACKET_TYPES)
+        .find(|(number, known)| known.eq_ignore_ascii_case(name) || number.to_string() == name)
+        .map(|found| found.0)
+}
+
+fn field(kind: u8, name: &str) -> Option<Field> {
+    let named = FIELDS
+        .iter()
+        .find(|row| (row.1 == kind || (row.1 == 0 && kind <= CONNACK)) && row.0.eq_ignore_ascii_case(name));
+    let property = || {
+        let rows = PROPERTIES.iter().filter(|row| {
+            row.packets.contains(&PropertyScope::of_head(kind))
+                || (kind == CONNECT && row.packets.contains(&PropertyScope::Will))
+        });
+        { rows }.find(|row| row.id.to_string() == name).map(|row| Field::Property(row.id))
+    };
+    named.map(|row| row.2).or_else(property)
+}
+
+/// Part of a packet in which a property may appear.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum PropertyScope {
+    Connect,
+    Will,
+    Connack,
+    Nowhere,
+}
+
+impl PropertyScope {
+    fn of_head(kind: u8) -> Self {
+        match kind {
+            CONNECT => Self::Connect,
+            CONNACK => Self::Connack,
+            _ => Self::Nowhere,
+        }
+    }
+}
+
+/// Data type of a property value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum PropertyType {
+    /// One byte that must be 0 or 1.
+    Bool,
+    /// A two-byte integer.
+    Short,
+    /// A non-zero two-byte integer.
+    ShortAbove0,
+    /// A four-byte integer.
+    Long,
+    /// A non-zero four-byte integer.
+    LongAbove0,
+    /// A length-prefixed string or binary data.
+    Text,
+    /// A pair of strings. The property may be repeated.
+    Pair,
+}
+
+struct Property {
+    id: u8,
+    form: PropertyType,
+    packets: &'static [PropertyScope],
+}
+
+const fn row(id: u8, form: PropertyType, packets: &'static [PropertyScope]) -> Property {
+    Property { id, form, packets }
+}
+
+/// MQTT 5.0 properties (section 2.2.2.2 of the specification).
+const PROPERTIES: &[Property] = &[
+    row(1, PropertyType::Bool, &[Will]),
+    row(2, PropertyType::Long, &[Will]),
+    row(3, PropertyType::Text, &[Will]),
+    row(8, PropertyType::Text, &[Will]),
+    row(9, PropertyType::Text, &[Will]),
+    row(17, PropertyType::Long, &[Connect, Connack]),
+    row(18, PropertyType::Text, &[Connack]),
+    row(19, PropertyType::Short, &[Connack]),
+    row(21, PropertyType::Text, &[Connect, Connack]),
+    row(22, PropertyType::Text, &[Connect, Connack]),
+    row(23, PropertyType::Bool, &[Connect]),
+    row(24, PropertyType::Long, &[Will]),
+    row(25, PropertyType::Bool, &[Connect]),
+    row(26, PropertyType::Text, &[Connack]),
+    row(28, PropertyType::Text, &[Connack]),
+    row(31, PropertyType::Text, &[Connack]),
+    row(33, PropertyType::ShortAbove0, &[Connect, Connack]),
+    row(34, PropertyType::Short, &[Connect, Connack]),
+    row(36, PropertyType::Bool, &[Connack]),
+    row(37, PropertyType::Bool, &[Connack]),
+    row(38, PropertyType::Pair, &[Connect, Will, Connack]),
+    row(39, PropertyType::LongAbove0, &[Connect, Connack]),
+    row(40, PropertyType::Bool, &[Connack]),
+    row(41, PropertyType::Bool, &[Connack]),
+    row(42, PropertyType::Bool, &[Connack]),
+];
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Value<'a> {
+    Number(u32),
+    Text(&'a [u8]),
+}
+
+/// Error from parsing an MQTT packet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum ParseError {
+    /// The data is not a valid CONNECT or CONNACK packet.
+    Invalid,
+    /// The packet is truncated; more data may arrive.
+    Incomplete,
+}
+
+/// A parsed packet: its type and its fields in wire order.
+#[derive(Debug, Default)]
+struct Packet<'a> {
+    kind: u8,
+    fields: Vec<(Field, Value<'a>)>,
+}
+
+impl<'a> Packet<'a> {
+    fn value(&self, field: Field) -> Option<Value<'a>> {
+        self.fields.iter().find(|found| found.0 == field).map(|found| found.1)
+    }
+
+    fn number(&mut self, field: Field, value: impl Into<u32>) {
+        self.fields.push((field, Value::Number(value.into())));
+    }
+
+    fn text(&mut self, field: Field, reader: &mut Reader<'a>) -> Option<()> {
+        self.fields.push((field, Value::Text(reader.text()?)));
+        Some(())
+    }
+
+    /// Parses a property list. As in HAProxy, absent numeric properties read as 0.
+    fn properties(&mut self, reader: &mut Reader<'a>, place: PropertyScope) -> Option<()> {
+        let length = reader.length()?;
+        let mut reader = Reader(reader.take(length)?);
+        let first = self.fields.len();
+        while !reader.0.is_empty() {
+            let id = reader.byte()?;
+            let row = PROPERTIES.iter().find(|row| row.id == id && row.packets.contains(&place))?;
+            let value = match row.form {
+                PropertyType::Bool => Value::Number(u32::from(reader.byte().filter(|value| *value < 2)?)),
+                PropertyType::Short => Value::Number(u32::from(reader.short()?)),
+                PropertyType::ShortAbove0 => {
+                    Value::Number(u32::from(reader.short().filter(|value| *value > 0)?))
+                }
+                PropertyType::Long => Value::Number(reader.long()?),
+                PropertyType::LongAbove0 => Value::Number(reader.long().filter(|value| *value > 0)?),
+                PropertyType::Text => Value::Text(reader.text()?),
+                PropertyType::Pair => {
+                    reader.text()?;
+                    reader.text()?;
+                    continue;
+                }
+            };
+            let field = Field::Property(id);
+            if self.fields.get(first..)?.iter().any(|found| found.0 == field) {
+                return None;
+            }
+            self.fields.push((field, value));
+        }
+        for row in PROPERTIES.iter().filter(|row| row.packets.contains(&place)) {
+            let is_number = !matches!(row.form, PropertyType::Text | PropertyType::Pair);
+            if is_number && self.value(Field::Property(row.id)).is_none() {
+                self.number(Field::Property(row.id), 0_u8);
+            }
+        }
+        Some(())
+    }
+}
+
+/// Cursor over the unread bytes of a packet.
+struct Reader<'a>(&'a [u8]);
+
+impl<'a> Reader<'a> {
+    fn take(&mut self, length: usize) -> Option<&'a [u8]> {
+        let (taken, rest) = self.0.split_at_checked(length)?;
+        self.0 = rest;
+        Some(taken)
+    }
+
+    fn byte(&mut self) -> Option<u8> {
+        self.take(1)?.first().copied()
+    }
+
+    fn short(&mut self) -> Option<u16> {
+        Some(u16::from_be_bytes(self.take(2)?.try_into().ok()?))
+    }
+
+    fn long(&mut self) -> Option<u32> {
+        Some(u32::from_be_bytes(self.take(4)?.try_into().ok()?))
+    }
+
+    fn text(&mut self) -> Option<&'a [u8]> {
+        let length = self.short()?;
+        self.take(length.into())
+    }
+
+    /// Reads a variable byte integer: one to four bytes of seven bits each, least significant
+    /// first.
+    fn length(&mut self) -> Option<usize> {
+        let mut length = 0;
+        for place in 0..4 {
+            let byte = self.byte()?;
+            length |= usize::from(byte & 0x7f) << (7 * place);
+            if byte < 0x80 {
+                return Some(length);
+            }
+        }
+        None
+    }
+}
+
+/// Parses the MQTT packet at the start of `bytes`. Unlike HAProxy, lb never reads past the declared length
+/// of a CONNACK packet into the data that follows it.
+fn packet(bytes: &[u8]) -> Result<Packet<'_>, ParseError> {
+    let mut reader = Reader(bytes);
+    let first = reader.byte().filter(|_| bytes.len() > 1).ok_or(ParseError::Incomplete)?;
+    let length = reader.length().ok_or(ParseError::Invalid)?;
+    let packet = Packet { kind: first >> 4, fields: Vec::new() };
+    // The fixed header flags of CONNECT and CONNACK must be zero.
+    if !matches!(packet.kind, CONNECT | CONNACK) || first & 0xf != 0 {
+        return Err(ParseError::Invalid);
+    }
+    let body = Reader(reader.take(length).ok_or(ParseError::Incomplete)?);
+    let read = if packet.kind == CONNECT { connect(packet, body) } else { connack(packet, body) };
+    read.ok_or(ParseError::Invalid)
+}
+
+fn connect<'a>(mut packet: Packet<'a>, mut reader: Reader<'a>) -> Option<Packet<'a>> {
+    let name = reader.text()?;
+    if !name.eq_ignore_ascii_case(b"MQTT") && !name.eq_ignore_ascii_case(b"MQIsdp") {
+        return None;
+    }
+    packet.fields.push((Field::ProtocolName, Value::Text(name)));
+    let version = reader.byte().filter(|version| (3..=5).contains(version))?;
+    packet.number(Field::ProtocolVersion, version);
+    let flags = reader.byte().filter(|flags| flags & 1 == 0)?;
+    packet.number(Field::Flags, flags);
+    let keepalive = reader.short()?;
+    packet.number(Field::Keepalive, keepalive);
+    if version == 5 {
+        packet.properties(&mut reader, Connect)?;
+    }
+    packet.text(Field::ClientIdentifier, &mut reader)?;
+    if flags & 0x04 != 0 {
+        if version == 5 {
+            packet.properties(&mut reader, Will)?;
+        }
+        packet.text(Field::WillTopic, &mut reader)?;
+        packet.text(Field::WillPayload, &mut reader)?;
+    }
+    for (flag, field) in [(0x80, Field::Username), (0x40, Field::Password)] {
+        if flags & flag != 0 {
+            packet.text(field, &mut reader)?;
+        }
+    }
+    reader.0.is_empty().then_some(packet)
+}
+
+fn connack<'a>(mut packet: Packet<'a>, mut reader: Reader<'a>) -> Option<Packet<'a>> {
+    let flags = reader.byte().filter(|flags| *flags < 2)?;
+    packet.number(Field::Flags, flags);
+    let reason = reader.byte()?;
+    packet.number(Field::ReasonCode, reason);
+    // A CONNACK does not state the MQTT version. Only MQTT 5.0 has more bytes after the reason code: a
+    // property list, which takes at least one byte even when empty.
+    let version: u8 = if reader.0.is_empty() { 4 } else { 5 };
+    packet.number(Field::ProtocolVersion, version);
+    if version == 5 {
+        packet.properties(&mut reader, Connack)?;
+    }
+    reader.0.is_empty().then_some(packet)
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used, clippy::panic)]
+mod tests {
+    use super::*;
+    use crate::model::rule::Verdict;
+    use crate::testing::{exchange, http_frontend};
+    use proptest::prelude::*;
+
+    #[test]
+    fn packets_are_read_as_haproxy_reads_them() {
+        let values = |kind: &str, names: &[&str]| {
+            let one = |name: &&str| format!("%[var(txn.b),mqtt_field_value({kind},{name})]");
+            names.iter().map(one).collect::<Vec<_>>().join("|")
+        };
+        let names: Vec<&str> = FIELDS.iter().map(|row| row.0).collect();
+        let connect = values("connect", &[&names[..1], &names[1..9]].concat());
+        let properties =
+            values("1", &["17", "33", "39", "34", "25", "23", "21", "22", "1", "2", "3", "8", "9"]);
+        let connack = values(
+            "CONNACK",
+            &[
+                "flags",
+                "protocol_version",
+                "Reason_Code",
+                "17",
+                "33",
+                "36",
+                "37",
+                "39",
+                "18",
+                "34",
+                "31",
+                "40",
+                "41",
+                "42",
+                "19",
+                "26",
+                "28",
+                "21",
+                "22",
+            ],
+        );
+        let frontend = http_frontend(&format!(
+            " http-request set-var(txn.b) req.fhdr(x),b64dec\n \
+             http-request return status 200 content-type a/b lf-string \"<%[var(txn.b),mqtt_is_valid]> {connect}\" if {{ path /m }}\n \
+             http-request return status 200 content-type a/b lf-string \"{properties}\" if {{ path /p }}\n \
+             http-request return status 200 content-type a/b lf-string \"<%[var(txn.b),mqtt_is_valid]> {connack}\""
+        ));
+        let mut wrong = Vec::new();
+        for line in include_str!("../testdata/mqtt-3.2.26.tsv").lines().skip(1) {
+            let [path, packet, expected] = line.split('\t').collect::<Vec<_>>()[..] else { panic!("{line}") };
+            let head = format!("GET /{path} HTTP/1.1\r\nx: {packet}\r\n\r\n");
+            let mut exchange = exchange(frontend.clone(), head.as_bytes());
+            let Verdict::Reply(reply) = frontend.rules.http_request.run(&mut exchange) else {
+                panic!("{line}")
+            };
+            let found = String::from_utf8_lossy(&reply.message.body).into_owned();
+            if found != expected {
+                wrong.push(format!("{line} but {found}"));
+            }
+        }
+        assert!(wrong.is_empty(), "{} differ:\n{}", wrong.len(), wrong.join("\n"));
+    }
+
+    #[test]
+    fn unknown_fields_are_refused() {
+        for (kind_name, name) in [
+            ("connect", "foo"),
+            ("connect", "99"),
+            ("connect", "017"),
+            ("connack", "username"),
+            ("publish", "flags"),
+            ("3", "17"),
+        ] {
+            assert_eq!(field(kind(kind_name).unwrap(), name), None, "{kind_name} {name}");
+        }
+        assert_eq!((kind("foo"), kind("0"), kind("16")), (None, None, None));
+    }
+
+    proptest! {
+        #[test]
+        fn arbitrary_input_does_not_panic(mut bytes in proptest::collection::vec(prop_oneof![0..9_u8, any::<u8>()], 0..99), ack: bool) {
+            let _ = packet(&bytes);
+            let start = if ack { &b"\x20\x30\0\0"[..] } else { b"\x10\x30\0\x04MQTT\x05\x06\0\0" };
+            bytes.splice(0..0, start.iter().copied());
+            let _ = packet(&bytes);
+        }
+    }
+}

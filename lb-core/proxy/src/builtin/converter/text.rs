@@ -1,0 +1,247 @@
+//! String converters: case, trimming, fields, words and regex substitution.
+
+use crate::base::pattern::Pattern;
+use crate::base::sample::{Sample, Type};
+use crate::model::sample::VarKey;
+use crate::model::sample::converter::{Built, ConverterSpec, convert, plain, with};
+use crate::model::sample::fetch::Args;
+use haproxy_cfg_parser::raw;
+use std::borrow::Cow;
+
+pub(super) const ROWS: &[ConverterSpec] = &[
+    convert("reverse_dom", Type::Str, Type::Str, |_, _| {
+        plain(|input| {
+            let name = input.into_bytes();
+            let labels: Vec<&[u8]> =
+                name.strip_suffix(b".").unwrap_or(&name).rsplit(|byte| *byte == b'.').collect();
+            labels.iter().all(|label| !label.is_empty()).then(|| Sample::owned(labels.join(&b'.')))
+        })
+    }),
+    convert("lower", Type::Str, Type::Str, |_, _| {
+        plain(|input| {
+            Some(Sample::Str(convert_case(
+                input.into_bytes(),
+                u8::is_ascii_uppercase,
+                <[u8]>::make_ascii_lowercase,
+            )))
+        })
+    }),
+    convert("upper", Type::Str, Type::Str, |_, _| {
+        plain(|input| {
+            Some(Sample::Str(convert_case(
+                input.into_bytes(),
+                u8::is_ascii_lowercase,
+                <[u8]>::make_ascii_uppercase,
+            )))
+        })
+    }),
+    convert("length", Type::Str, Type::Int, |_, _| {
+        plain(|input| Some(Sample::int(input.into_bytes().len())))
+    }),
+    convert("ltrim", Type::Str, Type::Str, |args, _| {
+        with(raw::bytes(args.required(0)?).into_owned(), |set, input, _| {
+            let text = input.into_bytes();
+            let start = text.iter().position(|byte| !set.contains(byte)).unwrap_or(text.len());
+            Some(Sample::Str(slice(text, start, usize::MAX)))
+        })
+    }),
+    convert("rtrim", Type::Str, Type::Str, |args, _| {
+        with(raw::bytes(args.required(0)?).into_owned(), |set, input, _| {
+            let text = input.into_bytes();
+            let end = text.iter().rposition(|byte| !set.contains(byte)).map_or(0, |last| last + 1);
+            Some(Sample::Str(slice(text, 0, end)))
+        })
+    }),
+    convert("cut_crlf", Type::Str, Type::Str, |_, _| {
+        plain(|input| {
+            let text = input.into_bytes();
+            let end = memchr::memchr2(b'\r', b'\n', &text).unwrap_or(text.len());
+            Some(Sample::Str(slice(text, 0, end)))
+        })
+    }),
+    convert("reverse", Type::Str, Type::Str, |_, _| {
+        plain(|input| Some(Sample::owned(input.into_bytes().iter().rev().copied().collect())))
+    }),
+    convert("field", Type::Str, Type::Str, |args, _| Built::Ok(Box::new(FieldSelector::new(args, false)?))),
+    convert("word", Type::Str, Type::Str, |args, _| Built::Ok(Box::new(FieldSelector::new(args, true)?))),
+    convert("strcmp", Type::Str, Type::Int, |args, _| {
+        with(variable(args)?, |key, input, exchange| {
+            let (left, right) = (input.into_bytes(), exchange.var(*key)?.cast(Type::Str)?.into_bytes());
+            Some(Sample::Int(compare(&left, &right)))
+        })
+    }),
+    // Accept any input type: a cast to string would truncate binary input, such as a signature, at its
+    // first NUL byte.
+    convert("secure_memcmp", Type::Any, Type::Bool, |args, _| {
+        with(variable(args)?, |key, input, exchange| {
+            let (left, right) = (input.into_bin()?, exchange.var(*key)?.into_bin()?);
+            let same = left.len() == right.len()
+                && left.iter().zip(&*right).fold(0, |differs, (a, b)| differs | (a ^ b)) == 0;
+            Some(Sample::Bool(same))
+        })
+    }),
+    convert("concat", Type::Str, Type::Str, |args, _| {
+        let start = raw::bytes(args.text(0).unwrap_or_default()).into_owned();
+        let end = raw::bytes(args.text(2).unwrap_or_default()).into_owned();
+        with((start, args.var(1)?, end), |(start, key, end), input, exchange| {
+            let mut out = input.into_bytes().into_owned();
+            out.extend_from_slice(start);
+            if let Some(value) = key.and_then(|key| exchange.var(key)?.cast(Type::Str)) {
+                value.write_text(&mut out);
+            }
+            out.extend_from_slice(end);
+            Some(Sample::owned(out))
+        })
+    }),
+    convert("add_item", Type::Str, Type::Str, |args, _| {
+        let delimiter = raw::bytes(args.required(0)?).into_owned();
+        let suffix = raw::bytes(args.text(2).unwrap_or_default()).into_owned();
+        with((delimiter, args.var(1)?, suffix), |(delimiter, key, suffix), input, exchange| {
+            let mut out = input.into_bytes().into_owned();
+            let value = key.and_then(|key| exchange.var(key)?.cast(Type::Str));
+            let value = value.map(Sample::into_bytes).unwrap_or_default();
+            if value.is_empty() && suffix.is_empty() {
+                return Some(Sample::owned(out));
+            }
+            if !out.is_empty() {
+                out.extend_from_slice(delimiter);
+            }
+            out.extend_from_slice(&value);
+            out.extend_from_slice(suffix);
+            Some(Sample::owned(out))
+        })
+    }),
+    convert("regsub", Type::Str, Type::Str, regsub),
+    convert("host_only", Type::Str, Type::Str, |_, _| {
+        plain(|input| {
+            let text = input.into_bytes();
+            let end = host_end(&text);
+            let host = slice(text, 0, end);
+            Some(Sample::Str(convert_case(host, u8::is_ascii_uppercase, <[u8]>::make_ascii_lowercase)))
+        })
+    }),
+    convert("port_only", Type::Str, Type::Int, |_, _| {
+        plain(|input| {
+            let text = input.into_bytes();
+            let port = text.get(host_end(&text) + 1..).unwrap_or_default();
+            // Like HAProxy, do not check that the port consists of digits. Other bytes give a meaningless
+            // number.
+            let number = port.iter().fold(0u32, |number, byte| {
+                number.wrapping_mul(10).wrapping_add(u32::from(*byte).wrapping_sub(u32::from(b'0')))
+            });
+            Some(Sample::int(number))
+        })
+    }),
+];
+
+/// Converts the case of the text, copying it only if a byte changes.
+fn convert_case<'a>(text: Cow<'a, [u8]>, needed: fn(&u8) -> bool, apply: fn(&mut [u8])) -> Cow<'a, [u8]> {
+    if !text.iter().any(needed) {
+        return text;
+    }
+    let mut text = text.into_owned();
+    apply(&mut text);
+    Cow::Owned(text)
+}
+
+/// Returns the bytes from `start` to `end`, clamped to the length of the text.
+pub(super) fn slice(text: Cow<'_, [u8]>, start: usize, end: usize) -> Cow<'_, [u8]> {
+    let end = end.min(text.len());
+    match text {
+        Cow::Borrowed(text) => Cow::Borrowed(text.get(start..end).unwrap_or_default()),
+        Cow::Owned(text) => Cow::Owned(text.get(start..end).unwrap_or_default().to_vec()),
+    }
+}
+
+fn variable(args: &Args<'_>) -> Result<VarKey, String> {
+    args.var(0)?.ok_or_else(|| "missing variable name".into())
+}
+
+/// Compares like `strncmp`, breaking ties by length.
+fn compare(left: &[u8], right: &[u8]) -> i64 {
+    match left.iter().zip(right).find(|(a, b)| a != b) {
+        Some((a, b)) => i64::from(*a) - i64::from(*b),
+        None => match left.len().cmp(&right.len()) {
+            std::cmp::Ordering::Less => -1,
+            std::cmp::Ordering::Equal => 0,
+            std::cmp::Ordering::Greater => 1,
+        },
+    }
+}
+
+/// Returns the end of the host in `host[:port]`: the last colon outside brackets.
+fn host_end(text: &[u8]) -> usize {
+    let after = if text.first() == Some(&b'[') { memchr::memchr(b']', text).unwrap_or(0) } else { 0 };
+    let rest = text.get(after..).unwrap_or_default();
+    memchr::memrchr(b':', rest).map_or(text.len(), |colon| after + colon)
+}
+
+/// The `field` and `word` converters, which split text at delimiters. They return `count` fields starting at
+/// `index`. The first field is 1 and the last is -1. A `count` of 0 selects all remaining fields.
+struct FieldSelector {
+    index: i64,
+    delimiters: Vec<u8>,
+    count: usize,
+    /// Whether consecutive delimiters count as one, as for `word`.
+    skip_empty: bool,
+}
+
+impl FieldSelector {
+    fn new(args: &Args<'_>, skip_empty: bool) -> Result<Self, String> {
+        let index = args.int(0)?.filter(|index| *index != 0).ok_or("the index must not be 0")?;
+        let count = args.int(2)?.unwrap_or(1);
+        let count = usize::try_from(count).map_err(|_| "the count must not be negative".to_owned())?;
+        Ok(Self { index, delimiters: raw::bytes(args.required(1)?).into_owned(), count, skip_empty })
+    }
+
+    /// Returns the byte range of the selected fields, or `None` if the index is out of range. If fewer than
+    /// `count` fields remain, the range covers all the remaining text.
+    fn range(&self, text: &[u8]) -> Option<(usize, usize)> {
+        let mut spans = Vec::new();
+        let mut start = 0;
+        for (at, _) in text.iter().enumerate().filter(|(_, byte)| self.delimiters.contains(byte)) {
+            spans.push((start, at));
+            start = at + 1;
+        }
+        spans.push((start, text.len()));
+        if self.skip_empty {
+            spans.retain(|(start, end)| start < end);
+        }
+        let wanted = usize::try_from(self.index.unsigned_abs()).ok()? - 1;
+        if self.index < 0 {
+            spans.reverse();
+        }
+        let first = *spans.get(wanted)?;
+        let last = self.count.checked_sub(1).and_then(|more| spans.get(wanted.checked_add(more)?));
+        Some(match self.index {
+            1.. => (first.0, last.map_or(text.len(), |last| last.1)),
+            _ => (last.map_or(0, |last| last.0), first.1),
+        })
+    }
+}
+
+impl crate::model::sample::converter::Converter for FieldSelector {
+    fn apply<'a>(&'a self, input: Sample<'a>, _: &'a crate::model::exchange::Exchange) -> Option<Sample<'a>> {
+        let text = input.into_bytes();
+        let (start, end) = self.range(&text)?;
+        Some(Sample::Str(slice(text, start, end)))
+    }
+}
+
+/// Compiles `regsub(regex,substitute[,flags])`. `\1` to `\9` refer to capture groups; the flags are
+/// `g` (replace all) and `i` (ignore case).
+fn regsub(args: &Args<'_>, _: &mut crate::model::plan::Context<'_>) -> Built {
+    let flags = args.text(2).unwrap_or_default();
+    if let Some(flag) = flags.chars().find(|flag| !"gi".contains(*flag)) {
+        return Err(format!("invalid regex flag '{flag}', only 'i' and 'g' are supported"));
+    }
+    let pattern = Pattern::new(args.required(0)?, flags.contains('i'))?;
+    let with_text = raw::bytes(args.text(1).unwrap_or_default()).into_owned();
+    with((pattern, with_text, flags.contains('g')), |(pattern, with_text, all), input, _| {
+        let text = input.into_bytes();
+        Some(match pattern.replace(&text, with_text, *all) {
+            Some(changed) => Sample::owned(changed),
+            None => Sample::Str(text),
+        })
+    })
+}

@@ -1,0 +1,204 @@
+//! Rule conditions, introduced by `if` or `unless`.
+
+use super::predefined;
+use super::test::Acl;
+use crate::base::sample::Place;
+use crate::model::exchange::Exchange;
+use crate::model::plan::Context;
+use haproxy_cfg_parser::model;
+use std::sync::Arc;
+
+/// A compiled condition.
+#[derive(Debug)]
+pub struct Condition {
+    /// Result of the condition when an alternative matches: true for `if`, false for `unless`.
+    result_on_match: bool,
+    /// Alternatives (OR), each a list of terms that must all match (AND).
+    any_of: Box<[Box<[Term]>]>,
+}
+
+/// An optionally negated ACL. A named ACL matches if any of its `acl` lines does.
+#[derive(Clone, Debug)]
+struct Term {
+    negated: bool,
+    any_of: Box<[Arc<Acl>]>,
+}
+
+impl Condition {
+    /// Compiles a condition. `place` is where it is evaluated, such as in `http-response` rules. On failure,
+    /// records the errors in `context` and returns `None`.
+    pub fn compile(condition: &model::Condition, context: &mut Context<'_>, place: Place) -> Option<Self> {
+        let mut any_of = Vec::with_capacity(condition.any_of.len());
+        for terms in &condition.any_of {
+            let mut all = Vec::with_capacity(terms.len());
+            for term in terms {
+                let first = context.hash_rules.pending.len();
+                let term = Term::compile(term, condition, context, place)?;
+                context.hash_rules.restrict(first, || Self::of_leading_pure(&all));
+                all.push(term);
+            }
+            any_of.push(all.into_boxed_slice());
+        }
+        Some(Self { result_on_match: !condition.unless, any_of: any_of.into() })
+    }
+
+    /// Returns a condition that requires the `terms` up to the first one with side effects.
+    fn of_leading_pure(terms: &[Term]) -> Option<Self> {
+        let terms: Box<[Term]> = terms.iter().take_while(|term| term.is_pure()).cloned().collect();
+        (!terms.is_empty()).then(|| Self { result_on_match: true, any_of: Box::new([terms]) })
+    }
+
+    /// Returns a copy of the condition, unless evaluating it has side effects.
+    pub(crate) fn pure_copy(&self) -> Option<Self> {
+        let is_pure = self.any_of.iter().flatten().all(Term::is_pure);
+        is_pure.then(|| Self { result_on_match: self.result_on_match, any_of: self.any_of.clone() })
+    }
+
+    /// Returns whether the condition is true, so that its rule applies.
+    #[inline]
+    pub fn holds(&self, exchange: &Exchange) -> bool {
+        self.any_of.iter().any(|terms| terms.iter().all(|term| term.holds(exchange))) == self.result_on_match
+    }
+}
+
+impl Condition {
+    /// Returns ACLs that can rule out this condition cheaply: if none of them matches, the condition is
+    /// false. For `if a b || c`, these could be `a` and `c`. Every returned ACL can be indexed. Returns
+    /// `None` if there are no such ACLs.
+    ///
+    /// An ACL is not eligible if an earlier ACL in the same AND group has side effects. Skipping the
+    /// condition would lose those effects.
+    pub(super) fn required_acls(&self) -> Option<Vec<&Arc<Acl>>> {
+        let mut tests = Vec::new();
+        for terms in self.any_of.iter().filter(|_| self.result_on_match) {
+            let pure_terms = terms.iter().take_while(|term| term.is_pure());
+            let is_indexable =
+                |term: &&Term| !term.negated && term.any_of.iter().all(|test| test.lookup_key().is_some());
+            tests.extend(pure_terms.into_iter().find(is_indexable)?.any_of.iter());
+        }
+        (!tests.is_empty()).then_some(tests)
+    }
+}
+
+/// Result of evaluating a condition on possibly incomplete data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Outcome {
+    /// The condition is false.
+    Fails,
+    /// The result depends on data that has not arrived yet.
+    Open,
+    /// The condition is true.
+    Holds,
+}
+
+impl Outcome {
+    fn negated(self, negate: bool) -> Self {
+        match self {
+            Self::Holds if negate => Self::Fails,
+            Self::Fails if negate => Self::Holds,
+            outcome => outcome,
+        }
+    }
+}
+
+impl Condition {
+    /// Evaluates the condition like [`Self::holds`], but stays undecided if the result depends on
+    /// data that may still arrive.
+    pub fn test(&self, exchange: &Exchange) -> Outcome {
+        let all = |terms: &[Term]| {
+            let mut least = Outcome::Holds;
+            for term in terms {
+                least = least.min(term.test(exchange));
+                if least == Outcome::Fails {
+                    break;
+                }
+            }
+            least
+        };
+        let mut best = Outcome::Fails;
+        for terms in &self.any_of {
+            best = best.max(all(terms));
+            if best == Outcome::Holds {
+                break;
+            }
+        }
+        best.negated(!self.result_on_match)
+    }
+}
+
+impl Term {
+    fn is_pure(&self) -> bool {
+        !self.any_of.iter().any(|test| test.has_side_effects())
+    }
+
+    fn test(&self, exchange: &Exchange) -> Outcome {
+        let mut best = Outcome::Fails;
+        for acl in &self.any_of {
+            let holds = acl.holds(exchange);
+            let open = exchange.take_unsettled();
+            best = best.max(match (holds, open) {
+                (true, _) => Outcome::Holds,
+                (false, true) => Outcome::Open,
+                (false, false) => Outcome::Fails,
+            });
+            if best == Outcome::Holds {
+                break;
+            }
+        }
+        best.negated(self.negated)
+    }
+
+    fn compile(
+        term: &model::Term,
+        condition: &model::Condition,
+        context: &mut Context<'_>,
+        place: Place,
+    ) -> Option<Self> {
+        let any_of = match &term.test {
+            model::Test::Anonymous(test) => vec![Arc::new(Acl::compile(test, context, place)?)],
+            model::Test::Named(name) => compile_named_acl(name, condition, context, place)?,
+        };
+        Some(Self { negated: term.negated, any_of: any_of.into() })
+    }
+
+    #[inline]
+    fn holds(&self, exchange: &Exchange) -> bool {
+        self.any_of.iter().any(|acl| acl.holds(exchange)) != self.negated
+    }
+}
+
+/// Compiles the current section's `acl` lines for `name`, or else the predefined ACL called `name`. `place`
+/// is where the ACL is evaluated, such as in `http-response` rules. The result is cached per `name` and
+/// `place`.
+fn compile_named_acl(
+    name: &str,
+    condition: &model::Condition,
+    context: &mut Context<'_>,
+    place: Place,
+) -> Option<Vec<Arc<Acl>>> {
+    if let Some(known) = context.compiled_acls.get(&(name.to_owned(), place)) {
+        context.hash_rules.repeat_acl(name);
+        return Some(known.clone());
+    }
+    let first = context.hash_rules.pending.len();
+    let compiled: Vec<Arc<Acl>> = match context.acls.get(name).cloned() {
+        Some(lines) => {
+            let lines: Option<Vec<_>> =
+                lines.iter().map(|acl| Acl::compile(&acl.test, context, place).map(Arc::new)).collect();
+            lines?
+        }
+        None => match predefined::acl(name, &condition.place) {
+            Some(test) => vec![Arc::new(Acl::compile(&test, context, place)?)],
+            None => {
+                context.error(
+                    &condition.place,
+                    format!("error detected while parsing a condition : no such ACL : '{name}'."),
+                );
+                return None;
+            }
+        },
+    };
+    context.hash_rules.assign_to_acl(first, name);
+    context.compiled_acls.insert((name.to_owned(), place), compiled.clone());
+    Some(compiled)
+}

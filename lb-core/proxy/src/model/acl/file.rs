@@ -1,0 +1,44 @@
+//! Loads map files, and locates the invalid entries of ACL and map files.
+
+use crate::base::pattern::Reference;
+use crate::model::plan::Context;
+use haproxy_cfg_parser::model::Place;
+use haproxy_cfg_parser::raw::list;
+use std::path::Path;
+use std::sync::Arc;
+
+fn read(name: &str, context: &Context<'_>) -> Result<String, String> {
+    list::read_patterns(name, |path| {
+        context.file(Path::new(path)).map_err(|error| format!("cannot open the map file '{path}': {error}"))
+    })
+}
+
+/// Returns the shared list of the map file `name`, and on its first use any warning about its keys.
+pub(crate) fn map(
+    name: &str,
+    place: &Place,
+    context: &Context<'_>,
+) -> Result<(Arc<Reference>, Option<String>), String> {
+    let mut warning = None;
+    let reference = context.references.file(name, place, || {
+        let text = read(name, context)?;
+        let entries = || list::entries(&text).map(|(line, entry)| (line, list::key_and_value(entry)));
+        warning = list::suspicious(name, entries().map(|(line, (key, _))| (line, key)));
+        Ok(entries().map(|(_, (key, value))| (key.to_owned(), Some(value.to_owned()))).collect())
+    })?;
+    Ok((reference, warning))
+}
+
+/// Adds a location to the error `reason`, if `check` fails with it for an entry of the file `name`. Reads the
+/// file again, so that valid lists need no memory for line numbers.
+pub(crate) fn locate(
+    name: &str,
+    reason: &str,
+    context: &Context<'_>,
+    check: impl Fn(&str) -> Result<(), String>,
+) -> Option<String> {
+    let text = read(name, context).ok()?;
+    let (line, _) =
+        list::entries(&text).find(|(_, entry)| check(entry).is_err_and(|found| found == reason))?;
+    Some(format!("{} at line {line} of file '{name}'", reason.trim_end_matches('.')))
+}

@@ -1,0 +1,203 @@
+//! A single ACL: a sample expression matched against patterns.
+
+use super::file;
+use crate::base::pattern::lookup_key::{self, LookupKey};
+use crate::base::pattern::view::MAX_SMALL_SET;
+use crate::base::pattern::{AclView, Matcher, Reference, matcher};
+use crate::base::sample::{Place, Sample, Type};
+use crate::model::exchange::Exchange;
+use crate::model::plan::Context;
+use crate::model::sample::Expr;
+use haproxy_cfg_parser::model::AclTest;
+use haproxy_cfg_parser::raw::list;
+use std::sync::Arc;
+
+/// A compiled `acl` line or anonymous `{ ... }`.
+#[derive(Debug)]
+pub struct Acl {
+    expr: Expr,
+    patterns: Patterns,
+    /// In a long rule list, ACLs with the same key are evaluated together in one lookup. The key consists of
+    /// the sample expression and the match method. `None` if this ACL cannot be indexed or has many patterns.
+    lookup_key: Option<LookupKey>,
+    /// Whether evaluating the expression has side effects.
+    has_side_effects: bool,
+}
+
+#[derive(Debug)]
+enum Patterns {
+    /// The ACL has no patterns, as with `-m found`, so the runtime API has no list to modify.
+    Fixed(Matcher),
+    /// Patterns from lists that the runtime API can modify.
+    Listed(Arc<AclView>),
+    /// The lists before and after a `-i` that follows a file.
+    MixedCase(Arc<AclView>, Arc<AclView>),
+}
+
+impl Patterns {
+    /// Compiles `lists`, of which the first `sensitive` are exempt from `-i`.
+    fn listed(
+        mut lists: Vec<Arc<Reference>>,
+        sensitive: usize,
+        name: &'static str,
+        options: matcher::Options,
+    ) -> Result<Self, String> {
+        let later = AclView::new(lists.split_off(sensitive), name, options)?;
+        if lists.is_empty() {
+            return Ok(Self::Listed(later));
+        }
+        Ok(Self::MixedCase(
+            AclView::new(lists, name, matcher::Options { ignore_case: false, ..options })?,
+            later,
+        ))
+    }
+}
+
+/// Returns the number of an ACL's files that precede its `-i`.
+fn case_sensitive_files(test: &AclTest, context: &Context<'_>) -> usize {
+    let known = &context.config.modules.case_sensitive_files;
+    test.files
+        .iter()
+        .take_while(|(file, _)| known.iter().any(|(place, name)| *place == test.expr.place && name == file))
+        .count()
+}
+
+impl Acl {
+    /// Compiles an ACL. `place` is where it is evaluated, such as in `http-response` rules. On failure,
+    /// records the errors in `context` and returns `None`.
+    pub fn compile(test: &AclTest, context: &mut Context<'_>, place: Place) -> Option<Self> {
+        let expr = Expr::compile_lenient(&test.expr, context, place)?;
+        let name = match test.matcher {
+            Some(name) => name,
+            None => match default_matcher(expr.output()) {
+                Some(name) => name,
+                None => {
+                    context.error(
+                        &test.expr.place,
+                        format!(
+                            "matching method must be specified first (using '-m') when using a sample fetch of this type ('{}').",
+                            test.expr.fetch.name
+                        ),
+                    );
+                    return None;
+                }
+            },
+        };
+        let is_version =
+            matches!(test.expr.fetch.name, "req.ssl_ver" | "req_ssl_ver") && test.expr.converters.is_empty();
+        let name = if is_version && name == "int" { matcher::DOTTED } else { name };
+        let options = matcher::Options { ignore_case: test.ignore_case, resolve: !test.no_resolve };
+        let patterns = if test.patterns.is_empty() && test.files.is_empty() {
+            Matcher::compile(name, &[], options).map(Patterns::Fixed)
+        } else {
+            lists(test, context)
+                .and_then(|lists| Patterns::listed(lists, case_sensitive_files(test, context), name, options))
+        };
+        match patterns {
+            Ok(patterns) => {
+                let few = test.files.is_empty() && (1..=MAX_SMALL_SET).contains(&test.patterns.len());
+                let lookup_key = LookupKey::of(test, name).filter(|_| few);
+                Some(Self {
+                    expr,
+                    patterns,
+                    lookup_key,
+                    has_side_effects: lookup_key::has_side_effects(&test.expr),
+                })
+            }
+            Err(reason) => {
+                let check = |entry: &str| {
+                    let pattern = if test.map { list::key_and_value(entry).0 } else { entry };
+                    Matcher::compile(name, &[pattern], options).map(drop)
+                };
+                let located =
+                    test.files.iter().find_map(|(path, _)| file::locate(path, &reason, context, check));
+                context.error(&test.expr.place, located.unwrap_or(reason));
+                None
+            }
+        }
+    }
+
+    /// Returns whether any value of the sample matches a pattern.
+    #[inline]
+    pub fn holds(&self, exchange: &Exchange) -> bool {
+        match &self.patterns {
+            Patterns::Fixed(matcher) => self.matches(matcher, exchange),
+            Patterns::Listed(view) => self.matches(&view.patterns(), exchange),
+            Patterns::MixedCase(earlier, later) => self.matches_either(earlier, later, exchange),
+        }
+    }
+
+    /// Returns the key that identifies this ACL's sample and match method, if it has one. ACLs with equal
+    /// keys can share a single lookup in a long rule list.
+    pub(super) fn lookup_key(&self) -> Option<&LookupKey> {
+        self.lookup_key.as_ref()
+    }
+
+    /// Returns whether the ACL has side effects, in which case its evaluation must not be skipped.
+    pub(super) fn has_side_effects(&self) -> bool {
+        self.has_side_effects
+    }
+
+    /// Returns the pattern lists of an ACL that has a lookup key.
+    pub(super) fn lists(&self) -> &[Arc<Reference>] {
+        match &self.patterns {
+            Patterns::Fixed(_) | Patterns::MixedCase(..) => &[],
+            Patterns::Listed(view) => view.references(),
+        }
+    }
+
+    /// Calls `visit` with each value of the ACL's sample expression. A repeated header, for example, has
+    /// several values.
+    pub(super) fn for_each_sample(&self, exchange: &Exchange, visit: &mut dyn FnMut(Sample<'_>)) {
+        self.expr.any(exchange, &mut |sample| {
+            visit(sample);
+            false
+        });
+    }
+
+    #[cold]
+    fn matches_either(&self, one: &AclView, other: &AclView, exchange: &Exchange) -> bool {
+        [one, other].iter().any(|view| self.matches(&view.patterns(), exchange))
+    }
+
+    #[inline]
+    fn matches(&self, matcher: &Matcher, exchange: &Exchange) -> bool {
+        match matcher {
+            Matcher::Found => self.expr.any(exchange, &mut |_| true).unwrap_or(false),
+            Matcher::Group(_) => {
+                self.expr.groups(exchange).iter().any(|group| matcher.matches(Sample::str(group.as_bytes())))
+            }
+            matcher => self.expr.any(exchange, &mut |sample| matcher.matches(sample)).unwrap_or(false),
+        }
+    }
+}
+
+/// Returns an ACL's pattern lists: one per file, and one for the inline patterns.
+fn lists(test: &AclTest, context: &Context<'_>) -> Result<Vec<Arc<Reference>>, String> {
+    let mut lists = Vec::with_capacity(test.files.len() + 1);
+    for (name, patterns) in &test.files {
+        lists.push(if test.map {
+            // The parser keeps only the keys, but a map converter may share the list.
+            file::map(name, &test.expr.place, context)?.0
+        } else {
+            let entries = || Ok(patterns.iter().map(|pattern| (pattern.clone(), None)).collect());
+            context.references.file(name, &test.expr.place, entries)?
+        });
+    }
+    // Create the inline list even if it is empty, because the runtime API may add to it.
+    lists.push(context.references.line(&test.expr.text, &test.expr.place, &test.patterns));
+    Ok(lists)
+}
+
+/// Returns the match method that a sample type implies when `-m` is absent.
+fn default_matcher(output: Type) -> Option<&'static str> {
+    Some(match output {
+        Type::Any => return None,
+        Type::Bool => "bool",
+        Type::Int => "int",
+        Type::Ip => "ip",
+        Type::Str => "str",
+        Type::Bin => "bin",
+        Type::Method => "method",
+    })
+}

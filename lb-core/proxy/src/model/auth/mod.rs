@@ -1,0 +1,88 @@
+//! Userlists and the credentials of HTTP authentication (HAProxy manual 3.4).
+
+mod crypt;
+pub(crate) mod offload;
+pub(crate) mod password;
+mod password_cache;
+
+use crate::base::sample::encoding::BASE64;
+use crate::model::exchange::Exchange;
+use crate::model::plan::Context;
+use crate::model::sample::fetch::header_values::element_end;
+use base64::Engine as _;
+use haproxy_cfg_parser::model::Userlist;
+use haproxy_cfg_parser::raw;
+use lb_wire::http::HeaderId;
+use password::Password;
+use std::collections::HashMap;
+use std::sync::Arc;
+
+/// Splits the first element of an authorization header into scheme and credentials.
+pub(crate) fn split(value: &[u8]) -> Option<(&[u8], &[u8])> {
+    let value = value.get(..element_end(value))?;
+    let space = memchr::memchr(b' ', value)?;
+    Some((value.get(..space)?, value.get(space..)?.trim_ascii()))
+}
+
+/// Returns the request's authentication scheme and credentials. With `option http-use-proxy-header`, they
+/// are read from `Proxy-Authorization` if the request is addressed to a forward proxy.
+pub(crate) fn scheme(exchange: &Exchange) -> Option<(&[u8], &[u8])> {
+    let proxied = exchange.frontend.options.http_use_proxy_header
+        && !matches!(exchange.request.target().first(), Some(b'/' | b'*'));
+    let id = if proxied { HeaderId::ProxyAuthorization } else { HeaderId::Authorization };
+    split(exchange.request.headers.first_of(id)?)
+}
+
+/// Decodes the user name and password of basic authentication (RFC 7617).
+pub(crate) fn basic(exchange: &Exchange) -> Option<(Vec<u8>, Vec<u8>)> {
+    let (scheme, credentials) = scheme(exchange)?;
+    if !scheme.eq_ignore_ascii_case(b"basic") {
+        return None;
+    }
+    let mut user = BASE64.decode(credentials).ok()?;
+    user.truncate(memchr::memchr(0, &user).unwrap_or(user.len()));
+    let colon = memchr::memchr(b':', &user)?;
+    let password = user.split_off(colon + 1);
+    user.truncate(colon);
+    Some((user, password))
+}
+
+/// A compiled userlist.
+pub(crate) struct Users {
+    name: String,
+    users: HashMap<Box<[u8]>, Entry>,
+}
+
+pub(crate) struct Entry {
+    password: Password,
+    pub(crate) groups: Vec<String>,
+}
+
+impl Users {
+    pub(crate) fn compile(list: &Userlist, context: &mut Context<'_>) -> Result<Arc<Self>, String> {
+        let mut users = HashMap::with_capacity(list.users.len());
+        for user in &list.users {
+            let password = Password::compile(user, context)?;
+            let mut groups = user.groups.clone();
+            let listed = list.groups.iter().filter(|(_, names)| names.contains(&user.name));
+            groups.extend(listed.map(|(group, _)| group.clone()));
+            users.insert((&*raw::bytes(&user.name)).into(), Entry { password, groups });
+        }
+        let list = Arc::new(Self { name: list.name.clone(), users });
+        if list.users.values().any(|entry| matches!(entry.password, Password::Hashed(_))) {
+            context.hash_rules.request(Arc::clone(&list));
+        }
+        Ok(list)
+    }
+
+    /// Returns the user that the request's credentials authenticate.
+    pub(crate) fn authenticate(&self, exchange: &Exchange) -> Option<(Vec<u8>, &Entry)> {
+        let (user, password) = basic(exchange)?;
+        let entry = self.find(&user, &password)?;
+        Some((user, entry))
+    }
+
+    pub(crate) fn find(&self, user: &[u8], password: &[u8]) -> Option<&Entry> {
+        self.users.get(user).filter(|entry| entry.password.verify(password))
+    }
+}

@@ -1,0 +1,130 @@
+//! Consistent hashing. Each server owns several points on a ring of 32-bit values. A request goes to the
+//! server whose point is nearest to the request's hash.
+
+use crate::base::hash::avalanche;
+use crate::model::balance::table::Table;
+use crate::model::server::Server;
+use haproxy_cfg_parser::model::HashKey;
+use lb_wire::net::ServerAddress;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use xxhash_rust::xxh32::xxh32;
+
+/// Ring points per unit of weight.
+const POINTS_PER_WEIGHT: u32 = 16;
+/// Number of hash ring points of a server with the maximum weight, 256.
+///
+/// A server's points are the hashes of `seed`, `seed + 1` and so on. By default, `seed` is the server ID
+/// times this constant, so no two servers hash the same integer.
+const MAX_POINTS_PER_SERVER: u32 = 256 * POINTS_PER_WEIGHT;
+
+/// Returns the sorted hash ring points of all eligible servers. A server's points depend only on its own ID
+/// or address and its weight. Adding or removing a server therefore moves no traffic between the other
+/// servers.
+pub(super) fn points(table: &Table, servers: &[Arc<Server>]) -> Vec<(u32, u32)> {
+    let mut ring = Vec::new();
+    for member in &table.members {
+        let Some(server) = servers.get(member.index as usize) else { continue };
+        let base = base(server);
+        ring.extend(
+            (0..member.weight * POINTS_PER_WEIGHT / table.scale.max(1))
+                .map(|point| (avalanche(base.wrapping_add(point)), member.index)),
+        );
+    }
+    ring.sort_by_key(|(point, _)| *point);
+    ring
+}
+
+/// Returns the seed for a server's points on the hash ring. It is derived from the server ID by default.
+///
+/// With `hash-key addr` or `addr-port`, it is derived from the server's IP address, if there is one. Load
+/// balancers then build the same ring even if they list the servers in different orders.
+fn base(server: &Server) -> u32 {
+    let by_id = server.id.wrapping_mul(MAX_POINTS_PER_SERVER);
+    match (server.config.hash_key, server.address()) {
+        (HashKey::Addr, ServerAddress::Inet(address)) => by_address(address.ip(), 0),
+        (HashKey::AddrPort, ServerAddress::Inet(address)) => {
+            by_address(address.ip(), avalanche(address.port().into()))
+        }
+        _ => match (server.config.setting("hash-key"), server.config.setting("guid")) {
+            (Some("id32"), _) => avalanche(server.id.to_be()),
+            (Some("guid"), Some(guid)) => xxh32(guid.as_bytes(), 0),
+            _ => by_id,
+        },
+    }
+}
+
+fn by_address(ip: IpAddr, seed: u32) -> u32 {
+    match ip {
+        IpAddr::V4(ip) => avalanche(seed.wrapping_add(u32::from_ne_bytes(ip.octets()))),
+        IpAddr::V6(ip) => xxh32(&ip.octets(), seed),
+    }
+}
+
+/// Walks the ring from the point nearest to `hash` and returns the first server that is neither
+/// `avoid` nor overloaded.
+pub(super) fn pick<'a>(
+    table: &Table,
+    servers: &'a [Arc<Server>],
+    hash: u32,
+    avoid: Option<&Server>,
+    balance_factor: u32,
+    affinity: super::Affinity,
+) -> Option<&'a Arc<Server>> {
+    let ring = &table.ring;
+    let after = ring.partition_point(|(point, _)| *point < hash) % ring.len().max(1);
+    let before = after.checked_sub(1).unwrap_or(ring.len().checked_sub(1)?);
+    let distance = |at: usize, from_hash: bool| {
+        ring.get(at)
+            .map(|(point, _)| if from_hash { point.wrapping_sub(hash) } else { hash.wrapping_sub(*point) })
+    };
+    let nearest = if distance(before, false)? <= distance(after, true)? { before } else { after };
+    let bound = (balance_factor > 0).then(|| LoadBound::of(table, servers, balance_factor));
+    let mut fallback = None;
+    for (_, index) in ring.iter().cycle().skip(nearest).take(ring.len()) {
+        let Some(server) = servers.get(*index as usize) else { continue };
+        fallback = fallback.or(Some(server));
+        let avoided = avoid.is_some_and(|avoid| avoid.uid == server.uid);
+        if !avoided
+            && affinity.allows(server)
+            && bound.as_ref().is_none_or(|bound| bound.allows(*index, server))
+        {
+            return Some(server);
+        }
+    }
+    fallback
+}
+
+/// Current per-server request limits under `hash-balance-factor` (bounded-load consistent hashing).
+struct LoadBound<'a> {
+    table: &'a Table,
+    total_weight: u64,
+    slots: u64,
+}
+
+impl<'a> LoadBound<'a> {
+    fn of(table: &'a Table, servers: &[Arc<Server>], factor: u32) -> Self {
+        let members = || table.members.iter();
+        let served: u64 = members()
+            .filter_map(|member| servers.get(member.index as usize))
+            .map(|server| u64::from(server.served.load(Ordering::Relaxed)))
+            .sum();
+        let total_weight = members().map(|member| u64::from(member.weight)).sum::<u64>().max(1);
+        Self { table, total_weight, slots: ((served + 1) * u64::from(factor)).div_ceil(100) }
+    }
+
+    /// Returns whether `server` is below its request limit under `hash-balance-factor`. The backend's total
+    /// limit is divided among the servers by weight, and rounded so that the parts add up to the total.
+    fn allows(&self, index: u32, server: &Server) -> bool {
+        let members = || self.table.members.iter();
+        let before: u64 =
+            members().take_while(|member| member.index != index).map(|member| u64::from(member.weight)).sum();
+        let weight =
+            members().find(|member| member.index == index).map_or(0, |member| u64::from(member.weight));
+        let (whole, rest) = (self.slots / self.total_weight, self.slots % self.total_weight);
+        let share =
+            weight * whole + (before + weight) * rest / self.total_weight - before * rest / self.total_weight;
+        u64::from(server.served.load(Ordering::Relaxed)) < share.max(1)
+    }
+}

@@ -1,0 +1,296 @@
+//! Load-balancing algorithms (manual 4.2 "balance", "hash-type").
+//!
+//! An algorithm works on a [`Table`]: the eligible servers plus data precomputed from their
+//! weights. The table is rebuilt when a server's weight or state changes; selecting from it is
+//! lock-free.
+
+mod ewma;
+mod first;
+mod hash;
+mod key;
+mod leastconn;
+mod random;
+mod roundrobin;
+mod static_rr;
+mod sticky;
+mod table;
+
+pub(crate) use ewma::PeakEwma;
+pub(crate) use key::log_key_of;
+pub use key::{KeyFn, key_of};
+
+use crate::model::exchange::Exchange;
+use crate::model::server::Server;
+use arc_swap::ArcSwap;
+use haproxy_cfg_parser::model;
+use hash::Placement;
+use key::Key;
+use lb_wire::clock;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::time::Instant;
+use table::Table;
+
+/// A backend's load-balancing algorithm and its state.
+#[derive(Debug)]
+pub struct Balance {
+    algorithm: Algorithm,
+    /// Whether all backup servers are used at once instead of only the first (`option allbackups`).
+    all_backups: bool,
+    /// `hash-balance-factor`, in percent; 0 disables it.
+    balance_factor: u32,
+    table: ArcSwap<Table>,
+    /// Current position in the round-robin schedule, or the ID of the server that `balance sticky` uses.
+    cursor: AtomicU32,
+    /// The latest value of [`Server::picked`], by which `balance leastconn` breaks ties.
+    turns: AtomicU64,
+}
+
+/// Result of selecting a server.
+#[derive(Debug)]
+pub enum Choice {
+    /// The selected server.
+    Server(Arc<Server>),
+    /// All eligible servers are at their connection limit, so the request must wait in the
+    /// backend's queue.
+    Full,
+    /// No server is available.
+    Nobody,
+}
+
+#[derive(Debug)]
+enum Algorithm {
+    RoundRobin,
+    StaticRoundRobin,
+    LeastConnections,
+    First,
+    Sticky,
+    Ewma,
+    Random { draws: u32 },
+    Hash { key: Key, placement: Placement },
+}
+
+impl Balance {
+    /// Creates the balancer configured by a proxy's `balance` and `hash-type` directives. `expr`
+    /// computes the key for `balance hash EXPR` and is otherwise ignored. The default is `random`,
+    /// as in HAProxy 3.3 and later.
+    ///
+    /// # Errors
+    /// Fails on an unsupported algorithm or an invalid argument.
+    pub fn new(proxy: &model::Proxy, servers: &[Arc<Server>], expr: Option<KeyFn>) -> Result<Self, String> {
+        let algorithm = match &proxy.balance {
+            Some(line) => Algorithm::parse(line, proxy, expr)?,
+            None if proxy.mode == model::Mode::LOG => Algorithm::RoundRobin,
+            None => Algorithm::Random { draws: random::DEFAULT_DRAWS },
+        };
+        let factor = proxy.others.iter().rev().find(|(keyword, ..)| *keyword == "hash-balance-factor");
+        let balance_factor = match factor.and_then(|(_, args, _)| args.first()) {
+            Some(word) => word.parse().ok().filter(|factor| *factor == 0 || *factor > 100).ok_or_else(|| {
+                format!("'hash-balance-factor' expects a percentage above 100, or 0 to disable it, not '{word}'.")
+            })?,
+            None => 0,
+        };
+        let balance = Self {
+            algorithm,
+            all_backups: proxy.options.allbackups,
+            balance_factor,
+            table: ArcSwap::from_pointee(Table::default()),
+            cursor: AtomicU32::new(0),
+            turns: AtomicU64::new(0),
+        };
+        balance.rebuild_table(servers);
+        Ok(balance)
+    }
+
+    /// Selects a server for a request, using `avoid` only as a last resort. Returns `None` if no
+    /// server has capacity.
+    pub fn pick(
+        &self,
+        servers: &[Arc<Server>],
+        exchange: &Exchange,
+        avoid: Option<&Server>,
+    ) -> Option<Arc<Server>> {
+        match self.choose(servers, || self.hash(exchange), avoid) {
+            Choice::Server(server) => Some(server),
+            Choice::Full | Choice::Nobody => None,
+        }
+    }
+
+    /// Hashes the request's key. Returns `None` if the algorithm is not hash-based or the request
+    /// lacks the key.
+    pub fn hash(&self, exchange: &Exchange) -> Option<u32> {
+        match &self.algorithm {
+            Algorithm::Hash { key, placement } => key.hash(exchange, &placement.function),
+            _ => None,
+        }
+    }
+
+    /// Like [`Balance::pick`], but takes the hash as a closure, and its result distinguishes "all servers
+    /// are full" from "no server is available".
+    pub fn choose(
+        &self,
+        servers: &[Arc<Server>],
+        hash: impl Fn() -> Option<u32>,
+        avoid: Option<&Server>,
+    ) -> Choice {
+        let Some(farm) = servers.first().map(|server| &server.farm) else { return Choice::Nobody };
+        let mut table = self.table.load();
+        if table.changes != farm.changes() || table.expires_at.is_some_and(|until| clock::millis() >= until) {
+            self.rebuild_table(servers);
+            table = self.table.load();
+        }
+        if table.members.is_empty() {
+            return Choice::Nobody;
+        }
+        // With `roundrobin`, `static-rr` and `first`, a non-empty backend queue means that all servers are
+        // full, so a new request must wait behind the queued ones.
+        let in_turn =
+            matches!(self.algorithm, Algorithm::RoundRobin | Algorithm::StaticRoundRobin | Algorithm::First);
+        if in_turn && farm.waiting() > 0 && !farm.is_fully_queued() {
+            return Choice::Full;
+        }
+        let chosen = match &self.algorithm {
+            Algorithm::RoundRobin | Algorithm::StaticRoundRobin => {
+                roundrobin::pick(&table, servers, &self.cursor, avoid)
+            }
+            Algorithm::LeastConnections => leastconn::pick(&table, servers, &self.turns, avoid),
+            Algorithm::First | Algorithm::Sticky => first::pick(&table, servers, avoid),
+            Algorithm::Ewma => ewma::pick(&table, servers, avoid),
+            Algorithm::Random { draws } => random::pick(&table, servers, *draws, avoid),
+            Algorithm::Hash { placement, .. } => match hash() {
+                Some(hash) => placement.pick(&table, servers, hash, avoid, self.balance_factor),
+                None => roundrobin::pick(&table, servers, &self.cursor, avoid),
+            },
+        };
+        chosen.map_or(Choice::Full, |server| Choice::Server(server.clone()))
+    }
+
+    /// Continues the rotation of `previous`, the balancer of the same servers before a reload.
+    pub(crate) fn resume(&self, previous: &Self) {
+        if self.name() == previous.name() {
+            self.cursor.store(previous.cursor.load(Ordering::Relaxed), Ordering::Relaxed);
+        }
+    }
+
+    /// Returns whether the algorithm needs calls to [`Self::record_latency`].
+    #[inline]
+    pub(crate) fn uses_latency(&self) -> bool {
+        matches!(self.algorithm, Algorithm::Ewma)
+    }
+
+    /// Records that `server` has just responded to, or failed, a request sent at `since`.
+    #[inline(never)]
+    pub(crate) fn record_latency(&self, server: &Server, since: Instant, has_failed: bool) {
+        if self.uses_latency() {
+            let now = Instant::now();
+            server.latency.record(now.saturating_duration_since(since), has_failed, clock::at(now));
+        }
+    }
+
+    /// Like [`Self::record_latency`], for an HTTP response with `status`.
+    pub(crate) fn record_response(&self, server: &Server, since: Instant, status: u16) {
+        if self.uses_latency() {
+            server.latency.record_status(status);
+            self.record_latency(server, since, matches!(status, 429 | 500 | 502..=504 | 506..));
+        }
+    }
+
+    /// Returns whether weights may change at run time. Static algorithms allow only 0% and 100% of
+    /// the configured weight.
+    pub fn is_dynamic(&self) -> bool {
+        match &self.algorithm {
+            Algorithm::StaticRoundRobin => false,
+            Algorithm::Hash { placement, .. } => placement.consistent,
+            _ => true,
+        }
+    }
+
+    /// Returns whether selecting again for the same request may yield a different server.
+    pub(crate) fn varies_on_retry(&self) -> bool {
+        !matches!(self.algorithm, Algorithm::Hash { .. })
+    }
+
+    /// Returns the algorithm's name for the `algo` statistics column.
+    pub fn name(&self) -> &'static str {
+        match &self.algorithm {
+            Algorithm::RoundRobin => "roundrobin",
+            Algorithm::StaticRoundRobin => "static-rr",
+            Algorithm::LeastConnections => "leastconn",
+            Algorithm::First => "first",
+            Algorithm::Sticky => "sticky",
+            Algorithm::Ewma => "ewma",
+            Algorithm::Random { .. } => "random",
+            Algorithm::Hash { key, .. } => key.name(),
+        }
+    }
+
+    /// Returns the number of usable active servers, the number of usable backup servers, and the total
+    /// weight of the servers that receive traffic. Backup servers receive traffic only if no active server
+    /// is usable.
+    pub fn in_use(&self, servers: &[Arc<Server>]) -> (u32, u32, u32) {
+        let usable = |backup: bool| {
+            servers.iter().filter(move |server| server.config.backup == backup && server.usable()).zip(1u32..)
+        };
+        let weights = |servers: &mut dyn Iterator<Item = &Arc<Server>>| -> u32 {
+            servers.map(|server| server.weight.load(Ordering::Relaxed)).sum()
+        };
+        let active = usable(false).last().map_or(0, |(_, count)| count);
+        let backup = usable(true).last().map_or(0, |(_, count)| count);
+        let (of_backups, first) = (active == 0, !self.all_backups);
+        let weight = match (of_backups, first) {
+            (false, _) => weights(&mut usable(false).map(|(server, _)| server)),
+            (true, false) => weights(&mut usable(true).map(|(server, _)| server)),
+            (true, true) => weights(&mut usable(true).map(|(server, _)| server).take(1)),
+        };
+        (active, backup, weight)
+    }
+
+    /// Returns whether a request for a full server waits in that server's queue instead of the
+    /// backend's.
+    pub(crate) fn queues_on_server(&self) -> bool {
+        matches!(self.algorithm, Algorithm::Hash { .. } | Algorithm::LeastConnections)
+    }
+
+    fn rebuild_table(&self, servers: &[Arc<Server>]) {
+        let mut table = Table::of(servers, self.all_backups, self.is_dynamic());
+        match &self.algorithm {
+            Algorithm::RoundRobin => table.slots = roundrobin::schedule(&table.weights()),
+            Algorithm::StaticRoundRobin | Algorithm::Random { .. } | Algorithm::Ewma => {
+                static_rr::arrange(&mut table, servers, self)
+            }
+            Algorithm::First => first::arrange(&mut table, servers),
+            Algorithm::LeastConnections => leastconn::catch_up(servers, &self.turns),
+            Algorithm::Sticky => sticky::arrange(&mut table, servers, &self.cursor),
+            Algorithm::Hash { placement, .. } => {
+                static_rr::arrange(&mut table, servers, self);
+                placement.arrange(&mut table, servers);
+            }
+        }
+        self.table.store(Arc::new(table));
+    }
+}
+
+impl Algorithm {
+    fn parse(line: &model::Balance, proxy: &model::Proxy, expr: Option<KeyFn>) -> Result<Self, String> {
+        let key = match line.algorithm {
+            "roundrobin" => return Ok(Self::RoundRobin),
+            "static-rr" => return Ok(Self::StaticRoundRobin),
+            "leastconn" => return Ok(Self::LeastConnections),
+            "first" => return Ok(Self::First),
+            "ewma" => return Ok(Self::Ewma),
+            "sticky" => return Ok(Self::Sticky),
+            "log-hash" if proxy.mode != model::Mode::LOG => return Ok(Self::RoundRobin),
+            "random" => return Ok(Self::Random { draws: random::draws(&line.args)? }),
+            _ => Key::parse(line, expr)?,
+        };
+        if key.needs_http() && proxy.mode != model::Mode::Http {
+            return Ok(Self::RoundRobin);
+        }
+        let placement =
+            Placement::new(proxy.hash_type.clone().unwrap_or_default(), hash::Affinity::of(proxy))?;
+        Ok(Self::Hash { key, placement })
+    }
+}
+
+#[cfg(test)]
+mod tests;

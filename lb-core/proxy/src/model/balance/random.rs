@@ -1,0 +1,81 @@
+//! `balance random(DRAWS)`: selects the least loaded of a few weighted random draws.
+
+use super::table::Table;
+use crate::model::server::Server;
+use std::cell::Cell;
+use std::hash::{BuildHasher, RandomState};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+/// Number of draws when `random` has no argument.
+pub(super) const DEFAULT_DRAWS: u32 = 2;
+
+/// Parses the argument of `random(DRAWS)`.
+pub(super) fn draws(args: &[String]) -> Result<u32, String> {
+    match args.first().filter(|word| !word.is_empty()) {
+        None => Ok(DEFAULT_DRAWS),
+        Some(word) => word.parse().ok().filter(|draws| *draws >= 1).ok_or_else(|| {
+            format!("'balance random' : the number of draws must be at least 1, not '{word}'.")
+        }),
+    }
+}
+
+/// Draws `draws` servers at random, excluding `avoid`, and returns the one with the lowest load relative to
+/// its weight. Returns `None` if that server has reached its connection limit.
+pub(super) fn pick<'a>(
+    table: &Table,
+    servers: &'a [Arc<Server>],
+    draws: u32,
+    avoid: Option<&Server>,
+) -> Option<&'a Arc<Server>> {
+    if let ([_], [index, ..]) = (&table.members[..], &table.slots[..]) {
+        // With a single server, no draw can change the result.
+        return servers.get(*index as usize).filter(|server| server.has_room());
+    }
+    let mut best: Option<&Arc<Server>> = None;
+    for _ in 0..draws {
+        let drawn = match avoid {
+            None => draw(table, servers, |_| true),
+            Some(avoid) => draw(table, servers, |server| server.uid != avoid.uid)
+                .or_else(|| draw(table, servers, |_| true)),
+        }?;
+        best = match best {
+            Some(best) if load(best, drawn) < load(drawn, best) => Some(best),
+            _ => Some(drawn),
+        };
+    }
+    best.filter(|server| server.has_room())
+}
+
+/// Returns the load of `server` scaled by the weight of `other`, so that two servers can be
+/// compared without a division.
+fn load(server: &Server, other: &Server) -> u64 {
+    let load = server.served.load(Ordering::Relaxed) + server.queued.load(Ordering::Relaxed);
+    u64::from(load) * u64::from(other.weight.load(Ordering::Relaxed)) * u64::from(other.warmth())
+}
+
+/// Returns the first acceptable server at or after a random position in the weighted schedule.
+#[inline]
+pub(super) fn draw<'a>(
+    table: &Table,
+    servers: &'a [Arc<Server>],
+    is_acceptable: impl Fn(&Server) -> bool,
+) -> Option<&'a Arc<Server>> {
+    // Multiply-shift maps the random number to `0..len` as uniformly as a modulo would.
+    let start = (u128::from(next_random()) * table.slots.len() as u128) >> 64;
+    let (before, after) = table.slots.split_at_checked(usize::try_from(start).ok()?)?;
+    let mut walk = after.iter().chain(before).filter_map(|index| servers.get(*index as usize));
+    walk.find(|server| is_acceptable(server))
+}
+
+/// Returns a non-cryptographic random number (SplitMix64, seeded per thread).
+fn next_random() -> u64 {
+    thread_local! {
+        static STATE: Cell<u64> = Cell::new(RandomState::new().hash_one(0));
+    }
+    let state = STATE.get().wrapping_add(0x9e37_79b9_7f4a_7c15);
+    STATE.set(state);
+    let mixed = (state ^ (state >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+    let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+    mixed ^ (mixed >> 31)
+}

@@ -1,0 +1,22 @@
+//! `balance sticky`: keeps using one server until it goes down, then the one that has been up longest.
+
+use super::table::Table;
+use crate::model::server::Server;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU32;
+use std::sync::atomic::Ordering::Relaxed;
+
+/// Orders the servers by the time since which they are usable. `current` holds the selected server's ID, which
+/// stays first.
+pub(super) fn arrange(table: &mut Table, servers: &[Arc<Server>], current: &AtomicU32) {
+    let server = |index: u32| servers.get(index as usize);
+    let selected = current.load(Relaxed);
+    table.members.sort_by_cached_key(|member| {
+        server(member.index).map(|server| (server.id != selected, server.changed.load(Relaxed)))
+    });
+    table.members.truncate(1);
+    current.store(
+        table.members.first().and_then(|member| server(member.index)).map_or(0, |one| one.id),
+        Relaxed,
+    );
+}

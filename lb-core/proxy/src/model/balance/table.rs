@@ -1,0 +1,84 @@
+//! Snapshot of the servers that a balancing algorithm selects from.
+
+use crate::model::server::Server;
+use crate::model::server::slowstart::STEPS;
+use lb_wire::clock;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+/// The eligible servers and the data that an algorithm precomputed from them.
+#[derive(Debug, Default)]
+pub(super) struct Table {
+    /// Number of server state and weight changes at the time this table was built. If the backend's count
+    /// differs, the table is stale.
+    pub(super) changes: u64,
+    /// Servers in use, in configuration order: the active ones, or the backups if there are none.
+    pub(super) members: Vec<Member>,
+    /// Indices into the backend's servers, in selection order. Each eligible server appears in proportion to
+    /// its weight.
+    pub(super) slots: Vec<u32>,
+    /// All weights in this table are multiplied by this factor. It lets an integer represent the fractional
+    /// weight of a server in slow start.
+    pub(super) scale: u32,
+    /// During a slow start: time of the next weight change, in milliseconds since process start.
+    pub(super) expires_at: Option<u64>,
+    /// Consistent hashing ring: `(point, server index)` pairs, sorted by point.
+    pub(super) ring: Vec<(u32, u32)>,
+}
+
+/// A server that is eligible for selection.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Member {
+    /// The index among the backend's servers.
+    pub(super) index: u32,
+    /// The server's current weight, at least 1. It is in units of `1 / Table::scale`, because slow start
+    /// needs fractional weights.
+    pub(super) weight: u32,
+}
+
+impl Table {
+    /// Builds a table of the currently eligible servers. The balancing algorithm fills in `slots` or `ring`
+    /// later. `dynamic` means that the algorithm supports weight changes, which slow start requires.
+    pub(super) fn of(servers: &[Arc<Server>], all_backups: bool, dynamic: bool) -> Self {
+        // Read the change counter before the servers. If a server changes meanwhile, the stored count is out
+        // of date, so the table is rebuilt again.
+        let changes = servers.first().map_or(0, |server| server.farm.changes());
+        let usable = |backup: bool| {
+            servers.iter().zip(0u32..).filter_map(move |(server, index)| {
+                let weight = server.weight.load(Ordering::Relaxed);
+                (server.config.backup == backup && weight > 0 && server.usable())
+                    .then_some(Member { index, weight })
+            })
+        };
+        let mut members: Vec<_> = usable(false).collect();
+        if members.is_empty() {
+            members = usable(true).take(if all_backups { usize::MAX } else { 1 }).collect();
+        }
+        let warming = |member: &Member| servers.get(member.index as usize)?.next_weight_update_in();
+        let expires_at = if dynamic { members.iter().filter_map(warming).min() } else { None };
+        let scale = if expires_at.is_some() { STEPS } else { 1 };
+        if expires_at.is_some() {
+            for member in &mut members {
+                let warmth = servers.get(member.index as usize).map_or(STEPS, |server| server.warmth());
+                member.weight *= warmth;
+            }
+        }
+        let expires_at = expires_at.map(|millis| clock::millis() + millis);
+        for (server, index) in servers.iter().zip(0u32..) {
+            let rotating = members.binary_search_by_key(&index, |member| member.index).is_ok();
+            server.rotating.store(rotating, Ordering::Relaxed);
+        }
+        Self { changes, members, scale, expires_at, ..Self::default() }
+    }
+
+    /// Returns `(index, weight)` pairs, with the weights divided by their greatest common divisor.
+    pub(super) fn weights(&self) -> Vec<(u32, u32)> {
+        let divisor = self.members.iter().fold(0, |divisor, member| gcd(divisor, member.weight)).max(1);
+        self.members.iter().map(|member| (member.index, member.weight / divisor)).collect()
+    }
+}
+
+/// Returns the greatest common divisor; `gcd(0, n)` is `n`.
+pub(super) fn gcd(a: u32, b: u32) -> u32 {
+    if b == 0 { a } else { gcd(b, a % b) }
+}

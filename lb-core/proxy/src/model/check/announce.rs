@@ -1,0 +1,212 @@
+//! Reports server state changes in logs, operator messages and email alerts, with HAProxy's wording.
+
+use crate::base::check::{Health, Report};
+use crate::model::log::{LEVEL_ALERT, LEVEL_EMERG, LEVEL_INFO, LEVEL_NOTICE, Logger};
+use crate::model::mail::Mailbox;
+use crate::model::proxy::ProxyStats;
+use crate::model::server::{Cause, Operational, Server, ServerList};
+use haproxy_cfg_parser::Severity;
+use lb_wire::{clock, process};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Weak};
+
+/// Reports state changes of one backend's servers.
+#[derive(Debug)]
+pub struct Announcer {
+    /// Proxy type used in messages: `backend`, or `proxy` for a `listen` section.
+    pub kind: &'static str,
+    /// The backend's name.
+    pub name: String,
+    /// The backend's logger.
+    pub logger: Option<Arc<Logger>>,
+    /// Whether `option log-health-checks` is enabled.
+    pub log_checks: bool,
+    /// Destination of `email-alert` messages, if configured.
+    pub mailbox: Option<Mailbox>,
+    /// The backend's statistics counters.
+    pub stats: Arc<ProxyStats>,
+    /// The backend's servers. The reference is weak to avoid a cycle, because the servers refer to this
+    /// announcer.
+    pub servers: Weak<ServerList>,
+}
+
+/// Request and server counts included in the log message for a server state change.
+#[derive(Clone, Copy, Debug)]
+pub struct Moved {
+    /// Number of queued requests moved to or from this server.
+    pub requests: u32,
+    /// Number of active and backup servers in use before the change.
+    pub before: (u32, u32),
+}
+
+impl Announcer {
+    /// Returns whether `option log-health-checks` is set, in which case state change messages omit
+    /// the reason.
+    pub fn tells_checks(&self) -> bool {
+        self.log_checks
+    }
+
+    /// Returns the number of usable active and backup servers.
+    pub fn in_use(&self) -> (u32, u32) {
+        let (mut active, mut backup) = (0, 0);
+        if let Some(servers) = self.servers.upgrade() {
+            for server in servers.load().iter().filter(|server| server.usable()) {
+                *(if server.config.backup { &mut backup } else { &mut active }) += 1;
+            }
+        }
+        (active, backup)
+    }
+
+    /// Returns the total weight of the usable active servers, or of the usable backups if that is
+    /// zero.
+    pub fn weight(&self) -> u32 {
+        let Some(servers) = self.servers.upgrade() else { return 0 };
+        let servers = servers.load();
+        let of = |backup: bool| -> u32 {
+            let used = servers.iter().filter(|server| server.usable() && server.config.backup == backup);
+            used.map(|server| server.weight.load(Relaxed)).sum()
+        };
+        match of(false) {
+            0 => of(true),
+            weight => weight,
+        }
+    }
+
+    fn emit(&self, level: u8, mail: Option<u8>, text: &str) {
+        process::report(Severity::Warning, text);
+        if let Some(logger) = &self.logger {
+            logger.send(level, text.as_bytes());
+        }
+        if let (Some(mailbox), Some(level)) = (&self.mailbox, mail) {
+            mailbox.post(level, text.strip_suffix('.').unwrap_or(text));
+        }
+    }
+
+    /// Logs a check result if `option log-health-checks` is set.
+    pub(super) fn log_check(&self, server: &Server, agent: bool, report: &Report, health: &Health) {
+        if !self.log_checks {
+            return;
+        }
+        let kind = if agent { "Agent" } else { "Health" };
+        let backup = if server.config.backup { "backup " } else { "" };
+        let outcome = report.status.outcome();
+        let conditionally =
+            if outcome == crate::base::check::Outcome::Conditional { "conditionally " } else { "" };
+        let how = if outcome >= crate::base::check::Outcome::Passed { "succeeded" } else { "failed" };
+        let (count, of) = health.progress();
+        let state = match (health.is_up(), server.weight.load(Relaxed)) {
+            (false, _) => "DOWN",
+            (true, 0) => "DRAIN",
+            (true, _) => "UP",
+        };
+        let text = format!(
+            "{kind} check for {backup}server {}/{} {conditionally}{how}{}, status: {count}/{of} {state}.",
+            server.backend,
+            server.name,
+            report.describe()
+        );
+        self.emit(LEVEL_NOTICE, Some(LEVEL_INFO), &text);
+    }
+
+    /// Logs a change of a server's operational state.
+    pub(crate) fn log_operational_change(
+        &self,
+        server: &Server,
+        was_stopping: bool,
+        to: Operational,
+        cause: &Cause<'_>,
+        moved: Moved,
+    ) {
+        let verb = match to {
+            Operational::Stopped => "is DOWN",
+            Operational::Stopping => "is stopping",
+            Operational::Starting | Operational::Running => "is UP",
+        };
+        let text = format!(
+            "{} {verb}{}{}.",
+            title(server),
+            cause.describe(server),
+            self.describe_counts(server, to, moved)
+        );
+        let (level, mail) = match to {
+            Operational::Stopped if !was_stopping => (LEVEL_ALERT, Some(LEVEL_ALERT)),
+            Operational::Stopping => (LEVEL_NOTICE, None),
+            _ => (LEVEL_NOTICE, Some(LEVEL_NOTICE)),
+        };
+        self.emit(level, mail, &text);
+        self.update_availability(moved.before != (0, 0));
+    }
+
+    /// Formats the message suffix with the remaining server counts and the requeued requests.
+    fn describe_counts(&self, server: &Server, to: Operational, moved: Moved) -> String {
+        let (active, backup) = self.in_use();
+        let on_backup = if active == 0 && backup > 0 { " Running on backup." } else { "" };
+        let (requests, queued) = (moved.requests, server.queued.load(Relaxed));
+        if to == Operational::Stopped {
+            let sessions = server.served.load(Relaxed);
+            format!(
+                ". {active} active and {backup} backup servers left.{on_backup} {sessions} sessions active, {requests} requeued, {queued} remaining in queue"
+            )
+        } else {
+            format!(
+                ". {active} active and {backup} backup servers online.{on_backup} {requests} sessions requeued, {queued} total in queue"
+            )
+        }
+    }
+
+    /// Updates the statistics when the backend loses its last server or regains one, and logs the
+    /// loss. `was_available` means that the backend had a usable server before the change.
+    pub(crate) fn update_availability(&self, was_available: bool) {
+        let is_available = self.in_use() != (0, 0);
+        if was_available && !is_available {
+            self.stats.changed.store(clock::millis(), Relaxed);
+            self.stats.downs.fetch_add(1, Relaxed);
+            process::report(
+                Severity::Alert,
+                &format!("{} '{}' has no server available!", self.kind, self.name),
+            );
+            if let Some(logger) = &self.logger {
+                logger.send(
+                    LEVEL_EMERG,
+                    format!("{} {} has no server available!", self.kind, self.name).as_bytes(),
+                );
+            }
+        } else if !was_available && is_available {
+            self.stats.downtime.fetch_add(clock::since(&self.stats.changed), Relaxed);
+            self.stats.changed.store(clock::millis(), Relaxed);
+        }
+    }
+
+    /// Logs a change of administrative state, at alert level if `alert` is set.
+    pub(crate) fn log_admin_change(
+        &self,
+        server: &Server,
+        words: &str,
+        alert: bool,
+        moved: Option<(Operational, Moved)>,
+    ) {
+        let balance = moved.map_or_else(String::new, |(to, moved)| self.describe_counts(server, to, moved));
+        let level = if alert { LEVEL_ALERT } else { LEVEL_NOTICE };
+        self.emit(level, None, &format!("{} {words}{balance}.", title(server)));
+    }
+}
+
+/// Formats the message prefix: `Server b/s` or `Backup Server b/s`.
+fn title(server: &Server) -> String {
+    let backup = if server.config.backup { "Backup " } else { "" };
+    format!("{backup}Server {}/{}", server.backend, server.name)
+}
+
+impl Cause<'_> {
+    /// Formats the reason that follows "is UP" or "is DOWN" in a log message.
+    fn describe(&self, server: &Server) -> String {
+        match self {
+            Self::Check(report) => report.describe(),
+            Self::Reason(text) => format!(", {text}"),
+            Self::Unsaid => match server.tracked() {
+                Some(tracked) => format!(" via {}/{}", tracked.backend, tracked.name),
+                None => String::new(),
+            },
+        }
+    }
+}

@@ -1,0 +1,148 @@
+//! External checks (manual 4.2 "external-check"). The program gets the same arguments and
+//! environment as under HAProxy.
+
+use crate::base::check::{Report, Status};
+use crate::model::proxy::Backend;
+use crate::model::server::Server;
+use haproxy_cfg_parser::model::Mode;
+use lb_wire::net::ServerAddress;
+use lb_wire::process;
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use std::process::{Child, Command, ExitStatus, Stdio};
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::{Duration, Instant};
+
+/// Passed to the check program in place of an address or port that does not exist.
+const UNUSED: &str = "NOT_USED";
+
+/// Grace period between SIGTERM and SIGKILL.
+const KILL_GRACE_PERIOD: Duration = Duration::from_millis(100);
+
+/// Configuration of an external check program.
+#[derive(Debug)]
+pub struct External {
+    /// `external-check command`.
+    pub command: String,
+    /// `external-check path`: the program's `PATH`.
+    pub path: String,
+    /// Whether the program inherits lb's environment (`external-check preserve-env`).
+    pub preserve_env: bool,
+    /// The first address that the proxy listens on, and its port.
+    pub listens: Option<(String, String)>,
+}
+
+impl External {
+    /// Runs the program once. Exit code 0 means that the server is healthy.
+    #[doc(hidden)]
+    pub async fn run(&self, server: &Arc<Server>, backend: &Backend, inter: Duration) -> Report {
+        let started = Instant::now();
+        let timeouts = &backend.timeouts;
+        let limit = match (timeouts.check, timeouts.connect) {
+            (Some(_), Some(connect)) if !connect.is_zero() => inter.min(connect),
+            _ => inter,
+        };
+        let report = match self.command(server, backend).spawn() {
+            // As in HAProxy, a program that cannot be executed counts as exit code 255.
+            Err(_) => exit_report(Some(255)),
+            Ok(child) => {
+                let mut child = KillOnDrop(child);
+                match tokio::time::timeout(limit, wait_for_exit(&mut child.0)).await {
+                    Ok(exit) => exit_report(exit.and_then(|exit| exit.code())),
+                    Err(_) => {
+                        terminate(&mut child.0).await;
+                        Report::new(Status::ProgramTimeout, "")
+                    }
+                }
+            }
+        };
+        Report { duration: Some(lb_wire::clock::whole_millis(started.elapsed())), ..report }
+    }
+
+    fn command(&self, server: &Server, backend: &Backend) -> Command {
+        let (listen, listen_port) = match &self.listens {
+            Some((address, port)) => (address.as_str(), port.as_str()),
+            None => (UNUSED, UNUSED),
+        };
+        let (address, port) = match server.address() {
+            ServerAddress::Inet(address) => (address.ip().to_string(), address.port().to_string()),
+            ServerAddress::Unix(path) | ServerAddress::Abstract(path) => {
+                (path.to_string(), UNUSED.to_owned())
+            }
+            // The empty address is never used, because checks do not run until the host name is resolved.
+            ServerAddress::Unresolved(port) => (String::new(), port.to_string()),
+            ServerAddress::Reversed => (String::new(), UNUSED.to_owned()),
+        };
+        let mut command = process::program(&self.command);
+        command.args([listen, listen_port, &address, &port]);
+        if !self.preserve_env {
+            command.env_clear();
+        }
+        let text = |number: u32| number.to_string();
+        command.envs([
+            ("PATH", self.path.clone()),
+            ("HAPROXY_PROXY_NAME", backend.name.clone()),
+            ("HAPROXY_PROXY_ID", text(backend.id)),
+            ("HAPROXY_PROXY_ADDR", listen.to_owned()),
+            ("HAPROXY_PROXY_PORT", listen_port.to_owned()),
+            ("HAPROXY_SERVER_NAME", server.name.clone()),
+            ("HAPROXY_SERVER_ID", text(server.id)),
+            ("HAPROXY_SERVER_ADDR", address),
+            ("HAPROXY_SERVER_PORT", port),
+            ("HAPROXY_SERVER_MAXCONN", text(server.maxconn.load(Relaxed))),
+            ("HAPROXY_SERVER_CURCONN", text(server.served.load(Relaxed))),
+            ("HAPROXY_SERVER_SSL", text(u32::from(server.config.ssl))),
+            ("HAPROXY_SERVER_PROTO", if backend.mode == Mode::Http { "h1" } else { "tcp" }.to_owned()),
+        ]);
+        command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
+        command
+    }
+}
+
+/// Kills the child process on drop, because a reload may cancel its check.
+struct KillOnDrop(Child);
+
+impl Drop for KillOnDrop {
+    fn drop(&mut self) {
+        if !matches!(self.0.try_wait(), Ok(Some(_))) {
+            // Errors mean that the child has already exited.
+            let _ = self.0.kill();
+            let _ = self.0.wait();
+        }
+    }
+}
+
+/// Waits for the child to exit, or returns `None` if waiting fails. Polls, because a notification
+/// would require a process-wide SIGCHLD handler.
+async fn wait_for_exit(child: &mut Child) -> Option<ExitStatus> {
+    let mut pause = Duration::from_millis(1);
+    loop {
+        match child.try_wait() {
+            Ok(Some(exit)) => return Some(exit),
+            Ok(None) => tokio::time::sleep(pause).await,
+            Err(_) => return None,
+        }
+        pause = (pause * 2).min(Duration::from_millis(16));
+    }
+}
+
+/// Sends SIGTERM to a child that timed out, and SIGKILL if it does not exit.
+async fn terminate(child: &mut Child) {
+    if let Ok(id) = i32::try_from(child.id()) {
+        // Ignore errors, because the child may have just exited.
+        let _ = kill(Pid::from_raw(id), Signal::SIGTERM);
+    }
+    if tokio::time::timeout(KILL_GRACE_PERIOD, wait_for_exit(child)).await.is_err() {
+        let _ = child.kill();
+        wait_for_exit(child).await;
+    }
+}
+
+/// Converts an exit code to a check report. `None` means that a signal killed the program.
+fn exit_report(code: Option<i32>) -> Report {
+    match code {
+        Some(0) => Report::new(Status::ProgramOk, ""),
+        code => Report::new(Status::ProgramError, "").with_code(code.unwrap_or(-1)),
+    }
+}

@@ -1,0 +1,460 @@
+//! Runtime state of a server's checks. Like the server, it survives reloads.
+
+use super::target::CheckTarget;
+use crate::base::check::observe::Reaction;
+use crate::base::check::{Event, Health, Outcome, Pace, Report, Status};
+use crate::model::server::{Cause, Operational, Server, events};
+use haproxy_cfg_parser::model::CheckOptions;
+use lb_wire::clock;
+use serde::{Deserialize, Serialize};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, AtomicU64};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+use tokio::sync::Notify;
+
+/// Default values of `rise` and `fall`.
+#[doc(hidden)]
+pub const DEFAULT_RISE: u32 = 2;
+const DEFAULT_FALL: u32 = 3;
+/// Default `error-limit`: the number of consecutive errors that triggers `on-error`.
+const DEFAULT_ERROR_LIMIT: u32 = 10;
+
+/// Runtime state of one server's health check or agent check.
+#[derive(Debug)]
+pub struct Probe {
+    /// Whether this is an agent check.
+    pub agent: bool,
+    /// The intervals between checks.
+    pub pace: Pace,
+    /// Whether the check is enabled (`enable health`, `disable agent`).
+    pub enabled: AtomicBool,
+    /// Set while the server is in maintenance.
+    pub paused: AtomicBool,
+    /// Set while a check is in progress.
+    pub running: AtomicBool,
+    /// Number of failed checks that lowered the health counter.
+    pub failures: AtomicU64,
+    /// Whether check results, including `observe` results, are shared with other nodes.
+    shared: AtomicBool,
+    /// Pending requests to the check task, as [`Wake`] bits.
+    wake_requests: AtomicU8,
+    /// Failure detected in live traffic (`observe`) that the check task has not processed yet.
+    observed: Mutex<Option<Report>>,
+    /// Wakes the check task.
+    #[doc(hidden)]
+    pub wakeup: Notify,
+    /// Due time of the next check, once scheduled.
+    due: Mutex<Option<Instant>>,
+    last: Mutex<Last>,
+    target: Mutex<CheckTarget>,
+}
+
+/// The state of a check that a reload can carry over.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct ProbeRecord {
+    pub(crate) is_disabled: bool,
+    pub(crate) target: CheckTarget,
+    health: u32,
+    status: u8,
+    code: i32,
+    info: Vec<u8>,
+    duration: Option<u64>,
+    #[serde(skip)]
+    due: Option<Instant>,
+}
+
+/// A request to a check task.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(u8)]
+pub enum Wake {
+    /// Run the next check within `fastinter`.
+    Soon = 1,
+    /// Run the next check immediately.
+    Now = 2,
+    /// Re-evaluate the server's state from the existing check results, which may include those of other
+    /// cluster nodes, without running a check.
+    Look = 4,
+}
+
+/// State after the most recent check.
+#[derive(Clone, Debug)]
+pub struct Last {
+    /// The rise/fall counter.
+    pub health: Health,
+    /// The result of the check.
+    pub report: Report,
+    /// Classification of the result as passed, failed or neither.
+    pub outcome: Outcome,
+}
+
+impl Probe {
+    /// Creates the health check state, or returns `None` if health checks are not configured.
+    pub fn of_health(options: &CheckOptions) -> Option<Self> {
+        let health = Health::new(options.rise.unwrap_or(DEFAULT_RISE), options.fall.unwrap_or(DEFAULT_FALL));
+        options.enabled.then(|| Self::new(false, Pace::of_health(options), health))
+    }
+
+    /// Creates the agent check state, or returns `None` if agent checks are not configured.
+    pub fn of_agent(options: &CheckOptions) -> Option<Self> {
+        options.agent.enabled.then(|| Self::new(true, Pace::of_agent(options), Health::new(1, 1)))
+    }
+
+    fn new(agent: bool, pace: Pace, health: Health) -> Self {
+        Self {
+            agent,
+            pace,
+            enabled: AtomicBool::new(true),
+            paused: AtomicBool::new(false),
+            running: AtomicBool::new(false),
+            failures: AtomicU64::new(0),
+            shared: AtomicBool::new(false),
+            wake_requests: AtomicU8::new(0),
+            observed: Mutex::default(),
+            wakeup: Notify::new(),
+            due: Mutex::default(),
+            target: Mutex::default(),
+            last: Mutex::new(Last { health, report: Report::default(), outcome: Outcome::Unknown }),
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Last> {
+        self.last.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the state after the most recent check.
+    pub fn last(&self) -> Last {
+        self.lock().clone()
+    }
+
+    /// Returns whether the check is enabled and not paused.
+    pub fn is_active(&self) -> bool {
+        self.enabled.load(Relaxed) && !self.paused.load(Relaxed)
+    }
+
+    /// Returns whether this check lets the server be up: either the check is disabled, or its rise/fall
+    /// counter has reached `rise`.
+    pub fn allows_up(&self) -> bool {
+        !self.enabled.load(Relaxed) || self.lock().health.is_up()
+    }
+
+    /// Updates the health counter, for an agent reply, a runtime API command or the end of
+    /// maintenance.
+    pub fn set_health(&self, set: impl FnOnce(&mut Health)) {
+        set(&mut self.lock().health);
+    }
+
+    /// Returns the time to the next check, given whether the server is `down`.
+    pub fn interval(&self, down: bool) -> Duration {
+        self.pace.interval(&self.lock().health, down)
+    }
+
+    /// Sends the request `wake`, such as "check now", to the task that runs this check.
+    pub fn ask(&self, wake: Wake) {
+        self.wake_requests.fetch_or(wake as u8, Relaxed);
+        self.wakeup.notify_one();
+    }
+
+    /// Returns whether the request `wake`, such as "check now", is pending for the check task, and clears it.
+    #[doc(hidden)]
+    pub fn take_wake_request(&self, wake: Wake) -> bool {
+        self.wake_requests.fetch_and(!(wake as u8), Relaxed) & wake as u8 != 0
+    }
+
+    /// Sets whether results are shared with other nodes.
+    #[doc(hidden)]
+    pub fn set_shared(&self, shared: bool) {
+        self.shared.store(shared, Relaxed);
+    }
+
+    /// Takes the failure detected in live traffic (`observe`), if one is waiting to be processed.
+    #[doc(hidden)]
+    pub fn take_observed(&self) -> Option<Report> {
+        self.observed.lock().unwrap_or_else(PoisonError::into_inner).take()
+    }
+
+    /// Adopts the check result of another cluster node and sets the rise/fall counter to fully up or fully
+    /// down.
+    fn adopt_result(&self, up: bool, report: &Report) {
+        let mut last = self.lock();
+        let value = if up { last.health.top() } else { 0 };
+        last.health.set(value);
+        if report.status.is_result() {
+            last.report = report.clone();
+            last.outcome = report.status.outcome();
+        }
+    }
+
+    /// Returns when the next check is due.
+    #[doc(hidden)]
+    pub fn due(&self) -> Option<Instant> {
+        *self.due.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    #[doc(hidden)]
+    pub fn set_due(&self, due: Instant) {
+        *self.due.lock().unwrap_or_else(PoisonError::into_inner) = Some(due);
+    }
+
+    /// Locks the runtime changes to the check's destination.
+    #[doc(hidden)]
+    pub fn target(&self) -> MutexGuard<'_, CheckTarget> {
+        self.target.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the state that a reload can carry over.
+    pub(crate) fn to_record(&self) -> ProbeRecord {
+        let Last { health, report, .. } = self.last();
+        ProbeRecord {
+            is_disabled: !self.enabled.load(Relaxed),
+            target: self.target().clone(),
+            health: health.value(),
+            status: report.status as u8,
+            code: report.code,
+            info: report.info,
+            duration: report.duration,
+            due: self.due(),
+        }
+    }
+
+    /// Continues from the last result of the same check in the previous configuration.
+    pub(crate) fn inherit_result(&self, record: &ProbeRecord) {
+        let status = Status::of(record.status).unwrap_or_default();
+        if let Some(due) = record.due {
+            self.set_due(due);
+        }
+        let mut last = self.lock();
+        last.health.set(record.health);
+        last.outcome = status.outcome();
+        last.report = Report {
+            code: record.code,
+            duration: record.duration,
+            ..Report::new(status, record.info.clone())
+        };
+    }
+
+    /// Records a result. Returns the updated counter and whether the result should be logged.
+    fn record(&self, report: &Report) -> (Health, bool) {
+        let mut last = self.lock();
+        let before = last.report.status;
+        last.report = report.clone();
+        last.outcome = report.status.outcome();
+        let counted = match last.outcome {
+            // An unreachable agent does not affect the server's health.
+            Outcome::Failed if self.agent && !report.status.has_code() => false,
+            _ if report.early => false,
+            Outcome::Failed => {
+                let counted = last.health.fail();
+                self.failures.fetch_add(u64::from(counted), Relaxed);
+                counted
+            }
+            Outcome::Passed | Outcome::Conditional => last.health.pass(),
+            Outcome::Unknown | Outcome::Neutral => false,
+        };
+        (last.health, counted || report.status != before)
+    }
+}
+
+/// Errors and successes observed in a server's live traffic.
+#[derive(Debug, Default)]
+pub struct Observed {
+    errors: AtomicU32,
+    /// Number of times `on-error` was triggered (`hanafail`).
+    pub reactions: AtomicU64,
+    /// Time of the server's last good response, in milliseconds since process start. Maintained only when
+    /// cluster nodes share their health check results.
+    answered: AtomicU64,
+    /// Time of the last failed or broken connection, in milliseconds since process start.
+    unreached: AtomicU64,
+}
+
+/// A check result that is logged and published when this value is dropped. The delay lets the server's state change
+/// first, so that a reader of the log never finds an older state.
+#[doc(hidden)]
+pub struct CheckLog<'a> {
+    server: &'a Server,
+    report: &'a Report,
+    health: Health,
+    is_agent: bool,
+}
+
+impl Drop for CheckLog<'_> {
+    fn drop(&mut self) {
+        let Self { server, report, health, is_agent } = *self;
+        events::publish(server, events::Event::Check { report, health: &health, is_agent });
+        if let Some(announcer) = server.farm.announcer() {
+            announcer.log_check(server, is_agent, report, &health);
+        }
+    }
+}
+
+impl Server {
+    /// Records a check result, updates the server's state and logs both.
+    pub fn checked(self: &Arc<Self>, probe: &Probe, report: &Report) {
+        let log = self.record_check(probe, report);
+        if let Some(state) = self.conclusion(probe, report) {
+            self.turn_after_check(state, self.cause(report), log);
+        }
+    }
+
+    /// Records and logs a check result without changing the server's state.
+    pub fn note(&self, probe: &Probe, report: &Report) {
+        drop(self.record_check(probe, report));
+    }
+
+    /// Like [`Self::note`], but returns the log line instead of writing it.
+    #[doc(hidden)]
+    pub fn record_check<'a>(&'a self, probe: &Probe, report: &'a Report) -> Option<CheckLog<'a>> {
+        if report.status.outcome() == Outcome::Neutral {
+            probe.lock().report = report.clone();
+            return None;
+        }
+        let (health, should_log) = probe.record(report);
+        if report.status.outcome() >= Outcome::Passed {
+            self.observed.errors.store(0, Relaxed);
+        }
+        if !should_log {
+            return None;
+        }
+        Some(CheckLog { server: self, report, health, is_agent: probe.agent })
+    }
+
+    /// Returns the server state that the check result `report` implies, or `None` for no change. The result
+    /// must already have been recorded with [`Self::note`].
+    pub fn conclusion(&self, probe: &Probe, report: &Report) -> Option<Operational> {
+        let other_probe_allows =
+            || [&self.check, &self.agent].into_iter().flatten().all(|probe| probe.allows_up());
+        match report.status.outcome() {
+            Outcome::Failed if probe.agent && report.status != Status::L7Status => None,
+            Outcome::Failed if probe.lock().health.value() == 0 => Some(Operational::Stopped),
+            // An agent cannot override a stopping state set by the health check.
+            Outcome::Passed if probe.agent && self.state() == Operational::Stopping => None,
+            Outcome::Passed if other_probe_allows() => Some(Operational::Running),
+            Outcome::Conditional if !probe.agent && other_probe_allows() => Some(Operational::Stopping),
+            _ => None,
+        }
+    }
+
+    /// Sets the server to `to`, the state that the cluster agreed on. `report` is the check result that one
+    /// of the nodes obtained. Returns whether the state changed.
+    pub fn adopt(self: &Arc<Self>, probe: &Probe, to: Operational, report: &Report) -> bool {
+        self.adopt_after_check(probe, to, report, None)
+    }
+
+    /// Like [`Self::adopt`], and logs this node's own `check` once the state has changed.
+    #[doc(hidden)]
+    pub fn adopt_after_check(
+        self: &Arc<Self>,
+        probe: &Probe,
+        to: Operational,
+        report: &Report,
+        check: Option<CheckLog<'_>>,
+    ) -> bool {
+        let up = to != Operational::Stopped;
+        if probe.lock().health.is_up() != up {
+            probe.adopt_result(up, report);
+        }
+        let agent_allows = self.agent.as_ref().is_none_or(|agent| agent.allows_up());
+        (!up || agent_allows) && self.turn_after_check(to, self.cause(report), check)
+    }
+
+    /// Returns the cause to log with a state change.
+    fn cause<'a>(&self, report: &'a Report) -> Cause<'a> {
+        // Do not repeat the reason if the check result has already been logged.
+        let already_logged = self.farm.announcer().is_some_and(|announcer| announcer.tells_checks());
+        if already_logged { Cause::Unsaid } else { Cause::Check(report) }
+    }
+
+    /// Records a success or error from live traffic, for passive health checking (`observe`). It is cheap
+    /// when unused: without `observe` or a cluster, it only reads two fields.
+    #[inline]
+    pub fn observe(self: &Arc<Self>, event: Event) {
+        if let Some(probe) = self.check.as_deref().filter(|probe| probe.shared.load(Relaxed)) {
+            self.record_traffic_event(probe, event);
+        }
+        if let Some(layer) = self.config.check.observe {
+            match event.is_error(layer) {
+                Some(true) => self.observe_error(event),
+                Some(false) if self.observed.errors.load(Relaxed) != 0 => {
+                    self.observed.errors.store(0, Relaxed)
+                }
+                _ => {}
+            }
+        }
+    }
+
+    /// Records that the client disconnected while lb was still connecting to the server. `begun` is when the
+    /// attempt started.
+    ///
+    /// In a cluster, a slow attempt counts as a failed connection, which makes this node check the server
+    /// itself. Clients may all give up before `timeout connect` expires, and this node would otherwise never
+    /// notice that it cannot reach the server.
+    #[cold]
+    pub(crate) fn observe_abandoned_connect(&self, begun: std::time::Instant) {
+        const SLOW_CONNECT: Duration = Duration::from_millis(100);
+        let probe = self.check.as_deref().filter(|probe| probe.shared.load(Relaxed));
+        if let Some(probe) = probe.filter(|_| begun.elapsed() >= SLOW_CONNECT) {
+            self.record_traffic_event(probe, Event::NotConnected);
+        }
+    }
+
+    /// Records the time of a good response or failed connection in this node's live traffic, as evidence
+    /// for the cluster's decision on the server's health.
+    fn record_traffic_event(&self, probe: &Probe, event: Event) {
+        let at = match event {
+            Event::GoodResponse => &self.observed.answered,
+            Event::NotConnected | Event::BrokenPipe => &self.observed.unreached,
+            _ => return,
+        };
+        let now = clock::millis();
+        // All threads share this cache line, so write it at most once per millisecond.
+        if at.load(Relaxed) != now && at.swap(now, Relaxed) != now && event != Event::GoodResponse {
+            probe.ask(Wake::Look);
+        }
+    }
+
+    /// Returns the time since the server's last good response, unless a connection has failed since.
+    /// Maintained only when cluster nodes share their health check results.
+    pub fn answered(&self) -> Option<Duration> {
+        let (answered, unreached) =
+            (self.observed.answered.load(Relaxed), self.observed.unreached.load(Relaxed));
+        let age = clock::millis().saturating_sub(answered);
+        (answered > unreached).then(|| Duration::from_millis(age))
+    }
+
+    /// Returns the time since the last failed connection to the server, unless a good response followed.
+    /// Like [`Self::answered`], maintained only when cluster nodes share their health check results.
+    pub fn unreached(&self) -> Option<Duration> {
+        let (answered, unreached) =
+            (self.observed.answered.load(Relaxed), self.observed.unreached.load(Relaxed));
+        let age = clock::millis().saturating_sub(unreached);
+        (unreached != 0 && unreached >= answered).then(|| Duration::from_millis(age))
+    }
+
+    #[cold]
+    fn observe_error(self: &Arc<Self>, event: Event) {
+        let Some(probe) = &self.check else { return };
+        let errors = self.observed.errors.fetch_add(1, Relaxed) + 1;
+        if errors < self.config.check.error_limit.unwrap_or(DEFAULT_ERROR_LIMIT) {
+            return;
+        }
+        let reaction = Reaction::from(self.config.check.on_error.unwrap_or_default());
+        let fails = reaction.prepare(&mut probe.lock().health);
+        if fails {
+            let text = format!("Detected {errors} consecutive errors, last one was: {}", event.text());
+            let report = Report::new(Status::Observed, text);
+            if probe.shared.load(Relaxed) {
+                *probe.observed.lock().unwrap_or_else(PoisonError::into_inner) = Some(report);
+                probe.wakeup.notify_one();
+            } else {
+                self.checked(probe, &report);
+            }
+        }
+        self.observed.errors.store(0, Relaxed);
+        self.observed.reactions.fetch_add(1, Relaxed);
+        if self.config.check.fastinter.is_some() {
+            probe.ask(Wake::Soon);
+        }
+    }
+}

@@ -1,0 +1,140 @@
+//! Serialises an HTTP check request in HAProxy's format.
+
+use super::Template;
+use crate::model::exchange::Exchange;
+use crate::model::log::Format;
+use crate::model::server::Server;
+use lb_wire::http::Method;
+use lb_wire::net::ServerAddress;
+use std::io::Write;
+use std::sync::atomic::Ordering::Relaxed;
+
+/// A compiled request.
+#[derive(Debug)]
+#[doc(hidden)]
+pub struct Request {
+    pub method: Vec<u8>,
+    pub(crate) uri: Template,
+    pub(crate) version: Vec<u8>,
+    pub headers: Vec<(Vec<u8>, Format)>,
+    pub body: Template,
+    /// `http-check send-state`.
+    pub(crate) send_state: bool,
+}
+
+impl Request {
+    /// Returns the method, which determines whether the response has a body.
+    pub fn method(&self) -> Method {
+        Method::of(&self.method)
+    }
+
+    /// Serialises the request.
+    pub fn write(&self, server: &Server, exchange: Option<&Exchange>) -> Vec<u8> {
+        let mut out = Vec::with_capacity(256);
+        let uri = self.uri.text(exchange);
+        out.extend_from_slice(&self.method);
+        out.push(b' ');
+        out.extend_from_slice(if uri.is_empty() { b"/" } else { &uri });
+        out.push(b' ');
+        out.extend_from_slice(&self.version);
+        out.extend_from_slice(b"\r\n");
+        let modern = is_http11_or_later(&self.version);
+        let mut connection = None;
+        for (name, format) in &self.headers {
+            let value = exchange
+                .map_or_else(|| format.constant().unwrap_or_default(), |exchange| format.text(exchange));
+            if value.is_empty() {
+                continue;
+            }
+            if name == b"connection" {
+                connection = Some(value);
+                continue;
+            }
+            line(name, &value, &mut out);
+        }
+        if self.send_state {
+            line(b"x-haproxy-server-state", state(server).as_bytes(), &mut out);
+        }
+        let body = self.body.text(exchange);
+        let usually_without =
+            matches!(self.method(), Method::Options | Method::Get | Method::Head | Method::Delete);
+        if !usually_without || !body.is_empty() {
+            line(b"content-length", itoa::Buffer::new().format(body.len()).as_bytes(), &mut out);
+        }
+        let keeps = |value: &Vec<u8>| value.eq_ignore_ascii_case(b"keep-alive");
+        match (&connection, modern) {
+            // Omit the `Connection` header when it matches the HTTP version's default.
+            (None, false) => {}
+            (None, true) => line(b"connection", b"close", &mut out),
+            (Some(value), true) if keeps(value) => {}
+            (Some(value), false) if value.eq_ignore_ascii_case(b"close") => {}
+            (Some(value), _) => line(b"connection", value, &mut out),
+        }
+        out.extend_from_slice(b"\r\n");
+        out.extend_from_slice(&body);
+        out
+    }
+}
+
+fn line(name: &[u8], value: &[u8], out: &mut Vec<u8>) {
+    out.extend_from_slice(name);
+    out.extend_from_slice(b": ");
+    out.extend_from_slice(value);
+    out.extend_from_slice(b"\r\n");
+}
+
+/// Returns whether `version` is HTTP/1.1 or later.
+fn is_http11_or_later(version: &[u8]) -> bool {
+    version.strip_prefix(b"HTTP/").is_some_and(|number| number > b"1.0".as_slice())
+}
+
+/// Builds the `X-Haproxy-Server-State` header value (`http-check send-state`).
+fn state(server: &Server) -> String {
+    let (address, port) = match server.address() {
+        ServerAddress::Inet(address) => (address.ip().to_string(), address.port().to_string()),
+        ServerAddress::Unix(_) | ServerAddress::Abstract(_) => ("unix".into(), String::new()),
+        ServerAddress::Unresolved(port) => (String::new(), port.to_string()),
+        ServerAddress::Reversed => Default::default(),
+    };
+    let of_servers = server.farm.announcer().map_or(0, |announcer| announcer.weight());
+    let in_backend = server.farm.sessions();
+    format!(
+        "{}; address={address}; port={port}; name={}/{}; node={}; weight={}/{of_servers}; scur={}/{in_backend}; qcur={}",
+        crate::model::check::status_text::status_text(server),
+        server.backend,
+        server.name,
+        lb_wire::process::facts().node,
+        server.weight.load(Relaxed),
+        server.served.load(Relaxed),
+        server.queued.load(Relaxed),
+    )
+}
+
+impl Template {
+    /// Evaluates the template to bytes.
+    pub(crate) fn text(&self, exchange: Option<&Exchange>) -> Vec<u8> {
+        match self {
+            Self::Bytes(bytes) => bytes.clone(),
+            Self::Format(format) => match exchange {
+                Some(exchange) => format.text(exchange),
+                None => format.constant().unwrap_or_default(),
+            },
+        }
+    }
+
+    /// Returns whether the template must be evaluated for each check.
+    pub(crate) fn is_dynamic(&self) -> bool {
+        matches!(self, Self::Format(format) if format.constant().is_none())
+    }
+}
+
+/// Encodes bytes as upper-case hexadecimal.
+#[doc(hidden)]
+pub fn hex(bytes: &[u8]) -> Vec<u8> {
+    let mut out = Vec::with_capacity(bytes.len() * 2);
+    for byte in bytes {
+        // Writing to memory cannot fail.
+        let _ = write!(out, "{byte:02X}");
+    }
+    out
+}

@@ -1,0 +1,78 @@
+//! Server connection errors as reported by sample fetches (manual 7.3.3 "bc_err", 7.3.4
+//! "ssl_bc_err").
+
+use lb_tls::{Failure, HandshakeError, LibraryError};
+use lb_wire::connect::{ConnectError, SocksFailure};
+use lb_wire::net::Fault;
+
+/// Reason why the last connection attempt failed.
+#[derive(Debug)]
+pub struct ConnectFailure {
+    /// HAProxy's error code and message. `None` if the connection was refused or timed out, for
+    /// which HAProxy reports no error.
+    pub fault: Option<&'static Fault>,
+    /// `Some` if the TLS handshake failed, with the TLS library's error if there is one.
+    pub tls: Option<Option<LibraryError>>,
+}
+
+impl ConnectFailure {
+    #[cold]
+    pub(crate) fn of(reason: &OpenError) -> Self {
+        match reason {
+            OpenError::Connection(error) => Self { fault: fault(error), tls: None },
+            OpenError::Session(failure) => Self {
+                fault: failure.why.of_server(),
+                tls: failure.why.of_server().map(|_| failure.error.clone()),
+            },
+        }
+    }
+}
+
+fn fault(error: &ConnectError) -> Option<&'static Fault> {
+    let error = match error {
+        ConnectError::Refused(error) | ConnectError::Resource(error) => error,
+        ConnectError::Proxy(failure) => return of_socks(failure),
+        ConnectError::Timeout => return None,
+    };
+    Some(match error.raw_os_error() {
+        Some(libc::ECONNREFUSED | libc::ETIMEDOUT) | None => return None,
+        Some(libc::EMFILE) => &Fault { code: 2, text: "Too many sockets on the process" },
+        Some(libc::ENFILE) => &Fault { code: 3, text: "Too many sockets on the system" },
+        Some(libc::ENOBUFS | libc::ENOMEM) => &Fault { code: 4, text: "Out of system buffers" },
+        Some(libc::EADDRNOTAVAIL) => &Fault { code: 8, text: "Can't bind to source address" },
+        Some(libc::EADDRINUSE) => &Fault { code: 10, text: "Local source address already in use" },
+        Some(_) => &Fault { code: 6, text: "General socket error" },
+    })
+}
+
+fn of_socks(failure: &SocksFailure) -> Option<&'static Fault> {
+    Some(match failure {
+        SocksFailure::Write => &Fault { code: 39, text: "SOCKS4 Proxy write error during handshake" },
+        SocksFailure::Read => &Fault { code: 40, text: "SOCKS4 Proxy read error during handshake" },
+        SocksFailure::Denied | SocksFailure::Family => {
+            &Fault { code: 41, text: "SOCKS4 Proxy deny the request" }
+        }
+        SocksFailure::Aborted(_) => &Fault { code: 42, text: "SOCKS4 Proxy handshake aborted by server" },
+        SocksFailure::TimedOut => return None,
+    })
+}
+
+/// Why a connection could not be opened.
+#[derive(Debug)]
+#[doc(hidden)]
+pub enum OpenError {
+    /// The transport connection failed.
+    Connection(ConnectError),
+    /// The transport connected, but the TLS handshake failed.
+    Session(HandshakeError),
+}
+
+impl From<OpenError> for ConnectError {
+    fn from(reason: OpenError) -> Self {
+        match reason {
+            OpenError::Connection(error) => error,
+            OpenError::Session(HandshakeError { why: Failure::Timeout, .. }) => Self::Timeout,
+            OpenError::Session(failure) => Self::Refused(std::io::Error::other(failure.why.to_string())),
+        }
+    }
+}

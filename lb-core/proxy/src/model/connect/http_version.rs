@@ -1,0 +1,75 @@
+//! Selection of the HTTP version used with a server (manual 5.2 "proto", "alpn", "ws").
+
+use super::Gateway;
+use crate::model::exchange::Exchange;
+use lb_tls::Protocols;
+use lb_wire::http::{HeaderId, h2};
+use lb_wire::net::Io;
+use std::sync::Arc;
+
+/// HTTP version settings of a `server` line.
+#[derive(Debug, Default)]
+pub struct HttpVersions {
+    /// `true` for HTTP/2, `false` for HTTP/1. `None` negotiates by ALPN, or uses HTTP/1 without
+    /// TLS.
+    pub protocol: Option<bool>,
+    /// HTTP version for WebSocket requests: `true` for HTTP/2.
+    pub websockets: Option<bool>,
+    /// HTTP version for HTTP health checks: `true` for HTTP/2.
+    pub checks: Option<bool>,
+    /// ALPN protocols for WebSocket requests, which override `alpn`.
+    pub(crate) offered: Option<Protocols>,
+    /// Whether any connection to the server may use another protocol than HTTP/1.
+    pub may_share: bool,
+    /// Limits of HTTP/2 connections (`tune.h2.be.*`, `max-reuse`).
+    pub limits: h2::Limits,
+    /// The protocol that replaces HTTP for traffic (`proto fcgi`).
+    #[doc(hidden)]
+    pub gateway: Option<Arc<dyn Gateway>>,
+    /// The protocol that replaces HTTP for health checks.
+    #[doc(hidden)]
+    pub check_gateway: Option<Arc<dyn Gateway>>,
+}
+
+impl HttpVersions {
+    /// Returns whether `exchange` must use HTTP/2, or `None` if ALPN or a gateway decides.
+    #[inline]
+    pub(crate) fn requires_h2(&self, exchange: &Exchange) -> Option<bool> {
+        if !self.may_share {
+            return Some(false);
+        }
+        if self.gateway.is_some() {
+            return None;
+        }
+        if is_websocket(exchange) { self.websockets } else { self.protocol }
+    }
+
+    /// Returns the ALPN protocols for `exchange` if they differ from the server's `alpn`.
+    #[inline]
+    pub(crate) fn offered(&self, exchange: &Exchange) -> Option<&Protocols> {
+        self.offered.as_ref().filter(|_| is_websocket(exchange))
+    }
+
+    /// Returns whether the new connection `io` uses HTTP/2.
+    #[inline]
+    pub(crate) fn is_h2(&self, io: &Io, exchange: &Exchange) -> bool {
+        if !self.may_share {
+            return false;
+        }
+        let chosen = match io {
+            Io::Tls(tls) if self.protocol.is_none() => tls.ssl().selected_alpn_protocol(),
+            _ => None,
+        };
+        match chosen {
+            Some(name) => name == b"h2",
+            None => self.requires_h2(exchange) == Some(true),
+        }
+    }
+}
+
+/// Returns whether the request is a WebSocket upgrade.
+fn is_websocket(exchange: &Exchange) -> bool {
+    let headers = &exchange.request.headers;
+    let asks = |value: &[u8]| value.eq_ignore_ascii_case(b"websocket");
+    headers.upgrades() && headers.first_of(HeaderId::Upgrade).is_some_and(asks)
+}

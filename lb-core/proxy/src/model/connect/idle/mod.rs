@@ -1,0 +1,173 @@
+//! Storage of a server's idle HTTP/1 connections. `upstream::pool` decides how many to keep.
+
+pub(crate) mod named;
+
+use crate::model::server::Server;
+use lb_wire::net::Io;
+use lb_wire::thread::PerThread;
+use named::NamedPool;
+use std::collections::VecDeque;
+use std::sync::atomic::AtomicU32;
+use std::sync::atomic::Ordering::{self, Relaxed};
+use std::sync::{Mutex, MutexGuard, Once, OnceLock, PoisonError};
+use std::time::Instant;
+
+/// Selects which idle connections a request may reuse.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Wanted {
+    /// Only connections that have already been reused successfully, which proves that the server supports
+    /// reuse.
+    Proven,
+    /// Any idle connection.
+    Any,
+}
+
+/// A pooled connection.
+#[derive(Debug)]
+pub(crate) struct Idle {
+    pub(crate) io: Io,
+    pub(crate) since: Instant,
+    /// Value of the server's address-change counter when this connection was requested. If the counter has
+    /// increased since, the connection leads to an old address.
+    pub(crate) address_changes: u32,
+    /// Whether the connection has carried a second request.
+    pub(crate) proven: bool,
+}
+
+/// Idle connections of one server on one thread. Each list ends with the most recently used.
+#[derive(Debug, Default)]
+pub(crate) struct ThreadPool {
+    pub(crate) proven: VecDeque<Idle>,
+    pub(crate) fresh: VecDeque<Idle>,
+    /// Connections restricted to requests with a matching reuse key. Allocated on first use.
+    pub(crate) named: Option<Box<NamedPool>>,
+}
+
+impl ThreadPool {
+    pub(crate) fn len(&self) -> usize {
+        self.proven.len() + self.fresh.len() + self.named.as_ref().map_or(0, |named| named.len())
+    }
+
+    /// Takes the most recently used connection that is still open.
+    pub(crate) fn take(&mut self, server: &Server, wanted: Wanted) -> Option<Idle> {
+        let moves = server.moves();
+        let kinds = [Some(&mut self.proven), Some(&mut self.fresh).filter(|_| wanted == Wanted::Any)];
+        for kind in kinds.into_iter().flatten() {
+            while let Some(mut idle) = kind.pop_back() {
+                uncount(server, 1);
+                if idle.address_changes == moves && idle.io.is_quiet() {
+                    return Some(idle);
+                }
+            }
+        }
+        None
+    }
+
+    /// Drops connections that the server has closed, starting with the oldest.
+    pub(crate) fn drop_closed(&mut self, server: &Server) {
+        for kind in [&mut self.proven, &mut self.fresh] {
+            while kind.front_mut().is_some_and(|idle| !idle.io.is_quiet()) {
+                kind.pop_front();
+                uncount(server, 1);
+            }
+        }
+    }
+
+    /// Closes one arbitrary idle connection that has a reuse key, such as a `pool-conn-name`.
+    pub(crate) fn drop_named(&mut self, server: &Server) {
+        if self.named.as_mut().is_some_and(|named| named.drop_any()) {
+            uncount(server, 1);
+        }
+    }
+
+    /// Closes connections, the unproven and oldest ones first, as long as `is_needed` returns `true`.
+    pub(crate) fn close_while(&mut self, server: &Server, mut is_needed: impl FnMut() -> bool) {
+        while self.len() > 0 && is_needed() {
+            match self.fresh.pop_front().or_else(|| self.proven.pop_front()) {
+                Some(idle) => {
+                    drop(idle);
+                    uncount(server, 1);
+                }
+                None => self.drop_named(server),
+            }
+        }
+    }
+
+    /// Closes the connections for which `keep` returns `false`.
+    pub(crate) fn retain(&mut self, server: &Server, mut keep: impl FnMut(&mut Idle) -> bool) {
+        let before = self.len();
+        self.proven.retain_mut(&mut keep);
+        self.fresh.retain_mut(&mut keep);
+        if let Some(named) = &mut self.named {
+            named.retain(&mut keep);
+        }
+        uncount(server, before - self.len());
+    }
+}
+
+/// Per-thread pools of one server's idle connections. A lock is only contended while another thread
+/// tries to take a connection.
+#[derive(Debug, Default)]
+pub struct IdlePools {
+    pub(crate) threads: OnceLock<PerThread<Mutex<ThreadPool>>>,
+    pub(crate) backlog: Backlog,
+}
+
+impl IdlePools {
+    pub(crate) fn all(&self, server: &Server) -> &PerThread<Mutex<ThreadPool>> {
+        self.threads.get_or_init(|| PerThread::new(server.counters.iter().count()))
+    }
+
+    /// Returns the number of idle HTTP/1 connections.
+    #[doc(hidden)]
+    pub fn count(&self) -> u64 {
+        self.by_thread(0).into_iter().sum::<usize>() as u64
+    }
+
+    /// Returns the number of idle HTTP/1 connections without a reuse key that have been reused before.
+    #[doc(hidden)]
+    pub fn proven(&self) -> u32 {
+        let pools = self.threads.get().into_iter().flat_map(PerThread::iter);
+        pools.map(|pool| pool.lock().unwrap_or_else(PoisonError::into_inner).proven.len() as u32).sum()
+    }
+
+    /// Returns the number of idle connections for each of `threads` threads.
+    #[doc(hidden)]
+    pub fn by_thread(&self, threads: usize) -> Vec<usize> {
+        let count = |pool: &Mutex<ThreadPool>| pool.lock().unwrap_or_else(PoisonError::into_inner).len();
+        // Do not allocate the server's per-thread pools just to count them: in a large backend, most
+        // servers may never have had an idle connection.
+        self.threads.get().map_or_else(|| vec![0; threads], |all| all.iter().map(count).collect())
+    }
+
+    pub(crate) fn mine(&self, server: &Server) -> MutexGuard<'_, ThreadPool> {
+        // Poisoning can be ignored because the pool is always consistent.
+        self.all(server).mine().lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn uncount(server: &Server, dropped: usize) {
+    server.idle.fetch_sub(u32::try_from(dropped).unwrap_or(u32::MAX), Ordering::Relaxed);
+}
+
+/// One server's count of [`Backlogged`] guards.
+#[derive(Debug)]
+pub(crate) struct Backlog {
+    pub(crate) registration: Once,
+    pub(crate) waiting: AtomicU32,
+}
+
+impl Default for Backlog {
+    fn default() -> Self {
+        Self { registration: Once::new(), waiting: AtomicU32::new(0) }
+    }
+}
+
+impl Backlog {
+    /// Returns whether the server may keep idle connections. The caller holds the lock of its pool, which orders
+    /// this with [`Backlogged::new`].
+    #[inline]
+    pub(crate) fn is_empty(&self) -> bool {
+        self.waiting.load(Relaxed) == 0
+    }
+}

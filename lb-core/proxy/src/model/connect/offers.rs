@@ -1,0 +1,31 @@
+//! A server's HTTP/2 connections that any thread may take over.
+
+use lb_wire::http::h2::{Shared, Stream};
+use lb_wire::net::{Marking, ServerAddress};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+/// A connection that any thread may take over while it is idle.
+#[derive(Debug)]
+pub(crate) struct Offer {
+    pub(crate) connection: Shared,
+    pub(crate) to: ServerAddress,
+    pub(crate) reuse_key: Box<[u8]>,
+    pub(crate) marking: Marking,
+}
+
+/// HTTP/2 connections to one server that other threads may take over while they are idle.
+#[derive(Debug, Default)]
+pub struct Offers(Mutex<Vec<Offer>>);
+
+impl Offers {
+    /// Opens a stream on a connection to `to` whose reuse key is `key`, or on any of them without a key. The
+    /// connection stays with its thread.
+    pub(crate) fn open(&self, to: &ServerAddress, key: Option<&[u8]>) -> Option<Stream> {
+        let suits = |offer: &&Offer| offer.to == *to && key.is_none_or(|key| *offer.reuse_key == *key);
+        self.all().iter().filter(suits).find_map(|offer| offer.connection.open())
+    }
+
+    pub(crate) fn all(&self) -> MutexGuard<'_, Vec<Offer>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

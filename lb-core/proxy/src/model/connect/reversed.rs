@@ -1,0 +1,143 @@
+//! Reverse HTTP (`rhttp@`): servers open HTTP/2 connections to lb, which then sends requests over
+//! them (manual 4.3 "attach-srv").
+
+use crate::base::http::h2_io::H2Io;
+use crate::base::lease::LeaseTerm;
+use crate::model::server::Server;
+use lb_wire::http::h2::{IdlePing, Liveness, Shared, Stream};
+use lb_wire::net::{Deadline, Io};
+use lb_wire::thread::{Phase, phase, watch_phase};
+use std::future::poll_fn;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll};
+use std::time::{Duration, Instant};
+
+/// Result of an `attach-srv` rule, which turns an accepted connection into a connection to `server` (reverse
+/// HTTP).
+#[derive(Clone, Debug)]
+pub struct Attachment {
+    /// Server that the connection is attached to.
+    pub server: Arc<Server>,
+    /// Name that requests must match to use the connection, if the `server` line requires one.
+    pub name: Option<Box<[u8]>>,
+}
+
+/// An HTTP/2 connection that a server opened to lb, and its name from `attach-srv`.
+#[derive(Debug)]
+struct ReverseConnection {
+    connection: Shared,
+    name: Option<Box<[u8]>>,
+}
+
+/// The connections that one reverse HTTP server has opened to lb. Any thread can send requests over them,
+/// regardless of which thread does their I/O.
+#[derive(Debug, Default)]
+pub struct ReverseConnections(Mutex<Vec<ReverseConnection>>);
+
+impl ReverseConnections {
+    fn all(&self) -> MutexGuard<'_, Vec<ReverseConnection>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Opens a stream on a connection named `name`. If there are several, uses the one with the most streams
+    /// available.
+    pub(crate) fn take(&self, name: Option<&[u8]>) -> Option<Stream> {
+        let all = self.all();
+        let fitting = all.iter().filter(|one| one.name.as_deref() == name);
+        fitting.max_by_key(|one| one.connection.lock().room())?.connection.open()
+    }
+
+    /// Removes a connection so that no further exchange uses it.
+    pub(crate) fn remove(&self, connection: &Shared) {
+        self.all().retain(|known| !known.connection.is(connection));
+    }
+}
+
+/// Task that performs the I/O of a reverse connection.
+struct Driver {
+    wire: H2Io,
+    attachment: Attachment,
+    /// Deadline for the peer's HTTP/2 preface.
+    deadline: Deadline,
+    tenure: Option<LeaseTerm>,
+    /// Whether the connection has been added to its server's pool, so that requests can use it.
+    is_listed: bool,
+    ping: Option<Box<IdlePing>>,
+}
+
+/// Runs reverse HTTP on an accepted connection: lb acts as the HTTP/2 client and sends requests over it.
+///
+/// `received` holds the bytes already read. `timeout` limits the wait for the peer's HTTP/2 preface. If the
+/// connection was accepted on a VIP, `tenure` is this node's lease on that VIP.
+pub(crate) async fn serve(
+    io: Io,
+    received: &[u8],
+    attachment: Attachment,
+    timeout: Option<Duration>,
+    tenure: Option<LeaseTerm>,
+) {
+    let _woken = poll_fn(|cx| Poll::Ready(watch_phase(cx.waker()))).await;
+    let connection = Shared::from_server(attachment.server.way.speech.limits, io);
+    let deadline = Deadline::default();
+    let ping = attachment.server.way.idle_ping.map(IdlePing::new);
+    let mut driver =
+        Driver { wire: H2Io::new(connection), attachment, deadline, tenure, is_listed: false, ping };
+    driver.deadline.after(Instant::now(), timeout);
+    driver.wire.process(received);
+    poll_fn(|cx| driver.poll(cx)).await;
+}
+
+impl Driver {
+    /// Drives the connection. Returns `Ready` when it must be closed.
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        self.wire.connection.lock().drive(cx.waker());
+        loop {
+            if self.tenure.as_ref().is_some_and(LeaseTerm::is_over) {
+                if let Some(io) = self.wire.connection.io() {
+                    io.reset_on_close();
+                }
+                return Poll::Ready(());
+            }
+            let is_written = self.wire.poll_flush(cx).is_ready();
+            let mut connection = self.wire.connection.lock();
+            if phase() == Phase::Stopped || (connection.is_over() && is_written) {
+                return Poll::Ready(());
+            }
+            if !connection.is_left()
+                && (phase() >= Phase::Draining || self.attachment.server.retired.load(Relaxed))
+            {
+                connection.leave();
+                continue;
+            }
+            let (is_flooded, is_greeted) = (connection.is_flooded(), connection.is_greeted());
+            drop(connection);
+            if is_greeted && !std::mem::replace(&mut self.is_listed, true) {
+                self.deadline.set(None);
+                let Attachment { server, name } = &self.attachment;
+                server
+                    .arrivals
+                    .all()
+                    .push(ReverseConnection { connection: self.wire.connection.clone(), name: name.clone() });
+            }
+            let received_more = if is_flooded { Poll::Pending } else { self.wire.poll_receive(cx) };
+            match received_more {
+                Poll::Ready(true) => {}
+                Poll::Ready(false) => return Poll::Ready(()),
+                Poll::Pending if self.deadline.poll(cx) => return Poll::Ready(()),
+                Poll::Pending => match self.ping.as_mut().map(|ping| ping.poll(cx, &self.wire.connection)) {
+                    Some(Liveness::Pinged) => {}
+                    Some(Liveness::Dead) => return Poll::Ready(()),
+                    Some(Liveness::Waiting) | None => return Poll::Pending,
+                },
+            }
+        }
+    }
+}
+
+impl Drop for Driver {
+    fn drop(&mut self) {
+        self.attachment.server.arrivals.remove(&self.wire.connection);
+        self.wire.connection.lock().lose();
+    }
+}

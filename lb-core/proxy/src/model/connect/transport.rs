@@ -1,0 +1,111 @@
+//! Transport options of a `server` line, which determine how its connections are opened.
+
+use super::HttpVersions;
+use super::source::Source;
+use crate::model::exchange::Exchange;
+use crate::model::sample::Expr;
+use lb_tls::{Connector, SniExpression, is_constant};
+use lb_wire::connect::Route;
+use lb_wire::net::ServerAddress;
+use std::any::Any;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Transport options of a server (manual 5.2 "source", "socks4", "tcp-ut", "tfo").
+#[derive(Debug, Default)]
+pub struct TransportOptions {
+    /// `source`: the local address to connect from.
+    pub source: Source,
+    /// `socks4`: the proxy to go through.
+    pub socks: Option<ServerAddress>,
+    /// `check-via-socks4`: whether health checks also use the SOCKS4 proxy.
+    pub checks_via_socks: bool,
+    /// `tcp-ut`: maximum time that sent data may remain unacknowledged.
+    pub user_timeout: Option<Duration>,
+    /// `tfo`: whether to use TCP Fast Open.
+    pub fast_open: bool,
+    /// TLS connector for traffic or health checks.
+    pub tls: Option<Arc<Connector>>,
+    /// `pool-conn-name`: expression that names pooled connections, instead of the SNI.
+    pub pool_name: Option<Expr>,
+    /// HTTP version settings.
+    pub speech: HttpVersions,
+    /// Rarely used socket options.
+    #[doc(hidden)]
+    pub socket: Option<Box<lb_wire::net::SocketOptions>>,
+    /// `idle-ping`: interval of the PING frames on idle HTTP/2 connections.
+    #[doc(hidden)]
+    pub idle_ping: Option<Duration>,
+    /// `strict-maxconn`: whether idle connections count against `maxconn`.
+    #[doc(hidden)]
+    pub has_strict_maxconn: bool,
+}
+
+impl TransportOptions {
+    /// Returns the TLS connector for traffic, or `None` if traffic is cleartext.
+    #[inline]
+    pub fn encryption(&self) -> Option<&Connector> {
+        self.tls.as_deref().filter(|connector| connector.is_for_traffic())
+    }
+
+    /// Returns the pool name for `exchange`, from `pool-conn-name` or else the SNI, if there is
+    /// one.
+    pub(crate) fn name(&self, exchange: &Exchange) -> Option<Box<[u8]>> {
+        let Some(expr) = &self.pool_name else {
+            return server_name(self.encryption()?, exchange).map(|name| name.into_bytes().into());
+        };
+        let mut name = Vec::new();
+        expr.eval(exchange)?.write_text(&mut name);
+        Some(name.into())
+    }
+
+    /// Returns whether the pool name may differ between requests.
+    pub(crate) fn has_dynamic_name(&self) -> bool {
+        match &self.pool_name {
+            Some(name) => !is_constant(name.text()),
+            None => self.tls.as_ref().is_some_and(|tls| tls.has_dynamic_sni()),
+        }
+    }
+
+    /// Builds the route to `to` for an exchange.
+    pub(crate) fn route(&self, to: ServerAddress, exchange: &Exchange) -> Route<'_> {
+        Route { via: self.socks.as_ref(), from: self.source.of(Some(exchange)), ..self.plain(to) }
+    }
+
+    /// Returns the connection parameters for a health check of the address `to`. If `through` is set, the
+    /// check goes via the SOCKS4 proxy.
+    #[doc(hidden)]
+    pub fn check_route(&self, to: ServerAddress, through: bool) -> Route<'_> {
+        let via = self.socks.as_ref().filter(|_| through);
+        // Health checks do not use TCP Fast Open.
+        Route { via, fast_open: false, ..self.plain(to) }
+    }
+
+    pub(crate) fn plain(&self, to: ServerAddress) -> Route<'_> {
+        let from = self.source.of(None);
+        Route {
+            to,
+            from,
+            via: None,
+            user_timeout: self.user_timeout,
+            fast_open: self.fast_open,
+            socket: self.socket.as_deref(),
+        }
+    }
+}
+
+impl SniExpression for Expr {
+    fn source(&self) -> &str {
+        self.text()
+    }
+}
+
+/// Evaluates the SNI that `connector` sends for `exchange`.
+pub(crate) fn server_name(connector: &Connector, exchange: &Exchange) -> Option<String> {
+    let expression: &dyn Any = connector.name.as_deref()?;
+    let mut name = Vec::new();
+    expression.downcast_ref::<Expr>()?.eval(exchange)?.write_text(&mut name);
+    // Replace invalid UTF-8 instead of omitting the SNI. Without an SNI, the hostname in the server's
+    // certificate would not be verified.
+    Some(String::from_utf8_lossy(&name).into_owned()).filter(|name| !name.is_empty())
+}

@@ -1,0 +1,51 @@
+//! Lets content rules wait, within their inspect delay, for samples that may still change.
+
+use super::Exchange;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+
+/// The state of the content rules of an HTTP exchange. A TCP session keeps it in [`Peeked`](super::Peeked).
+#[derive(Debug, Default)]
+pub struct Inspection {
+    /// Whether content rules are running and can wait.
+    is_open: bool,
+    /// Whether the rules' view of the body can still grow.
+    awaits_body: bool,
+    is_unsettled: AtomicBool,
+}
+
+impl Inspection {
+    pub(crate) fn open(awaits_body: bool) -> Self {
+        Self { is_open: true, awaits_body, is_unsettled: AtomicBool::new(false) }
+    }
+}
+
+impl Exchange {
+    /// Records that the sample being fetched may still change. Returns whether the rule can wait for that.
+    pub(crate) fn unsettle(&self) -> bool {
+        if let Some(peeked) = &self.peeked {
+            peeked.unsettle();
+            return !peeked.last;
+        }
+        self.inspection.is_unsettled.store(self.inspection.is_open, Relaxed);
+        self.inspection.is_open
+    }
+
+    /// Like [`Self::unsettle`], for a sample that only changes while the body grows.
+    pub(crate) fn unsettle_body(&self) {
+        if self.inspection.awaits_body {
+            self.unsettle();
+        }
+    }
+
+    /// Returns and clears the flag that [`Self::unsettle`] sets.
+    pub(crate) fn take_unsettled(&self) -> bool {
+        match &self.peeked {
+            Some(peeked) => peeked.take_unsettled(),
+            None => {
+                self.inspection.is_unsettled.load(Relaxed)
+                    && self.inspection.is_unsettled.swap(false, Relaxed)
+            }
+        }
+    }
+}

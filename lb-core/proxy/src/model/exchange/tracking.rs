@@ -1,0 +1,70 @@
+//! Stick counters (`track-sc`) of an exchange, which is one HTTP request or TCP session. Both the exchange
+//! and its client connection can track a counter. If both do, the exchange's entry is used.
+
+use super::{Exchange, Session};
+use crate::base::table::{Event, Tracked, Tracker};
+use std::sync::Arc;
+
+impl Session {
+    /// Assigns `tracker` to stick counter `number` until the connection ends.
+    pub(crate) fn track(&mut self, number: usize, tracker: Tracker) {
+        // `get_mut` succeeds because the `Arc` is not shared yet while `tcp-request connection|session`
+        // rules run.
+        if let Some(tracked) = Arc::get_mut(self.tracked.get_or_insert_default()) {
+            tracked.set(number, tracker);
+        }
+    }
+
+    /// Adds `events`, such as a request or transferred bytes, to every stick-table entry that the connection
+    /// tracks.
+    pub(crate) fn count_tracked(&self, events: &[(Event, u64)]) {
+        let Some(tracked) = &self.tracked else { return };
+        (0..tracked.len()).filter_map(|number| tracked.get(number)).for_each(|tracker| tracker.count(events));
+    }
+}
+
+impl Exchange {
+    /// Returns the stick-table entry tracked by counter `number` (`track-sc<number>`). The exchange's own
+    /// entry takes precedence over the connection's.
+    #[inline]
+    pub fn tracker(&self, number: usize) -> Option<&Tracker> {
+        let of_session = || self.session.tracked.as_ref()?.get(number);
+        self.tracked.get(number).or_else(of_session)
+    }
+
+    /// Adds `events`, such as a request or transferred bytes, to every stick-table entry that the exchange
+    /// tracks.
+    #[inline]
+    pub(crate) fn count_tracked(&self, events: &[(Event, u64)]) {
+        if !self.tracked.is_empty() || self.session.tracked.is_some() {
+            self.count_each(events);
+        }
+    }
+
+    /// Counts the response in every tracked stick-table entry if its status is in `http-err-codes` or
+    /// `http-fail-codes`.
+    #[inline]
+    pub(crate) fn count_fault(&self) {
+        if (!self.tracked.is_empty() || self.session.tracked.is_some())
+            && let Some(fault) = self.fault_of(self.response.status)
+        {
+            self.count_each(&[(fault, 1)]);
+        }
+    }
+
+    fn count_each(&self, events: &[(Event, u64)]) {
+        let of_session = self.session.tracked.as_deref().map_or(0, Tracked::len);
+        let numbers = 0..self.tracked.len().max(of_session);
+        numbers.filter_map(|number| self.tracker(number)).for_each(|tracker| tracker.count(events));
+    }
+
+    /// Classifies `status` according to `http-err-codes` and `http-fail-codes`.
+    pub(crate) fn fault_of(&self, status: u16) -> Option<Event> {
+        let codes = &self.frontend.status_codes;
+        match () {
+            () if codes.errors.contains(status) => Some(Event::Error),
+            () if codes.failures.contains(status) => Some(Event::Failure),
+            () => None,
+        }
+    }
+}

@@ -1,0 +1,276 @@
+//! Loggers, which send a proxy's messages to its log targets.
+
+use super::framing;
+use super::step::Profile;
+use super::target::Target;
+use crate::model::plan::{Context, Plan};
+use haproxy_cfg_parser::Severity;
+use haproxy_cfg_parser::model::{Address, Global, LogFraming, LogTarget, Proxy};
+use lb_wire::process;
+use std::cell::RefCell;
+use std::io;
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::{Mutex, PoisonError};
+
+/// Default maximum message length (`len`), including the trailing newline.
+const DEFAULT_LENGTH: usize = 1024;
+
+/// Sender fields of the syslog header.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Identity {
+    /// Program name, set by `log-tag`.
+    pub tag: String,
+    /// Host name, set by `log-send-hostname`.
+    pub hostname: Option<String>,
+}
+
+impl Identity {
+    /// Returns the tag and host name that identify a proxy's log messages. The tag is the proxy's
+    /// `log-tag`, else the global one, else `haproxy`.
+    pub fn of(proxy: Option<&Proxy>, global: &Global) -> Self {
+        let own = proxy.and_then(|proxy| proxy.log_tag.clone());
+        Self {
+            tag: own.or_else(|| global.log_tag.clone()).unwrap_or_else(|| "haproxy".to_owned()),
+            hostname: global
+                .log_send_hostname
+                .as_ref()
+                .map(|name| name.clone().unwrap_or_else(process::hostname)),
+        }
+    }
+}
+
+/// Returns a proxy's log targets in order, expanding `log global` to the global targets.
+pub fn resolve(proxy: &Proxy, global: &Global) -> Vec<LogTarget> {
+    resolve_targets(&proxy.logs, global)
+}
+
+/// Replaces each `log global` among `logs` with the targets of the `global` section.
+#[doc(hidden)]
+pub fn resolve_targets(logs: &[LogTarget], global: &Global) -> Vec<LogTarget> {
+    let mut targets = Vec::new();
+    for log in logs {
+        match log.address {
+            Some(_) => targets.push(log.clone()),
+            None => targets.extend(global.logs.iter().cloned()),
+        }
+    }
+    targets
+}
+
+/// Builds the process-wide logger from the targets in the `global` section.
+#[doc(hidden)]
+pub fn process_logger(plan: &Plan) -> Option<Logger> {
+    let mut context = Context::new(&plan.config, None);
+    context.rings.clone_from(&plan.rings);
+    context.directory = std::sync::Arc::clone(&plan.directory);
+    let identity = Identity::of(None, &plan.config.global);
+    Logger::compile(&plan.config.global.logs, identity, &mut context)
+}
+
+/// A set of open log targets, each with its format and filters.
+#[derive(Debug)]
+pub struct Logger {
+    outputs: Box<[Output]>,
+}
+
+/// The settings of a log target that determine the header of a message relayed by `log-forward`.
+#[derive(Clone, Copy, Debug)]
+pub struct RelayedHeader {
+    /// The configured `format`. With `None`, the message keeps its own.
+    pub framing: Option<LogFraming>,
+    /// The target's facility, for messages that have none.
+    pub facility: u8,
+    /// The level to write, after applying the target's minimum.
+    pub level: u8,
+}
+
+/// One `log` line.
+#[derive(Debug)]
+pub(super) struct Output {
+    /// Position among the logger's targets, starting at 1.
+    number: usize,
+    target: Target,
+    identity: Identity,
+    profile: Option<Profile>,
+    framing: Option<LogFraming>,
+    facility: u8,
+    level: u8,
+    min_level: u8,
+    /// Maximum message length, including the trailing newline.
+    length: usize,
+    sample: Option<Sampling>,
+    /// Whether sending to the target is currently failing.
+    failing: AtomicBool,
+    /// Address of the log target. Several proxies may log to the same address, but each has its own `Output`.
+    address: Address,
+}
+
+/// Addresses of log targets whose failure has already been reported, so that loggers sharing a target do
+/// not repeat the alert. An address is removed when any logger sends to it successfully again.
+static REPORTED: Mutex<Vec<Address>> = Mutex::new(Vec::new());
+
+impl Output {
+    pub(super) fn profile(&self) -> Option<&Profile> {
+        self.profile.as_ref()
+    }
+
+    /// Returns whether the target takes the next message at `level`. Advances the `sample` counter.
+    #[inline]
+    pub(super) fn accepts(&self, level: u8) -> bool {
+        level <= self.level && self.sample.as_ref().is_none_or(Sampling::takes_next)
+    }
+
+    /// Sends one of lb's own messages. `structured_data` only applies to the RFC 5424 format.
+    #[inline]
+    pub(super) fn send(&self, level: u8, structured_data: &[u8], message: &[u8]) {
+        self.write(message, |buffer| {
+            let framing = self.framing.unwrap_or(LogFraming::Local);
+            framing::header(framing, self.facility, level.max(self.min_level), &self.identity, buffer);
+            if !structured_data.is_empty() && framing == LogFraming::Rfc5424 {
+                // Replace the header's last field, `- `, which stands for no structured data.
+                buffer.truncate(buffer.len().saturating_sub(2));
+                buffer.extend_from_slice(structured_data);
+                buffer.push(b' ');
+            }
+        });
+    }
+
+    #[inline]
+    fn write(&self, message: &[u8], write_header: impl FnOnce(&mut Vec<u8>)) {
+        BUFFER.with(|shared| {
+            // A `debug` converter in `balance log-hash` logs while the shared buffer is in use.
+            let (mut shared, mut spare) = (shared.try_borrow_mut(), Vec::new());
+            let buffer = shared.as_deref_mut().unwrap_or(&mut spare);
+            buffer.clear();
+            write_header(buffer);
+            buffer.extend_from_slice(message);
+            // The length limit includes the newline.
+            buffer.truncate(self.length.saturating_sub(1));
+            buffer.push(b'\n');
+            match self.target.send(buffer, message) {
+                Ok(()) if self.failing.load(Ordering::Relaxed) => self.recovered(),
+                Ok(()) => {}
+                Err(error) => self.record_drop(&error),
+            }
+        });
+    }
+
+    /// Counts a dropped log message. If the log target is unreachable, also reports an alert, only once
+    /// even if several proxies use that target. A target that is merely slow causes no alert.
+    #[cold]
+    fn record_drop(&self, error: &io::Error) {
+        process::live().dropped_logs.fetch_add(1, Ordering::Relaxed);
+        if error.kind() == io::ErrorKind::WouldBlock || self.failing.swap(true, Ordering::Relaxed) {
+            return;
+        }
+        {
+            let mut reported = REPORTED.lock().unwrap_or_else(PoisonError::into_inner);
+            if reported.contains(&self.address) {
+                return;
+            }
+            reported.push(self.address.clone());
+        }
+        let reason = error.to_string();
+        let reason = reason.split(" (os error").next().unwrap_or_default();
+        let (code, number) = (error.raw_os_error().unwrap_or_default(), self.number);
+        let text = format!("sendmsg()/writev() failed in logger #{number}: {reason} (errno={code})");
+        process::report(Severity::Alert, &text);
+    }
+
+    /// Marks the target as working again, so that its next failure is reported.
+    #[cold]
+    fn recovered(&self) {
+        self.failing.store(false, Ordering::Relaxed);
+        REPORTED.lock().unwrap_or_else(PoisonError::into_inner).retain(|address| *address != self.address);
+    }
+}
+
+/// The `sample` option of a `log` line. For example, `sample 1-3:10` logs the first three of every ten
+/// messages.
+#[derive(Debug)]
+struct Sampling {
+    /// Positions of the messages to log within each group of `size` messages, as 1-based inclusive ranges.
+    ranges: Box<[(u32, u32)]>,
+    size: u32,
+    next: AtomicU32,
+}
+
+impl Sampling {
+    fn takes_next(&self) -> bool {
+        let index = self.next.fetch_add(1, Ordering::Relaxed) % self.size + 1;
+        self.ranges.iter().any(|(first, last)| (*first..=*last).contains(&index))
+    }
+}
+
+thread_local! {
+    static BUFFER: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
+}
+
+impl Logger {
+    /// Creates a logger by opening the log `targets`, as returned by [`resolve`]. Records errors in
+    /// `context`, and returns `None` if no target was opened.
+    pub fn compile(targets: &[LogTarget], identity: Identity, context: &mut Context<'_>) -> Option<Self> {
+        let mut outputs = Vec::with_capacity(targets.len());
+        for log in targets {
+            let Some(address) = &log.address else { continue };
+            let config = context.config;
+            let section =
+                config.log_profiles.iter().find(|profile| Some(&profile.name) == log.profile.as_ref());
+            let tag = section.and_then(|profile| profile.log_tag.as_ref()).unwrap_or(&identity.tag);
+            // Only frontends render log formats.
+            let renders = context.proxy.is_some_and(|proxy| proxy.kind.is_frontend());
+            let profile = section.filter(|_| renders).and_then(|one| Profile::compile(&one.name, context));
+            match Target::open(address, context) {
+                Ok(target) => outputs.push(Output {
+                    number: outputs.len() + 1,
+                    identity: Identity { tag: tag.clone(), hostname: identity.hostname.clone() },
+                    profile,
+                    // A ring's own `format` overrides that of the `log` directive.
+                    framing: match &target {
+                        Target::Ring(ring) => ring.framing.or(log.format),
+                        _ => log.format,
+                    },
+                    target,
+                    facility: log.facility,
+                    level: log.level,
+                    min_level: log.min_level,
+                    length: log.max_len.unwrap_or(DEFAULT_LENGTH),
+                    sample: log.sample.as_ref().map(|(ranges, size)| Sampling {
+                        ranges: ranges.clone().into(),
+                        size: (*size).max(1),
+                        next: AtomicU32::new(0),
+                    }),
+                    failing: AtomicBool::new(false),
+                    address: address.clone(),
+                }),
+                Err(reason) => context.error(&log.place, format!("'log' : {reason}")),
+            }
+        }
+        (!outputs.is_empty()).then(|| Self { outputs: outputs.into() })
+    }
+
+    /// Sends a message at `level` (0 = emerg to 7 = debug) to every target whose filters accept it.
+    /// A message that cannot be sent immediately is dropped and counted in
+    /// [`process::Live::dropped_logs`].
+    #[inline]
+    pub fn send(&self, level: u8, message: &[u8]) {
+        self.outputs
+            .iter()
+            .filter(|output| output.accepts(level))
+            .for_each(|one| one.send(level, b"", message));
+    }
+
+    /// Sends a message that a `log-forward` section received. `write_header` writes its header for each target.
+    #[doc(hidden)]
+    pub fn relay(&self, level: u8, message: &[u8], write_header: impl Fn(RelayedHeader, &mut Vec<u8>)) {
+        for output in self.outputs.iter().filter(|output| output.accepts(level)) {
+            let level = level.max(output.min_level);
+            let header = RelayedHeader { framing: output.framing, facility: output.facility, level };
+            output.write(message, |buffer| write_header(header, buffer));
+        }
+    }
+
+    pub(super) fn outputs(&self) -> &[Output] {
+        &self.outputs
+    }
+}

@@ -1,0 +1,52 @@
+//! Traffic logging: formats (HAProxy manual 8.2) and targets (manual 4.2, `log`).
+
+pub(crate) mod alias;
+mod backend;
+mod emit;
+mod format;
+mod framing;
+mod item;
+mod logger;
+mod outlet;
+pub(crate) mod render;
+mod step;
+mod target;
+#[cfg(test)]
+mod tests;
+mod timers;
+mod unique_id;
+
+#[doc(hidden)]
+pub use backend::ServerQueue;
+#[doc(hidden)]
+pub use emit::has_failed;
+pub(crate) use emit::on_demand;
+pub use emit::{emit, refused};
+pub use format::{Format, Style};
+#[doc(hidden)]
+pub use logger::RelayedHeader;
+pub use logger::{Identity, Logger, resolve};
+#[doc(hidden)]
+pub use logger::{process_logger, resolve_targets};
+pub use outlet::Outlet;
+pub(crate) use step::{Profile, Step, Steps};
+pub(crate) use timers::Timers;
+pub use unique_id::unique_id;
+
+/// Returns whether a log-format alias, given without its `%`, is implemented.
+pub fn supports(alias: &str) -> bool {
+    alias == "o" || alias::find(alias).is_some()
+}
+
+/// Syslog severity names, indexed by level (RFC 5424 6.2.1).
+pub const LEVELS: [&str; 8] = ["emerg", "alert", "crit", "err", "warning", "notice", "info", "debug"];
+
+pub(crate) const LEVEL_EMERG: u8 = 0;
+pub(crate) const LEVEL_ALERT: u8 = 1;
+#[doc(hidden)]
+pub const LEVEL_ERR: u8 = 3;
+#[doc(hidden)]
+pub const LEVEL_WARNING: u8 = 4;
+#[doc(hidden)]
+pub const LEVEL_NOTICE: u8 = 5;
+pub(crate) const LEVEL_INFO: u8 = 6;

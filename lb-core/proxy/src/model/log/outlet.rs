@@ -1,0 +1,129 @@
+//! Servers that receive a ring's lines over TCP, TLS or UNIX sockets (HAProxy manual 3.9, `ring`
+//! and `server`).
+
+use crate::base::log::ring::Ring;
+use crate::model::connect::TransportOptions;
+use crate::model::plan::{Context, server_address};
+use haproxy_cfg_parser::fingerprint::fingerprint;
+use haproxy_cfg_parser::model;
+use lb_wire::net::ServerAddress;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::time::Duration;
+
+/// A `server` of a `ring` section. Each log line is sent to it once. Lines logged while it was unreachable
+/// are sent first when it reconnects.
+#[derive(Debug)]
+pub struct Outlet {
+    /// Qualified name, as `<ring>/<server>`.
+    #[doc(hidden)]
+    pub name: String,
+    #[doc(hidden)]
+    pub ring: Arc<Ring>,
+    #[doc(hidden)]
+    pub address: ServerAddress,
+    #[doc(hidden)]
+    pub way: TransportOptions,
+    /// TLS server name (`sni`).
+    #[doc(hidden)]
+    pub sni: Option<String>,
+    /// Fingerprint of the `server` line's connection options.
+    options_fingerprint: u64,
+    /// Whether to use `log-proto octet-count` (RFC 6587 3.4.1) instead of newline framing (3.4.2).
+    #[doc(hidden)]
+    pub octet_count: bool,
+    #[doc(hidden)]
+    pub connect_timeout: Option<Duration>,
+    #[doc(hidden)]
+    pub server_timeout: Option<Duration>,
+    /// Ring offset of the first byte not yet sent to this server.
+    #[doc(hidden)]
+    pub offset: Arc<AtomicU64>,
+}
+
+/// Callback that compiles a ring server's transport options and SNI name.
+pub(crate) type TransportCompiler<'a> =
+    &'a dyn Fn(&model::ServerLine, &mut Context<'_>) -> Result<(TransportOptions, Option<String>), String>;
+
+impl Outlet {
+    /// Compiles the servers of all rings, reusing each previous server whose settings are
+    /// unchanged.
+    pub(crate) fn all(
+        sections: &[model::Ring],
+        rings: &[Arc<Ring>],
+        previous: &[Arc<Self>],
+        compile_transport: TransportCompiler<'_>,
+        context: &mut Context<'_>,
+    ) -> Vec<Arc<Self>> {
+        let mut all = Vec::new();
+        for section in sections {
+            let Some(ring) = rings.iter().find(|ring| ring.name == section.name) else { continue };
+            for line in &section.servers {
+                let name = format!("{}/{}", section.name, line.name);
+                match Self::new(name.clone(), ring, section, line, previous, compile_transport, context) {
+                    Ok(outlet) => {
+                        let same = previous.iter().find(|known| known.has_same_settings(&outlet));
+                        all.push(same.map_or_else(|| Arc::new(outlet), Arc::clone));
+                    }
+                    Err(reason) => context.error(&line.place, format!("'server {name}' : {reason}.")),
+                }
+            }
+        }
+        all
+    }
+
+    fn new(
+        name: String,
+        ring: &Arc<Ring>,
+        section: &model::Ring,
+        line: &model::ServerLine,
+        previous: &[Arc<Self>],
+        compile_transport: TransportCompiler<'_>,
+        context: &mut Context<'_>,
+    ) -> Result<Self, String> {
+        let (way, sni) = compile_transport(line, context)?;
+        let protocol = line.others.iter().find(|(name, _)| *name == "log-proto");
+        let octet_count = match protocol.and_then(|(_, words)| words.first()).map(String::as_str) {
+            None | Some("legacy") => false,
+            Some("octet-count") => true,
+            Some(other) => {
+                return Err(format!(
+                    "'log-proto' expects one of 'legacy' or 'octet-count' but got '{other}'"
+                ));
+            }
+        };
+        // A new server on an existing ring only receives lines logged from now on.
+        let known = previous.iter().find(|known| known.name == name && Arc::ptr_eq(&known.ring, ring));
+        let offset = known.map_or_else(|| Arc::new(ring.end().into()), |known| Arc::clone(&known.offset));
+        let address = server_address(&line.address, context)?;
+        let (connect_timeout, server_timeout) = (section.connect, section.server);
+        let settings = fingerprint(&(&line.source, &line.socks4, line.tcp_user_timeout, &line.others));
+        Ok(Self {
+            name,
+            ring: Arc::clone(ring),
+            address,
+            way,
+            sni,
+            options_fingerprint: settings,
+            octet_count,
+            connect_timeout,
+            server_timeout,
+            offset,
+        })
+    }
+
+    fn has_same_settings(&self, other: &Self) -> bool {
+        let settings = |outlet: &Self| {
+            (outlet.octet_count, outlet.connect_timeout, outlet.server_timeout, outlet.options_fingerprint)
+        };
+        // A ring server that uses TLS always counts as changed on reload, because its certificate files may
+        // have changed.
+        let encrypted = |outlet: &Self| outlet.way.encryption().is_some();
+        self.name == other.name
+            && !encrypted(self)
+            && !encrypted(other)
+            && Arc::ptr_eq(&self.ring, &other.ring)
+            && self.address == other.address
+            && settings(self) == settings(other)
+    }
+}

@@ -1,0 +1,183 @@
+//! Low-level formatting of log fields: quoting, escaping and hexadecimal numbers.
+
+use super::timers::Timers;
+use crate::model::exchange::Exchange;
+use haproxy_cfg_parser::model::FormatFlags;
+use std::net::{IpAddr, SocketAddr};
+
+/// Context for rendering a log-format alias.
+#[derive(Clone, Copy)]
+pub(crate) struct Render<'a> {
+    pub(crate) exchange: &'a Exchange,
+    pub(crate) timers: Timers,
+    pub(crate) flags: FormatFlags,
+}
+
+impl Render<'_> {
+    /// Writes text, quoted and escaped according to the flags. Empty text becomes `""` or `-`.
+    #[inline]
+    pub(crate) fn text(&self, text: &[u8], out: &mut Vec<u8>) {
+        write_text(text, self.flags, out);
+    }
+
+    /// Writes text with control characters and the bytes in `escapes` encoded as `#XX`, quoted
+    /// according to the flags.
+    #[inline]
+    pub(crate) fn encoded(&self, text: &[u8], escapes: &Escapes, out: &mut Vec<u8>) {
+        if text.is_empty() {
+            return self.text(text, out);
+        }
+        if self.flags.escape {
+            let mut escaped = Vec::with_capacity(text.len());
+            escapes.push(text, &mut escaped);
+            return write_text(&escaped, self.flags, out);
+        }
+        quoted(self.flags.quote, out, |out| escapes.push(text, out));
+    }
+
+    /// Writes a value that is present but empty, so it is not shown as `-`.
+    pub(crate) fn empty(&self, out: &mut Vec<u8>) {
+        quoted(self.flags.quote, out, |_| {});
+    }
+
+    /// Writes a decimal number.
+    #[inline]
+    pub(crate) fn number(&self, value: impl itoa::Integer, out: &mut Vec<u8>) {
+        out.extend_from_slice(itoa::Buffer::new().format(value).as_bytes());
+    }
+
+    /// Writes a number in decimal or, with `+X`, as at least `width` hexadecimal digits.
+    pub(crate) fn number_or_hex(&self, value: u32, width: usize, out: &mut Vec<u8>) {
+        if self.flags.hex {
+            out.extend_from_slice(format!("{value:0width$X}").as_bytes());
+        } else {
+            self.number(value, out);
+        }
+    }
+
+    /// Writes the IP of a socket address, or a missing value for `None`.
+    pub(crate) fn ip(&self, address: Option<SocketAddr>, out: &mut Vec<u8>) {
+        use std::io::Write as _;
+        let Some(address) = address else { return self.text(b"", out) };
+        match address.ip().to_canonical() {
+            IpAddr::V4(ip) if self.flags.hex => {
+                out.extend_from_slice(format!("{:08X}", u32::from(ip)).as_bytes());
+            }
+            IpAddr::V6(ip) if self.flags.hex => {
+                out.extend_from_slice(format!("{:032X}", u128::from(ip)).as_bytes());
+            }
+            IpAddr::V4(ip) => quoted(self.flags.quote, out, |out| {
+                for (index, octet) in ip.octets().into_iter().enumerate() {
+                    if index > 0 {
+                        out.push(b'.');
+                    }
+                    out.extend_from_slice(itoa::Buffer::new().format(octet).as_bytes());
+                }
+            }),
+            // The result of `write!` is ignored, because writing to a vector cannot fail.
+            IpAddr::V6(ip) => quoted(self.flags.quote, out, |out| {
+                let _ = write!(out, "{ip}");
+            }),
+        }
+    }
+
+    /// Writes the port of a socket address, or a missing value for `None`.
+    pub(crate) fn port(&self, address: Option<SocketAddr>, out: &mut Vec<u8>) {
+        match address {
+            Some(address) => self.number_or_hex(address.port().into(), 4, out),
+            None => self.text(b"", out),
+        }
+    }
+}
+
+/// Writes text, quoted and escaped according to `flags`. See [`Render::text`].
+#[inline]
+pub(super) fn write_text(text: &[u8], flags: FormatFlags, out: &mut Vec<u8>) {
+    if text.is_empty() {
+        out.extend_from_slice(match flags {
+            FormatFlags { quote: true, .. } => b"\"\"",
+            FormatFlags { mandatory: true, .. } => b"-",
+            _ => b"",
+        });
+        return;
+    }
+    quoted(flags.quote, out, |out| {
+        if flags.escape {
+            for byte in text {
+                if matches!(byte, b'"' | b'\\' | b']') {
+                    out.push(b'\\');
+                }
+                out.push(*byte);
+            }
+        } else {
+            out.extend_from_slice(text);
+        }
+    });
+}
+
+#[inline]
+pub(crate) fn quoted(quote: bool, out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
+    if quote {
+        out.push(b'"');
+    }
+    write(out);
+    if quote {
+        out.push(b'"');
+    }
+}
+
+/// Set of bytes to encode as a marker character followed by two hexadecimal digits.
+pub(crate) struct Escapes {
+    mark: u8,
+    set: [bool; 256],
+}
+
+impl Escapes {
+    const fn new(mark: u8, high: bool, more: &[u8]) -> Self {
+        let mut set = [false; 256];
+        let mut byte = 0;
+        while byte < 256 {
+            set[byte] = byte < 32 || byte == 127 || (high && byte > 127);
+            byte += 1;
+        }
+        let mut index = 0;
+        while index < more.len() {
+            set[more[index] as usize] = true;
+            index += 1;
+        }
+        Self { mark, set }
+    }
+
+    /// Removes the tab character from the set.
+    const fn allowing_tab(mut self) -> Self {
+        self.set[b'\t' as usize] = false;
+        self
+    }
+
+    #[inline]
+    pub(crate) fn push(&self, text: &[u8], out: &mut Vec<u8>) {
+        const DIGITS: &[u8; 16] = b"0123456789ABCDEF";
+        if !text.iter().any(|byte| self.set[usize::from(*byte)]) {
+            out.extend_from_slice(text);
+            return;
+        }
+        for byte in text {
+            if self.set[usize::from(*byte)] {
+                out.extend_from_slice(&[
+                    self.mark,
+                    DIGITS[usize::from(byte >> 4)],
+                    DIGITS[usize::from(byte & 15)],
+                ]);
+            } else {
+                out.push(*byte);
+            }
+        }
+    }
+}
+
+/// Bytes to escape in request lines.
+pub(crate) static REQUEST_LINE_ESCAPES: Escapes = Escapes::new(b'#', true, b"\"#");
+/// Bytes to escape in captured headers.
+pub(crate) static CAPTURE_ESCAPES: Escapes = Escapes::new(b'#', true, b"\"#{|}");
+/// Bytes to escape in expression values inserted into HTTP headers and bodies.
+pub(super) static HTTP_ESCAPES: Escapes = Escapes::new(b'%', false, b"").allowing_tab();

@@ -1,0 +1,73 @@
+//! Background tasks of modules. They run on the control thread, which carries no client traffic.
+
+use crate::model::plan::Plan;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::sync::Arc;
+
+/// A boxed future that is not `Send`. It runs on the thread for background tasks.
+pub type LocalFuture<T = ()> = Pin<Box<dyn Future<Output = T>>>;
+
+/// Definition of a module's background work.
+#[derive(Clone, Copy)]
+pub struct TaskSpec {
+    /// Returns whether a configuration needs this task. The thread for background tasks is not started until
+    /// a configuration needs it.
+    pub is_needed: fn(&Plan) -> bool,
+    /// Creates the task when the control thread starts.
+    pub start: fn(Rc<dyn Host>) -> Box<dyn Task>,
+}
+
+/// A module's background task. It spawns its futures with [`tokio::task::spawn_local`].
+///
+/// The task is dropped when a soft stop begins, unless [`Self::has_output`] returns true.
+pub trait Task {
+    /// Applies the configuration `plan` to the task. Called at start-up, after each reload, and whenever
+    /// servers or backends change at run time.
+    fn update(&mut self, plan: &Plan);
+
+    /// Returns whether the task exports data about requests, such as traces. If so, it keeps running during a
+    /// soft stop until the last request has ended.
+    fn has_output(&self) -> bool {
+        false
+    }
+
+    /// Sends any data that is still buffered, such as traces, before the process exits. The returned future
+    /// gets about one second to finish.
+    fn flush(&mut self) -> LocalFuture {
+        Box::pin(async {})
+    }
+}
+
+/// The running proxy, as seen from a background task. Only lb implements this trait.
+pub trait Host {
+    /// Returns the active configuration.
+    fn plan(&self) -> Arc<Plan>;
+
+    /// Calls `change` with the active configuration, and delays reloads until it returns.
+    fn with_plan(&self, change: &mut dyn FnMut(&Plan));
+
+    /// Returns whether this node runs the work that only one node of a cluster may run. Always true
+    /// without a cluster.
+    fn is_leader(&self) -> bool;
+
+    /// Adds an entry to a map on all nodes, or deletes the entry if `value` is `None`. `requester`, such as
+    /// `acme`, is logged as the origin of the change.
+    fn edit_map(
+        &self,
+        requester: &str,
+        map: String,
+        key: String,
+        value: Option<String>,
+    ) -> LocalFuture<Result<(), String>>;
+
+    /// Returns a handle to the running process that other threads can use.
+    #[doc(hidden)]
+    fn console(&self) -> Arc<dyn super::scripted::Console>;
+
+    /// Replaces a certificate and its key on all nodes.
+    ///
+    /// # Errors
+    /// Fails if the certificate is unknown or `pem` is invalid.
+    fn replace_certificate(&self, name: String, pem: String) -> Result<(), String>;
+}

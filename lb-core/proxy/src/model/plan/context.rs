@@ -1,0 +1,246 @@
+//! The compilation context of a configuration section.
+
+use super::{Directory, Saved, States};
+use crate::base::handle::Cache;
+use crate::base::http::case::Cases;
+use crate::base::log::ring::Ring;
+use crate::base::pattern::References;
+use crate::base::sample::Place;
+use crate::base::table::Tables;
+use crate::model::acl::Acl;
+use crate::model::filter::FilterEntry;
+use crate::model::module;
+use crate::model::resolve::Resolvers;
+use crate::model::server::Server;
+use haproxy_cfg_parser::{Diagnostic, Severity, SystemWorld, World, model, raw};
+use lb_tls::Store;
+use lb_wire::http::HeaderKey;
+use std::collections::HashMap;
+use std::io;
+use std::net::IpAddr;
+use std::path::Path;
+use std::sync::Arc;
+
+/// The inputs available while compiling one section, and the diagnostics collected for it.
+pub struct Context<'a> {
+    /// The whole configuration.
+    pub config: &'a model::Config,
+    /// The section's ACLs by name. ACLs with the same name are ORed together.
+    pub acls: HashMap<&'a str, Vec<&'a model::Acl>>,
+    /// The proxy being compiled, or `None` for process-wide rules.
+    pub proxy: Option<&'a model::Proxy>,
+    /// Lookup table of all proxies in the configuration, filled after all of them are compiled.
+    pub directory: Arc<Directory>,
+    /// Cache of the section's compiled ACLs, keyed by name and the processing stage at which they
+    /// are used.
+    pub compiled_acls: HashMap<(String, Place), Vec<Arc<Acl>>>,
+    /// Implicit rules that the next request ruleset must include.
+    #[doc(hidden)]
+    pub hash_rules: crate::model::auth::offload::HashRules,
+    /// Request capture slots of the section being compiled: the header name, if any, and the maximum
+    /// length.
+    pub request_captures: Vec<(Option<HeaderKey>, usize)>,
+    /// Response capture slots of the section being compiled: the header name, if any, and the maximum
+    /// length.
+    pub response_captures: Vec<(Option<HeaderKey>, usize)>,
+    /// The compiled `resolvers` sections.
+    pub resolvers: Vec<Arc<Resolvers>>,
+    /// The rings available as log targets.
+    pub rings: Vec<Arc<Ring>>,
+    /// Header name spellings from `h1-case-adjust`.
+    pub cases: Option<Arc<Cases>>,
+    /// The compiled `cache` sections.
+    pub caches: Vec<Arc<Cache>>,
+    /// The section's filters, which are compiled before its rules.
+    pub filters: Box<[Arc<FilterEntry>]>,
+    /// The data that each module built for this configuration, such as its caches.
+    pub modules: module::States,
+    /// What the configuration's scripts need, if it has any.
+    #[doc(hidden)]
+    pub scripts: Option<Arc<module::scripted::ScriptNeeds>>,
+    /// The stick tables of the configuration being compiled.
+    pub tables: Arc<Tables>,
+    /// The maps and ACL pattern lists of the configuration being compiled.
+    pub references: Arc<References>,
+    /// The loaded certificates and other TLS files.
+    pub store: Arc<Store>,
+    /// The location of the expression being compiled.
+    pub here: model::Place,
+    /// The saved states of this section's servers, from the server state file.
+    pub states: States,
+    /// Servers whose initial state comes from the server state file.
+    pub saved: Vec<(Saved, Arc<Server>)>,
+    /// Maximum number of connections that frontends can send to this backend, used for the default
+    /// `fullconn`.
+    pub reach: u64,
+    /// Whether a server's hostname failed to resolve and `init-addr` has no fallback.
+    pub unresolved: bool,
+    /// Whether an expression in a `mode tcp` section reads the HTTP request.
+    pub reads_http: bool,
+    /// Backend and server names referenced by expressions.
+    pub referred: Vec<(String, String)>,
+    /// Whether any expression uses a `last_rule_*` fetch. Computed on first use.
+    pub tells_rules: Option<bool>,
+    /// Interface for reading files and resolving hostnames. With `None`, the real file system and resolver
+    /// are used.
+    pub read: Option<&'a dyn World>,
+    /// The diagnostics recorded so far.
+    pub diagnostics: Vec<Diagnostic>,
+}
+
+impl<'a> Context<'a> {
+    /// Creates a context for `proxy`, or for process-wide rules if it is `None`.
+    pub fn new(config: &'a model::Config, proxy: Option<&'a model::Proxy>) -> Self {
+        let mut acls: HashMap<&str, Vec<&model::Acl>> = HashMap::new();
+        for acl in proxy.iter().flat_map(|proxy| &proxy.acls) {
+            acls.entry(&acl.name).or_default().push(acl);
+        }
+        Self {
+            config,
+            acls,
+            proxy,
+            directory: Arc::default(),
+            compiled_acls: HashMap::new(),
+            request_captures: proxy.map_or_else(Vec::new, |proxy| captures(&proxy.request_slots)),
+            response_captures: proxy.map_or_else(Vec::new, |proxy| captures(&proxy.response_slots)),
+            resolvers: Vec::new(),
+            rings: Vec::new(),
+            cases: None,
+            caches: Vec::new(),
+            filters: Box::default(),
+            modules: module::States::default(),
+            scripts: None,
+            tables: Arc::default(),
+            references: Arc::default(),
+            store: Arc::default(),
+            here: model::Place::default(),
+            states: States::new(),
+            saved: Vec::new(),
+            unresolved: false,
+            reads_http: false,
+            referred: Vec::new(),
+            reach: 0,
+            tells_rules: None,
+            hash_rules: Default::default(),
+            read: None,
+            diagnostics: Vec::new(),
+        }
+    }
+
+    /// Returns true if any expression reports a rule's location, as `last_rule_file` and `last_entity` do.
+    pub fn tells_rules(&mut self) -> bool {
+        let is_used = || self.uses(|name| name.starts_with("last_rule_") || name.ends_with("_entity"));
+        let is_used = self.tells_rules.unwrap_or_else(is_used);
+        *self.tells_rules.insert(is_used)
+    }
+
+    /// Returns whether the configuration uses, or its scripts may use, a keyword whose name `matches`.
+    pub(crate) fn uses(&self, matches: impl Fn(&str) -> bool) -> bool {
+        self.config.uses.first(|word| matches(word.name)).is_some()
+            || self.scripts.iter().flat_map(|scripts| &scripts.fetches).any(|name| matches(name))
+    }
+
+    /// Returns true if the configuration uses a fetch whose name starts with `beginning`.
+    pub fn asks_any(&self, beginning: &str) -> bool {
+        self.uses(|name| name.starts_with(beginning))
+    }
+
+    /// Calls `compile` with `acls` in place of the section's ACLs, for a part of the configuration that has
+    /// its own.
+    #[doc(hidden)]
+    pub fn with_acls<T>(&mut self, acls: &'a [model::Acl], compile: impl FnOnce(&mut Self) -> T) -> T {
+        let saved = (std::mem::take(&mut self.acls), std::mem::take(&mut self.compiled_acls));
+        acls.iter().for_each(|acl| self.acls.entry(&acl.name).or_default().push(acl));
+        let compiled = compile(self);
+        (self.acls, self.compiled_acls) = saved;
+        compiled
+    }
+
+    /// Returns the sizes that bound a message head.
+    #[doc(hidden)]
+    pub fn message_limits(&self) -> super::MessageLimits {
+        super::MessageLimits::of(&self.config.global.tune)
+    }
+
+    /// Reads a file referenced by the configuration.
+    ///
+    /// # Errors
+    /// Returns the underlying I/O error.
+    pub fn file(&self, path: &Path) -> io::Result<Vec<u8>> {
+        self.read.map_or_else(|| std::fs::read(path), |world| world.read(path))
+    }
+
+    /// Resolves a hostname to its first address, preferring IPv4 as HAProxy does.
+    pub fn address(&self, host: &str) -> Option<IpAddr> {
+        let found = match self.read {
+            Some(world) => world.addresses(host),
+            None => SystemWorld::default().addresses(host),
+        };
+        found.ok()?.into_iter().min_by_key(IpAddr::is_ipv6)
+    }
+
+    /// Records an error, prefixing `message` with its location in HAProxy's format.
+    pub fn error(&mut self, place: &model::Place, message: impl std::fmt::Display) {
+        self.report(Severity::Alert, place, message);
+    }
+
+    /// Records a warning, formatted like [`Self::error`].
+    pub fn warning(&mut self, place: &model::Place, message: impl std::fmt::Display) {
+        self.report(Severity::Warning, place, message);
+    }
+
+    /// Records a diagnostic without the `config : parsing` prefix. HAProxy omits that prefix for problems
+    /// that it finds after parsing.
+    pub fn found(&mut self, severity: Severity, place: &model::Place, message: impl std::fmt::Display) {
+        self.diagnostics.push(Diagnostic {
+            severity,
+            place: Some(place.clone()),
+            span: None,
+            message: format!("[{place}] : {message}"),
+            help: None,
+        });
+    }
+
+    /// Records an error without a location.
+    pub fn alert(&mut self, message: String) {
+        self.diagnostics.push(Diagnostic {
+            severity: Severity::Alert,
+            place: None,
+            span: None,
+            message,
+            help: None,
+        });
+    }
+
+    /// Records an error whose location may be unknown.
+    pub fn problem(&mut self, place: Option<&model::Place>, message: impl std::fmt::Display) {
+        match place {
+            Some(place) => self.error(place, message),
+            None => self.diagnostics.push(Diagnostic {
+                severity: Severity::Alert,
+                place: None,
+                span: None,
+                message: format!("config : {message}"),
+                help: None,
+            }),
+        }
+    }
+
+    fn report(&mut self, severity: Severity, place: &model::Place, message: impl std::fmt::Display) {
+        self.diagnostics.push(Diagnostic {
+            severity,
+            place: Some(place.clone()),
+            span: None,
+            message: format!("config : parsing [{place}] : {message}"),
+            help: None,
+        });
+    }
+}
+
+/// Compiles the capture slots declared by `capture`, `declare capture` and rules, in order.
+fn captures(slots: &[model::CaptureSlot]) -> Vec<(Option<HeaderKey>, usize)> {
+    slots
+        .iter()
+        .map(|slot| (slot.name.as_ref().map(|name| HeaderKey::new(&raw::bytes(name))), slot.len as usize))
+        .collect()
+}

@@ -1,0 +1,97 @@
+//! Each traffic thread's view of the active plan (the compiled configuration), and cancellation of work on
+//! replaced plans.
+//!
+//! After a reload, running exchanges and TCP sessions keep their plan, at most until `hard-stop-after`. An
+//! HTTP connection switches to the active plan at its next request.
+
+use super::Plan;
+use crate::base::lease::LeaseTerm;
+use arc_swap::{ArcSwap, Cache};
+use lb_wire::clock;
+use std::cell::{Cell, RefCell};
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::Poll;
+
+/// A thread's cached reference to the active configuration. Reading it costs one pointer comparison and no
+/// reference count update.
+type CachedPlan = Cache<Arc<ArcSwap<Plan>>, Arc<Plan>>;
+
+thread_local! {
+    static PLAN: RefCell<Option<CachedPlan>> = const { RefCell::new(None) };
+    /// Sessions that use a configuration older than this generation must end, because `hard-stop-after` has
+    /// expired.
+    static MIN_GENERATION: Cell<u64> = const { Cell::new(0) };
+}
+
+/// Sets the shared pointer from which the calling thread loads the active compiled configuration.
+#[doc(hidden)]
+pub fn attach(plan: Arc<ArcSwap<Plan>>) {
+    PLAN.set(Some(Cache::new(plan)));
+}
+
+/// Records on this thread that `hard-stop-after` has expired for all configurations older than
+/// `generation`. Returns false if that was already recorded.
+#[doc(hidden)]
+pub fn end_before(generation: u64) -> bool {
+    let changed = generation > MIN_GENERATION.get();
+    if changed {
+        MIN_GENERATION.set(generation);
+    }
+    changed
+}
+
+/// Returns true once `hard-stop-after` has expired for the replaced configuration numbered `generation`.
+pub(crate) fn has_ended(generation: u64) -> bool {
+    generation < MIN_GENERATION.get()
+}
+
+/// Returns the active configuration, or `None` outside traffic threads. After a reload, the call also
+/// releases this thread's cached reference to the old configuration.
+#[doc(hidden)]
+pub fn plan() -> Option<Arc<Plan>> {
+    PLAN.with_borrow_mut(|plan| plan.as_mut().map(|plan| Arc::clone(plan.load())))
+}
+
+/// Replaces `plan` with the active configuration. Returns true if that is a different one.
+#[inline]
+pub fn refresh(plan: &mut Arc<Plan>) -> bool {
+    refresh_unless(plan, || false)
+}
+
+/// Replaces `plan` with the active configuration, unless `is_pinned` returns true. Returns whether `plan`
+/// changed. A session that stays on an old configuration is cancelled when `hard-stop-after` expires.
+#[inline]
+pub(crate) fn refresh_unless(plan: &mut Arc<Plan>, is_pinned: impl FnOnce() -> bool) -> bool {
+    PLAN.with_borrow_mut(|running| {
+        let Some(running) = running else { return false };
+        let now = running.load();
+        let changed = !Arc::ptr_eq(now, plan) && !is_pinned();
+        if changed {
+            *plan = Arc::clone(now);
+        }
+        changed
+    })
+}
+
+/// Runs `work` to completion, or cancels it and returns `None`. It is cancelled when `hard-stop-after`
+/// expires for the configuration numbered `generation`, or when this node's lease on the VIP (`tenure`)
+/// ends.
+// Not an `async fn`, which would store `work` twice in the future.
+pub fn on_plan<T>(
+    generation: u64,
+    tenure: Option<&LeaseTerm>,
+    mut work: impl Future<Output = T> + Unpin,
+) -> impl Future<Output = Option<T>> {
+    // Check the VIP lease both before and after polling `work`. The first check catches a lease that expired
+    // while the process was suspended.
+    let is_over = move || tenure.is_some_and(LeaseTerm::is_over);
+    poll_fn(move |cx| match () {
+        () if is_over() => Poll::Ready(None),
+        () => match clock::step(|| Pin::new(&mut work).poll(cx)) {
+            Poll::Pending if generation < MIN_GENERATION.get() || is_over() => Poll::Ready(None),
+            poll => poll.map(Some),
+        },
+    })
+}

@@ -1,0 +1,40 @@
+//! Lookup of proxies by name, for expressions that reference another section.
+
+use crate::model::proxy::{Backend, Backends, Frontend};
+use std::collections::HashMap;
+use std::sync::{Arc, OnceLock, Weak};
+
+/// Looks up the proxies of a compiled configuration by name. Sample expressions get a reference to the
+/// directory while it is still empty; it is filled once all proxies are compiled.
+///
+/// It stores weak references to avoid a cycle, because the proxies own the directory.
+#[derive(Debug, Default)]
+pub struct Directory {
+    frontends: OnceLock<HashMap<String, Weak<Frontend>>>,
+    backends: OnceLock<Weak<Backends>>,
+}
+
+impl Directory {
+    /// Stores the compiled frontends and backends for lookup by name. Only the first call has an effect.
+    pub fn fill(&self, frontends: &[Arc<Frontend>], backends: &Arc<Backends>) {
+        let frontends = frontends.iter().map(|one| (one.name.clone(), Arc::downgrade(one)));
+        let _ = self.frontends.set(frontends.collect());
+        let _ = self.backends.set(Arc::downgrade(backends));
+    }
+
+    /// Returns the frontend called `name`.
+    pub fn frontend(&self, name: &str) -> Option<Arc<Frontend>> {
+        self.frontends.get()?.get(name)?.upgrade()
+    }
+
+    /// Returns the backend called `name`.
+    #[doc(hidden)]
+    pub fn backend(&self, name: &str) -> Option<Arc<Backend>> {
+        self.backends.get()?.upgrade()?.find(name)
+    }
+
+    /// Calls `read` on the backend called `name`, if it exists.
+    pub fn read_backend<T>(&self, name: &str, read: impl FnOnce(&Backend) -> T) -> Option<T> {
+        self.backends.get()?.upgrade()?.load().named(name).map(|backend| read(backend))
+    }
+}

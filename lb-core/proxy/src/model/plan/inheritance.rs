@@ -1,0 +1,151 @@
+//! What a plan has inherited from the configuration that it replaces.
+
+use super::Plan;
+use crate::base::pattern::Reference;
+use crate::model::server::ServerRecord;
+use haproxy_cfg_parser::model::{Condition, Config, Place, Proxy};
+use std::collections::{HashMap, HashSet, VecDeque};
+use std::sync::{Arc, MutexGuard, PoisonError};
+use xxhash_rust::xxh3::xxh3_64;
+
+/// The environment variable that supplies the default of `reload-state`.
+const VARIABLE: &str = "LB_RELOAD_STATE";
+
+/// The source of the settings after a reload (`reload-state`).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum ReloadState {
+    /// A runtime change lasts until the configured value changes.
+    #[default]
+    Runtime,
+    /// The configuration and the server state file decide, as in HAProxy.
+    File,
+}
+
+impl ReloadState {
+    /// Reads the `global` setting, or else the environment variable.
+    ///
+    /// # Errors
+    /// Fails if the variable has an unknown value. The parser has checked the setting.
+    pub(crate) fn of(config: &Config) -> Result<Self, String> {
+        let variable =
+            || config.environment.iter().find(|(name, _)| name == VARIABLE).map(|(_, value)| value.as_str());
+        match config.global.setting("reload-state").or_else(variable) {
+            None | Some("" | "runtime") => Ok(Self::Runtime),
+            Some("file") => Ok(Self::File),
+            Some(other) => Err(format!("config : {VARIABLE} must be 'runtime' or 'file', not '{other}'.")),
+        }
+    }
+}
+
+/// Returns whether a reload to `config` keeps runtime changes.
+pub fn keeps_changes(config: &Config) -> bool {
+    ReloadState::of(config) != Ok(ReloadState::File)
+}
+
+/// A setting that the runtime API can change, other than those of servers.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Setting {
+    GlobalMaxconn,
+    ConnectionRate,
+    SessionRate,
+    Variables,
+    FrontendMaxconn(String),
+    FrontendState(String),
+    Published(String),
+    List(String),
+}
+
+/// The record of a plan's preparation. It is empty after a start.
+#[derive(Debug, Default)]
+pub struct Inheritance {
+    /// Whether the plan is being prepared, and so carries no traffic yet.
+    pub(crate) is_preparing: bool,
+    /// The settings whose runtime values were carried over.
+    pub(crate) settings: HashSet<Setting>,
+    /// During preparation, the previous configuration's added and discovered servers, by backend and name.
+    pub(crate) dynamic_servers: HashMap<(String, String), Arc<ServerRecord>>,
+    /// The state that the previous process's `Authority` exported.
+    pub authority: Vec<u8>,
+}
+
+/// Identifies a pattern list across reloads, by its file, its sample expression and a hash.
+pub(crate) type ListKey<'a> = (Option<&'a str>, &'a str, u64);
+
+/// Returns the lines of `proxy` that can have inline patterns, each with what gives those their meaning.
+fn pattern_lines(proxy: &Proxy) -> impl Iterator<Item = (&Place, [&str; 3])> {
+    let rules = [
+        &proxy.tcp_request_connection,
+        &proxy.tcp_request_session,
+        &proxy.tcp_request_content,
+        &proxy.tcp_response_content,
+        &proxy.http_request,
+        &proxy.http_response,
+        &proxy.http_after_response,
+        &proxy.redirects,
+    ];
+    let rules = rules.into_iter().flatten().map(|rule| (rule.action.name, rule.condition.as_ref()));
+    let conditions = rules
+        .chain(proxy.use_backend.iter().map(|rule| ("use_backend", rule.condition.as_ref())))
+        .chain(proxy.use_server.iter().map(|rule| ("use-server", rule.condition.as_ref())))
+        .chain(proxy.monitor_fail.iter().map(|condition| ("monitor", Some(condition))));
+    let anonymous = conditions.filter_map(|(action, condition)| {
+        let Condition { place, unless, text, .. } = condition?;
+        Some((place, [action, if *unless { "unless" } else { "if" }, text]))
+    });
+    anonymous.chain(proxy.acls.iter().map(|acl| (&acl.test.expr.place, ["acl", "", &acl.name])))
+}
+
+impl Plan {
+    /// Returns the pattern lists with their keys.
+    pub(crate) fn keyed_lists(&self) -> impl Iterator<Item = (ListKey<'_>, &Arc<Reference>)> {
+        self.references
+            .iter()
+            .map(|list| ((list.file.as_deref(), list.origin().1, self.list_hash(list)), list))
+    }
+
+    /// Hashes the configured patterns of `list` and, for inline ones, the proxy and the ACL's name or the rule, so
+    /// that an edit never moves to another ACL with the same patterns. A cluster stores the result.
+    pub(crate) fn list_hash(&self, list: &Reference) -> u64 {
+        if list.file.is_none() && list.owner.get().is_none() {
+            let mut owners = HashMap::new();
+            for proxy in self.config.proxies.iter().rev() {
+                owners.extend(pattern_lines(proxy).map(|(place, line)| (place, (&proxy.name, line))));
+            }
+            for list in self.references.iter().filter(|list| list.file.is_none()) {
+                let text = match owners.get(&list.place) {
+                    Some((proxy, line)) => format!("{proxy} {}", line.join(" ")),
+                    None => list.place.line.to_string(),
+                };
+                list.owner.get_or_init(|| xxh3_64(text.as_bytes()));
+            }
+        }
+        list.origin().2 ^ list.owner.get().unwrap_or(&0)
+    }
+
+    /// Carries runtime edits over to the pattern lists whose source and contents are unchanged. A list that this
+    /// plan's scripts have already edited keeps those contents.
+    ///
+    /// `previous` yields each old list's key and, if the list was edited, the value for `inherit`.
+    pub(crate) fn inherit_lists<'a, T>(
+        &'a self,
+        previous: impl Iterator<Item = (ListKey<'a>, Option<T>)>,
+        inherit: impl Fn(&Reference, T),
+    ) {
+        let mut known: HashMap<_, VecDeque<_>> = HashMap::new();
+        previous.for_each(|(origin, edits)| known.entry(origin).or_default().push_back(edits));
+        for (key, list) in self.keyed_lists() {
+            if let Some(Some(edits)) = known.get_mut(&key).and_then(VecDeque::pop_front)
+                && !list.is_edited()
+            {
+                inherit(list, edits);
+                self.inheritance().settings.insert(Setting::List(list.name()));
+            }
+        }
+    }
+
+    /// Locks the record of this plan's preparation.
+    #[doc(hidden)]
+    pub fn inheritance(&self) -> MutexGuard<'_, Inheritance> {
+        self.inheritance.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

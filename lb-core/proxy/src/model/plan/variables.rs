@@ -1,0 +1,143 @@
+//! The `set-var` and `set-var-fmt` lines of the `global` section, which set variables before the
+//! first connection.
+
+use super::{Context, keeps_changes};
+use crate::base::sample::{Place, Sample};
+use crate::model::check::Settings;
+use crate::model::exchange::Exchange;
+use crate::model::log::{Format, Style};
+use crate::model::sample::{Expr, VarKey, stage_process_variables};
+use haproxy_cfg_parser::fingerprint::{canonical_text, fingerprint};
+use haproxy_cfg_parser::model::{self, ActionArg, Config};
+use haproxy_cfg_parser::{Diagnostic, World};
+use std::sync::OnceLock;
+
+/// Process variables with their new values.
+type Assignments = Vec<(VarKey, Option<Sample<'static>>)>;
+
+/// Process variable assignments in configuration order. Later lines can read the values of earlier
+/// ones.
+#[derive(Debug, Default)]
+pub struct Variables {
+    /// Hash of the `set-var` lines and their inputs, used to detect changes on reload.
+    #[doc(hidden)]
+    pub config_hash: u64,
+    values: Vec<(VarKey, Value)>,
+    /// Set by [`Self::adopt`].
+    adopted: OnceLock<Assignments>,
+}
+
+impl Variables {
+    /// Compiles the `set-var` lines and returns any diagnostics.
+    pub(crate) fn compile(config: &Config, world: &dyn World) -> (Self, Vec<Diagnostic>) {
+        let lines = &config.global.set_vars;
+        let mut context = Context::new(config, None);
+        context.read = Some(world);
+        let values = lines.iter().filter_map(|line| compile(&line.action, &mut context)).collect();
+        let text = canonical_text(lines);
+        let maps: Vec<u64> = context.references.finish().iter().map(|map| map.origin().2).collect();
+        let config_hash = fingerprint(&(named_environment(config, &text), &text, maps));
+        (Self { config_hash, values, adopted: OnceLock::new() }, context.diagnostics)
+    }
+
+    /// Returns the assignments that activating `config` will make, without making them. Scripts need them while
+    /// they load, when a reload can still fail. `previous` belongs to the running configuration.
+    #[doc(hidden)]
+    pub fn preview(
+        config: &Config,
+        world: &dyn World,
+        previous: Option<&Self>,
+        settings: &Settings,
+    ) -> Assignments {
+        let (variables, _) = Self::compile(config, world);
+        stage_process_variables(|| match previous {
+            Some(previous) => _ = variables.replace(previous, config, settings),
+            None => variables.set(settings),
+        })
+    }
+
+    /// Updates the process variables for a reload to `config`. Returns false if they all keep their values.
+    pub(crate) fn replace(&self, previous: &Self, config: &Config, settings: &Settings) -> bool {
+        let obsolete = match keeps_changes(config) {
+            true if previous.config_hash == self.config_hash => return false,
+            true => previous.values.iter().map(|(key, _)| *key).collect(),
+            false => VarKey::of_process(),
+        };
+        let mut exchange = settings.exchange();
+        obsolete.into_iter().for_each(|key| exchange.set_var(key, None));
+        self.set(settings);
+        true
+    }
+
+    /// Returns whether a `set-var` line assigns to `key`.
+    pub(crate) fn assigns(&self, key: VarKey) -> bool {
+        self.values.iter().any(|(assigned, _)| *assigned == key)
+    }
+
+    /// Makes the activation use the result of [`Self::preview`], so that a random value is drawn only once.
+    #[doc(hidden)]
+    pub fn adopt(&self, assignments: Assignments) {
+        self.adopted.get_or_init(|| assignments);
+    }
+
+    /// Sets the process-wide variables of the `global` section. No request exists yet, so the expressions are
+    /// evaluated against an empty placeholder request that `settings` creates.
+    pub(crate) fn set(&self, settings: &Settings) {
+        if self.values.is_empty() {
+            return;
+        }
+        let mut exchange = settings.exchange();
+        if let Some(assignments) = self.adopted.get() {
+            return assignments.iter().for_each(|(key, value)| exchange.set_var(*key, value.clone()));
+        }
+        for (key, value) in &self.values {
+            let value = value.of(&exchange);
+            if value.is_some() {
+                exchange.set_var(*key, value);
+            }
+        }
+    }
+
+    /// Returns the value of the first `set-var` line, if it yields one. The runtime API's `set var` uses this
+    /// to evaluate its single expression.
+    pub(crate) fn first(&self, exchange: &Exchange) -> Option<Sample<'static>> {
+        self.values.first().and_then(|(_, value)| value.of(exchange))
+    }
+}
+
+/// Returns the environment variables that the lines with this [`canonical_text`] may read.
+#[doc(hidden)]
+pub fn named_environment<'a>(config: &'a Config, text: &str) -> Vec<&'a (String, String)> {
+    let is_named = |name: &str| text.contains(&format!("env({name})")) || text.contains(&format!("{name:?}"));
+    let mut named: Vec<_> = config.environment.iter().filter(|(name, _)| is_named(name)).collect();
+    named.sort_unstable();
+    named
+}
+
+#[derive(Debug)]
+enum Value {
+    Expr(Expr),
+    Format(Format),
+}
+
+impl Value {
+    fn of(&self, exchange: &Exchange) -> Option<Sample<'static>> {
+        match self {
+            Self::Expr(expr) => expr.eval(exchange).map(Sample::into_owned),
+            Self::Format(format) => Some(Sample::owned(format.text(exchange))),
+        }
+    }
+}
+
+fn compile(action: &model::Action, context: &mut Context<'_>) -> Option<(VarKey, Value)> {
+    let place = Place::Configuration;
+    match &action.args[..] {
+        [ActionArg::Var(name), ActionArg::Expr(expr), ..] => {
+            Some((VarKey::new(name), Value::Expr(Expr::compile(expr, context, place)?)))
+        }
+        [ActionArg::Var(name), ActionArg::Format(format), ..] => {
+            Some((VarKey::new(name), Value::Format(Format::styled(format, context, place, Style::Plain)?)))
+        }
+        _ => None,
+    }
+}

@@ -1,0 +1,109 @@
+//! Settings of a proxy's statistics page (HAProxy manual 4.2, `stats enable` and related keywords).
+
+use crate::model::acl::Condition;
+use crate::model::exchange::{Cause, Exchange, Phase};
+use crate::model::rule::{Reply, Ruleset, error_reply};
+use haproxy_cfg_parser::raw;
+use lb_wire::http::{Method, Request};
+use std::sync::Arc;
+
+/// Default for `stats uri`.
+pub const DEFAULT_URI: &str = "/haproxy?stats";
+/// Default authentication realm (`stats realm`).
+pub const DEFAULT_REALM: &str = "HAProxy Statistics";
+
+/// A proxy's compiled statistics page settings.
+#[derive(Debug)]
+pub struct Page {
+    /// Request target prefix that selects the page (`stats uri`).
+    pub uri: String,
+    /// Realm for HTTP basic authentication (`stats realm`).
+    pub realm: String,
+    /// User names and passwords from `stats auth`. If empty, no authentication is required.
+    pub users: Vec<(String, String)>,
+    /// Access rules from `stats http-request`.
+    pub rules: Ruleset,
+    /// `stats admin` conditions. If any is true, the request may modify servers.
+    pub admin: Vec<Condition>,
+    /// Auto-refresh interval in seconds (`stats refresh`).
+    pub refresh: Option<u64>,
+    /// Names of the proxies to show (`stats scope`); empty means all.
+    pub scope: Vec<String>,
+    /// Whether to omit the version (`stats hide-version`).
+    pub hide_version: bool,
+    /// Node name to show (`stats show-node`). `Some(None)` means the name from the `global` section.
+    pub node: Option<Option<String>>,
+    /// Description to show (`stats show-desc`). `Some(None)` means the description from the `global` section.
+    pub description: Option<Option<String>>,
+    /// Whether to show extra details such as IDs and addresses (`stats show-legends`).
+    pub legends: bool,
+    /// Whether to show the counters of modules (`stats show-modules`).
+    pub modules: bool,
+}
+
+impl Page {
+    /// Placeholder logged as the server name.
+    pub const NAME: &str = "<STATS>";
+
+    /// Returns whether the request is for this page: a GET, HEAD or POST whose target starts with
+    /// `stats uri`.
+    pub fn is_asked(&self, request: &Request) -> bool {
+        matches!(request.method, Method::Get | Method::Head | Method::Post)
+            && self.target(request).starts_with(self.uri.as_bytes())
+    }
+
+    /// Returns the part of the request target that is compared with `stats uri`. That is the path and query
+    /// if `stats uri` starts with `/`, and the whole target otherwise.
+    #[doc(hidden)]
+    pub fn target<'a>(&self, request: &'a Request) -> &'a [u8] {
+        if self.uri.starts_with('/') { request.path_and_query() } else { request.target() }
+    }
+
+    /// Returns a 401 response if authentication is required and the request lacks valid
+    /// credentials.
+    pub fn challenge(&self, exchange: &Exchange) -> Option<Reply> {
+        if self.users.is_empty() {
+            return None;
+        }
+        let given = crate::model::auth::basic(exchange);
+        let known = given.is_some_and(|(user, password)| {
+            // Check every user, so that timing does not reveal a partial match.
+            self.users.iter().fold(false, |found, (name, secret)| {
+                found | (*raw::bytes(name) == *user && constant_time_eq(&raw::bytes(secret), &password))
+            })
+        });
+        if known {
+            return None;
+        }
+        exchange.count_tracked(&[(crate::base::table::Event::Error, 1)]);
+        let message = error_reply(exchange, 401).as_ref().clone();
+        let message = message.header("www-authenticate", format!("Basic realm=\"{}\"", self.realm));
+        let (cause, phase) = (Cause::Local, Phase::Request);
+        Some(Reply { message: Arc::new(message), denied: false, cause, phase })
+    }
+
+    /// Returns whether this request may modify servers.
+    pub fn is_admin(&self, exchange: &Exchange) -> bool {
+        self.admin.iter().any(|condition| condition.holds(exchange))
+    }
+}
+
+/// Compares secrets in time that depends only on their lengths.
+fn constant_time_eq(one: &[u8], other: &[u8]) -> bool {
+    one.len() == other.len() && one.iter().zip(other).fold(0, |differ, (a, b)| differ | (a ^ b)) == 0
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn secrets_are_compared_whole() {
+        assert!(
+            constant_time_eq(b"abc", b"abc")
+                && !constant_time_eq(b"abc", b"abd")
+                && !constant_time_eq(b"abc", b"abcd")
+                && constant_time_eq(b"", b"")
+        );
+    }
+}

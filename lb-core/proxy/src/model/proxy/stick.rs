@@ -1,0 +1,180 @@
+//! Session persistence through stick tables, which map request or response keys to servers (HAProxy
+//! manual 4.2, `stick match` and `stick on`).
+
+use super::Backend;
+use crate::base::sample::{Place, Sample};
+use crate::base::table::{Data, Entry, Key, Table, of_sample, sample_type};
+use crate::model::acl::Condition;
+use crate::model::exchange::Exchange;
+use crate::model::plan::Context;
+use crate::model::sample::Expr;
+use crate::model::server::Server;
+use haproxy_cfg_parser::model::{self, Mode, StickKind, StickRule};
+use std::collections::HashSet;
+use std::sync::Arc;
+
+/// Maximum number of stick tables that can record the server of one request, as in HAProxy.
+const MAX_STORES: usize = 8;
+
+/// A compiled `stick` line.
+#[derive(Debug)]
+pub struct Stick {
+    kind: StickKind,
+    key: Expr,
+    table: Arc<Table>,
+    condition: Option<Condition>,
+}
+
+impl Stick {
+    /// Compiles a backend's `stick` rules, and reports if they store into more than [`MAX_STORES`]
+    /// tables.
+    pub(crate) fn compile_all(proxy: &model::Proxy, context: &mut Context<'_>) -> Vec<Self> {
+        let tables = |is_counted: fn(&StickRule) -> bool| {
+            let stores = proxy.stick.iter().filter(|rule| rule.kind != StickKind::Match && is_counted(rule));
+            stores.map(|rule| rule.table.as_ref().unwrap_or(&proxy.name)).collect::<HashSet<_>>().len()
+        };
+        let text =
+            format!("Proxy '{}': a request can be stored in at most {MAX_STORES} stick-tables.", proxy.name);
+        if tables(|rule| rule.condition.is_none()) > MAX_STORES {
+            context.error(&proxy.place, text);
+        } else if tables(|_| true) > MAX_STORES {
+            context.warning(&proxy.place, text);
+        }
+        proxy.stick.iter().filter_map(|rule| Self::compile(rule, proxy, context)).collect()
+    }
+    /// Compiles one `stick` rule. On failure, records the errors in `context` and returns `None`.
+    pub(crate) fn compile(rule: &StickRule, proxy: &model::Proxy, context: &mut Context<'_>) -> Option<Self> {
+        let place = match rule.kind {
+            StickKind::StoreResponse if proxy.mode == Mode::Http => Place::HttpResponse,
+            StickKind::StoreResponse => Place::TcpResponse,
+            _ => Place::HttpRequestBackend,
+        };
+        let key = Expr::compile(&rule.key, context, place)?;
+        let condition = match &rule.condition {
+            Some(condition) => Some(Condition::compile(condition, context, place)?),
+            None => None,
+        };
+        let name = rule.table.as_ref().unwrap_or(&proxy.name);
+        let Some(table) = context.tables.get(name) else {
+            context.alert(format!("Proxy '{}': unable to find stick-table '{name}'.", proxy.name));
+            return None;
+        };
+        if !key.output().casts_to(sample_type(table.spec.key)) {
+            let text = format!(
+                "Proxy '{}': type of fetch not usable with type of stick-table '{name}'.",
+                proxy.name
+            );
+            context.alert(text);
+            return None;
+        }
+        Some(Self { kind: rule.kind, key, table, condition })
+    }
+
+    fn key(&self, exchange: &Exchange) -> Option<Key> {
+        let holds = self.condition.as_ref().is_none_or(|condition| condition.holds(exchange));
+        let sample: Option<Sample<'_>> = if holds { self.key.eval(exchange) } else { None };
+        of_sample(&self.table.spec, sample?)
+    }
+
+    /// Remembers `key` for a later write to the stick table. Once the request's server has responded, that
+    /// server is stored under the key.
+    fn queue_store(&self, key: Key, exchange: &mut Exchange) {
+        if exchange.sticky.len() < MAX_STORES {
+            exchange.sticky.push((Arc::clone(&self.table), key));
+        }
+    }
+}
+
+fn is_queued(table: &Arc<Table>, exchange: &Exchange) -> bool {
+    exchange.sticky.iter().any(|(queued, _)| Arc::ptr_eq(queued, table))
+}
+
+impl Backend {
+    /// Applies the `stick` rules to a request. Returns `direct` if a server has already been chosen, and
+    /// otherwise the server found in a stick table. Also saves the request's keys, so that its server can be
+    /// stored under them later.
+    #[inline]
+    pub(crate) fn sticky_server(
+        &self,
+        direct: Option<Arc<Server>>,
+        exchange: &mut Exchange,
+    ) -> Option<Arc<Server>> {
+        if self.stick.is_empty() { direct } else { self.apply_request_stick_rules(direct, exchange) }
+    }
+
+    fn apply_request_stick_rules(
+        &self,
+        mut direct: Option<Arc<Server>>,
+        exchange: &mut Exchange,
+    ) -> Option<Arc<Server>> {
+        for rule in self.stick.iter().filter(|rule| rule.kind != StickKind::StoreResponse) {
+            if is_queued(&rule.table, exchange) {
+                continue;
+            }
+            let Some(key) = rule.key(exchange) else { continue };
+            if matches!(rule.kind, StickKind::Match | StickKind::On)
+                && let Some(entry) = rule.table.find(&key)
+            {
+                direct = direct.or_else(|| self.stored_server(&rule.table, &entry, exchange));
+                rule.table.touch(&entry);
+            }
+            if rule.kind != StickKind::Match {
+                rule.queue_store(key, exchange);
+            }
+        }
+        direct
+    }
+
+    /// Returns the server stored in an entry, if it is usable.
+    fn stored_server(&self, table: &Table, entry: &Entry, exchange: &Exchange) -> Option<Arc<Server>> {
+        let servers = self.servers.load();
+        let named = table.server(entry).and_then(|name| {
+            let found = servers.iter().find(|server| match table.spec.by_address {
+                true => server.address().to_string() == *name,
+                false => server.name == *name,
+            });
+            found.cloned()
+        });
+        let by_id = || {
+            let id = table.read(entry, Data::ServerId, 0)?;
+            servers.iter().find(|server| u64::from(server.id) == id).cloned()
+        };
+        named.or_else(by_id).filter(|server| server.usable() || self.uses_down_servers(exchange))
+    }
+
+    /// Returns whether the backend has a `stick store-response` rule.
+    pub(crate) fn has_store_response(&self) -> bool {
+        self.stick.iter().any(|rule| rule.kind == StickKind::StoreResponse)
+    }
+
+    /// Stores the server that responded in the backend's stick tables.
+    #[inline]
+    pub(crate) fn store_sticky_server(&self, exchange: &mut Exchange) {
+        if !self.stick.is_empty() {
+            self.store(exchange);
+        }
+    }
+
+    fn store(&self, exchange: &mut Exchange) {
+        for rule in self.stick.iter().filter(|rule| rule.kind == StickKind::StoreResponse) {
+            if !is_queued(&rule.table, exchange)
+                && let Some(key) = rule.key(exchange)
+            {
+                rule.queue_store(key, exchange);
+            }
+        }
+        let queued = std::mem::take(&mut exchange.sticky);
+        let Some(server) = &exchange.server else { return };
+        let words = server.config.others.iter().rev().map(|(name, _)| *name);
+        if words.into_iter().find(|name| matches!(*name, "stick" | "non-stick")) == Some("non-stick") {
+            return;
+        }
+        for (table, key) in queued {
+            let Some(entry) = table.enter(&key) else { continue };
+            match table.spec.by_address {
+                true => table.bind(&entry, &server.address().to_string(), server.id),
+                false => table.bind(&entry, &server.name, server.id),
+            }
+        }
+    }
+}

@@ -1,0 +1,75 @@
+//! Content switching: evaluation of `use_backend` and `use-server` rules.
+
+use super::{Backend, Frontend, SwitchTarget, UseServer};
+use crate::model::acl::selector::{self, Walk};
+use crate::model::exchange::Exchange;
+use crate::model::server::Server;
+use std::sync::Arc;
+
+impl Frontend {
+    /// Returns the backends named by `default_backend` and by the `use_backend` rules with a constant name.
+    #[doc(hidden)]
+    pub fn fixed_backends(&self) -> impl Iterator<Item = &Arc<Backend>> {
+        let named = self.switching.iter().filter_map(|switch| match &switch.target {
+            SwitchTarget::Fixed(backend, _) => backend.get(),
+            SwitchTarget::Computed(_) => None,
+        });
+        named.chain(self.default_backend.get())
+    }
+
+    /// Returns the backend of the first matching `use_backend` rule, or else the default backend.
+    pub fn switch(&self, exchange: &Exchange) -> Option<Arc<Backend>> {
+        let (selector, mut walk) = (self.switch_selector.as_deref(), Walk::default());
+        let mut next = 0;
+        while let Some(position) = selector::next(selector, next, self.switching.len(), &mut walk, exchange) {
+            next = position + 1;
+            let Some(switch) = self.switching.get(position) else { break };
+            if switch.condition.as_ref().is_some_and(|condition| !condition.holds(exchange)) {
+                continue;
+            }
+            match &switch.target {
+                SwitchTarget::Fixed(backend, _) => match backend.get() {
+                    Some(backend) if self.may_select(backend, exchange) => return Some(Arc::clone(backend)),
+                    // The backend is unpublished or disabled.
+                    _ => continue,
+                },
+                SwitchTarget::Computed(format) => {
+                    let name = format.text(exchange);
+                    let name = String::from_utf8_lossy(&name);
+                    match self.backends.get().and_then(|all| all.find(&name)) {
+                        Some(backend) if !self.may_select(&backend, exchange) => continue,
+                        Some(backend) => return Some(backend),
+                        None if self.backends.get().is_some_and(|all| all.is_disabled(&name)) => continue,
+                        None => break,
+                    }
+                }
+            }
+        }
+        self.default_backend.get().filter(|backend| self.may_select(backend, exchange)).cloned()
+    }
+}
+
+impl Backend {
+    /// Returns the server of the first matching `use-server` rule.
+    pub fn ruled_server(&self, exchange: &Exchange) -> Option<Arc<Server>> {
+        let (selector, mut walk) = (self.server_selector.as_deref(), Walk::default());
+        let mut next = 0;
+        while let Some(position) = selector::next(selector, next, self.use_server.len(), &mut walk, exchange)
+        {
+            next = position + 1;
+            let Some(UseServer { condition, target }) = self.use_server.get(position) else { break };
+            if condition.as_ref().is_some_and(|condition| !condition.holds(exchange)) {
+                continue;
+            }
+            let server = match target {
+                Ok(server) => Some(Arc::clone(server)),
+                Err(format) => {
+                    let name = format.text(exchange);
+                    self.servers.load().iter().find(|server| server.name.as_bytes() == name).cloned()
+                }
+            };
+            return server.filter(|server| server.up() || self.uses_down_servers(exchange));
+        }
+        None
+    }
+}

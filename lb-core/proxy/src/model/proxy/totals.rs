@@ -1,0 +1,163 @@
+//! Copies of statistics, for an object that cannot share the counters of the one that it replaces.
+
+use super::{ProxyCounters, ProxyStats};
+use crate::model::server::Server;
+use lb_wire::clock;
+use lb_wire::thread::{Counter, PerThread, Rate};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicU32, AtomicU64};
+
+/// The statistics of a proxy, listener or server by name, without the gauges. Zeros are omitted.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct Totals(BTreeMap<String, u64>);
+
+/// The storage of one statistic.
+#[derive(Clone, Copy)]
+enum Cell<'a> {
+    /// One thread's part of a sum.
+    Sum(&'a Counter),
+    /// One thread's maximum or moving average.
+    Highest(&'a Counter),
+    Rate(&'a Rate),
+    Count(&'a AtomicU64),
+    Peak(&'a AtomicU32),
+    /// A timestamp, or 0. It is copied as an age, because each process has its own clock.
+    Time(&'a AtomicU64),
+}
+
+type Visitor<'a> = &'a mut dyn FnMut(&str, Cell<'_>);
+
+impl Totals {
+    /// Copies a server's statistics.
+    pub fn of_server(server: &Server) -> Self {
+        let mut totals = Self::of_server_fields(server);
+        totals.read_threads(&server.counters);
+        totals
+    }
+
+    /// Copies the statistics of a server that are not kept per thread.
+    pub(crate) fn of_server_fields(server: &Server) -> Self {
+        let mut totals = Self::default();
+        server_cells(server, &mut |name, cell| totals.read(name, cell));
+        totals
+    }
+
+    pub(crate) fn of_proxy(stats: &ProxyStats) -> Self {
+        let mut totals = Self::default();
+        proxy_cells(stats, &mut |name, cell| totals.read(name, cell));
+        totals.read_threads(&stats.counters);
+        totals
+    }
+
+    /// Writes the copied values to a server that has carried no traffic yet.
+    pub fn restore_server(&self, server: &Server) {
+        server_cells(server, &mut |name, cell| self.write(name, cell));
+        self.write_threads(&server.counters);
+    }
+
+    /// Writes the copied values to a proxy or listener that has carried no traffic yet.
+    pub(crate) fn restore_proxy(&self, stats: &ProxyStats) {
+        proxy_cells(stats, &mut |name, cell| self.write(name, cell));
+        self.write_threads(&stats.counters);
+    }
+
+    fn read_threads(&mut self, threads: &PerThread<ProxyCounters>) {
+        for counters in threads.iter() {
+            thread_cells(counters, &mut |name, cell| self.read(name, cell));
+        }
+    }
+
+    fn write_threads(&self, threads: &PerThread<ProxyCounters>) {
+        let Some(counters) = threads.iter().next() else { return };
+        let has = |prefix: &str| self.0.keys().any(|name| name.starts_with(prefix));
+        if has("latency.") {
+            counters.latency.get_or_init(Box::default);
+        }
+        if has("protocols.") {
+            counters.protocols.get_or_init(Box::default);
+        }
+        thread_cells(counters, &mut |name, cell| self.write(name, cell));
+    }
+
+    fn read(&mut self, name: &str, cell: Cell<'_>) {
+        let so_far = self.0.get(name).copied().unwrap_or(0);
+        let value = match cell {
+            Cell::Sum(counter) => so_far.wrapping_add(counter.get()),
+            Cell::Highest(counter) => so_far.max(counter.get()),
+            Cell::Rate(rate) => so_far.saturating_add(rate.read(clock::millis())),
+            Cell::Count(count) => count.load(Relaxed),
+            Cell::Peak(peak) => peak.load(Relaxed).into(),
+            Cell::Time(time) if time.load(Relaxed) == 0 => 0,
+            Cell::Time(time) => clock::since(time).max(1),
+        };
+        if value != 0 {
+            self.0.insert(name.to_owned(), value);
+        }
+    }
+
+    fn write(&self, name: &str, cell: Cell<'_>) {
+        let Some(&value) = self.0.get(name) else { return };
+        match cell {
+            Cell::Sum(counter) | Cell::Highest(counter) => counter.set(value),
+            Cell::Rate(rate) => rate.preload(value, clock::millis()),
+            Cell::Count(count) => count.store(value, Relaxed),
+            Cell::Peak(peak) => peak.store(u32::try_from(value).unwrap_or(u32::MAX), Relaxed),
+            Cell::Time(time) => time.store(clock::ago(value), Relaxed),
+        }
+    }
+}
+
+fn proxy_cells(stats: &ProxyStats, visit: Visitor<'_>) {
+    visit("smax", Cell::Peak(&stats.current_max));
+    visit("qmax", Cell::Peak(&stats.queued_max));
+    visit("lastsess", Cell::Time(&stats.last_session));
+    visit("lastchg", Cell::Time(&stats.changed));
+    visit("chkdown", Cell::Count(&stats.downs));
+    visit("downtime", Cell::Count(&stats.downtime));
+}
+
+fn server_cells(server: &Server, visit: Visitor<'_>) {
+    visit("smax", Cell::Peak(&server.served_max));
+    visit("qmax", Cell::Peak(&server.queued_max));
+    visit("lastsess", Cell::Time(&server.last_session));
+    visit("chkdown", Cell::Count(&server.downs));
+    visit("downtime", Cell::Count(&server.downtime));
+    visit("hanafail", Cell::Count(&server.observed.reactions));
+    for (name, probe) in [("chkfail", &server.check), ("agent_fail", &server.agent)] {
+        if let Some(probe) = probe {
+            visit(name, Cell::Count(&probe.failures));
+        }
+    }
+}
+
+fn thread_cells(counters: &ProxyCounters, visit: Visitor<'_>) {
+    macro_rules! fields {
+        ($kind:ident, $owner:ident: $($field:ident)*) => {
+            $(visit(concat!(stringify!($owner), ".", stringify!($field)), Cell::$kind(&$owner.$field));)*
+        };
+    }
+    fields!(Sum, counters: conn_tot sess_tot req_tot bin bout dreq dresp ereq econ eresp wretr wredis wrew);
+    fields!(Sum, counters: eint cli_abrt srv_abrt dcon dses lbtot intercepted h2sess h2req connect reuse);
+    fields!(Sum, counters: cache_lookups cache_hits cache_hint_hits comp_in comp_out comp_byp comp_rsp);
+    fields!(Rate, counters: conn_rate sess_rate req_rate);
+    array("hrsp", &counters.hrsp, Cell::Sum, visit);
+    array("times", &counters.times, Cell::Highest, visit);
+    array("times_max", &counters.times_max, Cell::Highest, visit);
+    if let Some(protocols) = counters.protocols.get() {
+        fields!(Sum, protocols: ssl_sess ssl_reused_sess ssl_failed_handshake ssl_ocsp_staple);
+        fields!(Sum, protocols: ssl_failed_ocsp_staple h3sess h3req);
+        array("protocols.multiplexed_bytes", &protocols.multiplexed_bytes, Cell::Sum, visit);
+        array("protocols.h2_events", &protocols.h2_events, Cell::Sum, visit);
+    }
+    if let Some(latency) = counters.latency.get() {
+        latency.each_counter(&mut |name, counter| visit(name, Cell::Sum(counter)));
+    }
+}
+
+fn array<'a>(name: &str, counters: &'a [Counter], kind: fn(&'a Counter) -> Cell<'a>, visit: Visitor<'_>) {
+    for (index, counter) in counters.iter().enumerate() {
+        visit(&format!("{name}.{index}"), kind(counter));
+    }
+}

@@ -1,0 +1,229 @@
+//! The interface of rule actions, and their lookup by name.
+
+mod payload;
+
+use super::ruleset::{Kind, Verdict};
+use crate::base::sample::Place;
+use crate::model::exchange::Exchange;
+use crate::model::log::{Format, Style};
+use crate::model::plan::Context;
+use crate::model::sample::{Expr, VarKey};
+use haproxy_cfg_parser::model::{self, ActionArg};
+pub(crate) use payload::Payload;
+use std::cell::Cell;
+use std::time::Instant;
+
+/// A compiled action.
+pub trait Action: Send + Sync {
+    /// Executes the action. Any verdict other than [`Verdict::Continue`] stops the ruleset.
+    fn run(&self, exchange: &mut Exchange) -> Verdict;
+}
+
+/// Error from compiling an action.
+pub enum Error {
+    /// The error has already been added to the configuration diagnostics.
+    Reported,
+    /// An error message that has not been reported yet. The caller adds the action's name, file and line.
+    Text(String),
+}
+
+impl From<String> for Error {
+    fn from(text: String) -> Self {
+        Self::Text(text)
+    }
+}
+
+impl From<&str> for Error {
+    fn from(text: &str) -> Self {
+        Self::Text(text.to_owned())
+    }
+}
+
+/// Result of compiling an action.
+pub type BuildResult = Result<Box<dyn Action>, Error>;
+
+/// Definition of an implemented action.
+pub struct ActionSpec {
+    /// Action name, without the ruleset keyword.
+    pub name: &'static str,
+    /// Rulesets in which the action is allowed, such as `http-request`.
+    pub kinds: &'static [Kind],
+    pub(super) build: fn(&mut ActionBuilder<'_, '_>) -> BuildResult,
+}
+
+/// Iterates over all implemented actions.
+pub fn rows() -> impl Iterator<Item = &'static ActionSpec> {
+    crate::model::module::catalogue::rows(|catalogue| catalogue.actions)
+        .chain(crate::model::module::rows(|module| module.actions))
+}
+
+/// Name prefixes of the actions that modify neither the HTTP message nor the connection's addresses, so
+/// that samples fetched before such an action stay valid.
+const SAMPLE_PRESERVING_PREFIXES: &[&str] =
+    &["capture", "sc-", "set-log-level", "set-var", "track-sc", "unset-var"];
+
+/// Returns whether the action `name` modifies neither the HTTP message nor the connection's addresses, so
+/// that samples already fetched from them stay valid.
+pub(super) fn preserves_samples(name: &str) -> bool {
+    SAMPLE_PRESERVING_PREFIXES.iter().any(|beginning| name.starts_with(beginning))
+}
+
+/// Finds an action by name and ruleset. The linear search only runs while loading the
+/// configuration.
+pub fn row(name: &str, kind: Kind) -> Option<&'static ActionSpec> {
+    rows().find(|row| row.name == name && row.kinds.contains(&kind))
+}
+
+/// Defines an action that is allowed in the rulesets `kinds`. `build` compiles one rule.
+pub const fn action(
+    name: &'static str,
+    kinds: &'static [Kind],
+    build: fn(&mut ActionBuilder<'_, '_>) -> BuildResult,
+) -> ActionSpec {
+    ActionSpec { name, kinds, build }
+}
+
+/// Arguments and context for compiling an action.
+#[non_exhaustive]
+pub struct ActionBuilder<'b, 'c> {
+    /// The action's parsed arguments.
+    pub args: &'b [ActionArg],
+    /// The ruleset that contains the rule.
+    pub kind: Kind,
+    /// The processing stage at which the action's expressions will be evaluated.
+    pub place: Place,
+    /// Compilation context, which holds the current proxy section and collects errors.
+    pub context: &'b mut Context<'c>,
+}
+
+impl<'b> ActionBuilder<'b, '_> {
+    /// Returns the argument at `index` as text.
+    ///
+    /// # Errors
+    /// Fails if the argument is missing or is not text.
+    pub fn text(&self, index: usize) -> Result<&'b str, Error> {
+        match self.args.get(index) {
+            Some(ActionArg::Str(text) | ActionArg::Regex(text)) => Ok(text),
+            _ => Err(Error::Text(format!("argument {} must be text", index + 1))),
+        }
+    }
+
+    pub(crate) fn format(&mut self, index: usize) -> Result<Format, Error> {
+        match self.args.get(index) {
+            Some(ActionArg::Format(format)) => self.compile_format(format),
+            _ => Err(Error::Text(format!("argument {} must be a format", index + 1))),
+        }
+    }
+
+    /// Compiles an argument as a format string whose values are inserted verbatim, without percent-encoding.
+    pub(crate) fn plain_format(&mut self, index: usize) -> Result<Format, Error> {
+        match self.args.get(index) {
+            Some(ActionArg::Format(format)) => {
+                Format::styled(format, self.context, self.place, Style::Plain).ok_or(Error::Reported)
+            }
+            _ => Err(Error::Text(format!("argument {} must be a format", index + 1))),
+        }
+    }
+
+    pub(crate) fn compile_format(&mut self, format: &model::LogFormat) -> Result<Format, Error> {
+        Format::compile(format, self.context, self.place).ok_or(Error::Reported)
+    }
+
+    /// Compiles the format of a message body, which may contain any byte.
+    fn compile_body(&mut self, format: &model::LogFormat) -> Result<Format, Error> {
+        Format::styled(format, self.context, self.place, Style::Plain).ok_or(Error::Reported)
+    }
+
+    #[doc(hidden)]
+    pub fn expr(&mut self, index: usize) -> Result<Expr, Error> {
+        match self.args.get(index) {
+            Some(ActionArg::Expr(expr)) => {
+                Expr::compile(expr, self.context, self.place).ok_or(Error::Reported)
+            }
+            _ => Err(Error::Text(format!("argument {} must be a sample expression", index + 1))),
+        }
+    }
+
+    pub(crate) fn var(&self, index: usize) -> Result<VarKey, Error> {
+        match self.args.get(index) {
+            Some(ActionArg::Var(name)) => Ok(VarKey::new(name)),
+            _ => Err(Error::Text(format!("argument {} must be a variable", index + 1))),
+        }
+    }
+
+    /// Returns the value of a keyword argument.
+    pub fn keyed(&self, key: &str) -> Option<&'b ActionArg> {
+        self.args.iter().find_map(|arg| arg.keyed(key))
+    }
+
+    /// Returns the value of a keyword argument as a number.
+    pub(crate) fn number(&self, key: &str) -> Option<i64> {
+        match self.keyed(key)? {
+            ActionArg::Int(value) => Some(*value),
+            ActionArg::Time(value) => i64::try_from(*value).ok(),
+            ActionArg::Str(text) => text.parse().ok(),
+            _ => None,
+        }
+    }
+
+    /// Returns whether the action's arguments include the keyword `key`, such as `keep-query`.
+    pub fn has(&self, key: &str) -> bool {
+        self.args.iter().any(|arg| matches!(arg, ActionArg::Keyed(name, _) if *name == key))
+    }
+}
+
+/// Creates an action from precompiled data and a function that runs it.
+pub fn act<T, F>(data: T, run: F) -> BuildResult
+where
+    T: Send + Sync + 'static,
+    F: Fn(&T, &mut Exchange) -> Verdict + Send + Sync + 'static,
+{
+    struct Act<T, F>(T, F);
+    impl<T, F> Action for Act<T, F>
+    where
+        T: Send + Sync,
+        F: Fn(&T, &mut Exchange) -> Verdict + Send + Sync,
+    {
+        #[inline]
+        fn run(&self, exchange: &mut Exchange) -> Verdict {
+            (self.1)(&self.0, exchange)
+        }
+    }
+    Ok(Box::new(Act(data, run)))
+}
+
+thread_local! {
+    static SCRATCH: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
+}
+
+/// Renders the format string and passes the resulting text to `use_it`. A thread-local buffer is reused to
+/// avoid an allocation.
+#[inline]
+pub(crate) fn with_text<R>(
+    format: &Format,
+    exchange: &mut Exchange,
+    use_it: impl FnOnce(&[u8], &mut Exchange) -> R,
+) -> R {
+    let mut buffer = SCRATCH.take();
+    buffer.clear();
+    format.render(exchange, Instant::now(), &mut buffer);
+    let result = use_it(&buffer, exchange);
+    SCRATCH.set(buffer);
+    result
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::collections::HashSet;
+
+    #[test]
+    fn names_are_unique_in_each_ruleset() {
+        let mut seen = HashSet::new();
+        for row in rows() {
+            for kind in row.kinds {
+                assert!(seen.insert((row.name, kind)), "two rows for {} {}", kind.keyword(), row.name);
+            }
+        }
+    }
+}

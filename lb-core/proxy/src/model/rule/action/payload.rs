@@ -1,0 +1,136 @@
+//! Responses of the `return`, `deny` and `tarpit` actions.
+
+use super::{ActionBuilder, Error};
+use crate::base::http::message::Message;
+use crate::model::exchange::Exchange;
+use crate::model::log::Format;
+use crate::model::rule::replies::{Replies, error_reply, section};
+use haproxy_cfg_parser::model::ActionArg;
+use haproxy_cfg_parser::raw;
+use std::sync::Arc;
+
+/// The response that a `return`, `deny` or `tarpit` rule sends. Constant responses are built at load time.
+#[derive(Debug)]
+pub(crate) enum Payload {
+    /// The error page for this status, taken from the exchange's backend or frontend.
+    Page(u16),
+    /// A constant response.
+    Fixed(Arc<Message>),
+    /// A response rendered for each exchange.
+    Computed(Computed),
+}
+
+#[derive(Debug)]
+pub(crate) struct Computed {
+    status: u16,
+    headers: Vec<(String, Format)>,
+    content_type: Option<Vec<u8>>,
+    body: Body,
+}
+
+#[derive(Debug)]
+enum Body {
+    None,
+    Fixed(bytes::Bytes),
+    Format(Format),
+}
+
+impl Payload {
+    /// Compiles the response of `deny` or `tarpit`. By default, this is the error page for `default_status`.
+    /// A lone `deny_status` argument selects another error page. Other arguments work as in
+    /// `http-request return`.
+    pub(crate) fn for_deny(build: &mut ActionBuilder<'_, '_>, default_status: u16) -> Result<Self, Error> {
+        match (build.args, build.number("deny_status")) {
+            ([], _) => Ok(Self::Page(default_status)),
+            ([_], Some(status)) => page(status),
+            _ => Self::build(build, default_status),
+        }
+    }
+
+    /// Compiles the response of `return`, whose status defaults to 200.
+    pub(crate) fn for_return(build: &mut ActionBuilder<'_, '_>) -> Result<Self, Error> {
+        Self::build(build, 200)
+    }
+
+    fn build(build: &mut ActionBuilder<'_, '_>, default_status: u16) -> Result<Self, Error> {
+        let status =
+            build.number("status").or_else(|| build.number("deny_status")).unwrap_or(default_status.into());
+        if build.has("default-errorfiles") {
+            return page(status);
+        }
+        let status = u16::try_from(status).map_err(|_| Error::from("the status is out of range"))?;
+        if let Some(ActionArg::Str(name)) = build.keyed("errorfiles") {
+            // If the `http-errors` section has no page for this status, use the proxy's error page.
+            let own = section(name, build.context).remove(&status);
+            return Ok(own.map_or(Self::Page(status), Self::Fixed));
+        }
+        if let Some(ActionArg::File(path, bytes)) = build.keyed("errorfile") {
+            let message =
+                Message::parse(status, bytes).map_err(|reason| format!("error file '{path}': {reason}"))?;
+            return Ok(Self::Fixed(Arc::new(message)));
+        }
+        let mut headers = Vec::new();
+        for arg in build.args {
+            if let ActionArg::Header(name, format) = arg {
+                headers.push((name.clone(), build.compile_format(format)?));
+            }
+        }
+        let content_type = match build.keyed("content-type") {
+            Some(ActionArg::Str(text)) => Some(raw::bytes(text).into_owned()),
+            _ => None,
+        };
+        let formatted = build.keyed("lf-string").or_else(|| build.keyed("lf-file"));
+        let body = match (formatted, build.keyed("string"), build.keyed("file")) {
+            (Some(ActionArg::Format(format)), ..) => Body::Format(build.compile_body(format)?),
+            (_, Some(ActionArg::Str(text)), _) => Body::Fixed(raw::bytes(text).into_owned().into()),
+            (.., Some(ActionArg::File(_, bytes))) => Body::Fixed(bytes.clone().into()),
+            _ => Body::None,
+        };
+        let computed = Computed { status, headers, content_type, body };
+        let fixed = computed.headers.is_empty() && !matches!(computed.body, Body::Format(_));
+        Ok(if fixed { Self::Fixed(Arc::new(computed.render(None))) } else { Self::Computed(computed) })
+    }
+
+    /// Returns the response for an exchange.
+    pub(crate) fn message(&self, exchange: &Exchange) -> Arc<Message> {
+        match self {
+            Self::Page(status) => error_reply(exchange, *status),
+            Self::Fixed(message) => message.clone(),
+            Self::Computed(computed) => Arc::new(computed.render(Some(exchange))),
+        }
+    }
+}
+
+fn page(status: i64) -> Result<Payload, Error> {
+    match u16::try_from(status) {
+        Ok(status) if Replies::has_page(status) => Ok(Payload::Page(status)),
+        _ => Err(Error::Text(format!(
+            "status code '{status}' not handled by default with 'default-errorfiles' argument."
+        ))),
+    }
+}
+
+impl Computed {
+    fn render(&self, exchange: Option<&Exchange>) -> Message {
+        let text = |format: &Format| exchange.map(|exchange| format.text(exchange)).unwrap_or_default();
+        let mut message = Message::new(self.status);
+        for (name, value) in &self.headers {
+            // Omit a header whose value is empty, as HAProxy 2.6.12 does for `http-request return ... hdr`.
+            let value = text(value);
+            if !value.is_empty() {
+                message = message.header(name, value);
+            }
+        }
+        let body = match &self.body {
+            Body::None => bytes::Bytes::new(),
+            Body::Fixed(body) => body.clone(),
+            Body::Format(format) => text(format).into(),
+        };
+        let empty = body.is_empty();
+        message = message.body(body);
+        match &self.content_type {
+            Some(kind) if !empty => message.header("content-type", kind.as_slice()),
+            _ => message,
+        }
+    }
+}

@@ -1,0 +1,153 @@
+//! Error responses of a proxy: configured pages, falling back to the built-in ones.
+
+use super::Kind;
+use super::action::{ActionBuilder, Error, Payload};
+use crate::base::http::message::Message;
+use crate::base::http::pages as builtin;
+use crate::model::exchange::Exchange;
+use crate::model::plan::Context;
+use haproxy_cfg_parser::model::{self, ActionArg, ErrorFile, ErrorPage, Place};
+use std::collections::HashMap;
+use std::sync::{Arc, LazyLock};
+
+static BUILTIN: LazyLock<HashMap<u16, Arc<Message>>> =
+    LazyLock::new(|| builtin::pages().map(|page| (page.status, Arc::new(page))).collect());
+
+/// A proxy's custom error responses (`errorfile`, `errorloc`), which override the built-in pages.
+#[derive(Debug, Default)]
+pub struct Replies {
+    custom: HashMap<u16, Payload>,
+}
+
+impl Replies {
+    /// Compiles a proxy's `errorfile`, `errorfiles`, `errorloc`, `errorloc302`, `errorloc303` and
+    /// `http-error` directives. Records errors in `context`.
+    pub fn compile(proxy: &model::Proxy, context: &mut Context<'_>) -> Self {
+        let mut custom = HashMap::new();
+        for page in &proxy.error_pages {
+            match page {
+                ErrorPage::File(file) => {
+                    custom.extend(read(file, context).map(|page| (file.status, Payload::Fixed(page))));
+                }
+                ErrorPage::Location { status, code, url } => {
+                    let message = Message::new(*code)
+                        .header("cache-control", "no-cache")
+                        .header("content-length", "0")
+                        .header("location", url.as_str());
+                    custom.insert(*status, Payload::Fixed(Arc::new(message)));
+                }
+                ErrorPage::Section { name, statuses, .. } => {
+                    let wanted = |status| statuses.is_empty() || statuses.contains(&status);
+                    let pages = section(name, context).into_iter().filter(|(status, _)| wanted(*status));
+                    custom.extend(pages.map(|(status, page)| (status, Payload::Fixed(page))));
+                }
+                ErrorPage::Reply { status, args, place } => {
+                    custom.extend(reply(*status, args, place, context).map(|page| (*status, page)));
+                }
+            }
+        }
+        Self { custom }
+    }
+
+    /// Returns the proxy's custom response for a status, if it has one.
+    pub(crate) fn custom(&self, status: u16, exchange: &Exchange) -> Option<Arc<Message>> {
+        Some(self.custom.get(&status)?.message(exchange))
+    }
+
+    /// Returns the built-in page for a status, falling back to the 500 page.
+    pub fn builtin(status: u16) -> Arc<Message> {
+        let message = BUILTIN.get(&status).or_else(|| BUILTIN.get(&500));
+        message.cloned().unwrap_or_else(|| Arc::new(Message::new(status)))
+    }
+
+    /// Returns whether the status has a built-in page.
+    pub fn has_page(status: u16) -> bool {
+        builtin::has_page(status)
+    }
+}
+
+/// Loads the pages of an `http-errors` section. The parser has checked that the section exists.
+pub(super) fn section(name: &str, context: &mut Context<'_>) -> HashMap<u16, Arc<Message>> {
+    let set = context.config.http_errors.iter().find(|set| set.name == name);
+    let files = set.map_or(&[][..], |set| &set.files);
+    files.iter().filter_map(|file| Some((file.status, read(file, context)?))).collect()
+}
+
+fn read(file: &ErrorFile, context: &mut Context<'_>) -> Option<Arc<Message>> {
+    match Message::parse(file.status, &file.content) {
+        Ok(message) => Some(Arc::new(message)),
+        Err(reason) => {
+            let path = &file.path;
+            let text =
+                format!("errorfile : unable to convert message in HTX : error file <{path}> : {reason}.");
+            context.error(&file.place, text);
+            None
+        }
+    }
+}
+
+/// Compiles an `http-error` directive, which takes the arguments of `http-request return`.
+fn reply(status: u16, args: &[ActionArg], place: &Place, context: &mut Context<'_>) -> Option<Payload> {
+    let kind = Kind::HttpRequest;
+    let proxy = context.proxy.map(|proxy| proxy.kind);
+    match Payload::for_return(&mut ActionBuilder { args, kind, place: kind.place(proxy), context }) {
+        // `default-errorfiles` selects the built-in page.
+        Ok(Payload::Page(_)) => Some(Payload::Fixed(Replies::builtin(status))),
+        Ok(payload) => Some(payload),
+        Err(Error::Reported) => None,
+        Err(Error::Text(reason)) => {
+            context.error(place, format!("http-error : {reason}"));
+            None
+        }
+    }
+}
+
+/// Returns the error response for a status: the backend's, else the frontend's, else the built-in
+/// page.
+pub fn error_reply(exchange: &Exchange, status: u16) -> Arc<Message> {
+    let backend = exchange.backend.as_ref().and_then(|backend| backend.replies.custom(status, exchange));
+    let own = backend.or_else(|| exchange.frontend.replies.custom(status, exchange));
+    let reply = own.unwrap_or_else(|| Replies::builtin(status));
+    exchange.record_error_page(reply.status, status);
+    reply
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+    use lb_wire::http::Response;
+
+    #[test]
+    fn builtin_pages_match_haproxy() {
+        let mut response = Response::default();
+        let message = Replies::builtin(403);
+        message.write(&mut response);
+        let mut out = Vec::new();
+        response.headers.write_lines(&mut out);
+        assert_eq!(out, b"content-length: 93\r\ncache-control: no-cache\r\ncontent-type: text/html\r\n");
+        assert_eq!(
+            &message.body[..],
+            b"<html><body><h1>403 Forbidden</h1>\nRequest forbidden by administrative rules.\n</body></html>\n"
+        );
+        for (status, length) in [(200, 58), (405, 146), (407, 112), (501, 136), (504, 92)] {
+            assert_eq!(Replies::builtin(status).body.len(), length, "{status}");
+        }
+    }
+
+    #[test]
+    fn error_files_are_read() {
+        let message =
+            Message::parse(503, b"HTTP/1.0 503 Gone fishing\r\nConnection: close\r\nX: y\r\n\r\nbye")
+                .unwrap();
+        assert_eq!(
+            (message.status, &*message.reason, &message.body[..]),
+            (503, &b"Gone fishing"[..], &b"bye"[..])
+        );
+        assert_eq!(message.headers.len(), 1);
+        assert_eq!(message.version, lb_wire::http::Version::Http10);
+        assert!(Message::parse(503, b"").unwrap().silent);
+        assert!(Message::parse(503, b"HTTP/1.0 503 x\r\nContent-Length: 9\r\n\r\nbye").is_err());
+        assert!(Message::parse(503, b"nonsense").is_err());
+    }
+}

@@ -1,0 +1,341 @@
+//! Rulesets and the verdicts that they produce.
+
+use super::action;
+use super::action::Action;
+use crate::base::http::message::Message;
+use crate::base::sample::Place;
+use crate::model::acl::selector::{self, Walk};
+use crate::model::acl::{Condition, Outcome, Selector};
+use crate::model::exchange::{Cause, Exchange, Phase};
+use crate::model::plan::Context;
+use crate::model::service::Choice;
+use haproxy_cfg_parser::model::{self, ProxyKind};
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Type of a ruleset, which determines when its rules run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Kind {
+    /// `tcp-request connection` rules.
+    TcpConnection,
+    /// `tcp-request session` rules.
+    TcpSession,
+    /// `tcp-request content` rules.
+    TcpContent,
+    /// `tcp-response content` rules.
+    TcpResponse,
+    /// `http-request` rules.
+    HttpRequest,
+    /// `http-response` rules.
+    HttpResponse,
+    /// `http-after-response` rules.
+    HttpAfterResponse,
+}
+
+impl Kind {
+    /// All ruleset types.
+    pub const ALL: [Self; 7] = [
+        Self::TcpConnection,
+        Self::TcpSession,
+        Self::TcpContent,
+        Self::TcpResponse,
+        Self::HttpRequest,
+        Self::HttpResponse,
+        Self::HttpAfterResponse,
+    ];
+
+    /// Returns the configuration keyword that introduces rules of this type.
+    pub fn keyword(self) -> &'static str {
+        match self {
+            Self::TcpConnection => "tcp-request connection",
+            Self::TcpSession => "tcp-request session",
+            Self::TcpContent => "tcp-request content",
+            Self::TcpResponse => "tcp-response content",
+            Self::HttpRequest => "http-request",
+            Self::HttpResponse => "http-response",
+            Self::HttpAfterResponse => "http-after-response",
+        }
+    }
+
+    /// Returns the ruleset type for a configuration keyword.
+    pub fn of(keyword: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|kind| kind.keyword() == keyword)
+    }
+
+    /// Returns the processing stage at which this ruleset's expressions are evaluated. For `http-request`
+    /// rules, the stage depends on whether `section` is a frontend.
+    pub fn place(self, section: Option<ProxyKind>) -> Place {
+        match self {
+            Self::TcpConnection => Place::TcpConnection,
+            Self::TcpSession => Place::TcpSession,
+            Self::TcpContent => Place::TcpRequest,
+            Self::TcpResponse => Place::TcpResponse,
+            Self::HttpRequest if section == Some(ProxyKind::Frontend) => Place::HttpRequestFrontend,
+            Self::HttpRequest => Place::HttpRequestBackend,
+            Self::HttpResponse | Self::HttpAfterResponse => Place::HttpResponse,
+        }
+    }
+
+    /// Returns whether the ruleset's actions operate on the response.
+    pub fn is_response(self) -> bool {
+        matches!(self, Self::TcpResponse | Self::HttpResponse | Self::HttpAfterResponse)
+    }
+}
+
+/// Result of running a rule or ruleset.
+#[derive(Clone, Debug)]
+pub enum Verdict {
+    /// No rule ended the ruleset; processing continues.
+    Continue,
+    /// `allow` or `accept`: skip the remaining rules and continue processing.
+    Accept,
+    /// Send this response.
+    Reply(Reply),
+    /// `tarpit`: send this response after `timeout tarpit`.
+    Tarpit(Reply),
+    /// `use-service`: let this service produce the response.
+    Service(Choice),
+    /// `reject`: close the connection without a response.
+    Reject,
+    /// `close`: close the server connection, but still forward the data already received.
+    Close,
+    /// `silent-drop`: drop the connection without notifying the client. If that is impossible, send a TCP
+    /// reset with a TTL so low that the packet expires before it reaches the client.
+    SilentDrop {
+        /// TTL of the reset packet (`rst-ttl`).
+        ttl: u8,
+    },
+    /// `switch-mode http`: process the connection as HTTP.
+    Http,
+    /// Suspend the ruleset and resume it after this event.
+    Wait(Wait),
+}
+
+/// Event that a suspended ruleset waits for.
+#[derive(Clone, Copy, Debug)]
+pub enum Wait {
+    /// An action waits for an asynchronous operation. This is either the DNS query of `do-resolve`
+    /// ([`Exchange::lookup`]) or an operation passed to [`Exchange::suspend`].
+    Lookup,
+    /// `pause` waits for this delay to elapse.
+    Pause(Duration),
+    /// `wait-for-body` waits for the whole body, or for `at_least` bytes of it.
+    Body {
+        /// Maximum time to wait.
+        time: Duration,
+        /// Number of bytes that ends the wait; 0 waits for the whole body.
+        at_least: usize,
+    },
+}
+
+/// A response produced by a rule, and how to report it in logs and statistics.
+#[derive(Clone, Debug)]
+pub struct Reply {
+    /// Response to send.
+    pub message: Arc<Message>,
+    /// Whether the statistics count this response as a denial (`dreq`, `dresp`).
+    pub denied: bool,
+    /// First character of the termination state.
+    pub cause: Cause,
+    /// Second character of the termination state.
+    pub phase: Phase,
+}
+
+impl Reply {
+    /// Creates a denial, logged as `PR--` in request rules and `PH--` in response rules.
+    pub fn denied(message: Arc<Message>, kind: Kind) -> Self {
+        Self { message, denied: true, cause: Cause::Proxy, phase: phase(kind) }
+    }
+
+    /// Creates a local response, logged as `LR--` in request rules and `LH--` in response rules.
+    pub fn local(message: Arc<Message>, kind: Kind) -> Self {
+        Self { message, denied: false, cause: Cause::Local, phase: phase(kind) }
+    }
+}
+
+fn phase(kind: Kind) -> Phase {
+    if kind.is_response() { Phase::Headers } else { Phase::Request }
+}
+
+/// An ordered list of rules of one type.
+#[derive(Clone, Debug, Default)]
+pub struct Ruleset {
+    rules: Arc<[Rule]>,
+    /// Index that skips rules that cannot match. Only built for long rule lists.
+    selector: Option<Arc<Selector>>,
+}
+
+struct Rule {
+    condition: Option<Condition>,
+    action: Box<dyn Action>,
+    name: &'static str,
+    /// Whether the action leaves samples such as the path and headers unchanged. The ruleset uses those
+    /// samples to skip rules that cannot match, so it must fetch them again after any other action.
+    preserves_samples: bool,
+    /// File and line of the rule, for the `last_rule_file` and `last_rule_line` fetches. `None` if the
+    /// configuration uses neither. That spares each request an update of a reference count that all threads
+    /// share.
+    place: Option<model::Place>,
+}
+
+impl fmt::Debug for Rule {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Rule").field("action", &self.name).field("condition", &self.condition).finish()
+    }
+}
+
+impl Ruleset {
+    /// Returns the location of the rule that has paused [`Self::resume`] at `next`, if locations are recorded.
+    pub(crate) fn waiting_rule(&self, next: usize) -> Option<String> {
+        self.rules.get(next.checked_sub(1)?)?.place.as_ref().map(ToString::to_string)
+    }
+
+    /// Records the rule that waited at `next` as the last rule, if its `verdict` ends the ruleset.
+    pub(crate) fn record_waited(&self, next: usize, verdict: &Verdict, exchange: &mut Exchange) {
+        if !matches!(verdict, Verdict::Continue) {
+            exchange.ended_by(self.rules.get(next.wrapping_sub(1)).and_then(|rule| rule.place.as_ref()));
+        }
+    }
+
+    /// Compiles rules. Invalid ones are reported in `context` and omitted.
+    pub fn compile(rules: &[model::Rule], kind: Kind, context: &mut Context<'_>) -> Self {
+        let mut compiled = take_hash_rules(kind, context);
+        for rule in rules {
+            let rule = compile(rule, kind, context);
+            compiled.extend(take_hash_rules(kind, context).into_iter().chain(rule));
+        }
+        let rules: Arc<[Rule]> = compiled.into();
+        let selector = Selector::new(rules.iter().map(|rule| rule.condition.as_ref())).map(Arc::from);
+        Self { rules, selector }
+    }
+
+    /// Returns whether the ruleset has no rules.
+    #[inline]
+    pub fn is_empty(&self) -> bool {
+        self.rules.is_empty()
+    }
+
+    /// Returns the number of rules.
+    pub fn len(&self) -> usize {
+        self.rules.len()
+    }
+
+    #[cfg(test)]
+    pub(super) fn has_selector(&self) -> bool {
+        self.selector.is_some()
+    }
+
+    /// Runs the rules in order until one returns a final verdict.
+    #[inline]
+    pub fn run(&self, exchange: &mut Exchange) -> Verdict {
+        self.resume(&mut 0, exchange)
+    }
+
+    /// Runs the rules starting at index `next`. After [`Verdict::Wait`], `next` is the index at
+    /// which to resume.
+    #[inline]
+    pub fn resume(&self, next: &mut usize, exchange: &mut Exchange) -> Verdict {
+        exchange.lenient &= *next > 0;
+        let mut walk = Walk::default();
+        while let Some(place) =
+            selector::next(self.selector.as_deref(), *next, self.rules.len(), &mut walk, exchange)
+        {
+            let Some(rule) = self.rules.get(place) else { break };
+            *next = place + 1;
+            if rule.condition.as_ref().is_none_or(|condition| condition.holds(exchange)) {
+                match rule.action.run(exchange) {
+                    Verdict::Continue if rule.preserves_samples => {}
+                    Verdict::Continue => walk.forget(),
+                    wait @ Verdict::Wait(_) => return wait,
+                    verdict => {
+                        exchange.ended_by(rule.place.as_ref());
+                        return verdict;
+                    }
+                }
+            }
+        }
+        Verdict::Continue
+    }
+
+    /// Like [`Self::run`], but on possibly incomplete data. Returns `None` if a rule needs more
+    /// data (HAProxy manual 4.2, `tcp-request content`).
+    pub fn inspect(&self, exchange: &mut Exchange) -> Option<Verdict> {
+        self.inspect_from(&mut 0, exchange)
+    }
+
+    /// Like [`Self::inspect`], but starts at the rule with index `first`. If an action returns
+    /// [`Verdict::Wait`], `first` is advanced past its rule, so that the next call does not repeat the
+    /// action.
+    pub(crate) fn inspect_from(&self, first: &mut usize, exchange: &mut Exchange) -> Option<Verdict> {
+        for (index, rule) in self.rules.iter().enumerate().skip(*first) {
+            match rule.condition.as_ref().map_or(Outcome::Holds, |condition| condition.test(exchange)) {
+                Outcome::Holds => {}
+                Outcome::Fails => continue,
+                Outcome::Open => return None,
+            }
+            let verdict = rule.action.run(exchange);
+            // `capture` and `track-sc` rules wait for more data if their sample is incomplete. Other
+            // actions use whatever data has arrived.
+            if exchange.take_unsettled() && (rule.name == "capture" || rule.name.starts_with("track-sc")) {
+                return None;
+            }
+            match verdict {
+                Verdict::Continue => {}
+                Verdict::Wait(_) => {
+                    *first = index + 1;
+                    return Some(verdict);
+                }
+                verdict => {
+                    exchange.ended_by(rule.place.as_ref());
+                    return Some(verdict);
+                }
+            }
+        }
+        Some(Verdict::Continue)
+    }
+}
+
+/// Takes the implicit rules that wait for password hashes, if a ruleset of this kind can run them.
+fn take_hash_rules(kind: Kind, context: &mut Context<'_>) -> Vec<Rule> {
+    if !matches!(kind, Kind::TcpContent | Kind::HttpRequest) {
+        return Vec::new();
+    }
+    let rules = context.hash_rules.pending.drain(..).map(|rule| Rule {
+        // In a content rule, a part of a condition could wait for data that the whole condition does not need.
+        condition: rule.condition.filter(|_| kind == Kind::HttpRequest),
+        action: Box::new(rule.action),
+        name: "hash-password",
+        preserves_samples: true,
+        place: None,
+    });
+    rules.collect()
+}
+
+fn compile(rule: &model::Rule, kind: Kind, context: &mut Context<'_>) -> Option<Rule> {
+    let place = kind.place(context.proxy.map(|proxy| proxy.kind));
+    let condition = match &rule.condition {
+        Some(condition) => Some(Condition::compile(condition, context, place)?),
+        None => None,
+    };
+    let name = rule.action.name;
+    let Some(row) = action::row(name, kind) else {
+        context.error(&rule.place, format!("'{} {name}' has no implementation", kind.keyword()));
+        return None;
+    };
+    context.here = rule.place.clone();
+    let first = context.hash_rules.pending.len();
+    let mut build = action::ActionBuilder { args: &rule.action.args, kind, place, context };
+    match (row.build)(&mut build) {
+        Ok(action) => {
+            context.hash_rules.restrict(first, || condition.as_ref()?.pure_copy());
+            let place = context.tells_rules().then(|| rule.place.clone());
+            Some(Rule { condition, action, name, preserves_samples: action::preserves_samples(name), place })
+        }
+        Err(action::Error::Reported) => None,
+        Err(action::Error::Text(reason)) => {
+            context.error(&rule.place, format!("'{} {name}' : {reason}", kind.keyword()));
+            None
+        }
+    }
+}

@@ -1,0 +1,175 @@
+//! Compiled sample expressions: a fetch followed by converters.
+
+use super::converter::{self, Converter};
+use super::fetch;
+use super::fetch::Fetch;
+use crate::base::sample::{Needs, Place, Sample, Type};
+use crate::model::exchange::Exchange;
+use crate::model::plan::Context;
+use haproxy_cfg_parser::model;
+use std::fmt;
+
+/// A compiled sample expression.
+pub struct Expr {
+    fetch: Box<dyn Fetch>,
+    converters: Box<[Step]>,
+    output: Type,
+    text: Box<str>,
+}
+
+struct Step {
+    input: Type,
+    converter: Box<dyn Converter>,
+}
+
+impl fmt::Debug for Expr {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Expr").field(&self.text).finish()
+    }
+}
+
+impl Expr {
+    /// Compiles an expression that will be evaluated at the processing stage `place`. On failure, records the
+    /// errors in `context` and returns `None`.
+    ///
+    /// It is an error if the fetch cannot work at that stage, such as `res.hdr` in an `http-request` rule.
+    /// HAProxy's rules have the same restriction.
+    pub fn compile(expr: &model::Expr, context: &mut Context<'_>, place: Place) -> Option<Self> {
+        Self::build(expr, context, place, true)
+    }
+
+    /// Like [`Self::compile`], but a fetch whose data is unavailable at `place` only causes a
+    /// warning and yields no value, as in HAProxy's ACLs and log formats.
+    pub fn compile_lenient(expr: &model::Expr, context: &mut Context<'_>, place: Place) -> Option<Self> {
+        Self::build(expr, context, place, false)
+    }
+
+    fn build(expr: &model::Expr, context: &mut Context<'_>, place: Place, strict: bool) -> Option<Self> {
+        context.here.clone_from(&expr.place);
+        let name = expr.fetch.name;
+        let Some(row) = fetch::row(name) else {
+            context.error(&expr.place, format!("sample fetch '{name}' has no implementation"));
+            return None;
+        };
+        let met = row.needs.met_at(place);
+        if !met {
+            let (text, needs) = (&expr.text, row.needs.describe());
+            if strict {
+                context.error(
+                    &expr.place,
+                    format!(
+                        "sample fetch <{text}> may not be reliably used here because it needs '{needs}' which is not available here."
+                    ),
+                );
+                return None;
+            }
+            context.warning(
+                &expr.place,
+                format!(
+                    "sample fetch <{text}> will never match because it needs '{needs}' which is not available in a {}",
+                    place.describe()
+                ),
+            );
+        }
+        let args = fetch::Args { list: &expr.fetch.args, place };
+        let built = (row.build)(&args, context);
+        let fetch = match built {
+            Ok(fetch) if met && reads_http(row.needs, place, context) => {
+                context.reads_http = true;
+                fetch::require_http(fetch)
+            }
+            Ok(fetch) if met => fetch,
+            Ok(_) => fetch::never(),
+            Err(reason) => {
+                context.error(&expr.place, format!("invalid args in fetch method '{name}' : {reason}."));
+                return None;
+            }
+        };
+        let mut output = row.output;
+        let mut converters = Vec::with_capacity(expr.converters.len());
+        for call in &expr.converters {
+            let name = call.name;
+            let Some(row) = converter::row(name) else {
+                context.error(&expr.place, format!("converter '{name}' has no implementation"));
+                return None;
+            };
+            if !output.casts_to(row.input) {
+                context.error(&expr.place, format!("converter '{name}' cannot be applied."));
+                return None;
+            }
+            let args = fetch::Args { list: &call.args, place };
+            match (row.build)(&args, context) {
+                Ok(converter) => converters.push(Step { input: row.input, converter }),
+                Err(reason) => {
+                    context.error(&expr.place, format!("invalid args in converter '{name}' : {reason}."));
+                    return None;
+                }
+            }
+            output = match row.output {
+                converter::Output::Is(kind) => kind,
+                converter::Output::Same => output,
+            };
+        }
+        Some(Self { fetch, converters: converters.into(), output, text: expr.text.as_str().into() })
+    }
+
+    /// Returns the output type, as far as it is known at load time.
+    pub fn output(&self) -> Type {
+        self.output
+    }
+
+    /// Returns the expression as written in the configuration.
+    pub fn text(&self) -> &str {
+        &self.text
+    }
+
+    /// Evaluates the expression. For a repeated header or cookie, the fetch decides which
+    /// occurrence is used.
+    #[inline]
+    pub fn eval<'a>(&'a self, exchange: &'a Exchange) -> Option<Sample<'a>> {
+        let sample = self.fetch.eval(exchange)?;
+        self.convert(sample, exchange)
+    }
+
+    /// Calls `test` on each value of the expression, such as each occurrence of a repeated header, until
+    /// `test` returns true. Returns whether it did, or `None` if the expression has no value.
+    #[inline]
+    pub fn any(&self, exchange: &Exchange, test: &mut dyn FnMut(Sample<'_>) -> bool) -> Option<bool> {
+        if self.converters.is_empty() {
+            return self.fetch.any(exchange, test);
+        }
+        let mut offered = false;
+        let found = self.fetch.any(exchange, &mut |sample| {
+            let Some(sample) = self.convert(sample, exchange) else { return false };
+            offered = true;
+            test(sample)
+        });
+        found.filter(|_| offered)
+    }
+
+    /// Returns the authenticated user's groups for `http_auth_group`, and an empty slice for other
+    /// fetches.
+    pub fn groups<'a>(&'a self, exchange: &Exchange) -> &'a [String] {
+        self.fetch.groups(exchange)
+    }
+
+    #[inline]
+    pub(crate) fn convert<'a>(
+        &'a self,
+        mut sample: Sample<'a>,
+        exchange: &'a Exchange,
+    ) -> Option<Sample<'a>> {
+        for step in &self.converters {
+            sample = step.converter.apply(sample.cast(step.input)?, exchange)?;
+        }
+        Some(sample)
+    }
+}
+
+/// Returns whether a fetch needs a parsed HTTP request while its proxy is in `mode tcp`. An example is `path`
+/// in a `tcp-request content` rule.
+fn reads_http(needs: Needs, place: Place, context: &Context<'_>) -> bool {
+    let request = matches!(needs, Needs::Request | Needs::RequestLine | Needs::RequestBody | Needs::Message);
+    let tcp = context.proxy.is_some_and(|proxy| proxy.mode == model::Mode::Tcp);
+    request && tcp && Needs::Request.met_at(place)
+}

@@ -1,0 +1,173 @@
+//! Reads the values of a header, for the header fetches and for `usesrc hdr_ip()`.
+
+use super::{Fetch, pick};
+use crate::base::sample::Sample;
+use crate::base::sample::number::ipv4_at_start;
+use crate::model::exchange::Exchange;
+use haproxy_cfg_parser::raw;
+use lb_wire::http::{HeaderKey, Headers};
+use memchr::memchr;
+use std::fmt;
+use std::net::{IpAddr, Ipv6Addr};
+
+/// The message whose headers a fetch reads.
+#[derive(Clone, Copy)]
+pub(crate) enum Side {
+    Request,
+    Response,
+}
+
+impl Side {
+    pub(crate) fn headers(self, exchange: &Exchange) -> &Headers {
+        match self {
+            Self::Request => &exchange.request.headers,
+            Self::Response => &exchange.response.headers,
+        }
+    }
+}
+
+#[derive(Clone, Copy)]
+pub(crate) enum Split {
+    /// Each comma-separated element of a header line is one value.
+    Elements,
+    /// Each header line is one value, even if it contains commas.
+    Lines,
+}
+
+pub(crate) type Convert = for<'a> fn(&'a [u8]) -> Option<Sample<'a>>;
+
+/// Parses an address as proxies write it: IPv4 with an optional port, or IPv6 with optional
+/// brackets.
+pub(crate) fn address(value: &[u8]) -> Option<Sample<'_>> {
+    if let Some((ip, rest)) = ipv4_at_start(value) {
+        let port = |port: &[u8]| {
+            std::str::from_utf8(port).is_ok_and(|port| !port.starts_with('+') && port.parse::<u16>().is_ok())
+        };
+        let whole = rest.is_empty() || rest.strip_prefix(b":").is_some_and(port);
+        return whole.then_some(Sample::Ip(ip.into()));
+    }
+    let inner = value.strip_prefix(b"[").map_or(Some(value), |rest| rest.strip_suffix(b"]"))?;
+    std::str::from_utf8(inner).ok()?.parse::<Ipv6Addr>().ok().map(|ip| Sample::Ip(ip.into()))
+}
+
+pub(crate) struct Values {
+    pub(crate) key: Option<HeaderKey>,
+    pub(crate) side: Side,
+    pub(crate) split: Split,
+    /// Occurrence to select. With 0, ACLs test all occurrences and expressions yield the last.
+    pub(crate) occurrence: i64,
+    pub(crate) convert: Convert,
+}
+
+impl Values {
+    #[inline]
+    pub(crate) fn pieces<'a>(
+        &'a self,
+        exchange: &'a Exchange,
+    ) -> ValueIter<'a, impl Iterator<Item = &'a [u8]>> {
+        let headers = self.side.headers(exchange);
+        let lines = match &self.key {
+            Some(key) => either(Some(headers.values(key)), None),
+            None => either(None, Some(headers.iter().map(|(_, value)| value))),
+        };
+        ValueIter { lines, rest: None, split: self.split }
+    }
+}
+
+fn either<'a>(
+    some: Option<impl Iterator<Item = &'a [u8]>>,
+    other: Option<impl Iterator<Item = &'a [u8]>>,
+) -> impl Iterator<Item = &'a [u8]> {
+    some.into_iter().flatten().chain(other.into_iter().flatten())
+}
+
+/// Iterator over header lines or their list elements. Empty elements are kept, because HAProxy
+/// counts them.
+pub(crate) struct ValueIter<'a, I> {
+    lines: I,
+    rest: Option<&'a [u8]>,
+    split: Split,
+}
+
+impl<'a, I: Iterator<Item = &'a [u8]>> Iterator for ValueIter<'a, I> {
+    type Item = &'a [u8];
+
+    #[inline]
+    fn next(&mut self) -> Option<&'a [u8]> {
+        let text = match self.rest.take() {
+            Some(text) => text,
+            None => self.lines.next()?,
+        };
+        if matches!(self.split, Split::Lines) {
+            // A value set by a rule may have surrounding whitespace.
+            return Some(text.trim_ascii());
+        }
+        let end = element_end(text);
+        self.rest = text.get(end + 1..);
+        Some(text.get(..end).unwrap_or_default().trim_ascii())
+    }
+}
+
+/// Returns the end of the first list element: the first comma outside quotes, or the end of the
+/// text.
+pub(crate) fn element_end(text: &[u8]) -> usize {
+    if memchr(b'"', text).is_none() {
+        return memchr(b',', text).unwrap_or(text.len());
+    }
+    let (mut quoted, mut escaped) = (false, false);
+    for (index, byte) in text.iter().enumerate() {
+        match byte {
+            _ if escaped => escaped = false,
+            b'\\' if quoted => escaped = true,
+            b'"' => quoted = !quoted,
+            b',' if !quoted => return index,
+            _ => {}
+        }
+    }
+    text.len()
+}
+
+impl Fetch for Values {
+    fn eval<'a>(&'a self, exchange: &'a Exchange) -> Option<Sample<'a>> {
+        (self.convert)(pick(self.occurrence, self.pieces(exchange))?)
+    }
+
+    fn any(&self, exchange: &Exchange, test: &mut dyn FnMut(Sample<'_>) -> bool) -> Option<bool> {
+        if self.occurrence != 0 {
+            return self.eval(exchange).map(test);
+        }
+        let mut any_value = false;
+        for sample in self.pieces(exchange).filter_map(self.convert) {
+            any_value = true;
+            if test(sample) {
+                return Some(true);
+            }
+        }
+        any_value.then_some(false)
+    }
+}
+
+/// Reads an address from a request header, for `usesrc hdr_ip(NAME,OCCURRENCE)`.
+pub struct HeaderAddress(Values);
+
+impl HeaderAddress {
+    /// Selects an occurrence of a header: 1 is the first, -1 the last, and 0 selects none.
+    pub fn new(name: &str, occurrence: i64) -> Self {
+        let key = Some(HeaderKey::new(&raw::bytes(name)));
+        Self(Values { key, side: Side::Request, split: Split::Elements, occurrence, convert: address })
+    }
+
+    /// Returns the IP address in the selected request header.
+    pub fn of(&self, exchange: &Exchange) -> Option<IpAddr> {
+        match self.0.eval(exchange).filter(|_| self.0.occurrence != 0)? {
+            Sample::Ip(ip) => Some(ip),
+            _ => None,
+        }
+    }
+}
+
+impl fmt::Debug for HeaderAddress {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("HeaderAddress").field(&self.0.key).field(&self.0.occurrence).finish()
+    }
+}

@@ -1,0 +1,190 @@
+//! The interface of sample fetches, and their lookup by name.
+
+mod args;
+pub(crate) mod header_values;
+
+pub use args::Args;
+pub use header_values::HeaderAddress;
+
+use crate::base::sample::{Needs, Sample, Type};
+use crate::model::exchange::Exchange;
+use crate::model::plan::Context;
+
+/// A compiled fetch.
+pub trait Fetch: Send + Sync {
+    /// Evaluates the fetch. Returns `None` if it has no value.
+    fn eval<'a>(&'a self, exchange: &'a Exchange) -> Option<Sample<'a>>;
+
+    /// Calls `test` on each value of the fetch (such as each occurrence of a header) until it returns true.
+    /// Returns `None` if there is no value.
+    fn any(&self, exchange: &Exchange, test: &mut dyn FnMut(Sample<'_>) -> bool) -> Option<bool> {
+        self.eval(exchange).map(test)
+    }
+
+    /// Returns the authenticated user's groups. Only `http_auth_group` has any.
+    fn groups<'a>(&'a self, _: &Exchange) -> &'a [String] {
+        &[]
+    }
+}
+
+/// Result of compiling a fetch. The error describes the invalid argument.
+pub type Built = Result<Box<dyn Fetch>, String>;
+
+/// Definition of an implemented sample fetch.
+pub struct FetchSpec {
+    /// Canonical fetch name.
+    pub name: &'static str,
+    /// Type of the resulting sample.
+    pub output: Type,
+    /// Data that must be available for the fetch to work, such as an HTTP request or response.
+    pub needs: Needs,
+    /// Compiles the fetch from its arguments.
+    pub build: fn(&Args<'_>, &mut Context<'_>) -> Built,
+}
+
+/// Iterates over all implemented fetches.
+pub fn rows() -> impl Iterator<Item = &'static FetchSpec> {
+    crate::model::module::catalogue::rows(|catalogue| catalogue.fetches)
+        .chain(crate::model::module::rows(|module| module.fetches))
+}
+
+/// Finds a fetch by name. The linear search only runs while loading the configuration.
+pub fn row(name: &str) -> Option<&'static FetchSpec> {
+    rows().find(|row| row.name == name)
+}
+
+/// Creates a fetch definition.
+pub const fn fetch(
+    name: &'static str,
+    output: Type,
+    needs: Needs,
+    build: fn(&Args<'_>, &mut Context<'_>) -> Built,
+) -> FetchSpec {
+    FetchSpec { name, output, needs, build }
+}
+
+struct With<T, F> {
+    data: T,
+    eval: F,
+}
+
+impl<T, F> Fetch for With<T, F>
+where
+    T: Send + Sync,
+    F: for<'a> Fn(&'a T, &'a Exchange) -> Option<Sample<'a>> + Send + Sync,
+{
+    #[inline]
+    fn eval<'a>(&'a self, exchange: &'a Exchange) -> Option<Sample<'a>> {
+        (self.eval)(&self.data, exchange)
+    }
+}
+
+/// Creates a fetch that takes no arguments.
+pub fn plain<F>(eval: F) -> Built
+where
+    F: for<'a> Fn(&'a Exchange) -> Option<Sample<'a>> + Send + Sync + 'static,
+{
+    struct Plain<F>(F);
+    impl<F> Fetch for Plain<F>
+    where
+        F: for<'a> Fn(&'a Exchange) -> Option<Sample<'a>> + Send + Sync,
+    {
+        #[inline]
+        fn eval<'a>(&'a self, exchange: &'a Exchange) -> Option<Sample<'a>> {
+            (self.0)(exchange)
+        }
+    }
+    Ok(Box::new(Plain(eval)))
+}
+
+/// Creates a fetch from precompiled arguments and an evaluation function.
+pub fn with<T, F>(data: T, eval: F) -> Built
+where
+    T: Send + Sync + 'static,
+    F: for<'a> Fn(&'a T, &'a Exchange) -> Option<Sample<'a>> + Send + Sync + 'static,
+{
+    Ok(Box::new(With { data, eval }))
+}
+
+/// Creates a fetch that never yields a value.
+pub(crate) fn never() -> Box<dyn Fetch> {
+    struct Never;
+    impl Fetch for Never {
+        fn eval<'a>(&'a self, _: &'a Exchange) -> Option<Sample<'a>> {
+            None
+        }
+    }
+    Box::new(Never)
+}
+
+/// Wraps an HTTP request fetch for `mode tcp`, so that it yields no value if the client's data is
+/// not HTTP.
+pub(super) fn require_http(inner: Box<dyn Fetch>) -> Box<dyn Fetch> {
+    struct OfHttp(Box<dyn Fetch>);
+    fn is_http(exchange: &Exchange) -> bool {
+        exchange.peeked.as_ref().is_none_or(|peeked| peeked.is_http())
+    }
+    impl Fetch for OfHttp {
+        fn eval<'a>(&'a self, exchange: &'a Exchange) -> Option<Sample<'a>> {
+            if is_http(exchange) { self.0.eval(exchange) } else { None }
+        }
+
+        fn any(&self, exchange: &Exchange, test: &mut dyn FnMut(Sample<'_>) -> bool) -> Option<bool> {
+            if is_http(exchange) { self.0.any(exchange, test) } else { None }
+        }
+
+        fn groups<'a>(&'a self, exchange: &Exchange) -> &'a [String] {
+            if is_http(exchange) { self.0.groups(exchange) } else { &[] }
+        }
+    }
+    Box::new(OfHttp(inner))
+}
+
+/// Selects an occurrence: positive numbers count from the first (1), negative ones from the last
+/// (-1).
+pub(crate) fn pick<'a>(occurrence: i64, values: impl Iterator<Item = &'a [u8]>) -> Option<&'a [u8]> {
+    if let Ok(index @ 1..) = usize::try_from(occurrence) {
+        let mut values = values;
+        return values.nth(index - 1);
+    }
+    // To count from the end, keep a sliding window of the last values.
+    let back = usize::try_from(occurrence.unsigned_abs()).ok()?.max(1);
+    let mut ring: smallvec::SmallVec<[&[u8]; 8]> = smallvec::SmallVec::new();
+    for value in values {
+        if ring.len() == back {
+            ring.remove(0);
+        }
+        ring.push(value);
+    }
+    (ring.len() == back).then(|| ring.first().copied()).flatten()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::collections::HashSet;
+
+    #[test]
+    fn names_are_unique() {
+        let mut seen = HashSet::new();
+        for row in rows() {
+            assert!(seen.insert(row.name), "two rows for {}", row.name);
+        }
+    }
+
+    #[test]
+    fn occurrences_count_from_both_ends() {
+        let values = [&b"a"[..], b"b", b"c"];
+        for (occurrence, value) in [
+            (1, Some("a")),
+            (3, Some("c")),
+            (4, None),
+            (-1, Some("c")),
+            (-3, Some("a")),
+            (-4, None),
+            (0, Some("c")),
+        ] {
+            assert_eq!(pick(occurrence, values.into_iter()), value.map(str::as_bytes), "{occurrence}");
+        }
+    }
+}

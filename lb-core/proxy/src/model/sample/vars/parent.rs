@@ -1,0 +1,33 @@
+//! The scopes `psess`, `ptxn`, `preq` and `pres`, through which a detached exchange reads its client's variables.
+
+use super::VarKey;
+use crate::model::exchange::Exchange;
+use arc_swap::ArcSwapOption;
+use haproxy_cfg_parser::model::{Scope, VarName};
+use std::collections::HashMap;
+use std::sync::Arc;
+
+/// Maps each declared variable of these scopes to its key in the parent.
+static SOURCES: ArcSwapOption<HashMap<VarKey, VarKey>> = ArcSwapOption::const_empty();
+
+/// Records `key` as the key of `name`, if that belongs to a parent.
+pub(super) fn declare(name: &VarName, key: VarKey) {
+    if name.scope == Scope::Parent
+        && let Some(source) = VarKey::parse(&name.name)
+    {
+        SOURCES.rcu(|known| {
+            let mut sources = known.as_deref().cloned().unwrap_or_default();
+            sources.insert(key, source);
+            Some(Arc::new(sources))
+        });
+    }
+}
+
+impl Exchange {
+    /// Copies the variables of `parent` that the configuration reads through these scopes.
+    pub(crate) fn inherit_vars(&mut self, parent: &Self) {
+        for (key, source) in SOURCES.load().as_deref().into_iter().flatten() {
+            self.vars.values.extend(parent.var(*source).map(|value| (*key, Some(value.into_owned()))));
+        }
+    }
+}

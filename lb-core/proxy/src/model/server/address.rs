@@ -1,0 +1,114 @@
+//! A server's address, which may change at run time.
+
+use super::Server;
+use arc_swap::ArcSwap;
+use haproxy_cfg_parser::model;
+use lb_wire::net::ServerAddress;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+
+/// A server's current address and the number of times it has changed. Reading the address needs no lock and
+/// updates no reference count.
+#[derive(Debug)]
+pub(super) struct AddressCell {
+    now: ArcSwap<ServerAddress>,
+    moves: AtomicU32,
+}
+
+impl AddressCell {
+    pub(super) fn new(address: ServerAddress) -> Self {
+        Self { now: ArcSwap::from_pointee(address), moves: AtomicU32::new(0) }
+    }
+}
+
+impl Server {
+    /// Returns the server's current address.
+    #[inline]
+    pub fn address(&self) -> ServerAddress {
+        (**self.current_address.now.load()).clone()
+    }
+
+    /// Returns whether the server's address is a Unix socket, either a path or an abstract name.
+    pub(crate) fn is_on_socket(&self) -> bool {
+        matches!(**self.current_address.now.load(), ServerAddress::Unix(_) | ServerAddress::Abstract(_))
+    }
+
+    /// Returns how many times the server's address has changed. To detect a stale connection, save this count
+    /// before calling [`Self::address`] and compare it later.
+    #[inline]
+    pub fn moves(&self) -> u32 {
+        self.current_address.moves.load(Ordering::Acquire)
+    }
+
+    /// Sets the address for new connections and returns whether it changed.
+    ///
+    /// After a change, idle connections to the old address are closed and active ones are not reused. The
+    /// load-balancing table is rebuilt. As in HAProxy, the server stays up or down until its next health
+    /// check.
+    pub fn set_address(self: &Arc<Self>, address: ServerAddress) -> bool {
+        let before = self.current_address.now.swap(Arc::new(address.clone()));
+        if *before == address {
+            return false;
+        }
+        self.current_address.moves.fetch_add(1, Ordering::Release);
+        self.address_changed();
+        true
+    }
+
+    /// Enables or disables TLS for traffic to this server. A change closes the server's idle connections.
+    pub(crate) fn set_encrypted(&self, encrypted: bool) {
+        if let Some(connector) = self.way.tls.as_ref().filter(|one| one.is_for_traffic() != encrypted) {
+            connector.set_for_traffic(encrypted);
+            self.current_address.moves.fetch_add(1, Ordering::Release);
+        }
+    }
+
+    /// Returns the host name that the address is resolved from. `None` for a literal address, or
+    /// while no SRV record is assigned.
+    pub fn hostname(&self) -> Option<Arc<String>> {
+        self.hostname.load_full()
+    }
+
+    /// Sets the host name that the address is resolved from.
+    #[doc(hidden)]
+    pub fn set_hostname(&self, name: Option<String>) {
+        self.hostname.store(name.map(Arc::new));
+    }
+
+    /// Returns the SRV name that provides the server's address, if any.
+    pub fn service(&self) -> Option<&str> {
+        match &self.config.address {
+            model::Address::Inet { host: model::Host::Name(name), .. }
+                if crate::model::resolve::is_service(name, &self.config) =>
+            {
+                Some(name)
+            }
+            _ => None,
+        }
+    }
+
+    /// Makes the backend rebuild its load-balancing table. With `hash-key addr`, a server's position on the
+    /// consistent hash ring depends on its address.
+    fn address_changed(self: &Arc<Self>) {
+        self.farm.changed();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::model::server::testing::servers;
+
+    #[test]
+    fn address_change_is_counted_once() {
+        let server = &servers(&[1], |_| ())[0];
+        let old = server.address();
+        assert!(!server.set_address(old.clone()));
+        assert_eq!(server.moves(), 0);
+        let new = ServerAddress::Inet(([127, 0, 0, 2], 81).into());
+        assert!(server.set_address(new.clone()));
+        assert_eq!((server.address(), server.moves()), (new, 1));
+        assert!(server.set_address(ServerAddress::Unresolved(81)));
+        assert_eq!((server.address().ip(), server.address().port(), server.moves()), (None, 81, 2));
+    }
+}

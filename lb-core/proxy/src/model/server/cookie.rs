@@ -1,0 +1,75 @@
+//! A server's cookie value: configured with `cookie`, or derived from its address (manual 4.2
+//! "dynamic-cookie-key").
+
+use super::Server;
+use super::pool_state::ServerPool;
+use haproxy_cfg_parser::model::Proxy;
+use lb_wire::net::ServerAddress;
+use serde::{Deserialize, Serialize};
+use std::borrow::Cow;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use xxhash_rust::xxh64::xxh64;
+
+/// Name of the directive that sets the secret for dynamic cookies.
+const KEY: &str = "dynamic-cookie-key";
+
+/// A backend's settings for dynamic cookies, which the runtime API can change.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DynamicCookie {
+    /// Whether servers without a `cookie` get a value.
+    pub is_enabled: bool,
+    /// The secret from which the values are derived.
+    pub key: Option<String>,
+}
+
+impl DynamicCookie {
+    /// Returns the settings in the configuration of `proxy`.
+    pub(crate) fn of(proxy: &Proxy) -> Self {
+        let is_enabled = proxy.cookie.as_ref().is_some_and(|cookie| cookie.dynamic);
+        Self { is_enabled, key: proxy.setting(KEY).map(|(key, _)| key.to_owned()) }
+    }
+
+    /// Changes the current settings of the backend that owns `pool`.
+    pub fn edit(pool: &ServerPool, edit: impl FnOnce(&mut Self)) {
+        let mut settings = Self::clone(&pool.dynamic_cookie.load());
+        edit(&mut settings);
+        pool.dynamic_cookie.store(Arc::new(settings));
+    }
+}
+
+/// Returns a server's cookie value, if it has one.
+pub(crate) fn of(server: &Server) -> Option<Cow<'_, [u8]>> {
+    if let Some(value) = &server.config.cookie {
+        return Some(value.as_bytes().into());
+    }
+    let settings = server.farm.dynamic_cookie.load();
+    let key = settings.key.as_ref().filter(|_| settings.is_enabled)?;
+    match server.address() {
+        ServerAddress::Inet(address) => Some(dynamic(key, address).into_bytes().into()),
+        _ => None,
+    }
+}
+
+/// Computes a dynamic cookie value exactly as HAProxy does, so that both send a client to the same
+/// server.
+fn dynamic(key: &str, address: SocketAddr) -> String {
+    let mut bytes = key.as_bytes().to_vec();
+    match address.ip() {
+        IpAddr::V4(ip) => bytes.extend(ip.octets()),
+        IpAddr::V6(ip) => bytes.extend(ip.octets()),
+    }
+    bytes.extend(u32::from(address.port()).to_be_bytes());
+    format!("{:016x}", xxh64(&bytes, 0))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn dynamic_value_matches_haproxy() {
+        let address = SocketAddr::new([127, 0, 0, 1].into(), 27902);
+        assert_eq!(dynamic("secret", address), "eb239131686132db");
+    }
+}

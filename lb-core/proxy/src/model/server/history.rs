@@ -1,0 +1,124 @@
+//! A server's place among the instances that reloads create for it.
+//!
+//! A new instance is *staged* while its plan is prepared, and *retired* once a later plan has replaced or removed
+//! it. The requests that retired instances still serve count against the current instance's `maxconn`.
+
+use super::Server;
+use crate::model::check::Announcer;
+use haproxy_cfg_parser::fingerprint::fingerprint;
+use std::sync::atomic::Ordering::{Relaxed, SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, AtomicU64};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
+
+/// A setting of a server that the runtime API can change.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum ServerSetting {
+    Address,
+    State,
+    Weight,
+    Maxconn,
+    Health,
+    CheckEnabled,
+    AgentEnabled,
+    CheckTargets,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct History {
+    is_staged: AtomicBool,
+    is_readdressed: AtomicBool,
+    /// One bit for each [`ServerSetting`] whose runtime value the last reload carried over.
+    inherited: AtomicU8,
+    /// If not 0, the server takes only the requests in the backend's queue whose ticket is lower.
+    pub(super) ticket_limit: AtomicU64,
+    line_hash: OnceLock<u64>,
+    load: OnceLock<Arc<Mutex<SharedLoad>>>,
+    /// This instance's part of [`SharedLoad::retired`].
+    charged: AtomicU32,
+}
+
+/// The load that the instances of one server share.
+#[derive(Debug, Default)]
+struct SharedLoad {
+    current: Weak<Server>,
+    /// Requests on earlier instances, which the current instance's `served` includes.
+    retired: u32,
+}
+
+impl History {
+    /// Returns whether changes to the server must stay invisible: no log line, event or dequeued request.
+    pub(crate) fn is_staged(&self) -> bool {
+        self.is_staged.load(Relaxed)
+    }
+
+    pub(crate) fn set_staged(&self, is_staged: bool) {
+        self.is_staged.store(is_staged, Relaxed);
+    }
+
+    /// Returns whether a command or script has set the server's address or host name.
+    pub(crate) fn is_readdressed(&self) -> bool {
+        self.is_readdressed.load(Relaxed)
+    }
+
+    pub(crate) fn mark_readdressed(&self) {
+        self.is_readdressed.store(true, Relaxed);
+    }
+
+    pub(crate) fn has_inherited(&self, setting: ServerSetting) -> bool {
+        self.inherited.load(Relaxed) & (1 << setting as u8) != 0
+    }
+
+    pub(super) fn mark_inherited(&self, setting: ServerSetting) {
+        self.inherited.fetch_or(1 << setting as u8, Relaxed);
+    }
+
+    /// Records that a reload has kept the instance itself.
+    pub(crate) fn mark_reused(&self) {
+        self.inherited.store(u8::MAX, Relaxed);
+    }
+}
+
+impl Server {
+    /// Returns the hash of the `server` line. It is slow to compute, and every reload compares it.
+    pub(crate) fn line_hash(&self) -> u64 {
+        *self.history.line_hash.get_or_init(|| fingerprint(&self.config))
+    }
+
+    /// Returns the reporter of the server's state changes, unless the server is not part of the active plan.
+    pub(super) fn announcer(&self) -> Option<Arc<Announcer>> {
+        self.farm.announcer().filter(|_| self.is_active())
+    }
+
+    /// Returns whether the server is neither staged nor retired.
+    pub(super) fn is_active(&self) -> bool {
+        !self.history.is_staged() && !self.retired.load(Relaxed)
+    }
+
+    /// Counts the requests of `previous`, and of the instances before it, against this server until they end.
+    pub(crate) fn take_over_load(self: &Arc<Self>, previous: &Self) {
+        let shared = previous.history.load.get_or_init(Arc::default);
+        if self.history.load.set(Arc::clone(shared)).is_err() {
+            return;
+        }
+        let mut load = shared.lock().unwrap_or_else(PoisonError::into_inner);
+        let total = previous.served.fetch_sub(load.retired, SeqCst);
+        previous.history.charged.store(total.saturating_sub(load.retired), Relaxed);
+        self.served.fetch_add(total, SeqCst);
+        *load = SharedLoad { current: Arc::downgrade(self), retired: total };
+    }
+
+    /// Updates a retired server's part of the current instance's load.
+    #[cold]
+    pub(crate) fn report_load(&self) {
+        let Some(shared) = self.history.load.get() else { return };
+        let mut load = shared.lock().unwrap_or_else(PoisonError::into_inner);
+        let Some(current) = load.current.upgrade().filter(|current| current.uid != self.uid) else { return };
+        let served = self.served.load(SeqCst);
+        // A decrease wraps around, here and in both additions.
+        let difference = served.wrapping_sub(self.history.charged.swap(served, Relaxed));
+        load.retired = load.retired.wrapping_add(difference);
+        current.served.fetch_add(difference, SeqCst);
+        drop(load);
+        current.farm.dispatch(&current);
+    }
+}

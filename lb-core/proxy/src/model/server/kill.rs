@@ -1,0 +1,125 @@
+//! Shuts down a server's connections when it goes down (manual 5.2 "on-marked-down"). Also shuts down the
+//! connections of backup servers when an active server comes back up ("on-marked-up").
+
+use super::Server;
+use crate::model::exchange::Cause;
+use nix::sys::socket::{Shutdown, shutdown};
+use std::collections::HashMap;
+use std::os::fd::{AsRawFd, BorrowedFd, RawFd};
+use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+
+/// A server's open connections, recorded so that `on-marked-down` or `on-marked-up` can shut them down. A
+/// server has this registry only if one of those options affects it.
+#[derive(Debug, Default)]
+pub struct KillRegistry(Mutex<HashMap<RawFd, RegisteredConnection>>);
+
+/// A server connection in the registry, and the number of requests that are using it.
+#[derive(Debug, Default)]
+struct RegisteredConnection {
+    severed: Arc<KillStatus>,
+    exchanges: usize,
+}
+
+/// Records whether and why a connection was shut down by a server state change.
+#[derive(Debug, Default)]
+pub struct KillStatus(AtomicU8);
+
+impl KillStatus {
+    /// Returns the termination cause, or `None` if the connection was not shut down.
+    pub fn cause(&self) -> Option<Cause> {
+        match self.0.load(Ordering::Acquire) {
+            b'D' => Some(Cause::Down),
+            b'U' => Some(Cause::Up),
+            _ => None,
+        }
+    }
+}
+
+/// Handle that keeps a connection registered with its server, so that a server state change can shut it
+/// down. Must be dropped before the connection is closed.
+#[derive(Debug)]
+pub struct KillHandle {
+    server: Arc<Server>,
+    fd: RawFd,
+    severed: Arc<KillStatus>,
+}
+
+impl KillHandle {
+    /// Returns the shared status that records whether `on-marked-down` or `on-marked-up` has shut this
+    /// connection down.
+    pub fn severed(&self) -> &Arc<KillStatus> {
+        &self.severed
+    }
+}
+
+impl Drop for KillHandle {
+    fn drop(&mut self) {
+        if let Some(ties) = self.server.ties.get() {
+            let mut ties = ties.0.lock().unwrap_or_else(PoisonError::into_inner);
+            // The descriptor number may now belong to a different connection, because shutting a connection
+            // down also unregisters it. Update the registry entry only if it is still this connection's.
+            if let Some(held) = ties.get_mut(&self.fd)
+                && Arc::ptr_eq(&held.severed, &self.severed)
+            {
+                held.exchanges -= 1;
+                if held.exchanges == 0 {
+                    ties.remove(&self.fd);
+                }
+            }
+        }
+    }
+}
+
+impl Server {
+    /// Registers a connection, if this server's connections may be shut down on a state change.
+    #[inline]
+    pub fn tie(self: &Arc<Self>, connection: BorrowedFd<'_>) -> Option<KillHandle> {
+        let ties = self.ties.get()?;
+        let fd = connection.as_raw_fd();
+        let severed = {
+            let mut ties = ties.0.lock().unwrap_or_else(PoisonError::into_inner);
+            let held = ties.entry(fd).or_default();
+            held.exchanges += 1;
+            Arc::clone(&held.severed)
+        };
+        // The server may have gone down just before this connection was registered. `on-marked-down` would
+        // then have missed the connection, so apply it again.
+        if !self.up() {
+            self.end_sessions();
+        }
+        Some(KillHandle { server: Arc::clone(self), fd, severed })
+    }
+
+    /// Shuts down all registered connections.
+    fn shut_down_connections(&self, cause: Cause) {
+        let Some(ties) = self.ties.get() else { return };
+        // Hold the lock throughout, so that no descriptor can be closed and reused before it is
+        // shut down.
+        for (fd, held) in ties.0.lock().unwrap_or_else(PoisonError::into_inner).drain() {
+            held.severed.0.store(cause as u8, Ordering::Release);
+            // An error means that the socket is already disconnected.
+            let _ = shutdown(fd, Shutdown::Both);
+        }
+    }
+
+    /// Applies `on-marked-down shutdown-sessions`.
+    pub(super) fn end_sessions(&self) {
+        if self.config.check.shutdown_sessions {
+            self.shut_down_connections(Cause::Down);
+        }
+    }
+
+    /// Applies `on-marked-up shutdown-backup-sessions`.
+    pub(super) fn end_backup_sessions(&self) {
+        if !self.config.check.shutdown_backup_sessions || self.config.backup || !self.usable() {
+            return;
+        }
+        let servers = self.farm.announcer().and_then(|announcer| announcer.servers.upgrade());
+        for server in servers.iter().flat_map(|servers| Vec::clone(&servers.load())) {
+            if server.config.backup {
+                server.shut_down_connections(Cause::Up);
+            }
+        }
+    }
+}

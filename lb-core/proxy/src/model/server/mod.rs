@@ -1,0 +1,369 @@
+//! Backend servers: address, state, weight, limits and statistics. A server survives reloads.
+
+mod address;
+pub(crate) mod cookie;
+#[doc(hidden)]
+#[allow(missing_docs)]
+pub mod events;
+mod history;
+mod inherit;
+mod kill;
+mod list;
+mod pool_state;
+pub mod queue;
+#[doc(hidden)]
+pub mod report;
+pub mod slowstart;
+mod state;
+#[doc(hidden)]
+pub mod testing;
+#[cfg(test)]
+mod tests;
+mod transition;
+mod uid;
+
+pub(crate) use history::ServerSetting;
+pub(crate) use inherit::{Heritage, ServerRecord};
+pub use kill::{KillHandle, KillRegistry, KillStatus};
+pub use list::ServerList;
+pub use pool_state::ServerPool;
+pub use queue::{Priority, Slot, Turn, Waiting};
+pub use state::{Operational, ServerState, admin};
+pub use transition::Cause;
+
+use crate::model::check::{Observed, Probe};
+use crate::model::connect::idle::IdlePools;
+use crate::model::connect::{Offers, ReverseConnections, TransportOptions};
+use crate::model::exchange::Exchange;
+use crate::model::log::Format;
+use crate::model::proxy::ProxyCounters;
+use arc_swap::{ArcSwap, ArcSwapOption};
+use haproxy_cfg_parser::model;
+use lb_wire::connect::Route;
+use lb_wire::net::ServerAddress;
+use lb_wire::proxy_protocol;
+use lb_wire::thread::PerThread;
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, OnceLock, Weak};
+
+/// Runtime state of a backend server, shared by all threads.
+#[derive(Debug)]
+pub struct Server {
+    /// The server's name, unique within its backend.
+    pub name: String,
+    /// The backend's name.
+    pub backend: String,
+    /// The initial address, as configured or as resolved at startup.
+    pub start: ServerAddress,
+    /// The id within the backend (`sid`).
+    pub id: u32,
+    /// Small integer that no other live server in the process has. Each thread uses it as an index to find
+    /// its connection pool for this server.
+    pub uid: usize,
+    _lease: uid::UidLease,
+    /// Whether the server was added through the runtime API.
+    pub dynamic: bool,
+    /// The arguments of the `add server` command that created the server, if one did.
+    #[doc(hidden)]
+    pub added_with: Box<[String]>,
+    /// Whether the server was added by service discovery (`discover`).
+    pub discovered: bool,
+    /// The host name that the address is resolved from.
+    hostname: ArcSwapOption<String>,
+    /// The current address; see [`Server::address`] and [`Server::set_address`].
+    current_address: address::AddressCell,
+    /// Offset added to the client's destination port when the `server` line has no fixed port. Applies
+    /// until a runtime API command or an SRV record sets a fixed port.
+    port_offset: Option<u16>,
+    /// Whether the `server` line has a wildcard address, which forwards clients to their original
+    /// destination.
+    has_wildcard_address: bool,
+    /// PROXY protocol header sent at the start of each connection.
+    pub introduces: Option<proxy_protocol::Style>,
+    /// Extra PROXY protocol v2 TLVs, by type (`set-proxy-v2-tlv-fmt`).
+    pub tlvs: Vec<(u8, Format)>,
+    /// Transport options for connections to this server.
+    pub way: TransportOptions,
+    /// Unsent messages, for a stream server of a `mode log` backend.
+    #[doc(hidden)]
+    pub log_queue: Option<Box<crate::model::log::ServerQueue>>,
+    /// The parsed `server` line.
+    pub config: Arc<model::ServerLine>,
+    /// State shared with the other servers of the backend.
+    pub farm: Arc<ServerPool>,
+    /// Current weight, before slow start scaling. Change it with [`Server::set_weight`].
+    pub weight: AtomicU32,
+    /// Administrative state, bits of [`admin`]. Change it with [`Server::set_admin`].
+    pub admin: AtomicU8,
+    /// Operational state, an [`Operational`]. Change it with [`Server::set_operational`].
+    pub operational: AtomicU8,
+    /// Maximum number of concurrent requests; 0 means no limit. Change it with
+    /// [`Server::set_maxconn`].
+    pub maxconn: AtomicU32,
+    /// Number of requests in flight (`scur`), counted against `maxconn`.
+    pub served: AtomicU32,
+    /// Peak number of requests in flight (`smax`).
+    pub served_max: AtomicU32,
+    /// Number of requests in this server's queue (`qcur`).
+    pub queued: AtomicU32,
+    /// Peak queue length (`qmax`).
+    pub queued_max: AtomicU32,
+    /// Number of idle connections.
+    pub idle: AtomicU32,
+    /// Pools of idle connections.
+    pub idle_connections: IdlePools,
+    /// HTTP/2 connections to this server that other threads may take over while they are idle.
+    pub offers: Offers,
+    /// Connections that the backend server has opened to lb (reverse HTTP).
+    pub arrivals: ReverseConnections,
+    /// Time of the last session, in milliseconds since process start; 0 if there was none.
+    pub last_session: AtomicU64,
+    /// Time of the last state change (`lastchg`), in milliseconds since process start.
+    pub changed: AtomicU64,
+    /// Whether the server is in the backend's current load balancing table. For a backup server, this means
+    /// that it is currently receiving traffic.
+    pub rotating: AtomicBool,
+    /// Sequence number of the load balancing decision that last selected this server. `leastconn` breaks
+    /// ties in favour of the least recently selected server.
+    pub picked: AtomicU64,
+    /// Average latency, for `balance ewma`.
+    pub(crate) latency: crate::model::balance::PeakEwma,
+    /// Health check state, if health checks are configured.
+    pub check: Option<Box<Probe>>,
+    /// Agent check state, if agent checks are configured.
+    pub agent: Option<Box<Probe>>,
+    /// Errors observed in live traffic (`observe`).
+    pub observed: Observed,
+    /// Number of transitions to down (`chkdown`).
+    pub downs: AtomicU64,
+    /// Accumulated downtime in milliseconds, up to the last state change.
+    pub downtime: AtomicU64,
+    /// The server whose state this one tracks (`track`); see [`Server::tracked`].
+    tracked: ArcSwapOption<Server>,
+    /// The servers that track this one; see [`Server::set_trackers`].
+    trackers: ArcSwap<Vec<Weak<Server>>>,
+    /// Registry of the connections to shut down on a state change (`on-marked-down`, `on-marked-up`). Unset
+    /// if no such option affects this server.
+    pub ties: OnceLock<KillRegistry>,
+    /// Lock that serialises state changes.
+    state_lock: Mutex<()>,
+    /// Set once a reload has removed the server. Its connections are then not kept idle.
+    pub retired: AtomicBool,
+    /// The server's relation to its instances in other plans.
+    pub(crate) history: history::History,
+    /// Per-thread statistics counters.
+    pub counters: Arc<PerThread<ProxyCounters>>,
+}
+
+impl Server {
+    /// Creates a server from its `server` line. Its initial state is UP, or maintenance if the line has
+    /// `disabled`. `threads` is the number of traffic threads.
+    pub fn new(
+        config: impl Into<Arc<model::ServerLine>>,
+        backend: &str,
+        id: u32,
+        address: ServerAddress,
+        farm: Arc<ServerPool>,
+        threads: usize,
+    ) -> Self {
+        let uid_lease = uid::UidLease::take();
+        let config = config.into();
+        let hostname = match &config.address {
+            model::Address::Inet { host: model::Host::Name(name), .. }
+                if !crate::model::resolve::is_service(name, &config) =>
+            {
+                Some(Arc::new(name.clone()))
+            }
+            _ => None,
+        };
+        // A server without an address stays in maintenance until its name resolves.
+        let unresolved = matches!(address, ServerAddress::Unresolved(_));
+        let mut maintenance = if unresolved { admin::RESOLUTION_MAINT } else { 0 };
+        if config.disabled {
+            maintenance |= admin::FORCED_MAINT | admin::CONFIG_MAINT;
+        }
+        // `minconn` becomes the limit if it exceeds `maxconn` or `maxconn` is unset (manual 5.2
+        // "minconn").
+        let maxconn = config.maxconn.unwrap_or(0).max(config.minconn.unwrap_or(0));
+        let server = Self {
+            name: config.name.clone(),
+            backend: backend.to_owned(),
+            id,
+            uid: uid_lease.number(),
+            _lease: uid_lease,
+            dynamic: false,
+            added_with: Box::default(),
+            discovered: false,
+            start: address.clone(),
+            current_address: address::AddressCell::new(address),
+            port_offset: port_offset(&config.address),
+            has_wildcard_address: is_wildcard(&config.address),
+            introduces: proxy_protocol::Style::of(&config),
+            tlvs: Vec::new(),
+            way: TransportOptions::default(),
+            log_queue: None,
+            farm,
+            weight: AtomicU32::new(config.weight),
+            admin: AtomicU8::new(maintenance),
+            operational: AtomicU8::new(if maintenance != 0 {
+                Operational::Stopped as u8
+            } else {
+                Operational::Running as u8
+            }),
+            hostname: ArcSwapOption::new(hostname),
+            maxconn: AtomicU32::new(maxconn),
+            served: AtomicU32::new(0),
+            served_max: AtomicU32::new(0),
+            queued: AtomicU32::new(0),
+            queued_max: AtomicU32::new(0),
+            idle: AtomicU32::new(0),
+            idle_connections: IdlePools::default(),
+            offers: Offers::default(),
+            arrivals: ReverseConnections::default(),
+            last_session: AtomicU64::new(0),
+            changed: AtomicU64::new(lb_wire::clock::millis()),
+            rotating: AtomicBool::new(false),
+            picked: AtomicU64::new(0),
+            latency: Default::default(),
+            check: Probe::of_health(&config.check).map(Box::new),
+            agent: Probe::of_agent(&config.check).map(Box::new),
+            observed: Observed::default(),
+            downs: AtomicU64::new(0),
+            downtime: AtomicU64::new(0),
+            tracked: ArcSwapOption::empty(),
+            trackers: ArcSwap::default(),
+            ties: OnceLock::new(),
+            state_lock: Mutex::new(()),
+            retired: AtomicBool::new(false),
+            history: history::History::default(),
+            counters: Arc::new(PerThread::new(threads)),
+            config,
+        };
+        server.apply_init_state();
+        if maintenance == 0 && server.check.as_ref().is_some_and(|check| !check.allows_up()) {
+            server.operational.store(Operational::Stopped as u8, Ordering::Relaxed);
+        }
+        if server.config.disabled {
+            server.pause_checks();
+        }
+        server
+    }
+
+    /// Initialises the health counter from `init-state`.
+    fn apply_init_state(&self) {
+        let initial = self.config.check.initial;
+        if let Some(check) = &self.check {
+            check.set_health(|health| health.assume(initial));
+        }
+    }
+
+    /// Returns whether the server opens the connections itself (reverse HTTP, `rhttp@`).
+    #[inline]
+    pub fn connects_itself(&self) -> bool {
+        self.start == ServerAddress::Reversed
+    }
+
+    /// Returns the address to connect to for a client whose destination was `dst`. A wildcard
+    /// address or missing port is taken from `dst`.
+    pub fn reach(&self, dst: Option<SocketAddr>) -> ServerAddress {
+        let now = self.address();
+        let ServerAddress::Inet(mut address) = now else { return now };
+        if let Some(dst) = dst.filter(|_| self.is_wildcard(&address)) {
+            address.set_ip(dst.ip());
+        }
+        if let Some(offset) = self.port_offset.filter(|_| address.port() == 0) {
+            address.set_port(dst.map_or(0, |dst| dst.port()).wrapping_add(offset));
+        }
+        ServerAddress::Inet(address)
+    }
+
+    /// Returns whether the server's address or port depends on the client's destination.
+    #[inline]
+    pub(crate) fn follows_client(&self) -> bool {
+        (self.has_wildcard_address || self.port_offset.is_some()) && self.uses_client_destination()
+    }
+
+    #[cold]
+    fn uses_client_destination(&self) -> bool {
+        let ServerAddress::Inet(address) = self.address() else { return false };
+        self.is_wildcard(&address) || (self.port_offset.is_some() && address.port() == 0)
+    }
+
+    /// Returns the offset from the client's destination port, unless a fixed port has been set.
+    pub fn port_offset(&self) -> Option<u16> {
+        self.port_offset.filter(|_| self.address().port() == 0)
+    }
+
+    /// Returns whether the server was configured with a wildcard address and still has one.
+    fn is_wildcard(&self, address: &SocketAddr) -> bool {
+        self.has_wildcard_address && address.ip().is_unspecified()
+    }
+
+    /// Returns whether a connection to this server is tied to one client or request, which restricts its
+    /// reuse. That is the case if the connection sends a PROXY header, if its source or destination address
+    /// depends on the client, or if a name such as its SNI is computed per request.
+    pub fn is_personal(&self) -> bool {
+        self.presents_client() || self.follows_client() || self.way.has_dynamic_name()
+    }
+
+    /// Returns whether connections to this server carry the client's identity, in a PROXY header or as
+    /// their source address.
+    pub(crate) fn presents_client(&self) -> bool {
+        self.introduces.is_some() || self.way.source.is_client_specific()
+    }
+
+    /// Returns whether a connection to this server can serve only one request, because its PROXY header or
+    /// source address depends on that request.
+    pub fn is_single_use(&self) -> bool {
+        let introduced = |style: proxy_protocol::Style| style.unique_id || !self.tlvs.is_empty();
+        self.introduces.is_some_and(introduced) || self.way.source.is_request_specific()
+    }
+
+    /// Returns the destination address and transport settings for sending the request in `exchange` to this
+    /// server.
+    #[inline]
+    pub(crate) fn route(&self, exchange: &Exchange) -> Route<'_> {
+        self.way.route(self.reach(exchange.dst()), exchange)
+    }
+
+    /// Returns the current concurrency limit, or 0 for none. It scales from `minconn` to `maxconn`
+    /// with the backend's load relative to `fullconn` (manual 5.2 "minconn"), and is reduced during
+    /// slow start.
+    pub fn limit(&self) -> u32 {
+        let maxconn = self.maxconn.load(Ordering::Relaxed);
+        let limit = match self.config.minconn {
+            Some(minconn) if minconn > 0 && minconn < maxconn => self.farm.dynamic_limit(minconn, maxconn),
+            _ => maxconn,
+        };
+        if limit == 0 { 0 } else { self.throttled(limit) }
+    }
+
+    /// Returns whether a new request would be served without queueing.
+    pub fn has_room(&self) -> bool {
+        let limit = self.limit();
+        limit == 0
+            || (self.queued.load(Ordering::Relaxed) == 0 && self.served.load(Ordering::Relaxed) < limit)
+    }
+}
+
+/// Returns whether `address` is a wildcard address.
+fn is_wildcard(address: &model::Address) -> bool {
+    let model::Address::Inet { host, .. } = address else { return false };
+    match host {
+        model::Host::Ip(ip) => ip.is_unspecified(),
+        model::Host::Any | model::Host::AnyV4 | model::Host::AnyV6 => true,
+        model::Host::Name(_) => false,
+    }
+}
+
+/// For a server without a fixed port, returns the offset to add to the port that the client connected to: 0
+/// for `10.0.0.1`, or the signed offset in `10.0.0.1:+10` or `10.0.0.1:-10`. Returns `None` for other
+/// addresses.
+fn port_offset(address: &model::Address) -> Option<u16> {
+    match address {
+        model::Address::Inet { offset: Some(offset), .. } => Some(*offset as u16),
+        model::Address::Inet { ports: (0, _), .. } => Some(0),
+        _ => None,
+    }
+}

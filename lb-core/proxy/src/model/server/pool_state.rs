@@ -1,0 +1,229 @@
+//! State shared by the servers of one backend: the backend's load, the request queues, and a counter of
+//! server weight and state changes.
+
+use super::Server;
+use super::queue::{Priority, QueueEntry, QueueId, Queues, Rank, Slot, Turn, Waiting};
+use crate::model::check::Announcer;
+use crate::model::proxy::ProxyStats;
+use arc_swap::ArcSwapOption;
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use tokio::sync::oneshot;
+
+/// State shared by the servers of one backend. Like the servers, it survives reloads.
+#[derive(Debug)]
+pub struct ServerPool {
+    /// Current settings for dynamic cookies.
+    pub(crate) dynamic_cookie: arc_swap::ArcSwap<super::cookie::DynamicCookie>,
+    /// Incremented on each weight or state change, so that the balancer rebuilds its table.
+    changes: AtomicU64,
+    /// The backend's `fullconn`: the load at which a server's limit has grown from `minconn` to `maxconn`. If
+    /// 0, the limit is always `maxconn`.
+    fullconn: AtomicU32,
+    /// Whether requests queued on a server that goes down are redispatched (`option redispatch`
+    /// without `persist`).
+    redispatch: AtomicBool,
+    /// The backend's statistics, including its load and queue length.
+    stats: Arc<ProxyStats>,
+    queues: Mutex<Queues>,
+    /// Reporter of server state changes.
+    announcer: ArcSwapOption<Announcer>,
+}
+
+impl ServerPool {
+    /// Creates an empty server pool.
+    pub fn new(stats: Arc<ProxyStats>, fullconn: u32, redispatch: bool) -> Arc<Self> {
+        Arc::new(Self {
+            dynamic_cookie: Default::default(),
+            changes: AtomicU64::new(1),
+            fullconn: AtomicU32::new(fullconn),
+            redispatch: AtomicBool::new(redispatch),
+            stats,
+            queues: Mutex::default(),
+            announcer: ArcSwapOption::empty(),
+        })
+    }
+
+    /// Applies the settings of a newly loaded configuration and drops empty server queues. A removed
+    /// server's queue is kept while requests wait in it.
+    pub fn configure(&self, fullconn: u32, redispatch: bool, announcer: &Arc<Announcer>) {
+        self.fullconn.store(fullconn, Ordering::Relaxed);
+        self.redispatch.store(redispatch, Ordering::Relaxed);
+        self.announcer.store(Some(Arc::clone(announcer)));
+        self.lock().remove_empty();
+        self.changed();
+    }
+
+    /// Returns the object that logs and sends alerts when a server changes state, if one has been set.
+    pub fn announcer(&self) -> Option<Arc<Announcer>> {
+        self.announcer.load_full()
+    }
+
+    /// Returns the number of weight and state changes so far.
+    #[inline]
+    pub fn changes(&self) -> u64 {
+        self.changes.load(Ordering::Acquire)
+    }
+
+    /// Records that a server's weight or state has changed, so that the load balancer rebuilds its table of
+    /// usable servers.
+    pub fn changed(&self) {
+        self.changes.fetch_add(1, Ordering::Release);
+    }
+
+    /// Returns the number of requests in the backend's queue.
+    pub fn waiting(&self) -> u32 {
+        self.stats.queued.load(Ordering::Relaxed)
+    }
+
+    /// Returns the number of the backend's sessions that are not in its queue.
+    pub(crate) fn sessions(&self) -> u32 {
+        self.stats.current.load(Ordering::Relaxed).saturating_sub(self.waiting())
+    }
+
+    /// Returns whether every request of the backend is waiting in its queue. The queue may then be stuck: it
+    /// normally advances when a running request finishes, and none is running.
+    pub(crate) fn is_fully_queued(&self) -> bool {
+        self.waiting() >= self.stats.current.load(Ordering::Relaxed)
+    }
+
+    /// Scales the connection limit between `minconn` and `maxconn` by the backend's load.
+    pub(crate) fn dynamic_limit(&self, minconn: u32, maxconn: u32) -> u32 {
+        let (load, full) =
+            (self.stats.current.load(Ordering::Relaxed), self.fullconn.load(Ordering::Relaxed));
+        if load >= full {
+            return maxconn;
+        }
+        let scaled = u64::from(load) * u64::from(maxconn) / u64::from(full);
+        u32::try_from(scaled).unwrap_or(maxconn).max(minconn)
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Queues> {
+        self.queues.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Queues a request for one specific server.
+    pub(crate) fn wait_for(self: &Arc<Self>, server: &Arc<Server>, priority: Priority) -> Waiting {
+        let waiting = self.enqueue(QueueId::Server(server.clone()), priority);
+        self.dispatch(server);
+        waiting
+    }
+
+    /// Queues a request for the first of `servers` that has capacity.
+    pub(crate) fn wait_for_any(self: &Arc<Self>, servers: &[Arc<Server>], priority: Priority) -> Waiting {
+        let waiting = self.enqueue(QueueId::Backend, priority);
+        let mut usable = servers.iter().filter(|server| server.usable()).peekable();
+        if usable.peek().is_none() {
+            // The last usable server went down just before this request was queued, so make the queued
+            // requests repeat server selection instead of waiting.
+            self.flush_backend_queue();
+        }
+        for server in usable {
+            if server.history.ticket_limit.load(Ordering::Relaxed) != 0 {
+                // The request belongs to the same retired plan as the server.
+                self.close_to_newcomers(server);
+            }
+            self.dispatch(server);
+        }
+        waiting
+    }
+
+    /// Keeps a retired server from taking the requests that enter the backend's queue from now on.
+    pub(crate) fn close_to_newcomers(&self, server: &Server) {
+        self.lock().close_to_newcomers(server);
+    }
+
+    fn enqueue(self: &Arc<Self>, place: QueueId, priority: Priority) -> Waiting {
+        let (sender, receiver) = oneshot::channel();
+        let mut queues = self.lock();
+        let rank = queues.push(&place, priority, sender);
+        // Another thread may be freeing capacity on a server right now. `SeqCst` guarantees that either that
+        // thread sees the longer queue, or this thread sees the free capacity.
+        let (now, max) = match &place {
+            QueueId::Server(server) => (&server.queued, &server.queued_max),
+            QueueId::Backend => (&self.stats.queued, &self.stats.queued_max),
+        };
+        max.fetch_max(now.fetch_add(1, Ordering::SeqCst) + 1, Ordering::Relaxed);
+        drop(queues);
+        Waiting::new(self.clone(), place, rank, receiver)
+    }
+
+    /// Removes a request from its queue. Returns `None` if it has already been dequeued.
+    pub(crate) fn leave(&self, place: &QueueId, rank: Rank) -> Option<QueueEntry> {
+        let waiter = self.lock().queue(place)?.waiters.remove(&rank)?;
+        self.count_leave(place);
+        Some(waiter)
+    }
+
+    /// Returns the queue position to log for a waiting request: one more than the number of requests dequeued
+    /// since it arrived.
+    pub(crate) fn position(&self, place: &QueueId, rank: Rank) -> u32 {
+        self.lock().queue(place).map_or(0, |line| line.position(rank))
+    }
+
+    fn count_leave(&self, place: &QueueId) {
+        match place {
+            QueueId::Server(server) => &server.queued,
+            QueueId::Backend => &self.stats.queued,
+        }
+        .fetch_sub(1, Ordering::Relaxed);
+    }
+
+    /// Hands queued requests to `server`, in priority order, until it reaches its `maxconn`. Takes them from
+    /// both the server's queue and the backend's. Returns the number of requests dequeued.
+    pub fn dispatch(&self, server: &Arc<Server>) -> u32 {
+        if server.queued.load(Ordering::SeqCst) == 0 && self.stats.queued.load(Ordering::SeqCst) == 0 {
+            return 0;
+        }
+        if server.history.is_staged() {
+            return 0;
+        }
+        let mut count = 0;
+        // A backup server takes requests from the backend's queue only while it is receiving load-balanced
+        // traffic.
+        let takes_any = server.usable() && (!server.config.backup || server.rotating.load(Ordering::Relaxed));
+        let mut queues = self.lock();
+        while let Some(place) = queues.first(server, takes_any) {
+            let Some(slot) = Slot::take(server) else { break };
+            let Some((waiter, position)) = queues.pop(&place) else {
+                slot.release_without_dispatch();
+                break;
+            };
+            self.count_leave(&place);
+            count += 1;
+            if let Err(Turn::Slot(slot, _)) = waiter.tell.send(Turn::Slot(slot, position)) {
+                // The queued request was aborted just before it could receive the connection slot. Release
+                // the slot without running its `Drop`, which would re-enter this function.
+                slot.release_without_dispatch();
+            }
+        }
+        count
+    }
+
+    /// Makes the requests queued on a failed server select another server, if redispatch is enabled.
+    /// Returns the number of requests dequeued.
+    pub(crate) fn redistribute(&self, server: &Arc<Server>) -> u32 {
+        if server.queued.load(Ordering::SeqCst) == 0 || !self.redispatch.load(Ordering::Relaxed) {
+            return 0;
+        }
+        self.flush_queue(&QueueId::Server(server.clone()))
+    }
+
+    /// Flushes the backend's queue when no server is left. Returns the number of requests removed from it.
+    pub(crate) fn flush_backend_queue(&self) -> u32 {
+        if self.stats.queued.load(Ordering::SeqCst) == 0 { 0 } else { self.flush_queue(&QueueId::Backend) }
+    }
+
+    /// Empties a queue, making each of its requests select a server again.
+    fn flush_queue(&self, place: &QueueId) -> u32 {
+        let mut count = 0;
+        let mut queues = self.lock();
+        while let Some((waiter, position)) = queues.pop(place) {
+            self.count_leave(place);
+            // Ignore a send error, which means that the queued request has just been aborted.
+            let _ = waiter.tell.send(Turn::Again(position));
+            count += 1;
+        }
+        count
+    }
+}

@@ -1,0 +1,243 @@
+//! Enforces a server's `maxconn` and queues the excess requests (manual 5.2 "maxconn", "maxqueue").
+//!
+//! Each running request holds one of the server's `maxconn` slots. Taking a free slot costs one atomic
+//! operation. A lock is needed only to queue a request, or to release a slot while requests are queued.
+
+use super::{Server, ServerPool};
+use lb_wire::clock;
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use tokio::sync::oneshot;
+
+/// One unit of a server's concurrency limit. Dropping it passes it to the next queued request.
+#[derive(Debug)]
+pub struct Slot {
+    server: Option<Arc<Server>>,
+}
+
+impl Slot {
+    /// Takes one of the server's `maxconn` slots, even if other requests are queued. Returns `None` if the
+    /// server is full.
+    pub(crate) fn take(server: &Arc<Server>) -> Option<Self> {
+        let limit = server.limit();
+        let served = if limit == 0 {
+            server.served.fetch_add(1, Ordering::SeqCst) + 1
+        } else {
+            let more = |served: u32| (served < limit).then(|| served + 1);
+            server.served.fetch_update(Ordering::SeqCst, Ordering::SeqCst, more).ok()? + 1
+        };
+        if served > server.served_max.load(Ordering::Relaxed) {
+            server.served_max.fetch_max(served, Ordering::Relaxed);
+        }
+        Some(Self { server: Some(server.clone()) })
+    }
+
+    /// Returns the server whose `maxconn` this slot counts against.
+    pub fn server(&self) -> Option<&Arc<Server>> {
+        self.server.as_ref()
+    }
+
+    /// Releases the slot without dequeuing another request.
+    pub(crate) fn release_without_dispatch(mut self) {
+        if let Some(server) = self.server.take() {
+            server.served.fetch_sub(1, Ordering::SeqCst);
+        }
+    }
+}
+
+impl Drop for Slot {
+    fn drop(&mut self) {
+        if let Some(server) = self.server.take() {
+            server.served.fetch_sub(1, Ordering::SeqCst);
+            server.farm.dispatch(&server);
+            if server.retired.load(Ordering::SeqCst) {
+                server.report_load();
+            }
+        }
+    }
+}
+
+/// The reason why a request's wait in a queue has ended. The `u32` in each variant is the queue position to
+/// log.
+#[derive(Debug)]
+pub enum Turn {
+    /// The request may proceed, and holds one of the server's `maxconn` slots.
+    Slot(Slot, u32),
+    /// The server went down while the request was queued, so the request must select another server. The
+    /// value is the queue position to log.
+    Again(u32),
+}
+
+/// Identifies the queue that a request waits in.
+#[derive(Clone, Debug)]
+pub(crate) enum QueueId {
+    /// The queue of one server.
+    Server(Arc<Server>),
+    /// The backend's shared queue.
+    Backend,
+}
+
+/// Queue priority of a request, set by rules (manual 4.2 "http-request set-priority-class").
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Priority {
+    /// Priority class; lower classes are served first.
+    pub class: i32,
+    /// Milliseconds added to the arrival time when ordering requests within a class.
+    pub offset: i32,
+}
+
+/// Sort key of a queued request. Compares the priority class first, then the arrival time plus the priority
+/// offset, then the order of arrival.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Rank {
+    class: i32,
+    due: i64,
+    ticket: u64,
+}
+
+/// A queued request's entry.
+#[derive(Debug)]
+pub(crate) struct QueueEntry {
+    pub(crate) tell: oneshot::Sender<Turn>,
+    start: u32,
+}
+
+/// A queue of requests, sorted by rank.
+#[derive(Debug, Default)]
+pub(crate) struct Queue {
+    pub(crate) waiters: BTreeMap<Rank, QueueEntry>,
+    /// Wrapping count of the requests dequeued from the front.
+    advanced: u32,
+}
+
+impl Queue {
+    /// Returns the queue position to log for the request identified by `rank`: the number of requests
+    /// dequeued while it waited, plus one. Returns 0 if the request is not in the queue.
+    pub(crate) fn position(&self, rank: Rank) -> u32 {
+        self.waiters.get(&rank).map_or(0, |waiter| self.advanced.wrapping_sub(waiter.start).wrapping_add(1))
+    }
+}
+
+/// The backend's queue and the per-server queues.
+#[derive(Debug, Default)]
+pub(crate) struct Queues {
+    next_ticket: u64,
+    /// Latest arrival time of any queued request, in milliseconds. Threads' clocks can differ slightly, so a
+    /// new request's arrival time is raised to at least this value.
+    now: i64,
+    backend: Queue,
+    /// Each server's own queue, keyed by `Server::uid` and created on first use.
+    servers: HashMap<usize, Queue>,
+}
+
+impl Queues {
+    pub(crate) fn queue(&mut self, place: &QueueId) -> Option<&mut Queue> {
+        match place {
+            QueueId::Backend => Some(&mut self.backend),
+            QueueId::Server(server) => self.servers.get_mut(&server.uid),
+        }
+    }
+
+    /// Queues a request and returns its rank.
+    pub(crate) fn push(
+        &mut self,
+        place: &QueueId,
+        priority: Priority,
+        sender: oneshot::Sender<Turn>,
+    ) -> Rank {
+        self.next_ticket += 1;
+        self.now = self.now.max(i64::try_from(clock::millis()).unwrap_or(i64::MAX));
+        let due = self.now.saturating_add(i64::from(priority.offset));
+        let rank = Rank { class: priority.class, due, ticket: self.next_ticket };
+        let line = match place {
+            QueueId::Backend => &mut self.backend,
+            QueueId::Server(server) => self.servers.entry(server.uid).or_default(),
+        };
+        line.waiters.insert(rank, QueueEntry { tell: sender, start: line.advanced });
+        rank
+    }
+
+    /// Restricts `server` to the requests that have been queued so far.
+    pub(super) fn close_to_newcomers(&self, server: &Server) {
+        server.history.ticket_limit.store(self.next_ticket + 1, Ordering::Relaxed);
+    }
+
+    /// Drops the empty per-server queues.
+    pub(crate) fn remove_empty(&mut self) {
+        self.servers.retain(|_, line| !line.waiters.is_empty());
+    }
+
+    /// Returns the queue that holds the highest-priority request eligible for `server`.
+    pub(crate) fn first(&self, server: &Arc<Server>, takes_any: bool) -> Option<QueueId> {
+        let first = |line: &Queue| line.waiters.first_key_value().map(|(rank, _)| *rank);
+        let own = self.servers.get(&server.uid).and_then(first);
+        let limit = server.history.ticket_limit.load(Ordering::Relaxed);
+        let any = first(&self.backend).filter(|rank| takes_any && (limit == 0 || rank.ticket < limit));
+        match (own, any) {
+            (None, None) => None,
+            (Some(own), Some(any)) if any < own => Some(QueueId::Backend),
+            (None, Some(_)) => Some(QueueId::Backend),
+            _ => Some(QueueId::Server(server.clone())),
+        }
+    }
+
+    /// Dequeues the first request. Also returns the queue position to log for it: one more than the number of
+    /// other requests dequeued while it waited.
+    pub(crate) fn pop(&mut self, place: &QueueId) -> Option<(QueueEntry, u32)> {
+        let line = self.queue(place)?;
+        let (_, waiter) = line.waiters.pop_first()?;
+        line.advanced = line.advanced.wrapping_add(1);
+        let position = line.advanced.wrapping_sub(waiter.start);
+        Some((waiter, position))
+    }
+}
+
+/// Handle to a request that waits in a queue. Dropping the handle removes the request from the queue.
+#[derive(Debug)]
+pub struct Waiting {
+    farm: Arc<ServerPool>,
+    queue: QueueId,
+    rank: Rank,
+    receiver: oneshot::Receiver<Turn>,
+}
+
+impl Waiting {
+    pub(crate) fn new(
+        farm: Arc<ServerPool>,
+        queue: QueueId,
+        rank: Rank,
+        receiver: oneshot::Receiver<Turn>,
+    ) -> Self {
+        Self { farm, queue, rank, receiver }
+    }
+
+    /// Returns the server whose queue holds the request, or `None` for the backend's queue.
+    pub fn server(&self) -> Option<&Arc<Server>> {
+        match &self.queue {
+            QueueId::Server(server) => Some(server),
+            QueueId::Backend => None,
+        }
+    }
+
+    /// Returns the queue position to log if the request is aborted now: one more than the number of requests
+    /// dequeued while it waited.
+    pub fn position(&self) -> u32 {
+        self.farm.position(&self.queue, self.rank)
+    }
+
+    /// Waits until the request is dequeued. Cancel safe.
+    pub async fn turn(&mut self) -> Turn {
+        // The channel cannot close before a value arrives: the queue holds the sender until it sends, and
+        // `self` keeps the queue alive.
+        (&mut self.receiver).await.unwrap_or(Turn::Again(0))
+    }
+}
+
+impl Drop for Waiting {
+    fn drop(&mut self) {
+        // Leave the queue. If the request has already been assigned a slot, dropping `self.receiver` passes
+        // that slot to the next queued request.
+        drop(self.farm.leave(&self.queue, self.rank));
+    }
+}

@@ -1,0 +1,126 @@
+//! Administrative and operational server states.
+
+use super::Server;
+use crate::model::check::Announcer;
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+/// Bits of [`Server::admin`], with the values of HAProxy's `srv_admin_state`
+/// (`show servers state`).
+pub mod admin {
+    /// Forced into maintenance.
+    pub const FORCED_MAINT: u8 = 0x01;
+    /// Maintenance inherited from a tracked server.
+    pub const INHERITED_MAINT: u8 = 0x02;
+    /// The `server` line has `disabled`. This bit is only a record of that: it stays set after
+    /// `enable server`, and does not by itself put the server in maintenance.
+    pub const CONFIG_MAINT: u8 = 0x04;
+    /// Forced into drain mode.
+    pub const FORCED_DRAIN: u8 = 0x08;
+    /// Drain mode inherited from a tracked server.
+    pub const INHERITED_DRAIN: u8 = 0x10;
+    /// In maintenance because the host name does not resolve.
+    pub const RESOLUTION_MAINT: u8 = 0x20;
+    /// The host name differs from the configured one.
+    pub const HOSTNAME: u8 = 0x40;
+    /// Mask of the bits that put a server in maintenance.
+    pub const MAINT: u8 = FORCED_MAINT | INHERITED_MAINT | RESOLUTION_MAINT;
+    /// Mask of the bits that put a server in drain mode.
+    pub const DRAIN: u8 = FORCED_DRAIN | INHERITED_DRAIN;
+}
+
+/// Administrative states of a server.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ServerState {
+    /// `ready`: in normal service.
+    Ready,
+    /// `drain`: accepts no new sessions.
+    Drain,
+    /// `maint`: out of service.
+    Maint,
+    /// `disable server`: equivalent to `maint`.
+    Disabled,
+    /// `enable server`: equivalent to `ready`.
+    Enabled,
+}
+
+/// Operational state, with the values of HAProxy's `srv_op_state`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(u8)]
+#[allow(missing_docs)] // the variants are HAProxy's states of the same names
+pub enum Operational {
+    Stopped = 0,
+    Starting = 1,
+    Running = 2,
+    Stopping = 3,
+}
+
+impl Operational {
+    /// Converts a `srv_op_state` value. Unknown values mean stopped.
+    pub fn of(number: u8) -> Self {
+        match number {
+            1 => Self::Starting,
+            2 => Self::Running,
+            3 => Self::Stopping,
+            _ => Self::Stopped,
+        }
+    }
+}
+
+impl Server {
+    /// Returns the operational state.
+    pub fn state(&self) -> Operational {
+        match Operational::of(self.operational.load(Ordering::Relaxed)) {
+            // Nothing updates the stored state when slow start ends, so check here whether the slow start
+            // period has elapsed.
+            Operational::Starting if !self.is_warming() => Operational::Running,
+            state => state,
+        }
+    }
+
+    /// Returns whether the server is in maintenance for any reason.
+    pub fn in_maintenance(&self) -> bool {
+        self.admin.load(Ordering::Relaxed) & admin::MAINT != 0
+    }
+
+    /// Returns whether the server is in drain mode or has weight 0.
+    pub fn draining(&self) -> bool {
+        self.admin.load(Ordering::Relaxed) & admin::DRAIN != 0 || self.weight.load(Ordering::Relaxed) == 0
+    }
+
+    /// Returns whether the server may take new requests: running, with a non-zero weight, and not
+    /// in maintenance or drain.
+    pub fn usable(&self) -> bool {
+        matches!(self.state(), Operational::Starting | Operational::Running)
+            && !self.in_maintenance()
+            && !self.draining()
+    }
+
+    /// Returns whether the server may serve persistent sessions: not stopped and not in
+    /// maintenance.
+    pub fn up(&self) -> bool {
+        self.state() != Operational::Stopped && !self.in_maintenance()
+    }
+
+    /// Sets the weight, from 0 to 256. With weight 0, only existing and persistent sessions are
+    /// served.
+    pub fn set_weight(self: &Arc<Self>, weight: u32) {
+        let weight = weight.min(256);
+        let announcer = self.announcer();
+        let before = announcer.as_deref().map_or((0, 0), Announcer::in_use);
+        if self.weight.swap(weight, Ordering::Relaxed) != weight {
+            self.farm.changed();
+            self.farm.dispatch(self);
+            if let Some(announcer) = announcer {
+                announcer.update_availability(before != (0, 0));
+            }
+        }
+    }
+
+    /// Sets the maximum number of concurrent requests; 0 means no limit.
+    pub fn set_maxconn(self: &Arc<Self>, maxconn: u32) {
+        self.maxconn.store(maxconn, Ordering::Relaxed);
+        self.farm.dispatch(self);
+    }
+}

@@ -1,0 +1,62 @@
+//! Servers and proxies for tests.
+
+use super::{Server, ServerPool};
+use crate::model::proxy::ProxyStats;
+use haproxy_cfg_parser::model;
+use lb_wire::net::ServerAddress;
+use std::sync::Arc;
+
+pub fn place() -> model::Place {
+    model::Place { file: "test.cfg".into(), line: 1 }
+}
+
+/// Returns an empty backend section.
+pub fn proxy() -> model::Proxy {
+    model::Proxy {
+        kind: model::ProxyKind::Backend,
+        name: "b".into(),
+        place: place(),
+        mode: model::Mode::Http,
+        ..model::Proxy::default()
+    }
+}
+
+/// Returns a `server` line with a loopback address.
+pub fn line(name: &str, weight: u32) -> model::ServerLine {
+    model::ServerLine {
+        name: name.into(),
+        address: model::Address::Inet {
+            host: model::Host::Ip(std::net::Ipv4Addr::LOCALHOST.into()),
+            ports: (80, 80),
+            offset: None,
+        },
+        address_text: "127.0.0.1:80".into(),
+        weight,
+        ..model::ServerLine::blank(place())
+    }
+}
+
+/// Creates servers `s1`, `s2`, ... of backend `b` with the given weights. `edit` may modify their
+/// `server` lines.
+pub fn servers(weights: &[u32], edit: impl Fn(&mut model::ServerLine)) -> Vec<Arc<Server>> {
+    let farm = ServerPool::new(Arc::new(ProxyStats::new(1)), 0, true);
+    servers_of(&farm, weights, edit)
+}
+
+/// Like [`servers`], but in an existing server pool.
+pub fn servers_of(
+    farm: &Arc<ServerPool>,
+    weights: &[u32],
+    edit: impl Fn(&mut model::ServerLine),
+) -> Vec<Arc<Server>> {
+    weights
+        .iter()
+        .zip(1u32..)
+        .map(|(weight, id)| {
+            let mut line = line(&format!("s{id}"), *weight);
+            edit(&mut line);
+            let address = ServerAddress::Inet(([127, 0, 0, 1], 80).into());
+            Arc::new(Server::new(line, "b", id, address, farm.clone(), 1))
+        })
+        .collect()
+}

@@ -1,0 +1,172 @@
+//! Built-in services, such as the statistics page and the Prometheus exporter. lb answers their requests
+//! itself, without contacting a server.
+//!
+//! A service only builds the response; the HTTP code sends it. Long bodies are generated in chunks to bound
+//! memory use.
+
+use crate::base::http::message::Message;
+use crate::model::exchange::Exchange;
+use crate::model::proxy::Page;
+use std::cell::RefCell;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+/// Target size of a body chunk in bytes. [`Pieces::next`] should stop soon after reaching it.
+pub const PIECE: usize = 8 * 1024;
+
+/// A built-in handler for HTTP requests.
+pub trait Service: Send + Sync {
+    /// Returns the name that is logged in place of the server name.
+    fn name(&self) -> &'static str;
+
+    /// Returns true if `http-response` rules apply to this service's responses, as they do to a
+    /// server's.
+    fn is_ruled(&self) -> bool {
+        true
+    }
+
+    /// Returns true if the service needs the request body.
+    fn reads_body(&self, exchange: &Exchange) -> bool;
+
+    /// Builds the response. `body` is the part of the request body that was read, or `None` if the
+    /// body exceeds one buffer or never arrived.
+    fn answer(self: Arc<Self>, exchange: &Exchange, body: Option<&[u8]>) -> Answer;
+
+    /// Starts a handler that streams its input and output. If there is one, [`Self::answer`] is not called.
+    #[doc(hidden)]
+    fn applet(&self, _exchange: &Exchange) -> Option<Box<dyn Applet>> {
+        None
+    }
+}
+
+/// A service's handler for one request or TCP session, which reads and writes incrementally.
+#[doc(hidden)]
+pub trait Applet: Send {
+    /// Runs the handler until it has to wait. Returns whether it finished without an error.
+    ///
+    /// It is polled again when `cx` is woken, after `io`'s output has been sent, and after input has arrived.
+    fn poll(&mut self, cx: &mut Context<'_>, io: &mut AppletIo, exchange: &mut Exchange) -> Poll<bool>;
+}
+
+/// The data between an [`Applet`] and its client.
+#[doc(hidden)]
+#[derive(Debug, Default)]
+pub struct AppletIo {
+    /// Received payload, which the applet removes as it reads.
+    pub input: Vec<u8>,
+    /// Whether no further input will arrive.
+    pub has_input_ended: bool,
+    /// Set by the applet when it waits for input. Input is only read then.
+    pub wants_input: bool,
+    /// The head of an HTTP response, which must be set before any output.
+    pub head: Option<Message>,
+    /// Payload to send.
+    pub output: Vec<u8>,
+}
+
+/// The service selected for a request.
+#[derive(Clone)]
+pub enum Choice {
+    /// The statistics page of a proxy.
+    Page(Arc<Page>),
+    /// `use-service prometheus-exporter`.
+    Exporter,
+    /// A service that a module provides, selected with `use-service <name>`.
+    Own(Arc<dyn Service>),
+}
+
+impl std::fmt::Debug for Choice {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Page(page) => f.debug_tuple("Page").field(page).finish(),
+            Self::Exporter => f.write_str("Exporter"),
+            Self::Own(service) => f.debug_tuple("Own").field(&service.name()).finish(),
+        }
+    }
+}
+
+/// Creates the statistics page and Prometheus exporter services. This is a trait because both need the
+/// runtime API's state, whose type is defined in a crate that depends on this one.
+#[doc(hidden)]
+pub trait BuiltInServices {
+    fn page(&self, page: &Arc<Page>) -> Arc<dyn Service>;
+    fn exporter(&self) -> Arc<dyn Service>;
+}
+
+thread_local! {
+    static BUILT_IN: RefCell<Option<Box<dyn BuiltInServices>>> = const { RefCell::new(None) };
+}
+
+/// Installs the built-in services of the calling traffic thread.
+#[doc(hidden)]
+pub fn attach(services: Box<dyn BuiltInServices>) {
+    BUILT_IN.set(Some(services));
+}
+
+/// Resolves `choice` to a service. Built-in services are only available on traffic threads.
+pub(crate) fn find(choice: &Choice) -> Option<Arc<dyn Service>> {
+    BUILT_IN.with_borrow(|built_in| match choice {
+        Choice::Own(service) => Some(Arc::clone(service)),
+        Choice::Page(page) => Some(built_in.as_ref()?.page(page)),
+        Choice::Exporter => Some(built_in.as_ref()?.exporter()),
+    })
+}
+
+/// The response of a service.
+pub enum Answer {
+    /// A complete response.
+    Message(Message),
+    /// A response head whose body is generated in chunks.
+    Pieces(Message, Box<dyn Pieces>),
+    /// A response that becomes available when an asynchronous operation completes.
+    Later(Pin<Box<dyn Future<Output = Message> + Send>>),
+}
+
+/// A body that is generated incrementally, in chunks.
+pub trait Pieces: Send {
+    /// Writes the next chunk to the empty string `out`. Returns false after the last chunk.
+    fn next(&mut self, out: &mut String) -> bool;
+}
+
+/// Returns a response body that is generated in chunks of about [`PIECE`] bytes. `write` formats each of the
+/// `items`.
+#[doc(hidden)]
+pub fn pieces_of<I>(items: I, write: impl FnMut(I::Item, &mut String) + Send + 'static) -> Box<dyn Pieces>
+where
+    I: Iterator + Send + 'static,
+{
+    struct Listing<I, W>(I, W);
+
+    impl<I: Iterator + Send, W: FnMut(I::Item, &mut String) + Send> Pieces for Listing<I, W> {
+        fn next(&mut self, out: &mut String) -> bool {
+            while out.len() < PIECE {
+                let Some(item) = self.0.next() else { return false };
+                (self.1)(item, out);
+            }
+            true
+        }
+    }
+
+    Box::new(Listing(items, write))
+}
+
+/// Decodes a URL-encoded form or query field (`%41`, `+`).
+#[doc(hidden)]
+pub fn decode_field(text: &[u8]) -> String {
+    let mut out = Vec::with_capacity(text.len());
+    let mut rest = text;
+    while let [first, tail @ ..] = rest {
+        rest = tail;
+        let escaped = tail.get(..2).and_then(|hex| std::str::from_utf8(hex).ok());
+        match (first, escaped.and_then(|hex| u8::from_str_radix(hex, 16).ok())) {
+            (b'%', Some(byte)) => {
+                out.push(byte);
+                rest = tail.get(2..).unwrap_or_default();
+            }
+            (b'+', _) => out.push(b' '),
+            (byte, _) => out.push(*byte),
+        }
+    }
+    String::from_utf8_lossy(&out).into_owned()
+}

@@ -1,0 +1,194 @@
+//! Admission of a new connection: connection rules, PROXY header, then session rules (manual 4.2
+//! "tcp-request connection", "tcp-request session", 5.1 "accept-proxy").
+
+use super::Arrival;
+use super::handshake::{handshake, wrap_in_tls};
+use crate::base::table::Event;
+use crate::model::exchange::{Cause, Exchange, Phase, Times};
+use crate::model::proxy::{Frontend, ProxyCounters};
+use crate::model::rule::{Ruleset, Verdict};
+use lb_wire::process;
+use lb_wire::proxy_protocol::{self, Kind, Refusal};
+use lb_wire::thread::Counter;
+use std::sync::Arc;
+use std::time::Instant;
+
+/// Runs all admission steps, including the TLS handshake. Returns `None` if the connection must be
+/// closed.
+pub async fn admit_boxed(arrival: Box<Arrival>) -> Option<Box<Arrival>> {
+    let rules = &arrival.frontend.rules;
+    let prelude = arrival.session.as_ref().is_some_and(|session| session.listener.has_prelude());
+    if !prelude && rules.tcp_request_connection.is_empty() && rules.tcp_request_session.is_empty() {
+        arrival.count_session();
+        return Some(arrival);
+    }
+    // Box this large future. Otherwise it would enlarge the task of every connection, even those that return
+    // early above.
+    Box::pin(run_admission(arrival)).await
+}
+
+async fn run_admission(mut arrival: Box<Arrival>) -> Option<Box<Arrival>> {
+    let frontend = Arc::clone(&arrival.frontend);
+    if !admit_connection(&mut arrival, &frontend).await {
+        return None;
+    }
+    let endpoint = arrival.session.as_ref().and_then(|session| session.listener.tls.clone());
+    if let Some(endpoint) = endpoint {
+        arrival = Box::new(wrap_in_tls(*arrival, &endpoint)?);
+        if let Err(failure) = handshake(&mut arrival, &frontend).await {
+            if !(failure.is_silent() && frontend.options.dontlognull) {
+                log(&mut arrival, &frontend, &failure.to_string());
+            }
+            return None;
+        }
+    }
+    admit_session(&mut arrival, &frontend).then_some(arrival)
+}
+
+/// Runs the admission steps (connection rules, PROXY header, session rules) on a cleartext connection.
+/// Returns `false` if the connection must be closed.
+pub async fn admit(arrival: &mut Arrival) -> bool {
+    let frontend = Arc::clone(&arrival.frontend);
+    admit_connection(arrival, &frontend).await && admit_session(arrival, &frontend)
+}
+
+/// Runs the connection rules and reads any NetScaler and PROXY headers. Returns `false` if the
+/// connection is rejected.
+async fn admit_connection(arrival: &mut Arrival, frontend: &Arc<Frontend>) -> bool {
+    if !run_rules(arrival, frontend, &frontend.rules.tcp_request_connection, |c| &c.dcon) {
+        // Close the rejected connection with a TCP reset. No data has been exchanged yet, so this is safe.
+        arrival.io.reset_on_close();
+        return false;
+    }
+    for kind in expected_headers(arrival).into_iter().flatten() {
+        if let Err(refusal) = read_header(kind, arrival, frontend).await {
+            if let Some(session) = &mut arrival.session {
+                session.fault = Some(refusal.fault(kind));
+            }
+            let silent = refusal.is_silent() && frontend.options.dontlognull;
+            if !silent {
+                log(arrival, frontend, refusal.told(kind));
+            }
+            return false;
+        }
+    }
+    true
+}
+
+/// Runs the session rules. Returns `false` if the connection is rejected.
+fn admit_session(arrival: &mut Arrival, frontend: &Arc<Frontend>) -> bool {
+    if let Some(session) = &mut arrival.session {
+        session.end_handshake();
+    }
+    if !run_rules(arrival, frontend, &frontend.rules.tcp_request_session, |c| &c.dses) {
+        let is_encrypted = arrival.session.as_ref().is_some_and(|session| session.tls.is_some());
+        if is_encrypted || expected_headers(arrival).iter().any(Option::is_some) {
+            // "Success" is the text that HAProxy 2.6 logs when a rule rejects a connection, because no
+            // connection error occurred.
+            log(arrival, frontend, "Success");
+        }
+        return false;
+    }
+    arrival.count_session();
+    if let Some(session) = &arrival.session {
+        session.count_tracked(&[(Event::Session, 1)]);
+    }
+    true
+}
+
+/// Returns which of the PROXY and NetScaler headers are expected at the start of the connection, in wire
+/// order.
+fn expected_headers(arrival: &Arrival) -> [Option<Kind>; 2] {
+    let Some(session) = &arrival.session else { return [None; 2] };
+    let listener = &session.listener;
+    let netscaler = session.expects.netscaler || listener.accept_netscaler.is_some();
+    let proxy = session.expects.proxy || listener.accept_proxy;
+    // The magic number defaults to zero if the `bind` line has none.
+    let magic = listener.accept_netscaler.unwrap_or(0);
+    [netscaler.then_some(Kind::NetScaler(magic)), proxy.then_some(Kind::Proxy)]
+}
+
+/// Reads a PROXY or NetScaler header and copies its addresses to the session.
+async fn read_header(kind: Kind, arrival: &mut Arrival, frontend: &Frontend) -> Result<(), Refusal> {
+    let Some(session) = &mut arrival.session else { return Err(Refusal::Failed) };
+    let timeouts = &frontend.timeouts;
+    arrival.deadline.after(session.accepted, timeouts.client_hs.or(timeouts.client));
+    let received =
+        proxy_protocol::receive(kind, &mut arrival.io, &mut arrival.deadline, arrival.plan.bufsize).await;
+    arrival.deadline.set(None);
+    let (addresses, refusal) = match received {
+        Ok(header) => {
+            let addresses = header.addresses;
+            if kind == Kind::Proxy {
+                session.proxied = Some(Box::new(header));
+            }
+            (addresses, None)
+        }
+        Err((refusal, addresses)) => (addresses, Some(refusal)),
+    };
+    if let Some((src, dst)) = addresses {
+        (session.src, session.dst) = (Some(src), Some(dst));
+    }
+    refusal.map_or(Ok(()), Err)
+}
+
+/// Runs a ruleset. Returns `false` and increments the `refused` counter if it rejects the
+/// connection.
+fn run_rules(
+    arrival: &mut Arrival,
+    frontend: &Arc<Frontend>,
+    rules: &Ruleset,
+    refused: fn(&ProxyCounters) -> &Counter,
+) -> bool {
+    if rules.is_empty() {
+        return true;
+    }
+    let verdict = with_exchange(arrival, frontend, |exchange| {
+        let verdict = rules.run(exchange);
+        if let Some(place) = exchange.last_rule.take() {
+            exchange.session.last_rule = Some(place);
+        }
+        (verdict, exchange.marking)
+    });
+    let verdict = verdict.map(|(verdict, marking)| {
+        marking.apply(&arrival.io);
+        verdict
+    });
+    match verdict {
+        Some(Verdict::Continue | Verdict::Accept) => true,
+        verdict => {
+            if let Some(Verdict::SilentDrop { ttl }) = verdict {
+                arrival.io.vanish(ttl);
+            }
+            refused(frontend.stats.counters.mine()).inc();
+            if let Some(session) = &arrival.session {
+                session.listener.count(|counters| refused(counters).inc());
+            }
+            false
+        }
+    }
+}
+
+/// Logs a connection that failed before becoming a session.
+fn log(arrival: &mut Arrival, frontend: &Arc<Frontend>, reason: &str) {
+    with_exchange(arrival, frontend, |exchange| {
+        (exchange.termination.cause, exchange.termination.phase) = (Cause::Proxy, Phase::Request);
+        crate::model::log::refused(exchange, reason, Instant::now());
+    });
+}
+
+/// Calls `use_it` with a temporary `Exchange` built around the connection's session, so that rules and log
+/// formats can be evaluated before any request exists.
+fn with_exchange<T>(
+    arrival: &mut Arrival,
+    frontend: &Arc<Frontend>,
+    use_it: impl FnOnce(&mut Exchange) -> T,
+) -> Option<T> {
+    let session = arrival.session.take()?;
+    let times = Times::begin(session.accepted, session.accepted_at);
+    let mut exchange = Exchange::new(session, Arc::clone(frontend), times);
+    exchange.number = process::live().next_exchange();
+    let result = use_it(&mut exchange);
+    arrival.session = Some(exchange.session);
+    Some(result)
+}

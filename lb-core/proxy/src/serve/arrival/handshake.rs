@@ -1,0 +1,81 @@
+//! TLS handshake with a client, after the PROXY header and before the session rules (manual 4.2
+//! "timeout client-hs").
+
+use super::Arrival;
+use crate::model::plan::Plan;
+use crate::model::proxy::{Frontend, Listener};
+use lb_tls::{Endpoint, Failure, LibraryError, SessionInfo};
+use lb_wire::clock;
+use lb_wire::net::{Io, Tls};
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::task::Poll;
+
+/// Wraps the connection in TLS. Returns `None` if allocation fails or `maxsslconn` is reached.
+pub(super) fn wrap_in_tls(arrival: Arrival, endpoint: &Endpoint) -> Option<Arrival> {
+    if arrival.plan.is_at_tls_limit() {
+        return None;
+    }
+    let Arrival { io, deadline, session, plan, frontend, counted, tenure } = arrival;
+    let tls = endpoint.session().and_then(|ssl| Tls::new(ssl, io));
+    match tls {
+        Ok(tls) => {
+            let io = Io::Tls(Box::new(tls));
+            Some(Arrival { io, deadline, session, plan, frontend, counted, tenure })
+        }
+        Err(error) => {
+            tracing::warn!(%error, "out of memory for a TLS session");
+            None
+        }
+    }
+}
+
+/// Performs the TLS handshake, and records the negotiated TLS parameters and any error in the client's
+/// session.
+pub(super) async fn handshake(arrival: &mut Arrival, frontend: &Frontend) -> Result<(), Failure> {
+    let Arrival { io: Io::Tls(tls), deadline, session: Some(session), plan, .. } = arrival else {
+        return Ok(());
+    };
+    let timeouts = &frontend.timeouts;
+    deadline.after(session.accepted, timeouts.client_hs.or(timeouts.client));
+    let mut reason = None;
+    let done = poll_fn(|cx| match tls.poll_handshake(cx) {
+        Poll::Ready(done) => Poll::Ready(done.map_err(|error| {
+            reason = LibraryError::of(&error);
+            Failure::of(&error, tls.ssl())
+        })),
+        Poll::Pending if deadline.poll(cx) => Poll::Ready(Err(Failure::Timeout)),
+        Poll::Pending => Poll::Pending,
+    })
+    .await;
+    deadline.set(None);
+    let was_resumed = done.is_ok().then(|| tls.ssl().session_reused());
+    count_handshake(plan, frontend, &session.listener, was_resumed, lb_tls::stapling_outcome(tls.ssl()));
+    let mut facts = SessionInfo::of(tls.ssl(), reason);
+    facts.early = tls.has_early();
+    session.tls = Some(Arc::new(facts));
+    if let Err(failure) = &done {
+        session.fault = Some(failure.fault());
+        tls.drain();
+    }
+    done
+}
+
+/// Counts a handshake. `was_resumed` is `None` if it failed, and `stapled` if no OCSP response was requested.
+pub(crate) fn count_handshake(
+    plan: &Plan,
+    frontend: &Frontend,
+    listener: &Listener,
+    was_resumed: Option<bool>,
+    stapled: Option<bool>,
+) {
+    if was_resumed == Some(false) {
+        plan.tls_keys[0].count(clock::millis());
+    }
+    for stats in std::iter::once(&frontend.stats).chain(&listener.stats) {
+        let counters = stats.counters.mine().protocols();
+        counters.count_handshake(was_resumed);
+        counters.ssl_ocsp_staple.add((stapled == Some(true)).into());
+        counters.ssl_failed_ocsp_staple.add((stapled == Some(false)).into());
+    }
+}

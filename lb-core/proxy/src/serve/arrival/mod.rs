@@ -1,0 +1,167 @@
+//! Newly accepted connections: admission, connection counters and initial session state.
+
+mod admission;
+mod handshake;
+
+pub use admission::admit;
+#[doc(hidden)]
+pub use admission::admit_boxed;
+
+pub(crate) use handshake::count_handshake;
+
+use crate::base::lease::LeaseTerm;
+use crate::model::exchange::Session;
+use crate::model::plan::Plan;
+use crate::model::proxy::{Frontend, Listener, ProxyStats};
+use lb_wire::net::{Deadline, Io};
+use lb_wire::process;
+use lb_wire::thread::Limit;
+use std::cell::Cell;
+use std::net::SocketAddr;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Weak};
+use std::time::{Instant, SystemTime};
+
+/// A newly accepted client connection.
+pub struct Arrival {
+    /// Client socket.
+    pub io: Io,
+    /// Timer for the I/O timeouts of the connection's task.
+    pub deadline: Deadline,
+    /// Per-connection state. Each request takes it and returns it afterwards, so this is `None` while a
+    /// request is in progress.
+    pub session: Option<Box<Session>>,
+    /// Compiled configuration that was current when the connection was accepted.
+    pub plan: Arc<Plan>,
+    /// Frontend that accepted the connection.
+    pub frontend: Arc<Frontend>,
+    /// Guard that keeps the connection in the connection counters.
+    pub counted: Counted,
+    /// Ties the connection to this node's current lease on the destination VIP. The connection may only be
+    /// served until this node loses that lease. `None` if the destination is not a VIP.
+    pub tenure: Option<LeaseTerm>,
+}
+
+thread_local! {
+    /// Number of connections accepted by this thread.
+    static ACCEPTED_COUNT: Cell<u64> = const { Cell::new(0) };
+}
+
+/// Returns the number of a new connection. It is unique on this thread, and identifies the owner of private server
+/// connections.
+#[inline]
+pub(crate) fn next_number() -> u64 {
+    ACCEPTED_COUNT.replace(ACCEPTED_COUNT.get() + 1)
+}
+
+impl Arrival {
+    /// Creates the session and counts the connection. `ends` holds the source and destination, both
+    /// `None` for a Unix socket.
+    pub fn new(
+        plan: Arc<Plan>,
+        listener: Arc<Listener>,
+        frontend: Arc<Frontend>,
+        io: Io,
+        ends: (Option<SocketAddr>, Option<SocketAddr>),
+        tenure: Option<LeaseTerm>,
+    ) -> Self {
+        let counted = Counted::new(&plan, &listener, &frontend);
+        let socket = match &io {
+            Io::Lazy(stream) if frontend.asks_kernel => stream.socket(),
+            _ => Weak::new(),
+        };
+        let session = Box::new(Session {
+            number: next_number(),
+            socket,
+            ..Session::new(listener, ends, Instant::now(), SystemTime::now())
+        });
+        Self { io, deadline: Deadline::default(), session: Some(session), plan, frontend, counted, tenure }
+    }
+}
+
+impl Arrival {
+    /// Frees the box. Moving fields out of it inside a task would keep it allocated until the task ends.
+    #[inline]
+    #[expect(clippy::boxed_local, reason = "the box is to be freed here")]
+    pub(crate) fn unbox(arrival: Box<Self>) -> Self {
+        *arrival
+    }
+
+    /// Counts a new session, once the connection has passed admission.
+    pub fn count_session(&self) {
+        self.counted.count_session(&self.plan, self.session.as_deref());
+    }
+}
+
+/// Guard that counts a connection for the process, listener and frontend until dropped. It holds no
+/// reference to the compiled configuration, because an idle connection may outlive that configuration.
+pub struct Counted {
+    process: Arc<Limit>,
+    listener: Arc<Limit>,
+    frontend: Arc<Limit>,
+    stats: Arc<ProxyStats>,
+}
+
+impl Counted {
+    /// Returns this thread's gauge of the frontend's HTTP/1 requests in progress.
+    #[inline]
+    pub(crate) fn open_streams(&self) -> &lb_wire::thread::Counter {
+        &self.stats.counters.mine().protocols().h1_open_streams
+    }
+
+    #[inline]
+    pub(crate) fn count_session(&self, plan: &Plan, session: Option<&Session>) {
+        let counters = self.stats.counters.mine();
+        counters.sess_tot.inc();
+        let now = lb_wire::clock::millis();
+        if let Some(session) = session {
+            session.listener.count(|counters| {
+                counters.sess_tot.inc();
+                counters.sess_rate.add(1, now);
+            });
+        }
+        counters.sess_rate.add(1, now);
+        plan.session_rate.count(now);
+    }
+
+    #[inline]
+    pub(crate) fn new(plan: &Plan, listener: &Listener, frontend: &Frontend) -> Self {
+        process::live().connections.fetch_add(1, Relaxed);
+        if plan.connections.enter() == plan.connections.max() {
+            process::live().full.fetch_add(1, Relaxed);
+        }
+        listener.connections.enter();
+        if let Some(stats) = &listener.stats {
+            stats.current_max.fetch_max(listener.connections.current(), Relaxed);
+            stats.counters.mine().conn_tot.inc();
+        }
+        frontend.connections.enter();
+        let stats = &frontend.stats;
+        let now = stats.current.fetch_add(1, Relaxed) + 1;
+        stats.current_max.fetch_max(now, Relaxed);
+        let counters = stats.counters.mine();
+        counters.conn_tot.inc();
+        let now = lb_wire::clock::millis();
+        counters.conn_rate.add(1, now);
+        plan.connection_rate.count(now);
+        if listener.tls.is_some() {
+            plan.tls_rate.count(now);
+        }
+        Self {
+            process: Arc::clone(&plan.connections),
+            listener: Arc::clone(&listener.connections),
+            frontend: Arc::clone(&frontend.connections),
+            stats: Arc::clone(stats),
+        }
+    }
+}
+
+impl Drop for Counted {
+    fn drop(&mut self) {
+        process::live().connections.fetch_sub(1, Relaxed);
+        self.stats.current.fetch_sub(1, Relaxed);
+        self.frontend.leave();
+        self.listener.leave();
+        self.process.leave();
+    }
+}

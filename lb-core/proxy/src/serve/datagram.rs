@@ -1,0 +1,294 @@
+//! A UDP session's passage through its proxy: access rules, server selection, counters and the log line. The module
+//! that owns the sockets drives it.
+
+use crate::base::check::Event;
+use crate::base::table::Event as TableEvent;
+use crate::model::exchange::{Cause, Exchange, Meter, Phase, Session, Times};
+use crate::model::proxy::{Backend, Frontend, InBackend, Listener};
+use crate::model::rule::Verdict;
+use crate::model::server::{Server, Slot};
+use crate::upstream::admission::{Admission, admit};
+use crate::upstream::attempts::Attempts;
+use lb_wire::connect::Route;
+use lb_wire::sessions::{Entry, Stage};
+use lb_wire::thread::{Limit, PhaseWatch};
+use lb_wire::{clock, process};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::{Instant, SystemTime};
+
+/// Keeps the socket of a loopback VIP from receiving while another node holds that VIP. The nodes then run on one
+/// machine, and the kernel would otherwise spread the clients over all of them.
+#[derive(Debug, Default)]
+pub struct Standby(bool);
+
+impl Standby {
+    /// Applies the current state of the listener's lease.
+    pub fn update(&mut self, listener: &Listener, socket: &socket2::Socket) {
+        let lease =
+            listener.permit.as_ref().filter(|_| listener.bound.is_some_and(|at| at.ip().is_loopback()));
+        let is_standby = lease.is_some_and(|lease| !lease.is_granted());
+        if std::mem::replace(&mut self.0, is_standby) != is_standby {
+            lb_wire::sys::datagram::set_receiving(socket, !is_standby);
+        }
+    }
+}
+
+/// Reason why a client's datagram starts no session.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Refusal {
+    /// The `maxconn` of the section or of the listener was reached.
+    Full,
+    /// A rule rejected the client.
+    Denied,
+    /// No server is up and below its `maxconn`.
+    NoServer,
+}
+
+/// The datagrams between one client address and one server.
+pub struct DatagramSession {
+    exchange: Exchange,
+    server: Arc<Server>,
+    /// Value of [`Server::moves`] when the server was selected.
+    server_moves: u32,
+    meter: Meter,
+    entry: Entry,
+    _slot: Slot,
+    in_backend: InBackend,
+    counted: Counted,
+    /// Value of [`Entrance::tracking`] when the session started.
+    tracking: u64,
+}
+
+/// Counts a session for its listener and frontend. Sessions do not count against the global `maxconn`, so that a
+/// flood of datagrams cannot lock out TCP clients.
+struct Counted {
+    listener: Arc<Limit>,
+    frontend: Arc<Frontend>,
+}
+
+impl Counted {
+    fn new(listener: &Listener, frontend: &Arc<Frontend>) -> Self {
+        listener.connections.enter();
+        frontend.connections.enter();
+        let stats = &frontend.stats;
+        stats.current_max.fetch_max(stats.current.fetch_add(1, Relaxed) + 1, Relaxed);
+        Self { listener: Arc::clone(&listener.connections), frontend: Arc::clone(frontend) }
+    }
+}
+
+impl Drop for Counted {
+    fn drop(&mut self) {
+        self.frontend.stats.current.fetch_sub(1, Relaxed);
+        self.frontend.connections.leave();
+        self.listener.leave();
+    }
+}
+
+/// The configuration under which new sessions start.
+pub struct Entrance<'a> {
+    /// The listener that received the datagram.
+    pub listener: &'a Arc<Listener>,
+    /// The listener's frontend.
+    pub frontend: &'a Arc<Frontend>,
+    /// Generation of the configuration, for `show sess`.
+    pub generation: u64,
+    /// Hash of the `track-sc` rules and the identities of their tables.
+    pub tracking: u64,
+    /// The task to wake when an operator ends a session.
+    pub task: &'a PhaseWatch,
+}
+
+impl Entrance<'_> {
+    /// Runs the `tcp-request connection` rules for a client.
+    fn admit(&self, src: SocketAddr, dst: SocketAddr, now: Instant) -> Result<Exchange, Refusal> {
+        let wall = SystemTime::now();
+        let session = Box::new(Session::new(Arc::clone(self.listener), (Some(src), Some(dst)), now, wall));
+        let mut exchange = Exchange::new(session, Arc::clone(self.frontend), Times::begin(now, wall));
+        exchange.number = process::live().next_exchange();
+        self.run_rules(&mut exchange).map(|()| exchange)
+    }
+
+    fn run_rules(&self, exchange: &mut Exchange) -> Result<(), Refusal> {
+        let verdict = self.frontend.rules.tcp_request_connection.run(exchange);
+        // No datagram carries a PROXY header, so a rule that demands one refuses the client.
+        let expects = exchange.session.expects;
+        if matches!(verdict, Verdict::Continue | Verdict::Accept) && !expects.proxy && !expects.netscaler {
+            return Ok(());
+        }
+        self.frontend.stats.counters.mine().dcon.inc();
+        self.listener.count(|counters| counters.dcon.inc());
+        Err(Refusal::Denied)
+    }
+
+    /// Starts a session. If it continues a session on the server named `previous`, it is exempt from `maxconn` and
+    /// keeps that server while it is up.
+    ///
+    /// # Errors
+    /// Fails if the datagram must be dropped.
+    pub fn open(
+        &self,
+        (src, dst): (SocketAddr, SocketAddr),
+        previous: Option<&str>,
+        now: Instant,
+    ) -> Result<DatagramSession, Refusal> {
+        let (counters, millis) = (self.frontend.stats.counters.mine(), clock::at(now));
+        counters.conn_tot.inc();
+        counters.conn_rate.add(1, millis);
+        self.listener.count(|counters| counters.conn_tot.inc());
+        if previous.is_none() && (self.frontend.connections.is_full() || self.listener.connections.is_full())
+        {
+            return Err(Refusal::Full);
+        }
+        let counted = Counted::new(self.listener, self.frontend);
+        let mut exchange = self.admit(src, dst, now)?;
+        exchange.session.count_tracked(&[(TableEvent::Session, 1)]);
+        exchange.times.request = Some(now);
+        let backend = self.frontend.switch(&exchange).ok_or(Refusal::NoServer)?;
+        exchange.enter(Arc::clone(&backend));
+        self.listener.count(|counters| counters.sess_tot.inc());
+        exchange.count(|counters| {
+            counters.sess_tot.inc();
+            counters.sess_rate.add(1, millis);
+        });
+        let in_backend = InBackend::new(Arc::clone(&backend));
+        let named =
+            |name: &str| backend.servers.load().iter().find(|one| one.name == name && one.up()).cloned();
+        let direct = previous.and_then(named).or_else(|| backend.ruled_server(&exchange));
+        let direct = backend.sticky_server(direct, &mut exchange);
+        // A datagram never waits in a queue.
+        let slot = match admit(&backend, &exchange, direct.as_ref(), None) {
+            Admission::Slot(slot) => slot.server().cloned().zip(Some(slot)),
+            Admission::Wait(_) | Admission::Refused(_) => None,
+        };
+        let Some((server, slot)) = slot else {
+            backend.stats.counters.mine().econ.inc();
+            (exchange.termination.cause, exchange.termination.phase) = (Cause::Server, Phase::Connect);
+            crate::model::log::emit(&exchange, now, &mut Vec::new());
+            return Err(Refusal::NoServer);
+        };
+        Attempts::default().count(&backend, &server, millis);
+        exchange.server = Some(Arc::clone(&server));
+        (exchange.times.dequeued, exchange.times.connected) = (Some(now), Some(now));
+        backend.store_sticky_server(&mut exchange);
+        let entry = self.list(&exchange, &backend, &server);
+        Ok(DatagramSession {
+            exchange,
+            server_moves: server.moves(),
+            server,
+            meter: Meter::default(),
+            entry,
+            _slot: slot,
+            in_backend,
+            counted,
+            tracking: self.tracking,
+        })
+    }
+
+    /// Moves a session of a replaced configuration to this one, without counting or logging it. Returns false if its
+    /// server or the keys that it tracks have changed, so that it must start again.
+    ///
+    /// # Errors
+    /// Fails if the reload has changed the rules, and they reject the client.
+    pub fn adopt(
+        &self,
+        session: &mut DatagramSession,
+        (src, dst): (SocketAddr, SocketAddr),
+    ) -> Result<bool, Refusal> {
+        let (old, exchange) = (&session.server, &mut session.exchange);
+        let is_continued = session.tracking == self.tracking
+            && old.moves() == session.server_moves
+            && Arc::ptr_eq(&exchange.frontend.stats, &self.frontend.stats)
+            && Arc::ptr_eq(&session.counted.listener, &self.listener.connections);
+        let Some(backend) = self.frontend.switch(exchange).filter(|_| is_continued) else { return Ok(false) };
+        let is_same = |server: &Arc<Server>| server.up() && server.address() == old.address();
+        let Some(server) = backend.servers.find(&old.name).filter(is_same) else { return Ok(false) };
+        let listener = std::mem::replace(&mut exchange.session.listener, Arc::clone(self.listener));
+        exchange.frontend = Arc::clone(self.frontend);
+        if std::iter::successors(Some(listener), |one| one.successor.load_full()).any(|one| one.is_closing())
+        {
+            // The session keeps its sticky counters, so `track-sc` does not count it again.
+            exchange.session.ends = (Some(src), Some(dst));
+            (exchange.session.src, exchange.session.dst) = exchange.session.ends;
+            exchange.session.vars.clear();
+            self.run_rules(exchange)?;
+        }
+        session.entry = self.list(exchange, &backend, &server);
+        session.in_backend.follow(&backend);
+        session.counted.frontend = Arc::clone(self.frontend);
+        (exchange.backend, exchange.server) = (Some(backend), Some(Arc::clone(&server)));
+        // The slot stays with the old server, whose load counts against the one that replaces it.
+        (session.server_moves, session.server) = (server.moves(), server);
+        Ok(true)
+    }
+
+    /// Adds a session to the table of `show sess`.
+    fn list(&self, exchange: &Exchange, backend: &Arc<Backend>, server: &Arc<Server>) -> Entry {
+        let entry = Entry::of(exchange.row(self.generation), self.task);
+        entry.in_backend(backend);
+        entry.at_server(server, 0);
+        entry.enter(Stage::Data);
+        entry
+    }
+}
+
+impl DatagramSession {
+    /// Returns the selected server.
+    pub fn server(&self) -> &Arc<Server> {
+        &self.server
+    }
+
+    /// Returns the addresses between which the server's socket must be opened.
+    pub fn route(&self) -> Route<'_> {
+        self.server.route(&self.exchange)
+    }
+
+    /// Returns whether the session was admitted by `frontend`, rather than by one that a reload has replaced.
+    pub fn belongs_to(&self, frontend: &Arc<Frontend>) -> bool {
+        Arc::ptr_eq(&self.exchange.frontend, frontend)
+    }
+
+    /// Returns whether the server is still up at the address that it had when it was selected.
+    pub fn has_server(&self) -> bool {
+        self.server.up() && self.server.moves() == self.server_moves && !self.server.retired.load(Relaxed)
+    }
+
+    /// Returns whether an operator has ended the session.
+    pub fn is_killed(&self) -> bool {
+        self.entry.mark().take_cut()
+    }
+
+    /// Counts forwarded bytes, from and to the client.
+    pub fn count(&mut self, bytes_in: usize, bytes_out: usize) {
+        let exchange = &mut self.exchange;
+        exchange.bytes_in += bytes_in as u64;
+        exchange.bytes_out += bytes_out as u64;
+        self.meter.flush(exchange, exchange.bytes_in, exchange.bytes_out);
+    }
+
+    /// Records whether the server responded to a datagram that was sent at `sent_at`.
+    pub fn observe(&mut self, sent_at: Instant, has_failed: bool, now: Instant) {
+        self.server.observe(if has_failed { Event::NotConnected } else { Event::Connected });
+        let Some(backend) = &self.exchange.backend else { return };
+        backend.balance.record_latency(&self.server, sent_at, has_failed);
+        if has_failed {
+            backend.stats.counters.mine().econ.inc();
+            self.server.counters.mine().econ.inc();
+        } else {
+            self.exchange.times.response.get_or_insert(now);
+        }
+    }
+
+    /// Ends and logs the session.
+    pub fn close(mut self, cause: Cause, now: Instant) {
+        let exchange = &mut self.exchange;
+        if cause != Cause::Normal {
+            (exchange.termination.cause, exchange.termination.phase) = (cause, Phase::Data);
+        }
+        let times = exchange.times.stage_times(now);
+        exchange.backend.iter().for_each(|backend| times.count(backend.stats.counters.mine()));
+        times.count(self.server.counters.mine());
+        crate::model::log::emit(exchange, now, &mut Vec::new());
+    }
+}

@@ -1,0 +1,258 @@
+//! Client connections whose transport a module provides, as for HTTP/3. They are admitted, counted and logged like TCP
+//! connections, and each request runs the same exchange code as an HTTP/2 stream.
+
+use super::multiplex::{NewStream, log_malformed};
+use super::private::PrivatePool;
+use super::work::{self, Work};
+use crate::base::lease::LeaseTerm;
+use crate::base::table::Event;
+use crate::model::exchange::{Cause, Exchange, Phase, Session, Times};
+use crate::model::plan::{Plan, current};
+use crate::model::proxy::{Frontend, InitialAction, Listener, ProxyCounters, ProxyStats};
+use crate::model::rule::{Ruleset, Verdict};
+use crate::serve::arrival::{Counted, count_handshake};
+use haproxy_cfg_parser::model::Timeouts;
+use lb_tls::{Failure, quic};
+use lb_wire::http::carrier::Carrier;
+use lb_wire::http::{Link, Request, h1, h2};
+use lb_wire::thread::{self, Counter, RateLimit};
+use lb_wire::{clock, process};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::task::Context;
+use std::time::{Instant, SystemTime};
+
+/// Returns whether the connection and rate limits allow another client of `listener`.
+pub fn has_room(plan: &Plan, frontend: &Frontend, listener: &Listener) -> bool {
+    let session_rate = || frontend.stats.counters.rate(clock::millis(), |counters| &counters.sess_rate);
+    [&plan.connections, &frontend.connections, &listener.connections].iter().all(|limit| !limit.is_full())
+        && [&plan.connection_rate, &plan.session_rate, &plan.tls_rate]
+            .iter()
+            .all(|rate| rate.delay().is_none())
+        && RateLimit::delay_at(frontend.rate_limit, session_rate).is_none()
+}
+
+/// Wakes the task when a connection ends, if a `maxconn` that applies to `listener` has been reached.
+pub fn watch_room(plan: &Plan, frontend: &Frontend, listener: &Listener, cx: &mut Context<'_>) {
+    for limit in [&plan.connections, &frontend.connections, &listener.connections] {
+        let _ = limit.poll_ready(cx);
+    }
+}
+
+/// A client that has not completed its handshake. Its address may be forged, so it is not counted yet.
+pub struct Candidate(Exchange);
+
+/// Reason why a client that has completed its handshake is not served.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Refusal {
+    /// The listener was removed, or the VIP was lost, during the handshake.
+    Unavailable,
+    /// A rule rejected the client.
+    Denied,
+    /// A rule demands that the client is not notified.
+    Silent,
+}
+
+impl Candidate {
+    /// Creates the candidate with the source and destination `ends`.
+    pub fn new(
+        listener: Arc<Listener>,
+        frontend: Arc<Frontend>,
+        ends: (SocketAddr, SocketAddr),
+    ) -> Box<Self> {
+        let (now, wall) = (Instant::now(), SystemTime::now());
+        let session = Session::new(listener, (Some(ends.0), Some(ends.1)), now, wall);
+        Box::new(Self(Exchange::new(Box::new(session), frontend, Times::begin(now, wall))))
+    }
+
+    /// Runs the `quic-initial` rules.
+    pub fn initial_action(&self) -> InitialAction {
+        let mut rules = self.0.frontend.extras.iter().flat_map(|extras| &extras.quic_rules);
+        let rule =
+            rules.find(|(_, condition)| condition.as_ref().is_none_or(|condition| condition.holds(&self.0)));
+        rule.map_or(InitialAction::Accept, |(action, _)| *action)
+    }
+
+    /// Returns whether the client has connected to a VIP that this node is handing over or has lost.
+    pub fn must_leave(&self) -> bool {
+        let Session { listener, dst, .. } = &*self.0.session;
+        listener.permit_for(*dst).is_some_and(|lease| !lease.takes_more())
+    }
+
+    /// Records the end of the TLS handshake.
+    fn record(&mut self, plan: &Plan, outcome: quic::Outcome) -> Option<Failure> {
+        let Exchange { session, frontend, number, .. } = &mut self.0;
+        let was_resumed = outcome.failure.is_none().then_some(outcome.info.resumed);
+        count_handshake(plan, frontend, &session.listener, was_resumed, outcome.stapled);
+        (session.tls, *number) = (Some(Arc::new(outcome.info)), process::live().next_exchange());
+        session.end_handshake();
+        session.fault = outcome.failure.as_ref().map(Failure::fault);
+        outcome.failure
+    }
+
+    fn log(&mut self, reason: &str) {
+        (self.0.termination.cause, self.0.termination.phase) = (Cause::Proxy, Phase::Request);
+        crate::model::log::refused(&self.0, reason, Instant::now());
+    }
+
+    fn run(&mut self, rules: &Ruleset, refused: fn(&ProxyCounters) -> &Counter) -> Result<(), Refusal> {
+        let verdict = rules.run(&mut self.0);
+        let Exchange { session, frontend, last_rule, .. } = &mut self.0;
+        session.last_rule = last_rule.take().or(session.last_rule.take());
+        // No PROXY header can precede the handshake, so a rule that demands one refuses the client.
+        if matches!(verdict, Verdict::Continue | Verdict::Accept)
+            && !session.expects.proxy
+            && !session.expects.netscaler
+        {
+            return Ok(());
+        }
+        refused(frontend.stats.counters.mine()).inc();
+        session.listener.count(|counters| refused(counters).inc());
+        Err(if matches!(verdict, Verdict::SilentDrop { .. }) { Refusal::Silent } else { Refusal::Denied })
+    }
+
+    /// Takes the result of the TLS handshake, and runs the connection and session rules that are now in effect.
+    /// The caller first waits for [`has_room`].
+    ///
+    /// # Errors
+    /// Fails if the connection must be closed.
+    pub fn admit(mut self: Box<Self>, outcome: quic::Outcome) -> Result<CarriedClient, Refusal> {
+        let plan = current::plan().ok_or(Refusal::Unavailable)?;
+        let frontend = Listener::serving(&mut self.0.session.listener).ok_or(Refusal::Unavailable)?;
+        self.0.frontend = Arc::clone(&frontend);
+        if let Some(failure) = self.record(&plan, outcome) {
+            self.log(&failure.to_string());
+            return Err(Refusal::Denied);
+        }
+        let Session { listener, dst, .. } = &*self.0.session;
+        let term = listener
+            .permit_for(*dst)
+            .map(|lease| LeaseTerm::of(lease).ok_or(Refusal::Unavailable))
+            .transpose()?;
+        let counted = Counted::new(&plan, listener, &frontend);
+        self.0.session.number = crate::serve::arrival::next_number();
+        self.run(&frontend.rules.tcp_request_connection, |counters| &counters.dcon)?;
+        self.run(&frontend.rules.tcp_request_session, |counters| &counters.dses)
+            .inspect_err(|_| self.log("Success"))?;
+        let mut session = self.0.session;
+        counted.count_session(&plan, Some(&session));
+        session.count_tracked(&[(Event::Session, 1)]);
+        let counters = frontend.stats.counters.mine().protocols();
+        counters.h3sess.inc();
+        counters.h3_open_connections.inc();
+        // As over HTTP/2, no stream counts as the connection's first request.
+        session.requests = 1;
+        session.vars.share();
+        Ok(CarriedClient {
+            last_request_at: session.accepted,
+            session,
+            private: PrivatePool::default(),
+            term: term.map(Arc::new),
+            stats: Arc::clone(&frontend.stats),
+            _counted: counted,
+        })
+    }
+}
+
+/// An admitted connection. It counts against `maxconn` until it is dropped.
+pub struct CarriedClient {
+    session: Box<Session>,
+    private: PrivatePool,
+    term: Option<Arc<LeaseTerm>>,
+    last_request_at: Instant,
+    stats: Arc<ProxyStats>,
+    _counted: Counted,
+}
+
+/// The storage for a request head that is being decoded.
+pub struct RequestHead(Box<Work>);
+
+impl Default for RequestHead {
+    fn default() -> Self {
+        Self(work::take_bare())
+    }
+}
+
+impl RequestHead {
+    /// Returns the request, which is initially empty.
+    pub fn request(&mut self) -> &mut Request {
+        &mut self.0.parts.get_or_insert_default().request
+    }
+}
+
+/// A request whose exchange has not started.
+pub struct NewRequest(NewStream);
+
+impl NewRequest {
+    /// Starts the exchange in a task of its own.
+    pub fn spawn(self) {
+        self.0.spawn();
+    }
+}
+
+impl CarriedClient {
+    /// Returns the timeouts of the frontend.
+    pub fn timeouts(&mut self) -> Timeouts {
+        Listener::look(&mut self.session.listener, |frontend| frontend.timeouts).unwrap_or_default()
+    }
+
+    /// Returns the number of requests so far.
+    pub fn requests(&self) -> u64 {
+        self.session.requests.saturating_sub(1)
+    }
+
+    /// Returns whether the connection must close at once, because the VIP was lost or the process has stopped.
+    pub fn must_abort(&self) -> bool {
+        thread::phase() == thread::Phase::Stopped || self.term.as_ref().is_some_and(|term| term.is_over())
+    }
+
+    /// Returns whether a reload has removed the listener, or has changed the checks that the handshake passed.
+    pub fn is_outdated(&mut self) -> bool {
+        Listener::look(&mut self.session.listener, |_| ()).is_none() || self.session.listener.is_closing()
+    }
+
+    /// Returns whether the connection must take no further requests, because of a reload, a soft stop or a handover.
+    pub fn must_leave(&mut self) -> bool {
+        self.is_outdated()
+            || thread::must_close(self.session.number)
+            || self.term.as_ref().is_some_and(|term| term.parts())
+    }
+
+    /// Counts a violation of the protocol, and logs it if it concerns a request.
+    pub fn count_glitch(&mut self, is_request: bool) {
+        self.session.count_tracked(&[(Event::Glitch, 1)]);
+        if is_request {
+            log_malformed(&mut self.session);
+        }
+    }
+
+    /// Prepares the exchange of a decoded request. `options` is `None` if the request gets a 400 response.
+    pub fn open(
+        &mut self,
+        plan: Arc<Plan>,
+        (head, options): (RequestHead, Option<h1::Connection>),
+        stream_id: u64,
+        carrier: Box<dyn Carrier>,
+    ) -> NewRequest {
+        self.stats.counters.mine().protocols().h3req.inc();
+        self.session.stream_id = stream_id as u32;
+        let stream = NewStream {
+            link: Link::Stream(h2::Stream::carried_by(carrier)),
+            session: self.session.clone(),
+            private: self.private.clone(),
+            plan,
+            tenure: self.term.clone(),
+            head: options,
+            since: std::mem::replace(&mut self.last_request_at, clock::now()),
+            work: head.0,
+        };
+        self.session.requests += 1;
+        NewRequest(stream)
+    }
+}
+
+impl Drop for CarriedClient {
+    fn drop(&mut self) {
+        self.stats.counters.mine().protocols().h3_open_connections.add(u64::MAX);
+    }
+}

@@ -1,0 +1,462 @@
+//! The async task that serves one HTTP client connection. To keep idle connections small, the state of a
+//! request is boxed and exists only while that request runs.
+
+use super::exchange::{After, Served, Serving, Skipped, Wake, serve};
+use super::multiplex;
+use super::private::PrivatePool;
+use super::work::{self, Work};
+use crate::base::lease::LeaseTerm;
+use crate::base::table::Tracked;
+use crate::model::connect::{Attachment, reversed};
+use crate::model::exchange::{Exchange, Session};
+use crate::model::filter::{Chain, FilterId, FilterState};
+use crate::model::plan::Plan;
+use crate::model::plan::current::{self, on_plan};
+use crate::model::proxy::{Frontend, Listener};
+use crate::model::sample::Vars;
+use crate::model::server::Priority;
+use crate::serve::arrival::{Arrival, admit_boxed};
+use haproxy_cfg_parser::model::Mode;
+use lb_wire::clock;
+use lb_wire::http::h2::PREFACE;
+use lb_wire::http::{Link, h1};
+use lb_wire::net::{Buffer, Deadline, Io, Marking};
+use lb_wire::thread::{Phase, PhaseWatch, phase, watch_phase};
+use std::future::{Future, poll_fn};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::task::{Poll, ready};
+use std::time::{Duration, Instant};
+
+/// State of a client connection, kept across exchanges.
+pub(crate) struct Client {
+    pub(super) link: Link,
+    pub(super) deadline: Deadline,
+    /// Session state of the connection. `None` while a running exchange owns it.
+    pub(super) session: Option<Box<Session>>,
+    pub(super) plan: Arc<Plan>,
+    /// Server connections that only this client may use.
+    pub(super) private: Option<PrivatePool>,
+    /// For an HTTP/2 stream, the result of decoding its request head, which is already in the exchange's
+    /// buffers. `Some(Some(_))` means a valid head and holds its connection options, such as `close`.
+    /// `Some(None)` means an invalid head, which gets a 400 response. `None` for HTTP/1.
+    pub(super) opened: Option<Option<h1::Connection>>,
+    /// Data received before the first exchange. Boxed because few connections have any.
+    pub(super) received: Option<Box<Received>>,
+    /// Whether the connection was upgraded from a `mode tcp` frontend.
+    pub(super) was_tcp: bool,
+    /// Number of protocol violations tolerated on this HTTP/1 connection. A larger type would enlarge every task.
+    pub(super) glitches: u16,
+    /// Cached `option idle-close-on-response` of the frontend that handled the last request: whether an
+    /// idle connection stays open during a soft stop. `None` if the option must be read again.
+    pub(super) keeps_idle: Option<bool>,
+    /// Registration that wakes this connection's task when the process pauses, resumes, starts a soft stop
+    /// or stops.
+    pub(super) woken: PhaseWatch,
+    /// Time at which the last exchange ended, or the connection was accepted.
+    pub(super) idle_since: Instant,
+}
+
+/// Bytes of a connection that were read before its first exchange.
+pub(super) struct Received {
+    pub(super) bytes: Buffer,
+    /// State set by `tcp-request content` rules before the connection was upgraded to HTTP.
+    prelude: Option<InheritedState>,
+}
+
+impl Received {
+    /// Returns the variables, captures and other results of `tcp-request content` rules, which the first HTTP
+    /// request inherits.
+    #[cold]
+    pub(super) fn into_prelude(self) -> Option<InheritedState> {
+        self.prelude
+    }
+}
+
+/// Variables, captures and other rule results that an HTTP request starts with. After an upgrade from TCP to
+/// HTTP, they come from `tcp-request content` rules. For a background copy of a request, they come from the
+/// original request.
+pub(crate) struct InheritedState {
+    vars: Box<Vars>,
+    tracked: Tracked,
+    captures: Vec<Option<Vec<u8>>>,
+    ends: (Option<SocketAddr>, Option<SocketAddr>),
+    log_level: Option<Option<u8>>,
+    priority: Priority,
+    server_marking: Marking,
+    filters: Option<Box<Chain>>,
+    skipped: Skipped,
+}
+
+impl InheritedState {
+    /// Splits the `exchange` of a connection that is being upgraded to HTTP into its session and the state
+    /// (such as variables and captures) that the first HTTP request inherits.
+    pub(crate) fn of(mut exchange: Exchange) -> (Box<Session>, Self) {
+        exchange.filters.iter_mut().for_each(|chain| chain.upgrade());
+        let prelude = Self {
+            vars: exchange.vars,
+            tracked: exchange.tracked,
+            captures: exchange.request_captures,
+            ends: (exchange.src_override, exchange.dst_override),
+            log_level: exchange.log_level,
+            priority: exchange.priority,
+            server_marking: exchange.server_marking,
+            filters: exchange.filters,
+            skipped: Skipped::ContentRules,
+        };
+        (exchange.session, prelude)
+    }
+
+    /// Copies the variables, captures and other rule results of `exchange` for a background copy of its
+    /// request. The copy starts with one filter, `id`, whose data is `state`.
+    pub(super) fn of_fork(
+        exchange: &Exchange,
+        id: FilterId,
+        state: Box<dyn FilterState>,
+        skipped: Skipped,
+    ) -> Self {
+        let mut filters = Box::<Chain>::default();
+        filters.set(id, state);
+        Self {
+            vars: exchange.vars.clone(),
+            tracked: exchange.tracked.detached_copy(),
+            captures: exchange.request_captures.clone(),
+            ends: (exchange.src_override, exchange.dst_override),
+            log_level: exchange.log_level,
+            priority: exchange.priority,
+            server_marking: exchange.server_marking,
+            filters: Some(filters),
+            skipped,
+        }
+    }
+
+    /// Moves the inherited variables, captures and other rule results into `exchange`. Returns which rules
+    /// have already run and must be skipped.
+    #[cold]
+    pub(super) fn apply_to(self, exchange: &mut Exchange) -> Skipped {
+        exchange.filters = self.filters;
+        exchange.vars = self.vars;
+        exchange.tracked = self.tracked;
+        exchange.request_captures = self.captures;
+        (exchange.src_override, exchange.dst_override) = self.ends;
+        exchange.log_level = self.log_level;
+        exchange.priority = self.priority;
+        exchange.server_marking = self.server_marking;
+        self.skipped
+    }
+}
+
+/// Starts the task of an accepted connection.
+pub fn spawn(arrival: Arrival) {
+    // Box `arrival` to keep the task small. A future reserves space for its arguments until it ends.
+    tokio::spawn(run(Box::new(arrival)));
+}
+
+/// Serves an accepted connection until it closes.
+#[doc(hidden)]
+pub async fn run(arrival: Box<Arrival>) {
+    let woken = poll_fn(|cx| Poll::Ready(watch_phase(cx.waker()))).await;
+    let Some(arrival) = admit_boxed(arrival).await else { return };
+    let Arrival { io, deadline, session, plan, counted, tenure, .. } = Arrival::unbox(arrival);
+    let Some(session) = session else { return };
+    Client::of(io, deadline, session, plan, woken, None).serve(tenure, counted.open_streams()).await;
+}
+
+impl Client {
+    /// Creates the client state. `received` holds the bytes already read if the connection started
+    /// as a TCP session.
+    pub(crate) fn of(
+        io: Io,
+        deadline: Deadline,
+        mut session: Box<Session>,
+        plan: Arc<Plan>,
+        woken: PhaseWatch,
+        received: Option<Buffer>,
+    ) -> Self {
+        session.requests = 0;
+        let idle_since = session.accepted;
+        let was_tcp = received.is_some();
+        Self {
+            link: Link::Own(io),
+            deadline,
+            session: Some(session),
+            opened: None,
+            plan,
+            private: None,
+            received: received.map(|bytes| Box::new(Received { bytes, prelude: None })),
+            was_tcp,
+            glitches: 0,
+            keeps_idle: None,
+            woken,
+            idle_since,
+        }
+    }
+
+    /// Starts the keep-alive timeout of `frontend`, which handled the last request.
+    #[inline]
+    pub(super) fn start_keep_alive(&mut self, frontend: &Frontend) {
+        self.idle_since = clock::now();
+        self.deadline.after(self.idle_since, first_byte_timeout(frontend, false));
+        self.keeps_idle = Some(frontend.keeps_idle);
+    }
+
+    /// Sets the variables, captures and other rule results that the connection's first request starts with.
+    pub(crate) fn with_inherited_state(mut self, prelude: InheritedState) -> Self {
+        let received =
+            self.received.get_or_insert_with(|| Box::new(Received { bytes: Buffer::none(), prelude: None }));
+        received.prelude = Some(prelude);
+        self
+    }
+
+    /// Serves requests until the connection closes. On a connection to a VIP, also stops when this node's
+    /// lease on the VIP (`tenure`) ends. `open_streams` counts the HTTP/1 requests in progress.
+    // Not an `async fn`, because its future would hold two copies of `self` and so enlarge every
+    // connection's task.
+    pub(crate) fn serve(
+        self,
+        tenure: Option<LeaseTerm>,
+        open_streams: &lb_wire::thread::Counter,
+    ) -> impl Future<Output = ()> + Send {
+        let mut client = self;
+        // Boxed to keep the task small: only connections to a VIP have a lease term.
+        let tenure = tenure.map(Box::new);
+        async move {
+            if let Some(attachment) = client.session.as_mut().and_then(|session| session.attached.take()) {
+                return client.attach(*attachment, tenure.map(|tenure| *tenure));
+            }
+            if client.is_multiplexed() {
+                return multiplex::serve(client, tenure.map(|tenure| *tenure)).await;
+            }
+            loop {
+                let wake = wait_for_request(&mut client, tenure.as_deref()).await;
+                open_streams.inc();
+                let after = client.step(wake, tenure.as_deref()).await;
+                open_streams.add(u64::MAX);
+                match after {
+                    Some(After::KeepAlive) => {}
+                    Some(After::Close) => return,
+                    Some(After::Multiplexed) => {
+                        return multiplex::serve(client, tenure.map(|tenure| *tenure)).await;
+                    }
+                    None => {
+                        if tenure.as_deref().is_some_and(LeaseTerm::is_over) {
+                            // Reset the connection so that a truncated response does not appear
+                            // complete.
+                            client.link.reset_on_close();
+                        }
+                        return;
+                    }
+                }
+            }
+        }
+    }
+
+    /// Hands this connection over to reverse HTTP, where lb sends requests to the peer that connected. Closes
+    /// the connection if it is not HTTP/2.
+    #[cold]
+    fn attach(self, attachment: Attachment, tenure: Option<LeaseTerm>) {
+        let is_multiplexed = self.is_multiplexed();
+        let Self { link: Link::Own(io), session: Some(mut session), received, .. } = self else { return };
+        if !is_multiplexed {
+            return;
+        }
+        let timeout = Listener::look(&mut session.listener, |frontend| frontend.timeouts.client).flatten();
+        // Spawn a separate task so that the connection is no longer counted as a client.
+        tokio::spawn(async move {
+            let received = received.as_ref().map_or(&b""[..], |received| received.bytes.filled());
+            reversed::serve(io, received, attachment, timeout, tenure).await;
+        });
+    }
+
+    /// Returns whether the connection uses HTTP/2, as selected by a rule, the `bind` line or ALPN.
+    fn is_multiplexed(&self) -> bool {
+        self.session.as_ref().is_some_and(|session| {
+            let chosen = session.tls.as_ref().and_then(|tls| tls.alpn.as_deref());
+            session.protocol.or(session.listener.protocol).unwrap_or(chosen == Some(b"h2"))
+        })
+    }
+
+    /// Returns whether the client may start cleartext HTTP/2 with prior knowledge.
+    fn allows_h2c(&self) -> bool {
+        self.session.as_ref().is_some_and(|session| {
+            let may = |frontend: &Frontend| frontend.turns_to_h2;
+            session.requests == 0
+                && session.protocol.or(session.listener.protocol).is_none()
+                && Listener::look(&mut Arc::clone(&session.listener), may).unwrap_or(false)
+        })
+    }
+
+    /// Returns whether the client may be starting cleartext HTTP/2: it is allowed on this connection, and
+    /// `received` matches the HTTP/2 preface so far.
+    fn may_begin_h2(&self, received: &Buffer) -> bool {
+        let bytes = received.filled();
+        (bytes.starts_with(PREFACE) || is_part_of_preface(bytes)) && self.allows_h2c()
+    }
+
+    /// Returns whether the client sent the HTTP/2 preface, waiting for the rest of a partial one.
+    async fn read_h2_preface(&mut self, received: &mut Buffer) -> bool {
+        while is_part_of_preface(received.filled()) {
+            // An EOF or error can be ignored here, because the next read on the connection reports it
+            // again.
+            if !matches!(self.link.read(received, &mut self.deadline).await, Ok(1..)) {
+                return false;
+            }
+        }
+        received.filled().starts_with(PREFACE)
+    }
+
+    /// Handles the event `wake` on an idle connection, usually by serving the requests that have arrived.
+    /// Returns `None` if a request was cancelled because `hard-stop-after` expired or the VIP lease ended.
+    async fn step(&mut self, wake: Wake, tenure: Option<&LeaseTerm>) -> Option<After> {
+        if let Some(session) = &self.session {
+            current::refresh_unless(&mut self.plan, || session.listener.is_closing());
+        }
+        let mut work = work::take(self.plan.bufsize);
+        let after = match wake {
+            Wake::Readable if !try_read(self, &mut work).await => Some(After::KeepAlive),
+            // The future that reads the HTTP/2 preface is boxed to keep the task small, since few clients
+            // use cleartext HTTP/2.
+            Wake::Readable
+                if self.may_begin_h2(&work.client)
+                    && Box::pin(self.read_h2_preface(&mut work.client)).await =>
+            {
+                let mut received = Buffer::new(work.client.len());
+                received.fill(work.client.filled());
+                self.received = Some(Box::new(Received { bytes: received, prelude: None }));
+                Some(After::Multiplexed)
+            }
+            wake => on_plan(self.plan.generation, tenure, boxed(self, &mut work, wake)).await,
+        };
+        work::give(work);
+        after
+    }
+}
+
+fn is_part_of_preface(bytes: &[u8]) -> bool {
+    bytes.len() < PREFACE.len() && PREFACE.starts_with(bytes)
+}
+
+/// Reads from the client without waiting. Returns `false` if nothing has arrived, so that the caller can
+/// release its buffers. This can happen because the runtime reports every new socket as readable. An EOF or
+/// error is left for the next read to report.
+async fn try_read(client: &mut Client, work: &mut Work) -> bool {
+    if let Some(received) = &mut client.received
+        && !received.bytes.is_empty()
+    {
+        work.client.fill(received.bytes.filled());
+        received.bytes = Buffer::none();
+        return true;
+    }
+    poll_fn(|cx| match client.link.poll_read_first(cx, work.client.space()) {
+        Poll::Ready(read) => {
+            work.client.advance(read.unwrap_or(0));
+            Poll::Ready(true)
+        }
+        Poll::Pending => Poll::Ready(false),
+    })
+    .await
+}
+
+/// Returns the future of `serve` on the heap. Stored inline, it would enlarge the task of every idle
+/// connection.
+fn boxed<'a>(
+    client: &'a mut Client,
+    work: &'a mut Work,
+    wake: Wake,
+) -> impl Future<Output = After> + Send + Unpin + 'a {
+    // Allocating first lets the compiler build the large future in place.
+    let future = Box::write(Box::new_uninit(), serve(client, work, wake));
+    let mut serving: Serving<'a> = Box::into_pin(future);
+    poll_fn(move |cx| {
+        loop {
+            match ready!(serving.as_mut().poll(cx)) {
+                Served::Done(after) => return Poll::Ready(after),
+                Served::Continued(next) => serving = next,
+            }
+        }
+    })
+}
+
+/// Returns the timeout for the first byte of a request. `first` is true for the connection's first request,
+/// to which `timeout http-keep-alive` does not apply.
+#[inline]
+fn first_byte_timeout(frontend: &Frontend, first: bool) -> Option<Duration> {
+    let timeouts = &frontend.timeouts;
+    let wait = if first { timeouts.http_request } else { timeouts.http_keep_alive.or(timeouts.http_request) };
+    wait.or(timeouts.client)
+}
+
+/// Waits for the first byte of the next request.
+async fn wait_for_request(client: &mut Client, tenure: Option<&LeaseTerm>) -> Wake {
+    let Some(session) = &mut client.session else { return Wake::Stopping };
+    let first = session.requests == 0;
+    if client.received.as_ref().is_some_and(|received| !received.bytes.is_empty()) {
+        return Wake::Readable;
+    }
+    // Switch to the new configuration after a reload, so that an idle connection does not keep the old one in
+    // memory. Every reload wakes this task for that purpose.
+    let plan_changed = current::refresh_unless(&mut client.plan, || session.listener.is_closing());
+    let keeps_idle = match client.keeps_idle.take() {
+        Some(keeps_idle) if !plan_changed => keeps_idle,
+        _ => {
+            let mode = if client.was_tcp { Mode::Tcp } else { Mode::Http };
+            let inspect = |frontend: &Frontend| {
+                (frontend.mode == mode).then(|| (first_byte_timeout(frontend, first), frontend.keeps_idle))
+            };
+            match Listener::look(&mut session.listener, inspect) {
+                Some(Some((wait, keeps_idle))) => {
+                    client.deadline.after(client.idle_since, wait);
+                    keeps_idle
+                }
+                // A reload changed the frontend's `mode`, so close the connection.
+                Some(None) => return Wake::Stopping,
+                None => false,
+            }
+        }
+    };
+    let listener = &session.listener;
+    let generation = client.plan.generation;
+    let mut has_waited = false;
+    poll_fn(|cx| {
+        if tenure.is_some_and(LeaseTerm::is_over) {
+            return Poll::Ready(Wake::Stopping);
+        }
+        // After any wake-up, assume that data has arrived, which is the usual cause. If the read then finds
+        // none, `wait_for_request` is called again and checks for a timeout or shutdown.
+        if has_waited || client.link.poll_read_ready(cx).is_ready() {
+            return Poll::Ready(Wake::Readable);
+        }
+        if client.deadline.poll(cx) {
+            return Poll::Ready(Wake::TimedOut);
+        }
+        let is_closing = listener.is_closing();
+        let stops = ((is_closing || lb_wire::thread::must_close(session.number))
+            && !keeps_idle
+            && !lb_wire::thread::is_in_grace_period())
+            || phase() == Phase::Stopped;
+        // A soft stop closes idle keep-alive connections. A new connection may still send its first request
+        // until `hard-stop-after`, because clients do not retry when a new connection is closed.
+        if (!first && stops) || (is_closing && current::has_ended(generation)) {
+            return Poll::Ready(Wake::Stopping);
+        }
+        has_waited = true;
+        Poll::Pending
+    })
+    .await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn size<A, F: Future>(_: impl Fn(A) -> F) -> usize {
+        size_of::<F>()
+    }
+
+    /// Checks that a connection's future stays small. Every idle connection costs this much memory, plus its
+    /// session and the runtime's overhead.
+    #[test]
+    fn the_task_of_a_connection_is_small() {
+        assert!(size(run) <= 384, "{} bytes", size(run));
+    }
+}

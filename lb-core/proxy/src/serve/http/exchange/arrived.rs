@@ -1,0 +1,201 @@
+//! The rules' view of a body (`req.body`, `res.body`): the bytes that have arrived, up to one buffer.
+//!
+//! The view is filled before the first rule and again during every wait, for every protocol and origin. Its bytes
+//! stay in the read buffer, from which they are forwarded later.
+
+use super::buffering::{Buffered, buffering_outcome, copy_data, delimit};
+use super::origin::{Peer, Source};
+use super::{RequestBody, Run, Stop};
+use crate::model::exchange::{Cause, Phase};
+use crate::model::rule::Room;
+use lb_wire::clock;
+use lb_wire::http::End;
+use lb_wire::http::message::{Framing, Method};
+use lb_wire::net::Buffer;
+use lb_wire::sessions::Stage;
+use std::future::poll_fn;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+/// Reads a body into `buffer` until it ends, fills the buffer or has to be awaited.
+fn poll_fill(
+    cx: &mut Context<'_>,
+    from: &mut impl End,
+    framing: Framing,
+    buffer: &mut Buffer,
+) -> Poll<Buffered> {
+    loop {
+        if let Some(outcome) = buffering_outcome(framing, buffer) {
+            return Poll::Ready(outcome);
+        }
+        match ready!(from.poll_read(cx, buffer.space())) {
+            Ok(0) if framing == Framing::UntilClose => return Poll::Ready(Buffered::Whole),
+            Ok(0) => return Poll::Ready(Buffered::Ended),
+            Ok(length) => buffer.advance(length),
+            Err(_) => return Poll::Ready(Buffered::Failed),
+        }
+    }
+}
+
+impl Run<'_> {
+    /// Updates the view of the response body from `source`, or of the request body if there is no response yet.
+    /// Returns `Pending` while the view can still grow.
+    ///
+    /// The request body keeps flowing to the origin, which may need it to produce the response.
+    pub(super) fn poll_arrived(
+        &mut self,
+        cx: &mut Context<'_>,
+        source: Option<&mut Source>,
+    ) -> Poll<Buffered> {
+        let (link, work, exchange) = (&mut self.client.link, &mut *self.work, &mut self.exchange);
+        // As in HAProxy, the view and the head leave `tune.maxrewrite` of a buffer free, so that both fit an SPOE frame.
+        let capacity = self.client.plan.bufsize - self.client.plan.maxrewrite;
+        let limit = |head_size: u64| capacity.saturating_sub(head_size as usize);
+        let Some(source) = source else {
+            let polled = poll_fill(cx, link, exchange.request.framing, &mut work.client);
+            copy_data(exchange.request.framing, &work.client, &mut exchange.request_body);
+            exchange.request_body.truncate(limit(exchange.bytes_in));
+            return polled;
+        };
+        // A failed upload keeps its error, which ends the exchange once the response is relayed.
+        let (framing, polled) = match source {
+            Source::Server(server) => {
+                let (from, framing) = (&mut server.upstream.io, server.framing);
+                _ = server.upload.poll_upload(cx, exchange, link, &mut work.client, from);
+                let polled = poll_fill(cx, from, framing, &mut work.server);
+                match polled {
+                    Poll::Pending => from.acknowledge(),
+                    Poll::Ready(Buffered::Failed) => server.mark_truncated(),
+                    Poll::Ready(_) => {}
+                }
+                (framing, polled)
+            }
+            Source::Local(local) => loop {
+                let has_body =
+                    exchange.response.framing != Framing::None && self.original_method != Method::Head;
+                let framing = if has_body { Framing::UntilClose } else { Framing::None };
+                if let Some(upload) = &mut local.upload {
+                    _ = upload.poll_upload(cx, exchange, link, &mut work.client, &mut local.body);
+                }
+                let polled = poll_fill(cx, &mut local.body, framing, &mut work.server);
+                if polled.is_ready() || !local.body.drive(cx, exchange) {
+                    break (framing, polled);
+                }
+            },
+        };
+        copy_data(framing, &work.server, &mut exchange.response_body);
+        let arrived = exchange.response_body.len();
+        exchange.response_body.truncate(limit(exchange.response.weight));
+        // The stream of an HTTP/2 or FastCGI server can stay open after the last announced byte.
+        if exchange.response.framing == Framing::Length(arrived as u64) {
+            return Poll::Ready(Buffered::Whole);
+        }
+        polled
+    }
+
+    /// Updates the view without waiting.
+    pub(super) async fn show_arrived(&mut self, mut source: Option<&mut Source>) {
+        _ = poll_fn(|cx| Poll::Ready(self.poll_arrived(cx, source.as_deref_mut()))).await;
+    }
+
+    /// Waits until the view is complete or, if `at_least` is not 0, has that many bytes.
+    async fn buffer(
+        &mut self,
+        time: Option<Duration>,
+        at_least: usize,
+        mut source: Option<&mut Source>,
+    ) -> Buffered {
+        self.client.deadline.after(clock::now(), time);
+        poll_fn(|cx| {
+            let polled = self.poll_arrived(cx, source.as_deref_mut());
+            let view =
+                if source.is_some() { &self.exchange.response_body } else { &self.exchange.request_body };
+            match polled {
+                Poll::Pending if at_least > 0 && view.len() >= at_least => Poll::Ready(Buffered::Part),
+                Poll::Pending if self.client.deadline.poll(cx) => Poll::Ready(Buffered::TimedOut),
+                polled => polled,
+            }
+        })
+        .await
+    }
+
+    /// Buffers the request body, after `100 Continue` if the client expects it. `time` defaults to the request
+    /// timeout.
+    pub(super) async fn buffer_request(&mut self, time: Option<Duration>, at_least: usize) -> Buffered {
+        let framing = self.exchange.request.framing;
+        if framing == Framing::None {
+            return Buffered::Whole;
+        }
+        if self.connection.expect_continue && self.send_continue().await.is_err() {
+            return Buffered::Failed;
+        }
+        let timeouts = &self.exchange.frontend.timeouts;
+        let buffered = self.buffer(time.or(timeouts.http_request).or(timeouts.client), at_least, None).await;
+        if buffered == Buffered::Whole && framing == Framing::UntilClose {
+            // A stream without `Content-Length` has ended, so its length is now known.
+            self.exchange.request.framing = delimit(&mut self.work.client, &self.client.link.take_trailers());
+        }
+        buffered
+    }
+
+    /// Implements `option http-buffer-request` and `http-request wait-for-body`.
+    pub(super) async fn wait_for_request_body(
+        &mut self,
+        time: Option<Duration>,
+        at_least: usize,
+    ) -> Result<(), Stop> {
+        match self.buffer_request(time, at_least).await {
+            Buffered::TimedOut => {
+                self.exchange.times.request = None;
+                if self.was_killed() {
+                    return Err(self.finish_killed());
+                }
+                self.close = true;
+                return Err(self.fail(Cause::ClientTimeout, Phase::Request, 408));
+            }
+            // The client has disconnected, but keep running the rules so that the log shows the selected
+            // backend.
+            Buffered::Ended | Buffered::Failed => self.body = RequestBody::Aborted,
+            // An invalid body is rejected later, when it is forwarded.
+            Buffered::Whole | Buffered::Part | Buffered::Broken => {}
+        }
+        // The request time includes the wait for the body.
+        self.exchange.times.request = Some(clock::now());
+        self.exchange.request_room = self.room(self.exchange.request.counted_size(), &self.work.client);
+        Ok(())
+    }
+
+    /// Implements `http-response wait-for-body`.
+    pub(super) async fn wait_for_response_body(
+        &mut self,
+        time: Duration,
+        at_least: usize,
+        source: &mut Source,
+    ) -> Result<(), Stop> {
+        self.set_stage(Stage::Data);
+        match self.buffer(Some(time), at_least, Some(source)).await {
+            Buffered::TimedOut if self.was_killed() => return Err(self.finish_killed()),
+            Buffered::TimedOut => return Err(self.fail(Cause::ServerTimeout, Phase::Headers, 504)),
+            Buffered::Broken => {
+                self.exchange.times.response = None;
+                return Err(self.fail(Cause::Proxy, Phase::Headers, 502));
+            }
+            // A truncated body is detected later, when it is forwarded.
+            Buffered::Whole | Buffered::Part | Buffered::Ended | Buffered::Failed => {}
+        }
+        self.exchange.response_room = self.room(self.exchange.response.counted_size(), &self.work.server);
+        Ok(())
+    }
+
+    /// Computes how many bytes rules may add to a head of `head_size` bytes whose body is in `buffer`.
+    #[inline]
+    pub(super) fn room(&self, head_size: u64, buffer: &Buffer) -> Room {
+        let plan = &self.client.plan;
+        Room::new(
+            plan.bufsize,
+            plan.maxrewrite,
+            usize::try_from(head_size).unwrap_or(usize::MAX),
+            buffer.len(),
+        )
+    }
+}

@@ -1,0 +1,194 @@
+//! Measuring, decoding and discarding the part of a body that is in a read buffer.
+
+use lb_wire::http::h1::{Body, BodyError, Progress, chunk_header, write_trailers};
+use lb_wire::http::message::Framing;
+use lb_wire::net::Buffer;
+
+/// Outcome of buffering a body.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Buffered {
+    /// The body is complete.
+    Whole,
+    /// The body is incomplete, but the buffer is full or the `at-least` size has been reached.
+    Part,
+    /// The sender closed before the end of the body.
+    Ended,
+    /// The transport failed before the end of the body.
+    Failed,
+    /// The timeout expired before the end of the body.
+    TimedOut,
+    /// The chunked encoding is invalid.
+    Broken,
+}
+
+/// Returns the outcome of buffering a body, or `None` if more data should be read.
+pub(super) fn buffering_outcome(framing: Framing, buffer: &mut Buffer) -> Option<Buffered> {
+    let mut body = Body::new(framing);
+    if body.is_done() {
+        return Some(Buffered::Whole);
+    }
+    match scan_body(&mut body, buffer) {
+        Ok(Some(_)) => Some(Buffered::Whole),
+        Ok(None) if !buffer.is_full() => None,
+        Ok(None) if framing == Framing::Chunked && join_chunks(buffer) => None,
+        Ok(None) => Some(Buffered::Part),
+        Err(_) => Some(Buffered::Broken),
+    }
+}
+
+/// Copies the payload of the buffered body into `payload`, without its framing.
+pub(super) fn copy_data(framing: Framing, buffer: &Buffer, payload: &mut Vec<u8>) {
+    let (mut body, mut at) = (Body::new(framing), 0);
+    payload.clear();
+    loop {
+        match body.step(buffer.slice(at..buffer.len())) {
+            Ok(Progress::Skip(n)) => at += n,
+            Ok(Progress::Data(n)) => {
+                payload.extend_from_slice(buffer.slice(at..at + n));
+                at += n;
+            }
+            Ok(Progress::End(..) | Progress::More) | Err(_) => return,
+        }
+    }
+}
+
+/// Scans a buffered body without consuming it. Returns its length including framing, or `None` if
+/// it is incomplete.
+///
+/// # Errors
+/// Fails if the chunked encoding or the trailers are invalid.
+pub(super) fn scan_body(body: &mut Body, buffer: &Buffer) -> Result<Option<usize>, BodyError> {
+    let mut at = 0;
+    loop {
+        match body.step(buffer.slice(at..buffer.len()))? {
+            Progress::Skip(n) => at += n,
+            Progress::Data(n) => {
+                at += n;
+                if body.is_done() {
+                    return Ok(Some(at));
+                }
+            }
+            Progress::End(lines, blank) => {
+                write_trailers(buffer.slice(at..at + lines), &mut Vec::new())?;
+                return Ok(Some(at + lines + blank));
+            }
+            Progress::More => return Ok(None),
+        }
+    }
+}
+
+/// Buffered body chunks are merged into one only if that frees at least this many bytes.
+const MIN_JOIN_GAIN: usize = 64;
+
+/// Merges the buffered chunks of an incomplete body into one chunk. This removes their framing and makes room
+/// for more payload for rules to inspect. Returns `false` if too little space would be freed.
+fn join_chunks(buffer: &mut Buffer) -> bool {
+    let (mut body, mut at, mut data) = (Body::new(Framing::Chunked), 0, Vec::new());
+    loop {
+        match body.step(buffer.slice(at..buffer.len())) {
+            Ok(Progress::Skip(n)) => at += n,
+            Ok(Progress::Data(n)) => {
+                data.extend_from_slice(buffer.slice(at..at + n));
+                at += n;
+            }
+            Ok(Progress::More) => break,
+            Ok(Progress::End(..)) | Err(_) => return false,
+        }
+    }
+    // The last chunk may be only partly received. In that case, add its missing bytes to the merged chunk's
+    // size. Also omit the closing CRLF, which the sender will send after those bytes.
+    let left = body.left_of_chunk();
+    let size = usize::try_from(left.unwrap_or(0)).ok().and_then(|left| left.checked_add(data.len()));
+    let Some(size) = size.filter(|_| !data.is_empty()) else { return false };
+    let mut joined = Vec::with_capacity(buffer.len());
+    chunk_header(size, &mut joined);
+    joined.extend_from_slice(&data);
+    if left.is_none() {
+        joined.extend_from_slice(b"\r\n");
+    }
+    joined.extend_from_slice(buffer.slice(at..buffer.len()));
+    if joined.len() + MIN_JOIN_GAIN > buffer.len() {
+        return false;
+    }
+    buffer.clear();
+    buffer.fill(&joined);
+    true
+}
+
+/// Returns a framing for the complete payload in `buffer`. If there are `trailers` and they fit, the body is
+/// rewritten in chunked encoding, which can carry them.
+pub(super) fn delimit(buffer: &mut Buffer, trailers: &[u8]) -> Framing {
+    let length = Framing::Length(buffer.len() as u64);
+    if trailers.is_empty() {
+        return length;
+    }
+    let mut body = Vec::new();
+    if !buffer.is_empty() {
+        chunk_header(buffer.len(), &mut body);
+        body.extend([buffer.filled(), b"\r\n"].concat());
+    }
+    body.extend([b"0\r\n", trailers, b"\r\n"].concat());
+    if body.len() > buffer.capacity() {
+        return length;
+    }
+    buffer.clear();
+    buffer.fill(&body);
+    Framing::Chunked
+}
+
+/// Discards a completely buffered body. Returns `false` if it is incomplete.
+pub(super) fn drain_buffered(body: &mut Body, buffer: &mut Buffer) -> bool {
+    match scan_body(body, buffer) {
+        Ok(Some(length)) => {
+            buffer.consume(length);
+            true
+        }
+        Ok(None) | Err(_) => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    /// Decodes the payload of a possibly incomplete chunked body.
+    fn text(bytes: &[u8]) -> Vec<u8> {
+        let (mut body, mut at, mut text) = (Body::new(Framing::Chunked), 0, Vec::new());
+        loop {
+            match body.step(bytes.get(at..).unwrap_or_default()) {
+                Ok(Progress::Skip(n)) => at += n,
+                Ok(Progress::Data(n)) => {
+                    text.extend_from_slice(&bytes[at..at + n]);
+                    at += n;
+                }
+                Ok(_) => return text,
+                Err(_) => return b"broken".to_vec(),
+            }
+        }
+    }
+
+    #[test]
+    fn a_delimited_body_keeps_its_trailers() {
+        let mut buffer = Buffer::new(32);
+        buffer.fill(b"abc");
+        assert_eq!(delimit(&mut buffer, b""), Framing::Length(3));
+        assert_eq!(delimit(&mut buffer, b"x: y\r\n"), Framing::Chunked);
+        assert_eq!(buffer.filled(), b"3\r\nabc\r\n0\r\nx: y\r\n\r\n");
+    }
+
+    proptest! {
+        #[test]
+        fn joining_chunks_preserves_the_payload(chunks in proptest::collection::vec("[a-z]{1,9}", 1..60), cut in 0..600_usize) {
+            let mut whole: Vec<u8> = chunks.iter().flat_map(|chunk| format!("{:x}\r\n{chunk}\r\n", chunk.len()).into_bytes()).collect();
+            whole.extend_from_slice(b"0\r\n\r\n");
+            let (first, rest) = whole.split_at(cut.min(whole.len() - 6));
+            let mut buffer = Buffer::new(first.len().max(1));
+            buffer.fill(first);
+            let gained = join_chunks(&mut buffer);
+            prop_assert_eq!(gained, !buffer.is_full() && !first.is_empty());
+            let all = [buffer.filled(), rest].concat();
+            prop_assert_eq!(text(&all), chunks.concat().into_bytes());
+        }
+    }
+}

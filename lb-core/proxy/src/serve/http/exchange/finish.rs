@@ -1,0 +1,143 @@
+//! End of an exchange: statistics and the log line.
+
+use super::{Run, Stop};
+use crate::base::table::Event;
+use crate::model::exchange::{Cause, Phase};
+use crate::model::proxy::ProxyCounters;
+use lb_wire::clock;
+use std::time::Instant;
+
+impl Run<'_> {
+    /// Counts a request whose head is complete.
+    pub(super) fn count_request(&mut self) {
+        let counters = self.exchange.frontend.stats.counters.mine();
+        counters.req_tot.inc();
+        counters.req_rate.add(1, clock::at(self.exchange.times.first_byte));
+    }
+
+    /// Counts an invalid or incomplete request.
+    pub(super) fn count_bad_request(&mut self) {
+        let counters = self.exchange.frontend.stats.counters.mine();
+        counters.req_tot.inc();
+        counters.req_rate.add(1, clock::at(self.exchange.times.first_byte));
+        counters.ereq.inc();
+        self.exchange.count_tracked(&[(Event::Request, 1), (Event::Error, 1)]);
+        self.exchange.session.listener.count(|counters| counters.ereq.inc());
+        counters.count_status(self.exchange.response.status);
+    }
+
+    /// Counts a denial by a rule: as a denied response if `phase` is `Phase::Headers`, otherwise as a denied
+    /// request.
+    pub(super) fn count_denied(&mut self, phase: Phase) {
+        let count = |counters: &ProxyCounters| match phase {
+            Phase::Headers => counters.dresp.inc(),
+            _ => counters.dreq.inc(),
+        };
+        if phase != Phase::Headers {
+            self.exchange.count_tracked(&[(Event::Error, 1)]);
+        }
+        count(self.exchange.frontend.stats.counters.mine());
+        self.exchange.session.listener.count(count);
+        if let Some(backend) = &self.exchange.backend {
+            count(backend.stats.counters.mine());
+        }
+        if let Some(server) = self.exchange.server.as_ref().filter(|_| phase == Phase::Headers) {
+            count(server.counters.mine());
+        }
+    }
+
+    /// Counts the finished exchange and writes its log line.
+    pub(super) fn finish(&mut self) {
+        self.exchange.end_filters();
+        let now = clock::now();
+        let exchange = &self.exchange;
+        let (bytes_in, bytes_out) = self.meter.uncounted(exchange.bytes_in, exchange.bytes_out);
+        let traffic = |counters: &ProxyCounters| {
+            counters.bin.add(bytes_in);
+            counters.bout.add(bytes_out);
+        };
+        let counters = exchange.frontend.stats.counters.mine();
+        traffic(counters);
+        if self.client.link.is_multiplexed() {
+            counters.protocols().count_multiplexed(bytes_in, bytes_out);
+        }
+        exchange.session.listener.count(traffic);
+        counters.count_status(exchange.status());
+        exchange.count_tracked(&[(Event::BytesIn, bytes_in), (Event::BytesOut, bytes_out)]);
+        let spent = exchange.times.stage_times(now);
+        if let Some(backend) = &exchange.backend {
+            let counters = backend.stats.counters.mine();
+            traffic(counters);
+            counters.count_status(exchange.status());
+            spent.count(counters);
+        }
+        if let Some(server) = &exchange.server {
+            let counters = server.counters.mine();
+            traffic(counters);
+            spent.count(counters);
+        }
+        // Decrement the backend's session count before logging, so that the logged connection counts
+        // exclude this exchange.
+        self.in_backend = None;
+        self.log_at(now);
+    }
+
+    /// Ends an exchange that was killed, for example by `shutdown session`. Closes the connection without a
+    /// response.
+    pub(super) fn finish_killed(&mut self) -> Stop {
+        self.terminate(Cause::Killed, Phase::Done);
+        self.exchange.response.clear();
+        self.exchange.bytes_out = 0;
+        self.close = true;
+        self.finish();
+        Stop::Closed
+    }
+
+    /// Ends an exchange whose client disconnected.
+    pub(super) fn finish_aborted(&mut self, phase: Phase) -> Stop {
+        self.count_client_abort();
+        self.close = true;
+        self.terminate(Cause::Client, phase);
+        self.finish();
+        Stop::Closed
+    }
+
+    pub(super) fn count_client_abort(&mut self) {
+        self.exchange.frontend.stats.counters.mine().cli_abrt.inc();
+        if let Some(backend) = &self.exchange.backend {
+            backend.stats.counters.mine().cli_abrt.inc();
+        }
+    }
+
+    /// Counts a server's response, before rules modify it.
+    pub(super) fn count_response(&mut self) {
+        self.exchange.server_connection.status = self.exchange.response.status;
+        if let Some(server) = &self.exchange.server {
+            let counters = server.counters.mine();
+            counters.req_tot.inc();
+            counters.count_status(self.exchange.response.status);
+        }
+        self.exchange.count_fault();
+    }
+
+    /// Writes the log line, with the current time as the end of the exchange.
+    pub(super) fn log(&mut self) {
+        self.log_at(clock::now());
+    }
+
+    /// Writes the log line before the response body is transferred (`option logasap`).
+    pub(super) fn log_early(&mut self) {
+        let head = self.exchange.response.weight;
+        self.exchange.bytes_out += head;
+        self.log();
+        self.exchange.bytes_out -= head;
+        self.logged = true;
+    }
+
+    fn log_at(&mut self, now: Instant) {
+        if self.logged {
+            return;
+        }
+        crate::model::log::emit(&self.exchange, now, &mut self.work.out);
+    }
+}

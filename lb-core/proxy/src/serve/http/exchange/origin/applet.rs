@@ -1,0 +1,233 @@
+//! Runs a service that streams the request and response bodies ([`Applet`]).
+
+use super::Local;
+use crate::model::exchange::{Cause, Exchange, Phase};
+use crate::model::service::{Applet, AppletIo};
+use crate::serve::http::exchange::{Run, Stop};
+use crate::serve::http::relay::{Pump, PumpError, Waiting};
+use bytes::Bytes;
+use lb_wire::clock;
+use lb_wire::http::message::{Framing, Method};
+use lb_wire::http::{End, HeaderId};
+use std::future::poll_fn;
+use std::io::{self, IoSlice};
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+/// Maximum number of bytes that are added to an applet's input at a time.
+const MAX_INPUT: usize = 16_384;
+/// Time for which an applet may produce a body that the response cannot have. It may be streaming without end.
+const MAX_DISCARD_TIME: Duration = Duration::from_millis(500);
+
+/// An applet and the progress of its two bodies.
+pub(crate) struct Running {
+    applet: Box<dyn Applet>,
+    io: AppletIo,
+    /// Whether the applet succeeded, once it has finished.
+    outcome: Option<bool>,
+    /// Number of response bytes that `Content-Length` still promises.
+    remaining: Option<u64>,
+}
+
+impl Running {
+    /// Polls the applet. Returns whether it has produced something, finished, or started to wait for input.
+    pub(crate) fn step(&mut self, cx: &mut Context<'_>, exchange: &mut Exchange) -> bool {
+        if self.outcome.is_some() {
+            return false;
+        }
+        let wanted_input = std::mem::take(&mut self.io.wants_input);
+        if let Poll::Ready(succeeded) = self.applet.poll(cx, &mut self.io, exchange) {
+            self.outcome = Some(succeeded);
+        }
+        self.outcome.is_some() || !self.io.output.is_empty() || (self.io.wants_input && !wanted_input)
+    }
+
+    /// Takes the output. Output beyond `Content-Length` fails the applet instead.
+    pub(crate) fn take_output(&mut self) -> Bytes {
+        let output = std::mem::take(&mut self.io.output);
+        if let Some(remaining) = &mut self.remaining {
+            let Some(rest) = remaining.checked_sub(output.len() as u64) else {
+                self.outcome = Some(false);
+                return Bytes::new();
+            };
+            *remaining = rest;
+        }
+        output.into()
+    }
+
+    /// Returns whether the applet has finished with a body of the promised length.
+    pub(crate) fn is_complete(&self) -> bool {
+        self.outcome == Some(true) && self.remaining.is_none_or(|remaining| remaining == 0)
+    }
+}
+
+/// `Pending` registers no waker, because the applet runs in the caller's task: [`Running::step`] reports when to
+/// try again.
+impl End for Running {
+    /// Polls for the end of the body, whose bytes come from [`Running::take_output`].
+    fn poll_read(&mut self, _: &mut Context<'_>, _: &mut [u8]) -> Poll<io::Result<usize>> {
+        match self.outcome {
+            None => Poll::Pending,
+            Some(_) if self.is_complete() => Poll::Ready(Ok(0)),
+            Some(_) => Poll::Ready(Err(io::ErrorKind::UnexpectedEof.into())),
+        }
+    }
+
+    fn poll_write(&mut self, _: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        if self.outcome.is_some() {
+            return Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()));
+        }
+        if !std::mem::take(&mut self.io.wants_input) {
+            return Poll::Pending;
+        }
+        let bytes = bytes.get(..MAX_INPUT).unwrap_or(bytes);
+        self.io.input.extend_from_slice(bytes);
+        Poll::Ready(Ok(bytes.len()))
+    }
+
+    fn poll_write_vectored(
+        &mut self,
+        cx: &mut Context<'_>,
+        parts: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        self.poll_write(cx, parts.iter().find(|part| !part.is_empty()).map_or(&[], |part| part))
+    }
+
+    fn acknowledge(&self) {}
+
+    fn finish(&mut self, _: &[u8]) {
+        self.io.has_input_ended = true;
+    }
+}
+
+impl Run<'_> {
+    /// Runs an applet until it has produced a response head.
+    pub(crate) async fn open_applet(
+        &mut self,
+        name: &'static str,
+        applet: Box<dyn Applet>,
+    ) -> Result<Local, Stop> {
+        self.intercept(name);
+        if self.exchange.filters.is_some() {
+            self.filter_request()?;
+        }
+        let framing = self.request_framing();
+        if framing != Framing::None && self.connection.expect_continue && self.send_continue().await.is_err()
+        {
+            return Err(self.finish_aborted(Phase::Request));
+        }
+        let mut upload = (framing != Framing::None).then(|| {
+            let mut upload = Box::new(Pump::new(framing, false, Vec::new(), clock::now()).keeping_surplus());
+            if let Some(filters) = self.upload.as_mut().and_then(|upload| upload.body.take()) {
+                upload.set_filters(filters);
+            }
+            upload
+        });
+        let has_input_ended = upload.as_ref().is_none_or(|upload| upload.is_done());
+        let io = AppletIo { has_input_ended, ..AppletIo::default() };
+        let mut running = Box::new(Running { applet, io, outcome: None, remaining: None });
+        self.run_applet(&mut running, upload.as_deref_mut()).await?;
+        self.exchange.times.response = Some(clock::now());
+        let Some(head) = running.io.head.take().filter(|_| running.outcome != Some(false)) else {
+            // As in HAProxy, the error page of a failed applet is logged as its response.
+            return Err(self.fail(Cause::Local, Phase::Request, 500));
+        };
+        head.write(&mut self.exchange.response);
+        let length = self.exchange.response.headers.first_of(HeaderId::ContentLength);
+        running.remaining = length.and_then(|text| str::from_utf8(text).ok()?.parse().ok());
+        match running.remaining {
+            None => self.frame_unknown_length(),
+            Some(0) => {}
+            Some(length) => self.exchange.response.framing = Framing::Length(length),
+        }
+        let has_body = self.original_method != Method::Head
+            && !matches!(head.status, ..200 | 204 | 304)
+            && running.remaining != Some(0);
+        // Without a body, nothing would poll the applet after the head, so let it finish first.
+        if !has_body {
+            self.run_applet(&mut running, upload.as_deref_mut()).await?;
+            let rest = self.discard_output(&mut running, upload.as_deref_mut());
+            Box::pin(tokio::time::timeout(MAX_DISCARD_TIME, rest)).await.unwrap_or(Ok(()))?;
+        }
+        Ok(Local::applet(running, upload))
+    }
+
+    /// Runs the applet to its end.
+    async fn discard_output(
+        &mut self,
+        running: &mut Running,
+        mut upload: Option<&mut Pump>,
+    ) -> Result<(), Stop> {
+        while running.outcome.is_none() {
+            running.take_output();
+            tokio::task::yield_now().await;
+            self.run_applet(running, upload.as_deref_mut()).await?;
+        }
+        Ok(())
+    }
+
+    /// Polls the applet, and feeds it the request body, until it has a head or output, or has finished.
+    async fn run_applet(&mut self, running: &mut Running, mut upload: Option<&mut Pump>) -> Result<(), Stop> {
+        let started = clock::now();
+        let result = poll_fn(|cx| self.poll_applet(cx, running, upload.as_deref_mut(), started)).await;
+        if let Some(upload) = upload {
+            self.record_upload(upload);
+        }
+        let Err(cause) = result else { return Ok(()) };
+        self.exchange.times.response = None;
+        self.exchange.termination = Default::default();
+        self.apply_abort_verdict()?;
+        self.close = true;
+        Err(match cause {
+            Cause::Killed => self.finish_killed(),
+            Cause::Client => self.finish_aborted(Phase::Headers),
+            Cause::ClientTimeout => self.fail(cause, Phase::Headers, 408),
+            Cause::ServerTimeout => self.fail(cause, Phase::Headers, 504),
+            _ => self.fail(cause, Phase::Headers, 400),
+        })
+    }
+
+    fn poll_applet(
+        &mut self,
+        cx: &mut Context<'_>,
+        running: &mut Running,
+        mut upload: Option<&mut Pump>,
+        started: std::time::Instant,
+    ) -> Poll<Result<(), Cause>> {
+        // A client that has only closed its sending side still reads the response.
+        let is_gone = self.poll_client_gone(cx, false);
+        let (client, exchange) = (&mut *self.client, &mut self.exchange);
+        loop {
+            if let Some(upload) = &mut upload {
+                _ = upload
+                    .poll_upload(cx, exchange, &mut client.link, &mut self.work.client, running)
+                    .map_err(|error| match error {
+                        PumpError::Malformed | PumpError::Aborted => Cause::Proxy,
+                        _ => Cause::Client,
+                    })?;
+            }
+            if running.outcome.is_some() || running.io.head.is_some() || !running.io.output.is_empty() {
+                return Poll::Ready(Ok(()));
+            }
+            if !running.step(cx, exchange) && running.io.head.is_none() {
+                break;
+            }
+        }
+        let since = upload.as_ref().map_or(started, |upload| upload.last_progress.max(started));
+        let (timeout, cause) = match upload
+            .filter(|upload| !upload.is_done() && upload.waiting == Waiting::Read)
+        {
+            Some(upload) => {
+                (exchange.client_timeout().filter(|_| !upload.is_throttled()), Cause::ClientTimeout)
+            }
+            None => {
+                (exchange.backend.as_ref().and_then(|one| exchange.server_timeout(one)), Cause::ServerTimeout)
+            }
+        };
+        client.deadline.after(since, timeout);
+        if client.deadline.poll(cx) {
+            return Poll::Ready(Err(if client.deadline.was_cut() { Cause::Killed } else { cause }));
+        }
+        if is_gone { Poll::Ready(Err(Cause::Client)) } else { Poll::Pending }
+    }
+}

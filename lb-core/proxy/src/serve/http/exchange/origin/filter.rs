@@ -1,0 +1,75 @@
+//! Responses that a filter supplies, such as a cache hit or a stale copy in place of a server's error.
+
+use super::{Local, Origin, Source};
+use crate::model::exchange::{Cause, Phase};
+use crate::model::filter::Event;
+use crate::model::filter::{LocalResponse, ServerOutcome, Side};
+use crate::serve::http::exchange::{Run, Stop};
+use crate::upstream::shared;
+use lb_wire::http::message::Framing;
+use lb_wire::http::{HeaderId, HeaderKey, Link};
+use std::sync::LazyLock;
+
+static CONTENT_LENGTH: LazyLock<HeaderKey> = LazyLock::new(|| HeaderKey::new(b"content-length"));
+
+impl Run<'_> {
+    /// Uses a filter's response instead of forwarding the request.
+    pub(crate) fn open_filter_response(&mut self, response: LocalResponse, source: &mut Source) -> Origin {
+        self.intercept(response.name);
+        self.exchange.filter_head(Side::Request);
+        self.count_response();
+        self.substitute(response, source)
+    }
+
+    /// Lets the filters replace the server's response.
+    #[inline(never)]
+    pub(crate) fn offer_response(&mut self, source: &mut Source) -> Origin {
+        if let Source::Server(forwarded) = source {
+            self.exchange.server_connection.is_authenticated = self.has_connection_auth
+                || matches!((&forwarded.upstream.io, &self.exchange.server), (Link::Stream(stream), Some(server))
+                    if shared::is_authenticated(server, stream));
+            if forwarded.upload.is_done() {
+                self.exchange.fire(&[Event::HttpEndRequest]);
+            }
+        }
+        let framing = self.exchange.response.framing;
+        let Some(response) = self.exchange.filter_outcome(ServerOutcome::Response) else {
+            return Origin::Server;
+        };
+        self.discard_body(source, framing);
+        self.substitute(response, source)
+    }
+
+    /// Lets the filters supply a response after no server gave one. Falls back to the error page for `status`.
+    pub(crate) fn server_failed(
+        &mut self,
+        cause: Cause,
+        phase: Phase,
+        status: u16,
+        source: &mut Source,
+    ) -> Result<Origin, Stop> {
+        self.terminate(cause, phase);
+        match self.exchange.filter_outcome(ServerOutcome::Failure) {
+            Some(response) => Ok(self.substitute(response, source)),
+            None => Err(self.fail(cause, phase, status)),
+        }
+    }
+
+    /// Completes the head that a filter has written to `exchange.response`.
+    pub(super) fn substitute(
+        &mut self,
+        LocalResponse { name, body }: LocalResponse,
+        source: &mut Source,
+    ) -> Origin {
+        self.exchange.service = Some(name);
+        let response = &mut self.exchange.response;
+        response.headers.remove_of(HeaderId::TransferEncoding);
+        response.headers.remove_of(HeaderId::ContentLength);
+        if !matches!(response.status, ..200 | 204 | 304) {
+            response.headers.append_key(&CONTENT_LENGTH, itoa::Buffer::new().format(body.len()).as_bytes());
+        }
+        response.framing = if body.is_empty() { Framing::None } else { Framing::Length(body.len() as u64) };
+        *source = Source::Local(Local::whole(body));
+        Origin::Service
+    }
+}

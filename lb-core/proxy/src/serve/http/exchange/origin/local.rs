@@ -1,0 +1,132 @@
+//! A response body that is produced inside lb. The relay reads it like a server's stream, whose EOF ends the body.
+
+use super::Peer;
+use super::applet::Running;
+use crate::model::exchange::Exchange;
+use crate::model::service::{PIECE, Pieces};
+use crate::serve::http::relay::Pump;
+use bytes::{Buf, Bytes};
+use lb_wire::http::End;
+use std::io::{self, IoSlice};
+use std::pin::pin;
+use std::task::{Context, Poll};
+
+/// Number of reads after which other connections get a turn. Neither these reads nor writes to a fast client block.
+const READS_PER_TURN: u8 = 4;
+
+/// The source of a response from a service or filter.
+#[derive(Default)]
+pub(crate) struct Local {
+    pub(crate) body: LocalBody,
+    /// The transfer of the request body to an applet.
+    pub(crate) upload: Option<Box<Pump>>,
+}
+
+#[derive(Default)]
+pub(crate) struct LocalBody {
+    /// Bytes that have been produced but not read.
+    pub(crate) ready: Bytes,
+    /// `None` once the body is complete.
+    producer: Option<Producer>,
+    reads: u8,
+}
+
+enum Producer {
+    Pieces(Box<dyn Pieces>),
+    Applet(Box<Running>),
+}
+
+impl Local {
+    pub(crate) fn whole(ready: Bytes) -> Self {
+        Self { body: LocalBody { ready, producer: None, reads: 0 }, upload: None }
+    }
+
+    pub(crate) fn pieces(pieces: Box<dyn Pieces>) -> Self {
+        Self {
+            body: LocalBody { producer: Some(Producer::Pieces(pieces)), ..LocalBody::default() },
+            upload: None,
+        }
+    }
+
+    pub(crate) fn applet(mut running: Box<Running>, upload: Option<Box<Pump>>) -> Self {
+        let ready = running.take_output();
+        let producer = (!running.is_complete()).then_some(Producer::Applet(running));
+        Self { body: LocalBody { ready, producer, reads: 0 }, upload }
+    }
+}
+
+impl LocalBody {
+    /// Returns whether `ready` holds the rest of the body.
+    pub(crate) fn is_complete(&self) -> bool {
+        self.producer.is_none()
+    }
+
+    fn applet(&mut self) -> Option<&mut Running> {
+        if let Some(Producer::Applet(running)) = &mut self.producer { Some(running) } else { None }
+    }
+}
+
+impl Peer for LocalBody {
+    const IS_LOCAL: bool = true;
+
+    fn drive(&mut self, cx: &mut Context<'_>, exchange: &mut Exchange) -> bool {
+        let is_drained = self.ready.is_empty();
+        let Some(running) = self.applet().filter(|_| is_drained) else { return false };
+        let has_progressed = running.step(cx, exchange);
+        self.ready = running.take_output();
+        has_progressed
+    }
+}
+
+impl End for LocalBody {
+    fn poll_read(&mut self, cx: &mut Context<'_>, space: &mut [u8]) -> Poll<io::Result<usize>> {
+        loop {
+            match &mut self.producer {
+                _ if !self.ready.is_empty() => {}
+                None => return Poll::Ready(Ok(0)),
+                Some(Producer::Applet(running)) => return running.poll_read(cx, space),
+                Some(Producer::Pieces(pieces)) => {
+                    let mut piece = String::with_capacity(2 * PIECE);
+                    if !pieces.next(&mut piece) {
+                        self.producer = None;
+                    }
+                    self.ready = piece.into();
+                }
+            }
+            self.reads = (self.reads + 1) % (READS_PER_TURN + 1);
+            if self.reads == 0 {
+                // Unlike waking the task directly, this lets the runtime poll the sockets first.
+                _ = pin!(tokio::task::yield_now()).poll(cx);
+                return Poll::Pending;
+            }
+            if !self.ready.is_empty() {
+                let length = self.ready.len().min(space.len());
+                self.ready.copy_to_slice(&mut space[..length]);
+                return Poll::Ready(Ok(length));
+            }
+        }
+    }
+
+    fn poll_write(&mut self, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        self.poll_write_vectored(cx, &[IoSlice::new(bytes)])
+    }
+
+    fn poll_write_vectored(
+        &mut self,
+        cx: &mut Context<'_>,
+        parts: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        match self.applet() {
+            Some(running) => running.poll_write_vectored(cx, parts),
+            None => Poll::Ready(Err(io::ErrorKind::BrokenPipe.into())),
+        }
+    }
+
+    fn acknowledge(&self) {}
+
+    fn finish(&mut self, trailers: &[u8]) {
+        if let Some(running) = self.applet() {
+            running.finish(trailers);
+        }
+    }
+}

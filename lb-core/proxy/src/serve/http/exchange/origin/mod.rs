@@ -1,0 +1,69 @@
+//! The origins of a response. Each writes a head to `exchange.response` and provides a [`Source`] of the body.
+
+mod applet;
+mod filter;
+mod local;
+mod release;
+mod reply;
+mod server;
+mod service;
+mod transfer;
+
+pub(super) use local::Local;
+pub(super) use server::{Forwarded, aborts_on_close, unix_seconds};
+
+use crate::model::exchange::Exchange;
+use crate::serve::http::relay::Pump;
+use lb_wire::http::{End, Link};
+use std::task::Context;
+
+/// The kind of origin, which determines the steps that a response head passes (`response::head`).
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Origin {
+    /// An HTTP or FastCGI server.
+    Server,
+    /// A service, or a filter such as the cache.
+    Service,
+    /// A service that is exempt from `http-response` rules, such as the statistics page.
+    UnruledService,
+}
+
+/// The source of a response body.
+#[allow(clippy::large_enum_variant)] // a box would cost an allocation per forwarded request
+pub(super) enum Source {
+    Server(Forwarded),
+    Local(Local),
+}
+
+impl Default for Source {
+    #[inline]
+    fn default() -> Self {
+        Self::Local(Local::default())
+    }
+}
+
+impl Source {
+    /// Returns the transfer of the request body, if the origin reads it.
+    pub(super) fn upload(&mut self) -> Option<&mut Pump> {
+        match self {
+            Self::Server(server) => Some(&mut server.upload),
+            Self::Local(local) => local.upload.as_deref_mut(),
+        }
+    }
+}
+
+/// The far end of the body relay, which receives the request body and sends the response body.
+pub(super) trait Peer: End {
+    /// Whether the peer runs inside lb.
+    const IS_LOCAL: bool;
+
+    /// Runs a local peer until it has to wait. Returns whether a read or write that was pending can now proceed.
+    #[inline]
+    fn drive(&mut self, _: &mut Context<'_>, _: &mut Exchange) -> bool {
+        false
+    }
+}
+
+impl Peer for Link {
+    const IS_LOCAL: bool = false;
+}

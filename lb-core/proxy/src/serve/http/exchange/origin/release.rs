@@ -1,0 +1,94 @@
+//! Gives up an origin, and keeps its server connection for reuse where that is safe.
+
+use super::{Forwarded, Source};
+use crate::model::proxy::Backend;
+use crate::serve::http::exchange::Run;
+use crate::serve::http::exchange::buffering::drain_buffered;
+use crate::upstream::connection::{Private, Upstream};
+use crate::upstream::{pool, shared};
+use haproxy_cfg_parser::model::HttpReuse;
+use lb_wire::clock;
+use lb_wire::http::Link;
+use lb_wire::http::h1::Body;
+use lb_wire::http::message::Framing;
+
+impl Run<'_> {
+    /// Discards a response that a local reply replaces. As in HAProxy, a server's discarded bytes are counted as
+    /// sent to the client.
+    pub(crate) fn discard_response(&mut self, source: &mut Source) {
+        if let Some(upload) = source.upload() {
+            self.record_upload(upload);
+        }
+        if let Source::Server(_) = source {
+            let (framing, head) = (self.exchange.response.framing, self.exchange.response.weight);
+            self.exchange.bytes_out += head + self.discard_body(source, framing);
+        }
+    }
+
+    /// Releases a server without forwarding the response body, whose head declared `framing`. Returns the number
+    /// of body bytes that had arrived.
+    pub(crate) fn discard_body(&mut self, source: &mut Source, framing: Framing) -> u64 {
+        let waiting = self.work.server.len();
+        let is_whole = drain_buffered(&mut Body::new(framing), &mut self.work.server);
+        let body = waiting - if is_whole { self.work.server.len() } else { 0 };
+        self.release_server(source, is_whole);
+        body as u64
+    }
+
+    /// Closes the server connection, or keeps it if the request was sent and the response `is_whole`.
+    #[inline]
+    pub(crate) fn release_server(&mut self, source: &mut Source, is_whole: bool) {
+        if let Source::Server(Forwarded { backend, upstream, upload, connection, .. }) =
+            std::mem::take(source)
+            && is_whole
+            && upload.is_done()
+            && !(connection.close || connection.upgrade || self.connection.doubtful)
+        {
+            self.keep_server(&backend, *upstream);
+        }
+    }
+
+    /// Keeps the server connection for reuse if the configuration allows it.
+    fn keep_server(&mut self, backend: &Backend, mut upstream: Upstream) {
+        if let (Link::Stream(stream), Some(server)) = (&upstream.io, &self.exchange.server) {
+            let Some(carrier) = stream.carrier() else {
+                return shared::mark_proven(server, stream, self.has_connection_auth);
+            };
+            let Some(io) = carrier.release() else { return };
+            upstream.io = Link::Own(io);
+        }
+        // Bytes after the body belong to no request, so the connection is unsafe to reuse.
+        if self.server_closes || !self.work.server.is_empty() {
+            return;
+        }
+        let Upstream { tie, io: Link::Own(io), in_use, slot, reused } = upstream else { return };
+        drop(tie);
+        let Some(server) = slot.server().cloned() else { return };
+        // `slot` is released only after the connection is in the pool, so that `strict-maxconn` always counts it.
+        if server.is_single_use() || self.exchange.server_marking.is_set() {
+            return;
+        }
+        // A server connection that carries the client's identity, in a PROXY header or its source address, is
+        // reserved for that client unless `http-reuse always` is set.
+        //
+        // HTTP/2 clients are an exception, because they would exceed the limit on reserved connections. Their
+        // server connections go to the shared pool, under a key that includes the client's identity.
+        let is_private = server.presents_client()
+            && backend.http_reuse != HttpReuse::Always
+            && !self.client.link.is_multiplexed();
+        let name = self.reuse_key.take();
+        if self.has_connection_auth || backend.http_reuse == HttpReuse::Never || is_private {
+            let is_needed = self.has_connection_auth && server.way.speech.gateway.is_none();
+            if server.way.has_strict_maxconn && !is_needed {
+                return;
+            }
+            let limit =
+                self.exchange.frontend.extras.as_ref().and_then(|extras| extras.max_private_connections);
+            let connection = Private { server, io, moves: in_use.moves() };
+            let private = self.client.private.get_or_insert_default();
+            private.put(connection, self.has_connection_auth, name.unwrap_or_default(), limit);
+        } else {
+            pool::release_named(&server, in_use, io, reused, clock::now(), name);
+        }
+    }
+}

@@ -1,0 +1,60 @@
+//! Local replies: error pages, the responses of rules, `monitor-uri` and `redir`.
+
+use crate::base::http::message::Message;
+use crate::model::exchange::{Cause, Phase};
+use crate::model::rule::{Reply, error_reply};
+use crate::serve::http::exchange::{Run, Stop};
+use crate::upstream::selection::NoConnection;
+use haproxy_cfg_parser::raw;
+use std::sync::Arc;
+
+impl Run<'_> {
+    /// Sets the termination state and selects the error page for `status`, honouring `errorfile`.
+    pub(crate) fn fail(&mut self, cause: Cause, phase: Phase, status: u16) -> Stop {
+        self.terminate(cause, phase);
+        Stop::Reply(error_reply(&self.exchange, status))
+    }
+
+    /// Counts and selects the response that a rule produced, such as `http-request deny` or `return`.
+    pub(crate) fn reply(&mut self, reply: Reply) -> Stop {
+        if reply.denied {
+            self.capture_cookie();
+            self.count_denied(reply.phase);
+        } else {
+            self.exchange.frontend.stats.counters.mine().intercepted.inc();
+        }
+        self.terminate(reply.cause, reply.phase);
+        self.decide_keep_alive();
+        Stop::Reply(reply.message)
+    }
+
+    /// Returns whether the request targets `monitor-uri`.
+    pub(crate) fn is_monitor(&self) -> bool {
+        let request = &self.exchange.request;
+        let monitored = |uri: &[u8]| request.target() == uri || request.path_and_query() == uri;
+        self.exchange.frontend.monitor_uri.as_deref().is_some_and(monitored)
+    }
+
+    /// Responds to a `monitor-uri` request with 200, or 503 if a `monitor fail` condition matches.
+    pub(crate) fn reply_to_monitor(&mut self) -> Stop {
+        let frontend = Arc::clone(self.frontend());
+        let failed = frontend.monitor_fail.iter().any(|condition| condition.holds(&self.exchange));
+        self.exchange.log_level = Some(None);
+        self.decide_keep_alive();
+        frontend.stats.counters.mine().intercepted.inc();
+        self.fail(Cause::Local, Phase::Request, if failed { 503 } else { 200 })
+    }
+
+    /// Redirects the client to the selected server's `redir` prefix.
+    pub(crate) fn redirect_to_server(&mut self) -> Stop {
+        let prefix = self.exchange.server.as_ref().and_then(|server| server.config.redir.as_deref());
+        let prefix = raw::bytes(prefix.filter(|prefix| *prefix != "/").unwrap_or_default());
+        let message = Message::new(302)
+            .header("cache-control", "no-cache")
+            .body("")
+            .header("location", [&prefix, self.exchange.request.path_and_query()].concat());
+        let (cause, phase) = NoConnection::Redirected.termination();
+        self.terminate(cause, phase);
+        Stop::Reply(Arc::new(message))
+    }
+}

@@ -1,0 +1,363 @@
+//! Forwarding a request: server selection, connecting and retries.
+
+use super::{Origin, Source};
+use crate::model::connect::Gateway;
+use crate::model::connect::idle::Wanted;
+use crate::model::exchange::{Cause, Exchange, Phase};
+use crate::model::proxy::{Backend, Persist};
+use crate::model::server::Server;
+use crate::serve::http::client::Client;
+use crate::serve::http::exchange::{Persistence, Run, Stop};
+use crate::serve::http::relay::Pump;
+use crate::upstream::attempts::Attempts;
+use crate::upstream::connection::Upstream;
+use crate::upstream::proxy_header::reuse_key;
+use crate::upstream::selection::{NoConnection, Waiter, connect_to_server};
+use crate::upstream::{persistence, pool, shared};
+use haproxy_cfg_parser::model::{HttpReuse, KeepAlive};
+use lb_wire::clock;
+use lb_wire::http::h1::{Connection, ConnectionHeader, write_request};
+use lb_wire::http::h2::Stream;
+use lb_wire::http::link::PeerState;
+use lb_wire::http::message::{Framing, Method, Version};
+use lb_wire::http::{HeaderId, HeaderKey, Link, Request};
+use lb_wire::net::Io;
+use lb_wire::sessions::Entry;
+use std::future::{Future, poll_fn};
+use std::pin::pin;
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+/// Conditions for retrying a request.
+#[derive(Clone, Copy)]
+pub(crate) struct Retry {
+    /// Whether any retries remain.
+    pub(crate) left: bool,
+    /// Whether the request can be resent after a server has received it. This requires a fully buffered
+    /// request and a `retry-on` condition such as `empty-response` or `503`.
+    pub(crate) repeatable: bool,
+}
+
+/// A request whose server has sent a response head.
+pub(crate) struct Forwarded {
+    pub(crate) backend: Arc<Backend>,
+    pub(crate) upstream: Box<Upstream>,
+    /// The transfer of the request body, which can outlast the response.
+    pub(crate) upload: Pump,
+    /// Connection options from the response head.
+    pub(crate) connection: Connection,
+    /// Framing of the response body as it is read from `upstream`.
+    pub(crate) framing: Framing,
+}
+
+impl Forwarded {
+    /// Records that reading the body has failed. A socket reports an error once and EOF afterwards, which must not
+    /// pass for the end of a close-delimited body.
+    pub(crate) fn mark_truncated(&mut self) {
+        if self.framing == Framing::UntilClose {
+            self.framing = Framing::Length(u64::MAX);
+        }
+    }
+}
+
+/// Outcome of one attempt to get a response from a server.
+pub(crate) enum Attempt {
+    /// The source holds a response.
+    Done(Origin),
+    /// The request can be sent to this backend again.
+    Retry(Arc<Backend>),
+    /// A filter cannot use the 304 response, so the request is repeated without validators.
+    Unconditional(Arc<Backend>),
+}
+
+impl Run<'_> {
+    /// Forwards the request to a server of `backend`, with retries, until a response head arrives.
+    pub(crate) async fn forward(
+        &mut self,
+        mut backend: Arc<Backend>,
+        source: &mut Source,
+    ) -> Result<Origin, Stop> {
+        if self.exchange.filters.is_some() {
+            self.filter_request()?;
+        }
+        self.capture_cookie();
+        let mut direct = self.direct_server(&backend);
+        let retries = self.exchange.limits.retries.unwrap_or(backend.retries);
+        let mut attempts = Attempts::new(retries, direct.as_ref());
+        // If an idle server connection is reserved for this client, because of connection-level
+        // authentication or `option prefer-last-server`, try its server first. If that server fails, the
+        // balancing algorithm picks another.
+        if direct.is_none() {
+            direct = self.client.private.as_ref().and_then(|private| private.preferred(&backend));
+        }
+        self.write_head(&backend);
+        if self.work.out.len() > self.client.plan.bufsize {
+            // Rules made the request head larger than `tune.bufsize`.
+            return Err(self.fail(Cause::Proxy, Phase::Request, 500));
+        }
+        let wanted = backend.retry_on.needs_request() && !self.exchange.retry_forbidden;
+        let repeatable = wanted && self.is_body_buffered();
+        loop {
+            // A head that names the server must be serialised after the server is selected.
+            let name_header = backend.extras.as_ref().and_then(|extras| extras.name_header.as_ref());
+            let head = std::mem::take(&mut self.work.out);
+            let early: &[u8] = if name_header.is_some() { b"" } else { &head };
+            let reached = connect_to_server(self, &backend, direct.as_ref(), &mut attempts, early).await;
+            self.work.out = head;
+            let (upstream, sent) = match reached {
+                Ok(reached) => reached,
+                Err(reason) => return self.no_connection(reason, source),
+            };
+            let mut original = None;
+            if let Some(header) = name_header {
+                original = Some(name_server(header, &mut self.exchange));
+                self.write_head(&backend);
+            }
+            self.exchange.fire_server_connected();
+            let log = &self.exchange.frontend.log;
+            self.exchange.server_ends =
+                upstream.io.with_io(|io| log.server_addresses(io)).unwrap_or_default();
+            self.exchange.server_connection.reused = upstream.reused;
+            self.exchange.server_connection.shared = upstream.io.shared_connection();
+            let may_retry = Retry { left: attempts.left > 0, repeatable };
+            match self.transfer(backend, upstream, sent, may_retry, source).await? {
+                Attempt::Done(origin) => return Ok(origin),
+                Attempt::Unconditional(same) => {
+                    backend = same;
+                    if let Some(original) = original {
+                        self.exchange.request = original;
+                    }
+                    let headers = &mut self.exchange.request.headers;
+                    headers.remove_if(|name, _| matches!(name, b"if-none-match" | b"if-modified-since"));
+                    self.write_head(&backend);
+                }
+                Attempt::Retry(same) => {
+                    backend = same;
+                    if let Some(original) = original {
+                        self.exchange.request = original;
+                    }
+                    self.exchange.retries += 1;
+                    if let Some(server) = self.exchange.server.clone() {
+                        // Like HAProxy, count this retry twice: in `wretr` here, and as a retry or
+                        // redispatch when the next attempt starts.
+                        server.counters.mine().wretr.inc();
+                        backend.stats.counters.mine().wretr.inc();
+                        attempts.fail(server, self.exchange.retries, &backend);
+                    }
+                    self.write_head(&backend);
+                }
+            }
+        }
+    }
+
+    /// Returns the server selected by a `use-server` rule, the persistence cookie or a stick rule.
+    /// The cookie is always parsed and, if configured, removed.
+    fn direct_server(&mut self, backend: &Backend) -> Option<Arc<Server>> {
+        let ruled = backend.ruled_server(&self.exchange);
+        let Some(cookie) = &backend.cookie else { return backend.sticky_server(ruled, &mut self.exchange) };
+        let is_decided = ruled.is_some() || self.exchange.persist == Persist::Ignored;
+        let uses_down_servers = backend.uses_down_servers(&self.exchange);
+        let found = persistence::from_request(
+            cookie,
+            &backend.servers.load(),
+            &mut self.exchange.request,
+            is_decided,
+            uses_down_servers,
+            unix_seconds(self.exchange.times.began_at + self.exchange.times.idle),
+        );
+        self.exchange.termination.request_cookie = found.flag;
+        let direct = ruled.or_else(|| found.server.clone());
+        let direct = backend.sticky_server(direct, &mut self.exchange);
+        self.persistence = Some(Persistence { found, direct: direct.clone() });
+        direct
+    }
+
+    /// Serialises the request head for the server.
+    fn write_head(&mut self, backend: &Backend) {
+        let ruled = self.exchange.request.headers.take_close();
+        // The frontend's `option httpclose` is deliberately not checked here, because it only closes the
+        // client connection.
+        self.server_closes |= ruled
+            || self.exchange.frontend.options.keep_alive == KeepAlive::ServerClose
+            || backend.options.keep_alive != KeepAlive::KeepAlive;
+        let request = &self.exchange.request;
+        let header = match (self.server_closes && !backend.options.http_pretend_keepalive, request.version) {
+            _ if request.headers.upgrades() => ConnectionHeader::None,
+            (true, Version::Http10) => ConnectionHeader::None,
+            (true, _) => ConnectionHeader::Close,
+            (false, Version::Http10) if !self.connection.doubtful => ConnectionHeader::KeepAlive,
+            (false, _) => ConnectionHeader::None,
+        };
+        self.work.out.clear();
+        write_request(request, header, &mut self.work.out);
+        if let Some(cases) = &backend.cases {
+            cases.apply(&mut self.work.out);
+        }
+    }
+
+    /// Ends an exchange that could not get a server connection, normally with a 503.
+    fn no_connection(&mut self, reason: NoConnection, source: &mut Source) -> Result<Origin, Stop> {
+        if reason.is_from_queue() {
+            self.exchange.times.dequeued = Some(clock::now());
+        }
+        let (cause, phase) = match reason {
+            NoConnection::Aborted(phase) => return Err(self.finish_aborted(phase)),
+            NoConnection::Killed => return Err(self.finish_killed()),
+            NoConnection::Redirected => return Err(self.redirect_to_server()),
+            reason => reason.termination(),
+        };
+        self.server_failed(cause, phase, 503, source)
+    }
+}
+
+impl Waiter for Run<'_> {
+    type ServerConnection = Link;
+
+    fn wrap_connection(&mut self, backend: &Backend, server: &Arc<Server>, io: Io) -> Link {
+        shared::into_link(server, io, &self.exchange, backend.http_reuse)
+    }
+
+    fn is_redirected(&self, server: &Server) -> bool {
+        let request = &self.exchange.request;
+        server.config.redir.is_some()
+            && matches!(request.method, Method::Get | Method::Head)
+            && request.path_and_query().starts_with(b"/")
+    }
+
+    fn exchange(&mut self) -> &mut Exchange {
+        &mut self.exchange
+    }
+
+    fn entry(&self) -> Option<&Entry> {
+        self.entry.as_ref()
+    }
+
+    async fn wait_watching_client<T>(
+        &mut self,
+        backend: &Backend,
+        phase: Phase,
+        limit: Option<Duration>,
+        wanted: impl Future<Output = T>,
+    ) -> Result<Option<T>, NoConnection> {
+        let Client { link, deadline, plan, .. } = &mut *self.client;
+        let (exchange, now) = (&mut self.exchange, clock::now());
+        deadline.after(now, limit);
+        let watches = aborts_on_close(backend);
+        let (work, ended, bufsize) = (&mut *self.work, &mut self.client_ended, plan.bufsize);
+        let mut wanted = pin!(wanted);
+        let waited = poll_fn(|cx| {
+            work.ensure_buffers(bufsize);
+            if let Poll::Ready(done) = wanted.as_mut().poll(cx) {
+                return Poll::Ready(Ok(Some(done)));
+            }
+            if deadline.poll(cx) {
+                return Poll::Ready(Ok(None));
+            }
+            if watches && link.watch_peer(cx, &mut work.client, ended) != PeerState::Connected {
+                return Poll::Ready(Err(NoConnection::Aborted(phase)));
+            }
+            work.release_idle_buffers(bufsize);
+            exchange.poll_filters(cx, now);
+            Poll::Pending
+        })
+        .await;
+        match waited {
+            Ok(None) if self.was_killed() => Err(NoConnection::Killed),
+            waited => waited,
+        }
+    }
+
+    /// Changes the cookie flag of the termination state from `V` (valid) to `D` (server down) if `server`
+    /// is not the one that the persistence cookie names.
+    fn on_server_selected(&mut self, server: &Arc<Server>) {
+        let wanted = self.persistence.as_ref().and_then(|persistence| persistence.found.server.as_ref());
+        let flag = &mut self.exchange.termination.request_cookie;
+        if *flag == b'V' && wanted.is_some_and(|wanted| !Arc::ptr_eq(wanted, server)) {
+            *flag = b'D';
+        }
+    }
+
+    /// Takes an idle connection or HTTP/2 stream that `http-reuse` allows for this request.
+    fn reuse(&mut self, backend: &Backend, server: &Arc<Server>) -> Option<Link> {
+        self.has_connection_auth = false;
+        let wanted = server.way.speech.requires_h2(&self.exchange);
+        if wanted != Some(false) {
+            if let Some(gateway) = &server.way.speech.gateway {
+                return self.reuse_gateway(Arc::clone(gateway), backend, server);
+            }
+            let stream = shared::take(server, &self.exchange, backend.http_reuse);
+            if stream.is_some() || wanted == Some(true) {
+                return stream.map(Link::Stream);
+            }
+        }
+        self.reuse_h1(backend, server).map(Link::Own)
+    }
+}
+
+impl Run<'_> {
+    /// Starts the request on an established connection to a server that uses another protocol than HTTP.
+    #[cold]
+    fn reuse_gateway(
+        &mut self,
+        gateway: Arc<dyn Gateway>,
+        backend: &Backend,
+        server: &Arc<Server>,
+    ) -> Option<Link> {
+        let joined = Arc::clone(&gateway).join(&self.exchange);
+        let carrier =
+            joined.or_else(|| Some(gateway.start(self.reuse_h1(backend, server)?, Some(&self.exchange))))?;
+        Some(Link::Stream(Stream::carried_by(carrier)))
+    }
+
+    /// Takes an idle HTTP/1 connection that this request may reuse.
+    fn reuse_h1(&mut self, backend: &Backend, server: &Arc<Server>) -> Option<Io> {
+        self.reuse_key = server.is_personal().then(|| reuse_key(server, &self.exchange).into());
+        if self.exchange.server_marking.is_set() {
+            return None;
+        }
+        let name = self.reuse_key.as_deref();
+        if let Some(private) = &self.client.private
+            && let Some((io, bound)) = private.take(server, name.unwrap_or_default())
+        {
+            self.has_connection_auth = bound;
+            return Some(io);
+        }
+        let first = self.exchange.session.requests == 1;
+        let wanted = match backend.http_reuse {
+            HttpReuse::Never => return None,
+            HttpReuse::Safe if first => return None,
+            HttpReuse::Aggressive if first => Wanted::Proven,
+            HttpReuse::Safe | HttpReuse::Aggressive | HttpReuse::Always => Wanted::Any,
+        };
+        match name {
+            None => pool::take(server, wanted),
+            Some(name) => pool::take_named(server, wanted, name),
+        }
+    }
+}
+
+/// Converts `time` to whole seconds since the Unix epoch.
+pub(crate) fn unix_seconds(time: SystemTime) -> u64 {
+    time.duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs())
+}
+
+/// Returns whether a client's half-close aborts the request (`option abortonclose`, on by default
+/// in HTTP mode).
+pub(crate) fn aborts_on_close(backend: &Backend) -> bool {
+    backend.options.abortonclose.unwrap_or(true)
+}
+
+/// Sets the request's `header` to the name of the selected server. Returns the previous request head, which a
+/// retry needs for balancing and SNI.
+#[cold]
+fn name_server(header: &HeaderKey, exchange: &mut Exchange) -> Box<Request> {
+    let original = exchange.request.clone();
+    if let Some(server) = &exchange.server {
+        exchange.request.headers.set(header, server.name.as_bytes());
+    }
+    if header.id() == HeaderId::Host {
+        exchange.request.follow_host();
+    }
+    original
+}

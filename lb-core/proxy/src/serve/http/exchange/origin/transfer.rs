@@ -1,0 +1,434 @@
+//! Sends the request to the server and receives the response head.
+
+use super::server::{Attempt, Forwarded, Retry, aborts_on_close};
+use super::{Origin, Source};
+use crate::base::check::Event;
+use crate::base::http::captured::Capture;
+use crate::base::http::connection_auth;
+use crate::model::exchange::{Cause, Exchange, Phase};
+use crate::model::filter::ServerOutcome;
+use crate::model::proxy::Backend;
+use crate::serve::http::exchange::buffering::scan_body;
+use crate::serve::http::exchange::{RequestBody, Run, Stop};
+use crate::serve::http::relay::{Pump, PumpError, Waiting};
+use crate::upstream::connection::Upstream;
+use lb_wire::clock;
+use lb_wire::http::h1::{Body, Connection, Lenience, Parsed, add_accept, is_accepted, parse_response_with};
+use lb_wire::http::h2::Unanswered;
+use lb_wire::http::link::PeerState;
+use lb_wire::http::message::Framing;
+use lb_wire::sessions::Stage;
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::task::Poll;
+
+/// Reason why no response head was received.
+enum NoResponse {
+    /// The server closed or reset the connection before sending anything.
+    Empty,
+    /// The server closed or reset the connection in the middle of the head.
+    Truncated,
+    /// The response is not valid HTTP.
+    Invalid,
+    /// The HTTP/2 server refused the stream without processing the request.
+    Refused,
+    /// `timeout server` expired.
+    TimedOut,
+    /// The client disconnected during the request body, or sent an invalid one.
+    Client(PumpError),
+    /// `timeout client` expired during the request body.
+    ClientTimedOut,
+    /// The client's connection failed while it waited for the response.
+    Reset,
+    /// The client disconnected and `option abortonclose` is on.
+    Aborted,
+    /// The session was terminated from outside its own task, for example by `shutdown session`.
+    Killed,
+}
+
+impl NoResponse {
+    /// Returns whether the client caused the failure.
+    fn is_client_error(&self) -> bool {
+        matches!(self, Self::Client(_) | Self::ClientTimedOut | Self::Reset | Self::Aborted)
+    }
+}
+
+impl Run<'_> {
+    /// Sends the request and receives the response head. The head is in `out`, and its first
+    /// `sent` bytes were already sent.
+    pub(crate) async fn transfer(
+        &mut self,
+        backend: Arc<Backend>,
+        mut upstream: Box<Upstream>,
+        sent: usize,
+        retry: Retry,
+        source: &mut Source,
+    ) -> Result<Attempt, Stop> {
+        let mut head = std::mem::take(&mut self.work.out);
+        let framing = self.exchange.request.framing;
+        let may_retry = retry.left && retry.repeatable;
+        let is_multiplexed = upstream.io.is_multiplexed();
+        if is_multiplexed {
+            head.clear();
+        }
+        let chunked = matches!(framing, Framing::Chunked | Framing::UntilClose) && !is_multiplexed;
+        let mut upload = Pump::new(framing, chunked, head, clock::now()).keeping_surplus().already_sent(sent);
+        // Keep a copy of the body if a retry may need it. When an HTTP/2 server refuses the stream, the
+        // request is retried regardless of `retry-on`.
+        let needs_copy = may_retry || (retry.left && is_multiplexed);
+        if let Some(mut filters) = self.upload.as_mut().and_then(|upload| upload.body.take()) {
+            if needs_copy {
+                // Allow the copy to be twice the buffer size, because filters may expand the body.
+                filters.keep_copy(2 * self.client.plan.bufsize);
+            }
+            upload.set_filters(filters);
+        } else if needs_copy {
+            upload = upload.with_copy(self.work.client.filled(), self.client.plan.bufsize);
+        }
+        upload.drops_trailers = backend.extras.as_ref().is_some_and(|extras| extras.drops_trailers)
+            || self.exchange.filters.as_ref().is_some_and(|chain| chain.drops_trailers);
+        self.work.server.clear();
+        self.set_stage(Stage::Answer);
+        let got = self.response_head(&backend, &mut upstream, &mut upload).await;
+        self.record_upload(&mut upload);
+        // A failure on a reused connection may only mean that the server closed it while it was idle, so
+        // the failure does not count against the server's health.
+        if got.is_ok() || !upstream.reused {
+            self.observe(&got);
+        }
+        if backend.balance.uses_latency() {
+            self.record_latency(&backend, &got, upload.last_progress, upstream.reused);
+        }
+        let retry_on = &backend.retry_on;
+        let refused = matches!(got, Err(NoResponse::Refused)) && retry.left;
+        let should_retry = refused
+            || may_retry
+                && match &got {
+                    Ok(_) => retry_on.statuses.contains(&self.exchange.response.status),
+                    Err(NoResponse::Empty) => retry_on.empty_response,
+                    Err(NoResponse::Truncated | NoResponse::Invalid) => retry_on.junk_response,
+                    Err(NoResponse::TimedOut) => retry_on.response_timeout,
+                    Err(_) => false,
+                };
+        if should_retry && upload.rewind(&mut self.work.client) {
+            match &mut self.upload {
+                Some(filtered) => filtered.body = upload.filters.take(),
+                None => self.body = RequestBody::Unread,
+            }
+            self.work.out = upload.into_head();
+            return Ok(Attempt::Retry(backend));
+        }
+        self.work.out = upload.reclaim();
+        match got {
+            Ok(_) if self.exchange.response.status == 304 && self.exchange.needs_full_response() => {
+                Ok(Attempt::Unconditional(backend))
+            }
+            Ok(connection) => {
+                self.exchange.times.response = Some(clock::now());
+                let exchange = &mut self.exchange;
+                upstream.io.with_io(|io| {
+                    exchange.frontend.log.record_server_info(io, &mut exchange.server_connection)
+                });
+                self.has_connection_auth |= connection_auth::is_used(&exchange.request, &exchange.response);
+                let framing = if connection.upgrade {
+                    Framing::None
+                } else {
+                    upstream.io.read_framing(exchange.response.framing)
+                };
+                self.count_response();
+                backend.store_sticky_server(&mut self.exchange);
+                *source = Source::Server(Forwarded { backend, upstream, upload, connection, framing });
+                Ok(Attempt::Done(if self.exchange.filters.is_some() {
+                    self.offer_response(source)
+                } else {
+                    Origin::Server
+                }))
+            }
+            Err(reason) => {
+                let client_retries = upstream.reused && !(retry.repeatable && retry_on.empty_response);
+                // Release the server connection before logging, so that the logged connection counts
+                // exclude this exchange.
+                drop(upstream);
+                self.no_response(reason, client_retries, source).map(Attempt::Done)
+            }
+        }
+    }
+
+    /// Reports the server's response time to the balancing algorithm. It starts at `sent_at`, the last progress of
+    /// the upload, so that a slow client does not count against the server.
+    #[cold]
+    fn record_latency(
+        &self,
+        backend: &Backend,
+        got: &Result<Connection, NoResponse>,
+        sent_at: std::time::Instant,
+        is_reused: bool,
+    ) {
+        let exchange = &self.exchange;
+        let Some(server) = &exchange.server else { return };
+        match got {
+            Ok(_) => backend.balance.record_response(server, sent_at, exchange.response.status),
+            Err(NoResponse::Empty) if is_reused => {}
+            Err(reason) if reason.is_client_error() || matches!(reason, NoResponse::Killed) => {}
+            Err(_) => backend.balance.record_latency(server, sent_at, true),
+        }
+    }
+
+    /// Reports the outcome to the server's passive health check (`observe layer7`).
+    #[inline(always)]
+    fn observe(&self, got: &Result<Connection, NoResponse>) {
+        let event = match got {
+            Ok(_) if matches!(self.exchange.response.status, 0..=499 | 501 | 505) => Event::GoodResponse,
+            Ok(_) => Event::BadStatus,
+            Err(NoResponse::Empty | NoResponse::Truncated) => Event::BrokenPipe,
+            Err(NoResponse::Invalid) => Event::BadHeaders,
+            Err(NoResponse::TimedOut) => Event::ReadTimeout,
+            Err(_) => return,
+        };
+        if let Some(server) = &self.exchange.server {
+            server.observe(event);
+        }
+    }
+
+    /// Sends the request and waits for the final response head, forwarding any 1xx responses.
+    async fn response_head(
+        &mut self,
+        backend: &Backend,
+        upstream: &mut Upstream,
+        upload: &mut Pump,
+    ) -> Result<Connection, NoResponse> {
+        let (client_timeout, server_timeout) =
+            (self.exchange.client_timeout(), self.exchange.server_timeout(backend));
+        let abort = aborts_on_close(backend);
+        let mut sent_at = upload.is_done().then(clock::now);
+        // Set when an HTTP/2 server's response head has arrived. That head is already decoded, so the next
+        // iteration skips HTTP/1 parsing. The value holds the head's connection flags, such as `upgrade`.
+        let mut stream_head = None;
+        let mut is_head_sent = !upstream.io.is_multiplexed();
+        loop {
+            let parsed = match stream_head.take() {
+                None => self.parse_response_head()?,
+                stream_head => stream_head,
+            };
+            if let Some(connection) = parsed {
+                if connection.upgrade && upstream.io.is_multiplexed() {
+                    // An HTTP/2 server sends no `Sec-WebSocket-Accept`, so derive it from the
+                    // request's key.
+                    add_accept(&self.exchange.request, &mut self.exchange.response);
+                }
+                // A 101 response is invalid before the request is fully sent, because the rest of the
+                // request could not be distinguished from data of the new protocol.
+                let is_early = sent_at.is_none();
+                if self.exchange.response.status == 101 && (is_early || !self.may_switch(connection)) {
+                    self.exchange.bytes_out += self.exchange.response.weight + self.work.server.len() as u64;
+                    return Err(NoResponse::Invalid);
+                }
+                if self.exchange.response.status >= 200 || connection.upgrade {
+                    return Ok(connection);
+                }
+                self.send_interim().await.map_err(|_| NoResponse::Aborted)?;
+                continue;
+            }
+            let (client, work) = (&mut *self.client, &mut *self.work);
+            let ended = &mut self.client_ended;
+            let Upstream { io: server, .. } = upstream;
+            let (exchange, meter) = (&mut self.exchange, &mut self.meter);
+            let bufsize = client.plan.bufsize;
+            stream_head = poll_fn(|cx| {
+                work.ensure_buffers(bufsize);
+                if !is_head_sent && let Poll::Ready(is_valid) = server.poll_send_head(cx, &exchange.request) {
+                    is_head_sent = true;
+                    if let Some(connection) = &exchange.server_connection.shared {
+                        exchange.server_connection.stream_id = connection.lock().newest_stream_id();
+                    }
+                    if !is_valid {
+                        return Poll::Ready(Err(NoResponse::Invalid));
+                    }
+                }
+                if is_head_sent && sent_at.is_none() {
+                    match upload.relay(cx, exchange, &mut client.link, &mut work.client, server) {
+                        Poll::Ready(Ok(())) => sent_at = Some(clock::now()),
+                        // Treat a failed write as the end of the request: the server may have sent a
+                        // response before it stopped reading.
+                        Poll::Ready(Err(PumpError::WriteFailed)) => sent_at = Some(clock::now()),
+                        Poll::Ready(Err(stop)) => return Poll::Ready(Err(NoResponse::Client(stop))),
+                        Poll::Pending => {}
+                    }
+                }
+                if let Poll::Ready(head) = server.poll_response(cx, &mut work.server, &mut exchange.response)
+                {
+                    return Poll::Ready(head.map_err(|why| match why {
+                        Unanswered::Lost if work.server.is_empty() => NoResponse::Empty,
+                        Unanswered::Lost => NoResponse::Truncated,
+                        Unanswered::Refused => NoResponse::Refused,
+                        Unanswered::Malformed => NoResponse::Invalid,
+                    }));
+                }
+                let by_client = is_head_sent && sent_at.is_none() && upload.waiting == Waiting::Read;
+                let timeout = match by_client {
+                    true => client_timeout.filter(|_| !upload.is_throttled()),
+                    false => server_timeout,
+                };
+                client.deadline.after(sent_at.unwrap_or(upload.last_progress), timeout);
+                if client.deadline.poll(cx) {
+                    return Poll::Ready(Err(match client.deadline.was_cut() {
+                        true => NoResponse::Killed,
+                        false if by_client => NoResponse::ClientTimedOut,
+                        false => NoResponse::TimedOut,
+                    }));
+                }
+                if sent_at.is_some() {
+                    match client.link.watch_peer(cx, &mut work.client, ended) {
+                        PeerState::Failed if abort => return Poll::Ready(Err(NoResponse::Reset)),
+                        PeerState::Ended if abort => return Poll::Ready(Err(NoResponse::Aborted)),
+                        _ => {}
+                    }
+                }
+                work.release_idle_buffers(bufsize);
+                if sent_at.is_none() {
+                    meter.update(exchange, exchange.bytes_in + upload.taken, 0);
+                }
+                exchange.poll_filters(cx, sent_at.unwrap_or(upload.last_progress));
+                Poll::Pending
+            })
+            .await?;
+        }
+    }
+
+    /// Returns whether the server's protocol switch is valid for the client's upgrade request.
+    fn may_switch(&self, connection: Connection) -> bool {
+        let Exchange { request, response, .. } = &self.exchange;
+        // lb generated the WebSocket key for an HTTP/2 client, so lb must verify the server's
+        // accept value.
+        let is_accepted = !self.client.link.is_multiplexed() || is_accepted(request, response);
+        self.connection.upgrade && connection.upgrade && is_accepted
+    }
+
+    /// Parses a response head from the buffered bytes. Returns `None` if it is incomplete.
+    fn parse_response_head(&mut self) -> Result<Option<Connection>, NoResponse> {
+        if self.work.server.is_empty() {
+            return Ok(None);
+        }
+        let plan = &self.client.plan;
+        let response = &mut self.exchange.response;
+        // Clear any earlier response, which was a 1xx or came from a previous attempt.
+        if response.status != 0 {
+            response.clear();
+        }
+        let mut connection = Connection::default();
+        let method = self.exchange.request.method;
+        let backend = self.exchange.backend.as_ref();
+        let mut lenience =
+            Lenience::new(backend.is_some_and(|backend| backend.options.accept_invalid_response));
+        let bytes = self.work.server.filled();
+        let parsed =
+            parse_response_with(bytes, plan.max_headers, method, response, &mut connection, &mut lenience);
+        match parsed {
+            Parsed::Complete(n) if n + plan.maxrewrite <= plan.bufsize => {
+                if let Some(at) = lenience.seen() {
+                    if connection.upgrade {
+                        add_accept(&self.exchange.request, response);
+                    }
+                    self.capture_invalid_response(at);
+                    // Pooled connections carry no count, so any threshold ends the connection's reuse.
+                    connection.close |= lb_wire::tuning::H1_SERVER_GLITCHES.is_set();
+                }
+                let response = &mut self.exchange.response;
+                self.work.server.consume(n);
+                // If body bytes arrived together with the response head, validate their chunked encoding
+                // now, so that an invalid response is rejected before any of it is forwarded.
+                let framing = response.framing;
+                if framing == Framing::Chunked
+                    && scan_body(&mut Body::new(framing), &self.work.server).is_err()
+                {
+                    response.clear();
+                    self.capture_invalid_response(0);
+                    return Err(NoResponse::Invalid);
+                }
+                Ok(Some(connection))
+            }
+            Parsed::Partial if !self.work.server.is_full() => {
+                response.clear();
+                Ok(None)
+            }
+            parsed @ (Parsed::Complete(_) | Parsed::Partial | Parsed::Invalid(..)) => {
+                response.clear();
+                self.capture_invalid_response(match parsed {
+                    Parsed::Complete(at) | Parsed::Invalid(_, at) => at,
+                    Parsed::Partial => self.work.server.len(),
+                });
+                Err(NoResponse::Invalid)
+            }
+        }
+    }
+
+    /// Captures the invalid response for `show errors`, with `position` as the error offset.
+    #[cold]
+    fn capture_invalid_response(&self, position: usize) {
+        let Exchange { session, frontend, backend, server, .. } = &self.exchange;
+        let Some(backend) = backend else { return };
+        let (bytes, size) = (self.work.server.filled(), self.client.plan.bufsize);
+        let mut capture = Capture::new(bytes, size, position, session.src, session.listener.id);
+        capture.other = Some((frontend.name.clone(), frontend.id));
+        capture.server = server.as_ref().map(|server| (server.name.clone(), server.id));
+        backend.stats.unread.put(capture);
+    }
+
+    /// Ends an exchange that got no response, usually with an error page. `client_retries` means that the
+    /// server connection had carried an earlier exchange, and that `retry-on` does not cover its loss.
+    fn no_response(
+        &mut self,
+        reason: NoResponse,
+        client_retries: bool,
+        source: &mut Source,
+    ) -> Result<Origin, Stop> {
+        self.apply_abort_verdict()?;
+        let backend = self.exchange.backend.clone();
+        if let Some(backend) = &backend {
+            let counters = backend.stats.counters.mine();
+            if reason.is_client_error() { counters.cli_abrt.inc() } else { counters.eresp.inc() }
+        }
+        if let Some(server) = &self.exchange.server {
+            let counters = server.counters.mine();
+            if reason.is_client_error() { counters.cli_abrt.inc() } else { counters.eresp.inc() }
+        }
+        let has_unread_body = self.body != RequestBody::Read && self.request_framing() != Framing::None;
+        let (cause, phase, status) = match reason {
+            // The exchange was killed before the request body was fully read, so close the connection
+            // without a response.
+            NoResponse::Killed if has_unread_body => return Err(self.finish_killed()),
+            NoResponse::Empty | NoResponse::Killed if client_retries => {
+                if matches!(reason, NoResponse::Empty)
+                    && let Some(response) = self.exchange.filter_outcome(ServerOutcome::Failure)
+                {
+                    self.terminate(Cause::Server, Phase::Headers);
+                    return Ok(self.substitute(response, source));
+                }
+                // The server may have closed the reused connection just as the request was sent. Close the
+                // client connection without a response, so that the client can retry if that is safe. As in
+                // HAProxy, nothing is logged.
+                self.close = true;
+                return Err(Stop::Closed);
+            }
+            NoResponse::Client(PumpError::Malformed | PumpError::Aborted) => {
+                (Cause::Proxy, Phase::Headers, 400)
+            }
+            NoResponse::Client(_) | NoResponse::Aborted => (Cause::Client, Phase::Headers, 400),
+            NoResponse::ClientTimedOut => (Cause::ClientTimeout, Phase::Headers, 400),
+            NoResponse::Reset => (Cause::Client, Phase::Data, 400),
+            NoResponse::Empty | NoResponse::Refused => (Cause::Server, Phase::Headers, 502),
+            NoResponse::Truncated | NoResponse::Invalid => (Cause::Proxy, Phase::Headers, 502),
+            NoResponse::Killed => (Cause::Killed, Phase::Headers, 502),
+            NoResponse::TimedOut => (Cause::ServerTimeout, Phase::Headers, 504),
+        };
+        let is_server_failure = status >= 500 && cause != Cause::Killed;
+        if is_server_failure {
+            self.exchange.count_tracked(&[(crate::base::table::Event::Failure, 1)]);
+        }
+        self.close |= reason.is_client_error();
+        match is_server_failure {
+            true => self.server_failed(cause, phase, status, source),
+            false => Err(self.fail(cause, phase, status)),
+        }
+    }
+}

@@ -1,0 +1,120 @@
+//! The request body: its transfer to the origin, or its disposal if nothing reads it.
+
+use crate::model::exchange::{Cause, Phase};
+use crate::model::filter::Side;
+use crate::model::rule::Verdict;
+use crate::serve::http::exchange::buffering::{drain_buffered, scan_body};
+use crate::serve::http::exchange::{RequestBody, Run, Stop};
+use crate::serve::http::relay::{FilteredBody, Pump, use_chunks};
+use lb_wire::clock;
+use lb_wire::http::h1::{Body, Progress};
+use lb_wire::http::message::{Framing, Version};
+
+/// A request body that passes through filters.
+pub(crate) struct FilteredUpload {
+    /// Framing of the body as the client sends it. The server may get a different framing if a filter
+    /// rewrites the body.
+    pub(crate) framing: Framing,
+    /// The body's filters. `None` while the transfer to the server (`Pump`) owns them.
+    pub(crate) body: Option<Box<FilteredBody>>,
+}
+
+impl Run<'_> {
+    /// Passes the request head to the filters, and sets up filtering of the body if any filter needs it.
+    #[inline(never)]
+    pub(crate) fn filter_request(&mut self) -> Result<(), Stop> {
+        let framing = self.exchange.request.framing;
+        let pipeline = self.exchange.filter_head(Side::Request);
+        let Some(pipeline) = pipeline.filter(|_| framing != Framing::None) else { return Ok(()) };
+        if pipeline.rewrites() {
+            // A rewritten body needs chunked encoding, which HTTP/1.0 lacks.
+            if self.exchange.request.version == Version::Http10 && self.exchange.service.is_none() {
+                return Err(self.fail(Cause::Proxy, Phase::Request, 500));
+            }
+            self.exchange.request.framing = use_chunks(&mut self.exchange.request.headers);
+        }
+        let body = Some(FilteredBody::new(framing, pipeline, self.client.plan.bufsize));
+        self.upload = Some(Box::new(FilteredUpload { framing, body }));
+        Ok(())
+    }
+
+    /// Applies the verdict with which a filter has aborted the request body, if there is one.
+    pub(crate) fn apply_abort_verdict(&mut self) -> Result<(), Stop> {
+        let Some(verdict) = self.exchange.take_abort_verdict() else { return Ok(()) };
+        self.close = true;
+        Err(match verdict {
+            Verdict::Reply(reply) => self.reply(reply),
+            verdict => self.reject(&verdict),
+        })
+    }
+
+    /// Returns the framing of the request body as the client sends it.
+    pub(crate) fn request_framing(&self) -> Framing {
+        self.upload.as_ref().map_or(self.exchange.request.framing, |upload| upload.framing)
+    }
+
+    /// Returns whether the whole request body is buffered.
+    pub(crate) fn is_body_buffered(&self) -> bool {
+        let framing = self.request_framing();
+        framing == Framing::None
+            || matches!(scan_body(&mut Body::new(framing), &self.work.client), Ok(Some(_)))
+    }
+
+    /// Counts the bytes that `upload` has consumed, and records whether they are none, part or all of the body.
+    #[inline]
+    pub(crate) fn record_upload(&mut self, upload: &mut Pump) {
+        self.exchange.bytes_in += upload.take_uncounted();
+        let (has_started, is_complete) = match &upload.filters {
+            Some(filters) => filters.progress(),
+            None => (upload.taken > 0, upload.is_done()),
+        };
+        self.body = match (has_started, is_complete) {
+            (_, true) => RequestBody::Read,
+            (true, false) => RequestBody::Partial,
+            (false, false) => RequestBody::Unread,
+        };
+    }
+
+    /// Decides, before the response head is written, how to dispose of the part of the body that nothing will read.
+    #[inline]
+    pub(crate) fn abandon_request_body(&mut self) {
+        if self.request_framing() == Framing::None || self.body == RequestBody::Read {
+            return;
+        }
+        if self.body == RequestBody::Partial {
+            self.close = true;
+            self.body = RequestBody::MustDrain;
+        } else if !drain_buffered(&mut Body::new(self.request_framing()), &mut self.work.client) {
+            // A client that is waiting for `100 Continue` may never send its body, so close the connection
+            // instead of waiting for it.
+            self.close |= self.connection.expect_continue;
+            self.body = RequestBody::MustDrain;
+        }
+    }
+
+    /// Reads and discards the rest of the request body. Returns `false` if its end cannot be
+    /// reached.
+    pub(crate) async fn skip_body(&mut self) -> bool {
+        let mut body = Body::new(self.request_framing());
+        loop {
+            match body.step(self.work.client.filled()) {
+                Ok(Progress::Skip(n) | Progress::Data(n)) => self.work.client.consume(n),
+                Ok(Progress::End(lines, blank)) => {
+                    self.work.client.consume(lines + blank);
+                    return true;
+                }
+                Ok(Progress::More) if !self.work.client.is_full() => {
+                    self.client.deadline.after(clock::now(), self.exchange.client_timeout());
+                    match self.client.link.read(&mut self.work.client, &mut self.client.deadline).await {
+                        Ok(n) if n > 0 => {}
+                        _ => return false,
+                    }
+                }
+                Ok(Progress::More) | Err(_) => return false,
+            }
+            if body.is_done() {
+                return true;
+            }
+        }
+    }
+}

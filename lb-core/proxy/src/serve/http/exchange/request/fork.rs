@@ -1,0 +1,76 @@
+//! Background copies of a request (`Exchange::fork`), which the cache uses to refresh an entry.
+//!
+//! A copy runs like an ordinary request, with a local socket pair in place of the client connection. It
+//! therefore needs no special code for queueing, retries, timeouts, response rules, logging or soft stops.
+
+use crate::model::exchange::Limits;
+use crate::model::filter::Fork;
+use crate::model::plan::current::on_plan;
+use crate::model::proxy::Backend;
+use crate::serve::http::client::{Client, InheritedState};
+use crate::serve::http::exchange::{Run, Skipped, serve_stream};
+use crate::serve::http::work;
+use lb_wire::clock;
+use lb_wire::http::HeaderId;
+use lb_wire::http::h1::Connection;
+use lb_wire::http::message::Framing;
+use lb_wire::net::{Deadline, Io};
+use lb_wire::thread::watch_phase;
+use std::future::poll_fn;
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::SystemTime;
+use tokio::io::AsyncReadExt;
+use tokio::net::UnixStream;
+
+/// Records how far a request had been routed when a background copy of it was made. The copy continues from
+/// there.
+pub(crate) struct Resumption {
+    /// The backend of the original request, or `None` if none had been selected yet. A background copy skips
+    /// the backend's rules, so it must use the same backend as the original.
+    pub(crate) backend: Option<Arc<Backend>>,
+    pub(crate) limits: Limits,
+}
+
+impl Run<'_> {
+    /// Sends a copy of the request in the background, for example to refresh a cache entry. Does nothing if
+    /// no file descriptors are available.
+    #[cold]
+    pub(crate) fn start_fork(&self, Fork { mut request, state: (id, state), max_bytes, timeout }: Fork) {
+        let Ok((near, far)) = UnixStream::pair() else { return };
+        request.framing = Framing::None;
+        for name in [HeaderId::ContentLength, HeaderId::TransferEncoding, HeaderId::Expect, HeaderId::Upgrade]
+        {
+            request.headers.remove_of(name);
+        }
+        // The background request must not count against the client's rate limits or keep its HTTP/2 connection
+        // open. Its rules must still be able to read the client's stick counters.
+        let mut session = self.exchange.session.clone();
+        let tracked = session.tracked.as_ref().map(|tracked| Arc::new(tracked.detached_copy()));
+        (session.tracked, session.shared) = (tracked, None);
+        (session.accepted, session.accepted_at) = (clock::now(), SystemTime::now());
+        let resumption = Resumption { backend: self.exchange.backend.clone(), limits: self.exchange.limits };
+        let inherited =
+            InheritedState::of_fork(&self.exchange, id, state, Skipped::Fork(Box::new(resumption)));
+        let plan = Arc::clone(&self.client.plan);
+
+        let exchange: Pin<Box<dyn Future<Output = ()> + Send>> = Box::pin(async move {
+            let woken = poll_fn(|cx| Poll::Ready(watch_phase(cx.waker()))).await;
+            let (generation, mut work) = (plan.generation, work::take(plan.bufsize));
+            *work.parts.get_or_insert_default().request = request;
+            let mut client = Client::of(Io::Unix(near), Deadline::default(), session, plan, woken, None);
+            client.opened = Some(Some(Connection { close: true, ..Connection::default() }));
+            client = client.with_inherited_state(inherited);
+            on_plan(generation, None, pin!(serve_stream(&mut client, &mut work))).await;
+            work::give(work);
+        });
+        crate::base::task::spawn(exchange);
+        // Act as the background request's client: read and discard the response. After `max_bytes` or
+        // `timeout`, the socket is closed, which aborts the request like a client disconnect.
+        crate::base::task::spawn(async move {
+            let (mut response, mut sink) = (far.take(max_bytes), tokio::io::sink());
+            let _ = tokio::time::timeout(timeout, tokio::io::copy(&mut response, &mut sink)).await;
+        });
+    }
+}

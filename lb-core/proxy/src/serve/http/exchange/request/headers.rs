@@ -1,0 +1,123 @@
+//! The headers that lb adds to a forwarded request.
+
+use crate::model::proxy::ForwardFor;
+use crate::serve::http::exchange::Run;
+use std::io::Write;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+impl Run<'_> {
+    /// Adds the header configured by `unique-id-header`.
+    pub(crate) fn add_unique_id(&mut self) {
+        let exchange = &mut self.exchange;
+        let Some((_, Some(header))) = &exchange.frontend.unique_id else { return };
+        if let Some(id) = crate::model::log::unique_id(exchange).map(<[u8]>::to_vec) {
+            exchange.request.headers.append_key(header, &id);
+        }
+    }
+
+    /// Adds the headers for `option forwarded`, `option forwardfor` and `option originalto`.
+    pub(crate) fn add_forwarded(&mut self) {
+        let frontend = Arc::clone(self.frontend());
+        let backend = self.exchange.backend.clone();
+        let backend = backend.as_deref();
+        if let Some(forwarded) = backend.and_then(|backend| backend.forwarded.as_ref()) {
+            let mut value = Vec::with_capacity(64);
+            forwarded.write(&self.exchange, &mut value);
+            self.exchange.request.headers.append(b"forwarded", &value);
+        }
+        let src = self.exchange.src().map(|src| src.ip());
+        self.add_address(frontend.forwardfor.as_ref(), backend.and_then(|one| one.forwardfor.as_ref()), src);
+        if frontend.originalto.is_some() || backend.is_some_and(|one| one.originalto.is_some()) {
+            let dst = self.exchange.dst().map(|dst| dst.ip());
+            self.add_address(
+                frontend.originalto.as_ref(),
+                backend.and_then(|one| one.originalto.as_ref()),
+                dst,
+            );
+        }
+    }
+
+    /// Adds the header for `option forwardfor` or `option originalto` if the frontend or backend enables
+    /// that option. The backend's header name takes precedence, and the `except` networks of both apply.
+    fn add_address(
+        &mut self,
+        frontend: Option<&ForwardFor>,
+        backend: Option<&ForwardFor>,
+        address: Option<IpAddr>,
+    ) {
+        let (Some(chosen), Some(address)) = (backend.or(frontend), address) else { return };
+        let excepted = [frontend, backend]
+            .into_iter()
+            .flatten()
+            .any(|option| option.except.iter().any(|(net, bits)| contains(*net, *bits, address)));
+        // If both the frontend and the backend set `option forwardfor` (or both set `option originalto`),
+        // `if-none` only applies if both specify it.
+        let if_none = [frontend, backend].into_iter().flatten().all(|option| option.if_none);
+        if excepted || (if_none && self.exchange.request.headers.contains(&chosen.header)) {
+            return;
+        }
+        let mut text = [0_u8; 48];
+        self.exchange.request.headers.append_key(&chosen.header, format_address(address, &mut text));
+    }
+}
+
+/// Formats `address` into `text`. IPv4 avoids `core::fmt`, which would take 5 % of a request's instructions.
+fn format_address(address: IpAddr, text: &mut [u8; 48]) -> &[u8] {
+    let mut length = 0;
+    match address {
+        IpAddr::V4(address) => {
+            for octet in address.octets() {
+                let digits = [b'0' + octet / 100, b'0' + octet / 10 % 10, b'0' + octet % 10, b'.'];
+                for digit in &digits[usize::from(octet < 100) + usize::from(octet < 10)..] {
+                    text[length] = *digit;
+                    length += 1;
+                }
+            }
+            length -= 1;
+        }
+        IpAddr::V6(address) => {
+            let mut cursor = std::io::Cursor::new(&mut text[..]);
+            // The longest address has 45 characters.
+            _ = write!(cursor, "{address}");
+            length = cursor.position() as usize;
+        }
+    }
+    &text[..length]
+}
+
+/// Returns whether `address` is in the network `net`/`bits`.
+fn contains(net: IpAddr, bits: u8, address: IpAddr) -> bool {
+    let (net, address, width) = match (net, address) {
+        (IpAddr::V4(net), IpAddr::V4(address)) => {
+            (u128::from(net.to_bits()), u128::from(address.to_bits()), 32)
+        }
+        (IpAddr::V6(net), IpAddr::V6(address)) => (net.to_bits(), address.to_bits(), 128),
+        _ => return false,
+    };
+    let shift = width - u32::from(bits).min(width);
+    shift >= 128 || (net >> shift) == (address >> shift)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn addresses_are_formatted_as_by_the_standard_library() {
+        let v4 = (0..=255).map(|octet| IpAddr::from([octet, 255 - octet, 255, octet]));
+        for address in v4.chain([IpAddr::from([0xffff_u16; 8]), IpAddr::from([0_u16; 8])]) {
+            assert_eq!(format_address(address, &mut [0; 48]), address.to_string().as_bytes());
+        }
+    }
+
+    #[test]
+    fn network_contains_addresses_by_prefix() {
+        let ip = |text: &str| text.parse::<IpAddr>().unwrap_or(IpAddr::V4(0.into()));
+        assert!(contains(ip("10.0.0.0"), 8, ip("10.1.2.3")));
+        assert!(!contains(ip("10.0.0.0"), 8, ip("11.1.2.3")));
+        assert!(contains(ip("0.0.0.0"), 0, ip("11.1.2.3")));
+        assert!(contains(ip("::1"), 128, ip("::1")));
+        assert!(!contains(ip("::1"), 128, ip("127.0.0.1")));
+    }
+}

@@ -1,0 +1,251 @@
+//! Reads and parses the request head, or rejects it.
+
+use crate::base::http::captured::Capture;
+use crate::model::exchange::{Cause, Phase};
+use crate::serve::http::exchange::buffering::scan_body;
+use crate::serve::http::exchange::{Run, Wake};
+use lb_wire::clock;
+use lb_wire::http::End;
+use lb_wire::http::h1::{Body, Connection, Lenience, Parsed, add_key, parse_request_with};
+use lb_wire::http::message::Framing;
+use lb_wire::net::Fail;
+use std::future::poll_fn;
+use std::task::Poll;
+
+/// Reason why no valid request head was received.
+enum Failure {
+    /// The client closed or reset the connection.
+    Disconnected,
+    /// The request timeout expired.
+    TimedOut,
+    /// The request is invalid and is rejected with this status.
+    Refused(u16),
+}
+
+/// Number of reads after which an incomplete request head is no longer reparsed on every read. Parsing then
+/// waits for the blank line that ends the head.
+const EAGER_PARSES: u32 = 32;
+
+impl Run<'_> {
+    /// Reads the request head. Returns `false` if that failed, in which case the error has been
+    /// handled and the connection must close.
+    pub(crate) async fn receive(&mut self, wake: Wake) -> bool {
+        if let Some(opened) = self.client.opened.take() {
+            return self.receive_from_stream(opened).await;
+        }
+        let failure = match wake {
+            Wake::TimedOut => Failure::TimedOut,
+            Wake::Readable | Wake::Stopping => match self.receive_head().await {
+                Ok(()) => {
+                    self.exchange.times.request = Some(clock::now());
+                    return true;
+                }
+                Err(failure) => failure,
+            },
+        };
+        self.receive_failed(failure).await;
+        false
+    }
+
+    /// Takes the already decoded request head of an HTTP/2 stream.
+    async fn receive_from_stream(&mut self, connection: Option<Connection>) -> bool {
+        let request = &mut self.exchange.request;
+        self.original_method = request.method;
+        self.exchange.bytes_in = request.counted_size();
+        let Some(connection) = connection else {
+            self.receive_failed(Failure::Refused(400)).await;
+            return false;
+        };
+        if connection.upgrade {
+            // HTTP/1 servers require `Sec-WebSocket-Key`, which HTTP/2 clients do not send.
+            add_key(request);
+        }
+        self.connection = connection;
+        self.exchange.times.request = Some(self.exchange.times.first_byte);
+        true
+    }
+
+    async fn receive_head(&mut self) -> Result<(), Failure> {
+        let timeouts = self.exchange.frontend.timeouts;
+        let first_byte = self.exchange.times.first_byte;
+        // `timeout http-request` runs from the request's first byte or, for a connection's first request,
+        // from when the connection was accepted.
+        let from = if self.exchange.session.requests == 1 { self.exchange.times.began } else { first_byte };
+        let total = timeouts.http_request;
+        self.client.deadline.after(from, total.or(timeouts.client));
+        let (mut parses, mut searched) = (0, 0);
+        loop {
+            if !self.work.client.is_empty()
+                && (parses < EAGER_PARSES || has_head_end(self.work.client.filled(), &mut searched))
+            {
+                parses += 1;
+                match self.parse_head()? {
+                    true => return Ok(()),
+                    false if self.work.client.is_full() => {
+                        self.capture_invalid_request(self.work.client.len());
+                        return Err(Failure::Refused(too_large(self.work.client.filled())));
+                    }
+                    false => {}
+                }
+            }
+            match self.read_more_head().await {
+                Ok(0) => return Err(Failure::Disconnected),
+                Ok(_) => {}
+                Err(Fail::Timeout) => return Err(Failure::TimedOut),
+                Err(Fail::Io(_)) => return Err(Failure::Disconnected),
+            }
+            if total.is_none() {
+                self.client.deadline.after(clock::now(), timeouts.client);
+            }
+        }
+    }
+
+    /// Reads more of the head, releasing the buffers while waiting.
+    async fn read_more_head(&mut self) -> Result<usize, Fail> {
+        let (client, work) = (&mut *self.client, &mut *self.work);
+        let bufsize = client.plan.bufsize;
+        loop {
+            let mut paused = false;
+            let read = poll_fn(|cx| {
+                if paused {
+                    return match client.link.poll_read_ready(cx) {
+                        Poll::Ready(_) => Poll::Ready(Ok(None)),
+                        Poll::Pending if client.deadline.poll(cx) => Poll::Ready(Err(Fail::Timeout)),
+                        Poll::Pending => Poll::Pending,
+                    };
+                }
+                match client.link.poll_read(cx, work.client.space()) {
+                    Poll::Ready(read) => Poll::Ready(read.map(Some).map_err(Fail::Io)),
+                    Poll::Pending if client.deadline.poll(cx) => Poll::Ready(Err(Fail::Timeout)),
+                    Poll::Pending => {
+                        work.pause();
+                        paused = true;
+                        Poll::Pending
+                    }
+                }
+            })
+            .await;
+            if paused {
+                work.resume(bufsize);
+            }
+            if let Some(n) = read? {
+                work.client.advance(n);
+                return Ok(n);
+            }
+        }
+    }
+
+    /// Parses the buffered bytes. Returns `true` if the head is complete.
+    fn parse_head(&mut self) -> Result<bool, Failure> {
+        let plan = &self.client.plan;
+        let request = &mut self.exchange.request;
+        request.clear();
+        let filled = self.work.client.filled();
+        let mut lenience = Lenience::new(self.exchange.frontend.options.accept_invalid_request);
+        match parse_request_with(filled, plan.max_headers, request, &mut self.connection, &mut lenience) {
+            Parsed::Complete(n) if n + plan.maxrewrite > plan.bufsize => {
+                request.clear();
+                self.capture_invalid_request(n);
+                Err(Failure::Refused(431))
+            }
+            Parsed::Complete(n) => {
+                if let Some(at) = lenience.seen() {
+                    add_key(request);
+                    self.capture_invalid_request(at);
+                    self.count_glitch()?;
+                }
+                let request = &mut self.exchange.request;
+                self.work.client.consume(n);
+                self.original_method = request.method;
+                self.exchange.bytes_in = request.counted_size();
+                // If body bytes arrived with the head, validate their chunked encoding now, before anything
+                // is forwarded.
+                let framing = request.framing;
+                if framing == Framing::Chunked
+                    && scan_body(&mut Body::new(framing), &self.work.client).is_err()
+                {
+                    request.clear();
+                    self.capture_invalid_request(0);
+                    return Err(Failure::Refused(400));
+                }
+                Ok(true)
+            }
+            Parsed::Partial => Ok(false),
+            Parsed::Invalid(status, at) => {
+                request.clear();
+                // An HTTP/2 preface only gets here if the listener does not allow that protocol.
+                let is_preface =
+                    self.exchange.session.requests == 1 && filled.starts_with(lb_wire::http::h2::PREFACE);
+                self.capture_invalid_request(at);
+                Err(Failure::Refused(if is_preface { 405 } else { status }))
+            }
+        }
+    }
+
+    /// Counts a tolerated protocol violation against `tune.h1.fe.glitches-threshold`. The connection closes after
+    /// this exchange at three quarters of the threshold, and the request is rejected at the threshold itself.
+    #[cold]
+    fn count_glitch(&mut self) -> Result<(), Failure> {
+        let Some(threshold) = lb_wire::tuning::H1_CLIENT_GLITCHES.get() else { return Ok(()) };
+        let threshold = threshold.min(u16::MAX.into());
+        self.client.glitches = self.client.glitches.saturating_add(1);
+        let count = u64::from(self.client.glitches);
+        self.close |= count >= threshold - threshold / 4;
+        if count >= threshold { Err(Failure::Refused(400)) } else { Ok(()) }
+    }
+
+    /// Captures the invalid request for `show errors`, with `position` as the error offset.
+    #[cold]
+    fn capture_invalid_request(&self, position: usize) {
+        let (session, client) = (&self.exchange.session, &self.work.client);
+        let (bytes, size) = (client.filled(), self.client.plan.bufsize);
+        let capture = Capture::new(bytes, size, position, session.src, session.listener.id);
+        self.exchange.frontend.stats.unread.put(capture);
+    }
+
+    async fn receive_failed(&mut self, failure: Failure) {
+        let first = self.exchange.session.requests == 1;
+        // Whether the client sent nothing at all. This never applies to an HTTP/2 stream, which only exists
+        // once its headers have arrived.
+        let silent = self.work.client.is_empty() && !self.client.link.is_multiplexed();
+        self.exchange.request.clear();
+        self.close = true;
+        let options = &self.exchange.frontend.options;
+        let (ignore_probes, ignore_null) = (options.http_ignore_probes, options.dontlognull);
+        // It is not an error if a keep-alive connection ends without another request. With
+        // `option http-ignore-probes`, the same applies to a new connection, which a browser may open
+        // speculatively.
+        let probe = silent && (!first || ignore_probes);
+        match failure {
+            _ if probe => {}
+            Failure::Disconnected => {
+                self.terminate(Cause::Client, Phase::Request);
+                self.refuse(400, !(silent && ignore_null)).await;
+            }
+            Failure::TimedOut => {
+                self.terminate(Cause::ClientTimeout, Phase::Request);
+                self.refuse(408, !(silent && ignore_null)).await;
+            }
+            Failure::Refused(status) => {
+                self.terminate(Cause::Proxy, Phase::Request);
+                self.refuse(status, true).await;
+            }
+        }
+    }
+}
+
+/// Returns the status for a request head that does not fit in the buffer: 414 if the request line itself is
+/// too long, otherwise 431.
+fn too_large(head: &[u8]) -> u16 {
+    if memchr::memchr(b'\n', head).is_some() { 431 } else { 414 }
+}
+
+/// Returns whether `bytes` contains the blank line that ends a request head. Skips the first `searched`
+/// bytes, which earlier calls have scanned, and advances `searched`.
+fn has_head_end(bytes: &[u8], searched: &mut usize) -> bool {
+    let from = searched.saturating_sub(3);
+    *searched = bytes.len();
+    let new = bytes.get(from..).unwrap_or_default();
+    memchr::memchr_iter(b'\n', new)
+        .any(|at| matches!(new.get(at + 1..), Some([b'\n', ..] | [b'\r', b'\n', ..])))
+}

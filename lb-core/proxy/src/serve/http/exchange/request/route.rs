@@ -1,0 +1,259 @@
+//! Request routing: the frontend's rules, `use_backend`, then the backend's rules.
+//!
+//! A step returns `Err` with the target as soon as the request turns out not to go to a server.
+
+use super::Target;
+use crate::base::table::Event;
+use crate::model::exchange::{Cause, Phase};
+use crate::model::filter::{Checkpoint, Routing};
+use crate::model::proxy::{Backend, InBackend, Page, Rules};
+use crate::model::rule::{Kind, Reply, Ruleset, Verdict, error_reply};
+use crate::model::service::Choice;
+use crate::serve::http::exchange::stage::Stage;
+use crate::serve::http::exchange::{RequestBody, Run, Skipped, Stop};
+use haproxy_cfg_parser::model::{Mode, UnusualNames};
+use lb_wire::clock;
+use lb_wire::http::message::Framing;
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
+
+impl Run<'_> {
+    /// Runs the frontend's rules, selects the backend and runs the backend's rules.
+    pub(crate) async fn route(&mut self) -> Result<Arc<Backend>, Target> {
+        self.count_request();
+        self.capture_request();
+        self.exchange.request_room = self.room(self.exchange.bytes_in, &self.work.client);
+        if self.client.plan.shows_bodies && self.exchange.request.framing != Framing::None {
+            self.show_arrived(None).await;
+        }
+        let frontend = Arc::clone(self.frontend());
+        self.exchange.start_filters(&frontend.filters);
+        if self.is_monitor() {
+            return Err(self.reply_to_monitor().into());
+        }
+        if frontend.options.http_buffer_request {
+            self.wait_for_request_body(None, 0).await?;
+        }
+        self.request_rules(&frontend.rules, frontend.page.as_ref()).await?;
+        self.enter(Stage::Switching);
+        let selected = match &self.skipped {
+            Skipped::Fork(fork) if fork.backend.is_some() => fork.backend.clone(),
+            _ => frontend.switch(&self.exchange),
+        };
+        let Some(backend) = selected else {
+            self.exchange.times.request = None;
+            self.decide_keep_alive();
+            return Err(self.fail(Cause::Server, Phase::Connect, 503).into());
+        };
+        self.exchange.enter(Arc::clone(&backend));
+        if backend.mode != Mode::Http {
+            // The request selected a backend that is not in HTTP mode. This can happen for a later request on
+            // a connection that was upgraded from TCP to HTTP.
+            return Err(self.misrouted().into());
+        }
+        self.in_backend = Some(InBackend::new(Arc::clone(&backend)));
+        if let Some(entry) = &self.entry {
+            entry.in_backend(&backend);
+        }
+        let counters = backend.stats.counters.mine();
+        counters.sess_tot.inc();
+        counters.req_tot.inc();
+        counters.sess_rate.add(1, clock::at(self.exchange.times.first_byte));
+        self.exchange.start_backend_filters(backend.id, &backend.filters);
+        if backend.options.http_buffer_request && !frontend.options.http_buffer_request {
+            self.wait_for_request_body(None, 0).await?;
+        }
+        let page = backend.page.as_ref().filter(|_| backend.id != frontend.id);
+        self.request_rules(backend.rules_for(&frontend), page).await?;
+        self.decide_keep_alive();
+        self.add_unique_id();
+        self.add_forwarded();
+        self.enter(Stage::Forwarding);
+        if self.body == RequestBody::Aborted {
+            self.count_client_abort();
+            self.close = true;
+            return Err(self.fail(Cause::Client, Phase::Request, 400).into());
+        }
+        Ok(backend)
+    }
+
+    /// Runs the request rules of a frontend or backend. `page` is that proxy's statistics page, which is
+    /// checked after the `http-request` rules.
+    async fn request_rules(&mut self, rules: &Rules, page: Option<&Arc<Page>>) -> Result<(), Target> {
+        let is_frontend = self.exchange.backend.is_none();
+        if let Skipped::Fork(fork) = &self.skipped
+            && (is_frontend || fork.backend.is_some())
+        {
+            self.exchange.limits = fork.limits;
+            // This request is a background copy. The original had not yet reached the statistics page and
+            // `redirect` lines of the proxy in which it was copied, so run only those.
+            let was_made_here = is_frontend == fork.backend.is_none();
+            return if was_made_here { Box::pin(self.final_rules(rules, page)).await } else { Ok(()) };
+        }
+        if !(is_frontend && matches!(self.skipped, Skipped::ContentRules)) {
+            if let Some(checkpoint) = self.enter(Stage::ContentRequest) {
+                Box::pin(self.request_checkpoint(checkpoint)).await?;
+            }
+            if !rules.tcp_request_content.is_empty() {
+                self.inspect_request(&rules.tcp_request_content).await?;
+            }
+        }
+        if is_frontend {
+            self.exchange.count_tracked(&[(Event::Request, 1)]);
+        }
+        if let Some(checkpoint) = self.enter(Stage::HttpRequest) {
+            Box::pin(self.request_checkpoint(checkpoint)).await?;
+        }
+        if !rules.http_request.is_empty() {
+            self.run_request_rules(&rules.http_request).await?;
+        }
+        if rules.unusual_names != UnusualNames::Preserve {
+            self.restrict_names(rules.unusual_names)?;
+        }
+        // Run filters after all access rules. Otherwise a filter's response, such as a cache hit, could
+        // bypass a `deny`.
+        if self.exchange.filters.is_some() {
+            self.offer_to_filters().await?;
+        }
+        if page.is_none() && rules.redirect.is_empty() {
+            return Ok(());
+        }
+        self.final_rules(rules, page).await
+    }
+
+    /// Runs a proxy's last request steps, which come after its filters: the statistics page, then `redirect`
+    /// lines.
+    async fn final_rules(&mut self, rules: &Rules, page: Option<&Arc<Page>>) -> Result<(), Target> {
+        let Some(page) = page.filter(|page| page.is_asked(&self.exchange.request)) else {
+            return self.run_request_rules(&rules.redirect).await;
+        };
+        self.run_request_rules(&page.rules).await?;
+        if let Some(challenge) = page.challenge(&self.exchange) {
+            self.exchange.service = Some(Page::NAME);
+            return Err(self.reply(challenge).into());
+        }
+        Err(Target::Service(Choice::Page(Arc::clone(page))))
+    }
+
+    /// Applies `option http-restrict-req-hdr-names`.
+    fn restrict_names(&mut self, names: UnusualNames) -> Result<(), Stop> {
+        let unusual = |name: &[u8]| !name.iter().all(|byte| byte.is_ascii_alphanumeric() || *byte == b'-');
+        let headers = &mut self.exchange.request.headers;
+        match names {
+            UnusualNames::Delete => headers.remove_if(|name, _| unusual(name)),
+            UnusualNames::Reject if headers.iter().any(|(name, _)| unusual(name)) => {
+                return Err(self.reply(Reply::denied(error_reply(&self.exchange, 403), Kind::HttpRequest)));
+            }
+            UnusualNames::Preserve | UnusualNames::Reject => {}
+        }
+        Ok(())
+    }
+
+    /// Runs `tcp-request content` rules. A request that they reject is logged as if it had never been read,
+    /// because these rules conceptually run before HTTP parsing.
+    async fn inspect_request(&mut self, rules: &Ruleset) -> Result<(), Target> {
+        let delay =
+            self.exchange.backend.as_ref().map_or(self.frontend().inspect_delay, |one| one.inspect_delay);
+        let verdict = self.run_content_rules(rules, delay, None).await?;
+        if matches!(verdict, Verdict::Reject | Verdict::SilentDrop { .. }) {
+            self.exchange.request.clear();
+        }
+        self.apply_verdict(verdict).await
+    }
+
+    async fn run_request_rules(&mut self, rules: &Ruleset) -> Result<(), Target> {
+        let verdict = self.run_rules(rules, None).await?;
+        self.apply_verdict(verdict).await
+    }
+
+    /// Passes a checkpoint of the request.
+    pub(crate) async fn request_checkpoint(&mut self, checkpoint: Checkpoint) -> Result<(), Target> {
+        let verdict = self.checkpoint(checkpoint, None).await?;
+        self.apply_verdict(verdict).await
+    }
+
+    /// Passes the request to each filter after the proxy's rules have accepted it. A filter may respond to
+    /// the request or reject it.
+    async fn offer_to_filters(&mut self) -> Result<(), Target> {
+        for id in self.exchange.deciding_filters() {
+            loop {
+                let routing = self.exchange.filter_request(id);
+                if let Some(fork) = self.exchange.take_fork() {
+                    self.start_fork(*fork);
+                }
+                match routing {
+                    Routing::Continue => break,
+                    Routing::Respond(response) => return Err(Target::Filter(response)),
+                    Routing::Inform => self.send_hints().await?,
+                    Routing::Apply(Verdict::Wait(wait)) => match Box::pin(self.wait(wait, None)).await? {
+                        Verdict::Continue => {}
+                        verdict => break self.apply_verdict(verdict).await?,
+                    },
+                    Routing::Apply(verdict) => break self.apply_verdict(verdict).await?,
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Applies the verdict of request rules.
+    async fn apply_verdict(&mut self, verdict: Verdict) -> Result<(), Target> {
+        Err(Target::Stop(match verdict {
+            Verdict::Continue | Verdict::Accept | Verdict::Wait(_) | Verdict::Close | Verdict::Http => {
+                return Ok(());
+            }
+            Verdict::Service(service) => return Err(Target::Service(service)),
+            Verdict::Reply(reply) => self.reply(reply),
+            Verdict::Tarpit(reply) => self.tarpit(reply).await,
+            Verdict::Reject | Verdict::SilentDrop { .. } => self.reject(&verdict),
+        }))
+    }
+
+    /// Delays `reply` by `timeout tarpit`.
+    async fn tarpit(&mut self, reply: Reply) -> Stop {
+        let wait = self.exchange.tarpit_timeout().unwrap_or(Duration::ZERO);
+        let deadline = &mut self.client.deadline;
+        deadline.after(clock::now(), Some(wait));
+        poll_fn(
+            |cx| {
+                if deadline.at().is_none() || deadline.poll(cx) { Poll::Ready(()) } else { Poll::Pending }
+            },
+        )
+        .await;
+        if self.was_killed() {
+            return self.finish_killed();
+        }
+        // As in HAProxy, log the request time as -1 and the tarpit delay as queue time.
+        self.exchange.times.request = None;
+        self.exchange.times.dequeued = Some(clock::now());
+        self.terminate(Cause::Proxy, Phase::Tarpit);
+        self.reply(reply)
+    }
+
+    /// Logs an internal error and closes the connection, for a request routed to a non-HTTP
+    /// backend.
+    fn misrouted(&mut self) -> Stop {
+        self.exchange.times.request = None;
+        self.exchange.response.status = 500;
+        self.terminate(Cause::Internal, Phase::Request);
+        self.log();
+        self.close = true;
+        Stop::Closed
+    }
+
+    /// Closes the connection without a response.
+    pub(super) fn reject(&mut self, verdict: &Verdict) -> Stop {
+        self.exchange.times.request = None;
+        self.terminate(Cause::Proxy, Phase::Request);
+        self.count_denied(Phase::Request);
+        self.log();
+        match verdict {
+            Verdict::SilentDrop { ttl } => self.client.link.vanish(*ttl),
+            _ => self.client.link.expel(),
+        }
+        self.close = true;
+        Stop::Closed
+    }
+}

@@ -1,0 +1,260 @@
+//! The relay of a response body through the filters, alongside the rest of the request body.
+
+use crate::model::exchange::{Cause, Phase};
+use crate::model::filter::Side;
+use crate::serve::http::exchange::Run;
+use crate::serve::http::exchange::origin::{Peer, Source, aborts_on_close};
+use crate::serve::http::relay::{FilteredBody, Pump, PumpError, Waiting, use_chunks};
+use lb_wire::clock;
+use lb_wire::http::HeaderId;
+use lb_wire::http::h1::FramingHeader;
+use lb_wire::http::message::{Framing, Version};
+use lb_wire::sessions::Stage;
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+/// Result of relaying a response.
+pub(crate) struct Relayed {
+    /// Framing of the body as it was sent to the client.
+    pub(crate) framing: Framing,
+    /// Whether the response is complete and nothing failed.
+    pub(crate) is_whole: bool,
+    /// Whether a normal close could hide from the client that the body is incomplete.
+    pub(crate) needs_reset: bool,
+}
+
+/// Reason why a body transfer ended early.
+enum Abort {
+    /// The response transfer failed.
+    Stopped(PumpError),
+    /// Forwarding the rest of the request body failed after the response was complete.
+    Client(PumpError),
+    /// The client disconnected while the server was sending nothing.
+    ClientClosed,
+    TimedOut(Waiting),
+    /// The exchange was killed from outside its task, for example by `shutdown session`.
+    Killed,
+}
+
+impl Run<'_> {
+    /// Passes the response head to the filters. Returns those that also process the body, if any, after they have
+    /// received the bytes that arrived with the head.
+    #[inline(never)]
+    pub(super) fn filter_response(
+        &mut self,
+        cx: &mut Context<'_>,
+        source: &mut Source,
+    ) -> Option<Box<FilteredBody>> {
+        let (exchange, buffer, bufsize) =
+            (&mut self.exchange, &mut self.work.server, self.client.plan.bufsize);
+        let pipeline =
+            exchange.filter_head(Side::Response).filter(|_| exchange.response.framing != Framing::None)?;
+        let response = &mut exchange.response;
+        if pipeline.rewrites() {
+            response.framing = use_chunks(&mut response.headers);
+            if exchange.request.version == Version::Http10 || response.version == Version::Http10 {
+                response.headers.remove_of(HeaderId::TransferEncoding);
+                response.framing = Framing::UntilClose;
+            }
+        }
+        Some(match source {
+            Source::Server(server) => FilteredBody::new(server.framing, pipeline, bufsize).primed(
+                cx,
+                exchange,
+                &mut server.upstream.io,
+                buffer,
+            ),
+            Source::Local(_)
+                if FramingHeader::of_response(response, self.original_method).1 == Framing::None =>
+            {
+                return None;
+            }
+            Source::Local(local) => FilteredBody::new(Framing::UntilClose, pipeline, bufsize).primed(
+                cx,
+                exchange,
+                &mut local.body,
+                buffer,
+            ),
+        })
+    }
+
+    /// Sends the response head, and the body that `peer` sends with `framing`.
+    pub(crate) async fn relay_response<P: Peer>(
+        &mut self,
+        peer: &mut P,
+        framing: Framing,
+        upload: &mut Pump,
+        filters: Option<Box<FilteredBody>>,
+    ) -> Relayed {
+        let sent = self.write_response_head();
+        let is_rewritten = filters.as_ref().is_some_and(|filters| filters.rewrites());
+        let head = std::mem::take(&mut self.work.out);
+        let mut download = Pump::new(framing, self.client.link.needs_chunks(sent), head, clock::now());
+        download.drops_trailers =
+            self.exchange.frontend.extras.as_ref().is_some_and(|one| one.drops_trailers);
+        // The client expects no body if rules changed the request method or the response status.
+        if sent == Framing::None && framing != Framing::None {
+            download.skip_data();
+        }
+        if let Some(filters) = filters {
+            download.set_filters(filters);
+        } else if P::IS_LOCAL {
+            poll_fn(|cx| {
+                download.read_ahead(cx, peer, &mut self.work.server);
+                Poll::Ready(())
+            })
+            .await;
+        }
+        self.set_stage(Stage::Data);
+        let mut is_over = [upload.is_done(), false];
+        let ended = poll_fn(|cx| self.poll_bodies(cx, peer, upload, &mut download, &mut is_over)).await;
+        self.exchange.bytes_in += upload.take_uncounted();
+        self.exchange.bytes_out += self.exchange.response.weight + download.counted_size;
+        if self.exchange.filters.is_some() {
+            let connection = &mut self.exchange.server_connection;
+            (connection.request_growth, connection.response_growth) = (upload.growth(), download.growth());
+        }
+        let was_aborted =
+            matches!(ended, Err(Abort::Stopped(PumpError::Aborted) | Abort::Client(PumpError::Aborted)));
+        let response = &self.exchange.response;
+        let hides_end =
+            sent == Framing::UntilClose && (response.framing != sent || response.version == Version::Http2);
+        let relayed = Relayed {
+            framing: sent,
+            is_whole: ended.is_ok() && download.is_done(),
+            needs_reset: (P::IS_LOCAL || was_aborted || is_rewritten || hides_end) && !download.is_done(),
+        };
+        self.close |= ended.is_err() || !upload.is_done();
+        if let Err(abort) = ended {
+            self.record_abort(abort);
+        }
+        self.work.out = download.into_head();
+        relayed
+    }
+
+    /// Relays both bodies until both are complete, since an origin may respond before reading the whole request.
+    #[inline]
+    fn poll_bodies<P: Peer>(
+        &mut self,
+        cx: &mut Context<'_>,
+        peer: &mut P,
+        upload: &mut Pump,
+        download: &mut Pump,
+        [upload_over, download_over]: &mut [bool; 2],
+    ) -> Poll<Result<(), Abort>> {
+        let (link, work, exchange) = (&mut self.client.link, &mut *self.work, &mut self.exchange);
+        let bufsize = self.client.plan.bufsize;
+        work.ensure_buffers(bufsize);
+        loop {
+            if !*download_over {
+                *download_over = download
+                    .relay(cx, exchange, peer, &mut work.server, link)
+                    .map_err(Abort::Stopped)?
+                    .is_ready();
+            }
+            if !*upload_over {
+                match upload.poll_upload(cx, exchange, link, &mut work.client, peer) {
+                    // An applet would wait for the rest of its input forever.
+                    Poll::Ready(Err(stop))
+                        if P::IS_LOCAL || *download_over || matches!(stop, PumpError::Aborted) =>
+                    {
+                        return Poll::Ready(Err(Abort::Client(stop)));
+                    }
+                    Poll::Ready(Err(PumpError::ReadFailed)) => return Poll::Ready(Err(Abort::ClientClosed)),
+                    // Keep relaying a server's response even if the client has cut its body short.
+                    polled => *upload_over = polled.is_ready(),
+                }
+            }
+            if !peer.drive(cx, exchange) {
+                break;
+            }
+        }
+        // A stream needs no draining, because no further request follows on it.
+        if *download_over && (*upload_over || (P::IS_LOCAL && link.is_multiplexed())) {
+            return Poll::Ready(Ok(()));
+        }
+        // While the origin sends nothing, lb writes nothing to the client, so no write error can reveal a
+        // disconnect. Poll the client connection instead.
+        let watches_client = match P::IS_LOCAL {
+            true => *upload_over || upload.waiting == Waiting::Write,
+            false => *upload_over && exchange.backend.as_deref().is_some_and(aborts_on_close),
+        };
+        if watches_client && download.waiting == Waiting::Read && self.poll_client_gone(cx, !P::IS_LOCAL) {
+            return Poll::Ready(Err(Abort::ClientClosed));
+        }
+        let last_progress = download.last_progress.max(upload.last_progress);
+        let (deadline, exchange) = (&mut self.client.deadline, &mut self.exchange);
+        let client = (exchange.client_timeout(), Waiting::Write);
+        let origin =
+            (exchange.backend.as_ref().and_then(|backend| exchange.server_timeout(backend)), Waiting::Read);
+        let (timeout, waiting) = match download.waiting {
+            _ if *download_over => client,
+            Waiting::Write => client,
+            // Both sides owe data, so the shorter timeout applies.
+            Waiting::Read if !*upload_over && upload.waiting == Waiting::Read => {
+                std::cmp::min_by_key(origin, client, |(timeout, _)| {
+                    timeout.filter(|time| !time.is_zero()).unwrap_or(Duration::MAX)
+                })
+            }
+            Waiting::Read => origin,
+        };
+        let is_throttled = download.is_throttled() || (!*upload_over && upload.is_throttled());
+        deadline.after(last_progress, timeout.filter(|_| !is_throttled));
+        if deadline.poll(cx) {
+            return Poll::Ready(Err(if deadline.was_cut() {
+                Abort::Killed
+            } else {
+                Abort::TimedOut(waiting)
+            }));
+        }
+        self.work.release_idle_buffers(bufsize);
+        exchange.bytes_in += upload.take_uncounted();
+        self.meter.update(exchange, exchange.bytes_in, exchange.bytes_out + download.counted_size);
+        exchange.poll_filters(cx, last_progress);
+        Poll::Pending
+    }
+
+    /// Sets the termination state and counters for an aborted response.
+    fn record_abort(&mut self, ended: Abort) {
+        let stats = Arc::clone(&self.exchange.frontend.stats);
+        let backend = self.exchange.backend.clone();
+        let server = self.exchange.server.clone();
+        let both = |count: &dyn Fn(&crate::model::proxy::ProxyCounters)| {
+            count(stats.counters.mine());
+            if let Some(backend) = &backend {
+                count(backend.stats.counters.mine());
+            }
+            if let Some(server) = &server {
+                count(server.counters.mine());
+            }
+        };
+        let phase = if matches!(ended, Abort::Client(_)) { Phase::Last } else { Phase::Data };
+        let blamed = matches!(
+            ended,
+            Abort::Stopped(PumpError::Truncated | PumpError::ReadFailed | PumpError::Malformed)
+        );
+        let cause = match ended {
+            Abort::Stopped(PumpError::Truncated | PumpError::ReadFailed) => Cause::Server,
+            Abort::Stopped(PumpError::Malformed | PumpError::Aborted) => Cause::Proxy,
+            Abort::Stopped(PumpError::WriteFailed) | Abort::ClientClosed => Cause::Client,
+            Abort::Client(PumpError::Malformed | PumpError::Aborted) => Cause::Proxy,
+            Abort::Client(_) => Cause::Client,
+            Abort::Killed => Cause::Killed,
+            Abort::TimedOut(Waiting::Read) => Cause::ServerTimeout,
+            Abort::TimedOut(Waiting::Write) => Cause::ClientTimeout,
+        };
+        match cause {
+            Cause::Client | Cause::ClientTimeout => both(&|counters| counters.cli_abrt.inc()),
+            _ => both(&|counters| counters.srv_abrt.inc()),
+        }
+        if let (true, Some(backend)) = (blamed, &backend) {
+            backend.stats.counters.mine().eresp.inc();
+            if let Some(server) = &server {
+                server.counters.mine().eresp.inc();
+            }
+        }
+        self.terminate(cause, phase);
+    }
+}

@@ -1,0 +1,111 @@
+//! The cookies of a response: captures, persistence and `option checkcache`.
+
+use crate::model::exchange::Exchange;
+use crate::model::log::LEVEL_ALERT;
+use crate::model::proxy::{Backend, Persist};
+use crate::model::rule::{Kind, Reply, error_reply};
+use crate::serve::http::exchange::origin::{Source, unix_seconds};
+use crate::serve::http::exchange::{Run, Stop};
+use crate::upstream::persistence;
+use haproxy_cfg_parser::Severity;
+use lb_wire::http::Method;
+use lb_wire::http::header::list_elements;
+use lb_wire::process;
+use std::sync::Arc;
+
+impl Run<'_> {
+    /// Processes the cookies that the response has after the `http-response` rules.
+    #[inline]
+    pub(crate) fn process_cookies(&mut self, source: &Source) -> Result<(), Stop> {
+        self.capture_set_cookie();
+        let checks_cache =
+            self.responding_backend().is_some_and(|backend| needs_cache_check(backend, &self.exchange));
+        if let Source::Server(server) = source {
+            self.set_cookie(&server.backend);
+        }
+        if checks_cache
+            && self.responding_backend().is_some_and(|backend| leaks_cookie(backend, &self.exchange))
+        {
+            return Err(self.reply(Reply::denied(error_reply(&self.exchange, 502), Kind::HttpResponse)));
+        }
+        Ok(())
+    }
+
+    /// Applies the persistence cookie to the response.
+    fn set_cookie(&mut self, backend: &Backend) {
+        let (Some(cookie), Some(persistence)) = (&backend.cookie, &self.persistence) else { return };
+        let Some(server) = &self.exchange.server else { return };
+        if self.exchange.persist == Persist::Ignored {
+            let is_logged = cookie.mode.is_some() || cookie.indirect;
+            self.exchange.termination.response_cookie = if is_logged { b'N' } else { b'-' };
+            return;
+        }
+        let direct = persistence.direct.as_ref().is_some_and(|direct| Arc::ptr_eq(direct, server));
+        self.exchange.termination.response_cookie = persistence::on_response(
+            cookie,
+            &persistence.found,
+            server,
+            direct,
+            self.exchange.request.method,
+            &mut self.exchange.response,
+            unix_seconds(std::time::SystemTime::now()),
+        );
+    }
+}
+
+/// Returns whether `option checkcache` applies and the response sets a cookie.
+#[inline]
+fn needs_cache_check(backend: &Backend, exchange: &Exchange) -> bool {
+    backend.extras.as_ref().is_some_and(|extras| {
+        extras.checks_cache && exchange.response.headers.iter().any(|(name, _)| name == b"set-cookie")
+    })
+}
+
+/// Returns whether a shared cache could store the response together with its cookies, and logs an alert if so.
+#[cold]
+fn leaks_cookie(backend: &Backend, exchange: &Exchange) -> bool {
+    if !is_cacheable(exchange) {
+        return false;
+    }
+    let server = exchange.server.as_ref().map_or("<dispatch>", |server| &server.name);
+    let text =
+        format!("Blocking cacheable cookie in response from instance {}, server {server}.", backend.name);
+    process::report(Severity::Alert, &text);
+    if let Some(logger) = &backend.logger {
+        logger.send(LEVEL_ALERT, text.as_bytes());
+    }
+    true
+}
+
+/// Decides cacheability as HAProxy does. If directives conflict, their order matters.
+fn is_cacheable(exchange: &Exchange) -> bool {
+    let mut is_allowed =
+        matches!(exchange.request.method, Method::Get | Method::Head | Method::Options | Method::Trace)
+            && matches!(
+                exchange.response.status,
+                200 | 203 | 204 | 206 | 300 | 301 | 404 | 405 | 410 | 414 | 501
+            );
+    let (mut has_lifetime_or_validator, mut is_expired) = (false, false);
+    for (name, value) in exchange.response.headers.iter() {
+        match name {
+            b"etag" | b"expires" | b"last-modified" => has_lifetime_or_validator = true,
+            b"pragma" if value.eq_ignore_ascii_case(b"no-cache") => return false,
+            b"cache-control" => {
+                for directive in list_elements(value).map(<[u8]>::to_ascii_lowercase) {
+                    let mut parts = directive.splitn(2, |byte| *byte == b'=');
+                    match (parts.next().unwrap_or_default(), parts.next()) {
+                        (b"public", _) => is_allowed = true,
+                        (b"private" | b"no-cache" | b"no-store", _) => is_allowed = false,
+                        (b"s-maxage", Some(b"0")) => is_allowed = false,
+                        (b"max-age", Some(b"0")) => is_expired = true,
+                        (b"s-maxage", _) => (has_lifetime_or_validator, is_expired) = (true, false),
+                        (b"max-age", _) => has_lifetime_or_validator = true,
+                        _ => {}
+                    }
+                }
+            }
+            _ => {}
+        }
+    }
+    is_allowed && has_lifetime_or_validator && !is_expired
+}

@@ -1,0 +1,189 @@
+//! The one sequence of captures, rules and limits that a response head passes. The exceptions are HAProxy's:
+//!
+//! | Step | Server | Cache, service | Statistics page | Local reply |
+//! |---|---|---|---|---|
+//! | `tcp-response content`, header captures, filters | yes | yes | yes | no |
+//! | `http-response`, cookie capture, `option checkcache` | yes | yes | no | no |
+//! | Persistence cookie | yes | no | no | no |
+//! | `http-after-response` | yes | yes | yes | yes |
+
+use crate::base::http::message::Message;
+use crate::model::exchange::{Cause, Phase};
+use crate::model::proxy::{Backend, Rules};
+use crate::model::rule::{Room, Verdict};
+use crate::serve::http::exchange::origin::{Origin, Source};
+use crate::serve::http::exchange::stage::Stage;
+use crate::serve::http::exchange::{Run, Stop};
+use crate::serve::http::relay::FilteredBody;
+use lb_wire::http::message::{Framing, Method};
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::task::Poll;
+
+impl Run<'_> {
+    /// Processes the response head of any origin but a local reply. Returns the filters of the body.
+    pub(crate) async fn process_head(
+        &mut self,
+        origin: Origin,
+        source: &mut Source,
+    ) -> Result<Option<Box<FilteredBody>>, Stop> {
+        if origin != Origin::Server {
+            self.work.server.clear();
+            self.exchange.response.weight = self.exchange.response.counted_size();
+        }
+        self.exchange.vars.end_request();
+        self.exchange.response_room = self.room(self.exchange.response.weight, &self.work.server);
+        if self.client.plan.shows_answers {
+            self.show_arrived(Some(source)).await;
+        }
+        if let Some(checkpoint) = self.enter(Stage::ContentResponse) {
+            let verdict = Box::pin(self.checkpoint(checkpoint, Some(source))).await?;
+            self.apply_to_response(verdict, source)?;
+        }
+        if let Some(backend) =
+            self.responding_backend().filter(|one| !one.rules.tcp_response_content.is_empty()).cloned()
+        {
+            let rules = &backend.rules.tcp_response_content;
+            match self.run_content_rules(rules, backend.response_delay, Some(source)).await? {
+                // Content rules are below HTTP, so they cannot respond.
+                Verdict::Reply(_) => self.apply_to_response(Verdict::Reject, source)?,
+                verdict => self.apply_to_response(verdict, source)?,
+            }
+        }
+        self.capture_response();
+        if let Some(checkpoint) = self.enter(Stage::HttpResponse) {
+            let verdict = Box::pin(self.checkpoint(checkpoint, Some(source))).await?;
+            self.apply_to_response(verdict, source)?;
+        }
+        let is_ruled = origin != Origin::UnruledService;
+        if is_ruled && self.has_rules(|rules| !rules.http_response.is_empty()) {
+            let (backend, frontend) = (self.exchange.backend.clone(), Arc::clone(self.frontend()));
+            // An `allow` action in the backend's rules ends only that ruleset; the frontend's rules still run.
+            for rules in [
+                backend.as_ref().map(|one| &one.rules_for(&frontend).http_response),
+                Some(&frontend.rules.http_response),
+            ] {
+                let Some(rules) = rules.filter(|rules| !rules.is_empty()) else { continue };
+                let verdict = self.run_rules(rules, Some(source)).await?;
+                self.apply_to_response(verdict, source)?;
+            }
+        }
+        if let Some(checkpoint) = self.enter(Stage::ResponseHead) {
+            let verdict = Box::pin(self.checkpoint(checkpoint, Some(source))).await?;
+            self.apply_to_response(verdict, source)?;
+        }
+        if is_ruled {
+            self.process_cookies(source)?;
+        }
+        let were_applied = self.run_after_response_rules();
+        let (response, max_size) = (&self.exchange.response, self.client.plan.bufsize);
+        if !were_applied
+            || (response.headers.stored() > max_size && response.counted_size() > max_size as u64)
+        {
+            // The rules need a head that is larger than `tune.bufsize`.
+            return Err(self.fail(Cause::Proxy, Phase::Headers, 500));
+        }
+        self.enter(Stage::Sending);
+        let mut filters = None;
+        if !self.confirm_upgrade(source) && self.exchange.filters.is_some() {
+            filters = poll_fn(|cx| Poll::Ready(self.filter_response(cx, source))).await;
+            if let Some(verdict) = self.exchange.take_abort_verdict() {
+                // The filters have consumed an unknown part of the body.
+                self.apply_to_response(Verdict::Close, source)?;
+                self.apply_to_response(verdict, source)?;
+            }
+        }
+        if self.exchange.frontend.options.logasap {
+            self.log_early();
+        }
+        Ok(filters)
+    }
+
+    /// Returns whether the exchange becomes a tunnel. If the server switched protocols but rules changed the status,
+    /// the data that follows becomes a close-delimited body instead.
+    #[inline]
+    fn confirm_upgrade(&mut self, source: &mut Source) -> bool {
+        let Source::Server(server) = source else { return false };
+        let response = &mut self.exchange.response;
+        if server.connection.upgrade
+            && response.status != 101
+            && !(self.original_method == Method::Connect && (200..300).contains(&response.status))
+        {
+            (response.framing, server.framing) = (Framing::UntilClose, Framing::UntilClose);
+            (server.connection.upgrade, server.connection.close) = (false, true);
+        }
+        server.connection.upgrade
+    }
+
+    /// Processes the head of a local reply, which is already in `exchange.response`.
+    pub(crate) fn process_reply_head(&mut self, message: &Message) {
+        self.exchange.vars.end_request();
+        self.exchange.response_room = Room::default();
+        if self.client.plan.shows_answers {
+            self.exchange.response_body.clear();
+            self.exchange.response_body.extend(message.body.iter().take(self.client.plan.bufsize));
+        }
+        self.enter(Stage::Reply);
+        self.run_after_response_rules();
+        self.enter(Stage::Sending);
+    }
+
+    /// Returns the backend whose settings apply to the response. A `listen` section is its own backend even if
+    /// its rules respond before one is selected.
+    #[inline]
+    pub(crate) fn responding_backend(&self) -> Option<&Arc<Backend>> {
+        let frontend = self.frontend();
+        self.exchange
+            .backend
+            .as_ref()
+            .or_else(|| frontend.default_backend.get().filter(|one| one.id == frontend.id))
+    }
+
+    #[inline]
+    fn has_rules(&self, test: impl Fn(&Rules) -> bool) -> bool {
+        test(&self.frontend().rules)
+            || self.exchange.backend.as_ref().is_some_and(|one| test(one.rules_for(self.frontend())))
+    }
+
+    /// Runs the `http-after-response` rules. Returns `false` if a rewrite failed.
+    #[inline]
+    fn run_after_response_rules(&mut self) -> bool {
+        if !self.has_rules(|rules| !rules.http_after_response.is_empty()) {
+            return true;
+        }
+        let (backend, frontend) = (self.exchange.backend.clone(), Arc::clone(self.frontend()));
+        let mut run =
+            |rules: &Rules| !matches!(rules.http_after_response.run(&mut self.exchange), Verdict::Reply(_));
+        backend.is_none_or(|backend| run(backend.rules_for(&frontend))) && run(&frontend.rules)
+    }
+
+    /// Applies the verdict of a rule or filter on the response.
+    fn apply_to_response(&mut self, verdict: Verdict, source: &mut Source) -> Result<(), Stop> {
+        match (verdict, source) {
+            (Verdict::Reply(reply) | Verdict::Tarpit(reply), _) => return Err(self.reply(reply)),
+            (Verdict::Reject, source) => return Err(self.reject_response(source)),
+            (Verdict::SilentDrop { ttl }, source) => {
+                self.client.link.vanish(ttl);
+                return Err(self.reject_response(source));
+            }
+            // A `close` action gives up the server connection, including any data not yet received.
+            (Verdict::Close, Source::Server(server)) => server.connection.close = true,
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Closes both connections without sending anything.
+    fn reject_response(&mut self, source: &mut Source) -> Stop {
+        // Release the server connection before logging, so that the logged connection counts exclude this
+        // exchange.
+        self.release_server(source, false);
+        self.exchange.times.response = None;
+        self.exchange.bytes_out += self.exchange.response.weight + self.work.server.len() as u64;
+        self.terminate(Cause::Proxy, Phase::Data);
+        self.count_denied(Phase::Headers);
+        self.finish();
+        self.close = true;
+        Stop::Closed
+    }
+}

@@ -1,0 +1,149 @@
+//! Sends a processed response and decides whether the client connection stays open.
+//!
+//! A short body that is in memory and passes no filter is written with its head. All others take the relay.
+
+use crate::base::http::message::Message;
+use crate::serve::http::exchange::origin::{Forwarded, Local, Source};
+use crate::serve::http::exchange::{After, RequestBody, Run};
+use crate::serve::http::relay::{FilteredBody, Pump};
+use lb_wire::clock;
+use lb_wire::http::End;
+use lb_wire::http::h1::FramingHeader;
+use lb_wire::http::message::{Framing, Version};
+
+/// Maximum size of a local body that is sent within one `timeout client`, without the relay.
+const MAX_WHOLE_BODY: usize = 128 * 1024;
+
+impl Run<'_> {
+    /// Sends a server's response, then keeps or closes each connection.
+    pub(crate) async fn send_forwarded(
+        &mut self,
+        source: &mut Source,
+        filters: Option<Box<FilteredBody>>,
+    ) -> After {
+        let Source::Server(Forwarded { upstream, upload, connection, framing, .. }) = source else {
+            return After::Close;
+        };
+        if connection.upgrade {
+            if let Source::Server(server) = std::mem::take(source) {
+                self.switched = Some(server.upstream);
+            }
+            return After::Close;
+        }
+        // Chunked encoding in HTTP/1.0 is unreliable, so do not reuse the connection.
+        self.close |= connection.doubtful && self.exchange.response.version == Version::Http10;
+        let relayed = self.relay_response(&mut upstream.io, *framing, upload, filters).await;
+        let is_uploaded = upload.is_done();
+        self.release_server(source, relayed.is_whole);
+        if relayed.needs_reset {
+            return self.abort_response(relayed.framing);
+        }
+        self.finish();
+        if self.close && (!self.work.client.is_empty() || !is_uploaded) {
+            self.linger().await;
+        }
+        if self.close || (self.client_ended && self.work.client.is_empty()) {
+            After::Close
+        } else {
+            After::KeepAlive
+        }
+    }
+
+    /// Sends the response of a service or filter.
+    pub(crate) async fn send_local(
+        &mut self,
+        Local { body, upload }: &mut Local,
+        filters: Option<Box<FilteredBody>>,
+    ) -> After {
+        if let Some(upload) = upload {
+            self.record_upload(upload);
+        }
+        let upload = upload.as_deref_mut().filter(|upload| !upload.is_done());
+        let is_whole =
+            body.is_complete() && body.ready.len() <= MAX_WHOLE_BODY && self.work.server.is_empty();
+        let (_, framing) = FramingHeader::of_response(&self.exchange.response, self.original_method);
+        let needs_relay = !is_whole || filters.is_some() || upload.is_some() || framing == Framing::Chunked;
+        if !needs_relay || framing == Framing::None {
+            return self.send_whole(&body.ready).await;
+        }
+        match upload {
+            // The relay either reads the rest of the request body or closes the connection.
+            Some(_) => self.body = RequestBody::Read,
+            None => self.abandon_request_body(),
+        }
+        self.exchange.response.weight = self.exchange.response.counted_size();
+        let relayed = Box::pin(async {
+            let mut nothing = Pump::new(Framing::None, false, Vec::new(), clock::now());
+            self.relay_response(body, Framing::UntilClose, upload.unwrap_or(&mut nothing), filters).await
+        })
+        .await;
+        if relayed.needs_reset { self.abort_response(relayed.framing) } else { self.end_message().await }
+    }
+
+    /// Sends a local reply, and keeps the connection alive if possible.
+    pub(crate) async fn send_reply(&mut self, message: &Message) -> After {
+        message.write(&mut self.exchange.response);
+        if message.silent {
+            return self.abort_response(Framing::None);
+        }
+        self.process_reply_head(message);
+        self.exchange.bytes_out += close_header_size(message);
+        self.send_whole(&message.body).await
+    }
+
+    /// Sends the head stored in `exchange.response` and the complete `body` in one write.
+    async fn send_whole(&mut self, body: &[u8]) -> After {
+        self.abandon_request_body();
+        self.exchange.bytes_out += self.exchange.response.counted_size();
+        let framing = self.write_response_head();
+        let body = if framing == Framing::None { &[] } else { body };
+        self.exchange.bytes_out += body.len() as u64;
+        // Copying a small body is cheaper than a vectored write.
+        let sent = if body.len() < 2048 {
+            self.work.out.extend_from_slice(body);
+            self.send_out().await
+        } else {
+            self.client.deadline.after(clock::now(), self.exchange.client_timeout());
+            self.client.link.write_both(&self.work.out, body, &mut self.client.deadline).await
+        };
+        if sent.is_err() {
+            return self.abort_response(framing);
+        }
+        self.end_message().await
+    }
+
+    /// Closes the client connection after an incomplete response. If the body is close-delimited, the
+    /// connection is reset so that the body does not appear complete.
+    fn abort_response(&mut self, framing: Framing) -> After {
+        if framing == Framing::UntilClose {
+            self.client.link.reset_on_close();
+        }
+        self.close = true;
+        self.finish();
+        After::Close
+    }
+
+    /// Finishes the exchange after the last byte of a local response.
+    async fn end_message(&mut self) -> After {
+        self.finish();
+        if self.client.link.is_multiplexed() {
+            self.client.link.finish(b"");
+            return After::Close;
+        }
+        // Drain the request body. Closing with unread data would cause a TCP reset, which could prevent a
+        // client that is still sending from reading the response.
+        let read = self.body != RequestBody::MustDrain
+            || (!self.connection.expect_continue && self.skip_body().await);
+        if self.close || !read {
+            self.linger().await;
+            return After::Close;
+        }
+        After::KeepAlive
+    }
+}
+
+/// Returns how many bytes the `Connection: close` header of an error page adds to `bytes_out`. Only the 400
+/// and 408 pages have this header. As in HAProxy, only its name and value are counted.
+fn close_header_size(message: &Message) -> u64 {
+    if matches!(message.status, 400 | 408) { "connectionclose".len() as u64 } else { 0 }
+}

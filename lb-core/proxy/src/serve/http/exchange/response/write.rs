@@ -1,0 +1,117 @@
+//! Writes response heads in the client's protocol, and closes its connection.
+
+use crate::model::exchange::Phase;
+use crate::serve::http::exchange::{Run, Stop};
+use lb_wire::clock;
+use lb_wire::http::HeaderId;
+use lb_wire::http::h1::{ConnectionHeader, FramingHeader, message_weight, write_framed};
+use lb_wire::http::message::{Framing, Method, Version};
+use lb_wire::net::Fail;
+use std::time::Duration;
+
+impl Run<'_> {
+    /// Writes the response head for the client and returns the framing of its body.
+    pub(crate) fn write_response_head(&mut self) -> Framing {
+        let is_leaving = self.is_draining();
+        let response = &mut self.exchange.response;
+        let (mut frame, mut body) = FramingHeader::of_response(response, self.original_method);
+        if frame == FramingHeader::Chunked
+            && response.version == Version::Http2
+            && self.exchange.request.version == Version::Http10
+        {
+            (frame, body) = (FramingHeader::Silent, Framing::UntilClose);
+        }
+        // A rule can close the client connection by setting `Connection: close`.
+        self.close |= response.headers.take_close();
+        // Close the connection if rules changed the final response's status to 1xx, because the client
+        // would otherwise wait forever for a final response.
+        self.close |= (body == Framing::UntilClose && !self.client.link.is_multiplexed())
+            || response.status < 200
+            || is_leaving;
+        // After a 2xx response to CONNECT, the client treats the connection as a tunnel.
+        self.close |= self.original_method == Method::Connect && (200..300).contains(&response.status);
+        let header = self.client_header();
+        self.put_head(frame, header, body == Framing::None);
+        body
+    }
+
+    /// Selects the response's `Connection` header from the request and response versions.
+    fn client_header(&self) -> ConnectionHeader {
+        if self.exchange.response.headers.upgrades() {
+            return ConnectionHeader::None;
+        }
+        let old_client = self.exchange.request.version == Version::Http10;
+        match (self.exchange.response.version, self.close) {
+            (Version::Http10, true) => ConnectionHeader::None,
+            (Version::Http10, false) => ConnectionHeader::KeepAlive,
+            (Version::Http11 | Version::Http2, true) => ConnectionHeader::Close,
+            (Version::Http11 | Version::Http2, false) if old_client => ConnectionHeader::KeepAlive,
+            (Version::Http11 | Version::Http2, false) => ConnectionHeader::None,
+        }
+    }
+
+    /// Sends the response head on an HTTP/2 stream, or buffers it in `out` for HTTP/1. `ends` means
+    /// that no body follows.
+    pub(crate) fn put_head(&mut self, frame: FramingHeader, header: ConnectionHeader, ends: bool) {
+        self.work.out.clear();
+        match self.client.link.stream() {
+            Some(stream) => stream.send_head(&self.exchange.response, frame, ends),
+            None => {
+                write_framed(&self.exchange.response, frame, header, &mut self.work.out);
+                if let Some(cases) = &self.exchange.frontend.cases {
+                    cases.apply(&mut self.work.out);
+                }
+            }
+        }
+    }
+
+    /// Sends the 1xx response stored in `exchange.response` to the client.
+    pub(crate) async fn send_interim(&mut self) -> Result<(), Fail> {
+        self.put_head(FramingHeader::Silent, ConnectionHeader::None, false);
+        self.exchange.bytes_out += self.exchange.response.weight;
+        self.send_out().await
+    }
+
+    /// Sends the 1xx response that a rule or filter has prepared, except to an HTTP/1.0 client, which does not
+    /// support it. Ends the exchange if the write fails, because a partial head may have been sent.
+    pub(crate) async fn send_hints(&mut self) -> Result<(), Stop> {
+        let has_failed =
+            self.exchange.request.version > Version::Http10 && self.send_interim().await.is_err();
+        self.exchange.response.clear();
+        if has_failed { Err(self.finish_aborted(Phase::Request)) } else { Ok(()) }
+    }
+
+    /// Sends `100 Continue` and removes `Expect`, so that the server does not send another.
+    pub(crate) async fn send_continue(&mut self) -> Result<(), Fail> {
+        self.connection.expect_continue = false;
+        self.exchange.request.headers.remove_of(HeaderId::Expect);
+        self.work.out.clear();
+        self.client.link.put_continue(&mut self.work.out);
+        self.exchange.bytes_out += message_weight(3, "Continue".len());
+        self.send_out().await
+    }
+
+    /// Sends the contents of `out` to the client.
+    pub(crate) async fn send_out(&mut self) -> Result<(), Fail> {
+        self.client.deadline.after(clock::now(), self.exchange.client_timeout());
+        self.client.link.write_all(&self.work.out, &mut self.client.deadline).await
+    }
+
+    /// Shuts down the write side and briefly keeps reading. Otherwise data still in flight would
+    /// turn the close into a reset, and the client could lose the response (RFC 9112 9.6).
+    pub(crate) async fn linger(&mut self) {
+        let link = &mut self.client.link;
+        if link.is_multiplexed() || std::future::poll_fn(|cx| link.poll_shutdown(cx)).await.is_err() {
+            return;
+        }
+        self.client.deadline.set(clock::now().checked_add(Duration::from_millis(200)));
+        for _ in 0..64 {
+            self.work.client.clear();
+            match self.client.link.read(&mut self.work.client, &mut self.client.deadline).await {
+                Ok(n) if n > 0 => {}
+                _ => break,
+            }
+        }
+        self.work.client.clear();
+    }
+}

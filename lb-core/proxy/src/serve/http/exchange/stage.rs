@@ -1,0 +1,89 @@
+//! The stages of an exchange. Filters observe them as events, and can act at their checkpoints.
+
+use super::origin::Source;
+use super::{Run, Stop};
+use crate::model::filter::Checkpoint;
+use crate::model::rule::Verdict;
+
+/// A stage of an exchange, in order. The first two occur for the frontend and again for the backend.
+#[derive(Clone, Copy)]
+pub(super) enum Stage {
+    /// The `tcp-request content` rules.
+    ContentRequest,
+    /// The `http-request` rules.
+    HttpRequest,
+    /// The `use_backend` rules.
+    Switching,
+    /// The request has passed all rules and goes to a server.
+    Forwarding,
+    /// The `tcp-response content` rules.
+    ContentResponse,
+    /// The `http-response` rules.
+    HttpResponse,
+    /// The response has passed the `http-response` rules.
+    ResponseHead,
+    /// A local reply replaces any other response.
+    Reply,
+    /// The response head is final.
+    Sending,
+}
+
+impl Stage {
+    fn checkpoint(self) -> Option<Checkpoint> {
+        match self {
+            Self::ContentRequest => Some(Checkpoint::ContentRequest),
+            Self::HttpRequest => Some(Checkpoint::HttpRequest),
+            Self::ContentResponse => Some(Checkpoint::ContentResponse),
+            Self::HttpResponse => Some(Checkpoint::HttpResponse),
+            Self::ResponseHead => Some(Checkpoint::ResponseHead),
+            Self::Switching | Self::Forwarding | Self::Reply | Self::Sending => None,
+        }
+    }
+}
+
+impl Run<'_> {
+    /// Fires the events of `stage`. Returns its checkpoint if a filter needs the exchange to pass it.
+    #[inline(always)]
+    pub(super) fn enter(&mut self, stage: Stage) -> Option<Checkpoint> {
+        use crate::model::filter::Event::*;
+        let exchange = &mut self.exchange;
+        exchange.filters.as_ref()?;
+        match stage {
+            Stage::ContentRequest | Stage::ResponseHead => {}
+            Stage::HttpRequest => exchange.fire_http_request(),
+            Stage::Switching => exchange.fire(&[SwitchingRulesRequest]),
+            Stage::Forwarding => exchange.fire(&[
+                ProcessServerRulesRequest,
+                HttpProcessRequest,
+                TcpRdpCookieRequest,
+                ProcessStickingRulesRequest,
+                HttpHeadersRequest,
+            ]),
+            Stage::ContentResponse => exchange.fire_server_connected(),
+            Stage::HttpResponse => {
+                exchange.fire(&[HttpWaitResponse, ProcessStoreRulesResponse, HttpResponse])
+            }
+            Stage::Reply => exchange.fire(&[HttpReply]),
+            Stage::Sending => exchange.fire(&[HttpHeadersResponse]),
+        }
+        stage.checkpoint().filter(|_| exchange.has_checkpoints())
+    }
+
+    /// Lets each filter act or wait at `checkpoint`. Returns the first verdict other than `Continue`. `source` is
+    /// `None` until there is a response.
+    pub(super) async fn checkpoint(
+        &mut self,
+        checkpoint: Checkpoint,
+        mut source: Option<&mut Source>,
+    ) -> Result<Verdict, Stop> {
+        loop {
+            match self.exchange.pass_checkpoint(checkpoint) {
+                Verdict::Wait(wait) => match self.wait(wait, source.as_deref_mut()).await? {
+                    Verdict::Continue => {}
+                    verdict => return Ok(verdict),
+                },
+                verdict => return Ok(verdict),
+            }
+        }
+    }
+}

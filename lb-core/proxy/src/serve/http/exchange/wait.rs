@@ -1,0 +1,221 @@
+//! Evaluation of rulesets whose rules may wait for a delay, an asynchronous action or a body.
+//!
+//! The same code runs request and response rules. `source` is `None` until there is a response.
+
+use super::origin::Source;
+use super::{Run, Stop};
+use crate::base::sample::Sample;
+use crate::model::exchange::{Inspection, Phase};
+use crate::model::rule::{Ruleset, Verdict, Wait};
+use crate::model::sample::VarKey;
+use lb_wire::clock;
+use lb_wire::http::link::PeerState;
+use std::future::poll_fn;
+use std::task::{Context, Poll};
+use std::time::{Duration, Instant};
+
+impl Run<'_> {
+    /// Evaluates `rules` until they reach a verdict.
+    #[inline]
+    pub(super) async fn run_rules(
+        &mut self,
+        rules: &Ruleset,
+        mut source: Option<&mut Source>,
+    ) -> Result<Verdict, Stop> {
+        let mut next = 0;
+        loop {
+            let verdict = match rules.resume(&mut next, &mut self.exchange) {
+                // Boxed so that waiting does not enlarge every exchange future.
+                Verdict::Wait(wait) => {
+                    match Box::pin(self.wait_in_rule(wait, rules, next, source.as_deref_mut())).await? {
+                        Verdict::Continue => continue,
+                        verdict => verdict,
+                    }
+                }
+                verdict => verdict,
+            };
+            self.client.link.mark(std::mem::take(&mut self.exchange.marking));
+            return Ok(verdict);
+        }
+    }
+
+    /// Evaluates content rules. Until their inspect `delay` has passed, a condition whose result may still change,
+    /// such as `WAIT_END` or a test of an incomplete body, waits for more data.
+    pub(super) async fn run_content_rules(
+        &mut self,
+        rules: &Ruleset,
+        delay: Option<Duration>,
+        mut source: Option<&mut Source>,
+    ) -> Result<Verdict, Stop> {
+        let Some(end) = delay.and_then(|delay| clock::now().checked_add(delay)) else {
+            return self.run_rules(rules, source).await;
+        };
+        let mut next = 0;
+        loop {
+            let awaits_body =
+                poll_fn(|cx| Poll::Ready(self.poll_arrived(cx, source.as_deref_mut()).is_pending())).await;
+            let buffer = if source.is_some() { &self.work.server } else { &self.work.client };
+            let has_closed = source.is_none() && self.client_ended;
+            if clock::now() < end && !buffer.is_full() && !has_closed {
+                self.exchange.inspection = Inspection::open(awaits_body);
+            }
+            let verdict = rules.inspect_from(&mut next, &mut self.exchange);
+            self.exchange.inspection = Inspection::default();
+            let verdict = match verdict {
+                None => {
+                    Box::pin(self.wait_for_data(end, awaits_body, source.as_deref_mut())).await?;
+                    continue;
+                }
+                Some(Verdict::Wait(wait)) => {
+                    match Box::pin(self.wait_in_rule(wait, rules, next, source.as_deref_mut())).await? {
+                        Verdict::Continue => continue,
+                        verdict => verdict,
+                    }
+                }
+                Some(verdict) => verdict,
+            };
+            self.client.link.mark(std::mem::take(&mut self.exchange.marking));
+            return Ok(verdict);
+        }
+    }
+
+    /// Waits until `end`, until the view of the body changes, or until the client closes its sending side.
+    async fn wait_for_data(
+        &mut self,
+        end: Instant,
+        awaits_body: bool,
+        source: Option<&mut Source>,
+    ) -> Result<(), Stop> {
+        let state = |run: &Self| {
+            (run.exchange.request_body.len(), run.exchange.response_body.len(), run.client_ended)
+        };
+        let (before, is_request) = (state(self), source.is_none());
+        self.client.deadline.set(Some(end));
+        let has_changed = |run: &mut Self, _: &mut Context<'_>, can_grow| match state(run) != before
+            || can_grow != awaits_body
+        {
+            true => Poll::Ready(Verdict::Continue),
+            false => Poll::Pending,
+        };
+        self.wait_until(true, source, has_changed).await?;
+        // HAProxy's response time includes the inspect delay.
+        if !is_request {
+            self.exchange.times.response = Some(clock::now());
+        }
+        Ok(())
+    }
+
+    /// Performs the wait of the rule before `next`. The rule becomes `waiting_entity` if the exchange ends
+    /// meanwhile, and `last_entity` if its verdict ends the ruleset.
+    async fn wait_in_rule(
+        &mut self,
+        wait: Wait,
+        rules: &Ruleset,
+        next: usize,
+        source: Option<&mut Source>,
+    ) -> Result<Verdict, Stop> {
+        let rule = rules.waiting_rule(next).map(|place| Sample::owned(place.into_bytes()));
+        self.exchange.vars.set(VarKey::WAITING_RULE, rule);
+        let verdict = self.wait(wait, source).await?;
+        self.exchange.vars.set(VarKey::WAITING_RULE, None);
+        rules.record_waited(next, &verdict, &mut self.exchange);
+        Ok(verdict)
+    }
+
+    /// Performs the wait that a rule or filter requested, and any further waits of it. Returns its final verdict.
+    pub(super) async fn wait(
+        &mut self,
+        mut wait: Wait,
+        mut source: Option<&mut Source>,
+    ) -> Result<Verdict, Stop> {
+        loop {
+            let mut verdict = Verdict::Continue;
+            match (wait, source.as_deref_mut()) {
+                // An `early-hint` rule has prepared a 103 response.
+                (Wait::Lookup, None) if self.exchange.response.status == 103 => self.send_hints().await?,
+                (Wait::Lookup, source) => {
+                    let tolerates_half_close = self.exchange.lookup.is_some()
+                        || self.exchange.filters.as_ref().is_some_and(|chain| chain.tolerates_half_close);
+                    self.client.deadline.set(None);
+                    verdict = self
+                        .wait_until(tolerates_half_close, source, |run, cx, _| {
+                            run.exchange.poll_suspended(cx)
+                        })
+                        .await?;
+                }
+                (Wait::Pause(time), source) => {
+                    self.client.deadline.after(clock::now(), Some(time));
+                    if self.client.deadline.at().is_some() {
+                        self.wait_until(true, source, |_, _, _| Poll::Pending).await?;
+                    }
+                }
+                (Wait::Body { time, at_least }, None) => {
+                    self.wait_for_request_body(Some(time), at_least).await?
+                }
+                (Wait::Body { time, at_least }, Some(source)) => {
+                    self.wait_for_response_body(time, at_least, source).await?
+                }
+            }
+            match verdict {
+                Verdict::Wait(next) => wait = next,
+                verdict => return Ok(verdict),
+            }
+        }
+    }
+
+    /// Keeps reading the bodies until `poll` has a verdict, the deadline expires or the client disconnects. The
+    /// last argument of `poll` is whether the view of the body can still grow.
+    async fn wait_until(
+        &mut self,
+        tolerates_half_close: bool,
+        mut source: Option<&mut Source>,
+        mut poll: impl FnMut(&mut Self, &mut Context<'_>, bool) -> Poll<Verdict>,
+    ) -> Result<Verdict, Stop> {
+        // A client that closes only its sending side may still read the response. As in HAProxy, that does
+        // not abort a delay or DNS lookup unless `option abortonclose` is set explicitly.
+        let exchange = &self.exchange;
+        let options =
+            exchange.backend.as_ref().map_or(&exchange.frontend.options, |backend| &backend.options);
+        let (aborts_on_close, since) = (options.abortonclose.unwrap_or(!tolerates_half_close), clock::now());
+        let verdict = poll_fn(|cx| {
+            let is_gone = self.poll_client_gone(cx, aborts_on_close);
+            let can_grow = self.poll_arrived(cx, source.as_deref_mut()).is_pending();
+            if self.client.deadline.poll(cx) {
+                return Poll::Ready(Some(Verdict::Continue));
+            }
+            match poll(self, cx, can_grow) {
+                Poll::Ready(verdict) => Poll::Ready(Some(verdict)),
+                Poll::Pending if is_gone => Poll::Ready(None),
+                Poll::Pending => {
+                    self.exchange.poll_filters(cx, since);
+                    Poll::Pending
+                }
+            }
+        })
+        .await;
+        // The time in request rules belongs to `%TR`, not to the queue.
+        if source.is_none() {
+            self.exchange.times.request = Some(clock::now());
+        }
+        match verdict {
+            _ if self.was_killed() => Err(self.finish_killed()),
+            Some(verdict) => Ok(verdict),
+            None => Err(self.finish_aborted(if source.is_some() { Phase::Headers } else { Phase::Request })),
+        }
+    }
+
+    /// Returns whether the client has disconnected. A half-close only counts if `aborts_on_close`.
+    pub(super) fn poll_client_gone(&mut self, cx: &mut Context<'_>, aborts_on_close: bool) -> bool {
+        let (link, buffer) = (&mut self.client.link, &mut self.work.client);
+        // The check reads ahead. A long upload has borrowed a large buffer, from which a pipelined request would
+        // not fit back into the regular one.
+        if !link.is_multiplexed() && buffer.capacity() > self.client.plan.bufsize {
+            return false;
+        }
+        match link.watch_peer(cx, buffer, &mut self.client_ended) {
+            PeerState::Connected => false,
+            PeerState::Ended => aborts_on_close || link.is_multiplexed(),
+            PeerState::Failed => true,
+        }
+    }
+}

@@ -1,0 +1,10 @@
+//! HTTP messages, their codecs and the exchange loop.
+
+#[doc(hidden)]
+pub mod carried;
+pub mod client;
+mod exchange;
+mod multiplex;
+mod private;
+mod relay;
+pub mod work;

@@ -1,0 +1,409 @@
+//! HTTP/2 client connections. One task performs the connection's I/O, and each stream gets its own
+//! task that runs the same exchange code as HTTP/1.
+
+use super::client::Client;
+use super::exchange::serve_stream;
+use super::private::PrivatePool;
+use super::work::{self, Work, give_large, take_large};
+use crate::base::lease::LeaseTerm;
+use crate::base::peeked::Peeked;
+use crate::base::table::Event;
+use crate::model::exchange::{Cause, Exchange, Phase, Session, Times};
+use crate::model::log;
+use crate::model::plan::Plan;
+use crate::model::plan::current::{self, on_plan};
+use crate::model::proxy::{Listener, ProxyStats};
+use haproxy_cfg_parser::model::Timeouts;
+use lb_wire::http::h2::{IdlePing, Liveness, Shared};
+use lb_wire::http::{Link, h1};
+use lb_wire::net::{Buffer, Deadline, Io};
+use lb_wire::thread::{self, PhaseWatch, phase, watch_phase};
+use std::future::{Future, poll_fn};
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::{Duration, Instant};
+
+/// Maximum frame size, including the 9-byte frame header.
+const MAX_FRAME_LEN: usize = 16_384 + 9;
+
+/// Idle time after which a superseded worker sends GOAWAY without waiting for another request. A GOAWAY that directly
+/// follows a response makes some clients fail the request that they have just queued.
+const GOAWAY_IDLE_TIME: Duration = Duration::from_millis(500);
+
+/// An HTTP/2 client connection and the state that its streams inherit.
+struct H2Client {
+    io: Io,
+    deadline: Deadline,
+    session: Box<Session>,
+    private: PrivatePool,
+    plan: Arc<Plan>,
+    shared: Shared,
+    /// Number of glitches already added to the stick counters.
+    glitches: u32,
+    /// Received bytes of incomplete frames. Unallocated while there are none.
+    input: Buffer,
+    tenure: Option<Arc<LeaseTerm>>,
+    /// Arrival time of the last request, or the accept time before the first.
+    last_request_at: Instant,
+    /// Time since which no stream has been active.
+    idle: Option<Instant>,
+    /// Time since which the socket has accepted none of the pending output.
+    stalled: Option<Instant>,
+    ping: Option<Box<IdlePing>>,
+    /// Timer for resetting uploads that have been answered, and for [`GOAWAY_IDLE_TIME`].
+    reset_timer: Option<Box<Deadline>>,
+    /// Statistics of the frontend that accepted the connection.
+    stats: Option<Arc<ProxyStats>>,
+    /// Registration that wakes this connection's task when the process pauses, resumes, starts a soft stop
+    /// or stops.
+    _woken: PhaseWatch,
+}
+
+/// A newly opened stream, with the state that its task needs.
+pub(super) struct NewStream {
+    pub(super) link: Link,
+    pub(super) session: Box<Session>,
+    pub(super) private: PrivatePool,
+    pub(super) plan: Arc<Plan>,
+    pub(super) tenure: Option<Arc<LeaseTerm>>,
+    pub(super) head: Option<h1::Connection>,
+    /// Arrival time of the previous request.
+    pub(super) since: Instant,
+    /// Working memory that holds the decoded request head.
+    pub(super) work: Box<Work>,
+}
+
+/// Counts and logs a malformed request.
+#[cold]
+pub(super) fn log_malformed(session: &mut Session) {
+    let Some(frontend) = Listener::serving(&mut session.listener) else { return };
+    let times = Times::begin(session.accepted, session.accepted_at);
+    let mut exchange = Exchange::new(Box::new(session.clone()), frontend, times);
+    (exchange.termination.cause, exchange.termination.phase) = (Cause::Proxy, Phase::Request);
+    exchange.count_tracked(&[(Event::Request, 1), (Event::Error, 1)]);
+    // Setting `peeked` marks the exchange as having no valid HTTP request, as in a TCP session.
+    // HTTP sample fetches in the log format then return no value.
+    exchange.peeked = Some(Box::new(Peeked::new(Buffer::none())));
+    log::emit(&exchange, Instant::now(), &mut Vec::new());
+}
+
+/// Serves HTTP/2 streams until the connection closes or, for a connection to a VIP, this node's lease on
+/// that VIP (`tenure`) ends. The future is boxed to keep the tasks of HTTP/1 connections small.
+pub(super) fn serve(client: Client, tenure: Option<LeaseTerm>) -> Pin<Box<dyn Future<Output = ()> + Send>> {
+    match begin(client, tenure) {
+        Some(multiplex) => Box::pin(multiplex.run()),
+        None => Box::pin(std::future::ready(())),
+    }
+}
+
+/// Converts a client connection to HTTP/2. Returns `None` if `client` is already an HTTP/2 stream, or if a
+/// running request holds its session.
+fn begin(client: Client, tenure: Option<LeaseTerm>) -> Option<H2Client> {
+    let Client { link: Link::Own(io), deadline, session: Some(mut session), plan, received, woken, .. } =
+        client
+    else {
+        return None;
+    };
+    let mut input = Buffer::none();
+    if let Some(received) = received {
+        input = take_large();
+        input.fill(received.bytes.filled());
+    }
+    // No HTTP/2 stream may count as the connection's first request, so start the count at 1 or more. This
+    // affects `http-reuse safe` and `http_first_req`.
+    session.requests = session.requests.max(1);
+    let shared = match session.listener.reverse_http {
+        // Reverse HTTP: lb opened this connection, but acts as the HTTP/2 server.
+        Some(_) => Shared::to_client(plan.http2),
+        None => Shared::new(plan.http2),
+    };
+    session.shared = Some(shared.clone());
+    session.vars.share();
+    Some(H2Client {
+        io,
+        deadline,
+        private: PrivatePool::default(),
+        shared,
+        glitches: 0,
+        input,
+        tenure: tenure.map(Arc::new),
+        last_request_at: session.accepted,
+        idle: Some(Instant::now()),
+        stalled: None,
+        ping: session.listener.idle_ping.map(IdlePing::new),
+        reset_timer: None,
+        stats: None,
+        session,
+        plan,
+        _woken: woken,
+    })
+}
+
+impl H2Client {
+    // Not an `async fn`, because its future would hold two copies of `self` and so enlarge every
+    // connection's task.
+    fn run(self) -> impl Future<Output = ()> + Send {
+        let mut this = self;
+        async move {
+            if let Some(frontend) = Listener::serving(&mut this.session.listener) {
+                frontend.stats.counters.mine().h2sess.inc();
+                this.stats = Some(Arc::clone(&frontend.stats));
+            }
+            // Process the frames that arrived with the preface, since no more data may follow for a
+            // while.
+            this.process_frames();
+            poll_fn(|cx| {
+                let polled = this.poll(cx);
+                if let Some(stats) = &this.stats {
+                    let (mut connection, counters) = (this.shared.lock(), stats.counters.mine().protocols());
+                    connection.report(counters, false);
+                    if polled.is_ready() {
+                        connection.report(counters, true);
+                    }
+                }
+                polled
+            })
+            .await;
+            if this.input.capacity() > MAX_FRAME_LEN {
+                give_large(std::mem::replace(&mut this.input, Buffer::none()));
+            }
+            let Self { io, shared, _woken, .. } = this;
+            shared.lock().lose();
+            if let Some(ttl) = shared.lock().vanishes {
+                io.vanish(ttl);
+            }
+            drop(io);
+            // The connection counts against `maxconn` until its last request has ended.
+            poll_fn(|cx| {
+                let mut connection = shared.lock();
+                connection.drive(cx.waker());
+                if connection.is_idle() || phase() == thread::Phase::Stopped {
+                    Poll::Ready(())
+                } else {
+                    Poll::Pending
+                }
+            })
+            .await;
+        }
+    }
+
+    /// Drives the connection. Returns `Ready` when it must be closed.
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        current::refresh_unless(&mut self.plan, || self.session.listener.is_closing());
+        self.shared.lock().drive(cx.waker());
+        loop {
+            if self.tenure.as_ref().is_some_and(|tenure| tenure.is_over()) {
+                self.io.reset_on_close();
+                return Poll::Ready(());
+            }
+            let is_written = match self.poll_flush(cx) {
+                Poll::Ready(true) => true,
+                Poll::Ready(false) => return Poll::Ready(()),
+                Poll::Pending => false,
+            };
+            let mut connection = self.shared.lock();
+            std::mem::take(&mut connection.marking).apply(&self.io);
+            if connection.vanishes.is_some() || (connection.is_over() && is_written) {
+                return Poll::Ready(());
+            }
+            if phase() == thread::Phase::Stopped {
+                return Poll::Ready(());
+            }
+            let is_handing_over = || self.tenure.as_ref().is_some_and(|tenure| tenure.parts());
+            let is_leaving = || {
+                thread::must_close(self.session.number)
+                    || self.session.listener.is_closing()
+                    || is_handing_over()
+            };
+            if !connection.is_left() && is_leaving() {
+                if !thread::is_in_grace_period() {
+                    connection.leave();
+                    continue;
+                }
+                let timer = self.reset_timer.get_or_insert_default();
+                timer.after(self.idle.unwrap_or_else(Instant::now), Some(GOAWAY_IDLE_TIME));
+                let is_due = !connection.is_idle() || timer.poll(cx);
+                // Clients do not retry if a new connection closes before their first request.
+                if is_due && self.session.requests > 1 && connection.announce_shutdown() {
+                    continue;
+                }
+            }
+            if let Some(at) = connection.next_delayed_reset() {
+                let timer = self.reset_timer.get_or_insert_default();
+                timer.set(Some(at));
+                if timer.poll(cx) {
+                    connection.send_delayed_reset();
+                    continue;
+                }
+            }
+            let (is_full, is_idle) = (connection.is_full(), connection.is_idle());
+            drop(connection);
+            self.idle = if is_idle { self.idle.or_else(|| Some(Instant::now())) } else { None };
+            if is_full {
+                return self.poll_timeout(cx, is_written);
+            }
+            if self.input.capacity() == 0 {
+                self.input = take_large();
+            }
+            match self.io.poll_read(cx, self.input.space()) {
+                Poll::Ready(Ok(0) | Err(_)) => return Poll::Ready(()),
+                Poll::Ready(Ok(length)) => {
+                    self.input.advance(length);
+                    self.process_frames();
+                }
+                Poll::Pending => {
+                    if is_idle && is_written {
+                        self.shared.lock().rest();
+                    }
+                    self.shrink_input();
+                    match self.ping.as_mut().map(|ping| ping.poll(cx, &self.shared)) {
+                        Some(Liveness::Pinged) => continue,
+                        Some(Liveness::Dead) => return Poll::Ready(()),
+                        Some(Liveness::Waiting) | None => {}
+                    }
+                    ready!(self.poll_timeout(cx, is_written));
+                    if !is_written {
+                        return Poll::Ready(());
+                    }
+                    // Timed out: send GOAWAY before closing.
+                    let mut connection = self.shared.lock();
+                    connection.send_delayed_reset();
+                    connection.leave();
+                }
+            }
+        }
+    }
+
+    /// Writes the pending output. Returns `false` if the client has disconnected.
+    fn poll_flush(&mut self, cx: &mut Context<'_>) -> Poll<bool> {
+        let mut connection = self.shared.lock();
+        while !connection.pending().is_empty() {
+            match self.io.poll_write(cx, connection.pending()) {
+                Poll::Ready(Ok(length @ 1..)) => {
+                    connection.sent(length);
+                    self.stalled = None;
+                }
+                Poll::Ready(_) => return Poll::Ready(false),
+                Poll::Pending => {
+                    connection.offered();
+                    return Poll::Pending;
+                }
+            }
+        }
+        Poll::Ready(true)
+    }
+
+    /// Arms this HTTP/2 connection's timeout and returns `Ready` when it expires. The timeout runs while the
+    /// connection is idle or the client is not reading pending output.
+    fn poll_timeout(&mut self, cx: &mut Context<'_>, is_written: bool) -> Poll<()> {
+        let timeouts = Listener::look(&mut self.session.listener, |frontend| frontend.timeouts);
+        let Timeouts { client, http_keep_alive, http_request, .. } = timeouts.unwrap_or_default();
+        // On an idle connection, `idle-ping` takes the place of `timeout client`.
+        let idle = client.filter(|_| self.ping.is_none());
+        match self.idle {
+            _ if !is_written => self.deadline.after(*self.stalled.get_or_insert_with(Instant::now), client),
+            // A reverse HTTP connection opened by lb has no idle timeout.
+            Some(_) if self.session.listener.reverse_http.is_some() => self.deadline.set(None),
+            Some(since) if self.session.requests == 1 => self.deadline.after(since, http_request.or(idle)),
+            Some(since) => self.deadline.after(since, http_keep_alive.or(idle)),
+            // Active streams enforce their own timeouts.
+            None => self.deadline.set(None),
+        }
+        if self.deadline.poll(cx) { Poll::Ready(()) } else { Poll::Pending }
+    }
+
+    /// Releases the input buffer, or swaps it for a small one if it holds a partial frame.
+    fn shrink_input(&mut self) {
+        let is_large = self.input.capacity() > MAX_FRAME_LEN;
+        if self.input.is_empty() {
+            let input = std::mem::replace(&mut self.input, Buffer::none());
+            if is_large {
+                give_large(input);
+            }
+        } else if is_large && !self.shared.lock().has_large_frames() {
+            let mut small = Buffer::new(MAX_FRAME_LEN);
+            small.fill(self.input.filled());
+            give_large(std::mem::replace(&mut self.input, small));
+        }
+    }
+
+    /// Processes all complete frames and spawns a task for each new stream.
+    fn process_frames(&mut self) {
+        loop {
+            let mut work = work::take_bare();
+            let mut connection = self.shared.lock();
+            let received =
+                connection.receive(self.input.filled(), &mut work.parts.get_or_insert_default().request);
+            let (glitches, malformed) = (connection.glitches(), connection.take_malformed());
+            self.session.stream_id = connection.newest_stream_id();
+            drop(connection);
+            self.input.consume(received.taken);
+            self.count_glitches(glitches);
+            (0..malformed).for_each(|_| log_malformed(&mut self.session));
+            match received.opened {
+                Some((slot, head)) => self.open(slot, head, work),
+                None => return work::give_bare(work),
+            }
+        }
+    }
+
+    /// Adds new glitches to the stick counters that the connection tracks.
+    fn count_glitches(&mut self, glitches: u32) {
+        let more = glitches.saturating_sub(std::mem::replace(&mut self.glitches, glitches));
+        if more > 0 {
+            self.session.count_tracked(&[(Event::Glitch, more.into())]);
+        }
+    }
+
+    /// Spawns the task for a new stream.
+    fn open(&mut self, slot: usize, head: Option<h1::Connection>, work: Box<Work>) {
+        if let Some(frontend) = Listener::serving(&mut self.session.listener) {
+            frontend.stats.counters.mine().h2req.inc();
+        }
+        let opened = NewStream {
+            link: Link::Stream(self.shared.stream(slot)),
+            session: self.session.clone(),
+            private: self.private.clone(),
+            plan: Arc::clone(&self.plan),
+            tenure: self.tenure.clone(),
+            head,
+            since: std::mem::replace(&mut self.last_request_at, Instant::now()),
+            work,
+        };
+        self.session.requests += 1;
+        opened.spawn();
+    }
+}
+
+impl NewStream {
+    #[inline]
+    pub(super) fn spawn(self) {
+        // Build the future directly on the heap, because `tokio::spawn` would otherwise copy the large
+        // future several times.
+        tokio::spawn(Box::into_pin(Box::write(Box::new_uninit(), self.run())));
+    }
+
+    async fn run(self) {
+        let woken = poll_fn(|cx| Poll::Ready(watch_phase(cx.waker()))).await;
+        let Self { link, session, private, plan, tenure, head, since, mut work } = self;
+        let generation = plan.generation;
+        work.resume(plan.bufsize);
+        let mut client = Client {
+            link,
+            deadline: Deadline::default(),
+            session: Some(session),
+            plan,
+            private: Some(private),
+            opened: Some(head),
+            received: None,
+            was_tcp: false,
+            glitches: 0,
+            keeps_idle: None,
+            woken,
+            idle_since: since,
+        };
+        on_plan(generation, tenure.as_deref(), pin!(serve_stream(&mut client, &mut work))).await;
+        work::give_bare(work);
+    }
+}

@@ -1,0 +1,81 @@
+//! Server connections that only one client may use, because of connection-level authentication, a
+//! client-specific PROXY header or source address, or `http-reuse never`.
+
+use crate::model::proxy::Backend;
+use crate::model::server::Server;
+use crate::upstream::connection::Private;
+use lb_wire::net::Io;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+/// Maximum number of idle server connections reserved for one client. Equals the default of HAProxy's
+/// `max-session-srv-conns`.
+const DEFAULT_MAX_CONNECTIONS: usize = 5;
+
+/// Idle server connections reserved for one client, most recently used last. The streams of an HTTP/2
+/// client connection share one list; they run on one thread, so the lock is never contended.
+#[derive(Clone, Default)]
+pub(super) struct PrivatePool(Arc<Mutex<Vec<PrivateEntry>>>);
+
+struct PrivateEntry {
+    connection: Private,
+    /// Key that a request must match to reuse the connection, built by [`crate::connect::reuse_key`]. Empty
+    /// if any request may use the connection.
+    name: Box<[u8]>,
+    /// Whether the server requested connection-level authentication (NTLM, Negotiate).
+    has_connection_auth: bool,
+}
+
+impl PrivatePool {
+    fn lock(&self) -> MutexGuard<'_, Vec<PrivateEntry>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+    /// Stores a connection, closing the least recently used one if the list is full.
+    pub(super) fn put(
+        &self,
+        connection: Private,
+        has_connection_auth: bool,
+        name: Box<[u8]>,
+        limit: Option<usize>,
+    ) {
+        let mut all = self.lock();
+        all.push(PrivateEntry { connection, name, has_connection_auth });
+        let excess = all.len().saturating_sub(limit.unwrap_or(DEFAULT_MAX_CONNECTIONS));
+        all.drain(..excess);
+    }
+
+    /// Returns the server of `backend` to prefer for the next request, because of connection-level
+    /// authentication or `option prefer-last-server`.
+    pub(super) fn preferred(&self, backend: &Backend) -> Option<Arc<Server>> {
+        let wanted = backend.options.prefer_last_server && backend.balance.varies_on_retry();
+        let all = self.lock();
+        let entry = all.iter().rfind(|entry| {
+            let server = &entry.connection.server;
+            let may_queue = || {
+                let limit = backend.extras.as_ref().and_then(|extras| extras.max_keep_alive_queue);
+                limit.is_none_or(|limit| server.has_room() || server.queued.load(Ordering::Relaxed) < limit)
+            };
+            (entry.has_connection_auth || (wanted && may_queue()))
+                && server.backend == backend.name
+                && server.usable()
+                && !server.retired.load(Ordering::Relaxed)
+        });
+        entry.map(|entry| Arc::clone(&entry.connection.server))
+    }
+
+    /// Takes an idle connection to `server` that was stored under the key `name`. Also returns whether the
+    /// connection uses NTLM or Negotiate authentication.
+    pub(super) fn take(&self, server: &Arc<Server>, name: &[u8]) -> Option<(Io, bool)> {
+        let suits =
+            |entry: &PrivateEntry| Arc::ptr_eq(&entry.connection.server, server) && *entry.name == *name;
+        let mut all = self.lock();
+        while let Some(at) = all.iter().rposition(suits) {
+            let PrivateEntry { connection: Private { mut io, moves, .. }, has_connection_auth, .. } =
+                all.remove(at);
+            if moves == server.moves() && io.is_quiet() {
+                return Some((io, has_connection_auth));
+            }
+        }
+        None
+    }
+}

@@ -1,0 +1,104 @@
+#![allow(clippy::unwrap_used)]
+use super::*;
+use lb_wire::http::h1::Body as Framed;
+use lb_wire::net::Io;
+use std::future::poll_fn;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::UnixStream;
+
+/// Relays `input` through a `Pump`, which forwards one message body. Returns the output and the bytes left
+/// for the next message.
+async fn pump(framing: Framing, input: Vec<u8>, body_is_whole: usize) -> (Vec<u8>, Vec<u8>) {
+    let (mut client, from) = UnixStream::pair().unwrap();
+    let (to, mut server) = UnixStream::pair().unwrap();
+    let sender = tokio::spawn(async move {
+        client.write_all(&input).await.unwrap();
+        client.shutdown().await.unwrap();
+        client
+    });
+    let receiver = tokio::spawn(async move {
+        let mut out = Vec::new();
+        server.read_to_end(&mut out).await.unwrap();
+        out
+    });
+    let (mut from, mut to) = (Io::Unix(from), Io::Unix(to));
+    let mut buffer = Buffer::new(16384);
+    let mut pump =
+        Pump::new(framing, framing == Framing::Chunked, b"head ".to_vec(), Instant::now()).keeping_surplus();
+    poll_fn(|cx| pump.poll(cx, &mut from, &mut buffer, &mut to)).await.unwrap();
+    assert!(pump.is_done());
+    assert_eq!(pump.taken, body_is_whole as u64);
+    assert_eq!(buffer.capacity(), 16384);
+    drop(to);
+    let mut left = buffer.filled().to_vec();
+    if let Io::Unix(stream) = &mut from {
+        stream.read_to_end(&mut left).await.unwrap();
+    }
+    drop(sender.await.unwrap());
+    (receiver.await.unwrap(), left)
+}
+
+#[tokio::test]
+async fn bytes_after_a_long_body_are_preserved() {
+    let body: Vec<u8> = (0..300_000_u32).map(|n| n as u8).collect();
+    let next: Vec<u8> = b"next ".repeat(10_000);
+    let (out, left) = pump(Framing::Length(300_000), [&body[..], &next].concat(), 300_000).await;
+    assert_eq!(out, [b"head ", &body[..]].concat());
+    assert_eq!(left, next);
+}
+
+#[tokio::test]
+async fn chunks_are_re_encoded() {
+    let mut input = Vec::new();
+    let mut data = Vec::new();
+    for size in [1_usize, 10, 5_000, 40_000, 3, 70_000] {
+        let piece = vec![b'a' + (size % 7) as u8; size];
+        input.extend_from_slice(format!("{size:x};ext\r\n").as_bytes());
+        input.extend_from_slice(&piece);
+        input.extend_from_slice(b"\r\n");
+        data.extend_from_slice(&piece);
+    }
+    input.extend_from_slice(b"0\r\nX-T: y\r\n\r\n");
+    let whole = input.len();
+    input.extend_from_slice(b"GET /next");
+    let (out, left) = pump(Framing::Chunked, input, whole).await;
+    assert_eq!(left, b"GET /next");
+    // The payload is unchanged, but chunk sizes may differ and the trailer name is in lower case.
+    let coded = out.strip_prefix(b"head ").unwrap();
+    assert!(coded.ends_with(b"\r\n0\r\nx-t: y\r\n\r\n"));
+    let (mut body, mut at, mut seen) = (Framed::new(Framing::Chunked), 0, Vec::new());
+    loop {
+        match body.step(&coded[at..]).unwrap() {
+            Progress::Skip(n) => at += n,
+            Progress::Data(n) => {
+                seen.extend_from_slice(&coded[at..at + n]);
+                at += n;
+            }
+            Progress::End(lines, blank) => break assert_eq!(at + lines + blank, coded.len()),
+            Progress::More => unreachable!("the body is complete"),
+        }
+    }
+    assert!(seen == data);
+}
+
+#[tokio::test]
+async fn rewind_restores_consumed_bytes() {
+    let (mut client, from) = UnixStream::pair().unwrap();
+    let (to, _server) = UnixStream::pair().unwrap();
+    let (mut from, mut to) = (Io::Unix(from), Io::Unix(to));
+    let mut buffer = Buffer::new(64);
+    buffer.fill(b"one ");
+    let head = |buffer: &Buffer| {
+        Pump::new(Framing::Length(12), false, Vec::new(), Instant::now()).with_copy(buffer.filled(), 64)
+    };
+    let mut pump = head(&buffer);
+    client.write_all(b"two four next").await.unwrap();
+    poll_fn(|cx| pump.poll(cx, &mut from, &mut buffer, &mut to)).await.unwrap();
+    assert_eq!(buffer.filled(), b" next");
+    assert!(pump.rewind(&mut buffer));
+    assert_eq!(buffer.filled(), b"one two four next");
+    // Without `with_copy`, the forwarded body is not saved, so `rewind` must fail.
+    let mut pump = Pump::new(Framing::Length(17), false, Vec::new(), Instant::now());
+    poll_fn(|cx| pump.poll(cx, &mut from, &mut buffer, &mut to)).await.unwrap();
+    assert!(!pump.rewind(&mut buffer));
+}

@@ -1,0 +1,279 @@
+//! Per-thread pools of the buffers and other working memory that an HTTP request needs while it runs. An
+//! idle connection holds none of this memory.
+
+use crate::model::exchange::Parts;
+use lb_wire::net::Buffer;
+use std::cell::{Cell, RefCell};
+
+/// Buffers and messages of one running exchange, pooled per thread between exchanges.
+#[derive(Debug)]
+pub struct Work {
+    /// Unprocessed bytes from the client.
+    pub client: Buffer,
+    /// Unprocessed bytes from the server.
+    pub server: Buffer,
+    /// Bytes about to be sent.
+    pub out: Vec<u8>,
+    /// Allocations that each request reuses, such as its header lists. `None` while a request is using them.
+    pub parts: Option<Parts>,
+}
+
+/// Maximum number of `Work` values, including their buffers, pooled per thread.
+const MAX_POOLED_SETS: usize = 128;
+
+/// Maximum number of entries in each of the `BARE` and `SPARE` pools. The limit is high because one HTTP/2
+/// client may have a hundred concurrent requests. Unused entries are freed within a second.
+const MAX_POOLED_PARTS: usize = 1024;
+
+/// Pool of reusable values. It tracks its minimum length since the last [`trim`], which shows how many values
+/// stayed unused.
+struct FreeList<T> {
+    ready: Vec<T>,
+    low_water_mark: usize,
+}
+
+impl<T> FreeList<T> {
+    const fn new() -> Self {
+        Self { ready: Vec::new(), low_water_mark: 0 }
+    }
+
+    #[inline]
+    fn take(&mut self) -> Option<T> {
+        let taken = self.ready.pop();
+        self.low_water_mark = self.low_water_mark.min(self.ready.len());
+        taken
+    }
+
+    #[inline]
+    fn give(&mut self, back: T, max_len: usize) {
+        if self.ready.len() < max_len {
+            self.ready.push(back);
+        }
+    }
+
+    /// Frees the entries that stayed unused since the last call.
+    fn trim(&mut self) {
+        let unused = self.low_water_mark;
+        self.ready.drain(..unused.min(self.ready.len()));
+        self.ready.shrink_to(MAX_POOLED_SETS);
+        self.low_water_mark = self.ready.len();
+    }
+}
+
+thread_local! {
+    // Pool of `Work` values (the working memory of one HTTP exchange) that have buffers attached. They stay
+    // boxed, because moving them in and out by value would copy them twice.
+    static FREE: RefCell<FreeList<Box<Work>>> = const { RefCell::new(FreeList::new()) };
+    /// Pool of `Work` values without buffers.
+    static BARE: RefCell<FreeList<Box<Work>>> = const { RefCell::new(FreeList::new()) };
+    /// Pool of unused read buffers, in (client, server) pairs. Requests put their buffers here while they
+    /// wait for data.
+    static SPARE: RefCell<FreeList<(Buffer, Buffer)>> = const { RefCell::new(FreeList::new()) };
+/// A client buffer that the blocked downloads of a busy thread use in turn.
+static LENT: Cell<Option<Buffer>> = const { Cell::new(None) };
+    static LARGE: RefCell<Vec<Buffer>> = const { RefCell::new(Vec::new()) };
+static LARGE_PERMITS: Cell<usize> = const { Cell::new(MAX_LARGE_BODIES) };
+    static IN_USE: Cell<usize> = const { Cell::new(0) };
+}
+
+/// Size of the buffer used to relay a long body.
+pub const LARGE_BUFFER: usize = 128 * 1024;
+
+/// Takes a `Work` from the thread's pool, or allocates one, with buffers of `bufsize` bytes each.
+#[inline]
+pub fn take(bufsize: usize) -> Box<Work> {
+    IN_USE.set(IN_USE.get() + 1);
+    match FREE.with_borrow_mut(FreeList::take) {
+        Some(work) if work.client.capacity() == bufsize => work,
+        _ => {
+            let (client, server) = buffers(bufsize);
+            Box::new(Work { client, server, out: Vec::with_capacity(1024), parts: None })
+        }
+    }
+}
+
+/// Takes a `Work` without buffers from the thread's pool. [`Work::resume`] adds the buffers later, so that
+/// HTTP/2 requests hold none until their tasks start.
+#[inline]
+pub fn take_bare() -> Box<Work> {
+    IN_USE.set(IN_USE.get() + 1);
+    BARE.with_borrow_mut(FreeList::take).unwrap_or_else(|| {
+        let (client, server) = (Buffer::none(), Buffer::none());
+        Box::new(Work { client, server, out: Vec::new(), parts: None })
+    })
+}
+
+/// Returns a `Work` (the working memory of one HTTP exchange) obtained from [`take_bare`] to the thread's
+/// pool. Its buffers, if any, go to a separate pool.
+#[inline]
+pub fn give_bare(mut work: Box<Work>) {
+    IN_USE.set(IN_USE.get().saturating_sub(1));
+    let client = std::mem::replace(&mut work.client, Buffer::none());
+    let server = std::mem::replace(&mut work.server, Buffer::none());
+    // The buffers may have been released already, or never allocated.
+    if server.capacity() > 0 {
+        release_buffers(client, server);
+    }
+    work.out.clear();
+    work.out.shrink_to(64 * 1024);
+    BARE.with_borrow_mut(|free| free.give(work, MAX_POOLED_PARTS));
+}
+
+/// Clears a buffer pair and returns it to the pool.
+fn release_buffers(mut client: Buffer, mut server: Buffer) {
+    client.clear();
+    server.clear();
+    SPARE.with_borrow_mut(|spare| spare.give((client, server), MAX_POOLED_PARTS));
+}
+
+fn buffers(bufsize: usize) -> (Buffer, Buffer) {
+    let spare = SPARE.with_borrow_mut(FreeList::take).filter(|(client, _)| client.capacity() == bufsize);
+    spare.unwrap_or_else(|| (Buffer::new(bufsize), Buffer::new(bufsize)))
+}
+
+impl Work {
+    /// Returns both buffers to the pool until [`Self::resume`], keeping only the bytes received so far.
+    /// This saves memory while waiting for a slow client to send its request head.
+    pub fn pause(&mut self) {
+        let mut small = Buffer::new(self.client.len());
+        small.fill(self.client.filled());
+        let client = std::mem::replace(&mut self.client, small);
+        release_buffers(client, std::mem::replace(&mut self.server, Buffer::none()));
+    }
+
+    /// Moves the empty read buffers to the thread's pool while the request waits. [`Self::ensure_buffers`]
+    /// gets them back.
+    ///
+    /// Does nothing on a thread with few requests. No memory would be saved there, because the buffers would
+    /// only sit in the pool.
+    #[inline]
+    pub fn release_idle_buffers(&mut self, bufsize: usize) {
+        let is_free = |buffer: &Buffer| buffer.is_empty() && buffer.capacity() == bufsize;
+        if IN_USE.get() > MAX_POOLED_SETS && is_free(&self.client) {
+            let client = std::mem::replace(&mut self.client, Buffer::none());
+            if is_free(&self.server) {
+                release_buffers(client, std::mem::replace(&mut self.server, Buffer::none()));
+            } else {
+                LENT.set(Some(client));
+            }
+        }
+    }
+
+    /// Reacquires the buffers if they were released.
+    #[inline]
+    pub fn ensure_buffers(&mut self, bufsize: usize) {
+        if self.client.capacity() == 0 {
+            self.reacquire_buffers(bufsize);
+        }
+    }
+
+    fn reacquire_buffers(&mut self, bufsize: usize) {
+        if self.server.capacity() == 0 {
+            (self.client, self.server) = buffers(bufsize);
+        } else {
+            let lent = LENT.take().filter(|buffer| buffer.capacity() == bufsize);
+            self.client = lent.unwrap_or_else(|| Buffer::new(bufsize));
+        }
+    }
+
+    /// Undoes [`Self::pause`]: takes two buffers of `bufsize` bytes from the pool. Bytes already received
+    /// from the client are kept.
+    pub fn resume(&mut self, bufsize: usize) {
+        let (client, server) = buffers(bufsize);
+        let small = std::mem::replace(&mut self.client, client);
+        self.client.fill(small.filled());
+        self.server = server;
+    }
+}
+
+/// Returns a `Work` and its buffers to the thread's pool.
+#[inline]
+pub fn give(mut work: Box<Work>) {
+    IN_USE.set(IN_USE.get().saturating_sub(1));
+    work.client.clear();
+    work.server.clear();
+    work.out.clear();
+    work.out.shrink_to(64 * 1024);
+    FREE.with_borrow_mut(|free| free.give(work, MAX_POOLED_SETS));
+}
+
+/// Frees pooled memory that stayed unused since the last call. Called about once a second.
+pub fn trim() {
+    FREE.with_borrow_mut(FreeList::trim);
+    BARE.with_borrow_mut(FreeList::trim);
+    SPARE.with_borrow_mut(FreeList::trim);
+    LARGE.with_borrow_mut(Vec::clear);
+}
+
+/// Returns the numbers of `Work` values and of large buffers in this thread's pools.
+pub fn pooled() -> (usize, usize) {
+    (FREE.with_borrow(|free| free.ready.len()), LARGE.with_borrow(Vec::len))
+}
+
+/// Returns the number of `Work` values in use on this thread. Each running request holds one.
+pub fn in_use() -> usize {
+    IN_USE.get()
+}
+
+/// Maximum number of bodies per thread that hold a large buffer. A body keeps its buffer while the receiver is blocked.
+const MAX_LARGE_BODIES: usize = 64;
+
+/// The right of one body to hold a large buffer.
+#[derive(Debug)]
+pub(super) struct LargePermit(());
+
+impl LargePermit {
+    pub(super) fn acquire() -> Option<Self> {
+        LARGE_PERMITS.set(LARGE_PERMITS.get().checked_sub(1)?);
+        Some(Self(()))
+    }
+}
+
+impl Drop for LargePermit {
+    fn drop(&mut self) {
+        LARGE_PERMITS.set(LARGE_PERMITS.get() + 1);
+    }
+}
+
+/// Takes a large buffer for a long body.
+pub fn take_large() -> Buffer {
+    LARGE.with_borrow_mut(Vec::pop).unwrap_or_else(|| Buffer::new(LARGE_BUFFER))
+}
+
+/// Returns a large buffer to the pool.
+pub fn give_large(mut buffer: Buffer) {
+    buffer.clear();
+    LARGE.with_borrow_mut(|free| {
+        if free.len() < 4 {
+            free.push(buffer);
+        }
+    });
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn waiting_exchange_releases_buffers_on_a_busy_thread() {
+        let mut few = take(100);
+        few.release_idle_buffers(100);
+        assert_eq!(few.client.capacity(), 100, "a thread with few exchanges keeps their buffers");
+        let many: Vec<_> = (0..MAX_POOLED_SETS).map(|_| take(100)).collect();
+        few.client.fill(b"x");
+        few.release_idle_buffers(100);
+        assert_eq!(few.client.filled(), b"x");
+        few.client.clear();
+        few.release_idle_buffers(100);
+        assert_eq!((few.client.capacity(), few.server.capacity()), (0, 0));
+        few.ensure_buffers(100);
+        assert_eq!((few.client.capacity(), few.server.capacity()), (100, 100));
+        few.server.fill(b"y");
+        few.release_idle_buffers(100);
+        assert_eq!(few.client.capacity(), 0);
+        few.ensure_buffers(100);
+        assert_eq!((few.client.capacity(), few.server.filled()), (100, &b"y"[..]));
+        many.into_iter().for_each(give);
+        give(few);
+    }
+}

@@ -1,0 +1,136 @@
+//! Connects a TCP session to a server, with queueing and retries, while monitoring the client.
+
+use super::session::Stream;
+use crate::model::exchange::{Cause, Exchange, Phase};
+use crate::model::proxy::Backend;
+use crate::model::server::Server;
+use crate::upstream::attempts::Attempts;
+use crate::upstream::connection::Upstream;
+use crate::upstream::selection::{NoConnection, Waiter, connect_to_server};
+use lb_wire::net::{Deadline, Io};
+use lb_wire::sessions::Entry;
+use std::future::{Future, poll_fn};
+use std::pin::pin;
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::{Duration, Instant};
+
+/// How long lb keeps trying to connect to a server after the client has half-closed without sending data.
+/// This is long enough for a healthy server to accept the connection.
+const HALF_CLOSE_GRACE: Duration = Duration::from_millis(100);
+
+impl Stream {
+    /// Connects to a server of `backend`, retrying until the attempts are exhausted.
+    pub(super) async fn connect(
+        &mut self,
+        backend: &Arc<Backend>,
+    ) -> Result<Box<Upstream<Io>>, NoConnection> {
+        let ruled = backend.ruled_server(&self.exchange).or_else(|| backend.rdp_server(&self.exchange));
+        let ruled = backend.sticky_server(ruled, &mut self.exchange);
+        let retries = self.exchange.limits.retries.unwrap_or(backend.retries);
+        let mut attempts = Attempts::new(retries, ruled.as_ref());
+        let (upstream, _) = connect_to_server(self, backend, ruled.as_ref(), &mut attempts, b"").await?;
+        if self.exchange.server.as_ref().is_some_and(|server| server.introduces.is_some()) {
+            // When a PROXY header is configured, the socket delays the last ACK of the TCP handshake, to send
+            // it together with the first data. A `mode tcp` client may never send data, so send the ACK now.
+            upstream.io.acknowledge();
+        }
+        backend.store_sticky_server(&mut self.exchange);
+        let exchange = &mut self.exchange;
+        exchange.server_ends = exchange.frontend.log.server_addresses(&upstream.io);
+        exchange.frontend.log.record_server_info(&upstream.io, &mut exchange.server_connection);
+        Ok(upstream)
+    }
+
+    /// Records a failure to connect in the counters and the termination state.
+    pub(super) fn no_connection(&mut self, reason: NoConnection) {
+        let unserved = matches!(reason, NoConnection::Aborted(_)) && self.exchange.server.is_none();
+        if reason.is_from_queue() || unserved {
+            self.exchange.times.dequeued = Some(Instant::now());
+        }
+        self.try_read_client();
+        let (cause, phase) = reason.termination();
+        let known = self.exchange.termination.cause;
+        if matches!(known, Cause::Client | Cause::ClientTimeout) {
+            self.count(|counters| counters.cli_abrt.inc());
+        }
+        self.terminate(cause, phase);
+    }
+}
+
+impl Waiter for Stream {
+    type ServerConnection = Io;
+
+    fn wrap_connection(&mut self, _backend: &Backend, _server: &Arc<Server>, io: Io) -> Io {
+        io
+    }
+
+    fn exchange(&mut self) -> &mut Exchange {
+        &mut self.exchange
+    }
+
+    fn entry(&self) -> Option<&Entry> {
+        Some(&self.entry)
+    }
+
+    /// Awaits `wanted`, but gives up if the client closes without having sent any data. With
+    /// `option abortonclose`, gives up whenever the client closes.
+    async fn wait_watching_client<T>(
+        &mut self,
+        backend: &Backend,
+        phase: Phase,
+        limit: Option<Duration>,
+        wanted: impl Future<Output = T>,
+    ) -> Result<Option<T>, NoConnection> {
+        let (mut until, now) = (Deadline::default(), Instant::now());
+        until.after(now, limit);
+        let mut wanted = pin!(wanted);
+        let aborts_on_close = backend.options.abortonclose.unwrap_or(false);
+        let timeout = self.exchange.frontend.timeouts.client.filter(|timeout| !timeout.is_zero());
+        // A client that half-closed before this connection attempt began is still served. This exception does
+        // not apply while waiting in a queue.
+        let closed_before_connect = self.client.ended && phase == Phase::Connect;
+        poll_fn(|cx| {
+            if let Poll::Ready(value) = wanted.as_mut().poll(cx) {
+                return Poll::Ready(Ok(Some(value)));
+            }
+            if until.poll(cx) {
+                return Poll::Ready(Ok(None));
+            }
+            if self.deadline.take_cut() {
+                return Poll::Ready(Err(NoConnection::Killed));
+            }
+            self.poll_client(cx);
+            self.exchange.poll_filters(cx, now);
+            let termination = &mut self.exchange.termination;
+            if termination.cause == Cause::Client {
+                termination.phase = Phase::Data;
+                return Poll::Ready(Err(NoConnection::Aborted(Phase::Data)));
+            }
+            if self.client.ended {
+                let nothing = self.exchange.peeked.as_ref().is_none_or(|peeked| peeked.request.is_empty());
+                let gone = nothing && !closed_before_connect;
+                if aborts_on_close || (gone && phase != Phase::Connect) {
+                    return Poll::Ready(Err(NoConnection::Aborted(phase)));
+                }
+                if gone {
+                    // Wait for a grace period before aborting: a client may half-close without sending data
+                    // and still expect the server's banner.
+                    self.deadline.after(self.client.last_activity, Some(HALF_CLOSE_GRACE));
+                    if self.deadline.poll(cx) {
+                        return Poll::Ready(Err(NoConnection::Aborted(phase)));
+                    }
+                }
+                return Poll::Pending;
+            }
+            self.deadline.after(self.client.last_activity, timeout);
+            if self.deadline.poll(cx) {
+                self.client.ended = true;
+                (termination.cause, termination.phase) = (Cause::ClientTimeout, phase);
+                return Poll::Ready(Err(NoConnection::Aborted(phase)));
+            }
+            Poll::Pending
+        })
+        .await
+    }
+}

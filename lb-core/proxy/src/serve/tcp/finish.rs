@@ -1,0 +1,67 @@
+//! End of a TCP session: statistics and the log line.
+
+use super::session::Stream;
+use crate::model::exchange::{Cause, Phase};
+use crate::model::proxy::{Frontend, ProxyCounters};
+use std::time::Instant;
+
+impl Stream {
+    /// Sets the termination state unless it is already set.
+    pub(super) fn terminate(&mut self, cause: Cause, phase: Phase) {
+        let termination = &mut self.exchange.termination;
+        if termination.cause == Cause::Normal {
+            termination.cause = cause;
+            termination.phase = phase;
+        }
+    }
+
+    /// Applies `count` to the counters of the frontend and listener, and of the backend and server
+    /// if chosen.
+    pub(super) fn count(&self, count: impl Fn(&ProxyCounters)) {
+        count(self.exchange.frontend.stats.counters.mine());
+        self.exchange.session.listener.count(&count);
+        if let Some(backend) = &self.exchange.backend {
+            count(backend.stats.counters.mine());
+        }
+        if let Some(server) = &self.exchange.server {
+            count(server.counters.mine());
+        }
+    }
+
+    /// Writes the log line immediately if `option logasap` is set or the format needs no
+    /// end-of-session values.
+    pub(super) fn log_early(&mut self) {
+        let Frontend { log, options, .. } = &*self.exchange.frontend;
+        if (log.early || options.logasap) && log.logger.is_some() {
+            self.log(Instant::now());
+        }
+    }
+
+    fn log(&mut self, now: Instant) {
+        self.logged = true;
+        let mut line = Vec::new();
+        crate::model::log::emit(&self.exchange, now, &mut line);
+    }
+
+    /// Counts the finished session and writes its log line.
+    pub(super) fn finish(&mut self) {
+        self.exchange.end_filters();
+        let now = Instant::now();
+        let exchange = &self.exchange;
+        let (bytes_in, bytes_out) = (exchange.bytes_in, exchange.bytes_out);
+        self.meter.flush(exchange, bytes_in, bytes_out);
+        if let Some(backend) = &exchange.backend {
+            exchange.times.stage_times(now).count(backend.stats.counters.mine());
+        }
+        if let Some(server) = &exchange.server {
+            exchange.times.stage_times(now).count(server.counters.mine());
+        }
+        // Remove the session from the backend's count before logging, because the logged connection counts
+        // exclude this session.
+        self.in_backend = None;
+        let silent = bytes_in == 0 && exchange.frontend.options.dontlognull;
+        if !self.logged && !silent {
+            self.log(now);
+        }
+    }
+}

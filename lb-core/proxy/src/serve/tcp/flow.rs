@@ -1,0 +1,411 @@
+//! One direction of a TCP session: copies or splices bytes from a sender to a receiver.
+
+use super::buffer_pool;
+use super::pipe::{self, Pipe};
+use crate::model::exchange::Exchange;
+use crate::model::filter::Pipeline;
+use crate::serve::http::work::{LARGE_BUFFER, give_large, take_large};
+use lb_wire::net::{Buffer, Io};
+use lb_wire::process::live;
+use std::io;
+use std::sync::atomic::Ordering;
+use std::task::{Context, Poll};
+
+/// Progress made by one poll of a flow.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct FlowProgress {
+    /// Whether data or EOF was read.
+    pub(super) read: bool,
+    /// Whether data was written.
+    pub(super) wrote: bool,
+}
+
+/// Number of consecutive reads that must fill the buffer before splicing starts. Any shorter read resets the
+/// count. With a threshold above 1, a stream of 100 KB responses would never be spliced, because each
+/// response ends with a short read.
+const FULL_READS_BEFORE_SPLICE: u32 = 1;
+/// Read size below which copying is cheaper than splicing.
+const MIN_SPLICE_READ: usize = 4096;
+
+/// Operation that failed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum FlowError {
+    /// Reading from the sender.
+    Read,
+    /// Writing to the receiver.
+    Write,
+    /// A filter aborted the session.
+    Aborted,
+}
+
+/// One direction of a session. Holds a buffer only while it contains data.
+#[derive(Debug)]
+pub(super) struct Flow {
+    buffer: Option<Buffer>,
+    size: usize,
+    /// Whether the last read filled the buffer, which makes a larger buffer worthwhile.
+    bulk: bool,
+    /// Process-wide limit on pipes for splicing. 0 disables splicing for this flow.
+    pipes: u32,
+    /// Number of consecutive full-buffer reads.
+    full_reads: u32,
+    /// Pipe for splicing, held only while in use.
+    pipe: Option<Pipe>,
+    /// The filters that the data passes through after the buffer, if any.
+    filters: Option<Box<Pipeline>>,
+    /// Whether forwarding is suspended while rules inspect the data.
+    pub(super) held: bool,
+    /// Whether reading has ended.
+    pub(super) ended: bool,
+    /// Whether the connection to the receiver has been shut down for writing.
+    pub(super) shut: bool,
+    /// Bytes read from the sender.
+    pub(super) total: u64,
+}
+
+impl Flow {
+    /// Creates a flow with buffers of `size` bytes. `buffer` may hold data that was already read.
+    pub(super) fn new(size: usize, buffer: Option<Buffer>) -> Self {
+        let total = buffer.as_ref().map_or(0, |buffer| buffer.len() as u64);
+        let mut flow = Self {
+            buffer,
+            size,
+            bulk: false,
+            pipes: 0,
+            full_reads: 0,
+            pipe: None,
+            filters: None,
+            held: false,
+            ended: false,
+            shut: false,
+            total,
+        };
+        flow.release();
+        flow
+    }
+
+    /// Enables splicing of long transfers, with `pipes` as the process-wide pipe limit.
+    pub(super) fn splice_through(&mut self, pipes: u32) {
+        self.pipes = pipes;
+    }
+
+    /// Passes the data through `filters`, which rules out splicing.
+    pub(super) fn set_filters(&mut self, filters: Option<Pipeline>) {
+        self.filters = filters.filter(|_| !self.shut).map(Box::new);
+    }
+
+    /// Returns whether data is waiting to be written to the receiver.
+    #[inline]
+    pub(super) fn is_pending(&self) -> bool {
+        let has_data = |filters: &Pipeline| {
+            !filters.output().is_empty() || filters.is_throttled() || (self.ended && !filters.is_finished())
+        };
+        self.pipe.is_some() || self.has_buffered_data() || self.filters.as_deref().is_some_and(has_data)
+    }
+
+    /// Returns whether a filter, such as a bandwidth limit, is holding data back. Such a pause must not count
+    /// towards the client or server timeout.
+    #[inline]
+    pub(super) fn is_throttled(&self) -> bool {
+        self.filters.as_ref().is_some_and(|filters| filters.is_throttled() && filters.output().is_empty())
+    }
+
+    /// Returns whether the buffer holds data.
+    #[inline]
+    fn has_buffered_data(&self) -> bool {
+        self.buffer.as_ref().is_some_and(|buffer| !buffer.is_empty())
+    }
+
+    /// Takes the unforwarded data for rules to inspect. Return it with [`Self::put_back`].
+    pub(super) fn take_buffer(&mut self) -> Buffer {
+        self.buffer.take().unwrap_or_else(|| buffer_pool::take(self.size))
+    }
+
+    /// Restores the buffer taken by [`Self::take_buffer`].
+    pub(super) fn put_back(&mut self, buffer: Buffer) {
+        self.buffer = Some(buffer);
+        self.release();
+    }
+
+    /// Moves as many of `bytes` as fit behind the unforwarded data, or discards them if the receiver is shut down.
+    /// Returns whether any were taken.
+    pub(super) fn take_from(&mut self, bytes: &mut Vec<u8>) -> bool {
+        let length = if bytes.is_empty() || self.shut {
+            bytes.len()
+        } else if self.pipe.is_some() {
+            0
+        } else {
+            self.buffer.get_or_insert_with(|| buffer_pool::take(self.size)).fill(bytes)
+        };
+        bytes.drain(..length);
+        length > 0
+    }
+
+    /// Returns whether the flow is open and has buffer space for another read.
+    #[inline]
+    pub(super) fn wants_more(&self) -> bool {
+        !self.ended && self.buffer.as_ref().is_none_or(|buffer| !buffer.is_full())
+    }
+
+    /// Discards the pending data.
+    pub(super) fn discard(&mut self) {
+        if let Some(buffer) = &mut self.buffer {
+            buffer.clear();
+        }
+        (self.pipe, self.filters) = (None, None);
+        self.release();
+    }
+
+    /// Transfers as much data as possible without blocking.
+    #[inline]
+    pub(super) fn poll(
+        &mut self,
+        cx: &mut Context<'_>,
+        from: &mut Io,
+        to: &mut Io,
+        exchange: &mut Exchange,
+    ) -> Result<FlowProgress, FlowError> {
+        if self.filters.is_some() {
+            return self.poll_filtered(cx, from, to, exchange);
+        }
+        let mut moved = FlowProgress::default();
+        loop {
+            if !self.held {
+                moved.wrote |= self.write(cx, to).map_err(|_| FlowError::Write)?;
+                if self.full_reads >= FULL_READS_BEFORE_SPLICE && self.pipes > 0 && !self.has_buffered_data()
+                {
+                    self.release();
+                    self.splice(cx, from, to, &mut moved)?;
+                    if self.full_reads >= FULL_READS_BEFORE_SPLICE {
+                        return Ok(moved);
+                    }
+                }
+            }
+            if self.ended {
+                break;
+            }
+            if self.bulk
+                && !self.has_buffered_data()
+                && self.buffer.as_ref().is_some_and(|buffer| buffer.capacity() < LARGE_BUFFER)
+            {
+                self.release();
+            }
+            let size = if self.bulk { LARGE_BUFFER } else { self.size };
+            let buffer = self.buffer.get_or_insert_with(|| {
+                if size == LARGE_BUFFER { take_large() } else { buffer_pool::take(size) }
+            });
+            let space = buffer.space();
+            if space.is_empty() {
+                break;
+            }
+            match from.poll_read(cx, space) {
+                Poll::Ready(Ok(0)) => {
+                    self.ended = true;
+                    moved.read = true;
+                }
+                Poll::Ready(Ok(n)) => {
+                    self.full_reads = if n >= self.size { self.full_reads.saturating_add(1) } else { 0 };
+                    self.bulk = n == space.len() || (self.bulk && n >= self.size);
+                    buffer.advance(n);
+                    self.total += n as u64;
+                    moved.read = true;
+                }
+                Poll::Ready(Err(_)) => return Err(FlowError::Read),
+                Poll::Pending => break,
+            }
+        }
+        self.release();
+        Ok(moved)
+    }
+
+    /// Transfers as much data as possible through the filters.
+    #[inline(never)]
+    fn poll_filtered(
+        &mut self,
+        cx: &mut Context<'_>,
+        from: &mut Io,
+        to: &mut Io,
+        exchange: &mut Exchange,
+    ) -> Result<FlowProgress, FlowError> {
+        let mut moved = FlowProgress { read: false, wrote: self.is_throttled() };
+        let Some(filters) = &mut self.filters else { return Ok(moved) };
+        let buffer = self.buffer.get_or_insert_with(|| buffer_pool::take(self.size));
+        let mut is_drained = false;
+        loop {
+            if filters.wants_input() {
+                filters.push(buffer.filled());
+                buffer.clear();
+                if self.ended {
+                    filters.end();
+                }
+            }
+            let can_read = !self.ended && !is_drained && !buffer.is_full();
+            filters.advance(cx, exchange, !can_read).map_err(|_| FlowError::Aborted)?;
+            if !filters.output().is_empty() {
+                match to.poll_write(cx, filters.output()) {
+                    Poll::Ready(Ok(0) | Err(_)) => return Err(FlowError::Write),
+                    Poll::Ready(Ok(length)) => {
+                        filters.consume(length);
+                        moved.wrote = true;
+                        continue;
+                    }
+                    Poll::Pending => {}
+                }
+            }
+            if filters.wants_input() && (self.ended || !buffer.is_empty()) {
+                continue;
+            }
+            if !can_read {
+                break;
+            }
+            match from.poll_read(cx, buffer.space()) {
+                Poll::Ready(Ok(length)) => {
+                    buffer.advance(length);
+                    (self.total, self.ended, moved.read) = (self.total + length as u64, length == 0, true);
+                }
+                Poll::Ready(Err(_)) => return Err(FlowError::Read),
+                Poll::Pending => is_drained = true,
+            }
+        }
+        self.release();
+        Ok(moved)
+    }
+
+    /// Moves data from `from` to `to` through a pipe with `splice(2)`. Switches back to copying through a
+    /// buffer if reads are small or no pipe is available.
+    fn splice(
+        &mut self,
+        cx: &mut Context<'_>,
+        from: &mut Io,
+        to: &mut Io,
+        moved: &mut FlowProgress,
+    ) -> Result<(), FlowError> {
+        loop {
+            if let Some(pipe) = &mut self.pipe {
+                while pipe.len > 0 {
+                    match to.poll_splice_to(cx, pipe.read_end(), pipe.len) {
+                        Poll::Ready(Ok(n)) if n > 0 => {
+                            pipe.len -= n.min(pipe.len);
+                            moved.wrote = true;
+                            live().spliced.fetch_add(n as u64, Ordering::Relaxed);
+                        }
+                        Poll::Ready(_) => return Err(FlowError::Write),
+                        Poll::Pending => return Ok(()),
+                    }
+                }
+            }
+            if self.ended
+                || self.full_reads < FULL_READS_BEFORE_SPLICE
+                || from.poll_read_ready(cx).is_pending()
+            {
+                break;
+            }
+            let Some(pipe) = self.pipe.take().or_else(|| pipe::take(self.pipes)) else {
+                self.full_reads = 0;
+                break;
+            };
+            let came = from.poll_splice_from(cx, pipe.write_end(), pipe::SIZE);
+            let pipe = self.pipe.insert(pipe);
+            match came {
+                Poll::Ready(Ok(0)) => {
+                    self.ended = true;
+                    moved.read = true;
+                }
+                Poll::Ready(Ok(n)) => {
+                    pipe.len = n;
+                    self.total += n as u64;
+                    moved.read = true;
+                    if n < MIN_SPLICE_READ {
+                        self.full_reads = 0;
+                    }
+                }
+                Poll::Ready(Err(_)) => return Err(FlowError::Read),
+                Poll::Pending => break,
+            }
+        }
+        if let Some(pipe) = self.pipe.take() {
+            pipe::give(pipe);
+        }
+        Ok(())
+    }
+
+    /// Writes buffered data until the receiver blocks. Returns whether anything was written.
+    #[inline(always)]
+    fn write(&mut self, cx: &mut Context<'_>, to: &mut Io) -> io::Result<bool> {
+        let mut wrote = false;
+        while let Some(buffer) = self.buffer.as_mut().filter(|buffer| !buffer.is_empty()) {
+            match to.poll_write(cx, buffer.filled()) {
+                Poll::Ready(Ok(0)) => return Err(io::ErrorKind::WriteZero.into()),
+                Poll::Ready(Ok(n)) => {
+                    wrote = true;
+                    buffer.consume(n);
+                }
+                Poll::Ready(Err(error)) => return Err(error),
+                Poll::Pending => break,
+            }
+        }
+        Ok(wrote)
+    }
+
+    /// Returns the buffer to the pool if it is empty.
+    #[inline(always)]
+    fn release(&mut self) {
+        if self.buffer.as_ref().is_some_and(Buffer::is_empty)
+            && let Some(buffer) = self.buffer.take()
+        {
+            if buffer.capacity() == LARGE_BUFFER && self.size != LARGE_BUFFER {
+                give_large(buffer);
+            } else {
+                buffer_pool::give(buffer);
+            }
+        }
+    }
+}
+
+impl Drop for Flow {
+    fn drop(&mut self) {
+        self.discard();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "a failed unwrap fails the test")]
+
+    use super::*;
+    use crate::testing;
+    use std::future::poll_fn;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::net::UnixStream;
+
+    /// Sends `length` bytes through a flow with splicing enabled and returns how many were spliced.
+    async fn spliced(length: usize) -> u64 {
+        let (mut sender, from) = UnixStream::pair().unwrap();
+        let (to, mut receiver) = UnixStream::pair().unwrap();
+        let (mut from, mut to) = (Io::Unix(from), Io::Unix(to));
+        let mut flow = Flow::new(16_384, None);
+        flow.splice_through(8);
+        let before = live().spliced.load(Ordering::Relaxed);
+        let sent = vec![b'x'; length];
+        let mut exchange = testing::exchange(testing::http_frontend(""), b"GET / HTTP/1.0\r\n\r\n");
+        let relay = poll_fn(|cx| {
+            while !flow.ended && flow.poll(cx, &mut from, &mut to, &mut exchange).unwrap().read {}
+            if flow.ended && !flow.is_pending() { Poll::Ready(()) } else { Poll::Pending }
+        });
+        let send = async {
+            sender.write_all(&sent).await.unwrap();
+            drop(sender);
+        };
+        let mut received = vec![0; length];
+        let ((), (), read) = tokio::join!(relay, send, receiver.read_exact(&mut received));
+        read.unwrap();
+        assert_eq!(received, sent);
+        live().spliced.load(Ordering::Relaxed) - before
+    }
+
+    #[tokio::test]
+    async fn responses_of_100_kb_are_spliced_after_the_first_buffer() {
+        assert_eq!(spliced(2_000).await, 0);
+        assert!(spliced(100_000).await >= 64_000);
+    }
+}

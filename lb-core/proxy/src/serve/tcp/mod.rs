@@ -1,0 +1,23 @@
+//! `mode tcp`: relays a byte stream in each direction, after content rules have inspected the first
+//! bytes.
+//!
+//! `session` is the task of one connection. `inspect` runs content rules on the buffered bytes,
+//! `connect` obtains a server connection, `relay` copies data until both sides have closed, and
+//! `finish` updates counters and logs. An idle session holds no buffer.
+
+mod applet;
+mod buffer_pool;
+mod connect;
+mod finish;
+mod flow;
+mod inspect;
+mod pipe;
+mod relay;
+mod session;
+mod wait;
+
+#[doc(hidden)]
+pub use buffer_pool::trim;
+#[doc(hidden)]
+pub use pipe::count as pipes;
+pub use session::spawn;

@@ -1,0 +1,364 @@
+//! Relays both directions of a TCP session until both sides have closed, handling half-closes and timeouts.
+//!
+//! As in HAProxy, each direction has a read timer and a write timer. Writing to the client or server also
+//! restarts the timer for reading from it, unless `option independent-streams` is set.
+
+use super::flow::{Flow, FlowError};
+use crate::model::exchange::{Cause, Exchange, Meter};
+use crate::model::server::KillStatus;
+use lb_wire::clock;
+use lb_wire::net::{Deadline, Io};
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::{Duration, Instant};
+
+/// Client or server side of a session.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Side {
+    Client,
+    Server,
+}
+
+/// Timeout settings of a relay.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct RelayTimeouts {
+    /// `timeout tunnel` if set, otherwise `timeout client`.
+    pub(super) client: Option<Duration>,
+    /// `timeout tunnel` if set, otherwise `timeout server`.
+    pub(super) server: Option<Duration>,
+    /// `timeout client-fin`, for a half-closed client connection.
+    pub(super) client_fin: Option<Duration>,
+    /// `timeout server-fin`, for a half-closed server connection.
+    pub(super) server_fin: Option<Duration>,
+    /// Whether `timeout tunnel` applies.
+    pub(super) tunnel: bool,
+    /// Whether `option independent-streams` is set, as `(client, server)`. With it, writing to a connection
+    /// does not restart that connection's read timer.
+    pub(super) independent: (bool, bool),
+}
+
+/// One direction of the relay with its read and write timers.
+#[derive(Debug)]
+pub(super) struct Direction {
+    pub(super) flow: Flow,
+    read: Timer,
+    write: Timer,
+}
+
+/// Inactivity timer: the time of the last activity and the timeout.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Timer {
+    since: Instant,
+    timeout: Option<Duration>,
+}
+
+impl Timer {
+    fn at(&self) -> Option<Instant> {
+        self.timeout
+            .filter(|timeouts| !timeouts.is_zero())
+            .and_then(|timeouts| self.since.checked_add(timeouts))
+    }
+
+    fn has_expired(&self, now: Instant) -> bool {
+        self.at().is_some_and(|at| at <= now)
+    }
+}
+
+/// Returns the earlier of two optional deadlines.
+#[inline]
+fn earlier(one: Option<Instant>, other: Option<Instant>) -> Option<Instant> {
+    match (one, other) {
+        (Some(one), Some(other)) => Some(one.min(other)),
+        _ => one.or(other),
+    }
+}
+
+impl Direction {
+    fn new(flow: Flow, read: Option<Duration>, write: Option<Duration>, now: Instant) -> Self {
+        Self { flow, read: Timer { since: now, timeout: read }, write: Timer { since: now, timeout: write } }
+    }
+
+    /// Returns the earliest expiry of the active timers.
+    fn at(&self) -> Option<Instant> {
+        let read = if self.flow.wants_more() { self.read.at() } else { None };
+        let write =
+            if self.flow.is_pending() && !self.flow.shut && !self.flow.held { self.write.at() } else { None };
+        earlier(read, write)
+    }
+
+    /// Ends both reading and writing, and discards pending data.
+    pub(super) fn kill(&mut self) {
+        self.flow.ended = true;
+        self.flow.shut = true;
+        self.flow.discard();
+    }
+}
+
+/// Error or timeout that ended a session early.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Incident {
+    pub(super) cause: Cause,
+    /// Side whose connection failed. `None` for a timeout or kill.
+    pub(super) failed: Option<Side>,
+}
+
+/// Relay state of a connected TCP session.
+pub(super) struct Relay {
+    /// Client-to-server direction.
+    pub(super) up: Direction,
+    /// Server-to-client direction.
+    pub(super) down: Direction,
+    timeouts: RelayTimeouts,
+    /// First error or timeout.
+    pub(super) incident: Option<Incident>,
+    /// Whether the server connection failed. Set even if that was not the session's first error.
+    pub(super) server_failed: bool,
+    /// Set by `on-marked-down` or `on-marked-up` when it shuts down the server connection. The relay then
+    /// ends in both directions.
+    pub(super) severed: Option<Arc<KillStatus>>,
+    pub(super) meter: Meter,
+}
+
+impl Relay {
+    pub(super) fn new(up: Flow, down: Flow, timeouts: RelayTimeouts, now: Instant) -> Self {
+        Self {
+            up: Direction::new(up, timeouts.client, timeouts.server, now),
+            down: Direction::new(down, timeouts.server, timeouts.client, now),
+            timeouts,
+            incident: None,
+            server_failed: false,
+            severed: None,
+            meter: Meter::default(),
+        }
+    }
+
+    /// Resumes forwarding the server's data after its inspection, which does not count towards a write timeout.
+    pub(super) fn release_response(&mut self) {
+        (self.down.flow.held, self.down.write.since) = (false, clock::now());
+    }
+
+    /// Relays data until both client and server have closed.
+    pub(super) async fn run(
+        &mut self,
+        client: &mut Io,
+        server: &mut Io,
+        deadline: &mut Deadline,
+        exchange: &mut Exchange,
+    ) {
+        poll_fn(|cx| {
+            let polled = self.poll(cx, client, server, deadline, exchange);
+            if polled.is_pending() {
+                self.meter.update(exchange, self.up.flow.total, self.down.flow.total);
+                exchange.poll_filters(cx, self.up.write.since.max(self.down.write.since));
+            }
+            polled
+        })
+        .await;
+    }
+
+    #[inline(always)]
+    pub(super) fn poll(
+        &mut self,
+        cx: &mut Context<'_>,
+        client: &mut Io,
+        server: &mut Io,
+        deadline: &mut Deadline,
+        exchange: &mut Exchange,
+    ) -> Poll<()> {
+        loop {
+            if self.is_throttled() {
+                // Time spent waiting for a filter does not count as inactivity of either peer.
+                let now = clock::now();
+                (self.up.read.since, self.down.read.since) = (now, now);
+            }
+            let up = self.up.flow.poll(cx, client, server, exchange);
+            let down = self.down.flow.poll(cx, server, client, exchange);
+            let moved = |result: &Result<_, _>| match result {
+                Ok(moved) => *moved,
+                Err(_) => super::flow::FlowProgress::default(),
+            };
+            let (sent, received) = (moved(&up), moved(&down));
+            if sent.read || sent.wrote || received.read || received.wrote {
+                self.record_activity(sent, received, clock::now());
+            }
+            for (result, reader, writer) in
+                [(up, Side::Client, Side::Server), (down, Side::Server, Side::Client)]
+            {
+                match result {
+                    Ok(_) => {}
+                    Err(FlowError::Read) => self.on_read_error(reader),
+                    Err(FlowError::Write) => self.on_write_error(writer),
+                    Err(FlowError::Aborted) => {
+                        // Reset both connections, so that the truncated stream does not appear complete.
+                        client.reset_on_close();
+                        server.reset_on_close();
+                        self.abort(Cause::Proxy);
+                        return Poll::Ready(());
+                    }
+                }
+            }
+            let ended = self.down.flow.ended || self.server_failed;
+            if let Some(cause) = self.severed.as_ref().filter(|_| ended).and_then(|severed| severed.cause()) {
+                self.incident = Some(Incident { cause, failed: None });
+                self.up.kill();
+                self.down.flow.ended = true;
+                self.server_failed = false;
+            }
+            if (up.is_err() || down.is_err()) && exchange.filters.is_some() {
+                // Let the filters process the end of the data.
+                continue;
+            }
+            let is_open = |flow: &Flow| !flow.ended && !flow.shut;
+            if !(is_open(&self.up.flow) && is_open(&self.down.flow)) {
+                self.propagate_shutdowns(cx, client, server);
+            }
+            if self.is_over() {
+                return Poll::Ready(());
+            }
+            let timeout = if self.is_throttled() { None } else { self.next_timeout() };
+            deadline.set(timeout);
+            if !deadline.poll(cx) {
+                return Poll::Pending;
+            }
+            if deadline.was_cut() {
+                self.abort(Cause::Killed);
+                return Poll::Ready(());
+            }
+            self.expire(Instant::now());
+        }
+    }
+
+    /// Returns the earliest expiry of the active timers.
+    #[inline]
+    fn next_timeout(&self) -> Option<Instant> {
+        let (up, down) = (&self.up, &self.down);
+        let is_waiting = |flow: &Flow| flow.wants_more() && !flow.is_pending();
+        if is_waiting(&up.flow) && is_waiting(&down.flow) && up.read == down.read {
+            return up.read.at();
+        }
+        earlier(up.at(), down.at())
+    }
+
+    /// Ends both directions and discards their data.
+    fn abort(&mut self, cause: Cause) {
+        self.incident = Some(Incident { cause, failed: None });
+        self.up.kill();
+        self.down.kill();
+    }
+
+    /// Restarts the timers of the sides that were active.
+    fn record_activity(
+        &mut self,
+        sent: super::flow::FlowProgress,
+        received: super::flow::FlowProgress,
+        now: Instant,
+    ) {
+        let (client, server) = self.timeouts.independent;
+        if sent.read || (received.wrote && !client) {
+            self.up.read.since = now;
+        }
+        if received.read || (sent.wrote && !server) {
+            self.down.read.since = now;
+        }
+        if sent.read || sent.wrote {
+            self.up.write.since = now;
+        }
+        if received.read || received.wrote {
+            self.down.write.since = now;
+        }
+    }
+
+    /// Propagates each sender's EOF to its receiver once all pending data is written.
+    fn propagate_shutdowns(&mut self, cx: &mut Context<'_>, client: &mut Io, server: &mut Io) {
+        for _ in 0..2 {
+            if self.up.flow.ended && !self.up.flow.shut && !self.up.flow.is_pending() {
+                // If the shutdown fails, the peer is gone and the next read reports that.
+                let _ = server.poll_shutdown(cx);
+                self.shut(Side::Server);
+            }
+            let held = self.down.flow.held;
+            if self.down.flow.ended && !self.down.flow.shut && !held && !self.down.flow.is_pending() {
+                let _ = client.poll_shutdown(cx);
+                self.shut(Side::Client);
+            }
+            // Stop reading in a direction whose receiver is shut down.
+            self.up.flow.ended |= self.up.flow.shut;
+            self.down.flow.ended |= self.down.flow.shut;
+        }
+    }
+
+    /// Marks `side` as shut down for writing and switches it to its `-fin` timeout.
+    fn shut(&mut self, side: Side) {
+        let RelayTimeouts { client_fin, server_fin, tunnel, .. } = self.timeouts;
+        let (fin, other_fin) = match side {
+            Side::Server => (server_fin, client_fin),
+            Side::Client => (client_fin, server_fin),
+        };
+        let (to, from) = self.directions(side);
+        to.flow.shut = true;
+        if fin.is_some() {
+            from.read.timeout = fin;
+        }
+        if tunnel && other_fin.is_some() {
+            from.write.timeout = other_fin;
+        }
+    }
+
+    /// Handles a read error on `side`. Data already read from it is still delivered.
+    fn on_read_error(&mut self, side: Side) {
+        self.on_write_error(side);
+        let (_, from) = self.directions(side);
+        from.flow.ended = true;
+    }
+
+    /// Handles a write error on `side`. Data already sent by that side can still be read.
+    fn on_write_error(&mut self, side: Side) {
+        let (to, _) = self.directions(side);
+        to.kill();
+        self.server_failed |= side == Side::Server;
+        let cause = if side == Side::Client { Cause::Client } else { Cause::Server };
+        self.incident.get_or_insert(Incident { cause, failed: Some(side) });
+    }
+
+    /// Returns the directions towards and from `side`, in that order.
+    fn directions(&mut self, side: Side) -> (&mut Direction, &mut Direction) {
+        match side {
+            Side::Client => (&mut self.down, &mut self.up),
+            Side::Server => (&mut self.up, &mut self.down),
+        }
+    }
+
+    /// Ends each direction of the relay whose read or write timer has expired. Timers are checked in
+    /// HAProxy's order, because the log shows only the first timeout found.
+    fn expire(&mut self, now: Instant) {
+        let directions = [
+            (&mut self.up, Cause::ClientTimeout, Cause::ServerTimeout),
+            (&mut self.down, Cause::ServerTimeout, Cause::ClientTimeout),
+        ];
+        for (direction, reader, writer) in directions {
+            if direction.flow.wants_more() && direction.read.has_expired(now) {
+                direction.flow.ended = true;
+                self.incident.get_or_insert(Incident { cause: reader, failed: None });
+            }
+            if direction.flow.is_pending()
+                && !direction.flow.shut
+                && !direction.flow.held
+                && direction.write.has_expired(now)
+            {
+                direction.kill();
+                self.incident.get_or_insert(Incident { cause: writer, failed: None });
+            }
+        }
+    }
+
+    #[inline]
+    fn is_throttled(&self) -> bool {
+        self.up.flow.is_throttled() || self.down.flow.is_throttled()
+    }
+
+    fn is_over(&self) -> bool {
+        let (up, down) = (&self.up.flow, &self.down.flow);
+        up.ended && up.shut && down.ended && down.shut
+    }
+}

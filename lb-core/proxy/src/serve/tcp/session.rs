@@ -1,0 +1,320 @@
+//! The task of one TCP connection, from accept to its log line.
+
+use super::buffer_pool;
+use super::flow::Flow;
+use super::inspect::Inspected;
+use super::relay::{Relay, RelayTimeouts, Side};
+use crate::base::peeked::Peeked;
+use crate::model::exchange::{Cause, Exchange, Meter, Phase, Session, Times};
+use crate::model::filter;
+use crate::model::plan::Plan;
+use crate::model::plan::current::on_plan;
+use crate::model::proxy::{Backend, Frontend, InBackend};
+use crate::serve::arrival::{Arrival, admit_boxed};
+use crate::serve::http::client::{Client, InheritedState};
+use haproxy_cfg_parser::model::{Mode, Options, OtelEvent as Event};
+use lb_wire::net::{Buffer, Deadline, Io};
+use lb_wire::sessions::{Entry, KillWatch, Stage};
+use lb_wire::thread::{PhaseWatch, watch_phase};
+use lb_wire::{clock, process};
+use std::future::poll_fn;
+use std::pin::pin;
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::{Duration, Instant};
+
+/// State of one TCP session.
+pub(super) struct Stream {
+    pub(super) io: Io,
+    pub(super) deadline: Deadline,
+    pub(super) plan: Arc<Plan>,
+    pub(super) exchange: Exchange,
+    pub(super) client: ClientSide,
+    /// Guard that counts the session in its backend's current sessions.
+    pub(super) in_backend: Option<InBackend>,
+    /// Session table entry that lets operators list and kill the session.
+    pub(super) entry: Entry,
+    /// Registration that wakes the task whenever its thread's lifecycle phase changes (running, paused,
+    /// draining or stopped).
+    woken: PhaseWatch,
+    /// Whether the log line has been written.
+    pub(super) logged: bool,
+    pub(super) meter: Meter,
+}
+
+/// State of the client connection before relaying starts.
+#[derive(Debug)]
+pub(super) struct ClientSide {
+    /// Whether the client has closed its sending side.
+    pub(super) ended: bool,
+    /// Time of the client's last activity.
+    pub(super) last_activity: Instant,
+}
+
+/// Starts the task of an accepted connection.
+pub fn spawn(arrival: Arrival) {
+    // Box the argument, because a task reserves space for its arguments for its whole lifetime.
+    tokio::spawn(run(Box::new(arrival)));
+}
+
+async fn run(arrival: Box<Arrival>) {
+    let woken = poll_fn(|cx| Poll::Ready(watch_phase(cx.waker()))).await;
+    let Some(arrival) = admit_boxed(arrival).await else { return };
+    let Arrival { io, deadline, session, plan, frontend, counted, tenure } = Arrival::unbox(arrival);
+    let generation = plan.generation;
+    let Some(session) = session else { return };
+    // Boxed to avoid moves and to keep the task's state small.
+    let mut stream = Box::new(Stream::new(io, deadline, session, plan, frontend, woken));
+    let served = {
+        let served = pin!(stream.serve());
+        on_plan(generation, tenure.as_ref(), served).await
+    };
+    match served {
+        // Boxed because most sessions are never upgraded to HTTP.
+        Some(true) => Box::pin(stream.into_client().serve(tenure, counted.open_streams())).await,
+        Some(false) => {}
+        None => {
+            if tenure.is_some_and(|tenure| tenure.is_over()) {
+                // Reset the connection so that a truncated stream does not appear complete.
+                stream.io.reset_on_close();
+            }
+        }
+    }
+    drop(counted);
+}
+
+/// Result of content rules and backend selection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Routed {
+    /// Relay the session to a server.
+    Relayed,
+    /// Upgrade the session to HTTP.
+    Http,
+    /// The session has ended.
+    Over,
+}
+
+impl Stream {
+    fn new(
+        io: Io,
+        mut deadline: Deadline,
+        session: Box<Session>,
+        plan: Arc<Plan>,
+        frontend: Arc<Frontend>,
+        woken: PhaseWatch,
+    ) -> Self {
+        let times = Times::begin(session.accepted, session.accepted_at);
+        let last_activity = session.accepted;
+        let size = plan.bufsize;
+        let mut exchange = Exchange::new(session, frontend, times);
+        exchange.session.requests = 1;
+        exchange.number = process::live().next_exchange();
+        exchange.peeked = Some(Box::new(Peeked::new(buffer_pool::take(size))));
+        let client = ClientSide { ended: false, last_activity };
+        let entry = Entry::of(exchange.row(plan.generation), &woken);
+        deadline.watch(entry.mark());
+        Self {
+            io,
+            deadline,
+            plan,
+            exchange,
+            client,
+            in_backend: None,
+            entry,
+            woken,
+            logged: false,
+            meter: Meter::default(),
+        }
+    }
+
+    /// Serves the TCP session. Returns `true` if it must be upgraded to HTTP. The session then continues, so
+    /// no log line is written and its filters stay active.
+    async fn serve(&mut self) -> bool {
+        let routed = self.route().await;
+        self.restore_forwarded();
+        match routed {
+            Routed::Relayed => self.forward().await,
+            Routed::Http => return true,
+            Routed::Over => {}
+        }
+        self.finish();
+        false
+    }
+
+    /// Converts the session into an HTTP client connection, keeping the data already received.
+    fn into_client(self: Box<Self>) -> Client {
+        let Self { io, mut deadline, plan, mut exchange, woken, .. } = *self;
+        deadline.watch(KillWatch::default());
+        let received = exchange.peeked.take().map(|peeked| peeked.request);
+        let (session, prelude) = InheritedState::of(exchange);
+        Client::of(io, deadline, session, plan, woken, received).with_inherited_state(prelude)
+    }
+
+    /// Runs the frontend's rules, selects the backend and runs the backend's rules.
+    async fn route(&mut self) -> Routed {
+        let frontend = Arc::clone(&self.exchange.frontend);
+        self.exchange.start_filters(&frontend.filters);
+        let rules = &frontend.rules.tcp_request_content;
+        match self.inspect(rules, frontend.inspect_delay, frontend.reads_http).await {
+            Inspected::Passed => {}
+            Inspected::Http => return self.upgraded(Cause::Proxy),
+            Inspected::Refused => return Routed::Over,
+        }
+        self.exchange.fire(&[Event::SwitchingRulesRequest]);
+        let Some(backend) = frontend.switch(&self.exchange) else {
+            self.try_read_client();
+            self.terminate(Cause::Server, Phase::Connect);
+            return Routed::Over;
+        };
+        if backend.mode == Mode::Http {
+            if self.exchange.session.listener.tcp_only {
+                self.enter_backend(&backend);
+            }
+            return self.upgraded(Cause::Resource);
+        }
+        self.enter_backend(&backend);
+        self.exchange.start_backend_filters(backend.id, &backend.filters);
+        if self.client_lost() {
+            return Routed::Over;
+        }
+        let rules = &backend.rules_for(&frontend).tcp_request_content;
+        match self.inspect(rules, backend.inspect_delay, backend.reads_http).await {
+            Inspected::Refused => Routed::Over,
+            _ if self.client_lost() => Routed::Over,
+            Inspected::Passed => Routed::Relayed,
+            Inspected::Http => Routed::Http,
+        }
+    }
+
+    /// Upgrades the session to HTTP. If its `bind` line disallows that, ends the session instead, with the
+    /// termination cause given in `forbidden`.
+    fn upgraded(&mut self, forbidden: Cause) -> Routed {
+        if !self.exchange.session.listener.tcp_only {
+            return Routed::Http;
+        }
+        self.terminate(forbidden, Phase::Request);
+        Routed::Over
+    }
+
+    /// Assigns the backend and counts the session there.
+    fn enter_backend(&mut self, backend: &Arc<Backend>) {
+        self.exchange.enter(Arc::clone(backend));
+        self.in_backend = Some(InBackend::new(Arc::clone(backend)));
+        self.entry.in_backend(backend);
+        let counters = backend.stats.counters.mine();
+        counters.sess_tot.inc();
+        counters.sess_rate.add(1, clock::at(self.exchange.times.began));
+    }
+
+    /// Returns whether the client's connection failed or timed out during content inspection. If so,
+    /// increments the request error and client abort counters.
+    pub(super) fn client_lost(&mut self) -> bool {
+        let cause = self.exchange.termination.cause;
+        if !matches!(cause, Cause::Client | Cause::ClientTimeout) {
+            return false;
+        }
+        self.exchange.frontend.stats.counters.mine().ereq.inc();
+        self.exchange.session.listener.count(|counters| counters.ereq.inc());
+        self.count(|counters| counters.cli_abrt.inc());
+        true
+    }
+
+    /// Connects to a server of the backend and relays the session.
+    async fn forward(&mut self) {
+        let Some(backend) = self.exchange.backend.clone() else { return };
+        self.exchange.fire(&[
+            Event::ProcessServerRulesRequest,
+            Event::TcpRdpCookieRequest,
+            Event::ProcessStickingRulesRequest,
+        ]);
+        let mut upstream = match Box::pin(self.connect(&backend)).await {
+            Ok(connected) => connected,
+            Err(reason) => return self.no_connection(reason),
+        };
+        self.exchange.fire_server_connected();
+        self.log_early();
+        self.entry.enter(Stage::Data);
+        let Some(peeked) = &mut self.exchange.peeked else { return };
+        let request = std::mem::replace(&mut peeked.request, Buffer::none());
+        let mut up = Flow::new(self.plan.bufsize, Some(request));
+        // A script may have put data into the response buffer already.
+        let response =
+            (!peeked.response.is_empty()).then(|| std::mem::replace(&mut peeked.response, Buffer::none()));
+        (up.ended, up.total) = (self.client.ended, self.exchange.bytes_in);
+        up.set_filters(self.exchange.filter_stream(filter::Side::Request));
+        let mut down = Flow::new(self.plan.bufsize, response);
+        let on =
+            |which: fn(&Options) -> bool| which(&self.exchange.frontend.options) || which(&backend.options);
+        let splices = self.io.can_splice() && upstream.io.can_splice();
+        if splices && on(|options| options.splice.0 || options.splice.2) {
+            up.splice_through(self.plan.pipes);
+        }
+        if splices && on(|options| options.splice.1 || options.splice.2) {
+            down.splice_through(self.plan.pipes);
+        }
+        let timeouts = self.relay_timeouts(&backend);
+        let mut relay = Relay::new(up, down, timeouts, Instant::now());
+        relay.severed.clone_from(&self.exchange.severed);
+        if !backend.rules.tcp_response_content.is_empty()
+            || backend.has_store_response()
+            || self.exchange.has_checkpoints()
+        {
+            Box::pin(self.inspect_response(&backend, &mut relay, &mut upstream.io)).await;
+        }
+        self.exchange.fire(&[Event::ProcessStoreRulesResponse]);
+        relay.down.flow.set_filters(self.exchange.filter_stream(filter::Side::Response));
+        relay.run(&mut self.io, &mut upstream.io, &mut self.deadline, &mut self.exchange).await;
+        self.exchange.frontend.log.record_server_info(&upstream.io, &mut self.exchange.server_connection);
+        self.record_relay_end(&relay);
+        let options = &self.exchange.frontend.options;
+        if options.nolinger {
+            self.io.reset_on_close();
+        }
+        if backend.options.nolinger {
+            upstream.io.reset_on_close();
+        }
+    }
+
+    fn relay_timeouts(&self, backend: &Backend) -> RelayTimeouts {
+        let (client, server) = (&self.exchange.frontend.timeouts, &backend.timeouts);
+        let tunnel = server.tunnel.filter(|tunnel| !tunnel.is_zero());
+        let set = |timeout: Option<Duration>| timeout.filter(|timeout| !timeout.is_zero());
+        RelayTimeouts {
+            client: tunnel.or(client.client),
+            server: tunnel.or(server.server),
+            client_fin: set(client.client_fin),
+            server_fin: set(server.server_fin),
+            tunnel: tunnel.is_some(),
+            independent: (is_independent(&self.exchange.frontend.options), is_independent(&backend.options)),
+        }
+    }
+
+    /// Updates the counters and termination state from the finished relay.
+    fn record_relay_end(&mut self, relay: &Relay) {
+        self.meter = relay.meter;
+        self.exchange.bytes_in = relay.up.flow.total;
+        self.exchange.bytes_out = relay.down.flow.total;
+        if relay.server_failed {
+            let backend = self.exchange.backend.as_ref().map(|backend| backend.stats.counters.mine());
+            let server = self.exchange.server.as_ref().map(|server| server.counters.mine());
+            for counters in [backend, server].into_iter().flatten() {
+                counters.eresp.inc();
+            }
+        }
+        let Some(incident) = relay.incident else { return };
+        match incident.cause {
+            Cause::Client | Cause::ClientTimeout => self.count(|counters| counters.cli_abrt.inc()),
+            cause @ (Cause::Down | Cause::Up | Cause::Killed) => return self.terminate(cause, Phase::Done),
+            _ => self.count(|counters| counters.srv_abrt.inc()),
+        }
+        self.terminate(incident.cause, Phase::Data);
+        if incident.failed == Some(Side::Client) {
+            self.client.ended = true;
+        }
+    }
+}
+
+/// Returns whether `option independent-streams` is set.
+fn is_independent(options: &Options) -> bool {
+    options.others.iter().any(|(name, _)| *name == "option independent-streams")
+}

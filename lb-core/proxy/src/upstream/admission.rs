@@ -1,0 +1,155 @@
+//! Assigns a request to a server and reserves a connection slot, which counts against that server's
+//! `maxconn`. Persistence or the balancing algorithm selects the server. If no slot is free, the request is
+//! queued.
+
+use crate::model::balance::{Balance, Choice};
+use crate::model::exchange::Exchange;
+use crate::model::proxy::{Backend, Persist};
+use crate::model::server::{Priority, Server, Slot, Turn, Waiting};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use tokio::time::Instant;
+
+/// Immediate result of trying to assign a request to a server of a backend.
+#[derive(Debug)]
+pub enum Admission {
+    /// The request was assigned to a server and now counts against that server's `maxconn`.
+    Slot(Slot),
+    /// The request is queued. If its server goes down meanwhile, the wait ends with [`Turn::Again`]. The
+    /// caller must then select another server, ignoring persistence.
+    Wait(Waiting),
+    /// The request must be answered with 503.
+    Refused(Refusal),
+}
+
+/// Reason why a request did not obtain a connection slot on any server.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Refusal {
+    /// No server is available (termination state `SC`).
+    #[error("no server is available")]
+    NoServer,
+    /// The server's queue has reached `maxqueue` (termination state `SQ`).
+    #[error("the server's queue is full")]
+    QueueFull,
+    /// `timeout queue` expired (termination state `sQ`).
+    #[error("timed out in the queue")]
+    QueueTimeout,
+}
+
+/// A connection slot reserved on a server, with the request's queue positions for the log (`%sq`, `%bq`).
+#[derive(Debug)]
+pub struct Acquired {
+    /// The connection slot reserved on the selected server.
+    pub slot: Slot,
+    /// The request's position in server queues (`%sq`). It counts the requests dequeued during the wait,
+    /// including this one.
+    pub server_queue: u32,
+    /// The request's position in the backend's queue (`%bq`). It counts the requests dequeued during the
+    /// wait, including this one.
+    pub backend_queue: u32,
+}
+
+/// Selects a server of the backend for a request and reserves a connection slot on it, or queues the
+/// request. `direct` is the server required by persistence or `use-server`; `avoid` is the one that has
+/// just failed. Increments `lbtot` if the balancing algorithm selected the server.
+pub fn admit(
+    backend: &Backend,
+    exchange: &Exchange,
+    direct: Option<&Arc<Server>>,
+    avoid: Option<&Server>,
+) -> Admission {
+    let redispatch = backend.options.redispatch.is_some_and(|interval| interval != 0)
+        && exchange.persist != Persist::Forced;
+    let hash = || backend.balance.hash(exchange);
+    let servers = backend.servers.load();
+    let admission =
+        admit_with(&backend.balance, &servers, hash, direct, avoid, redispatch, exchange.priority);
+    if let (Admission::Slot(slot), None) = (&admission, direct)
+        && let Some(server) = slot.server()
+    {
+        server.counters.mine().lbtot.inc();
+        backend.stats.counters.mine().lbtot.inc();
+    }
+    admission
+}
+
+/// Selects a server for a request and waits for a free connection slot, until `deadline` if given. Dropping
+/// the future removes the request from the queue.
+pub async fn acquire(
+    backend: &Backend,
+    exchange: &Exchange,
+    direct: Option<&Arc<Server>>,
+    avoid: Option<&Server>,
+    deadline: Option<Instant>,
+) -> Result<Acquired, Refusal> {
+    let (mut direct, mut server_queue, mut backend_queue) = (direct, 0, 0);
+    loop {
+        let mut waiting = match admit(backend, exchange, direct, avoid) {
+            Admission::Slot(slot) => return Ok(Acquired { slot, server_queue, backend_queue }),
+            Admission::Refused(refusal) => return Err(refusal),
+            Admission::Wait(waiting) => waiting,
+        };
+        let turn = match deadline {
+            None => waiting.turn().await,
+            Some(deadline) => tokio::time::timeout_at(deadline, waiting.turn())
+                .await
+                .map_err(|_elapsed| Refusal::QueueTimeout)?,
+        };
+        let passed = if waiting.server().is_some() { &mut server_queue } else { &mut backend_queue };
+        match turn {
+            Turn::Slot(slot, position) => {
+                *passed += position;
+                return Ok(Acquired { slot, server_queue, backend_queue });
+            }
+            Turn::Again(position) => {
+                *passed += position;
+                direct = None;
+            }
+        }
+    }
+}
+
+/// Selects a server for a request and reserves a connection slot on it, or queues the request. This is the
+/// implementation of [`admit`]. `hash` computes the request's key for hash-based balancing.
+pub(crate) fn admit_with(
+    balance: &Balance,
+    servers: &[Arc<Server>],
+    hash: impl Fn() -> Option<u32>,
+    direct: Option<&Arc<Server>>,
+    avoid: Option<&Server>,
+    redispatch: bool,
+    priority: Priority,
+) -> Admission {
+    let mut direct = direct;
+    // Another thread may take the selected server's last connection slot first. In that case select again, up
+    // to a limit.
+    for _ in 0..servers.len() + 2 {
+        let server = match direct {
+            Some(server) => server.clone(),
+            None => match balance.choose(servers, &hash, avoid) {
+                Choice::Server(server) => server,
+                Choice::Nobody => return Admission::Refused(Refusal::NoServer),
+                Choice::Full => break,
+            },
+        };
+        if server.queued.load(Ordering::Relaxed) == 0
+            && let Some(slot) = Slot::take(&server)
+        {
+            return Admission::Slot(slot);
+        }
+        if direct.is_none() && !balance.queues_on_server() {
+            continue;
+        }
+        let maxqueue = server.config.maxqueue.unwrap_or(0);
+        if maxqueue == 0 || server.queued.load(Ordering::Relaxed) < maxqueue {
+            return Admission::Wait(server.farm.wait_for(&server, priority));
+        }
+        if direct.take().is_none() || !redispatch {
+            return Admission::Refused(Refusal::QueueFull);
+        }
+    }
+    match servers.first() {
+        Some(server) => Admission::Wait(server.farm.wait_for_any(servers, priority)),
+        None => Admission::Refused(Refusal::NoServer),
+    }
+}

@@ -1,0 +1,132 @@
+//! Retry state of a request's connection attempts (manual 4.2 "retries", "option redispatch").
+
+use crate::model::proxy::Backend;
+use crate::model::server::Server;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+/// The remaining retries and the target of the next attempt.
+#[derive(Debug, Default)]
+pub struct Attempts {
+    /// Number of retries left.
+    pub left: u32,
+    /// The server of the last failed attempt.
+    pub failed: Option<Arc<Server>>,
+    /// Whether the next attempt avoids the failed server (`option redispatch`).
+    pub redispatch: bool,
+    /// Whether the server was chosen by a cookie or rule and no redispatch has happened yet.
+    is_pinned: bool,
+    /// Whether `force-persist` applies, which disables redispatching.
+    pub(crate) is_forced: bool,
+}
+
+impl Attempts {
+    /// Allows `left` retries after a first attempt, which goes to `wanted` if given.
+    pub fn new(left: u32, wanted: Option<&Arc<Server>>) -> Self {
+        Self { left, is_pinned: wanted.is_some(), ..Self::default() }
+    }
+
+    /// Returns the server that the next connection attempt must use, or `None` to let load balancing
+    /// choose. The first attempt uses `wanted`, if given. A retry uses the server that just failed, unless
+    /// it is a redispatch.
+    pub fn direct(&self, wanted: Option<&Arc<Server>>) -> Option<Arc<Server>> {
+        match (&self.failed, self.redispatch) {
+            (None, _) => wanted.cloned(),
+            (Some(failed), false) => Some(Arc::clone(failed)),
+            (Some(_), true) => None,
+        }
+    }
+
+    /// Returns the server that just failed if the next attempt is a redispatch, so that load balancing can
+    /// avoid that server.
+    pub fn avoid(&self) -> Option<Arc<Server>> {
+        self.failed.clone().filter(|_| self.redispatch)
+    }
+
+    /// Updates the statistics for a connection attempt on `server`. Returns `true` if the attempt is a
+    /// redispatch, meaning that the previous attempt failed on a different server. `now` is the current time
+    /// from [`crate::clock`].
+    pub fn count(&self, backend: &Backend, server: &Arc<Server>, now: u64) -> bool {
+        let counters = server.counters.mine();
+        counters.sess_tot.inc();
+        counters.sess_rate.add(1, now);
+        server.last_session.store(now, Relaxed);
+        let Some(failed) = &self.failed else {
+            backend.stats.last_session.store(now, Relaxed);
+            return false;
+        };
+        let moved = !Arc::ptr_eq(failed, server);
+        for counters in [backend.stats.counters.mine(), failed.counters.mine()] {
+            if moved {
+                counters.wredis.inc();
+            } else {
+                counters.wretr.inc();
+            }
+        }
+        moved
+    }
+
+    /// Records a failed attempt on `server` and decides whether the next attempt is redispatched to another
+    /// server. `retries` is the number of failures so far, including this one.
+    pub fn fail(&mut self, server: Arc<Server>, retries: u32, backend: &Backend) {
+        self.failed = Some(server);
+        self.left = self.left.saturating_sub(1);
+        let spreads =
+            || backend.balance.varies_on_retry() && backend.balance.in_use(&backend.servers.load()).0 > 1;
+        self.decide(retries, backend.options.redispatch.filter(|_| !self.is_forced), spreads);
+    }
+
+    /// Decides whether the next retry is redispatched to another server.
+    ///
+    /// `interval` is the argument of `option redispatch`. N redispatches every Nth retry, -N the Nth retry
+    /// from the end, and 0 none. `None` disables redispatching altogether.
+    ///
+    /// A retry is also redispatched early if no cookie or rule pins the request to its server and `spreads`
+    /// returns true. `spreads` reports whether the balancing algorithm can select a different server.
+    fn decide(&mut self, retries: u32, interval: Option<i32>, spreads: impl FnOnce() -> bool) {
+        let Some(interval) = interval else { return };
+        let due = match interval {
+            0 => false,
+            every @ 1.. => retries.is_multiple_of(every.unsigned_abs()),
+            before @ ..0 => self.left + 1 == before.unsigned_abs(),
+        };
+        self.redispatch = due || !self.is_pinned && spreads();
+        self.is_pinned &= !self.redispatch;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Simulates three retries and returns whether each one is redispatched to another server.
+    fn redispatches(is_pinned: bool, interval: Option<i32>, spreads: bool) -> Vec<bool> {
+        let mut attempts = Attempts { left: 3, is_pinned, ..Attempts::default() };
+        let mut decide = |retries| {
+            attempts.left -= 1;
+            attempts.decide(retries, interval, || spreads);
+            attempts.redispatch
+        };
+        (1..=3).map(&mut decide).collect()
+    }
+
+    #[test]
+    fn redispatch_follows_its_interval() {
+        let elsewhere = |interval| redispatches(false, interval, false);
+        assert_eq!(elsewhere(None), [false, false, false]);
+        assert_eq!(elsewhere(Some(-1)), [false, false, true]);
+        assert_eq!(elsewhere(Some(-2)), [false, true, false]);
+        assert_eq!(elsewhere(Some(1)), [true, true, true]);
+        assert_eq!(elsewhere(Some(2)), [false, true, false]);
+    }
+
+    #[test]
+    fn unpinned_request_is_redispatched_immediately() {
+        assert_eq!(redispatches(false, None, true), [false, false, false]);
+        assert_eq!(redispatches(false, Some(0), true), [true, true, true]);
+        assert_eq!(redispatches(true, Some(-1), true), [false, false, true]);
+        // Persistence pins this request to a server, but only until its first redispatch. Every later retry
+        // is therefore redispatched too.
+        assert_eq!(redispatches(true, Some(-2), true), [false, true, true]);
+    }
+}

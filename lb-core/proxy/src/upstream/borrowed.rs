@@ -1,0 +1,40 @@
+//! `check-reuse-pool`: lends the connections of traffic threads to health checks.
+
+use crate::model::connect::idle::Wanted;
+use crate::model::server::Server;
+use crate::upstream::pool::{self, Loan};
+use haproxy_cfg_parser::model::HttpReuse;
+use lb_wire::http::h2::Stream;
+use lb_wire::net::Io;
+
+/// An established connection that a health check may use.
+pub enum Borrowed {
+    /// An HTTP/1 connection, which must be returned through its [`Loan`] to be used again.
+    Http1(Io, Loan),
+    /// A stream on an HTTP/2 connection, whose own task performs the I/O.
+    Http2(Stream),
+}
+
+/// Borrows a connection to `server`, if its `server` line asks for that and one is available. `reuse` is the
+/// backend's policy, which treats a check like the first request of a client.
+pub fn borrow(server: &Server, reuse: HttpReuse) -> Option<Borrowed> {
+    let line = &server.config;
+    let name = || line.setting("check-pool-conn-name").or(line.setting("check-sni")).map(str::as_bytes);
+    if server.connects_itself() {
+        return server.arrivals.take(name()).map(Borrowed::Http2);
+    }
+    let (choice, _) = line.others.iter().rfind(|(option, _)| option.ends_with("check-reuse-pool"))?;
+    let has_own_transport = ["check-alpn", "check-proto"].iter().any(|option| line.setting(option).is_some());
+    if choice.starts_with("no-") || has_own_transport || server.presents_client() || server.follows_client() {
+        return None;
+    }
+    let wanted = match reuse {
+        HttpReuse::Never | HttpReuse::Safe => return None,
+        HttpReuse::Aggressive => Wanted::Proven,
+        HttpReuse::Always => Wanted::Any,
+    };
+    // The layout is that of `reuse_key`: no source, no destination, and the pool name.
+    let key = server.way.has_dynamic_name().then(|| [&[0, 0], name().unwrap_or_default()].concat());
+    let stream = server.offers.open(&server.address(), key.as_deref()).map(Borrowed::Http2);
+    stream.or_else(|| pool::lend(server, wanted, key.as_deref()).map(|(io, loan)| Borrowed::Http1(io, loan)))
+}

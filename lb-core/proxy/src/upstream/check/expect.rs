@@ -1,0 +1,371 @@
+//! Evaluates `expect` steps as a pure function of the bytes received so far.
+
+use super::response::Answer;
+use crate::base::check::{Report, Status};
+use crate::base::pattern::Pattern;
+use crate::base::sample::{Type, unhex};
+use crate::model::check::Script;
+use crate::model::check::script::request::hex;
+use crate::model::check::script::{Code, Expect, ExpectInput, ExpectPattern, Match, Step, Text, Verdict};
+use memchr::memmem;
+
+/// Details of a failed expectation.
+struct Mismatch {
+    status: Status,
+    /// Text to report for this failure. `None` selects the default text.
+    info: Option<Vec<u8>>,
+    matched: bool,
+}
+
+impl Mismatch {
+    fn new(status: Status, info: &str) -> Self {
+        Self { status, info: Some(info.as_bytes().to_vec()), matched: false }
+    }
+}
+
+impl Script {
+    /// Evaluates an `expect` step against raw response bytes.
+    #[doc(hidden)]
+    pub fn evaluate(&self, step: &Step, expect: &Expect, view: &ExpectInput<'_>) -> Verdict {
+        if let ExpectPattern::Protocol(read) = &expect.pattern {
+            if !view.is_complete && view.input.len() < expect.min_recv.unwrap_or(1) {
+                return Verdict::Wait;
+            }
+            return read(view, self.is_last(step));
+        }
+        match self.search(expect, view) {
+            Ok(None) => Verdict::Wait,
+            Ok(Some(matched)) if matched != expect.inverse => Verdict::Pass,
+            Ok(Some(matched)) => {
+                let status = expect.error.unwrap_or(Status::L7Response);
+                self.fail(step, expect, view, Mismatch { status, info: None, matched })
+            }
+            Err(mismatch) => self.fail(step, expect, view, mismatch),
+        }
+    }
+
+    fn is_last(&self, step: &Step) -> bool {
+        self.steps.last().is_some_and(|last| std::ptr::eq(last, step))
+    }
+
+    /// Returns whether the input matches the pattern, or `None` if more bytes are needed.
+    fn search(&self, expect: &Expect, view: &ExpectInput<'_>) -> Result<Option<bool>, Mismatch> {
+        let (input, last) = (view.input, view.is_complete);
+        if input.is_empty() && last {
+            return Ok(Some(false));
+        }
+        if !last {
+            let shortest = match &expect.pattern {
+                ExpectPattern::Text(text) | ExpectPattern::Binary(text) => text.len(),
+                _ => 0,
+            };
+            if input.len() < shortest.max(expect.min_recv.unwrap_or(0)) {
+                return Ok(None);
+            }
+        }
+        let found = match &expect.pattern {
+            ExpectPattern::Text(text) | ExpectPattern::Binary(text) => contains(input, text),
+            ExpectPattern::Regex(regex) => regex.is_match(input),
+            ExpectPattern::BinaryRegex(regex) => regex.is_match(&hex(input)),
+            ExpectPattern::Format(format) | ExpectPattern::BinaryFormat(format) => {
+                let mut text =
+                    view.exchange.map(|exchange| format.text(exchange)).or_else(|| format.constant());
+                if matches!(expect.pattern, ExpectPattern::BinaryFormat(_)) {
+                    text = text.map(|digits| unhex(&digits).ok_or(())).transpose().map_err(|()| {
+                        Mismatch::new(
+                            Status::L7Response,
+                            "Failed to parse hexastring resulting of eval of a log-format string",
+                        )
+                    })?;
+                }
+                let text = text.filter(|text| !text.is_empty()).ok_or_else(|| {
+                    Mismatch::new(Status::L7Response, "log-format string evaluated to an empty string")
+                })?;
+                if input.len() < text.len() && !last {
+                    return Ok(None);
+                }
+                contains(input, &text)
+            }
+            ExpectPattern::Status(_)
+            | ExpectPattern::StatusRegex(_)
+            | ExpectPattern::Header { .. }
+            | ExpectPattern::Protocol(_) => false,
+        };
+        // If nothing matched yet and more data may arrive, return `None` to wait for it. With `min-recv`, do
+        // not wait: the required number of bytes has already arrived.
+        Ok(if !found && !last && expect.min_recv.is_none() { None } else { Some(found) })
+    }
+
+    /// Evaluates an `expect` step against an HTTP response. `was_up` is whether the server was up before this
+    /// check; `disable-on-404` applies only in that case.
+    #[doc(hidden)]
+    pub fn evaluate_http(
+        &self,
+        step: &Step,
+        expect: &Expect,
+        answer: &Answer<'_>,
+        was_up: bool,
+        view: &ExpectInput<'_>,
+    ) -> Verdict {
+        let status = answer.head.status;
+        if self.disable_on_404 && was_up && status == 404 {
+            return Verdict::Pass;
+        }
+        let found = match &expect.pattern {
+            ExpectPattern::Status(ranges) => {
+                ranges.iter().any(|(low, high)| (*low..=*high).contains(&status))
+            }
+            ExpectPattern::StatusRegex(regex) => {
+                regex.is_match(itoa::Buffer::new().format(status).as_bytes())
+            }
+            ExpectPattern::Header { full, name, value } => {
+                match header_matches(*full, name, value.as_ref(), answer, view) {
+                    Ok(found) => found,
+                    Err(mismatch) => return self.fail(step, expect, view, mismatch),
+                }
+            }
+            _ => return self.evaluate_body(step, expect, answer, view),
+        };
+        if found != expect.inverse {
+            return Verdict::Pass;
+        }
+        let status = expect.error.unwrap_or(Status::L7Status);
+        let info = expect.on_error.is_none().then(|| answer.head.reason().to_vec());
+        self.fail(step, expect, view, Mismatch { status, info, matched: false })
+    }
+
+    fn evaluate_body(
+        &self,
+        step: &Step,
+        expect: &Expect,
+        answer: &Answer<'_>,
+        view: &ExpectInput<'_>,
+    ) -> Verdict {
+        let mismatch = |info: &str| {
+            let status = expect.error.unwrap_or(Status::L7Response);
+            let info = expect.on_error.is_none().then(|| info.as_bytes().to_vec());
+            Mismatch { status, info, matched: false }
+        };
+        let body = ExpectInput {
+            input: answer.body,
+            is_complete: answer.done,
+            code: view.code,
+            exchange: view.exchange,
+        };
+        if answer.body.is_empty() {
+            if !answer.done {
+                return Verdict::Wait;
+            }
+            return self.fail(
+                step,
+                expect,
+                view,
+                mismatch("HTTP content check could not find a response body"),
+            );
+        }
+        match self.search(expect, &body) {
+            Ok(None) => Verdict::Wait,
+            Ok(Some(found)) if found != expect.inverse => Verdict::Pass,
+            Ok(Some(_)) => {
+                let text = if expect.inverse {
+                    "HTTP check matched unwanted content"
+                } else {
+                    "HTTP content check did not match"
+                };
+                self.fail(step, expect, view, mismatch(text))
+            }
+            Err(mismatch) => self.fail(step, expect, view, mismatch),
+        }
+    }
+
+    /// Returns the failure for an HTTP response with a malformed body.
+    #[doc(hidden)]
+    pub fn bad_body(&self, step: &Step, expect: &Expect, view: &ExpectInput<'_>) -> Verdict {
+        self.fail(step, expect, view, Mismatch { status: Status::L7Response, info: None, matched: false })
+    }
+
+    /// Builds the failure report for a response that did not meet the expectation.
+    fn fail(&self, step: &Step, expect: &Expect, view: &ExpectInput<'_>, mismatch: Mismatch) -> Verdict {
+        let mut info = match (mismatch.info.filter(|info| !info.is_empty()), &expect.on_error) {
+            (Some(info), _) => info,
+            (None, Some(text)) => text.of(view),
+            (None, None) if view.input.is_empty() => {
+                format!("TCPCHK got an empty response at step {}", step.number).into_bytes()
+            }
+            (None, None) if !self.is_tcp_check && !self.http => Vec::new(),
+            (None, None) => {
+                let what = if mismatch.matched {
+                    "TCPCHK matched unwanted content"
+                } else {
+                    "TCPCHK did not match content"
+                };
+                let shown: &[u8] = match &expect.pattern {
+                    ExpectPattern::Text(text) => text,
+                    _ => b"",
+                };
+                let mut info = what.as_bytes().to_vec();
+                let kind = match &expect.pattern {
+                    ExpectPattern::Text(_) => {
+                        info.extend_from_slice(b" '");
+                        info.extend_from_slice(shown);
+                        "'"
+                    }
+                    ExpectPattern::Binary(_) => " (binary)",
+                    ExpectPattern::Regex(_) => " (regex)",
+                    ExpectPattern::BinaryRegex(_) => " (binary regex)",
+                    ExpectPattern::Format(_) => " (log-format string)",
+                    ExpectPattern::BinaryFormat(_) => " (log-format binary)",
+                    ExpectPattern::Status(_) => "(status codes)",
+                    ExpectPattern::StatusRegex(_) => " (regex)",
+                    ExpectPattern::Header { .. } => " (header pattern)",
+                    ExpectPattern::Protocol(_) => " (custom function)",
+                };
+                info.extend_from_slice(format!("{kind} at step {}", step.number).as_bytes());
+                info
+            }
+        };
+        if let Some(comment) = &step.comment {
+            info.extend_from_slice(b" comment: ");
+            info.extend_from_slice(comment.as_bytes());
+        }
+        let code = expect.code(view).unwrap_or(view.code);
+        Verdict::Done(Report::new(mismatch.status, info).with_code(code))
+    }
+
+    /// Builds the success report for a script that ends with an `expect` step.
+    #[doc(hidden)]
+    pub fn passed(&self, expect: &Expect, view: &ExpectInput<'_>) -> Report {
+        let info = match &expect.on_success {
+            Some(text) => text.of(view),
+            None if self.is_tcp_check => b"(tcp-check)".to_vec(),
+            None => Vec::new(),
+        };
+        let code = expect.code(view).unwrap_or(view.code);
+        Report::new(expect.ok.unwrap_or(Status::L7Ok), info).with_code(code)
+    }
+}
+
+impl Expect {
+    /// Evaluates the rule's `status-code` expression, which gives the code to report in the check result.
+    fn code(&self, view: &ExpectInput<'_>) -> Option<i32> {
+        match self.code.as_ref()? {
+            Code::Expr(expr) => {
+                let sample = expr.eval(view.exchange?)?.cast(Type::Int)?;
+                match sample {
+                    crate::base::sample::Sample::Int(number) => i32::try_from(number).ok(),
+                    _ => None,
+                }
+            }
+            Code::Digits(count) => {
+                let digits = view.input.get(..*count)?.iter().take_while(|byte| byte.is_ascii_digit());
+                Some(digits.fold(0, |number, digit| number * 10 + i32::from(digit - b'0')))
+            }
+        }
+    }
+
+    /// Describes the pattern for a timeout message.
+    pub(super) fn describe(&self) -> Vec<u8> {
+        let quoted = |kind: &str, text: &[u8]| [b" (expect ", kind.as_bytes(), b" '", text, b"')"].concat();
+        match &self.pattern {
+            ExpectPattern::Text(text) => quoted("string", text),
+            ExpectPattern::Binary(text) => quoted("binary", &hex(text)),
+            ExpectPattern::Regex(_) => b" (expect regex)".to_vec(),
+            ExpectPattern::BinaryRegex(_) => b" (expect binary regex)".to_vec(),
+            ExpectPattern::Format(_) => b" (expect log-format string)".to_vec(),
+            ExpectPattern::BinaryFormat(_) => b" (expect log-format binary)".to_vec(),
+            ExpectPattern::Status(_) => b" (expect HTTP status codes)".to_vec(),
+            ExpectPattern::StatusRegex(_) => b" (expect HTTP status regex)".to_vec(),
+            ExpectPattern::Header { .. } => b" (expect HTTP header pattern)".to_vec(),
+            ExpectPattern::Protocol(_) => b" (expect custom function)".to_vec(),
+        }
+    }
+}
+
+impl Text {
+    fn of(&self, view: &ExpectInput<'_>) -> Vec<u8> {
+        match self {
+            Self::Fixed(text) => text.as_bytes().to_vec(),
+            Self::Format(format) => match view.exchange {
+                Some(exchange) => format.text(exchange),
+                None => format.constant().unwrap_or_default(),
+            },
+            Self::Line(skip) => {
+                let rest = view.input.get(*skip..).unwrap_or_default();
+                let line = rest.split(|byte| matches!(byte, b'\r' | b'\n')).next().unwrap_or_default();
+                if *skip > 0 { line.trim_ascii_start().to_vec() } else { line.to_vec() }
+            }
+            Self::Rest(skip) => view.input.get(*skip..).unwrap_or_default().to_vec(),
+        }
+    }
+}
+
+/// Returns whether any response header matches. If `full` is set, each header value is matched as a whole;
+/// otherwise each element of its comma-separated list is matched.
+fn header_matches(
+    full: bool,
+    name: &Match,
+    value: Option<&Match>,
+    answer: &Answer<'_>,
+    view: &ExpectInput<'_>,
+) -> Result<bool, Mismatch> {
+    let name = name.prepare(view, true)?;
+    let value = value.map(|value| value.prepare(view, false)).transpose()?;
+    Ok(answer.head.headers.iter().any(|(found, text)| {
+        if !name.matches(found) {
+            return false;
+        }
+        match &value {
+            None => true,
+            Some(value) if full => value.matches(text),
+            Some(value) => lb_wire::http::header::list_elements(text).any(|element| value.matches(element)),
+        }
+    }))
+}
+
+/// A header pattern of an `expect` rule, with any log format in it already evaluated.
+enum Prepared<'a> {
+    Exact(Vec<u8>),
+    Prefix(Vec<u8>),
+    Suffix(Vec<u8>),
+    Contains(Vec<u8>),
+    Regex(&'a Pattern),
+}
+
+impl Match {
+    fn prepare(&self, view: &ExpectInput<'_>, lower: bool) -> Result<Prepared<'_>, Mismatch> {
+        let text = |template: &crate::model::check::script::Template| {
+            let text = template.text(view.exchange);
+            if text.is_empty() {
+                return Err(Mismatch::new(
+                    Status::L7Response,
+                    "log-format string evaluated to an empty string",
+                ));
+            }
+            // Header names are case-insensitive.
+            Ok(if lower { text.to_ascii_lowercase() } else { text })
+        };
+        Ok(match self {
+            Self::Exact(template) => Prepared::Exact(text(template)?),
+            Self::Prefix(template) => Prepared::Prefix(text(template)?),
+            Self::Suffix(template) => Prepared::Suffix(text(template)?),
+            Self::Contains(template) => Prepared::Contains(text(template)?),
+            Self::Regex(regex) => Prepared::Regex(regex),
+        })
+    }
+}
+
+impl Prepared<'_> {
+    fn matches(&self, text: &[u8]) -> bool {
+        match self {
+            Self::Exact(wanted) => text == wanted,
+            Self::Prefix(wanted) => text.starts_with(wanted),
+            Self::Suffix(wanted) => text.ends_with(wanted),
+            Self::Contains(wanted) => contains(text, wanted),
+            Self::Regex(regex) => regex.is_match(text),
+        }
+    }
+}
+
+fn contains(text: &[u8], part: &[u8]) -> bool {
+    memmem::find(text, part).is_some()
+}

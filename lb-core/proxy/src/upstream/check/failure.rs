@@ -1,0 +1,128 @@
+//! Failure reports for checks, with HAProxy's wording.
+
+use crate::base::check::{Report, Status};
+use crate::model::check::Script;
+use crate::model::check::script::{Action, Connect, Expect, ExpectPattern, Step};
+use lb_tls::Failure;
+use lb_wire::connect::{ConnectError, SocksFailure};
+use nix::errno::Errno;
+use std::io;
+
+impl Script {
+    /// Returns the failure report for a server that sent an empty response. Returns `None` if that is not an
+    /// error in itself; the caller then evaluates the `expect` step as usual.
+    #[doc(hidden)]
+    pub fn empty_response(&self, step: &Step, expect: &Expect) -> Option<Report> {
+        match &expect.pattern {
+            _ if self.http => Some(Report::new(Status::SocketError, "")),
+            ExpectPattern::Protocol(_) => {
+                let text = format!("TCPCHK got an empty response at step {}", step.number);
+                Some(Report::new(expect.error.unwrap_or(Status::L7Response), text))
+            }
+            _ => None,
+        }
+    }
+
+    /// Returns the report for a failed connection attempt.
+    #[doc(hidden)]
+    pub fn not_connected(&self, step: &Step, error: ConnectError) -> Report {
+        let (status, mut text) = match error {
+            ConnectError::Timeout => (Status::L4Timeout, Vec::new()),
+            ConnectError::Refused(error) => (Status::L4Connect, refused(&error)),
+            ConnectError::Resource(error) => (Status::L4Connect, unavailable(&error)),
+            ConnectError::Proxy(SocksFailure::TimedOut) => (Status::L7Timeout, Vec::new()),
+            ConnectError::Proxy(failure) => (Status::SocketError, failure.to_string().into_bytes()),
+        };
+        text.extend(self.at_step(step));
+        Report::new(status, text)
+    }
+
+    /// Returns the report for a failed TLS handshake.
+    #[doc(hidden)]
+    pub fn handshake_failed(&self, step: &Step, failure: &Failure) -> Report {
+        let (status, mut text) = match failure {
+            Failure::Timeout => (Status::L6Timeout, Vec::new()),
+            failure => (Status::L6Response, failure.to_string().into_bytes()),
+        };
+        text.extend(self.at_step(step));
+        Report::new(status, text)
+    }
+
+    /// Returns the report for a timeout.
+    #[doc(hidden)]
+    pub fn timed_out(&self, step: &Step, expect: Option<&Expect>) -> Report {
+        let status = expect.and_then(|expect| expect.timeout).unwrap_or(Status::L7Timeout);
+        Report::new(status, self.at_step(step))
+    }
+
+    /// Returns the report for an I/O error on an established connection.
+    #[doc(hidden)]
+    pub fn io_failed(&self, step: &Step, error: &io::Error) -> Report {
+        let name = error.raw_os_error().map(|code| format!("{:?} returned by OS ", Errno::from_raw(code)));
+        let mut text = match name {
+            Some(name) => format!("{name}({})", describe(error)).into_bytes(),
+            None => describe(error).into_bytes(),
+        };
+        if !self.http {
+            text.extend(self.at_step(step));
+        }
+        Report::new(Status::SocketError, text)
+    }
+
+    /// Describes the step at which a configured `tcp-check` failed.
+    fn at_step(&self, step: &Step) -> Vec<u8> {
+        if !self.is_tcp_check {
+            return Vec::new();
+        }
+        if self.is_udp {
+            return format!(" at step {} of udp-check", step.number).into_bytes();
+        }
+        if step.number == 0 {
+            return b" at initial connection step of tcp-check".to_vec();
+        }
+        let mut text = format!(" at step {} of tcp-check", step.number).into_bytes();
+        match &step.action {
+            Action::Connect(Connect { port: Some(port), .. }) => {
+                text.extend(format!(" (connect port {port})").into_bytes());
+            }
+            Action::Connect(_) => text.extend(b" (connect)"),
+            Action::Send(_) | Action::Request(_) => text.extend(b" (send)"),
+            Action::Expect(expect) => text.extend(expect.describe()),
+            Action::Variable(_) => {}
+        }
+        if let Some(comment) = &step.comment {
+            text.extend(format!(" comment: '{comment}'").into_bytes());
+        }
+        text
+    }
+}
+
+/// Returns the operating system's description of an error.
+fn describe(error: &io::Error) -> String {
+    match error.raw_os_error() {
+        Some(code) => Errno::from_raw(code).desc().to_owned(),
+        None => error.to_string(),
+    }
+}
+
+/// Describes a connect error. Errors from the network, such as `ECONNREFUSED`, use the system's message.
+/// Other errors are wrapped in "General socket error (...)".
+fn refused(error: &io::Error) -> Vec<u8> {
+    let later = [libc::ECONNREFUSED, libc::ECONNRESET, libc::EHOSTUNREACH, libc::ETIMEDOUT];
+    let text = describe(error);
+    match error.raw_os_error() {
+        Some(code) if later.contains(&code) => text.into_bytes(),
+        _ => format!("General socket error ({text})").into_bytes(),
+    }
+}
+
+fn unavailable(error: &io::Error) -> Vec<u8> {
+    let what = match error.raw_os_error() {
+        Some(libc::EMFILE) => "Reached the process's FD limit",
+        Some(libc::ENFILE) => "Reached the system's FD limit",
+        Some(libc::ENOBUFS | libc::ENOMEM) => "Ran out of memory",
+        Some(libc::EADDRINUSE) => "Local address already in use",
+        _ => "Cannot bind to source address",
+    };
+    format!("{what} ({})", describe(error)).into_bytes()
+}

@@ -1,0 +1,121 @@
+//! Server connections that an action opens for its own purposes, such as a query to an SPOE agent.
+
+use crate::model::exchange::{Exchange, Phase, Times};
+use crate::model::proxy::{Backend, InBackend};
+use crate::model::server::{KillHandle, Server};
+use crate::upstream::attempts::Attempts;
+use crate::upstream::connection::Upstream;
+use crate::upstream::selection::{NoConnection, ServerConnection, Waiter, connect_to_server};
+use lb_wire::clock;
+use lb_wire::net::Io;
+use lb_wire::sessions::Entry;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+/// Called with the selected server. Returns whether the caller already has a connection to it.
+pub type Reuse<'a> = &'a mut (dyn FnMut(&Arc<Server>, &Exchange) -> bool + Send);
+
+/// An exchange that lb starts itself while it handles a client's. It is counted in its backend, but not logged.
+pub struct Detached {
+    /// The exchange, which has a copy of the client's session and an empty request.
+    pub exchange: Box<Exchange>,
+    /// The backend to connect to.
+    pub backend: Arc<Backend>,
+    _in_backend: InBackend,
+}
+
+/// The [`Waiter`] of a detached exchange, which has no client connection to watch.
+struct Unwatched<'a> {
+    exchange: &'a mut Exchange,
+    reuse: Reuse<'a>,
+}
+
+impl Detached {
+    /// Starts an exchange with `backend` on behalf of `parent`.
+    pub fn new(parent: &Exchange, backend: Arc<Backend>) -> Self {
+        let mut session = parent.session.clone();
+        // The client's stick counters must not count this exchange.
+        (session.tracked, session.shared) = (None, None);
+        let now = clock::now();
+        let mut exchange = Box::new(Exchange::new(
+            session,
+            Arc::clone(&parent.frontend),
+            Times::begin(now, SystemTime::UNIX_EPOCH),
+        ));
+        exchange.times.began_at = parent.times.began_at;
+        (exchange.src_override, exchange.dst_override) = (parent.src_override, parent.dst_override);
+        exchange.inherit_vars(parent);
+        exchange.enter(Arc::clone(&backend));
+        let counters = backend.stats.counters.mine();
+        counters.sess_tot.inc();
+        counters.sess_rate.add(1, clock::at(now));
+        Self { exchange, _in_backend: InBackend::new(Arc::clone(&backend)), backend }
+    }
+
+    /// Selects a server and connects to it, with the backend's queueing, timeouts and retries. The result has no
+    /// connection if `reuse` found one. Returns `None` if no server could be reached.
+    pub async fn connect(&mut self, reuse: Reuse<'_>) -> Option<Box<Upstream<Option<Io>>>> {
+        let ruled = self.backend.ruled_server(&self.exchange);
+        let direct = self.backend.sticky_server(ruled, &mut self.exchange);
+        let mut attempts = Attempts::new(self.backend.retries, direct.as_ref());
+        let mut waiter = Unwatched { exchange: &mut self.exchange, reuse };
+        let connected =
+            connect_to_server(&mut waiter, &self.backend, direct.as_ref(), &mut attempts, b"").await;
+        let (upstream, _) = connected.ok()?;
+        self.backend.store_sticky_server(&mut self.exchange);
+        Some(upstream)
+    }
+
+    /// Counts the bytes of a query, if it reached a server. `received` is `None` if there was no valid reply.
+    #[doc(hidden)]
+    pub fn count_query(&self, sent: usize, received: Option<usize>) {
+        let (Some(server), Some(_)) = (&self.exchange.server, self.exchange.times.connected) else { return };
+        for counters in [server.counters.mine(), self.backend.stats.counters.mine()] {
+            counters.bin.add(sent as u64);
+            match received {
+                Some(length) => counters.bout.add(length as u64),
+                None => counters.eresp.inc(),
+            }
+        }
+    }
+}
+
+impl ServerConnection for Option<Io> {
+    fn tie(&self, _: &Arc<Server>) -> Option<KillHandle> {
+        // The caller may keep the connection for longer than the handle.
+        None
+    }
+}
+
+impl Waiter for Unwatched<'_> {
+    type ServerConnection = Option<Io>;
+
+    fn exchange(&mut self) -> &mut Exchange {
+        self.exchange
+    }
+
+    fn entry(&self) -> Option<&Entry> {
+        None
+    }
+
+    async fn wait_watching_client<T>(
+        &mut self,
+        _: &Backend,
+        _: Phase,
+        limit: Option<Duration>,
+        wanted: impl Future<Output = T>,
+    ) -> Result<Option<T>, NoConnection> {
+        Ok(match limit.filter(|limit| !limit.is_zero()) {
+            Some(limit) => tokio::time::timeout(limit, wanted).await.ok(),
+            None => Some(wanted.await),
+        })
+    }
+
+    fn reuse(&mut self, _: &Backend, server: &Arc<Server>) -> Option<Option<Io>> {
+        (self.reuse)(server, self.exchange).then_some(None)
+    }
+
+    fn wrap_connection(&mut self, _: &Backend, _: &Arc<Server>, io: Io) -> Option<Io> {
+        Some(io)
+    }
+}

@@ -1,0 +1,110 @@
+//! Opens the connection for a request, trying every address of the host.
+
+use super::Request;
+use super::url::Url;
+use crate::model::connect::OpenError;
+use crate::model::plan::http_client::Settings;
+use crate::model::resolve::Lookup;
+use crate::upstream::opening::{ConnectParams, TlsParams};
+use lb_tls::Connector;
+use lb_wire::connect::{ConnectError, Route};
+use lb_wire::net::{Deadline, Io, ServerAddress};
+use socket2::{SockRef, TcpKeepalive};
+use std::net::SocketAddr;
+use std::time::{Duration, Instant};
+
+/// TCP keepalive settings that detect a dead peer within 25 seconds, for example during a long poll.
+const KEEPALIVE: TcpKeepalive = TcpKeepalive::new()
+    .with_time(Duration::from_secs(10))
+    .with_interval(Duration::from_secs(5))
+    .with_retries(3);
+/// Delay before retrying once connecting has failed for every address of the host.
+const RETRY_DELAY: Duration = Duration::from_millis(100);
+
+pub(super) async fn open(settings: &Settings, url: &Url, request: &Request<'_>) -> Result<Io, String> {
+    open_at(settings, url, url, request).await
+}
+
+/// Connects to the host and port of `destination`, with the TLS settings that `url` requires.
+pub(super) async fn open_at(
+    settings: &Settings,
+    url: &Url,
+    destination: &Url,
+    request: &Request<'_>,
+) -> Result<Io, String> {
+    let connector = match request.connector.or(settings.connector.as_deref()) {
+        _ if !url.is_https => None,
+        None => return Err(format!("no CA certificates are loaded for https://{}", url.authority())),
+        connector => connector,
+    };
+    let dial =
+        async |address: ServerAddress| dial(address, &url.host, connector, settings.connect_timeout).await;
+    if let Some(path) = request.socket {
+        return dial(ServerAddress::Unix(path.into())).await.map_err(|error| describe(path, &error));
+    }
+    let families = match settings.names.prefer {
+        Lookup::Ipv4First => [Lookup::Ipv4First, Lookup::Ipv6First],
+        Lookup::Ipv6First => [Lookup::Ipv6First, Lookup::Ipv4First],
+    };
+    let mut first_error = None;
+    for round in 0..=settings.retries {
+        if round > 0 {
+            tokio::time::sleep(RETRY_DELAY).await;
+        }
+        let mut tried = Vec::new();
+        for family in families {
+            for ip in settings.names.resolve(&destination.host, family).await {
+                if tried.contains(&ip) {
+                    continue;
+                }
+                tried.push(ip);
+                match dial(ServerAddress::Inet(SocketAddr::new(ip, destination.port))).await {
+                    Ok(io) => {
+                        // Failing to enable TCP keepalive is harmless, because the caller's timeout still
+                        // ends the request.
+                        let _ = SockRef::from(&io.fd()).set_tcp_keepalive(&KEEPALIVE);
+                        return Ok(io);
+                    }
+                    Err(error) => drop(first_error.get_or_insert(error)),
+                }
+            }
+            if tried.is_empty() {
+                return Err(format!("cannot resolve '{}'", destination.host));
+            }
+        }
+        // Retrying does not help after a TLS failure such as a rejected certificate.
+        if matches!(first_error, Some(OpenError::Session(_))) {
+            break;
+        }
+    }
+    Err(first_error.map_or_else(String::new, |error| describe(&destination.authority(), &error)))
+}
+
+async fn dial(
+    address: ServerAddress,
+    host: &str,
+    connector: Option<&Connector>,
+    timeout: Duration,
+) -> Result<Io, OpenError> {
+    let mut deadline = Deadline::default();
+    deadline.after(Instant::now(), Some(timeout));
+    let name = Some(host.trim_end_matches('.').to_owned());
+    let tls =
+        connector.map(|connector| TlsParams { connector, name, protocols: None, allow_early_data: false });
+    let opening = ConnectParams { tls, ..ConnectParams::plain(Route::straight(address)) };
+    opening.connect(b"", &mut deadline).await.map(|(io, _)| io)
+}
+
+fn describe(peer: &str, error: &OpenError) -> String {
+    let reason = match error {
+        OpenError::Connection(ConnectError::Refused(error) | ConnectError::Resource(error)) => {
+            error.to_string()
+        }
+        OpenError::Connection(ConnectError::Timeout | ConnectError::Proxy(_)) => "timed out".into(),
+        OpenError::Session(failure) => {
+            let failure = &failure.why;
+            failure.of_server().map_or_else(|| failure.to_string(), |fault| fault.text.to_owned())
+        }
+    };
+    format!("cannot connect to {peer}: {reason}")
+}

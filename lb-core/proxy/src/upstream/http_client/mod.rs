@@ -1,0 +1,257 @@
+//! HTTP client for lb's own requests: ACME, OCSP, service discovery and OTLP.
+//!
+//! Pingora's HTTP/1.1 client session handles the protocol, over lb's own TCP and TLS streams.
+//! Each request uses its own connection. Requests run on the control thread, which installs the
+//! `httpclient.*` settings of the running configuration with [`configure`].
+//!
+//! Pingora's connector is bypassed so that these requests share lb's certificate store, TLS
+//! settings and resolver.
+
+mod connect;
+mod response;
+mod stream;
+mod url;
+
+#[doc(hidden)]
+pub use response::{Lines, Response};
+#[doc(hidden)]
+pub use url::{encode_query, is_url};
+
+use crate::model::plan::http_client::Settings;
+use lb_tls::Connector;
+use pingora_core::protocols::http::v1::client::HttpSession;
+use pingora_http::RequestHeader;
+use response::{Head, INACTIVE, describe};
+use std::cell::RefCell;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::timeout;
+use url::Url;
+
+/// Limit for a whole request, from name resolution to the last byte of a buffered response.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
+const MAX_REDIRECTS: usize = 5;
+/// Size of the parts in which a request body is written. An inactivity timeout applies to each.
+const WRITE_SIZE: usize = 16 << 10;
+
+thread_local! {
+    static SETTINGS: RefCell<Arc<Settings>> = RefCell::default();
+}
+
+/// Applies `settings` to all later requests of the calling thread.
+#[doc(hidden)]
+pub fn configure(settings: &Arc<Settings>) {
+    SETTINGS.set(Arc::clone(settings));
+}
+
+fn settings() -> Arc<Settings> {
+    SETTINGS.with_borrow(Arc::clone)
+}
+
+/// Returns the addresses of the client's name servers.
+#[doc(hidden)]
+pub fn name_servers() -> Vec<std::net::SocketAddr> {
+    let settings = settings();
+    settings
+        .names
+        .resolvers
+        .iter()
+        .flat_map(|section| section.nameservers.iter().map(|one| one.address))
+        .collect()
+}
+
+/// Resolves a host name in the same way as for lb's own HTTP requests. Returns no addresses if the name is
+/// unknown.
+#[doc(hidden)]
+pub async fn resolve(host: &str) -> Vec<IpAddr> {
+    let settings = settings();
+    settings.names.resolve(host, settings.names.prefer).await
+}
+
+/// An outbound request.
+#[derive(Clone, Copy)]
+#[doc(hidden)]
+pub struct Request<'a> {
+    pub method: &'a str,
+    pub url: &'a str,
+    /// Extra request headers. They may hold credentials, so all except `Content-Encoding` are dropped after
+    /// a redirect to another origin.
+    pub headers: &'a [(&'a str, &'a str)],
+    /// Content type and request body.
+    pub body: Option<(&'a str, &'a [u8])>,
+    /// TLS configuration for `https` URLs.
+    pub connector: Option<&'a Connector>,
+    /// Unix socket to connect to instead of the URL's host.
+    pub socket: Option<&'a str>,
+    /// The `host:port` of an HTTP proxy for `http` URLs.
+    pub proxy: Option<&'a str>,
+}
+
+impl<'a> Request<'a> {
+    pub fn get(url: &'a str) -> Self {
+        Self { method: "GET", url, headers: &[], body: None, connector: None, socket: None, proxy: None }
+    }
+
+    pub fn post(url: &'a str, content_type: &'a str, content: &'a [u8]) -> Self {
+        Self { method: "POST", body: Some((content_type, content)), ..Self::get(url) }
+    }
+
+    /// Sends the request and reads a response body of at most `max_body` bytes.
+    ///
+    /// # Errors
+    /// Returns a description of the failure. A response with an HTTP error status is returned as `Ok`.
+    pub async fn send(self, max_body: usize) -> Result<Response, String> {
+        let exchange = async {
+            let (head, session) = self.follow_redirects().await?;
+            Response::read(head, session, max_body).await
+        };
+        timeout(REQUEST_TIMEOUT, exchange).await.map_err(|_| timed_out())?
+    }
+
+    /// Sends the request and returns the body as a stream of lines of at most `max_line` bytes.
+    ///
+    /// # Errors
+    /// A description of the failure, or of a status other than 200.
+    pub async fn stream_lines(self, max_line: usize) -> Result<Lines, String> {
+        let (head, session) =
+            timeout(REQUEST_TIMEOUT, self.follow_redirects()).await.map_err(|_| timed_out())??;
+        match head.status {
+            200 => Ok(Lines::new(session, max_line)),
+            status => Err(format!("status {status}")),
+        }
+    }
+
+    /// Sends the request with exactly its own headers, follows no redirect and reads a response body of at most
+    /// `max_body` bytes. `address` replaces the URL's host and port for the connection. `idle` limits the time to
+    /// connect, and each period in which the server neither reads nor sends.
+    ///
+    /// # Errors
+    /// Returns the status with which a gateway reports the failure: 502, 503 or 504.
+    pub async fn send_verbatim(
+        self,
+        address: Option<&str>,
+        max_body: usize,
+        idle: Option<Duration>,
+    ) -> Result<Response, u16> {
+        const UNREACHABLE: u16 = 503;
+        let url = Url::parse(self.url).ok_or(UNREACHABLE)?;
+        let destination = address.map(|address| Url::parse(&format!("http://{address}/")).ok_or(UNREACHABLE));
+        let destination = destination.transpose()?;
+        let header = self.verbatim_header(&url).map_err(|_| UNREACHABLE)?;
+        // As in HAProxy, the `Host` header supplies the TLS server name, so that a URL can name an IP address.
+        let host = self.headers.iter().find(|(name, _)| name.eq_ignore_ascii_case("host"));
+        let named = host.and_then(|(_, host)| Url::parse(&format!("https://{host}/")));
+        let named = Url { host: named.map_or_else(|| url.host.clone(), |named| named.host), ..url.clone() };
+        let settings = settings();
+        let opening = connect::open_at(&settings, &named, destination.as_ref().unwrap_or(&url), &self);
+        let Ok(Ok(io)) = timeout(idle.unwrap_or(Duration::MAX), opening).await else {
+            return Err(UNREACHABLE);
+        };
+        let status = |reason: String| if reason == INACTIVE { 504_u16 } else { 502 };
+        let (head, session) = self.round_trip(io, header, idle).await.map_err(status)?;
+        Response::read(head, session, max_body).await.map_err(status)
+    }
+
+    fn verbatim_header(&self, url: &Url) -> pingora_core::Result<RequestHeader> {
+        let mut header = RequestHeader::build(self.method, url.target.as_bytes(), None)?;
+        for (name, value) in self.headers {
+            header.append_header(name.to_ascii_lowercase(), *value)?;
+        }
+        if !header.headers.contains_key("host") {
+            header.insert_header("host", url.authority())?;
+        }
+        header.remove_header("transfer-encoding");
+        header.remove_header("content-length");
+        if let Some((_, content)) = self.body {
+            header.insert_header("content-length", content.len())?;
+        }
+        Ok(header)
+    }
+
+    async fn follow_redirects(self) -> Result<(Head, HttpSession), String> {
+        let mut is_foreign = false;
+        let mut url = Url::parse(self.url).ok_or_else(|| format!("'{}' is not a valid URL", self.url))?;
+        for _ in 0..=MAX_REDIRECTS {
+            let is_kept =
+                |(name, _): &(&str, &str)| !is_foreign || name.eq_ignore_ascii_case("content-encoding");
+            let headers: Vec<_> = self.headers.iter().copied().filter(is_kept).collect();
+            let (head, session) = Request { headers: &headers, ..self }.exchange(&url).await?;
+            // Only 307 and 308 allow a request with a body to be repeated unchanged.
+            let follows =
+                matches!(head.status, 307 | 308) || (matches!(head.status, 301..=303) && self.body.is_none());
+            let Some(location) = head.header("location").filter(|_| follows) else {
+                return Ok((head, session));
+            };
+            let next = url.join(location).ok_or("the redirect has an invalid location")?;
+            if url.is_https && !next.is_https {
+                return Err("refusing a redirect from https to http".into());
+            }
+            if !url.has_origin_of(&next) {
+                is_foreign = true;
+            }
+            url = next;
+        }
+        Err(format!("more than {MAX_REDIRECTS} redirects"))
+    }
+
+    /// Sends the request to `url` and reads the final response head, skipping interim responses.
+    async fn exchange(&self, url: &Url) -> Result<(Head, HttpSession), String> {
+        let header = self.header(url).map_err(|error| describe(&error))?;
+        let proxy =
+            self.proxy.map(|address| Url::parse(&format!("http://{address}/")).filter(|_| !url.is_https));
+        let proxy = proxy
+            .map(|url| url.ok_or("the proxy's address is invalid or the URL is not 'http'"))
+            .transpose()?;
+        let io = connect::open(&settings(), proxy.as_ref().unwrap_or(url), self).await?;
+        self.round_trip(io, header, None).await
+    }
+
+    async fn round_trip(
+        &self,
+        io: lb_wire::net::Io,
+        header: RequestHeader,
+        idle: Option<Duration>,
+    ) -> Result<(Head, HttpSession), String> {
+        let mut session = HttpSession::new(Box::new(stream::Stream(io)));
+        (session.read_timeout, session.write_timeout) = (idle, idle);
+        let exchange = async {
+            session.write_request_header(Box::new(header)).await?;
+            let (_, content) = self.body.unwrap_or_default();
+            for part in content.chunks(WRITE_SIZE) {
+                session.write_body(part).await?;
+            }
+            session.finish_body().await?;
+            loop {
+                let header = session.read_resp_header_parts().await?;
+                if !header.status.is_informational() {
+                    return Ok::<_, pingora_core::BError>(Head::new(header));
+                }
+            }
+        };
+        let head = exchange.await.map_err(|error| describe(&error))?;
+        Ok((head, session))
+    }
+
+    fn header(&self, url: &Url) -> pingora_core::Result<RequestHeader> {
+        // A proxy needs the absolute form of the target (RFC 9112 section 3.2.2).
+        let origin = self.proxy.map(|_| format!("http://{}", url.authority())).unwrap_or_default();
+        let mut header = RequestHeader::build(self.method, (origin + &url.target).as_bytes(), None)?;
+        header.insert_header("Host", url.authority())?;
+        header.insert_header("User-Agent", "lb")?;
+        header.insert_header("Accept", "*/*")?;
+        header.insert_header("Connection", "close")?;
+        for (name, value) in self.headers {
+            header.insert_header((*name).to_owned(), *value)?;
+        }
+        if let Some((content_type, content)) = self.body {
+            header.insert_header("Content-Type", content_type)?;
+            header.insert_header("Content-Length", content.len())?;
+        }
+        Ok(header)
+    }
+}
+
+fn timed_out() -> String {
+    format!("no response within {} s", REQUEST_TIMEOUT.as_secs())
+}

@@ -1,0 +1,21 @@
+//! Reaching servers: selection, queueing, connections, pools, check scripts and lb's own requests.
+
+pub mod admission;
+pub(crate) mod attempts;
+#[doc(hidden)]
+pub mod borrowed;
+pub(crate) mod check;
+pub(crate) mod connection;
+#[doc(hidden)]
+pub mod detached;
+#[doc(hidden)]
+pub mod http_client;
+pub(crate) mod opening;
+pub mod persistence;
+pub mod pool;
+pub(crate) mod proxy_header;
+pub(crate) mod selection;
+#[doc(hidden)]
+pub mod shared;
+#[doc(hidden)]
+pub mod subrequest;

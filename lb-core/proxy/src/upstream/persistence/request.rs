@@ -1,0 +1,202 @@
+//! Reads the persistence cookie from a request and hides it from the server.
+
+use super::{DATE_DELIMITER, Found, PREFIX_DELIMITER, date};
+use crate::model::server::{Server, cookie as value};
+use haproxy_cfg_parser::model::{Cookie, CookieMode};
+use lb_wire::http::{HeaderId, HeaderKey, Request};
+use std::sync::{Arc, LazyLock};
+
+static COOKIE: LazyLock<HeaderKey> = LazyLock::new(|| HeaderKey::new(b"cookie"));
+
+/// Maximum time in seconds that a cookie may be dated in the future before it counts as expired.
+const MAX_CLOCK_SKEW: u64 = 86400;
+
+/// Finds the server that the request's persistence cookie names. Also hides lb's data from the server:
+/// `insert indirect` removes the cookie, and `prefix` removes its prefix.
+///
+/// If `decided` is true, the cookie selects no server, because `use-server` or `ignore-persist` overrides it.
+/// If `even_down` is true, it may select a server that is down (`option persist`). `now` is in seconds since
+/// 1970.
+pub fn from_request(
+    cookie: &Cookie,
+    servers: &[Arc<Server>],
+    request: &mut Request,
+    decided: bool,
+    even_down: bool,
+    now: u64,
+) -> Found {
+    let mut found = Found::default();
+    let logged = cookie.mode.is_some() || cookie.indirect;
+    if !logged {
+        found.flag = b'-';
+    }
+    let name = cookie.name.as_bytes();
+    // Fast path: skip parsing unless a `Cookie` header contains the cookie's name.
+    if !request.headers.values_of(HeaderId::Cookie).any(|value| memchr::memmem::find(value, name).is_some()) {
+        return found;
+    }
+    let mut emptied = false;
+    request.headers.edit_values(&COOKIE, |value| {
+        let edited = edit(value, name, |value| {
+            let own = read(cookie, value, &mut found, now);
+            if found.server.is_none() {
+                find(own, servers, &mut found, decided, even_down);
+            }
+            match cookie.mode {
+                Some(CookieMode::Insert) if cookie.indirect => Forward::Nothing,
+                Some(CookieMode::Prefix) if own.len() < value.len() => Forward::From(own.len() + 1),
+                _ => Forward::All,
+            }
+        });
+        emptied |= edited.as_ref().is_some_and(Vec::is_empty);
+        edited
+    });
+    if !logged {
+        found.flag = b'-';
+    }
+    if emptied {
+        request.headers.remove_if(|name, value| name == COOKIE.name() && value.is_empty());
+    }
+    found
+}
+
+/// Returns the server identifier from a persistence cookie's value, or an empty slice if the cookie has
+/// expired. Stores the cookie's first-seen and last-seen dates in `found`.
+fn read<'a>(cookie: &Cookie, value: &'a [u8], found: &mut Found, now: u64) -> &'a [u8] {
+    if cookie.mode == Some(CookieMode::Prefix) {
+        return value.split(|byte| *byte == PREFIX_DELIMITER).next().unwrap_or_default();
+    }
+    let mut parts = value.splitn(3, |byte| *byte == DATE_DELIMITER);
+    let own = parts.next().unwrap_or_default();
+    found.last = parts.next().map_or(0, |_| {
+        // The cookie value is `server|last-seen|first-seen`. The last-seen date is always the five bytes
+        // after the first `|`, even if they include another `|`.
+        value.get(own.len() + 1..).map_or(0, date::read)
+    });
+    found.first = parts.next().map_or(0, date::read);
+    let passed = |since: u64, limit: Option<u64>| {
+        since > 0 && limit.is_some_and(|limit| now > since + limit || since > now + MAX_CLOCK_SKEW)
+    };
+    let flag = if passed(found.first, cookie.maxlife) {
+        b'O'
+    } else if passed(found.last, cookie.maxidle) {
+        b'E'
+    } else {
+        return own;
+    };
+    (found.flag, found.last, found.first) = (flag, 0, 0);
+    &[]
+}
+
+/// Finds the first usable server whose `cookie` setting equals `own`, the value from the client's cookie.
+/// Stores the result in `found`.
+fn find(own: &[u8], servers: &[Arc<Server>], found: &mut Found, decided: bool, even_down: bool) {
+    let usable = !own.is_empty() && !decided;
+    for server in servers.iter().filter(|_| usable) {
+        if value::of(server).is_none_or(|value| *value != *own) {
+            continue;
+        }
+        let up = server.up();
+        found.flag = if up { b'V' } else { b'D' };
+        if up || even_down {
+            found.server = Some(server.clone());
+            return;
+        }
+    }
+    if !matches!(found.flag, b'D' | b'E' | b'O') {
+        found.flag = if decided { b'U' } else { b'I' };
+    }
+}
+
+/// The part of a cookie that is forwarded to the server.
+enum Forward {
+    All,
+    /// Forward only the part of the cookie's value that starts at this byte offset.
+    From(usize),
+    Nothing,
+}
+
+/// Rewrites a `Cookie` header. For each cookie called `name`, the callback `decide` chooses how much of it to
+/// keep. Returns the new header value, or `None` if nothing changed. The value is empty if no cookie is left;
+/// attributes such as `$Path` do not count as cookies.
+fn edit(header: &[u8], name: &[u8], mut decide: impl FnMut(&[u8]) -> Forward) -> Option<Vec<u8>> {
+    let mut out = Vec::new();
+    let (mut changed, mut gap, mut anything) = (false, false, false);
+    let mut rest = header;
+    let mut delimiter = None;
+    loop {
+        let end = value_end(rest);
+        let part = rest.get(..end).unwrap_or_default();
+        let (before, value) = match memchr::memchr(b'=', part) {
+            Some(equal) => (part[..equal].trim_ascii(), Some(part[equal + 1..].trim_ascii())),
+            None => (part.trim_ascii(), None),
+        };
+        let kept = match value {
+            Some(value) if before == name => match decide(value) {
+                Forward::Nothing => None,
+                Forward::All => Some(value),
+                Forward::From(start) => {
+                    changed = true;
+                    Some(value.get(start..).unwrap_or_default())
+                }
+            }
+            .map(Some),
+            _ => Some(None),
+        };
+        match kept {
+            None => {
+                (changed, gap) = (true, true);
+                out.truncate(out.trim_ascii_end().len());
+            }
+            Some(own) => {
+                if let (Some(delimiter), false) = (delimiter, out.is_empty()) {
+                    out.push(delimiter);
+                    if gap && !part.is_empty() {
+                        out.push(b' ');
+                    }
+                }
+                match own {
+                    Some(value) => {
+                        let start = part.len() - part.trim_ascii_start().len();
+                        let plain = [before, b"=", value].concat();
+                        // `name = value` is rewritten as `name=value`, which also counts as a change to the
+                        // header.
+                        changed |= part.trim_ascii() != plain;
+                        if !gap {
+                            out.extend_from_slice(&part[..start]);
+                        }
+                        out.extend_from_slice(&plain);
+                        out.extend_from_slice(&part[part.trim_ascii_end().len()..]);
+                    }
+                    None => out.extend_from_slice(if gap { part.trim_ascii_start() } else { part }),
+                }
+                anything |= !before.is_empty() && before.first() != Some(&b'$');
+                gap = false;
+            }
+        }
+        if end >= rest.len() {
+            break;
+        }
+        delimiter = rest.get(end).copied();
+        rest = rest.get(end + 1..).unwrap_or_default();
+    }
+    if changed && !anything {
+        out.clear();
+    }
+    changed.then_some(out)
+}
+
+/// Returns the end of the first cookie: a semicolon or comma outside quotes.
+fn value_end(text: &[u8]) -> usize {
+    let (mut quoted, mut escaped) = (false, false);
+    for (at, byte) in text.iter().enumerate() {
+        match byte {
+            _ if escaped => escaped = false,
+            b'\\' if quoted => escaped = true,
+            b'"' => quoted = !quoted,
+            b';' | b',' if !quoted => return at,
+            _ => {}
+        }
+    }
+    text.len()
+}

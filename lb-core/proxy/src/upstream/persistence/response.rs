@@ -1,0 +1,168 @@
+//! Inserts or rewrites the persistence cookie in a response.
+
+use super::{DATE_DELIMITER, Found, PREFIX_DELIMITER, date};
+use crate::model::server::{Server, cookie as value};
+use haproxy_cfg_parser::model::{Cookie, CookieMode};
+use lb_wire::http::header::list_elements;
+use lb_wire::http::{HeaderId, HeaderKey, Method, Response};
+use std::sync::LazyLock;
+
+static SET_COOKIE: LazyLock<HeaderKey> = LazyLock::new(|| HeaderKey::new(b"set-cookie"));
+static CACHE_CONTROL: LazyLock<HeaderKey> = LazyLock::new(|| HeaderKey::new(b"cache-control"));
+
+/// Applies the `cookie` directive to a response. Edits the persistence cookie if `server` set one, and
+/// inserts one if the client lacks it. Must not be called under `ignore-persist`.
+///
+/// `direct` is true if the client's cookie or `use-server` chose the server. `now` is in seconds since 1970.
+///
+/// Returns the response's cookie flag for `%tsc`: `N` no cookie, `P` server's cookie passed on, `D` deleted,
+/// `I` inserted, `U` updated, `R` rewritten. The flag is `-` if the directive has none of `insert`,
+/// `rewrite`, `prefix` and `indirect`.
+pub fn on_response(
+    cookie: &Cookie,
+    found: &Found,
+    server: &Server,
+    direct: bool,
+    method: Method,
+    response: &mut Response,
+    now: u64,
+) -> u8 {
+    let passed = process_server_cookie(cookie, server, direct, response);
+    if cookie.mode.is_none() && !cookie.indirect {
+        return b'-';
+    }
+    if cookie.mode != Some(CookieMode::Insert)
+        || (passed == b'P' && cookie.preserve)
+        || (direct && !needs_refresh(cookie, found, now))
+        || (cookie.postonly && method != Method::Post)
+    {
+        return passed;
+    }
+    let value = set_cookie(cookie, found, server, now);
+    response.headers.append_key(&SET_COOKIE, &value);
+    if cookie.nocache && is_cacheable(method, response) {
+        // Mark the response private, because shared caches such as HTTP/1.0 ones would store the
+        // persistence cookie along with it.
+        response.headers.append_key(&CACHE_CONTROL, b"private");
+    }
+    if direct && value::of(server).is_some() { b'U' } else { b'I' }
+}
+
+/// Returns whether the dates in the client's cookie must be added, updated or removed.
+fn needs_refresh(cookie: &Cookie, found: &Found, now: u64) -> bool {
+    let dated = cookie.maxidle.is_some() || found.last > 0;
+    (dated && found.last < now) || cookie.maxlife.is_some() != (found.first > 0)
+}
+
+/// Handles a persistence cookie that the server itself set. Depending on the `cookie` directive, it is
+/// deleted, rewritten, prefixed or left unchanged. Returns the flag to log in `%tsc`.
+fn process_server_cookie(cookie: &Cookie, server: &Server, direct: bool, response: &mut Response) -> u8 {
+    let name = cookie.name.as_bytes();
+    let mut flag = b'N';
+    if response.headers.first_of(HeaderId::SetCookie).is_none() {
+        return flag;
+    }
+    let delete = !cookie.preserve && (cookie.mode == Some(CookieMode::Insert) || (direct && cookie.indirect));
+    let own = value::of(server);
+    let own = own.as_deref();
+    response.headers.edit_values(&SET_COOKIE, |header| {
+        let end = header.iter().position(|byte| *byte == b';').unwrap_or(header.len());
+        let (pair, attributes) = header.split_at(end);
+        let equal = memchr::memchr(b'=', pair)?;
+        if pair[..equal].trim_ascii() != name {
+            return None;
+        }
+        let value = pair[equal + 1..].trim_ascii();
+        let assignment = |parts: &[&[u8]]| Some([&[name, b"="], parts, &[attributes]].concat().concat());
+        match (cookie.mode, own) {
+            _ if delete => {
+                flag = b'D';
+                Some(Vec::new())
+            }
+            (Some(CookieMode::Rewrite), Some(own)) if !cookie.preserve => {
+                flag = b'R';
+                assignment(&[own])
+            }
+            (Some(CookieMode::Prefix), Some(own)) if !cookie.preserve => {
+                flag = b'R';
+                assignment(&[own, &[PREFIX_DELIMITER], value])
+            }
+            _ => {
+                flag = b'P';
+                assignment(&[value])
+            }
+        }
+    });
+    if flag == b'D' {
+        response.headers.remove_if(|name, value| name == SET_COOKIE.name() && value.is_empty());
+    }
+    flag
+}
+
+/// Builds the `Set-Cookie` value. For a server without a cookie value, it expires the client's
+/// cookie.
+fn set_cookie(cookie: &Cookie, found: &Found, server: &Server, now: u64) -> Vec<u8> {
+    let mut out = cookie.name.as_bytes().to_vec();
+    out.push(b'=');
+    match value::of(server) {
+        None => out.extend_from_slice(b"; Expires=Thu, 01-Jan-1970 00:00:01 GMT"),
+        Some(value) => {
+            out.extend_from_slice(&value);
+            if cookie.maxidle.is_some() || cookie.maxlife.is_some() {
+                out.push(DATE_DELIMITER);
+                date::write(now, &mut out);
+            }
+            if cookie.maxlife.is_some() {
+                out.push(DATE_DELIMITER);
+                date::write(if found.first > 0 { found.first } else { now }, &mut out);
+            }
+        }
+    }
+    out.extend_from_slice(b"; path=/");
+    for domain in &cookie.domains {
+        out.extend_from_slice(b"; domain=");
+        out.extend_from_slice(domain.as_bytes());
+    }
+    for (wanted, attribute) in [(cookie.httponly, &b"; HttpOnly"[..]), (cookie.secure, b"; Secure")] {
+        if wanted {
+            out.extend_from_slice(attribute);
+        }
+    }
+    for attribute in &cookie.attrs {
+        out.extend_from_slice(b"; ");
+        out.extend_from_slice(attribute.as_bytes());
+    }
+    out
+}
+
+/// Returns whether the method, status and headers allow a cache to store the response.
+fn is_cacheable(method: Method, response: &Response) -> bool {
+    const STATUSES: [u16; 11] = [200, 203, 204, 206, 300, 301, 404, 405, 410, 414, 501];
+    if !matches!(method, Method::Get | Method::Head | Method::Options | Method::Trace)
+        || !STATUSES.contains(&response.status)
+    {
+        return false;
+    }
+    let (mut allowed, mut fresh) = (true, false);
+    for (name, value) in response.headers.iter() {
+        match name {
+            b"expires" | b"etag" | b"last-modified" => fresh = true,
+            b"pragma" if value.get(..8).is_some_and(|start| start.eq_ignore_ascii_case(b"no-cache")) => {
+                allowed = false;
+            }
+            b"cache-control" => {
+                for directive in list_elements(value).map(<[u8]>::to_ascii_lowercase) {
+                    match &*directive {
+                        b"private" | b"no-cache" | b"no-store" | b"max-age=0" | b"s-maxage=0" => {
+                            allowed = false
+                        }
+                        b"public" => allowed = true,
+                        other => fresh |= other.starts_with(b"max-age") || other.starts_with(b"s-maxage"),
+                    }
+                }
+            }
+            _ => {}
+        }
+    }
+    allowed && fresh
+}

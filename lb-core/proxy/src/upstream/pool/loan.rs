@@ -1,0 +1,51 @@
+//! Lends idle HTTP/1 connections to health checks (`check-reuse-pool`).
+
+use crate::model::connect::idle::{Idle, Wanted};
+use crate::model::server::Server;
+use lb_wire::net::Io;
+use std::sync::PoisonError;
+use std::sync::atomic::Ordering;
+use std::time::Instant;
+
+/// An idle connection that a health check has taken out of a traffic thread's pool. It stays registered with that
+/// thread's event loop.
+#[derive(Debug)]
+#[doc(hidden)]
+pub struct Loan {
+    thread: usize,
+    name: Option<Box<[u8]>>,
+    since: Instant,
+    address_changes: u32,
+    proven: bool,
+}
+
+/// Takes an idle connection with the reuse key `name` out of any thread's pool.
+pub(crate) fn lend(server: &Server, wanted: Wanted, name: Option<&[u8]>) -> Option<(Io, Loan)> {
+    server.idle_connections.threads.get()?.iter().enumerate().find_map(|(thread, pool)| {
+        let mut pool = pool.try_lock().ok()?;
+        let Idle { io, since, address_changes, proven } = match name {
+            Some(name) => pool.named.as_mut()?.take(server, wanted, name)?,
+            None => pool.take(server, wanted)?,
+        };
+        Some((io, Loan { thread, name: name.map(Box::from), since, address_changes, proven }))
+    })
+}
+
+impl Loan {
+    /// Puts the connection back. It keeps its idle time, so that checks do not prevent `pool-purge-delay`.
+    pub fn repay(self, server: &Server, io: Io) {
+        let Self { thread, name, since, address_changes, proven } = self;
+        let Some(pool) = server.idle_connections.all(server).iter().nth(thread) else { return };
+        let mut pool = pool.lock().unwrap_or_else(PoisonError::into_inner);
+        if server.retired.load(Ordering::Relaxed) || server.way.has_strict_maxconn {
+            return;
+        }
+        let idle = Idle { io, since, address_changes, proven };
+        match name {
+            Some(name) => pool.named.get_or_insert_default().put(name, idle),
+            None if proven => pool.proven.push_back(idle),
+            None => pool.fresh.push_back(idle),
+        }
+        server.idle.fetch_add(1, Ordering::Relaxed);
+    }
+}

@@ -1,0 +1,396 @@
+//! Pool of idle server connections. Each thread has its own and takes from other threads when it is
+//! empty.
+//!
+//! The pool size follows demand: a thread keeps as many idle connections to a server as it recently
+//! used concurrently, and closes those that stay unused for `pool-purge-delay`.
+
+mod backlog;
+mod loan;
+
+use crate::model::connect::idle::{Idle, ThreadPool, Wanted};
+use crate::model::server::Server;
+#[doc(hidden)]
+pub use backlog::Backlogged;
+use lb_wire::net::Io;
+#[doc(hidden)]
+pub use loan::Loan;
+pub(super) use loan::lend;
+use std::cell::RefCell;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, PoisonError};
+use std::time::{Duration, Instant};
+
+/// One thread's connection usage for one server. It determines how many idle connections to that server the
+/// thread keeps.
+struct Demand {
+    server: Arc<Server>,
+    /// Last value of the server's address-change counter that this thread read. Used to detect the next
+    /// address change.
+    address_changes: u32,
+    /// Target size of the idle pool: a moving average of this thread's peak number of connections in use.
+    target: usize,
+    /// Peak of concurrently used connections since the last purge.
+    peak: usize,
+    used: usize,
+}
+
+thread_local! {
+    /// This thread's connection usage for each server, indexed by the server's `uid`. It determines how many
+    /// idle connections to keep.
+    static DEMANDS: RefCell<Vec<Option<Demand>>> = const { RefCell::new(Vec::new()) };
+}
+
+/// Maximum number of idle connections per server and thread.
+const MAX_IDLE: usize = 4096;
+
+/// Number of idle connections that a pool may keep even at low load, if they have a reuse key such as a
+/// `pool-conn-name`. Each key needs its own connection, even if only one is in use at a time.
+const MIN_NAMED_IDLE: usize = 5;
+
+/// Default for `pool-purge-delay`, the time an idle connection is kept.
+#[doc(hidden)]
+pub const PURGE_DELAY: Duration = Duration::from_secs(5);
+
+/// Calls `f` with this thread's connection usage statistics for `server`, creating them on first use.
+#[inline]
+fn with_demand<T>(server: &Arc<Server>, f: impl FnOnce(&mut Demand) -> T) -> T {
+    DEMANDS.with_borrow_mut(|needs| {
+        if needs.len() <= server.uid {
+            needs.resize_with(server.uid + 1, || None);
+        }
+        let need = needs[server.uid].get_or_insert_with(|| Demand {
+            server: Arc::clone(server),
+            address_changes: server.moves(),
+            target: 0,
+            peak: 0,
+            used: 0,
+        });
+        need.drop_if_address_changed();
+        f(need)
+    })
+}
+
+impl Demand {
+    /// Closes idle connections to the server's previous address after an address change.
+    #[inline]
+    fn drop_if_address_changed(&mut self) {
+        let moves = self.server.moves();
+        if self.address_changes != moves {
+            self.address_changes = moves;
+            self.server
+                .idle_connections
+                .mine(&self.server)
+                .retain(&self.server, |idle| idle.address_changes == moves);
+        }
+    }
+}
+
+/// Returns the number of idle connections on this thread.
+#[doc(hidden)]
+pub fn idle() -> usize {
+    DEMANDS.with_borrow(|needs| {
+        needs.iter().flatten().map(|need| need.server.idle_connections.mine(&need.server).len()).sum()
+    })
+}
+
+/// Guard that counts one connection as in use on this thread until dropped.
+#[derive(Debug)]
+pub struct InUse {
+    server: usize,
+    moves: u32,
+}
+
+impl InUse {
+    /// Returns the value that the server's address-change counter had when this connection was requested.
+    pub fn moves(&self) -> u32 {
+        self.moves
+    }
+}
+
+impl Drop for InUse {
+    fn drop(&mut self) {
+        DEMANDS.with_borrow_mut(|needs| {
+            if let Some(Some(need)) = needs.get_mut(self.server) {
+                need.used = need.used.saturating_sub(1);
+            }
+        });
+    }
+}
+
+/// Counts a connection to `server` as in use until the returned guard is dropped.
+#[inline]
+pub fn begin(server: &Arc<Server>) -> InUse {
+    with_demand(server, |need| {
+        need.used += 1;
+        need.peak = need.peak.max(need.used);
+        InUse { server: server.uid, moves: need.address_changes }
+    })
+}
+
+/// Takes an open idle connection: this thread's most recently used, or else one from another
+/// thread.
+#[inline]
+pub fn take(server: &Arc<Server>, wanted: Wanted) -> Option<Io> {
+    find(server, |pool| pool.take(server, wanted))
+}
+
+/// Takes an open idle connection whose reuse key is `name`.
+pub(crate) fn take_named(server: &Arc<Server>, wanted: Wanted, name: &[u8]) -> Option<Io> {
+    find(server, |pool| pool.named.as_mut()?.take(server, wanted, name))
+}
+
+#[inline]
+fn find(server: &Arc<Server>, mut take: impl FnMut(&mut ThreadPool) -> Option<Idle>) -> Option<Io> {
+    if server.idle.load(Ordering::Relaxed) == 0 {
+        return None;
+    }
+    let pools = server.idle_connections.all(server);
+    let own = take(&mut server.idle_connections.mine(server));
+    if let Some(idle) = own {
+        return Some(idle.io);
+    }
+    // Try the other threads' pools, but skip any that is locked. Missing an idle connection is harmless,
+    // because the request can open a new one.
+    let taken = pools.others().filter_map(|pool| take(&mut *pool.try_lock().ok()?)).next();
+    taken.and_then(|idle| idle.io.moved_here())
+}
+
+/// Puts a reusable connection into the idle pool. `proven` means that it has already been reused
+/// successfully.
+///
+/// The connection is closed instead if the server's address has changed, if a pool limit is reached, or if
+/// the pool is already large enough for the recent load.
+#[inline]
+pub fn give(server: &Arc<Server>, in_use: InUse, io: Io, proven: bool, now: Instant) {
+    release_named(server, in_use, io, proven, now, None);
+}
+
+/// Like [`give`], but if `name` is set, only requests with that reuse key may take the connection.
+#[inline]
+pub(crate) fn release_named(
+    server: &Arc<Server>,
+    in_use: InUse,
+    io: Io,
+    proven: bool,
+    now: Instant,
+    name: Option<Box<[u8]>>,
+) {
+    let address_changes = in_use.moves;
+    drop(in_use);
+    with_demand(server, |need| {
+        let mut pool = server.idle_connections.mine(server);
+        let keeps = server.config.pool_purge_delay != Some(Duration::ZERO)
+            && server.idle_connections.backlog.is_empty();
+        let few = if name.is_some() { MIN_NAMED_IDLE } else { 0 };
+        let low = few.max(server.config.pool_low_conn.unwrap_or(0) as usize);
+        let limit = server.config.pool_max_conn.and_then(|limit| u32::try_from(limit).ok());
+        let has_room = |pool: &ThreadPool| {
+            let needed = need.used + pool.len() < need.target.max(need.peak) || pool.len() < low;
+            let allowed = limit.is_none_or(|limit| server.idle.load(Ordering::Relaxed) < limit);
+            needed && allowed && keeps && pool.len() < MAX_IDLE
+        };
+        let same = need.address_changes == address_changes && !server.retired.load(Ordering::Relaxed);
+        if same && !has_room(&pool) {
+            pool.drop_closed(server);
+        }
+        if name.is_some() && same && keeps && !has_room(&pool) {
+            // The pool is full. Evict an older connection that has a reuse key, and keep this one: its key
+            // was used last, so it is the most likely to be needed again.
+            pool.drop_named(server);
+        }
+        if same && has_room(&pool) {
+            let idle = Idle { io, since: now, address_changes, proven };
+            match name {
+                Some(name) => pool.named.get_or_insert_default().put(name, idle),
+                None if proven => pool.proven.push_back(idle),
+                None => pool.fresh.push_back(idle),
+            }
+            server.idle.fetch_add(1, Ordering::Relaxed);
+        } else {
+            io.abandon();
+        }
+    });
+}
+
+/// Drops this thread's pooled connections that the server closed or that exceeded
+/// `pool-purge-delay`. Called about once a second.
+pub fn purge(now: Instant) {
+    DEMANDS.with_borrow_mut(|needs| {
+        for slot in needs.iter_mut() {
+            let Some(need) = slot else { continue };
+            let server = &need.server;
+            let mut pool = server.idle_connections.mine(server);
+            if need.used == 0 && server.retired.load(Ordering::Relaxed) {
+                pool.retain(server, |_| false);
+                drop(pool);
+                *slot = None;
+                continue;
+            }
+            need.target = need.used.max(need.target.midpoint(need.peak));
+            need.peak = need.used;
+            let delay = server.config.pool_purge_delay.unwrap_or(PURGE_DELAY);
+            pool.retain(server, |idle| {
+                now.saturating_duration_since(idle.since) < delay && idle.io.is_quiet()
+            });
+            drop(pool);
+            need.drop_if_address_changed();
+        }
+    });
+}
+
+/// Closes idle connections of any thread until they and the connections in use fit in the server's `maxconn`
+/// (`strict-maxconn`). The caller already holds the slot of the connection that it is about to open.
+#[cold]
+pub(crate) fn close_excess(server: &Arc<Server>) {
+    if server.way.speech.gateway.is_some() {
+        backlog::replace_idle(server);
+    }
+    let limit = server.maxconn.load(Ordering::Relaxed);
+    if limit > 0 {
+        close_idle_while(server, || {
+            server.served.load(Ordering::SeqCst) + server.idle.load(Ordering::SeqCst) > limit
+        });
+    }
+}
+
+/// Closes idle connections of any thread, as long as `is_needed` returns `true`.
+fn close_idle_while(server: &Server, mut is_needed: impl FnMut() -> bool) {
+    for pool in server.idle_connections.all(server).iter() {
+        pool.lock().unwrap_or_else(PoisonError::into_inner).close_while(server, &mut is_needed);
+    }
+}
+
+/// Drops all of this thread's idle connections.
+pub fn clear() {
+    DEMANDS.with_borrow_mut(|needs| {
+        for need in needs.drain(..).flatten() {
+            need.server.idle_connections.mine(&need.server).retain(&need.server, |_| false);
+        }
+    });
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+    use crate::testing::http_frontend;
+    use lb_wire::thread;
+    use std::future::poll_fn;
+    use tokio::io::AsyncWriteExt as _;
+    use tokio::net::UnixStream;
+
+    #[tokio::test]
+    async fn released_connection_replaces_a_closed_one() {
+        let server = server(" server s 127.0.0.1:81");
+        let (mut first, ended) = connected();
+        drop(ended);
+        // Wait until the event loop has noticed the close.
+        poll_fn(|cx| first.poll_read_ready(cx)).await.unwrap();
+        let in_use = begin(&server);
+        give(&server, in_use, first, false, Instant::now());
+
+        // Simulate a request that may not reuse an idle connection (`http-reuse safe`): it opens a second
+        // one and then returns it to the pool.
+        let (second, mut open) = connected();
+        let in_use = begin(&server);
+        give(&server, in_use, second, false, Instant::now());
+        assert_eq!(server.idle.load(Ordering::Relaxed), 1);
+        let mut taken = take(&server, Wanted::Any).unwrap();
+        open.write_all(b"x").await.unwrap();
+        let mut byte = [0];
+        assert_eq!(poll_fn(|cx| taken.poll_read(cx, &mut byte)).await.unwrap(), 1);
+        assert_eq!(server.idle.load(Ordering::Relaxed), 0);
+    }
+
+    #[tokio::test]
+    async fn pool_max_conn_zero_keeps_nothing() {
+        let server = server(" server s 127.0.0.1:81 pool-max-conn 0");
+        let (connection, _open) = connected();
+        let in_use = begin(&server);
+        give(&server, in_use, connection, false, Instant::now());
+        assert!(take(&server, Wanted::Any).is_none());
+    }
+
+    #[tokio::test]
+    async fn connection_with_one_request_is_not_proven() {
+        let server = server(" server s 127.0.0.1:81");
+        for proven in [true, false] {
+            let (connection, _open) = connected();
+            let in_use = begin(&server);
+            give(&server, in_use, connection, proven, Instant::now());
+            assert_eq!(take(&server, Wanted::Proven).is_some(), proven);
+        }
+    }
+
+    #[tokio::test]
+    async fn named_connection_is_only_found_by_its_name() {
+        let server = server(" server s 127.0.0.1:81 pool-low-conn 3");
+        let name = |text: &str| Some(text.as_bytes().into());
+        let mut open = Vec::new();
+        for text in ["a", "b"] {
+            let (connection, there) = connected();
+            open.push(there);
+            release_named(&server, begin(&server), connection, text == "b", Instant::now(), name(text));
+        }
+        assert!(take(&server, Wanted::Any).is_none());
+        assert!(take_named(&server, Wanted::Any, b"c").is_none());
+        assert!(take_named(&server, Wanted::Proven, b"a").is_none());
+        assert!(take_named(&server, Wanted::Proven, b"b").is_some());
+        assert_eq!(server.idle.load(Ordering::Relaxed), 1);
+        // With `pool-max-conn 1`, return a connection with reuse key "a" and then one with key "b". The
+        // pool must evict "a" and keep "b".
+        let (connection, there) = connected();
+        open.push(there);
+        let scarce = self::server(" server s 127.0.0.1:81 pool-max-conn 1");
+        release_named(&scarce, begin(&scarce), connection, true, Instant::now(), name("a"));
+        let (connection, there) = connected();
+        open.push(there);
+        release_named(&scarce, begin(&scarce), connection, true, Instant::now(), name("b"));
+        assert!(take_named(&scarce, Wanted::Any, b"a").is_none());
+        assert!(take_named(&scarce, Wanted::Any, b"b").is_some());
+        assert_eq!(scarce.idle.load(Ordering::Relaxed), 0);
+        // Close the server's end of the last pooled connection, which `purge` must then drop.
+        open.clear();
+        tokio::task::yield_now().await;
+        purge(Instant::now() + PURGE_DELAY);
+        assert!(take_named(&server, Wanted::Any, b"a").is_none());
+        assert_eq!(server.idle.load(Ordering::Relaxed), 0);
+    }
+
+    #[tokio::test]
+    async fn thread_with_empty_pool_takes_from_another_thread() {
+        let server = server(" server s 127.0.0.1:81");
+        server.idle_connections.threads.set(PerThread::new(3)).unwrap();
+        let (connection, mut open) = connected();
+        let in_use = begin(&server);
+        give(&server, in_use, connection, false, Instant::now());
+        let other = Arc::clone(&server);
+        let task = std::thread::spawn(move || {
+            thread::set_index(1);
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build().unwrap();
+            runtime.block_on(async {
+                assert!(take(&other, Wanted::Proven).is_none());
+                assert!(take_named(&other, Wanted::Any, b"a").is_none());
+                let mut io = take(&other, Wanted::Any).unwrap();
+                assert!(io.is_quiet());
+                let mut byte = [0];
+                poll_fn(|cx| io.poll_read(cx, &mut byte)).await.unwrap();
+                byte
+            })
+        });
+        open.write_all(b"x").await.unwrap();
+        assert_eq!(task.join().unwrap(), *b"x");
+        assert_eq!(server.idle.load(Ordering::Relaxed), 0);
+    }
+
+    fn server(line: &str) -> Arc<Server> {
+        let frontend = http_frontend(line);
+        let backend = frontend.default_backend.get().cloned().unwrap();
+        backend.servers.load()[0].clone()
+    }
+
+    fn connected() -> (Io, UnixStream) {
+        let (here, there) = UnixStream::pair().unwrap();
+        (Io::Unix(here), there)
+    }
+}

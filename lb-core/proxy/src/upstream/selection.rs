@@ -1,0 +1,347 @@
+//! Obtains a server connection for an HTTP request or TCP session: server selection, queueing,
+//! connecting and retries.
+
+use crate::base::check::Event;
+use crate::model::connect::{ConnectFailure, OpenError};
+use crate::model::exchange::{Cause, Exchange, Phase};
+use crate::model::proxy::{Backend, Persist};
+use crate::model::server::{KillHandle, Server, Slot, Turn};
+use crate::upstream::admission::{Admission, Refusal, admit};
+use crate::upstream::attempts::Attempts;
+use crate::upstream::connection::Upstream;
+use crate::upstream::opening::ConnectParams;
+use crate::upstream::pool;
+use haproxy_cfg_parser::model::Mode;
+use lb_wire::clock;
+use lb_wire::connect::ConnectError;
+use lb_wire::http::Link;
+use lb_wire::net::{Deadline, Io};
+use lb_wire::sessions::{Entry, Stage};
+use std::future::{Future, pending};
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// Reason why no server connection was obtained.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum NoConnection {
+    /// No server is available, or the queue was full or timed out.
+    Refused(Refusal),
+    /// The client disconnected during the given phase.
+    Aborted(Phase),
+    /// All attempts failed, the last one with a timeout.
+    TimedOut,
+    /// All attempts failed.
+    Failed,
+    /// A local resource, such as sockets, is exhausted.
+    Resource,
+    /// An operator killed the exchange.
+    Killed,
+    /// The selected server has `redir`, so the client must be redirected instead.
+    Redirected,
+}
+
+impl NoConnection {
+    /// Returns the termination state for the log.
+    pub(crate) fn termination(self) -> (Cause, Phase) {
+        match self {
+            Self::Refused(Refusal::NoServer) | Self::Failed => (Cause::Server, Phase::Connect),
+            Self::Refused(Refusal::QueueFull) => (Cause::Server, Phase::Queue),
+            Self::Refused(Refusal::QueueTimeout) => (Cause::ServerTimeout, Phase::Queue),
+            Self::TimedOut => (Cause::ServerTimeout, Phase::Connect),
+            Self::Resource => (Cause::Resource, Phase::Connect),
+            Self::Aborted(phase) => (Cause::Client, phase),
+            Self::Killed => (Cause::Killed, Phase::Done),
+            Self::Redirected => (Cause::Local, Phase::Connect),
+        }
+    }
+
+    /// Returns whether the request timed out or was aborted while queued.
+    pub(crate) fn is_from_queue(self) -> bool {
+        matches!(self, Self::Refused(Refusal::QueueTimeout) | Self::Aborted(Phase::Queue))
+    }
+}
+
+/// Maximum delay before retrying a server that refused the connection, as in HAProxy.
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(1);
+
+/// The transport that carries one request or TCP session to a server: a whole connection, or one stream of
+/// a multiplexed connection.
+pub(crate) trait ServerConnection {
+    /// Registers the connection to be shut down on a server state change (`on-marked-down`,
+    /// `on-marked-up`).
+    fn tie(&self, server: &Arc<Server>) -> Option<KillHandle>;
+}
+
+impl ServerConnection for Io {
+    #[inline]
+    fn tie(&self, server: &Arc<Server>) -> Option<KillHandle> {
+        server.tie(self.fd())
+    }
+}
+
+impl ServerConnection for Link {
+    #[inline]
+    fn tie(&self, server: &Arc<Server>) -> Option<KillHandle> {
+        self.with_io(|io| server.tie(io.fd())).flatten()
+    }
+}
+
+/// An HTTP request or TCP session that is waiting for a server connection, with access to its client
+/// connection.
+pub(crate) trait Waiter {
+    /// The connection or stream that the exchange uses.
+    type ServerConnection: ServerConnection;
+
+    /// Returns the exchange that needs the connection.
+    fn exchange(&mut self) -> &mut Exchange;
+
+    /// Returns the exchange's entry in the session table.
+    fn entry(&self) -> Option<&Entry>;
+
+    /// Awaits the future `wanted` while watching for the client to disconnect. Returns `None` if the timeout
+    /// `limit` expires first.
+    ///
+    /// # Errors
+    /// Fails if the client disconnects or an operator kills the exchange.
+    async fn wait_watching_client<T>(
+        &mut self,
+        backend: &Backend,
+        phase: Phase,
+        limit: Option<Duration>,
+        wanted: impl Future<Output = T>,
+    ) -> Result<Option<T>, NoConnection>;
+
+    /// Called when `server` is selected for the next attempt.
+    fn on_server_selected(&mut self, _server: &Arc<Server>) {}
+
+    /// Returns whether the client must be redirected instead of being connected to `server` (`redir`).
+    fn is_redirected(&self, _server: &Server) -> bool {
+        false
+    }
+
+    /// Returns an existing connection to the server that the exchange may reuse.
+    fn reuse(&mut self, _backend: &Backend, _server: &Arc<Server>) -> Option<Self::ServerConnection> {
+        None
+    }
+
+    /// Wraps the newly opened socket `io` in the protocol's connection type. For HTTP/2, the result is one
+    /// stream of the new connection.
+    fn wrap_connection(&mut self, backend: &Backend, server: &Arc<Server>, io: Io) -> Self::ServerConnection;
+}
+
+/// Connects to a server, retrying while attempts remain. `direct` is the server required by a rule or cookie,
+/// if any.
+///
+/// `first` is the start of the request, which may be sent during connection setup. Returns the connection and
+/// the number of bytes of `first` that were sent.
+///
+/// # Errors
+/// Returns the reason why no connection was obtained.
+pub(crate) async fn connect_to_server<W: Waiter>(
+    waiter: &mut W,
+    backend: &Arc<Backend>,
+    direct: Option<&Arc<Server>>,
+    attempts: &mut Attempts,
+    first: &[u8],
+) -> Result<(Box<Upstream<W::ServerConnection>>, usize), NoConnection> {
+    loop {
+        let (wanted, avoid) = (attempts.direct(direct), attempts.avoid());
+        let slot = acquire_slot(waiter, backend, wanted.as_ref(), avoid.as_deref()).await?;
+        let Some(server) = slot.server().cloned() else {
+            return Err(refuse(Refusal::NoServer, backend, None));
+        };
+        let now = clock::now();
+        record_attempt(waiter, backend, &server, attempts, now);
+        if backend.extras.is_some() {
+            attempts.is_forced = waiter.exchange().persist == Persist::Forced;
+            if waiter.is_redirected(&server) {
+                return Err(NoConnection::Redirected);
+            }
+        }
+        let in_use = pool::begin(&server);
+        if let Some(io) = waiter.reuse(backend, &server) {
+            waiter.exchange().times.connected = Some(now);
+            server.counters.mine().reuse.inc();
+            backend.stats.counters.mine().reuse.inc();
+            return Ok((upstream(waiter.exchange(), &server, io, true, in_use, slot), 0));
+        }
+        if server.connects_itself() {
+            // A reverse HTTP server opens its own connections to lb, so lb cannot open one. None of the
+            // existing connections is idle, so the attempt fails.
+            server.counters.mine().econ.inc();
+            backend.stats.counters.mine().econ.inc();
+            return Err(NoConnection::Failed);
+        }
+        if server.way.has_strict_maxconn {
+            pool::close_excess(&server);
+        }
+        set_stage(waiter, Stage::Connect);
+        server.counters.mine().connect.inc();
+        backend.stats.counters.mine().connect.inc();
+        let limit = waiter.exchange().connect_timeout(backend);
+        let opening = ConnectParams::of(&server, waiter.exchange());
+        // `connect` requires a deadline. Give it one that never expires, because `wait_watching_client` below
+        // enforces the connect timeout.
+        let mut never = Deadline::default();
+        // `first` is the start of the request, to be sent during connection setup. Only HTTP/1 allows that,
+        // because HTTP/2 must send its connection preface first.
+        let first = if server.way.speech.requires_h2(waiter.exchange()) == Some(false) { first } else { b"" };
+        let opened = {
+            // Pass the future as a pinned reference to save memory. If it were passed by value, the async
+            // function `wait_watching_client` would reserve space for a second copy.
+            let opened = pin!(opening.connect(first, &mut never));
+            let waited = waiter.wait_watching_client(backend, Phase::Connect, limit, opened).await;
+            waited.inspect_err(|_| server.observe_abandoned_connect(now))?
+        };
+        let failure = match opened.unwrap_or(Err(OpenError::Connection(ConnectError::Timeout))) {
+            Ok((io, sent)) => {
+                if let Io::Tls(tls) = &io {
+                    server.counters.mine().protocols().count_handshake(Some(tls.ssl().session_reused()));
+                }
+                if let Some(probes) = &backend.probes {
+                    probes.apply(&io);
+                }
+                let exchange = waiter.exchange();
+                exchange.server_marking.apply(&io);
+                // Read the precise clock rather than the cached one, because connecting to a nearby server
+                // can finish within one poll.
+                exchange.times.connected = Some(clock::refresh());
+                exchange.server_connection.unopened = None;
+                server.observe(Event::Connected);
+                if backend.balance.uses_latency() && backend.mode != Mode::Http {
+                    backend.balance.record_latency(&server, now, false);
+                }
+                let io = waiter.wrap_connection(backend, &server, io);
+                return Ok((upstream(waiter.exchange(), &server, io, false, in_use, slot), sent));
+            }
+            Err(failure) => {
+                if matches!(failure, OpenError::Session(_)) {
+                    server.counters.mine().protocols().count_handshake(None);
+                }
+                waiter.exchange().server_connection.unopened = Some(Arc::new(ConnectFailure::of(&failure)));
+                ConnectError::from(failure)
+            }
+        };
+        drop((in_use, slot));
+        server.observe(Event::NotConnected);
+        backend.balance.record_latency(&server, now, true);
+        if attempts.left == 0 || !backend.retry_on.conn_failure {
+            server.counters.mine().econ.inc();
+            backend.stats.counters.mine().econ.inc();
+            return Err(match failure {
+                failure if failure.is_timeout() => NoConnection::TimedOut,
+                ConnectError::Resource(_) => NoConnection::Resource,
+                _ => NoConnection::Failed,
+            });
+        }
+        let pauses = failure.is_refusal() && !server.is_on_socket();
+        let exchange = waiter.exchange();
+        exchange.retries += 1;
+        attempts.fail(server, exchange.retries, backend);
+        let at_once = attempts.redispatch && backend.servers.load().len() > 1;
+        let pause = limit.map_or(MAX_RETRY_DELAY, |limit| limit.min(MAX_RETRY_DELAY));
+        if !at_once && pauses && !pause.is_zero() {
+            waiter.wait_watching_client(backend, Phase::Connect, Some(pause), pending::<()>()).await?;
+        }
+    }
+}
+
+/// Records the start of an attempt on `server` in the counters, the exchange and the session table.
+#[inline]
+fn record_attempt(
+    waiter: &mut impl Waiter,
+    backend: &Backend,
+    server: &Arc<Server>,
+    attempts: &Attempts,
+    now: Instant,
+) {
+    let moved = attempts.count(backend, server, clock::at(now));
+    waiter.on_server_selected(server);
+    let exchange = waiter.exchange();
+    // Set the dequeue time only on the first attempt or after a change of server, so that retries on the same
+    // server do not count as queue time.
+    if moved || exchange.times.dequeued.is_none() {
+        exchange.times.dequeued = Some(now);
+    }
+    exchange.redispatched |= moved;
+    exchange.server = Some(Arc::clone(server));
+    let retries = exchange.retries;
+    if let Some(entry) = waiter.entry() {
+        entry.at_server(server, retries);
+    }
+}
+
+/// Records the request's current processing stage in the table of live sessions.
+fn set_stage(waiter: &impl Waiter, stage: Stage) {
+    if let Some(entry) = waiter.entry() {
+        entry.enter(stage);
+    }
+}
+
+/// Bundles a server connection with its reserved `maxconn` slot. Also registers the connection, so that
+/// `on-marked-down` and `on-marked-up` can shut it down.
+fn upstream<P: ServerConnection>(
+    exchange: &mut Exchange,
+    server: &Arc<Server>,
+    io: P,
+    reused: bool,
+    in_use: pool::InUse,
+    slot: Slot,
+) -> Box<Upstream<P>> {
+    // `on-marked-down` must not close a connection that deliberately goes to a server that is down.
+    let is_deliberate =
+        !server.up() && exchange.backend.as_ref().is_some_and(|backend| backend.uses_down_servers(exchange));
+    let tie = if is_deliberate { None } else { io.tie(server) };
+    exchange.severed = tie.as_ref().map(|tie| Arc::clone(tie.severed()));
+    Box::new(Upstream { tie, io, in_use, slot, reused })
+}
+
+/// Reserves one of a server's `maxconn` connection slots, queueing the request if none is free.
+async fn acquire_slot<W: Waiter>(
+    waiter: &mut W,
+    backend: &Backend,
+    direct: Option<&Arc<Server>>,
+    avoid: Option<&Server>,
+) -> Result<Slot, NoConnection> {
+    let mut direct = direct;
+    loop {
+        let mut waiting = match admit(backend, waiter.exchange(), direct, avoid) {
+            Admission::Slot(slot) => return Ok(slot),
+            Admission::Refused(refusal) => return Err(refuse(refusal, backend, None)),
+            Admission::Wait(waiting) => waiting,
+        };
+        set_stage(waiter, Stage::Queue);
+        let limit = waiter.exchange().queue_timeout(backend);
+        let turn = {
+            let turn = pin!(waiting.turn());
+            waiter.wait_watching_client(backend, Phase::Queue, limit, turn).await
+        };
+        let position = match &turn {
+            Ok(Some(Turn::Slot(_, position) | Turn::Again(position))) => *position,
+            _ => waiting.position(),
+        };
+        let exchange = waiter.exchange();
+        if waiting.server().is_some() {
+            exchange.server_queue += position;
+        } else {
+            exchange.backend_queue += position;
+        }
+        match turn?.ok_or_else(|| refuse(Refusal::QueueTimeout, backend, waiting.server()))? {
+            Turn::Slot(slot, _) => return Ok(slot),
+            // `force-persist` keeps the request on its server even after that has gone down.
+            Turn::Again(_) => direct = direct.filter(|_| exchange.persist == Persist::Forced),
+        }
+    }
+}
+
+/// Counts a request that obtained no slot as a connection error of its backend, and of the server in whose queue
+/// it waited.
+#[cold]
+fn refuse(refusal: Refusal, backend: &Backend, queued_at: Option<&Arc<Server>>) -> NoConnection {
+    backend.stats.counters.mine().econ.inc();
+    if let Some(server) = queued_at {
+        server.counters.mine().econ.inc();
+    }
+    NoConnection::Refused(refusal)
+}

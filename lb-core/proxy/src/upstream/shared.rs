@@ -1,0 +1,385 @@
+//! Multiplexed HTTP/2 connections to servers. Each request and its response use one stream.
+//!
+//! Each connection belongs to one thread, where a task performs its I/O. A request first searches its own
+//! thread for a connection with the right destination, source address, PROXY header and pool name. If there
+//! is none, the thread may take over an idle connection from another thread.
+
+use crate::base::http::connection_auth;
+use crate::base::http::h2_io::H2Io;
+use crate::model::connect::offers::Offer;
+use crate::model::exchange::Exchange;
+use crate::model::server::Server;
+use crate::upstream::pool::PURGE_DELAY;
+use crate::upstream::proxy_header::reuse_key;
+use haproxy_cfg_parser::model::HttpReuse;
+use lb_wire::http::Link;
+use lb_wire::http::h2::{IdlePing, Liveness, Shared, Stream};
+use lb_wire::net::{Deadline, Io, Marking, ServerAddress};
+use std::cell::RefCell;
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::task::{Context, Poll, ready};
+use std::time::Instant;
+
+/// Restriction on which exchanges may use a connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Sharing {
+    /// Only exchanges from the client connection with this number may use the server connection.
+    Private(u64),
+    /// Like `Private`, because NTLM or Negotiate may have authenticated the server connection.
+    Authenticated(u64),
+    /// Reserved for the client connection with this number until the first response completes. After that,
+    /// other clients may share the server connection.
+    Unproven(u64),
+    /// Any exchange may use the connection if its destination and reuse key (PROXY header, addresses and
+    /// pool name) match.
+    All,
+}
+
+/// An HTTP/2 connection in this thread's pool.
+struct Pooled {
+    connection: Shared,
+    server: Arc<Server>,
+    /// Destination address.
+    to: ServerAddress,
+    /// Encodes the connection's PROXY header, addresses and pool name (see [`reuse_key`]). Only exchanges
+    /// with an equal key may reuse the connection.
+    reuse_key: Box<[u8]>,
+    marking: Marking,
+    may_use: Sharing,
+    /// Value of the connection's takeover counter when this thread acquired it. If the counter has increased
+    /// since, another thread has taken the connection over.
+    takeovers: u32,
+}
+
+impl Pooled {
+    /// Makes the connection available for takeover by other threads while it is idle.
+    fn offer(&self) {
+        let (connection, to, key) = (self.connection.clone(), self.to.clone(), self.reuse_key.clone());
+        self.server.offers.all().push(Offer { connection, to, reuse_key: key, marking: self.marking });
+    }
+}
+
+thread_local! {
+    /// This thread's HTTP/2 connections, indexed by the server's `uid`.
+    static POOL: RefCell<Vec<Vec<Pooled>>> = const { RefCell::new(Vec::new()) };
+}
+
+/// Calls `act` with this thread's connections to `server`.
+fn with_pool<T>(server: &Server, act: impl FnOnce(&mut Vec<Pooled>) -> T) -> T {
+    POOL.with_borrow_mut(|pooled| {
+        if pooled.len() <= server.uid {
+            pooled.resize_with(server.uid + 1, Vec::new);
+        }
+        act(&mut pooled[server.uid])
+    })
+}
+
+/// Opens a stream on an established connection that `exchange` is allowed to use.
+pub(crate) fn take(server: &Arc<Server>, exchange: &Exchange, reuse: HttpReuse) -> Option<Stream> {
+    if server.connects_itself() {
+        return server.arrivals.take(server.way.name(exchange).as_deref());
+    }
+    let first = exchange.session.requests == 1;
+    let authenticates = connection_auth::has_credentials(&exchange.request);
+    let own = with_pool(server, |pooled| {
+        if pooled.is_empty() {
+            return None;
+        }
+        let (to, key) = (server.reach(exchange.dst()), reuse_key(server, exchange));
+        let own = exchange.session.number;
+        pooled.iter_mut().find_map(|pooled| {
+            let may = match pooled.may_use {
+                Sharing::Private(number) | Sharing::Authenticated(number) | Sharing::Unproven(number) => {
+                    number == own
+                }
+                Sharing::All if authenticates => false,
+                // With `http-reuse safe`, a client's first request must not use an idle connection: the
+                // server may be closing it, and that request could not be retried.
+                Sharing::All => !first || reuse != HttpReuse::Safe || !pooled.connection.lock().is_idle(),
+            };
+            let suits = may
+                && Arc::ptr_eq(&pooled.server, server)
+                && pooled.to == to
+                && *pooled.reuse_key == *key
+                && pooled.marking == exchange.server_marking;
+            let stream = suits.then(|| pooled.connection.open()).flatten()?;
+            if authenticates {
+                pooled.may_use = Sharing::Authenticated(own);
+            }
+            Some(stream)
+        })
+    });
+    if own.is_some() || authenticates || (first && reuse == HttpReuse::Safe) {
+        return own;
+    }
+    take_over(server, exchange)
+}
+
+/// Moves an idle connection from another thread to this one and opens a stream on it.
+#[cold]
+fn take_over(server: &Arc<Server>, exchange: &Exchange) -> Option<Stream> {
+    let (to, key) = (server.reach(exchange.dst()), reuse_key(server, exchange));
+    let marking = exchange.server_marking;
+    let offers = server.offers.all();
+    let mut suitable =
+        offers.iter().filter(|offer| offer.to == to && *offer.reuse_key == *key && offer.marking == marking);
+    let connection = suitable.find(|offer| offer.connection.take_over())?.connection.clone();
+    drop(offers);
+    let pooled = Pooled {
+        connection: connection.clone(),
+        server: Arc::clone(server),
+        to,
+        reuse_key: key.into(),
+        marking,
+        may_use: Sharing::All,
+        takeovers: connection.lock().moves(),
+    };
+    with_pool(server, |all| all.push(pooled));
+    let stream = connection.open();
+    tokio::spawn(Driver::new(connection, Arc::clone(server)).run());
+    stream
+}
+
+/// Starts HTTP/2 on a new connection, adds it to the pool and opens a stream for `exchange`.
+#[cold]
+pub(crate) fn begin(server: &Arc<Server>, io: Io, exchange: &Exchange, reuse: HttpReuse) -> Stream {
+    let connection = Shared::to_server(server.way.speech.limits, io);
+    let number = exchange.session.number;
+    let pooled = Pooled {
+        connection: connection.clone(),
+        server: Arc::clone(server),
+        to: server.reach(exchange.dst()),
+        reuse_key: reuse_key(server, exchange).into(),
+        marking: exchange.server_marking,
+        may_use: match reuse {
+            _ if connection_auth::has_credentials(&exchange.request) => Sharing::Authenticated(number),
+            HttpReuse::Never => Sharing::Private(number),
+            HttpReuse::Safe | HttpReuse::Aggressive => Sharing::Unproven(number),
+            HttpReuse::Always => Sharing::All,
+        },
+        takeovers: 0,
+    };
+    // If no stream can be opened on the new connection, return a dummy stream that never receives data.
+    let stream = connection.open().unwrap_or_else(|| connection.stream(usize::MAX));
+    if pooled.may_use == Sharing::All {
+        pooled.offer();
+    }
+    with_pool(server, |all| all.push(pooled));
+    tokio::spawn(Driver::new(connection, Arc::clone(server)).run());
+    stream
+}
+
+/// Records that a response completed on `stream`, so that `http-reuse` may share the connection with other
+/// clients. `bound` prevents this sharing. It is set for connection-based authentication, such as NTLM.
+pub(crate) fn mark_proven(server: &Server, stream: &Stream, bound: bool) {
+    if server.connects_itself() {
+        if bound {
+            server.arrivals.remove(stream.shared());
+            stream.shared().lock().leave();
+        }
+        return;
+    }
+    with_pool(server, |pooled| {
+        let Some(pooled) = pooled.iter_mut().find(|pooled| pooled.connection.is(stream.shared())) else {
+            return;
+        };
+        pooled.may_use = match pooled.may_use {
+            Sharing::Unproven(number) | Sharing::Private(number) if bound => Sharing::Authenticated(number),
+            Sharing::Unproven(_) => {
+                pooled.offer();
+                Sharing::All
+            }
+            Sharing::All if bound => {
+                pooled.connection.lock().leave();
+                Sharing::All
+            }
+            other => other,
+        };
+    });
+}
+
+/// Returns whether NTLM or Negotiate may have authenticated the connection of `stream` in an earlier exchange.
+pub(crate) fn is_authenticated(server: &Server, stream: &Stream) -> bool {
+    let is_match = |pooled: &Pooled| {
+        matches!(pooled.may_use, Sharing::Authenticated(_)) && pooled.connection.is(stream.shared())
+    };
+    stream.carrier().is_none() && with_pool(server, |pooled| pooled.iter().any(is_match))
+}
+
+/// Clears this thread's pool of HTTP/2 connections.
+#[doc(hidden)]
+pub fn clear() {
+    POOL.take();
+}
+
+/// Task that performs the I/O of one connection.
+struct Driver {
+    wire: H2Io,
+    server: Arc<Server>,
+    deadline: Deadline,
+    /// Time since which the connection has been idle.
+    idle: Option<Instant>,
+    ping: Option<Box<IdlePing>>,
+    /// Value of the connection's takeover counter when this task started. If the counter has increased since,
+    /// another thread has taken the connection over.
+    takeovers: u32,
+}
+
+impl Driver {
+    fn new(connection: Shared, server: Arc<Server>) -> Self {
+        let takeovers = connection.lock().moves();
+        let ping = server.way.idle_ping.map(IdlePing::new);
+        Self {
+            wire: H2Io::new(connection),
+            server,
+            deadline: Deadline::default(),
+            idle: None,
+            ping,
+            takeovers,
+        }
+    }
+
+    async fn run(mut self) {
+        poll_fn(|cx| {
+            let polled = self.poll(cx);
+            if polled.is_pending() {
+                self.wire.connection.lock().report(self.server.counters.mine().protocols(), false);
+            }
+            polled
+        })
+        .await;
+    }
+
+    /// Drives the connection. Returns `Ready` when it must be closed.
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        {
+            let mut connection = self.wire.connection.lock();
+            if connection.moves() != self.takeovers {
+                return Poll::Ready(());
+            }
+            connection.drive(cx.waker());
+        }
+        loop {
+            let is_written = self.wire.poll_flush(cx).is_ready();
+            let connection = self.wire.connection.lock();
+            if connection.is_over() && is_written {
+                return Poll::Ready(());
+            }
+            let (is_flooded, is_idle) = (connection.is_flooded(), connection.is_idle());
+            drop(connection);
+            if self.update_idle(is_idle) {
+                continue;
+            }
+            if is_flooded {
+                return Poll::Pending;
+            }
+            if !ready!(self.poll_receive(cx)) {
+                return Poll::Ready(());
+            }
+        }
+    }
+
+    /// Updates the idle count and timer. Returns `true` if the connection became idle and is being
+    /// closed instead of pooled.
+    fn update_idle(&mut self, is_idle: bool) -> bool {
+        if is_idle == self.idle.is_some() {
+            return false;
+        }
+        if !is_idle {
+            self.idle = None;
+            self.server.idle.fetch_sub(1, Relaxed);
+            self.deadline.set(None);
+            return false;
+        }
+        let config = &self.server.config;
+        let others = self.server.idle.fetch_add(1, Relaxed);
+        let max_idle = config.pool_max_conn.and_then(|max_idle| u32::try_from(max_idle).ok());
+        let now = Instant::now();
+        self.idle = Some(now);
+        self.wire.shrink();
+        let delay = config.pool_purge_delay.unwrap_or(PURGE_DELAY);
+        self.deadline.after(now, Some(delay));
+        let mut connection = self.wire.connection.lock();
+        // A `pool-purge-delay` of zero disables pooling.
+        let is_wanted = connection.room() > 0
+            && !delay.is_zero()
+            // Other threads could not close this connection to make room for a new one.
+            && !self.server.way.has_strict_maxconn
+            && max_idle.is_none_or(|max_idle| others < max_idle)
+            && !self.server.retired.load(Relaxed);
+        if !is_wanted {
+            connection.leave();
+        }
+        !is_wanted
+    }
+
+    /// Reads more frames and enforces the idle timeout. Returns `false` when the connection has
+    /// ended.
+    fn poll_receive(&mut self, cx: &mut Context<'_>) -> Poll<bool> {
+        let received = self.wire.poll_receive(cx);
+        if let (Poll::Pending, Some(ping)) = (received, &mut self.ping) {
+            match ping.poll(cx, &self.wire.connection) {
+                Liveness::Waiting => {}
+                liveness => return Poll::Ready(liveness == Liveness::Pinged),
+            }
+        }
+        if received.is_pending() && self.idle.is_some() && self.deadline.poll(cx) {
+            let mut connection = self.wire.connection.lock();
+            // The idle timeout has expired, so queue a GOAWAY frame. If an earlier GOAWAY is still waiting to
+            // be sent, give up and close the connection.
+            let was_closing = connection.is_left();
+            connection.leave();
+            return Poll::Ready(!was_closing);
+        }
+        received
+    }
+}
+
+impl Drop for Driver {
+    fn drop(&mut self) {
+        if self.idle.is_some() {
+            self.server.idle.fetch_sub(1, Relaxed);
+        }
+        let mut connection = self.wire.connection.lock();
+        let is_taken = connection.moves() != self.takeovers;
+        if is_taken {
+            // Another thread has taken over the connection. Wake that thread's task, because the socket's
+            // read waker may still point to the task that is ending here.
+            connection.stir();
+        } else {
+            // The first call counts a connection that ended before its task ever waited.
+            for is_closed in [false, true] {
+                connection.report(self.server.counters.mine().protocols(), is_closed);
+            }
+            connection.lose();
+        }
+        drop(connection);
+        // Ignore an access error: the thread-local pool may already have been destroyed if the thread is
+        // exiting.
+        let _ = POOL.try_with(|pooled| {
+            if let Some(pooled) = pooled.borrow_mut().get_mut(self.server.uid) {
+                pooled.retain(|pooled| {
+                    !pooled.connection.is(&self.wire.connection) || pooled.takeovers != self.takeovers
+                });
+            }
+        });
+        if !is_taken {
+            self.server.offers.all().retain(|offer| !offer.connection.is(&self.wire.connection));
+        }
+    }
+}
+
+/// Prepares the new server connection `io` for `exchange`. For HTTP/2, starts the protocol and returns a
+/// stream. Otherwise returns the connection itself.
+#[inline]
+pub(crate) fn into_link(server: &Arc<Server>, io: Io, exchange: &Exchange, reuse: HttpReuse) -> Link {
+    if let Some(gateway) = &server.way.speech.gateway {
+        Link::Stream(Stream::carried_by(Arc::clone(gateway).open(io, server, Some(exchange))))
+    } else if server.way.speech.is_h2(&io, exchange) {
+        Link::Stream(begin(server, io, exchange, reuse))
+    } else {
+        Link::Own(io)
+    }
+}
