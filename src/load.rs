@@ -8,6 +8,7 @@ use crate::process::limits::{self, Limits};
 use crate::process::{Identity, affinity, scheduling};
 use crate::{sys, version};
 use haproxy_cfg_parser::model::{Address, Cluster, ClusterOptions, Config, Host};
+use haproxy_cfg_parser::setting;
 use haproxy_cfg_parser::{self as parser, Diagnostic, Severity, SystemWorld, World};
 use lb_core::compile::{self, Plan};
 use lb_core::resolve;
@@ -241,7 +242,7 @@ pub(crate) fn compile(
     let threads = if matches!(options.action, Action::Check) { 1 } else { threads };
     let world = &Decrypting::new(
         world,
-        config.global.arguments("ssl-passphrase-cmd").next_back().unwrap_or_default(),
+        config.global.all(setting::SSL_PASSPHRASE_CMD).next_back().unwrap_or_default(),
     );
     let compiled =
         compile::compile(&config, &compile::Options { threads, maxconn, world, previous, held: &held });
@@ -369,7 +370,7 @@ fn apply_overrides(config: &mut Config, options: &Options) {
         config.global.dns_families = vec!["ipv4".to_owned()];
     }
     if options.disabled.contains(&"REUSEPORT") {
-        config.global.lines.push(("noreuseport", Vec::new()));
+        config.global.lines.push((setting::NOREUSEPORT.name, Vec::new()));
     }
     config.global.nosplice |= options.disabled.contains(&"SPLICE");
     config.global.insecure_fork |= options.allows_fork;

@@ -33,6 +33,8 @@ mod rebased;
 mod render;
 mod rule;
 mod section;
+#[doc(hidden)]
+pub mod setting;
 mod source;
 mod suggest;
 pub mod tables;

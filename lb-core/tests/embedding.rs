@@ -50,9 +50,9 @@ fn free_address() -> SocketAddr {
     lb_harness::loopback::free_port().unwrap()
 }
 
-fn start(address: SocketAddr, thread_start: fn(usize)) -> Engine {
+fn start(address: SocketAddr, global: &str, thread_start: fn(usize)) -> Engine {
     let plan = Arc::new(plan(&format!(
-        "frontend f\n mode http\n timeout client 5s\n bind {address}\n http-request return status 200 content-type text/plain string hello\n"
+        "global\n {global}\nfrontend f\n mode http\n timeout client 5s\n bind {address}\n http-request return status 200 content-type text/plain string hello\n"
     )));
     process::set_facts(Facts {
         pid: std::process::id(),
@@ -78,7 +78,7 @@ fn start(address: SocketAddr, thread_start: fn(usize)) -> Engine {
 
 #[test]
 fn failure_of_one_traffic_thread_stops_the_engine() {
-    let engine = start(free_address(), |index| assert_ne!(index, 1, "simulated failure"));
+    let engine = start(free_address(), "", |index| assert_ne!(index, 1, "simulated failure"));
     engine.wait();
     assert!(engine.is_finished());
 }
@@ -86,7 +86,7 @@ fn failure_of_one_traffic_thread_stops_the_engine() {
 #[test]
 fn embedded_engine_serves_a_configuration() {
     let address = free_address();
-    let engine = start(address, |_| ());
+    let engine = start(address, "", |_| ());
     let mut client = TcpStream::connect(address).unwrap();
     client.write_all(b"GET / HTTP/1.1\r\nhost: a.test\r\nconnection: close\r\n\r\n").unwrap();
     let mut answer = String::new();
@@ -117,4 +117,23 @@ fn public_api_paths_are_stable() {
     assert_eq!((request.method, request.path()), (Method::Get, &b"/a"[..]));
     assert_eq!(request.headers.last_of(HeaderId::Host), Some(&b"b"[..]));
     let _ = supports;
+}
+
+#[test]
+fn two_engines_keep_their_own_settings() {
+    let engines = [("h1-accept-payload-with-any-method", " 200 "), ("", " 413 ")].map(|(global, status)| {
+        let address = free_address();
+        (start(address, global, |_| ()), address, status)
+    });
+    for (_, address, status) in &engines {
+        let mut client = TcpStream::connect(address).unwrap();
+        client.write_all(b"GET / HTTP/1.0\r\ncontent-length: 1\r\n\r\nx").unwrap();
+        let mut line = [0; 13];
+        client.read_exact(&mut line).unwrap();
+        assert_eq!(String::from_utf8_lossy(&line[8..]), *status);
+    }
+    for (engine, ..) in engines {
+        engine.stop();
+        engine.wait();
+    }
 }

@@ -1,6 +1,7 @@
 //! CPU affinity of the traffic threads (`cpu-set` and `cpu-map`, HAProxy manual section 3.1).
 
 use haproxy_cfg_parser::model::{CpuMap, Global};
+use haproxy_cfg_parser::setting;
 use nix::sched::{CpuSet, sched_getaffinity, sched_setaffinity};
 use nix::unistd::Pid;
 
@@ -15,13 +16,13 @@ pub(crate) fn usable_cpus() -> usize {
 
 /// Restricts the process to the CPUs that the `cpu-set` lines leave.
 pub(crate) fn restrict(global: &Global) -> Result<(), String> {
-    let mut words = global.arguments("cpu-set").flatten().peekable();
+    let mut words = global.all(setting::CPU_SET).flatten().peekable();
     if words.peek().is_none() {
         return Ok(());
     }
     let failed = |error: nix::Error| format!("config : 'cpu-set' leaves no usable CPU ({}).", error.desc());
     let inherited = sched_getaffinity(Pid::from_raw(0)).map_err(failed)?;
-    let is_reset = global.arguments("cpu-set").flatten().any(|word| word == "reset");
+    let is_reset = global.all(setting::CPU_SET).flatten().any(|word| word == "reset");
     let mut cpus: Vec<usize> =
         (0..CpuSet::count()).filter(|cpu| is_reset || inherited.is_set(*cpu) == Ok(true)).collect();
     while let Some(word) = words.next() {

@@ -4,19 +4,20 @@ use super::helpers::VipReload;
 use super::limits;
 use crate::cluster;
 use haproxy_cfg_parser::model::{Cluster, ClusterOptions, Config, CpuMap, Global, Holding};
+use haproxy_cfg_parser::setting::{self, Key};
 use nix::net::if_::if_nametoindex;
 use std::collections::BTreeSet;
 
 /// `global` keywords that are compared by their arguments.
-const KEYWORDS: [&str; 8] = [
-    "cluster-secret",
-    "cpu-set",
-    "insecure-setuid-wanted",
-    "noreuseport",
-    "set-dumpable",
-    "setcap",
-    "thread-hard-limit",
-    "tune.renice.runtime",
+const KEYWORDS: [Key<Global, setting::Flag>; 8] = [
+    setting::CLUSTER_SECRET.flag(),
+    setting::CPU_SET.flag(),
+    setting::INSECURE_SETUID_WANTED.flag(),
+    setting::NOREUSEPORT.flag(),
+    setting::SET_DUMPABLE.flag(),
+    setting::SETCAP.flag(),
+    setting::THREAD_HARD_LIMIT.flag(),
+    setting::RENICE_RUNTIME.flag(),
 ];
 
 /// Prefixes of the environment variables that libraries read.
@@ -59,7 +60,7 @@ impl FixedSettings {
             ("localpeer", self.cluster.is_some() && old.localpeer != new.localpeer),
             ("setenv", self.changes_process_environment(config)),
         ];
-        let untyped = KEYWORDS.map(|name| (name, !old.arguments(name).eq(new.arguments(name))));
+        let untyped = KEYWORDS.map(|key| (key.name, !old.all(key).eq(new.all(key))));
         let mut changes = clauses(typed.into_iter().chain(untyped));
         if !self.changes_only_vips(config) && !self.is_incompatible_with_peers(config) {
             changes.extend(self.cluster_changes(config));
@@ -135,7 +136,7 @@ impl FixedSettings {
         let has_scripts = |cluster: &Cluster| cluster.notify.is_some() || !cluster.scripts.is_empty();
         let runs_foreign_code = !config.modules.lua.is_empty()
             || config.global.external_check == Some(true)
-            || config.global.setting("ssl-passphrase-cmd").is_some()
+            || config.global.has(setting::SSL_PASSPHRASE_CMD)
             || !config.cluster_options.state_scripts.is_empty()
             || config.cluster.as_ref().is_some_and(has_scripts);
         let (old, new) = (&self.environment, &config.environment);

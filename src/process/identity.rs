@@ -3,6 +3,7 @@
 
 use super::invocation::{FileId, file_id};
 use haproxy_cfg_parser::model::{Class, Config, Global};
+use haproxy_cfg_parser::setting;
 use haproxy_cfg_parser::{Diagnostic, Severity};
 use nix::sys::prctl;
 use nix::sys::resource::{RLIM_INFINITY, Resource, getrlimit, setrlimit};
@@ -70,7 +71,7 @@ impl Identity {
     /// # Errors
     /// Returns HAProxy's message for the step that failed. The process must then exit.
     pub(crate) fn assume(&self, global: &Global, warn: impl Fn(&str)) -> Result<(), String> {
-        let is_dumpable = global.setting("set-dumpable").is_some_and(|value| value != "off");
+        let is_dumpable = global.get(setting::SET_DUMPABLE).unwrap_or(global.has(setting::SET_DUMPABLE));
         if is_dumpable && !allow_core_files() {
             warn("Failed to raise the maximum size of core files.");
         }
@@ -106,7 +107,7 @@ impl Identity {
         if is_dumpable && prctl::set_dumpable(true).is_err() {
             warn("Failed to set the dumpable flag, no core will be dumped.");
         }
-        if global.setting("insecure-setuid-wanted").is_none() {
+        if !global.has(setting::INSECURE_SETUID_WANTED) {
             prctl::set_no_new_privs().map_err(|error| format!("Cannot set no_new_privs: {error}."))?;
         }
         Ok(())

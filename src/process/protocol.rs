@@ -5,6 +5,7 @@
 
 use super::programs::ProgramSettings;
 use crate::load::{Loaded, SavedFile};
+use haproxy_cfg_parser::setting;
 use lb_core::admin::Level;
 use serde::{Deserialize, Serialize};
 
@@ -97,7 +98,7 @@ impl MasterSettings {
             environment: config.environment.clone(),
             pidfile: global.pidfile.clone(),
             no_exit_on_failure: global.master_worker.as_ref().is_some_and(|mode| mode.no_exit_on_failure),
-            max_reloads: global.setting("mworker-max-reloads").and_then(|count| count.parse().ok()),
+            max_reloads: global.get(setting::MWORKER_MAX_RELOADS),
             cluster_sources: loaded.cluster_sources.clone(),
         }
     }

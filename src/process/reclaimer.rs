@@ -2,6 +2,7 @@
 
 use crate::sys;
 use haproxy_cfg_parser::model::Config;
+use haproxy_cfg_parser::setting;
 use lb_core::engine::{Engine, Yielding};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
@@ -62,7 +63,7 @@ pub(super) fn free(loaded: crate::load::Loaded) {
 }
 
 fn trims_memory(config: &Config) -> bool {
-    config.global.setting("no-memory-trimming").is_none()
+    !config.global.has(setting::NO_MEMORY_TRIMMING)
 }
 
 /// Returns freed memory to the kernel, unless the configuration has `no-memory-trimming`.

@@ -4,6 +4,7 @@ use super::affinity;
 use crate::message::Messages;
 use crate::sys;
 use haproxy_cfg_parser::model::Global;
+use haproxy_cfg_parser::setting;
 use std::sync::OnceLock;
 
 /// The nice value with which the process was started, if `tune.renice.startup` has changed it.
@@ -12,7 +13,7 @@ static ORIGINAL_NICE: OnceLock<i32> = OnceLock::new();
 /// Returns `nbthread` or else the number of usable CPUs, limited by `thread-hard-limit`.
 pub(crate) fn thread_count(global: &Global, messages: &Messages) -> usize {
     let wanted = global.nbthread.map_or_else(affinity::usable_cpus, |count| count as usize);
-    let limit = global.size("thread-hard-limit").map_or(wanted, |limit| limit as usize);
+    let limit = global.nonzero(setting::THREAD_HARD_LIMIT).map_or(wanted, |limit| limit as usize);
     if global.nbthread.is_some() && wanted > limit {
         messages.warning(&format!(
             "config : nbthread forced to a higher value ({wanted}) than the configured thread-hard-limit ({limit}), \
@@ -24,7 +25,7 @@ pub(crate) fn thread_count(global: &Global, messages: &Messages) -> usize {
 
 /// Applies `tune.renice.startup`, before the configuration is compiled.
 pub(crate) fn renice_for_startup(global: &Global, messages: &Messages) {
-    if let Some(nice) = configured(global, "tune.renice.startup") {
+    if let Some(nice) = global.get(setting::RENICE_STARTUP) {
         ORIGINAL_NICE.get_or_init(sys::nice);
         renice(nice, messages);
     }
@@ -32,7 +33,7 @@ pub(crate) fn renice_for_startup(global: &Global, messages: &Messages) {
 
 /// Applies `tune.renice.runtime`, or undoes `tune.renice.startup`. Threads that start later inherit the value.
 pub(super) fn renice_for_runtime(global: &Global, messages: &Messages) {
-    if let Some(nice) = configured(global, "tune.renice.runtime").or(ORIGINAL_NICE.get().copied()) {
+    if let Some(nice) = global.get(setting::RENICE_RUNTIME).or(ORIGINAL_NICE.get().copied()) {
         renice(nice, messages);
     }
 }
@@ -42,10 +43,6 @@ pub(super) fn undo_startup_renice(messages: &Messages) {
     if let Some(nice) = ORIGINAL_NICE.get() {
         renice(*nice, messages);
     }
-}
-
-fn configured(global: &Global, keyword: &str) -> Option<i32> {
-    global.setting(keyword)?.parse().ok()
 }
 
 fn renice(nice: i32, messages: &Messages) {

@@ -114,30 +114,6 @@ pub struct Global {
 }
 
 impl Global {
-    /// Returns the arguments of each `keyword` line, in order.
-    #[doc(hidden)]
-    pub fn arguments<'a>(&'a self, keyword: &str) -> impl DoubleEndedIterator<Item = &'a [String]> {
-        self.lines.iter().filter(move |(name, _)| *name == keyword).map(|(_, args)| &args[..])
-    }
-
-    /// Returns the first argument of the last `keyword` line, or `""` if that line has none.
-    #[doc(hidden)]
-    pub fn setting(&self, keyword: &str) -> Option<&str> {
-        Some(self.arguments(keyword).next_back()?.first().map_or("", String::as_str))
-    }
-
-    /// Returns whether `no-quic` or `tune.quic.listen off` disables the QUIC listeners.
-    #[doc(hidden)]
-    pub fn disables_quic(&self) -> bool {
-        self.setting("no-quic").is_some() || self.setting("tune.quic.listen") == Some("off")
-    }
-
-    /// Returns whether a `setcap` line lists the capability `name`.
-    #[doc(hidden)]
-    pub fn keeps_capability(&self, name: &str) -> bool {
-        self.arguments("setcap").flatten().flat_map(|list| list.split(',')).any(|kept| kept == name)
-    }
-
     /// Returns the base directory for relative paths on the line at `place`.
     #[doc(hidden)]
     pub fn default_directory(&self, place: &Place) -> &std::path::Path {

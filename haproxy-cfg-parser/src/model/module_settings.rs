@@ -107,13 +107,6 @@ pub struct CompressionLimits {
 pub type LineConditions = HashMap<Place, Condition>;
 
 impl Proxy {
-    /// Returns the first argument and the location of the last `keyword` line in [`Self::others`].
-    #[doc(hidden)]
-    pub fn setting(&self, keyword: &str) -> Option<(&str, &Place)> {
-        let (_, args, place) = self.others.iter().rfind(|(name, ..)| *name == keyword)?;
-        Some((args.first().map_or("", String::as_str), place))
-    }
-
     /// Returns whether the health checks use UDP (`option udp-check`).
     #[doc(hidden)]
     pub fn checks_over_udp(&self) -> bool {
@@ -152,12 +145,6 @@ impl ServerLine {
             _ => None,
         }
     }
-
-    /// Returns the first argument of the last `keyword` option in [`Self::others`], or `""` for a flag.
-    #[doc(hidden)]
-    pub fn setting(&self, keyword: &str) -> Option<&str> {
-        last_argument(&self.others, keyword)
-    }
 }
 
 impl super::Address {
@@ -169,33 +156,6 @@ impl super::Address {
             _ => 1,
         }
     }
-}
-
-impl super::BindOptions {
-    /// Returns whether `address` is a TCP port range so large that a socket per port and thread could exhaust the
-    /// file descriptors.
-    #[doc(hidden)]
-    pub fn has_one_socket_per_port(&self, address: &super::Address) -> bool {
-        const MAX_SHARED_PORTS: u64 = 256;
-        address.port_count() > MAX_SHARED_PORTS && self.setting("dgram").is_none()
-    }
-
-    /// Returns whether the line's addresses are `quic4@` or `quic6@`.
-    #[doc(hidden)]
-    pub fn is_quic(&self) -> bool {
-        self.setting("dgram") == Some("quic")
-    }
-
-    /// Returns the first argument of the last `keyword` option in [`Self::others`], or `""` for a flag.
-    #[doc(hidden)]
-    pub fn setting(&self, keyword: &str) -> Option<&str> {
-        last_argument(&self.others, keyword)
-    }
-}
-
-fn last_argument<'a>(options: &'a [(&'static str, Vec<String>)], keyword: &str) -> Option<&'a str> {
-    let (_, args) = options.iter().rfind(|(name, _)| *name == keyword)?;
-    Some(args.first().map_or("", String::as_str))
 }
 
 impl LogForward {
@@ -223,17 +183,5 @@ impl LogForward {
         };
         proxy.timeouts.client = self.client;
         proxy
-    }
-}
-
-impl super::Config {
-    /// Returns the section that defines the health check of `server`: its `healthcheck`, or else `backend`. Returns
-    /// `None` if the named section does not exist.
-    #[doc(hidden)]
-    pub fn check_section<'a>(&'a self, server: &ServerLine, backend: &'a Proxy) -> Option<&'a Proxy> {
-        match server.setting("healthcheck") {
-            Some(name) => self.healthchecks.iter().find(|section| section.name == name),
-            None => Some(backend),
-        }
     }
 }

@@ -54,14 +54,6 @@ pub fn parse_size(text: &str) -> Option<u64> {
     size(text).ok()
 }
 
-impl crate::model::Global {
-    /// Returns the argument of `keyword` as a size or count, unless it is zero.
-    #[doc(hidden)]
-    pub fn size(&self, keyword: &str) -> Option<u64> {
-        parse_size(self.setting(keyword)?).filter(|size| *size > 0)
-    }
-}
-
 impl crate::model::ServerLine {
     /// Returns whether the address selects a datagram socket, as `udp@` does.
     #[doc(hidden)]

@@ -16,7 +16,6 @@ use base64::engine::general_purpose::STANDARD;
 use haproxy_cfg_parser::fingerprint::fingerprint;
 use haproxy_cfg_parser::model::Scope;
 use lb_tls::Seeds;
-use lb_wire::tuning::{self, COMPRESSION_RATE};
 use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -85,10 +84,7 @@ impl State {
         };
         Self {
             settings: Snapshot::of(plan, |_| true),
-            compression_rate: Tunable {
-                configured: COMPRESSION_RATE.configured(),
-                current: COMPRESSION_RATE.get().unwrap_or(0),
-            },
+            compression_rate: Tunable::of_compression(plan),
             discoveries: plan.backends.load().iter().map(discoveries).collect(),
             lists: plan.keyed_lists().map(|(key, list)| ListRecord::of(key, list)).collect(),
             assignments: plan.variables.config_hash,
@@ -129,7 +125,7 @@ impl State {
 
     /// Prepares a newly compiled plan with this state. [`crate::compile::activate`] must follow.
     pub fn restore(mut self, plan: &Plan) {
-        tuning::apply(&plan.config.global);
+        plan.tuning.install();
         if keeps_changes(&plan.config) {
             self.restore_variables(plan);
             let lists = self.lists.iter().map(|list| {
@@ -142,7 +138,7 @@ impl State {
                 list.inherit(Versions::from_entries(record.current, record.next, &record.entries))
             });
         }
-        COMPRESSION_RATE.set(self.compression_rate.resolve(COMPRESSION_RATE.configured(), plan, None));
+        self.compression_rate.restore_compression(plan);
         self.settings.restore(plan);
         for backend in plan.backends.load().iter() {
             // This includes the servers without a predecessor, which a stored command may delete.

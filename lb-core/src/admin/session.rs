@@ -144,7 +144,7 @@ impl Session<'_> {
             // Process every complete line in the buffer before reading again.
             while let Some(input) = self.next(&buffer) {
                 // One read can both exceed `tune.cli.max-payload-size` and complete the payload.
-                if lb_wire::tuning::CLI_MAX_PAYLOAD.is_set()
+                if lb_wire::tuning::current().cli_max_payload.is_some()
                     && input.consumed > self.context.max_line()
                     && let Some(text) = self.oversize_error(&buffer[..input.consumed])
                 {
@@ -230,7 +230,7 @@ impl Session<'_> {
         let words = line::commands(said).pop().map(line::words).unwrap_or_default();
         let text = match self.context.extension.command(&words).filter(|command| command.writes) {
             None if !said.is_empty()
-                && buffer.len() <= text.len() + lb_wire::tuning::CLI_MAX_PAYLOAD.size_or(0) =>
+                && buffer.len() <= text.len() + lb_wire::tuning::current().cli_max_payload.unwrap_or(0) =>
             {
                 return None;
             }

@@ -172,6 +172,7 @@ impl ControlThread {
                 watched = Some(plan.generation);
                 self.spawn_listener_probes(&plan);
             }
+            plan.tuning.install();
             crate::http_client::configure(&plan.http_client);
             sections.serve(&plan);
             outlets.serve(&plan);

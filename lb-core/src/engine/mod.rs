@@ -117,7 +117,6 @@ impl Engine {
     pub fn start(plan: Arc<Plan>, sockets: Sockets, hooks: Hooks) -> io::Result<Self> {
         let threads = plan.threads;
         let Hooks { thread_start, authority, process, probes, admin_timeout: timeout, extension } = hooks;
-        lb_wire::tuning::apply(&plan.config.global);
         crate::process::live().stopping.store(false, std::sync::atomic::Ordering::Relaxed);
         let bufsize = plan.bufsize;
         let plan = Arc::new(ArcSwap::new(plan));
@@ -236,7 +235,6 @@ impl Engine {
         for (slot, set) in shared.sockets.iter().zip(sets) {
             slot.lock().unwrap_or_else(PoisonError::into_inner).extend(set);
         }
-        lb_wire::tuning::apply(&plan.config.global);
         let previous = shared.stage.replace(&plan, |previous, plan| {
             compile::prepare(previous, plan, &|plan| shared.admin.authority.prepare(plan));
         });

@@ -135,56 +135,56 @@ async fn event_loop(index: usize, shared: &Arc<Shared>, acceptors: &mut Acceptor
         let mut entrances = shared.plan.load().frontend_changes.subscribe();
         let permits = shared.plan.load().permits.clone();
         tokio::select! {
-            changed = phases.changed() => match changed {
-                Ok(()) => {
-                    set_phase(*phases.borrow_and_update());
-                    let has_successor = thread::is_superseded() || process::live().handed_over.load(Ordering::Relaxed);
-                    if phase() >= Phase::Draining && has_successor {
-                        acceptors.leave_admin();
+                    changed = phases.changed() => match changed {
+                        Ok(()) => {
+                            set_phase(*phases.borrow_and_update());
+                            let has_successor = thread::is_superseded() || process::live().handed_over.load(Ordering::Relaxed);
+                            if phase() >= Phase::Draining && has_successor {
+                                acceptors.leave_admin();
+                            }
+                        }
+                        Err(_) => return,
+                    },
+                    changed = reloads.changed() => match changed {
+                        Ok(()) => {
+                            shared.plan.load().tuning.install();
+        take_sockets(index, shared, acceptors); end_before(shared.min_generation.load(Ordering::Acquire));
+                            if let Some(plan) = current::plan()
+                                && let Some(after) = plan.hard_stop_after
+                            {
+                                hard_stops.push_back((tokio::time::Instant::now() + after, plan.generation));
+                            }
+                            wake_all();
+                        }
+                        Err(_) => return,
+                    },
+                    Some(generation) = async {
+                        let (at, generation) = end?;
+                        tokio::time::sleep_until(at).await;
+                        Some(generation)
+                    } => {
+                        hard_stops.pop_front();
+                        end_before(generation);
                     }
-                }
-                Err(_) => return,
-            },
-            changed = reloads.changed() => match changed {
-                Ok(()) => {
-                    take_sockets(index, shared, acceptors);
-                    end_before(shared.min_generation.load(Ordering::Acquire));
-                    if let Some(plan) = current::plan()
-                        && let Some(after) = plan.hard_stop_after
-                    {
-                        hard_stops.push_back((tokio::time::Instant::now() + after, plan.generation));
+                    Ok(()) = entrances.changed() => wake_all(),
+                    turned = permits.terms_changed(&tenures) => {
+                        tenures = turned;
+                        wake_all();
                     }
-                    wake_all();
+                    Some(errand) = async { errands.as_mut()?.recv().await } => errand(),
+                    Some(visitor) = async { visitors.as_mut()?.recv().await } => {
+                        listen::serve_forwarded(visitor, &shared.admin);
+                    }
+                    _ = tick.tick() => {
+                        beat.update(&shared.plan.load());
+                        // A replaced worker's idle connections would occupy servers that the new worker needs.
+                        pool::purge(Instant::now() + Duration::from_secs(86_400) * u32::from(thread::is_superseded()));
+                        work::trim();
+                        tcp::trim();
+                        process::trimming::trim_if_due();
+                    }
+                    () = wait_while(is_needed), if phase() == Phase::Draining => return,
                 }
-                Err(_) => return,
-            },
-            Some(generation) = async {
-                let (at, generation) = end?;
-                tokio::time::sleep_until(at).await;
-                Some(generation)
-            } => {
-                hard_stops.pop_front();
-                end_before(generation);
-            }
-            Ok(()) = entrances.changed() => wake_all(),
-            turned = permits.terms_changed(&tenures) => {
-                tenures = turned;
-                wake_all();
-            }
-            Some(errand) = async { errands.as_mut()?.recv().await } => errand(),
-            Some(visitor) = async { visitors.as_mut()?.recv().await } => {
-                listen::serve_forwarded(visitor, &shared.admin);
-            }
-            _ = tick.tick() => {
-                beat.update(&shared.plan.load());
-                // A replaced worker's idle connections would occupy servers that the new worker needs.
-                pool::purge(Instant::now() + Duration::from_secs(86_400) * u32::from(thread::is_superseded()));
-                work::trim();
-                tcp::trim();
-                process::trimming::trim_if_due();
-            }
-            () = wait_while(is_needed), if phase() == Phase::Draining => return,
-        }
         if phase() == Phase::Stopped {
             return hard_stop().await;
         }

@@ -345,7 +345,8 @@ fn start_session(listener: &mut Arc<Listener>, io: Io, source: Option<SocketAddr
         io.abandon();
         return false;
     }
-    if source.is_some_and(|source| source.port() < 1024) && lb_wire::tuning::REJECTS_PRIVILEGED_PORTS.is_set()
+    if source.is_some_and(|source| source.port() < 1024)
+        && lb_wire::tuning::current().rejects_privileged_ports
     {
         io.abandon();
         return false;

@@ -6,6 +6,7 @@ use crate::net::SocketOptions;
 use crate::proxy::Listener;
 use crate::sys::set_tcp_option;
 use haproxy_cfg_parser::model::Address;
+use haproxy_cfg_parser::setting;
 use socket2::{Domain, Socket, Type};
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
@@ -18,7 +19,7 @@ pub(super) fn names(spec: &BindSpec) -> String {
     let (options, socket) = (&spec.options, &spec.socket);
     let all = [
         ("mss", options.mss.is_some()),
-        ("tcp-ss", options.setting("tcp-ss").is_some()),
+        ("tcp-ss", options.has(setting::TCP_SS)),
         ("tcp-ut", options.tcp_user_timeout.is_some()),
         ("defer-accept", options.defer_accept),
         ("tfo", options.tfo),

@@ -8,6 +8,7 @@ use super::{inventory, options};
 use crate::compile::{BindSpec, Plan};
 use crate::proxy::Listener;
 use haproxy_cfg_parser::model::Address;
+use haproxy_cfg_parser::setting;
 use std::collections::HashMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
@@ -75,7 +76,7 @@ fn key(spec: &BindSpec) -> String {
     let (level, peers) = (spec.listener.level.is_some(), spec.listener.peers.is_some());
     // A worker cannot change these options on a bound socket, so changing one replaces the socket.
     let mut socket = DefaultHasher::new();
-    options.setting("dgram").hash(&mut socket);
+    options.get(setting::DGRAM).map(setting::Datagrams::word).hash(&mut socket);
     if matches!(spec.address, Address::Inet { .. }) {
         (&spec.socket.namespace, spec.socket.is_multipath, &spec.socket.congestion).hash(&mut socket);
         (options.transparent, spec.listener.permit.is_some()).hash(&mut socket);

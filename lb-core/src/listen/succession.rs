@@ -19,6 +19,7 @@ use crate::compile::{BindSpec, Plan};
 use crate::net::{is_dual_stack_by_default, marked_name};
 use crate::sys::descriptors::socket_inode;
 use haproxy_cfg_parser::model::Address;
+use haproxy_cfg_parser::setting;
 use lb_quic::succession::{self as quic, Link};
 use nix::sys::memfd::{MFdFlags, memfd_create};
 use socket2::Socket;
@@ -83,7 +84,11 @@ fn identity(spec: &BindSpec, address: Option<SocketAddr>) -> String {
         }
         (_, None) => String::new(),
     };
-    format!("{} {}", spec.options.setting("dgram").unwrap_or("stream"), place.escape_default())
+    format!(
+        "{} {}",
+        spec.options.get(setting::DGRAM).map_or("stream", setting::Datagrams::word),
+        place.escape_default()
+    )
 }
 
 /// The sockets of the previous worker.

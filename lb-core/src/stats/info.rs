@@ -64,22 +64,22 @@ fn none(_: &Source<'_>) -> Value {
     Value::None
 }
 
-fn compression_limit(_: &Source<'_>) -> Value {
-    let kilobytes = lb_wire::tuning::COMPRESSION_RATE.get().unwrap_or(0);
+fn compression_limit(source: &Source<'_>) -> Value {
+    let kilobytes = source.plan.compression_rate.load(Relaxed);
     Value::U32(kilobytes.saturating_mul(1024).try_into().unwrap_or(u32::MAX))
 }
 
 /// Returns no value without `maxzlibmem`, like HAProxy's default build, which has no zlib.
-fn compression_memory(_: &Source<'_>) -> Value {
-    if lb_wire::tuning::COMPRESSION_MEGABYTES.is_set() {
+fn compression_memory(source: &Source<'_>) -> Value {
+    if source.plan.tuning.compression_megabytes.is_some() {
         sum(&live().compression_memory)
     } else {
         Value::None
     }
 }
 
-fn compression_memory_limit(_: &Source<'_>) -> Value {
-    let megabytes = lb_wire::tuning::COMPRESSION_MEGABYTES.get();
+fn compression_memory_limit(source: &Source<'_>) -> Value {
+    let megabytes = source.plan.tuning.compression_megabytes;
     megabytes.map_or(Value::None, |megabytes| Value::u32(megabytes.saturating_mul(1 << 20)))
 }
 

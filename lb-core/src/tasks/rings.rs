@@ -6,6 +6,7 @@ use crate::net::{Buffer, Deadline, Fail, Io};
 use crate::plan::Plan;
 use crate::server::{Server, ServerAddress};
 use haproxy_cfg_parser::model::Timeouts;
+use haproxy_cfg_parser::setting;
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -66,7 +67,7 @@ impl Feed {
             ring: Arc::clone(&queue.ring),
             offset: Arc::clone(&queue.offset),
             sni: server.config.constant_sni(),
-            is_octet_counted: server.config.setting("log-proto") == Some("octet-count"),
+            is_octet_counted: server.config.get(setting::LOG_PROTO) == Some(setting::LogProtocol::OctetCount),
             connect_timeout: timeouts.connect,
             server_timeout: timeouts.server,
         })

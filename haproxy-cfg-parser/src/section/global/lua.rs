@@ -4,11 +4,12 @@ use crate::Severity;
 use crate::context::{Args, Cx};
 use crate::model::LuaScript;
 use crate::section::proxy::companion::io_error_text;
+use crate::setting;
 
 /// Parses `lua-load` and `lua-load-per-thread`, checking that the file is readable.
 pub(crate) fn load(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     let (word, file) = (args.get(0), args.get(1));
-    if !cx.lua && cx.config.global.setting("tune.lua.bool-sample-conversion").is_none() && !file.is_empty() {
+    if !cx.lua && !cx.config.global.has(setting::LUA_BOOL_SAMPLE_CONVERSION) && !file.is_empty() {
         let text = "hlua: please set \"tune.lua.bool-sample-conversion\" tunable to either \"normal\" or \"pre-3.1-bug\" \
                     explicitly to avoid ambiguities. This must be set before any \"lua-load\" or \"lua-load-per-thread\" \
                     directive. Defaulting to \"pre-3.1-bug\".";
@@ -27,7 +28,7 @@ pub(crate) fn load(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
         file: file.to_owned(),
         args: args.owned(2),
         is_per_thread: word == "lua-load-per-thread",
-        prepended_paths: cx.config.global.arguments("lua-prepend-path").count(),
+        prepended_paths: cx.config.global.all(setting::LUA_PREPEND_PATH).count(),
     });
 }
 
@@ -70,7 +71,7 @@ pub(crate) fn timeout(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
 pub(crate) fn libraries(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     const LIBRARIES: [&str; 8] = ["table", "io", "os", "string", "math", "utf8", "package", "debug"];
     let list = args.get(1);
-    if cx.lua || cx.config.global.setting("lua-prepend-path").is_some() {
+    if cx.lua || cx.config.global.has(setting::LUA_PREPEND_PATH) {
         cx.error(args, 0, "'tune.lua.openlibs' must be set before any 'lua-load' or 'lua-prepend-path'.");
     } else if !matches!(list, "all" | "none")
         && let Some(name) = list.split(',').find(|name| !LIBRARIES.contains(name))

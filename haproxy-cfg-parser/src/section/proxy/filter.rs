@@ -5,6 +5,7 @@ use crate::context::{Args, Cx};
 use crate::extension::{self, Word};
 use crate::section::draft::Draft;
 use crate::section::keywords::{BOTH, Keyword, proxy};
+use crate::setting;
 use std::sync::LazyLock;
 
 /// Returns a `filter NAME` keyword for each filter that an extension module has registered.
@@ -94,7 +95,7 @@ pub(crate) fn cache(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
 pub(crate) fn fcgi_app(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     named(cx, draft, args);
     // The filter alone also selects the application.
-    if args.has(2) && draft.proxy.kind.is_backend() && draft.proxy.setting("use-fcgi-app").is_none() {
+    if args.has(2) && draft.proxy.kind.is_backend() && !draft.proxy.has(setting::USE_FCGI_APP) {
         draft.proxy.others.push(("use-fcgi-app", vec![args.get(2).to_owned()], cx.place.clone()));
     }
 }

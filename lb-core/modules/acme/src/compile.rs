@@ -2,6 +2,7 @@
 
 use crate::{Binding, Certificate, ChallengeType, Section, lock};
 use haproxy_cfg_parser::model::{Acme, Config, Place};
+use haproxy_cfg_parser::setting;
 use haproxy_cfg_parser::{Rebased, World};
 use lb_proxy::compile::{Context, http_connector, rebase};
 use lb_proxy::module::Setup;
@@ -125,7 +126,7 @@ fn section(
         reuses_key: acme.reuse_key == Some(true),
         profile: acme.texts.iter().rfind(|(name, _)| *name == "profile").map(|(_, profile)| profile.clone()),
         readiness: crate::readiness::Readiness::of(acme)?,
-        is_scheduled: context.config.global.setting("acme.scheduler") != Some("off"),
+        is_scheduled: context.config.global.get(setting::ACME_SCHEDULER) != Some(false),
         proof,
         connector: connector.transpose()?,
         certificates,

@@ -2,10 +2,10 @@
 
 use haproxy_cfg_parser::model::CompressionLimits;
 use lb_proxy::module::{CommandOutput, CommandSpec};
+use lb_proxy::plan::current::compression_rate;
 use lb_wire::clock;
 use lb_wire::process::live;
 use lb_wire::thread::{PerThread, Rate};
-use lb_wire::tuning::COMPRESSION_RATE;
 use std::sync::atomic::Ordering::Relaxed;
 
 pub(crate) const SET_RATE: CommandSpec = CommandSpec {
@@ -14,9 +14,9 @@ pub(crate) const SET_RATE: CommandSpec = CommandSpec {
     doc: "change the maximum compression input, in kB/s",
     level: haproxy_cfg_parser::model::Level::Admin,
     is_broadcast: true,
-    run: |_, args| match args.first().and_then(|text| text.parse::<u32>().ok()) {
+    run: |plan, args| match args.first().and_then(|text| text.parse::<u32>().ok()) {
         Some(kilobytes) => {
-            COMPRESSION_RATE.set(kilobytes.into());
+            plan.compression_rate.store(kilobytes.into(), Relaxed);
             CommandOutput::Dump(String::new())
         }
         None => CommandOutput::Error("Expects a maximum input byte rate in kB/s.".into()),
@@ -45,15 +45,14 @@ impl Limits {
 
     /// Counts input that was compressed.
     pub(crate) fn count(&self, bytes: usize) {
-        if COMPRESSION_RATE.is_set() {
+        if compression_rate() > 0 {
             self.rate.mine().add(bytes as u64, clock::millis());
         }
     }
 
     /// Returns whether compression exceeds `maxcomprate`, or the traffic threads exceed `maxcompcpuusage`.
     pub(crate) fn is_reached(&self) -> bool {
-        let (rate, cpu_usage) =
-            (COMPRESSION_RATE.get().unwrap_or(0).saturating_mul(1024), self.settings.cpu_usage);
+        let (rate, cpu_usage) = (compression_rate().saturating_mul(1024), self.settings.cpu_usage);
         let is_busy =
             |max: u8| live().threads.idle.load(Relaxed) < u64::from(100 - max.min(100)) * self.threads;
         (rate > 0 && self.rate.rate(clock::millis(), |thread| thread) > rate)

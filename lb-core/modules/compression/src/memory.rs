@@ -1,7 +1,7 @@
 //! Accounting of the memory that bodies in progress keep for compression (`maxzlibmem`).
 
 use lb_wire::process::live;
-use lb_wire::tuning::COMPRESSION_MEGABYTES;
+use lb_wire::tuning;
 use std::sync::atomic::Ordering::Relaxed;
 
 /// A number of bytes that count towards `maxzlibmem` until this value is dropped.
@@ -32,5 +32,5 @@ impl Drop for Charge {
 }
 
 fn limit() -> u64 {
-    COMPRESSION_MEGABYTES.get().map_or(u64::MAX, |megabytes| megabytes.saturating_mul(1 << 20))
+    tuning::current().compression_megabytes.map_or(u64::MAX, |megabytes| megabytes.saturating_mul(1 << 20))
 }

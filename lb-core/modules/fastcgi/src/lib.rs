@@ -18,6 +18,7 @@ pub mod response;
 mod script;
 
 use haproxy_cfg_parser::model::FcgiApp;
+use haproxy_cfg_parser::setting;
 use lb_proxy::module::{FilterSpec, Module};
 use lb_proxy::plan::Context;
 
@@ -28,7 +29,7 @@ pub static MODULE: Module = Module {
         name: "fcgi-app",
         label: "FCGI",
         build: filter::build,
-        is_implied: Some(|proxy| proxy.setting("use-fcgi-app").is_some()),
+        is_implied: Some(|proxy| proxy.has(setting::USE_FCGI_APP)),
     }],
     fetches: filter::FETCHES,
     gateway: Some(("fcgi", gateway::build)),
@@ -45,6 +46,6 @@ pub static MODULE: Module = Module {
 
 /// Returns the `fcgi-app` section that the context's proxy uses.
 fn section<'a>(context: &Context<'a>) -> Option<&'a FcgiApp> {
-    let (name, _) = context.proxy?.setting("use-fcgi-app")?;
+    let name = context.proxy?.get(setting::USE_FCGI_APP)?;
     context.config.fcgi_apps.iter().find(|app| app.name == name)
 }

@@ -8,6 +8,7 @@ mod response;
 
 use haproxy_cfg_parser::model::Mode;
 use haproxy_cfg_parser::parse_time;
+use haproxy_cfg_parser::setting;
 use headers::NameList;
 use lb_proxy::exchange::{Cause, Exchange, Phase};
 use lb_proxy::filter::FilterId;
@@ -55,7 +56,7 @@ fn build(build: &mut ActionBuilder<'_, '_>) -> BuildResult {
     let backend =
         build.context.config.proxies.iter().find(|proxy| proxy.name == name && proxy.kind.is_backend());
     let backend = backend.ok_or_else(|| format!("unable to find backend '{name}'"))?;
-    if backend.mode != Mode::Http || backend.setting("use-fcgi-app").is_some() {
+    if backend.mode != Mode::Http || backend.has(setting::USE_FCGI_APP) {
         return Err(format!("backend '{name}' must have 'mode http' and HTTP servers").into());
     }
     let limits = build.context.message_limits();

@@ -11,6 +11,7 @@ use crate::sys;
 use crate::value::Datum;
 use crate::vm::{Scripts, Vm};
 use haproxy_cfg_parser::model::LuaScript;
+use haproxy_cfg_parser::setting;
 use haproxy_cfg_parser::{Diagnostic, Severity, raw};
 use lb_proxy::compile::{Options, check_settings, http_connector};
 use lb_proxy::log::{Identity, LEVELS, Logger};
@@ -106,7 +107,7 @@ pub fn scripts_use_system(plan: &Plan) -> bool {
 /// Runs the body of one script. Returns whether it succeeded.
 fn load(vm: &Arc<Vm>, line: &LuaScript, context: &mut Context<'_>, words: &mut Words) -> bool {
     let texts = |texts: &[String]| Datum::list(texts.iter().map(|text| text.as_str().into()));
-    let paths = context.config.global.arguments("lua-prepend-path").map(texts);
+    let paths = context.config.global.all(setting::LUA_PREPEND_PATH).map(texts);
     let args = vec![
         line.file.as_str().into(),
         texts(&line.args),

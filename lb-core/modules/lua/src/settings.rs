@@ -2,6 +2,7 @@
 
 use haproxy_cfg_parser::model::Global;
 use haproxy_cfg_parser::parse_time;
+use haproxy_cfg_parser::setting::{self, Key};
 use std::time::Duration;
 
 pub(crate) const KEYWORDS: &[&str] = &[
@@ -45,28 +46,25 @@ pub(crate) struct Settings {
 
 impl Settings {
     pub(crate) fn of(global: &Global) -> Self {
-        let timeout = |name: &str, default: u64| {
-            let time = global.setting(name).and_then(parse_time).unwrap_or(Duration::from_secs(default));
+        let timeout = |key: Key<Global, setting::Time>, default: u64| {
+            let time = global.get(key).unwrap_or(Duration::from_secs(default));
             Some(time).filter(|time| !time.is_zero())
         };
-        let number = |name: &str| {
-            global.setting(name).and_then(|text| text.parse::<i32>().ok()).filter(|number| *number > 0)
-        };
+        let number = |key: Key<Global, setting::Number<i32>>| global.get(key).filter(|number| *number > 0);
         Self {
-            burst_timeout: timeout("tune.lua.burst-timeout", 1),
-            session_timeout: timeout("tune.lua.session-timeout", 4),
-            service_timeout: timeout("tune.lua.service-timeout", 4),
-            task_timeout: timeout("tune.lua.task-timeout", 0),
-            forced_yield: number("tune.lua.forced-yield").unwrap_or(10_000),
-            max_memory: number("tune.lua.maxmem").map_or(DEFAULT_MAX_MEMORY, |megabytes| megabytes as usize)
+            burst_timeout: timeout(setting::LUA_BURST_TIMEOUT, 1),
+            session_timeout: timeout(setting::LUA_SESSION_TIMEOUT, 4),
+            service_timeout: timeout(setting::LUA_SERVICE_TIMEOUT, 4),
+            task_timeout: timeout(setting::LUA_TASK_TIMEOUT, 0),
+            forced_yield: number(setting::LUA_FORCED_YIELD).unwrap_or(10_000),
+            max_memory: number(setting::LUA_MAXMEM)
+                .map_or(DEFAULT_MAX_MEMORY, |megabytes| megabytes as usize)
                 << 20,
-            keeps_booleans: global.setting("tune.lua.bool-sample-conversion") == Some("normal"),
-            uses_loggers: global.setting("tune.lua.log.loggers") != Some("off"),
-            uses_stderr: global
-                .setting("tune.lua.log.stderr")
-                .filter(|word| *word != "auto")
-                .map(|word| word == "on"),
-            libraries: global.setting("tune.lua.openlibs").unwrap_or("all").to_owned(),
+            keeps_booleans: global.get(setting::LUA_BOOL_SAMPLE_CONVERSION)
+                == Some(setting::BoolConversion::Normal),
+            uses_loggers: global.get(setting::LUA_LOG_LOGGERS) != Some(false),
+            uses_stderr: global.get(setting::LUA_LOG_STDERR),
+            libraries: global.get(setting::LUA_OPENLIBS).unwrap_or("all").to_owned(),
             allows_fork: global.insecure_fork,
         }
     }

@@ -8,6 +8,7 @@ mod counters;
 
 use counters::{Counters, Registry};
 use haproxy_cfg_parser::model::Mode;
+use haproxy_cfg_parser::setting;
 use haproxy_cfg_parser::{parse_size, parse_time};
 use lb_proxy::exchange::Exchange;
 use lb_proxy::filter::FilterId;
@@ -51,7 +52,7 @@ fn build(build: &mut ActionBuilder<'_, '_>) -> BuildResult {
     let context = &*build.context;
     let backend = context.config.proxies.iter().find(|proxy| proxy.name == name && proxy.kind.is_backend());
     let backend = backend.ok_or_else(|| format!("unable to find backend '{name}'"))?;
-    if backend.mode != Mode::Http || backend.setting("use-fcgi-app").is_some() {
+    if backend.mode != Mode::Http || backend.has(setting::USE_FCGI_APP) {
         return Err(format!("backend '{name}' must have 'mode http' and HTTP servers").into());
     }
     let limits = context.message_limits();

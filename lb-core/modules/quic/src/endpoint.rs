@@ -8,6 +8,7 @@ use crate::report::Event;
 use crate::routing::{Datagram, IdGenerator, Inbox, Message, id_prefix, scope};
 use crate::send_buffer::Gauge;
 use crate::succession::Succession;
+use haproxy_cfg_parser::setting;
 use lb_proxy::datagram::Standby;
 use lb_proxy::http::carried::{NewRequest, watch_room};
 use lb_proxy::lease::{Covered, ListenLease};
@@ -94,16 +95,16 @@ pub(crate) fn spawn(listener: Arc<Listener>, socket: Socket) -> io::Result<()> {
     if local.ip().is_unspecified() {
         report_destinations(&socket, local)?;
     }
-    if plan.config.global.setting("tune.rcvbuf.frontend").is_none() {
+    if !plan.config.global.has(setting::RCVBUF_FRONTEND) {
         socket.set_recv_buffer_size(SOCKET_BUFFER)?;
     }
-    if plan.config.global.setting("tune.sndbuf.frontend").is_none() {
+    if !plan.config.global.has(setting::SNDBUF_FRONTEND) {
         socket.set_send_buffer_size(SOCKET_BUFFER)?;
     }
     let gauge = Gauge::new(socket.send_buffer_size()?);
     let scope = scope(local, options_of(&plan, &listener).ok_or(io::ErrorKind::NotFound)?);
     let (may_probe_mtu, inbox) = (prepare_for_quic(&socket, local), Inbox::new(scope.clone())?);
-    let key = |purpose: &str| Secret::new(plan.config.global.setting("cluster-secret"), purpose, &scope);
+    let key = |purpose: &str| Secret::new(plan.config.global.get(setting::CLUSTER_SECRET), purpose, &scope);
     let (mut config, prefix) = (EndpointConfig::new(key("reset")?), id_prefix(inbox.number)?);
     // A reset is smaller than the datagram that causes it. After a failover, all clients need one at once.
     config.min_reset_interval(Duration::ZERO).supported_versions(vec![1]).grease_quic_bit(false);

@@ -5,6 +5,7 @@
 
 use bytes::BytesMut;
 use haproxy_cfg_parser::model::BindOptions;
+use haproxy_cfg_parser::setting;
 use quinn_proto::{ConnectionId, ConnectionIdGenerator, RandomConnectionIdGenerator};
 use std::collections::BTreeMap;
 use std::io;
@@ -29,7 +30,7 @@ struct Registration {
 
 /// Returns the text that the sockets which receive the same clients have in common.
 pub(crate) fn scope(local: SocketAddr, options: &BindOptions) -> String {
-    let (interface, namespace) = (options.interface.as_deref(), options.setting("namespace"));
+    let (interface, namespace) = (options.interface.as_deref(), options.get(setting::NAMESPACE));
     format!("{local} {} {}", interface.unwrap_or_default(), namespace.unwrap_or_default())
 }
 

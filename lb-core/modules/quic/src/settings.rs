@@ -2,6 +2,7 @@
 
 use crate::send_buffer::{Pressure, YieldingFactory};
 use haproxy_cfg_parser::model::{Bind, BindOptions, Global, Mode, Proxy, Refusal};
+use haproxy_cfg_parser::setting::{self, Key};
 use haproxy_cfg_parser::{Severity, parse_size, parse_time};
 use lb_proxy::module::{Setup, State};
 use lb_proxy::plan::Context;
@@ -12,26 +13,28 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The names of one setting, in HAProxy 3.3 and later and before.
-type Names = [&'static str; 2];
+type Names<K = setting::Number<u32>> = [Key<Global, K>; 2];
 
-const IDLE_TIMEOUT: Names = ["tune.quic.fe.max-idle-timeout", "tune.quic.frontend.max-idle-timeout"];
-const STREAMS: Names = ["tune.quic.fe.stream.max-concurrent", "tune.quic.frontend.max-streams-bidi"];
-const RETRY_THRESHOLD: Names = ["tune.quic.fe.sec.retry-threshold", "tune.quic.retry-threshold"];
-const GLITCHES: Names = ["tune.quic.fe.sec.glitches-threshold", "tune.quic.frontend.glitches-threshold"];
-const SEND_WINDOW: Names = ["tune.quic.fe.cc.max-win-size", "tune.quic.frontend.default-max-window-size"];
-const RECEIVE_WINDOW: Names = ["tune.quic.fe.stream.rxbuf", "tune.quic.frontend.max-data-size"];
-const DATA_RATIO: Names = ["tune.quic.fe.stream.data-ratio", "tune.quic.frontend.stream-data-ratio"];
-const GSO: Names = ["tune.quic.fe.tx.udp-gso", "tune.quic.disable-udp-gso"];
-const TOTAL_STREAMS: &str = "tune.quic.fe.stream.max-total";
-const PRIVILEGED_PORTS: &str = "harden.reject-privileged-ports.quic";
+const IDLE_TIMEOUT: Names<setting::Time> =
+    [setting::QUIC_FE_MAX_IDLE_TIMEOUT, setting::QUIC_FRONTEND_MAX_IDLE_TIMEOUT];
+const STREAMS: Names = [setting::QUIC_FE_STREAM_MAX_CONCURRENT, setting::QUIC_FRONTEND_MAX_STREAMS_BIDI];
+const RETRY_THRESHOLD: Names = [setting::QUIC_FE_SEC_RETRY_THRESHOLD, setting::QUIC_RETRY_THRESHOLD];
+const GLITCHES: Names = [setting::QUIC_FE_SEC_GLITCHES_THRESHOLD, setting::QUIC_FRONTEND_GLITCHES_THRESHOLD];
+const SEND_WINDOW: Names<setting::Size> =
+    [setting::QUIC_FE_CC_MAX_WIN_SIZE, setting::QUIC_FRONTEND_DEFAULT_MAX_WINDOW_SIZE];
+const RECEIVE_WINDOW: Names<setting::Size> =
+    [setting::QUIC_FE_STREAM_RXBUF, setting::QUIC_FRONTEND_MAX_DATA_SIZE];
+const DATA_RATIO: Names = [setting::QUIC_FE_STREAM_DATA_RATIO, setting::QUIC_FRONTEND_STREAM_DATA_RATIO];
 
 /// The `global` keywords that take effect.
 #[rustfmt::skip]
 pub(crate) const KEYWORDS: &[&str] = &[
-    IDLE_TIMEOUT[0], IDLE_TIMEOUT[1], STREAMS[0], STREAMS[1], RETRY_THRESHOLD[0], RETRY_THRESHOLD[1],
-    GLITCHES[0], GLITCHES[1], SEND_WINDOW[0], SEND_WINDOW[1], RECEIVE_WINDOW[0], RECEIVE_WINDOW[1],
-    DATA_RATIO[0], DATA_RATIO[1], GSO[0], GSO[1], TOTAL_STREAMS, PRIVILEGED_PORTS,
-    "cluster-secret", "no-quic", "tune.quic.listen",
+    IDLE_TIMEOUT[0].name, IDLE_TIMEOUT[1].name, STREAMS[0].name, STREAMS[1].name,
+    RETRY_THRESHOLD[0].name, RETRY_THRESHOLD[1].name, GLITCHES[0].name, GLITCHES[1].name,
+    SEND_WINDOW[0].name, SEND_WINDOW[1].name, RECEIVE_WINDOW[0].name, RECEIVE_WINDOW[1].name,
+    DATA_RATIO[0].name, DATA_RATIO[1].name, setting::QUIC_FE_TX_UDP_GSO.name, setting::QUIC_DISABLE_UDP_GSO.name,
+    setting::QUIC_FE_STREAM_MAX_TOTAL.name, setting::HARDEN_REJECT_PRIVILEGED_PORTS_QUIC.name,
+    setting::CLUSTER_SECRET.name, setting::NO_QUIC.name, setting::QUIC_LISTEN.name,
 ];
 
 const SEND_WINDOWS: RangeInclusive<u64> = 10 << 10..=4 << 30;
@@ -52,7 +55,8 @@ const EARLY_WINDOW: u32 = 32 << 10;
 const MAX_UNI_STREAMS: u32 = 8;
 
 /// The `bind` options that need a TCP connection.
-const TCP_OPTIONS: [&str; 4] = ["cc", "idle-ping", "tcp-md5sig", "tcp-ut"];
+const TCP_OPTIONS: [Key<setting::Line, setting::Flag>; 4] =
+    [setting::CC.flag(), setting::IDLE_PING.flag(), setting::TCP_MD5SIG.flag(), setting::TCP_UT.flag()];
 
 /// The settings of one listener.
 pub(crate) struct Settings {
@@ -110,37 +114,51 @@ impl ReceiveWindows {
     }
 }
 
+/// Reads the first of `keys` that is set, as a number within `range`.
+fn read<'a, K: setting::Kind>(
+    global: &'a Global,
+    keys: &[Key<Global, K>],
+    convert: fn(K::Value<'a>) -> u64,
+    range: RangeInclusive<u64>,
+    default: u64,
+) -> Result<u64, String> {
+    let Some(key) = keys.iter().find(|key| global.has(**key)) else { return Ok(default) };
+    let value = global.get(*key).map(convert).filter(|value| range.contains(value));
+    value.ok_or_else(|| format!("'{}' expects a value from {} to {}", key.name, range.start(), range.end()))
+}
+
 impl Settings {
     /// # Errors
     /// Returns the message for the first invalid value.
     pub(crate) fn new(global: &Global, options: &BindOptions, pressure: Pressure) -> Result<Self, String> {
-        let read = |names: &[&str],
-                    parse: fn(&str) -> Option<u64>,
-                    range: RangeInclusive<u64>,
-                    default: u64| {
-            let Some((name, text)) = names.iter().find_map(|name| Some((name, global.setting(name)?))) else {
-                return Ok(default);
-            };
-            let value = parse(text).filter(|value| range.contains(value));
-            value.ok_or_else(|| format!("'{name}' expects a value from {} to {}", range.start(), range.end()))
-        };
-        let integer: fn(&str) -> Option<u64> = |text| text.parse().ok();
-        let millis: fn(&str) -> Option<u64> = |text| u64::try_from(parse_time(text)?.as_millis()).ok();
+        let millis = lb_wire::clock::whole_millis;
         let (any, or_unlimited) =
             (0..=u64::from(u32::MAX), |limit: u64| if limit == 0 { u64::MAX } else { limit });
-        let idle_timeout = read(&IDLE_TIMEOUT, millis, 1..=u64::from(u32::MAX), 30_000)?;
-        let streams = read(&STREAMS, integer, 1..=65_535, 100)?;
-        let size = read(&RECEIVE_WINDOW, parse_size, any.clone(), 0)?;
-        let windows = ReceiveWindows::new(streams, size, read(&DATA_RATIO, integer, 1..=100, 0)?);
+        let idle_timeout = read(global, &IDLE_TIMEOUT, millis, 1..=u64::from(u32::MAX), 30_000)?;
+        let streams = read(global, &STREAMS, u64::from, 1..=65_535, 100)?;
+        let size = read(global, &RECEIVE_WINDOW, u64::from, any.clone(), 0)?;
+        let windows = ReceiveWindows::new(streams, size, read(global, &DATA_RATIO, u64::from, 1..=100, 0)?);
         let (algorithm, send_window) =
-            congestion_control(options.setting("quic-cc-algo").unwrap_or("cubic"))?;
+            congestion_control(options.get(setting::QUIC_CC_ALGO).unwrap_or("cubic"))?;
         let limits = Limits {
             idle_timeout: Duration::from_millis(idle_timeout),
             streams: streams as u32,
             windows,
-            send_window: send_window.unwrap_or(read(&SEND_WINDOW, parse_size, SEND_WINDOWS, 480 << 10)?),
-            total_streams: or_unlimited(read(&[TOTAL_STREAMS], integer, any.clone(), 0)?),
-            glitches: or_unlimited(read(&GLITCHES, integer, any.clone(), 0)?),
+            send_window: send_window.unwrap_or(read(
+                global,
+                &SEND_WINDOW,
+                u64::from,
+                SEND_WINDOWS,
+                480 << 10,
+            )?),
+            total_streams: or_unlimited(read(
+                global,
+                &[setting::QUIC_FE_STREAM_MAX_TOTAL],
+                u64::from,
+                any.clone(),
+                0,
+            )?),
+            glitches: or_unlimited(read(global, &GLITCHES, u64::from, any.clone(), 0)?),
         };
         let mut transport = TransportConfig::default();
         transport
@@ -152,13 +170,14 @@ impl Settings {
             .datagram_receive_buffer_size(None)
             .allow_spin(false)
             .congestion_controller_factory(Arc::new(YieldingFactory { algorithm, pressure }));
-        let threshold = read(&RETRY_THRESHOLD, integer, any, 100)?;
+        let threshold = read(global, &RETRY_THRESHOLD, u64::from, any, 100)?;
         Ok(Self {
             transport: Arc::new(transport),
             limits,
-            retry_threshold: if options.setting("quic-force-retry").is_some() { 0 } else { threshold },
-            uses_gso: global.setting(GSO[0]) != Some("off") && global.setting(GSO[1]).is_none(),
-            rejects_privileged_ports: global.setting(PRIVILEGED_PORTS) == Some("on"),
+            retry_threshold: if options.has(setting::QUIC_FORCE_RETRY) { 0 } else { threshold },
+            uses_gso: global.get(setting::QUIC_FE_TX_UDP_GSO) != Some(false)
+                && !global.has(setting::QUIC_DISABLE_UDP_GSO),
+            rejects_privileged_ports: global.get(setting::HARDEN_REJECT_PRIVILEGED_PORTS_QUIC) == Some(true),
         })
     }
 }
@@ -187,11 +206,11 @@ fn problem(proxy: &Proxy, line: &Bind, global: &Global) -> Option<String> {
         () if !lb_tls::quic::IS_SUPPORTED => return Some(Refusal::QuicWithAwsLc.to_string()),
         () if proxy.mode != Mode::Http => "QUIC listeners require 'mode http'",
         () if has_header => "QUIC connections cannot start with a PROXY or NetScaler header",
-        () if options.setting("proto").is_some_and(|name| name != "quic") => {
+        () if options.get(setting::PROTO).is_some_and(|name| name != "quic") => {
             "QUIC listeners require 'proto quic'"
         }
         () => {
-            let option = TCP_OPTIONS.iter().find(|name| options.setting(name).is_some());
+            let option = TCP_OPTIONS.iter().find(|key| options.has(**key)).map(|key| key.name);
             let problem = option.map(|name| format!("'{name}' cannot be used with QUIC"));
             return problem.or_else(|| Settings::new(global, options, Pressure::default()).err());
         }
@@ -208,7 +227,7 @@ pub(crate) fn check(context: &mut Context<'_>, _: &Setup<'_>) -> State {
         let address = line.addresses.first().map_or("", |(_, text)| text);
         if let Some(problem) = problem(proxy, line, global) {
             context.error(&line.place, format!("'bind {address}' : {problem}."));
-        } else if number == 0 && config.cluster.is_some() && global.setting("cluster-secret").is_none() {
+        } else if number == 0 && config.cluster.is_some() && !global.has(setting::CLUSTER_SECRET) {
             let text = "without 'cluster-secret', HTTP/3 clients of a crashed node wait for their timeout.";
             context.found(Severity::Notice, &line.place, text);
         }

@@ -1,6 +1,7 @@
 //! The settings and counters of each `udp-lb` section.
 
 use haproxy_cfg_parser::model::{Mode, Proxy};
+use haproxy_cfg_parser::setting;
 use lb_proxy::module::{Metric, Reading, Setup, State};
 use lb_proxy::plan::{Context, Plan, canonical_text, fingerprint};
 use lb_proxy::table::Tables;
@@ -54,12 +55,13 @@ pub(crate) struct Section {
 
 impl Section {
     fn new(proxy: &Proxy, tables: &Tables, setup: &Setup<'_>) -> Self {
-        let number = |keyword: &str| proxy.setting(keyword).and_then(|(text, _)| text.parse::<u32>().ok());
         let previous = setup.previous.and_then(|plan| find(plan, &proxy.name));
         Self {
-            max_payload: number("accepted-payload-size").map_or(DEFAULT_PAYLOAD_SIZE, |size| size as usize),
-            max_requests: number("proxy-requests").filter(|count| *count > 0),
-            responses: number("proxy-responses"),
+            max_payload: proxy
+                .get(setting::ACCEPTED_PAYLOAD_SIZE)
+                .map_or(DEFAULT_PAYLOAD_SIZE, |size| size as usize),
+            max_requests: proxy.get(setting::PROXY_REQUESTS).filter(|count| *count > 0),
+            responses: proxy.get(setting::PROXY_RESPONSES),
             client_timeout: proxy.timeouts.client.unwrap_or_default(),
             server_timeout: proxy.timeouts.server.unwrap_or_default(),
             tracking: tracking(proxy, tables),

@@ -139,7 +139,9 @@ impl ActivePlan {
     /// Runs `change` on the active plan (the compiled configuration), blocking reloads until it returns.
     pub fn with<T>(&self, change: impl FnOnce(&Plan) -> T) -> T {
         let _guard = self.write_lock.lock().unwrap_or_else(PoisonError::into_inner);
-        change(&self.plan.load())
+        let plan = self.plan.load();
+        plan.tuning.install();
+        change(&plan)
     }
 
     /// Replaces the running configuration with `plan` and returns the old one. First calls
@@ -147,6 +149,7 @@ impl ActivePlan {
     #[doc(hidden)]
     pub fn replace(&self, plan: &Arc<Plan>, succeed: impl FnOnce(&Plan, &Plan)) -> Arc<Plan> {
         let _guard = self.write_lock.lock().unwrap_or_else(PoisonError::into_inner);
+        plan.tuning.install();
         succeed(&self.plan.load(), plan);
         self.plan.swap(Arc::clone(plan))
     }

@@ -24,6 +24,7 @@ use arc_swap::ArcSwap;
 use haproxy_cfg_parser::Severity;
 use haproxy_cfg_parser::fingerprint::fingerprint;
 use haproxy_cfg_parser::model::{self, Address, Directory, FormatPart, Host};
+use haproxy_cfg_parser::setting;
 use lb_tls::Connector;
 use lb_wire::net::{Probes, ServerAddress};
 use std::collections::HashSet;
@@ -296,7 +297,7 @@ fn with_check_section(
     context: &Context<'_>,
 ) -> Arc<model::ServerLine> {
     if let (Some(_), Some(section)) =
-        (line.setting("healthcheck"), context.config.check_section(&line, proxy))
+        (line.get(setting::HEALTHCHECK), context.config.check_section(&line, proxy))
     {
         let hash = fingerprint(&section.checks).to_string();
         Arc::make_mut(&mut line).others.push(("healthcheck-hash", vec![hash]));

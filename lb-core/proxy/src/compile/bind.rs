@@ -7,6 +7,7 @@ use crate::model::peers::Section;
 use crate::model::plan::{BindSpec, Context, Plan, guid};
 use crate::model::proxy::{Calls, Listener};
 use haproxy_cfg_parser::model::{self, Address, Host, ProxyKind};
+use haproxy_cfg_parser::setting;
 use haproxy_cfg_parser::{Diagnostic, Severity};
 use lb_tls::Endpoint;
 use lb_wire::net::SocketOptions;
@@ -59,13 +60,12 @@ pub(super) fn set_socket_options(
             address => matches!(address, Address::Inet { host: Host::AnyV6, .. }),
         };
         spec.options.v6only |= is_v6_wildcard && !spec.options.v4v6 && has_unguarded_ipv4(held);
-        let side = if spec.listener.is_datagram { "frontend" } else { "client" };
-        match super::socket::options(
-            &spec.address_text,
-            |name| spec.options.setting(name),
-            side,
-            &config.global,
-        ) {
+        let side = if spec.listener.is_datagram {
+            super::socket::Side::Datagram
+        } else {
+            super::socket::Side::Client
+        };
+        match super::socket::options(&spec.address_text, |key| spec.options.get(key), side, &config.global) {
             Ok(socket) if socket.namespace.is_some() && !matches!(spec.address, Address::Inet { .. }) => {
                 context.error(&spec.place, "'bind' : 'namespace' requires an IP address.");
             }
@@ -80,9 +80,12 @@ pub(super) fn set_socket_options(
         }
         // Each thread opens and closes its own socket for a VIP as the lease comes and goes.
         // Threads that shared a UDP socket would each get some of a client's datagrams, and split its session.
-        let has_sessions = spec.options.setting("dgram").is_some_and(|kind| matches!(kind, "udp" | "quic"));
+        let has_sessions = spec
+            .options
+            .get(setting::DGRAM)
+            .is_some_and(|kind| matches!(kind, setting::Datagrams::Udp | setting::Datagrams::Quic));
         spec.shares_port =
-            config.global.setting("noreuseport").is_none() || spec.listener.permit.is_some() || has_sessions;
+            !config.global.has(setting::NOREUSEPORT) || spec.listener.permit.is_some() || has_sessions;
     }
     context.diagnostics
 }
@@ -307,9 +310,9 @@ fn line_specs(line: &model::Bind, side: BindContext<'_>, ids: &mut IdAllocator, 
             // lb tests a VIP listener by connecting to it from this host. Choose the address to connect to. A
             // listener that ordinary local connections cannot reach is not tested.
             let is_reachable = line.options.interface.is_none()
-                && ["dgram", "namespace", "tcp-md5sig"]
+                && [setting::DGRAM.flag(), setting::NAMESPACE.flag(), setting::TCP_MD5SIG.flag()]
                     .iter()
-                    .all(|name| line.options.setting(name).is_none());
+                    .all(|key| !line.options.has(*key));
             let probed = bound.filter(|_| held.is_some()).or_else(|| {
                 let held = side.vips.filter(|_| other.is_some()).map(|(held, _)| held)?;
                 wildcard_probe_address(&address, &line.options, held)
@@ -336,16 +339,12 @@ fn line_specs(line: &model::Bind, side: BindContext<'_>, ids: &mut IdAllocator, 
                 accept_netscaler: line.options.accept_netscaler,
                 protocol: if calls.is_some() { Some(true) } else { protocol(&line.options) },
                 tcp_only: stays_tcp(&line.options),
-                is_transferable: ["namespace", "tcp-md5sig"]
+                is_transferable: [setting::NAMESPACE, setting::TCP_MD5SIG]
                     .iter()
-                    .all(|name| line.options.setting(name).is_none()),
+                    .all(|key| !line.options.has(*key)),
                 has_one_socket,
-                is_datagram: line.options.setting("dgram").is_some(),
-                idle_ping: line
-                    .options
-                    .setting("idle-ping")
-                    .and_then(haproxy_cfg_parser::parse_time)
-                    .filter(|time| !time.is_zero()),
+                is_datagram: line.options.has(setting::DGRAM),
+                idle_ping: line.options.get(setting::IDLE_PING).filter(|time| !time.is_zero()),
                 reverse_http: calls,
                 tls: side.tls.clone(),
                 level: side.level,

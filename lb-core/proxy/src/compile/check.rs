@@ -9,6 +9,7 @@ use crate::model::proxy::{Backend, Listener, ProxyStats};
 use crate::model::server::{KillRegistry, Server, ServerList};
 use crate::upstream::check::compile::{agent as agent_script, checks as check_script};
 use haproxy_cfg_parser::model::{self, Address, CheckKind, Config, Host, ProxyKind};
+use haproxy_cfg_parser::setting;
 use lb_wire::net::ServerAddress;
 use lb_wire::proxy_protocol::Style;
 use std::collections::HashMap;
@@ -40,7 +41,7 @@ pub(super) fn watches(
         let options = &server.config.check;
         let place = &server.config.place;
         let Some(section) = config.check_section(&server.config, proxy) else {
-            let name = server.config.setting("healthcheck").unwrap_or_default();
+            let name = server.config.get(setting::HEALTHCHECK).unwrap_or_default();
             context.error(
                 place,
                 format!("'server {}' : unable to find healthcheck section '{name}'.", server.name),

@@ -13,6 +13,7 @@ use crate::model::server::{Heritage, Server, ServerRecord, ServerSetting, events
 use haproxy_cfg_parser::diagnostic::ADVISORY;
 use haproxy_cfg_parser::fingerprint::fingerprint;
 use haproxy_cfg_parser::model::{Address, Config, Host, ServerLine};
+use haproxy_cfg_parser::setting;
 use haproxy_cfg_parser::{Diagnostic, Severity, Source, SystemWorld, parse_added_server};
 use lb_wire::net::ServerAddress;
 use lb_wire::process;
@@ -182,7 +183,7 @@ fn continue_server(
     if let Some(known) = &previous.instance {
         if heritage.has_changes
             && heritage.has_same_checks
-            && server.config.setting("healthcheck").is_none()
+            && !server.config.has(setting::HEALTHCHECK)
             && registry::is_unchanged(known, &server.config, server.id)
             && registry::keeps_transport(known, &server.way, server.way.tls.as_ref())
         {

@@ -6,6 +6,7 @@ use crate::model::log::{Format, Steps, resolve};
 use crate::model::plan::Context;
 use crate::model::proxy::{Extras, InitialAction, Persist};
 use haproxy_cfg_parser::model::{self, Mode, Proxy};
+use haproxy_cfg_parser::setting;
 use haproxy_cfg_parser::{Severity, raw};
 use lb_wire::http::HeaderKey;
 
@@ -26,9 +27,7 @@ pub(super) fn of_frontend(proxy: &Proxy, context: &mut Context<'_>) -> Option<Bo
         log_forward: (context.config.log_forwards.iter())
             .find(|section| proxy.mode == Mode::LOG && section.place == proxy.place)
             .map(|section| Box::new(section.clone())),
-        max_private_connections: proxy
-            .setting("max-session-srv-conns")
-            .and_then(|(text, _)| text.parse().ok()),
+        max_private_connections: proxy.get(setting::MAX_SESSION_SRV_CONNS),
         ..Extras::default()
     };
     let is_used = !extras.force_switch.is_empty()
@@ -65,10 +64,10 @@ pub(super) fn of_backend(proxy: &Proxy, context: &mut Context<'_>) -> Option<Box
         persist_rules: persist_rules.collect(),
         name_header: name_header(proxy, context),
         // A negative value means no limit.
-        max_keep_alive_queue: proxy.setting("max-keep-alive-queue").and_then(|(text, _)| text.parse().ok()),
+        max_keep_alive_queue: proxy.get(setting::MAX_KEEP_ALIVE_QUEUE),
         checks_cache: has_option(proxy, "option checkcache"),
         drops_trailers: has_option(proxy, "option http-drop-request-trailers"),
-        starts_unpublished: proxy.setting("be-unpublished").is_some(),
+        starts_unpublished: proxy.has(setting::BE_UNPUBLISHED),
         ..Extras::default()
     };
     let is_used = !extras.persist_rules.is_empty()
@@ -96,7 +95,8 @@ fn quic_rules(proxy: &Proxy, context: &mut Context<'_>) -> Vec<(InitialAction, O
 }
 
 fn name_header(proxy: &Proxy, context: &mut Context<'_>) -> Option<HeaderKey> {
-    let (name, place) = proxy.setting("http-send-name-header")?;
+    let (name, place) =
+        proxy.get(setting::HTTP_SEND_NAME_HEADER).zip(proxy.place_of(setting::HTTP_SEND_NAME_HEADER))?;
     if proxy.mode != Mode::Http {
         // A line that a TCP backend inherits from `defaults` is meant for the HTTP backends.
         if place.file == proxy.place.file && place.line > proxy.place.line {

@@ -26,6 +26,7 @@ mod state_file;
 mod supported;
 mod tls;
 mod transport;
+mod tuning;
 mod variable;
 mod vip;
 
@@ -74,6 +75,7 @@ use crate::model::server::Server;
 use haproxy_cfg_parser::diagnostic::ADVISORY;
 use haproxy_cfg_parser::model::{self, Config};
 use haproxy_cfg_parser::raw::list;
+use haproxy_cfg_parser::setting;
 use haproxy_cfg_parser::{Diagnostic, Severity, World};
 use ids::IdAllocator;
 use lb_tls::Store;
@@ -195,6 +197,8 @@ pub fn compile(
         variables,
         generation: options.previous.map_or(0, |plan| plan.generation + 1),
         hard_stop_after: config.global.hard_stop_after,
+        tuning: tuning::compile(&config.global),
+        compression_rate: config.global.get(setting::MAXCOMPRATE).unwrap_or(0).into(),
     };
     link::attach_frontends(&plan);
     compiler.findings.extend(dynamic::check_discoveries(&plan));

@@ -1,27 +1,39 @@
 //! Compiles the socket options that `bind` and `server` lines share.
 
 use haproxy_cfg_parser::model::Global;
+use haproxy_cfg_parser::setting::{self, Key};
 use lb_wire::net::{Namespace, SocketOptions};
 
-/// Compiles the options of a line with the given `address`. `setting` returns an option's argument. `side` is the
-/// last part of the `tune.*` keywords that apply, such as `client`.
+/// The kind of a socket, which selects its `tune.*` keywords.
+#[derive(Clone, Copy)]
+pub(super) enum Side {
+    Client,
+    Datagram,
+    Server,
+}
+
+/// Compiles the options of a line with the given `address`. `option` returns an option's argument.
 pub(super) fn options<'a>(
     address: &str,
-    setting: impl Fn(&str) -> Option<&'a str>,
-    side: &str,
+    option: impl Fn(Key<setting::Line, setting::Text>) -> Option<&'a str>,
+    side: Side,
     global: &Global,
 ) -> Result<SocketOptions, String> {
     let open = |name: &str| {
         Namespace::open(name).map_err(|error| format!("Cannot open namespace '{name}': {error}."))
     };
-    let size = |name: &str| global.size(&format!("tune.{name}.{side}"));
+    let (receive, send, unsent) = match side {
+        Side::Client => (setting::RCVBUF_CLIENT, setting::SNDBUF_CLIENT, Some(setting::NOTSENT_LOWAT_CLIENT)),
+        Side::Datagram => (setting::RCVBUF_FRONTEND, setting::SNDBUF_FRONTEND, None),
+        Side::Server => (setting::RCVBUF_SERVER, setting::SNDBUF_SERVER, Some(setting::NOTSENT_LOWAT_SERVER)),
+    };
     Ok(SocketOptions {
-        namespace: setting("namespace").map(open).transpose()?,
+        namespace: option(setting::NAMESPACE).map(open).transpose()?,
         is_multipath: matches!(address.split_once('@'), Some(("mptcp" | "mptcp4" | "mptcp6", _))),
-        congestion: setting("cc").map(str::to_owned),
-        md5_key: setting("tcp-md5sig").map(str::to_owned),
-        receive_buffer: size("rcvbuf"),
-        send_buffer: size("sndbuf"),
-        max_unsent: size("notsent-lowat"),
+        congestion: option(setting::CC).map(str::to_owned),
+        md5_key: option(setting::TCP_MD5SIG).map(str::to_owned),
+        receive_buffer: global.nonzero(receive),
+        send_buffer: global.nonzero(send),
+        max_unsent: unsent.and_then(|key| global.nonzero(key)),
     })
 }

@@ -8,6 +8,7 @@ use crate::model::log::{Format, Style};
 use crate::model::plan::{Context, server_address};
 use crate::model::sample::Expr;
 use haproxy_cfg_parser::model::{Global, Refusal, ServerLine};
+use haproxy_cfg_parser::setting;
 use haproxy_cfg_parser::{Rebased, World};
 use lb_tls::{HttpUse, SniSources};
 use std::sync::Arc;
@@ -33,7 +34,8 @@ pub(super) fn transport_options(
     let global = &context.config.global;
     let lacks =
         |names: &[&str]| drops_privileges(global) && !names.iter().any(|name| global.keeps_capability(name));
-    let socket = super::socket::options(&line.address_text, |name| line.setting(name), "server", global)?;
+    let socket =
+        super::socket::options(&line.address_text, |key| line.get(key), super::socket::Side::Server, global)?;
     let is_tcp =
         !line.is_datagram() && matches!(line.address, haproxy_cfg_parser::model::Address::Inet { .. });
     if !is_tcp && (socket.namespace.is_some() || socket.md5_key.is_some()) {
@@ -54,7 +56,7 @@ pub(super) fn transport_options(
     let socks = line.socks4.as_ref().map(|address| server_address(address, context)).transpose();
     let speech = http_version(line, context)?;
     // An idle FastCGI connection occupies a process of the application, just as an active one does.
-    let has_strict_maxconn = line.setting("strict-maxconn").is_some() || speech.gateway.is_some();
+    let has_strict_maxconn = line.has(setting::STRICT_MAXCONN) || speech.gateway.is_some();
     Ok(TransportOptions {
         speech,
         source,
@@ -65,10 +67,7 @@ pub(super) fn transport_options(
         tls: None,
         pool_name: None,
         socket: (socket != lb_wire::net::SocketOptions::default()).then(|| Box::new(socket)),
-        idle_ping: line
-            .setting("idle-ping")
-            .and_then(haproxy_cfg_parser::parse_time)
-            .filter(|time| !time.is_zero()),
+        idle_ping: line.get(setting::IDLE_PING).filter(|time| !time.is_zero()),
         has_strict_maxconn,
     })
 }
@@ -85,12 +84,12 @@ fn needs_connection(line: &ServerLine, source: &Source, checks_over_udp: bool) -
         (line.socks4.is_some(), "'socks4'"),
         (line.tfo, "'tfo'"),
         (line.maxqueue.is_some(), "'maxqueue'"),
-        (line.setting("proto").is_some(), "'proto'"),
+        (line.has(setting::PROTO), "'proto'"),
         (line.check.shutdown_sessions, "'on-marked-down'"),
         (line.check.shutdown_backup_sessions, "'on-marked-up'"),
-        (checks_over_udp && line.setting("check-ssl").is_some(), "'check-ssl' with 'option udp-check'"),
+        (checks_over_udp && line.has(setting::CHECK_SSL), "'check-ssl' with 'option udp-check'"),
         (
-            checks_over_udp && line.setting("check-send-proxy").is_some(),
+            checks_over_udp && line.has(setting::CHECK_SEND_PROXY),
             "'check-send-proxy' with 'option udp-check'",
         ),
         (!source.is_plain(), "'source' with a port or 'usesrc'"),

@@ -4,6 +4,7 @@ use crate::model::connect::idle::Wanted;
 use crate::model::server::Server;
 use crate::upstream::pool::{self, Loan};
 use haproxy_cfg_parser::model::HttpReuse;
+use haproxy_cfg_parser::setting;
 use lb_wire::http::h2::Stream;
 use lb_wire::net::Io;
 
@@ -19,12 +20,12 @@ pub enum Borrowed {
 /// backend's policy, which treats a check like the first request of a client.
 pub fn borrow(server: &Server, reuse: HttpReuse) -> Option<Borrowed> {
     let line = &server.config;
-    let name = || line.setting("check-pool-conn-name").or(line.setting("check-sni")).map(str::as_bytes);
+    let name = || line.get(setting::CHECK_POOL_CONN_NAME).or(line.get(setting::CHECK_SNI)).map(str::as_bytes);
     if server.connects_itself() {
         return server.arrivals.take(name()).map(Borrowed::Http2);
     }
     let (choice, _) = line.others.iter().rfind(|(option, _)| option.ends_with("check-reuse-pool"))?;
-    let has_own_transport = ["check-alpn", "check-proto"].iter().any(|option| line.setting(option).is_some());
+    let has_own_transport = line.has(setting::CHECK_ALPN) || line.has(setting::CHECK_PROTO);
     if choice.starts_with("no-") || has_own_transport || server.presents_client() || server.follows_client() {
         return None;
     }

@@ -8,6 +8,7 @@ use crate::check::CheckTarget;
 use crate::compile::Plan;
 use crate::proxy::Totals;
 use crate::server::{Server, ServerAddress};
+use haproxy_cfg_parser::setting;
 use std::sync::atomic::Ordering::Relaxed;
 
 const RENAMED: &str = "Server name updated.";
@@ -38,13 +39,14 @@ pub(super) fn rename(call: &Call<'_>, old: &Server) -> Result<Outcome, String> {
     // The old server is deleted first, so rule out a failure now, without the identifiers that it still holds.
     add(words.clone()).check(call.plan)?;
     // An automatic ID is not pinned, because a later file could give it to another server before the replay.
-    let has_identifier = old.config.id.is_some() || old.config.setting("guid").is_some();
+    let has_identifier = old.config.id.is_some() || old.config.has(setting::GUID);
     if has_identifier && call.shared {
         // A node that still has connections to the old server delays its deletion, and would reject the duplicate.
         return Err("Cannot rename a server that has an 'id' or 'guid' in a cluster.".into());
     }
     words.extend(old.config.id.into_iter().flat_map(|id| ["id".to_owned(), id.to_string()]));
-    words.extend(old.config.setting("guid").into_iter().flat_map(|guid| ["guid", guid]).map(str::to_owned));
+    words
+        .extend(old.config.get(setting::GUID).into_iter().flat_map(|guid| ["guid", guid]).map(str::to_owned));
 
     let mut changes = vec![Change::DeleteServer { backend: backend(), server: old.name.clone() }, add(words)];
     for (agent, probe) in [(false, &old.check), (true, &old.agent)] {
@@ -117,7 +119,7 @@ fn settings(server: &Server) -> Result<Vec<String>, String> {
     let (mut words, mut options) = (vec![address], options.iter());
     let own = [
         ("id", server.id.to_string()),
-        ("guid", server.config.setting("guid").unwrap_or_default().to_owned()),
+        ("guid", server.config.get(setting::GUID).unwrap_or_default().to_owned()),
     ];
     while let Some(word) = options.next() {
         if own.iter().any(|(option, value)| word == option && options.as_slice().first() == Some(value)) {

@@ -1,6 +1,6 @@
 //! Limits on the size of TLS records: `tune.ssl.maxrecord` and `tune.ssl.hard-maxrecord`.
 
-use crate::tuning::{TLS_HARD_MAX_RECORD, TLS_MAX_RECORD};
+use crate::tuning;
 use std::io;
 use std::task::Poll;
 use std::time::{Duration, Instant};
@@ -26,8 +26,8 @@ pub(super) struct RecordLimit {
 impl RecordLimit {
     /// Returns `None` if no limit is configured.
     pub(super) fn configured() -> Option<Box<Self>> {
-        let hard = TLS_HARD_MAX_RECORD.size_or(usize::MAX);
-        let initial = TLS_MAX_RECORD.size_or(hard).min(hard);
+        let hard = tuning::current().tls_hard_max_record.unwrap_or(usize::MAX);
+        let initial = tuning::current().tls_max_record.unwrap_or(hard).min(hard);
         (initial < usize::MAX).then(|| Box::new(Self { initial, hard, written: 0, last_write: None }))
     }
 

@@ -32,7 +32,7 @@ pub fn record_freed(bytes: usize) {
 pub fn trim_if_due() {
     let freed = FREED.load(Relaxed);
     if freed.wrapping_sub(TRIMMED.get()) >= MIN_FREED
-        && !crate::tuning::NO_MEMORY_TRIMMING.is_set()
+        && !crate::tuning::current().no_memory_trimming
         && let Some(trim) = TRIMMER.get()
     {
         TRIMMED.set(freed);

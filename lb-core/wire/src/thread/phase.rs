@@ -88,12 +88,11 @@ pub fn is_in_grace_period() -> bool {
 
 /// Starts the timer that releases one batch of connections after another.
 fn begin_spread() {
-    let window = crate::tuning::CLOSE_SPREAD_MILLIS.get();
+    let window = crate::tuning::current().close_spread;
     let (Some(window), Ok(runtime)) = (window, tokio::runtime::Handle::try_current()) else { return };
     DUE_STEPS.set(0);
-    if window < u64::MAX {
-        let (start, step) =
-            (tokio::time::Instant::now(), std::time::Duration::from_millis(window) / SPREAD_STEPS);
+    if window < std::time::Duration::MAX {
+        let (start, step) = (tokio::time::Instant::now(), window / SPREAD_STEPS);
         runtime.spawn(async move {
             for due in 1..=SPREAD_STEPS {
                 tokio::time::sleep_until(start + step * due).await;

@@ -16,6 +16,7 @@ use crate::model::sample::fetch::Args;
 use allowed::Allowed;
 use base64::Engine as _;
 use encrypted::DecryptionKey;
+use haproxy_cfg_parser::setting;
 use key::{Algorithm, Key};
 use std::sync::Arc;
 
@@ -174,8 +175,8 @@ fn verify(args: &Args<'_>, context: &mut Context<'_>) -> Built {
         (None, Operand::Variable(_)) => Operand::Fixed(Key::secret_or_file(text, context)),
     };
     // An algorithm in a variable usually comes from the token itself, whose sender must not be able to choose `none`.
-    let allows_none = matches!(algorithm, Operand::Fixed(_))
-        || context.config.global.setting("jwt.allow_none_alg").is_some();
+    let allows_none =
+        matches!(algorithm, Operand::Fixed(_)) || context.config.global.has(setting::JWT_ALLOW_NONE_ALG);
     with((algorithm, key), move |(algorithm, key), input, exchange| {
         let algorithm = match algorithm.of(exchange)? {
             Ok(Algorithm::None) if !allows_none => return Some(Sample::Int(DISABLED_ALGORITHM)),

@@ -297,7 +297,7 @@ fn line(render: &Render<'_>, out: &mut Vec<u8>, part: fn(&[u8]) -> &[u8]) {
     if line.is_empty() {
         return render.text(b"<BADREQ>", out);
     }
-    let max_len = lb_wire::tuning::LOG_URI_LEN.size_or(DEFAULT_URI_LEN);
+    let max_len = lb_wire::tuning::current().log_uri_len.unwrap_or(DEFAULT_URI_LEN);
     render.encoded(part(line.get(..max_len).unwrap_or(line)), &REQUEST_LINE_ESCAPES, out);
 }
 

@@ -6,6 +6,7 @@ use crate::model::plan::{Plan, Setting, keeps_changes};
 use crate::model::proxy::{Backend, Frontend, Totals};
 use crate::model::server::cookie::DynamicCookie;
 use crate::model::server::{Heritage, Server, ServerRecord};
+use haproxy_cfg_parser::setting;
 use lb_wire::thread::RateLimit;
 use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
@@ -202,4 +203,18 @@ impl BackendRecord {
 
 fn starts_published(backend: &Backend) -> bool {
     !backend.extras.as_ref().is_some_and(|extras| extras.starts_unpublished)
+}
+
+impl Tunable<u64> {
+    /// Reads `maxcomprate`.
+    pub(crate) fn of_compression(plan: &Plan) -> Self {
+        Self {
+            configured: plan.config.global.get(setting::MAXCOMPRATE).unwrap_or(0),
+            current: plan.compression_rate.load(Relaxed),
+        }
+    }
+
+    pub(crate) fn restore_compression(self, plan: &Plan) {
+        plan.compression_rate.store(self.resolve(Self::of_compression(plan).configured, plan, None), Relaxed);
+    }
 }

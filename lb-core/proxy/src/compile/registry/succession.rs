@@ -1,6 +1,7 @@
 //! The steps of a reload that follow compilation and cannot fail: [`prepare`] completes the new plan, the engine
 //! swaps it in, and [`retire`] detaches the old one.
 
+use super::Tunable;
 use super::{Snapshot, servers};
 use crate::compile::dynamic::carry_over_discovered;
 use crate::model::module;
@@ -9,7 +10,6 @@ use crate::model::proxy::Backend;
 use crate::model::sample::stage_process_variables;
 use crate::model::server::Server;
 use crate::upstream::check::retarget::apply_targets;
-use lb_wire::tuning::COMPRESSION_RATE;
 use std::collections::{HashMap, HashSet};
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::{Arc, PoisonError};
@@ -49,9 +49,8 @@ pub fn prepare(previous: &Plan, plan: &Plan, complete: &dyn Fn(&Plan)) {
     restore(plan);
     if keeps_changes(&plan.config) {
         inherit_lists(previous, plan);
-    } else {
-        COMPRESSION_RATE.set(COMPRESSION_RATE.configured());
     }
+    Tunable::of_compression(previous).restore_compression(plan);
     let assignments = stage_process_variables(|| {
         if !plan.variables.replace(&previous.variables, &plan.config, &plan.checks) {
             plan.inheritance().settings.insert(Setting::Variables);

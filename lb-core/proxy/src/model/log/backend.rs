@@ -6,6 +6,7 @@ use crate::model::balance::Choice;
 use crate::model::plan::{Directory, current};
 use crate::model::proxy::Backend;
 use haproxy_cfg_parser::model::{self, ServerLine};
+use haproxy_cfg_parser::setting;
 use lb_wire::net::ServerAddress;
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, UdpSocket};
@@ -29,7 +30,7 @@ pub struct ServerQueue {
 impl ServerQueue {
     /// Creates the queue for `line`. Keeps the `previous` one, with its unsent messages, if the size is the same.
     pub(crate) fn new(line: &ServerLine, previous: Option<&Self>) -> Self {
-        let size = line.setting("log-bufsize").and_then(haproxy_cfg_parser::parse_size);
+        let size = line.get(setting::LOG_BUFSIZE);
         let section = model::Ring { size: size.or(Some(DEFAULT_QUEUE_SIZE)), ..model::Ring::default() };
         let ring = Ring::new(&section);
         match previous.filter(|previous| previous.ring.has_same_settings(&ring)) {

@@ -6,6 +6,7 @@ use crate::model::exchange::{Cause, Exchange};
 use crate::model::filter::{Filter, FilterState};
 use crate::model::plan::Context;
 use haproxy_cfg_parser::model::{self, Mode, OtelEvent as Event};
+use haproxy_cfg_parser::setting;
 use std::cell::Cell;
 use std::time::Instant;
 
@@ -115,7 +116,7 @@ pub(crate) struct Steps {
 impl Steps {
     /// Returns the steps of a frontend, or `None` if it has no `log-steps` line.
     pub(crate) fn of(proxy: &model::Proxy) -> Option<Self> {
-        let (list, _) = proxy.setting("log-steps")?;
+        let list = proxy.get(setting::LOG_STEPS)?;
         let has = |step: Step| list.split(',').any(|name| name == step.0 || name == "all");
         Some(Self {
             accept: has(Step::ACCEPT),

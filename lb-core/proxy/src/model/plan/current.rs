@@ -12,6 +12,7 @@ use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::task::Poll;
 
 /// A thread's cached reference to the active configuration. Reading it costs one pointer comparison and no
@@ -28,6 +29,7 @@ thread_local! {
 /// Sets the shared pointer from which the calling thread loads the active compiled configuration.
 #[doc(hidden)]
 pub fn attach(plan: Arc<ArcSwap<Plan>>) {
+    plan.load().tuning.install();
     PLAN.set(Some(Cache::new(plan)));
 }
 
@@ -94,4 +96,10 @@ pub fn on_plan<T>(
             poll => poll.map(Some),
         },
     })
+}
+
+/// Returns the `maxcomprate` of the active configuration, in kB/s.
+#[doc(hidden)]
+pub fn compression_rate() -> u64 {
+    PLAN.with_borrow_mut(|plan| plan.as_mut().map_or(0, |plan| plan.load().compression_rate.load(Relaxed)))
 }

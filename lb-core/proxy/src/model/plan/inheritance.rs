@@ -4,6 +4,7 @@ use super::Plan;
 use crate::base::pattern::Reference;
 use crate::model::server::ServerRecord;
 use haproxy_cfg_parser::model::{Condition, Config, Place, Proxy};
+use haproxy_cfg_parser::setting;
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::{Arc, MutexGuard, PoisonError};
 use xxhash_rust::xxh3::xxh3_64;
@@ -29,7 +30,7 @@ impl ReloadState {
     pub(crate) fn of(config: &Config) -> Result<Self, String> {
         let variable =
             || config.environment.iter().find(|(name, _)| name == VARIABLE).map(|(_, value)| value.as_str());
-        match config.global.setting("reload-state").or_else(variable) {
+        match config.global.get(setting::RELOAD_STATE).or_else(variable) {
             None | Some("" | "runtime") => Ok(Self::Runtime),
             Some("file") => Ok(Self::File),
             Some(other) => Err(format!("config : {VARIABLE} must be 'runtime' or 'file', not '{other}'.")),

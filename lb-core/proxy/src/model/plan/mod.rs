@@ -154,6 +154,12 @@ pub struct Plan {
     pub generation: u64,
     /// How long connections may outlive a soft stop or a reload (`hard-stop-after`).
     pub hard_stop_after: Option<Duration>,
+    /// Settings that each thread installs while it works for this plan.
+    #[doc(hidden)]
+    pub tuning: lb_wire::tuning::Tuning,
+    /// `maxcomprate` in kB/s, with runtime changes, or 0 for unlimited.
+    #[doc(hidden)]
+    pub compression_rate: std::sync::atomic::AtomicU64,
 }
 
 impl Plan {

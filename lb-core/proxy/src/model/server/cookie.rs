@@ -4,15 +4,13 @@
 use super::Server;
 use super::pool_state::ServerPool;
 use haproxy_cfg_parser::model::Proxy;
+use haproxy_cfg_parser::setting;
 use lb_wire::net::ServerAddress;
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use xxhash_rust::xxh64::xxh64;
-
-/// Name of the directive that sets the secret for dynamic cookies.
-const KEY: &str = "dynamic-cookie-key";
 
 /// A backend's settings for dynamic cookies, which the runtime API can change.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,7 +25,7 @@ impl DynamicCookie {
     /// Returns the settings in the configuration of `proxy`.
     pub(crate) fn of(proxy: &Proxy) -> Self {
         let is_enabled = proxy.cookie.as_ref().is_some_and(|cookie| cookie.dynamic);
-        Self { is_enabled, key: proxy.setting(KEY).map(|(key, _)| key.to_owned()) }
+        Self { is_enabled, key: proxy.get(setting::DYNAMIC_COOKIE_KEY).map(str::to_owned) }
     }
 
     /// Changes the current settings of the backend that owns `pool`.

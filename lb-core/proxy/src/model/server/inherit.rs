@@ -6,6 +6,7 @@ use crate::model::check::{CheckTarget, Probe, ProbeRecord};
 use crate::model::proxy::Totals;
 use haproxy_cfg_parser::fingerprint::fingerprint;
 use haproxy_cfg_parser::model::{Address, Host, ServerLine};
+use haproxy_cfg_parser::setting;
 use lb_wire::clock;
 use lb_wire::net::ServerAddress;
 use serde::{Deserialize, Serialize};
@@ -76,7 +77,7 @@ impl Configured {
             weight: line.weight,
             maxconn: line.maxconn,
             minconn: line.minconn,
-            checks: fingerprint(&(&line.check, line.setting("healthcheck-hash"))),
+            checks: fingerprint(&(&line.check, line.get(setting::HEALTHCHECK_HASH))),
         }
     }
 }

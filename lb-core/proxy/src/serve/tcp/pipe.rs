@@ -59,7 +59,8 @@ pub(super) fn take(max_pipes: u32) -> Option<Pipe> {
     match pipe2(OFlag::O_NONBLOCK | OFlag::O_CLOEXEC) {
         Ok((read, write)) => {
             // Ignore failure: a smaller pipe also works.
-            let size = i32::try_from(lb_wire::tuning::PIPE_SIZE.size_or(SIZE)).unwrap_or(i32::MAX);
+            let size =
+                i32::try_from(lb_wire::tuning::current().pipe_size.unwrap_or(SIZE)).unwrap_or(i32::MAX);
             let _ = fcntl(&write, FcntlArg::F_SETPIPE_SZ(size));
             Some(Pipe { read, write, len: 0 })
         }

@@ -18,6 +18,7 @@ use haproxy_cfg_parser::model::{
     CheckStep, CheckText, Refusal,
 };
 use haproxy_cfg_parser::raw;
+use haproxy_cfg_parser::setting;
 use lb_tls::Protocols;
 use lb_wire::net::ServerAddress;
 
@@ -234,7 +235,7 @@ fn connection(
         Some("h1") => Some(false),
         Some("h2") if speaks_http => Some(true),
         Some("fcgi")
-            if speaks_http && context.proxy.is_some_and(|proxy| proxy.setting("use-fcgi-app").is_some()) =>
+            if speaks_http && context.proxy.is_some_and(|proxy| proxy.has(setting::USE_FCGI_APP)) =>
         {
             None
         }

@@ -299,7 +299,7 @@ impl HeadScan {
                 if self.length.is_some() {
                     request.headers.remove_of(HeaderId::ContentLength);
                 }
-                close |= (self.length.is_some() && !crate::tuning::H1_KEEPS_INSECURE.is_set()) || is_http10;
+                close |= (self.length.is_some() && !crate::tuning::current().h1_keeps_insecure) || is_http10;
                 doubtful = is_http10;
                 Framing::Chunked
             }
@@ -311,7 +311,7 @@ impl HeadScan {
         if is_http10
             && framing != Framing::None
             && matches!(request.method, Method::Get | Method::Head | Method::Delete)
-            && !crate::tuning::H1_ACCEPTS_ANY_PAYLOAD.is_set()
+            && !crate::tuning::current().h1_accepts_any_payload
         {
             return Err(Refusal { status: 413 });
         }
@@ -369,7 +369,7 @@ impl HeadScan {
             (Coding::None, None) => default_framing(status, method),
             _ => Framing::Chunked,
         };
-        let doubtful = (both && !crate::tuning::H1_KEEPS_INSECURE.is_set())
+        let doubtful = (both && !crate::tuning::current().h1_keeps_insecure)
             || (is_http10 && self.coding != Coding::None);
         let close = close || doubtful || framing == Framing::UntilClose;
         Ok((framing, Connection { close, doubtful, ..Connection::default() }))

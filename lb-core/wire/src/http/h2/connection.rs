@@ -144,7 +144,7 @@ impl Connection {
     /// Creates a connection in the server role and queues its SETTINGS.
     pub fn new(limits: Limits) -> Self {
         let mut out = Vec::new();
-        let max_payload = crate::tuning::H2_MAX_FRAME_SIZE.size_or(MAX_PAYLOAD);
+        let max_payload = crate::tuning::current().h2_max_frame_size.unwrap_or(MAX_PAYLOAD);
         limits.write(max_payload, &mut out);
         Self {
             limits,

@@ -39,7 +39,7 @@ impl Limits {
             (MAX_CONCURRENT_STREAMS, self.streams),
             (INITIAL_WINDOW_SIZE, self.window),
             (MAX_FRAME_SIZE, max_payload as u32),
-            (ENABLE_CONNECT_PROTOCOL, u32::from(!crate::tuning::H2_HIDES_WEBSOCKET.is_set())),
+            (ENABLE_CONNECT_PROTOCOL, u32::from(!crate::tuning::current().h2_hides_websocket)),
         ];
         let non_default = || own.iter().filter(|setting| !standard.contains(setting));
         FrameHeader { length: non_default().count() * 6, kind: SETTINGS, flags: 0, stream: 0 }.write(out);

@@ -1,6 +1,7 @@
 //! `jwt.decrypt_alg_list` and `jwt.decrypt_enc_list`: the algorithms with which tokens may be encrypted.
 
 use haproxy_cfg_parser::model::Global;
+use haproxy_cfg_parser::setting::{self, Key};
 
 /// Names of the key management algorithms (RFC 7518 section 4.1).
 const KEY_ALGORITHMS: &str = "RSA1_5 RSA-OAEP RSA-OAEP-256 A128KW A192KW A256KW dir ECDH-ES ECDH-ES+A128KW \
@@ -19,17 +20,17 @@ pub(super) struct Allowed {
 impl Allowed {
     /// Reads the lists. Fails on an unknown name, because a misspelt `!NAME` would leave an algorithm enabled.
     pub(super) fn of(global: &Global) -> Result<Self, String> {
-        let read = |keyword: &str, known: &str| {
-            let Some(list) = global.setting(keyword) else { return Ok(None) };
+        let read = |key: Key<Global, setting::Text>, known: &str| {
+            let Some(list) = global.get(key) else { return Ok(None) };
             let mut names = list.split(':').map(|item| item.trim_start_matches('!'));
             match names.find(|name| *name != "ALL" && known.split_whitespace().all(|one| one != *name)) {
-                Some(name) => Err(format!("'{keyword}' has the unknown algorithm '{name}'")),
+                Some(name) => Err(format!("'{}' has the unknown algorithm '{name}'", key.name)),
                 None => Ok(Some(list.to_owned())),
             }
         };
         Ok(Self {
-            key: read("jwt.decrypt_alg_list", KEY_ALGORITHMS)?,
-            content: read("jwt.decrypt_enc_list", CONTENT_ALGORITHMS)?,
+            key: read(setting::JWT_DECRYPT_ALG_LIST, KEY_ALGORITHMS)?,
+            content: read(setting::JWT_DECRYPT_ENC_LIST, CONTENT_ALGORITHMS)?,
         })
     }
 

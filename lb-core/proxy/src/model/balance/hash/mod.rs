@@ -7,6 +7,7 @@ use super::table::Table;
 use crate::base::hash::Function;
 use crate::model::server::Server;
 use haproxy_cfg_parser::model;
+use haproxy_cfg_parser::setting;
 use std::sync::Arc;
 
 /// Hashing method and function configured by `hash-type`.
@@ -29,9 +30,9 @@ pub(super) enum Affinity {
 
 impl Affinity {
     pub(super) fn of(proxy: &model::Proxy) -> Self {
-        match proxy.setting("hash-preserve-affinity") {
-            Some(("maxconn", _)) => Self::Maxconn,
-            Some(("maxqueue", _)) => Self::Maxqueue,
+        match proxy.get(setting::HASH_PRESERVE_AFFINITY) {
+            Some(setting::HashAffinity::Maxconn) => Self::Maxconn,
+            Some(setting::HashAffinity::Maxqueue) => Self::Maxqueue,
             _ => Self::Always,
         }
     }

@@ -5,6 +5,7 @@ use crate::base::hash::avalanche;
 use crate::model::balance::table::Table;
 use crate::model::server::Server;
 use haproxy_cfg_parser::model::HashKey;
+use haproxy_cfg_parser::setting;
 use lb_wire::net::ServerAddress;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -47,9 +48,9 @@ fn base(server: &Server) -> u32 {
         (HashKey::AddrPort, ServerAddress::Inet(address)) => {
             by_address(address.ip(), avalanche(address.port().into()))
         }
-        _ => match (server.config.setting("hash-key"), server.config.setting("guid")) {
-            (Some("id32"), _) => avalanche(server.id.to_be()),
-            (Some("guid"), Some(guid)) => xxh32(guid.as_bytes(), 0),
+        _ => match (server.config.get(setting::HASH_KEY), server.config.get(setting::GUID)) {
+            (Some(setting::HashKey::Id32), _) => avalanche(server.id.to_be()),
+            (Some(setting::HashKey::Guid), Some(guid)) => xxh32(guid.as_bytes(), 0),
             _ => by_id,
         },
     }

@@ -395,19 +395,20 @@ impl crate::model::exchange::Exchange {
     #[cold]
     fn has_room_for(&self, key: VarKey, value: &Sample<'_>) -> bool {
         let cost = |value: &Sample<'_>| VARIABLE_OVERHEAD + value.borrow().into_bytes().len() as u64;
-        let others = self.all_vars(tuning::VARS_PROC_SIZE.is_set() || tuning::VARS_GLOBAL_SIZE.is_set());
+        let max = tuning::current().variables.unwrap_or_default();
+        let others = self.all_vars(max.process.or(max.global).is_some());
         let limits = [
-            (Scope::Req, &tuning::VARS_REQRES_SIZE),
-            (Scope::Txn, &tuning::VARS_TXN_SIZE),
-            (Scope::Sess, &tuning::VARS_SESS_SIZE),
-            (Scope::Proc, &tuning::VARS_PROC_SIZE),
-            (Scope::Proc, &tuning::VARS_GLOBAL_SIZE),
+            (Scope::Req, max.message),
+            (Scope::Txn, max.transaction),
+            (Scope::Sess, max.session),
+            (Scope::Proc, max.process),
+            (Scope::Proc, max.global),
         ];
         limits.into_iter().all(|(scope, limit)| {
             let is_covered = |key: VarKey| key.0 & 7 >= scope_bits(scope);
             let covered = others.iter().filter(|(other, _)| *other != key && is_covered(*other));
             let total = || cost(value) + covered.map(|(_, value)| cost(value)).sum::<u64>();
-            !is_covered(key) || limit.get().is_none_or(|limit| total() <= limit)
+            !is_covered(key) || limit.is_none_or(|limit| total() <= limit)
         })
     }
 
@@ -424,7 +425,7 @@ impl crate::model::exchange::Exchange {
 
     /// Sets a variable of any scope, or removes it with `None`.
     pub fn set_var(&mut self, key: VarKey, mut value: Option<Sample<'static>>) {
-        if tuning::VARS_ARE_LIMITED.is_set() {
+        if tuning::current().variables.is_some() {
             value.take_if(|value| !self.has_room_for(key, value));
         }
         if key.is_process() {
@@ -439,7 +440,7 @@ impl crate::model::exchange::Exchange {
     /// Sets a variable of any scope, or removes it with `None`. This takes `&self` because converters have no
     /// mutable access to the exchange.
     pub fn set_var_later(&self, key: VarKey, mut value: Option<Sample<'static>>) {
-        if tuning::VARS_ARE_LIMITED.is_set() {
+        if tuning::current().variables.is_some() {
             value.take_if(|value| !self.has_room_for(key, value));
         }
         if key.is_process() {

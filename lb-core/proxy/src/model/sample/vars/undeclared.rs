@@ -85,7 +85,7 @@ impl Exchange {
     fn refuses(&self, key: VarKey, value: &Value) -> bool {
         key.is(Scope::Parent)
             || key.is(Scope::Check)
-            || (tuning::VARS_ARE_LIMITED.is_set()
+            || (tuning::current().variables.is_some()
                 && value.as_ref().is_some_and(|value| !self.has_room_for(key, value)))
     }
 }

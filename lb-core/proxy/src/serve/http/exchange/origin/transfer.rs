@@ -331,7 +331,7 @@ impl Run<'_> {
                     }
                     self.capture_invalid_response(at);
                     // Pooled connections carry no count, so any threshold ends the connection's reuse.
-                    connection.close |= lb_wire::tuning::H1_SERVER_GLITCHES.is_set();
+                    connection.close |= lb_wire::tuning::current().h1_server_glitches.is_some();
                 }
                 let response = &mut self.exchange.response;
                 self.work.server.consume(n);

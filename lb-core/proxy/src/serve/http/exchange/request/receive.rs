@@ -186,7 +186,7 @@ impl Run<'_> {
     /// this exchange at three quarters of the threshold, and the request is rejected at the threshold itself.
     #[cold]
     fn count_glitch(&mut self) -> Result<(), Failure> {
-        let Some(threshold) = lb_wire::tuning::H1_CLIENT_GLITCHES.get() else { return Ok(()) };
+        let Some(threshold) = lb_wire::tuning::current().h1_client_glitches else { return Ok(()) };
         let threshold = threshold.min(u16::MAX.into());
         self.client.glitches = self.client.glitches.saturating_add(1);
         let count = u64::from(self.client.glitches);

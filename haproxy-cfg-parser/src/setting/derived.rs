@@ -1,0 +1,46 @@
+//! Facts that follow from one or more settings.
+
+use crate::model::{Address, BindOptions, Config, Global, Proxy, ServerLine};
+use crate::setting;
+
+impl Global {
+    /// Returns whether `no-quic` or `tune.quic.listen off` disables the QUIC listeners.
+    #[doc(hidden)]
+    pub fn disables_quic(&self) -> bool {
+        self.has(setting::NO_QUIC) || self.get(setting::QUIC_LISTEN) == Some(false)
+    }
+
+    /// Returns whether a `setcap` line lists the capability `name`.
+    #[doc(hidden)]
+    pub fn keeps_capability(&self, name: &str) -> bool {
+        self.all(setting::SETCAP).flatten().flat_map(|list| list.split(',')).any(|kept| kept == name)
+    }
+}
+
+impl BindOptions {
+    /// Returns whether `address` is a TCP port range so large that a socket per port and thread could exhaust the
+    /// file descriptors.
+    #[doc(hidden)]
+    pub fn has_one_socket_per_port(&self, address: &Address) -> bool {
+        const MAX_SHARED_PORTS: u64 = 256;
+        address.port_count() > MAX_SHARED_PORTS && !self.has(setting::DGRAM)
+    }
+
+    /// Returns whether the line's addresses are `quic4@` or `quic6@`.
+    #[doc(hidden)]
+    pub fn is_quic(&self) -> bool {
+        self.get(setting::DGRAM) == Some(setting::Datagrams::Quic)
+    }
+}
+
+impl Config {
+    /// Returns the section that defines the health check of `server`: its `healthcheck`, or else `backend`. Returns
+    /// `None` if the named section does not exist.
+    #[doc(hidden)]
+    pub fn check_section<'a>(&'a self, server: &ServerLine, backend: &'a Proxy) -> Option<&'a Proxy> {
+        match server.get(setting::HEALTHCHECK) {
+            Some(name) => self.healthchecks.iter().find(|section| section.name == name),
+            None => Some(backend),
+        }
+    }
+}

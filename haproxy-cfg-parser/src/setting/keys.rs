@@ -1,0 +1,158 @@
+//! The keys, by section. A name is its keyword in upper case, without `tune.`.
+
+use super::kinds::*;
+use super::{Key, Line};
+use crate::model::{Global, Proxy};
+
+macro_rules! keys {
+    ($scope:ident; $($name:ident: $kind:ty = $keyword:literal,)*) => {
+        $(pub const $name: Key<$scope, $kind> = Key::new($keyword);)*
+
+        #[cfg(test)]
+        impl $scope {
+            const KEYWORDS: &[&str] = &[$($keyword),*];
+        }
+    };
+}
+
+keys! { Global;
+    ACME_SCHEDULER: Switch = "acme.scheduler",
+    CLOSE_SPREAD_TIME: Time = "close-spread-time",
+    CLUSTER_SECRET: Text = "cluster-secret",
+    CPU_SET: Text = "cpu-set",
+    H1_ACCEPT_PAYLOAD_WITH_ANY_METHOD: Flag = "h1-accept-payload-with-any-method",
+    H1_DO_NOT_CLOSE_ON_INSECURE_TRANSFER_ENCODING: Flag = "h1-do-not-close-on-insecure-transfer-encoding",
+    H2_WORKAROUND_BOGUS_WEBSOCKET_CLIENTS: Flag = "h2-workaround-bogus-websocket-clients",
+    HARDEN_REJECT_PRIVILEGED_PORTS_QUIC: Switch = "harden.reject-privileged-ports.quic",
+    HARDEN_REJECT_PRIVILEGED_PORTS_TCP: Switch = "harden.reject-privileged-ports.tcp",
+    INSECURE_SETUID_WANTED: Flag = "insecure-setuid-wanted",
+    JWT_ALLOW_NONE_ALG: Flag = "jwt.allow_none_alg",
+    JWT_DECRYPT_ALG_LIST: Text = "jwt.decrypt_alg_list",
+    JWT_DECRYPT_ENC_LIST: Text = "jwt.decrypt_enc_list",
+    LUA_PREPEND_PATH: Text = "lua-prepend-path",
+    MAXCOMPRATE: Size = "maxcomprate",
+    MAXZLIBMEM: Size = "maxzlibmem",
+    MWORKER_MAX_RELOADS: Number<u32> = "mworker-max-reloads",
+    NO_MEMORY_TRIMMING: Flag = "no-memory-trimming",
+    NO_QUIC: Flag = "no-quic",
+    NOREUSEPORT: Flag = "noreuseport",
+    PP2_NEVER_SEND_LOCAL: Flag = "pp2-never-send-local",
+    RELOAD_STATE: Text = "reload-state",
+    SET_DUMPABLE: Switch = "set-dumpable",
+    SETCAP: Text = "setcap",
+    SSL_PASSPHRASE_CMD: Text = "ssl-passphrase-cmd",
+    THREAD_HARD_LIMIT: Size = "thread-hard-limit",
+    CLI_MAX_PAYLOAD_SIZE: Size = "tune.cli.max-payload-size",
+    H1_BE_GLITCHES_THRESHOLD: Size = "tune.h1.be.glitches-threshold",
+    H1_FE_GLITCHES_THRESHOLD: Size = "tune.h1.fe.glitches-threshold",
+    H2_MAX_FRAME_SIZE: Size = "tune.h2.max-frame-size",
+    HTTP_LOGURILEN: Size = "tune.http.logurilen",
+    LUA_BOOL_SAMPLE_CONVERSION: BoolConversion = "tune.lua.bool-sample-conversion",
+    LUA_BURST_TIMEOUT: Time = "tune.lua.burst-timeout",
+    LUA_FORCED_YIELD: Number<i32> = "tune.lua.forced-yield",
+    LUA_LOG_LOGGERS: Switch = "tune.lua.log.loggers",
+    LUA_LOG_STDERR: Switch = "tune.lua.log.stderr",
+    LUA_MAXMEM: Number<i32> = "tune.lua.maxmem",
+    LUA_OPENLIBS: Text = "tune.lua.openlibs",
+    LUA_SERVICE_TIMEOUT: Time = "tune.lua.service-timeout",
+    LUA_SESSION_TIMEOUT: Time = "tune.lua.session-timeout",
+    LUA_TASK_TIMEOUT: Time = "tune.lua.task-timeout",
+    NOTSENT_LOWAT_CLIENT: Size = "tune.notsent-lowat.client",
+    NOTSENT_LOWAT_SERVER: Size = "tune.notsent-lowat.server",
+    PIPESIZE: Size = "tune.pipesize",
+    QUIC_DISABLE_UDP_GSO: Flag = "tune.quic.disable-udp-gso",
+    QUIC_FE_CC_MAX_WIN_SIZE: Size = "tune.quic.fe.cc.max-win-size",
+    QUIC_FE_MAX_IDLE_TIMEOUT: Time = "tune.quic.fe.max-idle-timeout",
+    QUIC_FE_SEC_GLITCHES_THRESHOLD: Number<u32> = "tune.quic.fe.sec.glitches-threshold",
+    QUIC_FE_SEC_RETRY_THRESHOLD: Number<u32> = "tune.quic.fe.sec.retry-threshold",
+    QUIC_FE_STREAM_DATA_RATIO: Number<u32> = "tune.quic.fe.stream.data-ratio",
+    QUIC_FE_STREAM_MAX_CONCURRENT: Number<u32> = "tune.quic.fe.stream.max-concurrent",
+    QUIC_FE_STREAM_MAX_TOTAL: Number<u32> = "tune.quic.fe.stream.max-total",
+    QUIC_FE_STREAM_RXBUF: Size = "tune.quic.fe.stream.rxbuf",
+    QUIC_FE_TX_UDP_GSO: Switch = "tune.quic.fe.tx.udp-gso",
+    QUIC_FRONTEND_DEFAULT_MAX_WINDOW_SIZE: Size = "tune.quic.frontend.default-max-window-size",
+    QUIC_FRONTEND_GLITCHES_THRESHOLD: Number<u32> = "tune.quic.frontend.glitches-threshold",
+    QUIC_FRONTEND_MAX_DATA_SIZE: Size = "tune.quic.frontend.max-data-size",
+    QUIC_FRONTEND_MAX_IDLE_TIMEOUT: Time = "tune.quic.frontend.max-idle-timeout",
+    QUIC_FRONTEND_MAX_STREAMS_BIDI: Number<u32> = "tune.quic.frontend.max-streams-bidi",
+    QUIC_FRONTEND_STREAM_DATA_RATIO: Number<u32> = "tune.quic.frontend.stream-data-ratio",
+    QUIC_LISTEN: Switch = "tune.quic.listen",
+    QUIC_RETRY_THRESHOLD: Number<u32> = "tune.quic.retry-threshold",
+    RCVBUF_CLIENT: Size = "tune.rcvbuf.client",
+    RCVBUF_FRONTEND: Size = "tune.rcvbuf.frontend",
+    RCVBUF_SERVER: Size = "tune.rcvbuf.server",
+    RENICE_RUNTIME: Number<i32> = "tune.renice.runtime",
+    RENICE_STARTUP: Number<i32> = "tune.renice.startup",
+    SNDBUF_CLIENT: Size = "tune.sndbuf.client",
+    SNDBUF_FRONTEND: Size = "tune.sndbuf.frontend",
+    SNDBUF_SERVER: Size = "tune.sndbuf.server",
+    SSL_HARD_MAXRECORD: Size = "tune.ssl.hard-maxrecord",
+    SSL_MAXRECORD: Size = "tune.ssl.maxrecord",
+    VARS_GLOBAL_MAX_SIZE: Size = "tune.vars.global-max-size",
+    VARS_PROC_MAX_SIZE: Size = "tune.vars.proc-max-size",
+    VARS_REQRES_MAX_SIZE: Size = "tune.vars.reqres-max-size",
+    VARS_SESS_MAX_SIZE: Size = "tune.vars.sess-max-size",
+    VARS_TXN_MAX_SIZE: Size = "tune.vars.txn-max-size",
+}
+
+keys! { Proxy;
+    ACCEPTED_PAYLOAD_SIZE: Number<u32> = "accepted-payload-size",
+    BE_UNPUBLISHED: Flag = "be-unpublished",
+    DYNAMIC_COOKIE_KEY: Text = "dynamic-cookie-key",
+    HASH_PRESERVE_AFFINITY: HashAffinity = "hash-preserve-affinity",
+    HTTP_SEND_NAME_HEADER: Text = "http-send-name-header",
+    LOG_STEPS: Text = "log-steps",
+    MAX_KEEP_ALIVE_QUEUE: Number<u32> = "max-keep-alive-queue",
+    MAX_SESSION_SRV_CONNS: Number<usize> = "max-session-srv-conns",
+    PROXY_REQUESTS: Number<u32> = "proxy-requests",
+    PROXY_RESPONSES: Number<u32> = "proxy-responses",
+    USE_FCGI_APP: Text = "use-fcgi-app",
+}
+
+keys! { Line;
+    CC: Text = "cc",
+    CHECK_ALPN: Text = "check-alpn",
+    CHECK_POOL_CONN_NAME: Text = "check-pool-conn-name",
+    CHECK_PROTO: Text = "check-proto",
+    CHECK_SEND_PROXY: Flag = "check-send-proxy",
+    CHECK_SNI: Text = "check-sni",
+    CHECK_SSL: Flag = "check-ssl",
+    DGRAM: Datagrams = "dgram",
+    GUID: Text = "guid",
+    HASH_KEY: HashKey = "hash-key",
+    HEALTHCHECK: Text = "healthcheck",
+    HEALTHCHECK_HASH: Text = "healthcheck-hash",
+    IDLE_PING: Time = "idle-ping",
+    LOG_BUFSIZE: Size = "log-bufsize",
+    LOG_PROTO: LogProtocol = "log-proto",
+    NAMESPACE: Text = "namespace",
+    PROTO: Text = "proto",
+    QUIC_CC_ALGO: Text = "quic-cc-algo",
+    QUIC_FORCE_RETRY: Flag = "quic-force-retry",
+    STRICT_MAXCONN: Flag = "strict-maxconn",
+    TCP_MD5SIG: Text = "tcp-md5sig",
+    TCP_SS: Text = "tcp-ss",
+    TCP_UT: Time = "tcp-ut",
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::model::Class;
+
+    #[test]
+    fn every_key_names_a_keyword_of_its_section() {
+        let rows = crate::tables::rows();
+        let find = |name: &'static str| rows.iter().filter(move |row| row.name == name);
+        for name in Global::KEYWORDS {
+            assert!(find(name).any(|row| row.section == "global"), "{name}");
+        }
+        for name in Proxy::KEYWORDS {
+            assert!(find(name).any(|row| row.section != "global"), "{name}");
+        }
+        // The parser derives these two from other words.
+        for name in Line::KEYWORDS.iter().filter(|name| ![DGRAM.name, HEALTHCHECK_HASH.name].contains(name)) {
+            assert!(find(name).any(|row| matches!(row.class, Class::Bind | Class::Server)), "{name}");
+        }
+    }
+}
