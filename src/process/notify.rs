@@ -44,6 +44,7 @@ impl Notify {
     }
 }
 
+/// Sends one datagram. The sd-notify crate cannot reach an abstract socket, which container managers use.
 fn send(message: &str) -> io::Result<()> {
     let Some(name) = std::env::var_os("NOTIFY_SOCKET") else { return Ok(()) };
     let address = match name.as_bytes().strip_prefix(b"@") {

@@ -1,6 +1,7 @@
 //! Receives and sends UDP datagrams in batches, together with their local addresses, and polls sets of sockets.
 
 use super::control::Control;
+use nix::sys::epoll::{self, EpollCreateFlags, EpollEvent, EpollFlags, EpollTimeout};
 use socket2::{SockAddr, Socket};
 use std::io;
 use std::mem::zeroed;
@@ -268,7 +269,7 @@ pub fn register(socket: Socket) -> io::Result<AsyncFd<Socket>> {
 
 /// A level-triggered epoll instance that watches sockets for input. Closing a socket removes it.
 #[derive(Debug)]
-pub struct Epoll(OwnedFd);
+pub struct Epoll(epoll::Epoll);
 
 impl Epoll {
     /// Creates an empty set that is registered with the event loop.
@@ -276,14 +277,9 @@ impl Epoll {
     /// # Errors
     /// Fails if the process has no free descriptor.
     pub fn registered() -> io::Result<AsyncFd<Self>> {
-        // SAFETY: the call takes only an integer.
-        match unsafe { libc::epoll_create1(libc::EPOLL_CLOEXEC) } {
-            -1 => Err(io::Error::last_os_error()),
-            // SAFETY: the descriptor is new, and the `AsyncFd` becomes its only owner.
-            fd => Ok(unsafe {
-                AsyncFd::register_with_interest(Self(OwnedFd::from_raw_fd(fd)), Interest::READABLE)
-            }?),
-        }
+        let epoll = Self(epoll::Epoll::new(EpollCreateFlags::EPOLL_CLOEXEC)?);
+        // SAFETY: the descriptor is new, and the `AsyncFd` becomes its only owner.
+        Ok(unsafe { AsyncFd::register_with_interest(epoll, Interest::READABLE) }?)
     }
 
     /// Watches `socket` under `key`.
@@ -291,7 +287,7 @@ impl Epoll {
     /// # Errors
     /// Fails if the kernel lacks memory.
     pub fn add(&self, socket: &Socket, key: usize) -> io::Result<()> {
-        self.control(libc::EPOLL_CTL_ADD, socket, key)
+        Ok(self.0.add(socket, EpollEvent::new(EpollFlags::EPOLLIN, key as u64))?)
     }
 
     /// Changes the key of `socket`.
@@ -299,32 +295,22 @@ impl Epoll {
     /// # Errors
     /// Fails if the socket is not watched.
     pub fn modify(&self, socket: &Socket, key: usize) -> io::Result<()> {
-        self.control(libc::EPOLL_CTL_MOD, socket, key)
-    }
-
-    fn control(&self, operation: libc::c_int, socket: &Socket, key: usize) -> io::Result<()> {
-        let mut event = libc::epoll_event { events: libc::EPOLLIN as u32, u64: key as u64 };
-        // SAFETY: the event is initialised and outlives the call.
-        match unsafe { libc::epoll_ctl(self.0.as_raw_fd(), operation, socket.as_raw_fd(), &raw mut event) } {
-            0 => Ok(()),
-            _ => Err(io::Error::last_os_error()),
-        }
+        Ok(self.0.modify(socket, &mut EpollEvent::new(EpollFlags::EPOLLIN, key as u64))?)
     }
 
     /// Returns the keys of sockets that have input or an error, without waiting.
     pub fn ready<'a>(&self, keys: &'a mut [usize; BATCH_SIZE]) -> &'a [usize] {
-        let mut events = [libc::epoll_event { events: 0, u64: 0 }; BATCH_SIZE];
-        // SAFETY: the array has room for the stated number of events.
-        let count = unsafe { libc::epoll_wait(self.0.as_raw_fd(), events.as_mut_ptr(), BATCH_SIZE as _, 0) };
+        let mut events = [EpollEvent::empty(); BATCH_SIZE];
+        let count = self.0.wait(&mut events, EpollTimeout::ZERO).unwrap_or(0);
         for (key, event) in keys.iter_mut().zip(events) {
-            *key = event.u64 as usize;
+            *key = event.data() as usize;
         }
-        keys.get(..usize::try_from(count).unwrap_or(0)).unwrap_or_default()
+        keys.get(..count).unwrap_or_default()
     }
 }
 
 impl AsRawFd for Epoll {
     fn as_raw_fd(&self) -> RawFd {
-        self.0.as_raw_fd()
+        self.0.0.as_raw_fd()
     }
 }

@@ -1,5 +1,8 @@
 //! Parsing of `http` and `https` URLs.
 
+use http::uri::{Scheme, Uri};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+
 /// An absolute URL without user information or fragment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Url {
@@ -13,22 +16,22 @@ pub(super) struct Url {
 
 impl Url {
     pub(super) fn parse(text: &str) -> Option<Self> {
-        if text.bytes().any(|byte| byte <= b' ' || byte == 0x7f) {
-            return None;
-        }
-        let (scheme, rest) = text.split('#').next()?.split_once("://")?;
-        let is_https = scheme.eq_ignore_ascii_case("https");
-        if !is_https && !scheme.eq_ignore_ascii_case("http") {
-            return None;
-        }
-        let (authority, target) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
-        let (host, port) = match authority.rsplit_once(':').filter(|(_, port)| !port.ends_with(']')) {
-            Some((host, port)) => (host, port.parse().ok()?),
-            None => (authority, default_port(is_https)),
+        let uri: Uri = text.parse().ok()?;
+        let is_https = *uri.scheme()? == Scheme::HTTPS;
+        // `Uri` accepts user information, and treats an invalid port as none.
+        let port = match uri.authority()?.as_str().strip_prefix(uri.host()?)? {
+            "" => default_port(is_https),
+            port => port.strip_prefix(':')?.parse().ok()?,
         };
-        let host = host.trim_matches(['[', ']']).to_ascii_lowercase();
-        let target = if target.starts_with('/') { target.to_owned() } else { format!("/{target}") };
-        (!host.is_empty() && !host.contains('@')).then_some(Self { is_https, host, port, target })
+        let host = uri.host()?.trim_matches(['[', ']']).to_ascii_lowercase();
+        let target =
+            uri.query().map_or_else(|| uri.path().to_owned(), |query| format!("{}?{query}", uri.path()));
+        (!host.is_empty() && (is_https || *uri.scheme()? == Scheme::HTTP)).then_some(Self {
+            is_https,
+            host,
+            port,
+            target,
+        })
     }
 
     /// Returns the value of the `Host` header.
@@ -70,11 +73,8 @@ pub fn is_url(text: &str) -> bool {
 /// Percent-encodes `text` for use as a query value.
 #[doc(hidden)]
 pub fn encode_query(text: &str) -> String {
-    let encode = |byte: u8| match byte {
-        b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'_' | b'.' | b'~' => char::from(byte).to_string(),
-        _ => format!("%{byte:02X}"),
-    };
-    text.bytes().map(encode).collect()
+    const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
+    utf8_percent_encode(text, RESERVED).to_string()
 }
 
 #[cfg(test)]

@@ -161,6 +161,19 @@ mod tests {
 
     proptest! {
         #[test]
+        fn agrees_with_an_independent_trie(base: u128, nets in proptest::collection::vec((0..125_u32, 3..=128_u8), 0..60), flip in 0..125_u32) {
+            // The top bits keep the addresses out of the ranges that embed IPv4.
+            let near = |bit: u32| (base | 7 << 125) ^ 1 << bit;
+            let (mut networks, mut trie) = (Networks::default(), prefix_trie::PrefixMap::new());
+            for (id, (bit, length)) in (0..).zip(nets) {
+                networks.put(&format!("{}/{length}", std::net::Ipv6Addr::from(near(bit))), id, length).unwrap();
+                trie.insert((near(bit), length), length);
+            }
+            let found = networks.find(std::net::Ipv6Addr::from(near(flip)).into()).map(|(_, length)| *length);
+            prop_assert_eq!(found, trie.get_lpm(&(near(flip), 128)).map(|(_, length)| *length));
+        }
+
+        #[test]
         fn longest_prefix_wins(nets in proptest::collection::vec((0..64_u32, 24..=32_u32), 0..40), address in 0..64_u32) {
             let text = |low: u32, bits: u32| format!("{}/{bits}", Ipv4Addr::from(low << 2));
             let mut networks = Networks::default();
