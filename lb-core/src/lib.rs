@@ -3,7 +3,8 @@
 //! - To run a configuration, [`compile`] it, bind its sockets with [`listen`] and start an [`engine::Engine`].
 //!   [`admin`], [`stats`] and [`extension`] observe and control it.
 //! - To add a feature, write a [`module::Module`] with [`filter`]s, [`rule`] actions, [`sample`] fetches or
-//!   [`service`]s, and [`register!`] it. docs/modules.md has an example.
+//!   [`service`]s, and [`register!`] it. [`pingora`] adapts code that was written for Pingora.
+//!   docs/modules.md has examples.
 //!
 //! The other modules hold internal types that appear in those APIs. `#[doc(hidden)]` items are only for lb's
 //! own crates and may change in any release. `ARCHITECTURE.md` describes the re-exported crates, and
@@ -26,6 +27,7 @@ mod tasks;
 #[doc(hidden)]
 pub use compat::root::*;
 pub use compat::{cache, otel, proxy};
+pub use lb_pingora as pingora;
 #[doc(hidden)]
 pub use lb_proxy::privileged;
 pub use lb_proxy::{

@@ -1,5 +1,7 @@
 //! lb with an additional module, `shout`, which uses each extension point once.
 
+mod pingora;
+
 use lb_core::admin::Level;
 use lb_core::exchange::Exchange;
 use lb_core::filter::{Access, Boundary, Chunk, Filter, FilterState, Flow, Side};

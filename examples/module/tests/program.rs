@@ -20,7 +20,12 @@ defaults
 listen origin
     bind unix@origin
     http-request use-service prometheus-exporter if { path /metrics }
+    http-request use-service count if METH_POST
     http-request use-service greeting
+listen pingora
+    bind unix@pingora
+    filter pingora-compression
+    http-request use-service relay
 listen web
     bind unix@web
     filter shout ?
@@ -51,10 +56,10 @@ fn send(socket: &Path, request: &str) -> String {
             UnixStream::connect(socket).map_err(|_| std::thread::sleep(Duration::from_millis(50))).ok()
         })
         .expect("the socket is listening");
-    let mut response = String::new();
-    let _ = (stream.write_all(request.as_bytes()), stream.read_to_string(&mut response));
+    let mut response = Vec::new();
+    let _ = (stream.write_all(request.as_bytes()), stream.read_to_end(&mut response));
     let _ = stream.shutdown(Shutdown::Both);
-    response
+    String::from_utf8_lossy(&response).into_owned()
 }
 
 #[test]
@@ -91,6 +96,14 @@ fn module_keywords_work() {
     assert_eq!(send(&directory.join("admin"), "show shout\n").trim(), "4");
     assert!(get("origin", "/metrics", "1.1").contains("shout_bodies_total 4"));
 
+    let upload =
+        format!("POST / HTTP/1.0\r\nhost: a\r\ncontent-length: 3000000\r\n\r\n{}", "x".repeat(3_000_000));
+    let response = send(&directory.join("pingora"), &upload);
+    assert!(response.ends_with("\r\n\r\n3000000 bytes"), "{response}");
+    let response =
+        send(&directory.join("pingora"), "GET /metrics HTTP/1.0\r\nhost: a\r\naccept-encoding: gzip\r\n\r\n");
+    assert!(response.contains("content-encoding: gzip") && response.contains("\r\n\r\n\x1f"), "{response}");
+
     drop(gate);
     assert_eq!((get("web", "/", "1.1"), get("stream", "/", "1.1")), (String::new(), String::new()));
 }
@@ -98,8 +111,5 @@ fn module_keywords_work() {
 #[test]
 fn version_lists_the_module() {
     let version = String::from_utf8(Command::new(PROGRAM).arg("-vv").output().unwrap().stdout).unwrap();
-    assert!(
-        version.contains("[SHOUT] shout") && version.contains("prometheus-exporter greeting"),
-        "{version}"
-    );
+    assert!(version.contains("[SHOUT] shout") && version.contains("count relay greeting"), "{version}");
 }

@@ -63,6 +63,8 @@ pub struct AppletIo {
     pub head: Option<Message>,
     /// Payload to send.
     pub output: Vec<u8>,
+    /// The trailer lines of an HTTP response.
+    pub trailers: Vec<u8>,
 }
 
 /// The service selected for a request.

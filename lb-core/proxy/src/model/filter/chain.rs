@@ -30,6 +30,8 @@ pub struct Chain {
     /// Whether the filters have been notified of the server connection. A retry does not notify them again.
     is_connected: bool,
     has_ended: bool,
+    /// Whether a filter has requested [`Access::Rewrite`] for the message whose head is being passed.
+    is_rewritten: bool,
     /// Whether any filter in the chain needs `on_checkpoint` calls.
     has_checkpoints: bool,
     /// The filter that is waiting at the current checkpoint. The filters before it have passed.
@@ -380,11 +382,22 @@ impl Exchange {
         request: &dyn Fn(&mut dyn FilterState, &mut Self) -> Access,
     ) -> Option<Pipeline> {
         let mut pipeline = None;
-        self.call_filters(Some(side), &mut |id, state, exchange| match request(state, exchange) {
-            Access::None => {}
-            access => pipeline.get_or_insert_with(|| Pipeline::new(side)).add(id, access),
+        self.call_filters(Some(side), &mut |id, state, exchange| {
+            if let Some(chain) = &mut exchange.filters {
+                chain.is_rewritten = pipeline.as_ref().is_some_and(Pipeline::rewrites);
+            }
+            match request(state, exchange) {
+                Access::None => {}
+                access => pipeline.get_or_insert_with(|| Pipeline::new(side)).add(id, access),
+            }
         });
         pipeline
+    }
+
+    /// Returns, during [`FilterState::on_head`], whether an earlier filter may change the length of the body.
+    #[doc(hidden)]
+    pub fn is_body_rewritten(&self) -> bool {
+        self.filters.as_ref().is_some_and(|chain| chain.is_rewritten)
     }
 
     /// Reports the end of the exchange to the filters. Further calls do nothing.

@@ -126,6 +126,20 @@ pub trait FilterState: Any + Send + Sync {
         Flow::Pass
     }
 
+    /// Like [`Self::on_data`], for a filter that may wait. After `Pending`, it is called again with the same chunk.
+    /// At [`Boundary::End`], the filter may edit `trailers`, which holds lines in HTTP/1 syntax.
+    #[doc(hidden)]
+    fn poll_data(
+        &mut self,
+        cx: &mut Context<'_>,
+        chunk: Chunk<'_>,
+        trailers: &mut Vec<u8>,
+        out: &mut Vec<u8>,
+        exchange: &mut Exchange,
+    ) -> Poll<Flow> {
+        Poll::Ready(self.on_data(chunk, out, exchange))
+    }
+
     /// Called when a TCP session switches to HTTP. Returns `true` to keep this filter state for the first
     /// HTTP request. On `false`, the state is dropped and [`Self::on_end`] is not called.
     fn survives_upgrade(&mut self) -> bool {

@@ -16,6 +16,8 @@ pub(crate) struct Pipeline {
     side: Side,
     stages: Vec<Stage>,
     output: Queue,
+    /// The trailer lines, once the sender's data is complete.
+    pub(crate) trailers: Vec<u8>,
     /// Whether the sender's data is complete.
     has_ended: bool,
     is_throttled: bool,
@@ -33,6 +35,8 @@ struct Stage {
     /// Whether the filter has received data since the last flush.
     needs_flush: bool,
     is_done: bool,
+    /// Length and boundary of the chunk for which the filter is waiting.
+    pending: Option<(usize, Boundary)>,
 }
 
 /// A byte queue. The bytes before index `start` have already been consumed.
@@ -72,11 +76,25 @@ enum Step {
 
 impl Pipeline {
     pub(super) fn new(side: Side) -> Self {
-        Self { side, stages: Vec::new(), output: Queue::default(), has_ended: false, is_throttled: false }
+        Self {
+            side,
+            stages: Vec::new(),
+            output: Queue::default(),
+            trailers: Vec::new(),
+            has_ended: false,
+            is_throttled: false,
+        }
     }
 
     pub(super) fn add(&mut self, id: FilterId, access: Access) {
-        self.stages.push(Stage { id, access, input: Queue::default(), needs_flush: false, is_done: false });
+        self.stages.push(Stage {
+            id,
+            access,
+            input: Queue::default(),
+            needs_flush: false,
+            is_done: false,
+            pending: None,
+        });
     }
 
     /// Returns whether the output may differ from the input in length.
@@ -149,7 +167,7 @@ impl Pipeline {
             while let [stage, later @ ..] = rest {
                 let next = later.first_mut().map_or(&mut self.output, |stage| &mut stage.input);
                 if !stage.is_done && next.has_room() {
-                    let run = Run { side: self.side, has_ended, flush, next };
+                    let run = Run { side: self.side, has_ended, flush, next, trailers: &mut self.trailers };
                     let step = exchange
                         .call_filter(stage.id, |state, exchange| stage.step(state, run, cx, exchange));
                     let step = step.ok_or(Aborted)??;
@@ -173,36 +191,43 @@ struct Run<'a> {
     has_ended: bool,
     flush: bool,
     next: &'a mut Queue,
+    trailers: &'a mut Vec<u8>,
 }
 
 impl Stage {
     fn step(
         &mut self,
         state: &mut dyn FilterState,
-        Run { side, has_ended, flush, next }: Run<'_>,
+        Run { side, has_ended, flush, next, trailers }: Run<'_>,
         cx: &mut Context<'_>,
         exchange: &mut Exchange,
     ) -> Result<Step, Aborted> {
         let available = self.input.filled().len();
         let length = match available {
-            0 => 0,
+            _ if available == 0 || self.pending.is_some() => 0,
             _ => match state.poll_allowance(cx, side, available) {
                 Poll::Ready(allowed) => allowed.clamp(1, available),
                 Poll::Pending => 0,
             },
         };
-        let boundary = match length {
-            _ if has_ended && length == available => Boundary::End,
-            0 if flush && self.needs_flush => Boundary::Flush,
-            0 if available > 0 => return Ok(Step::Throttled),
-            0 if !state.is_due(cx, side) => return Ok(Step::Idle),
-            _ => Boundary::More,
+        let (length, boundary) = match (self.pending.take(), length) {
+            (Some(chunk), _) => chunk,
+            _ if has_ended && length == available => (length, Boundary::End),
+            (_, 0) if flush && self.needs_flush => (0, Boundary::Flush),
+            (_, 0) if available > 0 => return Ok(Step::Throttled),
+            (_, 0) if !state.is_due(cx, side) => return Ok(Step::Idle),
+            _ => (length, Boundary::More),
         };
-        (self.needs_flush, self.is_done) = (boundary == Boundary::More, boundary == Boundary::End);
-
         let data = self.input.filled().get(..length).unwrap_or_default();
         let mut replacement = Vec::new();
-        match state.on_data(Chunk { side, data, boundary }, &mut replacement, exchange) {
+        let Poll::Ready(flow) =
+            state.poll_data(cx, Chunk { side, data, boundary }, trailers, &mut replacement, exchange)
+        else {
+            self.pending = Some((length, boundary));
+            return Ok(Step::Throttled);
+        };
+        (self.needs_flush, self.is_done) = (boundary == Boundary::More, boundary == Boundary::End);
+        match flow {
             Flow::Pass if length == available && next.filled().is_empty() => {
                 // Hand over the whole queue instead of copying it.
                 std::mem::swap(&mut self.input, next);

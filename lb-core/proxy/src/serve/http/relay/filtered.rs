@@ -25,7 +25,6 @@ pub struct FilteredBody {
 struct Decoder {
     body: Body,
     pipeline: Pipeline,
-    trailers: Vec<u8>,
     /// Bytes consumed from the sender's buffer. Reset to 0 when the request is retried.
     taken: u64,
     /// Whether any bytes were ever taken from the sender's buffer.
@@ -47,16 +46,8 @@ impl FilteredBody {
         if body.is_done() {
             pipeline.end();
         }
-        let decoder = Decoder {
-            body,
-            pipeline,
-            trailers: Vec::new(),
-            taken: 0,
-            has_started: false,
-            copy: None,
-            deferred: None,
-            error: None,
-        };
+        let decoder =
+            Decoder { body, pipeline, taken: 0, has_started: false, copy: None, deferred: None, error: None };
         Box::new(Self { decoder, buffer: Buffer::new(bufsize) })
     }
 
@@ -118,7 +109,7 @@ impl Decoder {
                     length
                 }
                 Progress::End(lines, blank) => {
-                    write_trailers(buffer.slice(0..lines), &mut self.trailers)
+                    write_trailers(buffer.slice(0..lines), &mut self.pipeline.trailers)
                         .map_err(|_| PumpError::Malformed)?;
                     self.pipeline.end();
                     lines + blank
@@ -180,7 +171,7 @@ impl<E: End> Source<'_, E> {
             }
             match link.poll_read(cx, buffer.space()) {
                 Poll::Ready(Ok(0)) if decoder.body.ends_at_close() => {
-                    decoder.trailers = link.take_trailers();
+                    decoder.pipeline.trailers = link.take_trailers();
                     decoder.pipeline.end();
                 }
                 Poll::Ready(Ok(0)) => decoder.deferred = Some(PumpError::Truncated),
@@ -225,7 +216,7 @@ impl<E: End> End for Source<'_, E> {
     }
 
     fn take_trailers(&mut self) -> Vec<u8> {
-        self.decoder.trailers.clone()
+        self.decoder.pipeline.trailers.clone()
     }
 }
 

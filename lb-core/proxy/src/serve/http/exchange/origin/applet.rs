@@ -95,6 +95,10 @@ impl End for Running {
 
     fn acknowledge(&self) {}
 
+    fn take_trailers(&mut self) -> Vec<u8> {
+        self.io.trailers.clone()
+    }
+
     fn finish(&mut self, _: &[u8]) {
         self.io.has_input_ended = true;
     }

@@ -50,7 +50,8 @@ impl Local {
 
     pub(crate) fn applet(mut running: Box<Running>, upload: Option<Box<Pump>>) -> Self {
         let ready = running.take_output();
-        let producer = (!running.is_complete()).then_some(Producer::Applet(running));
+        let producer = (!running.is_complete() || !running.take_trailers().is_empty())
+            .then_some(Producer::Applet(running));
         Self { body: LocalBody { ready, producer, reads: 0 }, upload }
     }
 }
@@ -123,6 +124,10 @@ impl End for LocalBody {
     }
 
     fn acknowledge(&self) {}
+
+    fn take_trailers(&mut self) -> Vec<u8> {
+        self.applet().map(Running::take_trailers).unwrap_or_default()
+    }
 
     fn finish(&mut self, trailers: &[u8]) {
         if let Some(running) = self.applet() {

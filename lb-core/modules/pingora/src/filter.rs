@@ -1,0 +1,228 @@
+//! Runs a Pingora `HttpModule` as a filter.
+
+use crate::head;
+use crate::hook::{Hook, failure};
+use bytes::Bytes;
+use lb_proxy::exchange::Exchange;
+use lb_proxy::filter::{Access, Boundary, Checkpoint, Chunk, Filter, FilterState, Flow, Side};
+use lb_proxy::rule::{Kind, Reply, Verdict, error_reply};
+use lb_wire::http::Method;
+use lb_wire::http::message::Framing;
+use pingora_core::modules::http::{Module, ModuleBuilder};
+use pingora_core::{Error, ErrorType, Result};
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::task::{Context, Poll, ready};
+use tokio::sync::Mutex;
+
+/// Turns a Pingora module into the result of a `FilterSpec`'s `build` function.
+///
+/// The module sees each head after the `http-request` or `http-response` rules. As in Pingora, it must remove or
+/// change `Content-Length` if it changes the length of a body. An error or panic fails the request.
+pub fn filter(builder: ModuleBuilder) -> Box<dyn Filter> {
+    Box::new(Adapter(Arc::new(move |_| Some(builder.init()))))
+}
+
+/// Creates the module for a request, or returns `None` to leave the request alone.
+type Init = Arc<dyn Fn(&Exchange) -> Option<Module> + Send + Sync>;
+
+pub(crate) struct Adapter(pub(crate) Init);
+
+impl Filter for Adapter {
+    fn attach(&self, _: &mut Exchange) -> Option<Box<dyn FilterState>> {
+        Some(Box::new(State { init: Arc::clone(&self.0), instance: None, messages: Default::default() }))
+    }
+}
+
+struct Instance {
+    module: Mutex<Module>,
+    /// Whether the module has changed the framing headers, by [`Side`].
+    is_resized: [AtomicBool; 2],
+}
+
+struct State {
+    init: Init,
+    instance: Option<Arc<Instance>>,
+    messages: [Message; 2],
+}
+
+/// The progress of one direction.
+#[derive(Default)]
+struct Message {
+    has_passed_head: bool,
+    /// Number of bytes that `Content-Length` still promises.
+    remaining: Option<u64>,
+    call: Option<Hook<Output>>,
+}
+
+/// The replacement of a chunk.
+#[derive(Default)]
+struct Output {
+    parts: [Option<Bytes>; 3],
+    trailers: Option<Vec<u8>>,
+}
+
+impl State {
+    fn request_head(&mut self, exchange: &mut Exchange) -> Result<Verdict> {
+        let module =
+            catch_unwind(AssertUnwindSafe(|| (self.init)(exchange))).or_else(|_| failure("panicked"))?;
+        let Some(module) = module else { return Ok(Verdict::Continue) };
+        let mut head = head::request(&exchange.request)
+            .map_err(|error| Error::because(ErrorType::HTTPStatus(400), "invalid request", error))?;
+        let instance = Arc::new(Instance { module: Mutex::new(module), is_resized: Default::default() });
+        self.instance = Some(Arc::clone(&instance));
+        let call = Hook::start(async move {
+            instance.module.lock().await.request_header_filter(&mut head).await?;
+            Ok((instance, head))
+        });
+        Ok(await_head(call, Side::Request, exchange, |exchange, head| {
+            head::update_request(&mut exchange.request, head)
+        }))
+    }
+
+    fn response_head(&self, exchange: &mut Exchange) -> Result<Verdict> {
+        let Some(instance) = self.instance.clone() else { return Ok(Verdict::Continue) };
+        let mut head = head::response(&exchange.response)?;
+        let is_last = exchange.response.framing == Framing::None || exchange.request.method == Method::Head;
+        let call = Hook::start(async move {
+            instance.module.lock().await.response_header_filter(&mut head, is_last).await?;
+            Ok((instance, head))
+        });
+        Ok(await_head(call, Side::Response, exchange, |exchange, head| {
+            head::update_response(&mut exchange.response, head)
+        }))
+    }
+}
+
+/// Suspends the exchange until `call` returns a head, and passes that to `update`.
+fn await_head<H: Send + 'static>(
+    mut call: Hook<(Arc<Instance>, H)>,
+    side: Side,
+    exchange: &mut Exchange,
+    update: fn(&mut Exchange, &H) -> Result<bool>,
+) -> Verdict {
+    exchange.tolerate_half_close();
+    exchange.suspend_polling(move |cx, exchange| {
+        let updated = ready!(call.poll(cx)).and_then(|(instance, head)| {
+            instance.is_resized[side as usize].store(update(exchange, &head)?, Relaxed);
+            Ok(Verdict::Continue)
+        });
+        Poll::Ready(updated.unwrap_or_else(|error| refusal(&error, side, exchange)))
+    })
+}
+
+/// Returns the error page for a module's failure.
+fn refusal(error: &Error, side: Side, exchange: &Exchange) -> Verdict {
+    tracing::debug!("a Pingora module failed: {error}");
+    let status = if let ErrorType::HTTPStatus(status @ 400..600) = error.etype() { *status } else { 500 };
+    let kind = if side == Side::Request { Kind::HttpRequest } else { Kind::HttpResponse };
+    Verdict::Reply(Reply::denied(error_reply(exchange, status), kind))
+}
+
+/// Passes a chunk to the module. `trailers` is set for the last one.
+async fn filter_body(
+    instance: Arc<Instance>,
+    side: Side,
+    data: Bytes,
+    trailers: Option<Vec<u8>>,
+) -> Result<Output> {
+    let mut module = instance.module.lock().await;
+    let mut output = Output::default();
+    let [body, done, encoded_trailers] = &mut output.parts;
+    *body = Some(data).filter(|data| !data.is_empty());
+    if side == Side::Request {
+        module.request_body_filter(body, trailers.is_some()).await?;
+        return Ok(output);
+    }
+    module.response_body_filter(body, trailers.as_ref().is_some_and(Vec::is_empty))?;
+    let Some(lines) = trailers else { return Ok(output) };
+    if !lines.is_empty() {
+        let mut trailers = Some(Box::new(head::parse_trailers(&lines)));
+        *encoded_trailers = module.response_trailer_filter(&mut trailers)?;
+        let kept = trailers.filter(|_| encoded_trailers.is_none()).unwrap_or_default();
+        output.trailers = Some(head::write_trailers(&kept)?);
+    }
+    *done = module.response_done_filter()?;
+    Ok(output)
+}
+
+impl Message {
+    /// Checks the output against `Content-Length`, because a mismatch would let the receiver read another message.
+    fn count(&mut self, output: Output, is_last: bool) -> Result<Output> {
+        if let Some(remaining) = &mut self.remaining {
+            match remaining.checked_sub(output.parts.iter().flatten().map(|part| part.len() as u64).sum()) {
+                Some(rest) if rest == 0 || !is_last => *remaining = rest,
+                _ => return failure("changed the length of a body, but not its Content-Length"),
+            }
+        }
+        Ok(output)
+    }
+}
+
+impl FilterState for State {
+    fn uses_checkpoints(&self) -> bool {
+        true
+    }
+
+    fn on_checkpoint(&mut self, checkpoint: Checkpoint, exchange: &mut Exchange) -> Verdict {
+        let side = match checkpoint {
+            Checkpoint::RequestHead => Side::Request,
+            Checkpoint::ResponseHead => Side::Response,
+            _ => return Verdict::Continue,
+        };
+        if std::mem::replace(&mut self.messages[side as usize].has_passed_head, true) {
+            return Verdict::Continue;
+        }
+        let verdict =
+            if side == Side::Request { self.request_head(exchange) } else { self.response_head(exchange) };
+        verdict.unwrap_or_else(|error| refusal(&error, side, exchange))
+    }
+
+    fn on_head(&mut self, side: Side, exchange: &mut Exchange) -> Access {
+        let Some(instance) = &self.instance else { return Access::None };
+        match if side == Side::Request { exchange.request.framing } else { exchange.response.framing } {
+            Framing::Length(length)
+                if !instance.is_resized[side as usize].load(Relaxed) && !exchange.is_body_rewritten() =>
+            {
+                self.messages[side as usize].remaining = Some(length);
+                Access::Edit
+            }
+            _ => Access::Rewrite,
+        }
+    }
+
+    fn poll_data(
+        &mut self,
+        cx: &mut Context<'_>,
+        chunk: Chunk<'_>,
+        trailers: &mut Vec<u8>,
+        out: &mut Vec<u8>,
+        exchange: &mut Exchange,
+    ) -> Poll<Flow> {
+        let is_last = chunk.boundary == Boundary::End;
+        let Some(instance) = self.instance.as_ref().filter(|_| is_last || !chunk.data.is_empty()) else {
+            return Poll::Ready(Flow::Pass);
+        };
+        let message = &mut self.messages[chunk.side as usize];
+        let call = message.call.get_or_insert_with(|| {
+            let (data, trailers) = (Bytes::copy_from_slice(chunk.data), is_last.then(|| trailers.clone()));
+            Hook::start(filter_body(Arc::clone(instance), chunk.side, data, trailers))
+        });
+        let output = ready!(call.poll(cx));
+        message.call = None;
+        Poll::Ready(match output.and_then(|output| message.count(output, is_last)) {
+            Ok(output) => {
+                output.parts.iter().flatten().for_each(|part| out.extend_from_slice(part));
+                if let Some(edited) = output.trailers {
+                    *trailers = edited;
+                }
+                Flow::Replace
+            }
+            Err(error) => {
+                exchange.abort_with(refusal(&error, chunk.side, exchange));
+                Flow::Abort
+            }
+        })
+    }
+}

@@ -1,0 +1,240 @@
+//! Runs a Pingora application as a service.
+//!
+//! The application gets a *subrequest* session, whose bodies are bounded channels. It runs in its own task, which
+//! contains a panic and lets it finish, for example to log, after the exchange has ended.
+
+use crate::head;
+use lb_proxy::exchange::Exchange;
+use lb_proxy::rule::Message;
+use lb_proxy::service::{Answer, Applet, AppletIo, Service};
+use lb_wire::http::HeaderKey;
+use lb_wire::http::message::Framing;
+use pingora_core::apps::HttpServerApp;
+use pingora_core::protocols::http::subrequest::server::{HttpSession, SubrequestHandle};
+use pingora_core::protocols::http::{HttpTask, ServerSession};
+use pingora_core::protocols::tls::SslDigest;
+use pingora_core::protocols::{Digest, SocketDigest};
+use pingora_core::{Error, ErrorType};
+use pingora_http::ResponseHeader;
+use std::io::Cursor;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+use tokio::runtime::Handle;
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio_util::sync::PollSender;
+
+/// Time for which an application may keep running after its exchange has ended.
+const GRACE_PERIOD: Duration = Duration::from_secs(10);
+
+/// Headers that concern only one connection.
+const HOP_BY_HOP: [&[u8]; 5] = [b"connection", b"expect", b"keep-alive", b"transfer-encoding", b"upgrade"];
+
+/// Turns a Pingora application into the result of a `ServiceSpec`'s `build` function. Logs show `name` instead of a
+/// server's.
+///
+/// `application` is a `ServeHttp`, or a `ProxyHttp` inside `pingora_proxy::http_proxy`. It runs on the traffic
+/// threads and must not block.
+pub fn service(
+    name: &'static str,
+    application: impl HttpServerApp + Send + Sync + 'static,
+) -> Arc<dyn Service> {
+    Arc::new(Adapter { name, application: Arc::new(application) })
+}
+
+struct Adapter<A> {
+    name: &'static str,
+    application: Arc<A>,
+}
+
+impl<A: HttpServerApp + Send + Sync + 'static> Service for Adapter<A> {
+    fn name(&self) -> &'static str {
+        self.name
+    }
+
+    fn reads_body(&self, _: &Exchange) -> bool {
+        false
+    }
+
+    /// Only called outside a runtime, where no application can run.
+    fn answer(self: Arc<Self>, _: &Exchange, _: Option<&[u8]>) -> Answer {
+        Answer::Message(Message::new(500).body(""))
+    }
+
+    fn applet(&self, exchange: &Exchange) -> Option<Box<dyn Applet>> {
+        Some(start(Arc::clone(&self.application), exchange, &Handle::try_current().ok()?))
+    }
+}
+
+/// Passes the exchange's request to `application`, in a task of `runtime`.
+#[doc(hidden)]
+pub fn start<A: HttpServerApp + Send + Sync + 'static>(
+    application: Arc<A>,
+    exchange: &Exchange,
+    runtime: &Handle,
+) -> Box<dyn Applet> {
+    let (runtime, digest) = (runtime.clone(), digest(exchange));
+    Box::new(Bridge::New(Some(Box::new(move |head, opened, mut ended| {
+        runtime.spawn(async move {
+            let mut parent = ServerSession::new_http1(Box::new(Cursor::new(head)));
+            let (Ok(true), Some(own)) = (parent.read_request().await, parent.digest_mut()) else { return };
+            *own = digest;
+            let (session, channels) = HttpSession::new_from_session(&parent);
+            let Some(()) = Channels::new(channels).and_then(|channels| opened.send(channels).ok()) else {
+                return;
+            };
+            let (_running, shutdown) = watch::channel(false);
+            tokio::select! {
+                _ = application.process_new_http(ServerSession::new_subrequest(session), &shutdown) => {}
+                () = async { ended.closed().await; tokio::time::sleep(GRACE_PERIOD).await } => {}
+            }
+        });
+    }))))
+}
+
+/// Describes the client's connection.
+fn digest(exchange: &Exchange) -> Digest {
+    let socket = SocketDigest::from_raw_fd(-1);
+    socket.peer_addr.get_or_init(|| exchange.src().map(Into::into));
+    socket.local_addr.get_or_init(|| exchange.dst().map(Into::into));
+    socket.original_dst.get_or_init(|| exchange.dst().map(Into::into));
+    let tls = exchange
+        .session
+        .tls
+        .as_ref()
+        .map(|tls| SslDigest::new(tls.cipher, tls.version, None, None, Vec::new()));
+    Digest { socket_digest: Some(Arc::new(socket)), ssl_digest: tls.map(Arc::new), ..Digest::default() }
+}
+
+/// Writes the request head as HTTP/1.1, the only form from which Pingora creates a session.
+fn request_head(exchange: &Exchange) -> Vec<u8> {
+    let request = &exchange.request;
+    let mut out = [request.method_text(), b" ", head::origin_form(request), b" HTTP/1.1\r\n"].concat();
+    for (name, value) in
+        request.headers.iter().filter(|(name, _)| !HOP_BY_HOP.contains(name) && *name != b"content-length")
+    {
+        out.extend([name, b": ", value, b"\r\n"].concat());
+    }
+    match request.framing {
+        Framing::None if request.headers.first_of(lb_wire::http::HeaderId::ContentLength).is_none() => {}
+        Framing::None => out.extend(b"content-length: 0\r\n"),
+        Framing::Length(length) => out.extend(format!("content-length: {length}\r\n").bytes()),
+        _ => out.extend(b"transfer-encoding: chunked\r\n"),
+    }
+    out.extend(b"\r\n");
+    out
+}
+
+/// Starts the application's task. The last argument closes when the exchange ends.
+type Launch = Box<dyn FnOnce(Vec<u8>, oneshot::Sender<Channels>, oneshot::Sender<()>) + Send>;
+
+enum Bridge {
+    /// The head is not final until the first poll, because filters may edit it.
+    New(Option<Launch>),
+    Started {
+        opened: oneshot::Receiver<Channels>,
+        channels: Option<Channels>,
+        _exchange: oneshot::Receiver<()>,
+    },
+}
+
+impl Applet for Bridge {
+    fn poll(&mut self, cx: &mut Context<'_>, io: &mut AppletIo, exchange: &mut Exchange) -> Poll<bool> {
+        loop {
+            match self {
+                Self::New(launch) => {
+                    let ((open, opened), (ended, _exchange)) = (oneshot::channel(), oneshot::channel());
+                    if let Some(launch) = launch.take() {
+                        launch(request_head(exchange), open, ended);
+                    }
+                    *self = Self::Started { opened, channels: None, _exchange };
+                }
+                Self::Started { channels: Some(channels), .. } => {
+                    channels.upload(cx, io);
+                    return channels.download(cx, io);
+                }
+                Self::Started { opened, channels, .. } => {
+                    *channels = ready!(std::pin::Pin::new(opened).poll(cx)).ok();
+                    if channels.is_none() {
+                        // Pingora's parser is stricter than lb's.
+                        io.head = Some(Message::new(400).body(""));
+                        return Poll::Ready(true);
+                    }
+                }
+            }
+        }
+    }
+}
+
+struct Channels {
+    request: PollSender<HttpTask>,
+    /// Room to report a truncated request body, which Pingora would otherwise take for a complete one. `None` once
+    /// the body is complete.
+    abort: Option<mpsc::OwnedPermit<HttpTask>>,
+    response: mpsc::Receiver<HttpTask>,
+    /// Whether the response has a length, so that lb can tell by itself if it is complete.
+    has_length: bool,
+}
+
+impl Channels {
+    fn new(SubrequestHandle { tx, rx, .. }: SubrequestHandle) -> Option<Self> {
+        let abort = Some(tx.clone().try_reserve_owned().ok()?);
+        Some(Self { request: PollSender::new(tx), abort, response: rx, has_length: false })
+    }
+
+    fn upload(&mut self, cx: &mut Context<'_>, io: &mut AppletIo) {
+        while self.abort.is_some() && matches!(self.request.poll_reserve(cx), Poll::Ready(Ok(()))) {
+            if io.input.is_empty() && !io.has_input_ended {
+                io.wants_input = true;
+                return;
+            }
+            let data = Some(std::mem::take(&mut io.input)).filter(|data| !data.is_empty());
+            _ = self.request.send_item(HttpTask::Body(data.map(Into::into), io.has_input_ended));
+            self.abort.take_if(|_| io.has_input_ended);
+        }
+    }
+
+    /// Receives until there is output to send. Returns whether the response is complete, once it has ended.
+    fn download(&mut self, cx: &mut Context<'_>, io: &mut AppletIo) -> Poll<bool> {
+        while io.output.is_empty() {
+            match ready!(self.response.poll_recv(cx)) {
+                Some(HttpTask::Header(head, _)) if head.status.is_informational() => {}
+                Some(HttpTask::Header(head, _)) => {
+                    let Some(head) = response_head(&head) else { return Poll::Ready(false) };
+                    self.has_length = matches!(head.status, 204 | 304)
+                        || head.headers.iter().any(|(key, _)| key.name() == b"content-length");
+                    io.head = Some(head);
+                }
+                Some(HttpTask::Body(data, _)) => io.output = data.unwrap_or_default().into(),
+                Some(HttpTask::Trailer(trailers)) => {
+                    let lines = head::write_trailers(&trailers.unwrap_or_default());
+                    return Poll::Ready(lines.map(|lines| io.trailers = lines).is_ok());
+                }
+                Some(HttpTask::Done) => return Poll::Ready(true),
+                Some(_) => return Poll::Ready(false),
+                None => return Poll::Ready(self.has_length),
+            }
+        }
+        Poll::Pending
+    }
+}
+
+impl Drop for Channels {
+    fn drop(&mut self) {
+        if let Some(abort) = self.abort.take() {
+            abort.send(HttpTask::Failed(Error::new_down(ErrorType::ConnectionClosed)));
+        }
+    }
+}
+
+fn response_head(head: &ResponseHeader) -> Option<Message> {
+    head::validate(&head.headers).ok()?;
+    let is_chunked = head.headers.contains_key(http::header::TRANSFER_ENCODING);
+    let mut message = Message::new(head.status.as_u16());
+    for (name, value) in &head.headers {
+        if !(HOP_BY_HOP.contains(&name.as_ref()) || is_chunked && name == http::header::CONTENT_LENGTH) {
+            message.headers.push((HeaderKey::new(name.as_ref()), value.as_bytes().to_vec()));
+        }
+    }
+    Some(message)
+}
