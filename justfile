@@ -16,29 +16,29 @@ fix:
     cargo fmt --all
     cargo clippy --workspace --all-targets --features lb-fuzz/engine --fix --allow-dirty --allow-staged
 
-# Compare CPU time per request and memory with HAProxy and nginx (tests/performance/README.md).
+# Compare CPU time per request and memory with HAProxy and nginx (tests/benchmarks/performance/README.md).
 performance *ARGUMENTS:
     LB_DEMAND_TOOLS=1 cargo bench --workspace --bench performance -- {{ARGUMENTS}}
 
 # Compare memory and CPU time with HAProxy for thousands of backends, certificates and WebSockets.
 scale *SCENARIOS:
-    cargo build --release
-    tests/performance/scale target/release/lb {{SCENARIOS}}
+    cargo build -p lb --release
+    tests/benchmarks/performance/scale target/release/lb {{SCENARIOS}}
 
-# Compare CPU time per request with HAProxy for Lua, SPOE and FastCGI (needs tests/counterparts).
+# Compare CPU time per request with HAProxy for Lua, SPOE and FastCGI (needs tests/support/counterparts).
 extensions *SCENARIOS:
-    cargo build --release
-    tests/performance/extensions target/release/lb {{SCENARIOS}}
+    cargo build -p lb --release
+    tests/benchmarks/performance/extensions target/release/lb {{SCENARIOS}}
 
 # Compare `balance ewma` with HAProxy's algorithms, and UDP load balancing with nginx (needs dnsperf and dnsmasq).
 balancing *SCENARIOS:
-    cargo build --release
-    tests/performance/balancing target/release/lb {{SCENARIOS}}
+    cargo build -p lb --release
+    tests/benchmarks/performance/balancing target/release/lb {{SCENARIOS}}
 
 # Compare CPU time, idle memory and throughput under packet loss with HAProxy over HTTP/3.
 http3 *SCENARIOS:
-    cargo build --release
-    tests/performance/http3 target/release/lb {{SCENARIOS}}
+    cargo build -p lb --release
+    tests/benchmarks/performance/http3 target/release/lb {{SCENARIOS}}
 
 # `just instructions --record` updates the baseline.
 # Compare user-space instructions per request with the recorded baseline (needs valgrind).
@@ -51,7 +51,7 @@ oracle:
 
 # Compare lb with HAProxy 3.2 on COUNT random HTTP/1 exchanges and COUNT with random configurations.
 conversations COUNT="50000" SEED=`date +%s`:
-    LB_DEMAND_TOOLS=1 LB_SEED={{SEED}} LB_CONVERSATIONS={{COUNT}} {{optimised}} --test suites -- --nocapture conversations::
+    LB_DEMAND_TOOLS=1 LB_SEED={{SEED}} LB_CONVERSATIONS={{COUNT}} {{optimised}} --test suites -- --nocapture conformance::conversations::
 
 # micromamba installs consul, etcd and kube-apiserver from conda-forge if they are not on the PATH.
 # Test service discovery against real Consul and Kubernetes servers.
@@ -60,17 +60,17 @@ registries:
     set -euo pipefail
     export PATH="$PATH:$PWD/target/registries/bin"
     hash consul etcd kube-apiserver 2>/dev/null || micromamba create -y -p "$PWD/target/registries" -c conda-forge consul etcd kubernetes-server
-    LB_DEMAND_TOOLS=1 tests/run --ignored --jobs 1 features::registries::
+    LB_DEMAND_TOOLS=1 tests/run --ignored --jobs 1 modules::discovery::registries::
 
 # Compare lb with HAProxy 3.2 on COUNT random stick table operations. SEED defaults to the current time.
 tables COUNT="100000" SEED=`date +%s`:
-    LB_DEMAND_TOOLS=1 LB_SEED={{SEED}} LB_OPERATIONS={{COUNT}} {{suites}} --exact tables::random_table_operations_match_haproxy
+    LB_DEMAND_TOOLS=1 LB_SEED={{SEED}} LB_OPERATIONS={{COUNT}} {{suites}} --exact rules::stick_tables::random_table_operations_match_haproxy
 
-# Run HAProxy's regression tests on lb (tests/regression/README.md).
+# Run HAProxy's regression tests on lb (tests/conformance/regression/README.md).
 regression *ARGUMENTS:
     LB_DEMAND_TOOLS=1 cargo test --workspace --test regression -- --run {{ARGUMENTS}}
 
-# Run lb's .vtc tests on HAProxy 3.2 and on lb (tests/vtc/README.md).
+# Run lb's .vtc tests on HAProxy 3.2 and on lb (tests/conformance/vtc/README.md).
 vtc *ARGUMENTS:
     LB_DEMAND_TOOLS=1 cargo test --workspace --test vtc -- {{ARGUMENTS}}
 
@@ -93,15 +93,15 @@ mutation CORPUS *ARGUMENTS:
 
 # Stop each tier of the demo twice under load, behind HAProxy and behind lb (takes minutes).
 stack *ARGUMENTS:
-    LB_DEMAND_TOOLS=1 {{measured}} --test stack {{ARGUMENTS}}
+    LB_DEMAND_TOOLS=1 {{measured}} project::demo:: {{ARGUMENTS}}
 
 # Resolve 1,000 names through three DNS servers that drop, delay, truncate, spoof and reorder responses.
 names:
-    {{measured}} --test names
+    {{measured}} servers::dns::
 
 # Kill servers under load and health-check 5,000 servers, on HAProxy and on lb (takes a minute).
 health *ARGUMENTS:
-    LB_DEMAND_TOOLS=1 {{measured}} --test health {{ARGUMENTS}}
+    LB_DEMAND_TOOLS=1 {{measured}} servers::health_checks:: {{ARGUMENTS}}
 
 # Injects each fault ROUNDS times for lb (75 s per round) and BESIDE times for keepalived (3 minutes per
 # round). LB_VIP_FAULTS="crash,SIGTERM" selects faults.
@@ -179,22 +179,22 @@ random-reloads COUNT="5000" SEED=`date +%s`:
 # Measure an idle cluster node's CPU time, wake-ups and memory (a minute after the build; needs an idle
 # machine).
 rest:
-    cargo build --profile shipped --locked --bin lb
+    cargo build -p lb --profile shipped --locked --bin lb
     LB_PROGRAM="$PWD/target/shipped/lb" {{campaign}} cluster::rest::
 
 # Measure the latency of runtime API commands in a three-node cluster (needs an idle machine).
 latency:
-    {{campaign}} shared::latency::
+    {{campaign}} cluster::replication::latency::
 
 # Check a cluster-wide limit of LIMIT requests per second on three nodes under maximum load.
 limits LIMIT="1000":
-    LB_LIMIT={{LIMIT}} {{campaign}} shared::tables::a_rate_holds
+    LB_LIMIT={{LIMIT}} {{campaign}} cluster::replication::tables::a_rate_holds
 
 # Two tests are skipped because they expect OpenSSL's output: a line in its dump of an OCSP response, and an
 # error number.
 # Build lb with AWS-LC instead of OpenSSL (target/aws-lc/release/lb) and run the TLS suites on it.
 aws-lc *ARGUMENTS:
-    cargo build --release --features aws-lc --bin lb --target-dir target/aws-lc
+    cargo build -p lb --release --features aws-lc --bin lb --target-dir target/aws-lc
     cargo test --release -p lb-core -p lb-tls -p lb-proxy -p lb-acme --features lb-core/aws-lc --lib --target-dir target/aws-lc -- --skip certificate_responses_match_haproxy
     LB_PROGRAM="$PWD/target/aws-lc/release/lb" tests/run --test tls --skip cleartext_on_a_tls_port {{ARGUMENTS}}
 
@@ -205,7 +205,7 @@ ci:
 # Build the release binary with profile-guided optimisation, then the archive, packages and checksums in target/dist.
 release:
     packaging/optimise
-    cargo build --profile shipped --locked --bin lb --features aws-lc --target-dir target/aws-lc
+    cargo build -p lb --profile shipped --locked --bin lb --features aws-lc --target-dir target/aws-lc
     LB_BINARY=target/optimised/lb LB_AWS_LC_BINARY=target/aws-lc/shipped/lb packaging/release
 
 # The Debian packages are built as part of a release.
@@ -213,10 +213,10 @@ alias deb := release
 
 # Test the Debian packages in a systemd container (needs root, debootstrap, systemd-container; takes minutes).
 systemd:
-    cargo build --release --locked --bin lb
-    tests/systemd/run
+    cargo build -p lb --release --locked --bin lb
+    tests/project/systemd/run
 
 # Test that the container image is a drop-in for HAProxy's official one. ENGINE=podman replaces docker.
 image:
-    cargo build --release --locked --bin lb
-    tests/image
+    cargo build -p lb --release --locked --bin lb
+    tests/project/image

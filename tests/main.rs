@@ -2,40 +2,19 @@
 //! describes them.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
-mod answers;
 mod cluster;
-mod compatibility;
-mod controllers;
-mod conversations;
-mod discover;
-mod docs;
-mod examples;
-mod features;
-mod filters;
-mod health;
-mod http2;
-mod http_edge_cases;
-mod layers;
-mod manual;
-mod message_path;
-mod names;
+mod conformance;
+mod http;
+mod management;
+mod modules;
 mod process;
-mod prometheus;
+mod project;
 mod reloads;
-mod reverse;
-mod rfc9113;
-mod services;
-mod shared;
-mod stack;
-mod statistics;
+mod rules;
+mod servers;
 mod support;
-mod tables;
 mod tls;
-mod traces;
-mod transport;
 mod vip;
-mod wire;
-mod workspace;
 
 /// Returns the path of the lb under test.
 fn lb() -> &'static str {

@@ -1,7 +1,7 @@
 //! Checks that the VIP stays available whenever some node is able to hold it, despite failing scripts,
 //! stalled disks and the removal of members.
 
-use crate::cluster::site::{Site, TIMEOUT};
+use crate::cluster::fixture::{Nodes, TIMEOUT};
 use lb_harness::debian::{self, Tool};
 use lb_harness::{eventually, skip};
 use nix::sys::signal::Signal;
@@ -11,7 +11,7 @@ use std::time::Duration;
 
 #[test]
 fn vip_fails_over_while_a_track_script_fails_on_all_nodes() {
-    let mut site = Site::new();
+    let mut site = Nodes::new();
     let flag = site.path("healthy");
     std::fs::write(&flag, "").unwrap();
     site.append_config(&format!(" track-script \"test -e {}\" interval 100ms timeout 20s\n", flag.display()));
@@ -25,10 +25,10 @@ fn vip_fails_over_while_a_track_script_fails_on_all_nodes() {
 
 #[test]
 fn last_voter_keeps_serving() {
-    let mut site = Site::start_with_witness(2);
+    let mut site = Nodes::start_with_witness(2);
     let holder = site.holder();
     for gone in [2, 1 - holder] {
-        assert_eq!(site.command(holder, &format!("cluster remove-node {}", Site::name(gone))), "\n");
+        assert_eq!(site.command(holder, &format!("cluster remove-node {}", Nodes::name(gone))), "\n");
         site.stop_node(gone, Signal::SIGKILL);
     }
     // Wait longer than the election timeout, so that the VIP lease granted by the removed nodes expires. The
@@ -42,7 +42,7 @@ fn last_voter_keeps_serving() {
 
 #[test]
 fn removal_that_would_cost_the_quorum_is_refused() {
-    let mut site = Site::start();
+    let mut site = Nodes::start();
     let holder = site.holder();
     let (down, up) = ((holder + 1) % 3, (holder + 2) % 3);
     site.stop_node(down, Signal::SIGKILL);
@@ -50,13 +50,13 @@ fn removal_that_would_cost_the_quorum_is_refused() {
     std::thread::sleep(Duration::from_millis(2200));
     let holder = site.holder();
     let other = if holder == up { (down + 2) % 3 } else { up };
-    let response = site.command(holder, &format!("cluster remove-node {}", Site::name(other)));
+    let response = site.command(holder, &format!("cluster remove-node {}", Nodes::name(other)));
     assert!(response.contains("there would be no quorum"), "{response}");
 }
 
 #[test]
 fn step_down_right_after_an_election_is_not_undone() {
-    let site = Site::start();
+    let site = Nodes::start();
     let mut holder = site.holder();
     for _ in 0..10 {
         holder = site.step_down(holder);
@@ -65,11 +65,11 @@ fn step_down_right_after_an_election_is_not_undone() {
 
 #[test]
 fn followers_report_a_holder_whose_lease_expired_briefly() {
-    let mut site = Site::start();
+    let mut site = Nodes::start();
     for _ in 0..3 {
         let holder = site.holder();
         let followers = [(holder + 1) % 3, (holder + 2) % 3];
-        let expiries = |site: &mut Site| site.node(holder).stderr().matches("the lease expired").count();
+        let expiries = |site: &mut Nodes| site.node(holder).stderr().matches("the lease expired").count();
         let before = expiries(&mut site);
         followers.iter().for_each(|index| site.signal(*index, Signal::SIGSTOP));
         assert!(eventually(TIMEOUT, || expiries(&mut site) > before), "{}", site.all_stderr());
@@ -127,8 +127,8 @@ impl Drop for Disk {
 
 #[test]
 fn stalled_disks_do_not_take_the_vip_down() {
-    let mut site = Site::new();
-    let disks: Option<Vec<Disk>> = (0..3).map(|index| Disk::mount(&site.path(&Site::name(index)))).collect();
+    let mut site = Nodes::new();
+    let disks: Option<Vec<Disk>> = (0..3).map(|index| Disk::mount(&site.path(&Nodes::name(index)))).collect();
     let Some(disks) = disks else { return };
     site.witness = Some(2);
     site.start_all();

@@ -1,6 +1,6 @@
 //! A soft stop drains the requests in progress on the VIP.
 
-use crate::cluster::site::{Site, TIMEOUT};
+use crate::cluster::fixture::{Nodes, TIMEOUT};
 use crate::cluster::watch::Watch;
 use lb_harness::{eventually, loopback};
 use nix::sys::signal::Signal;
@@ -9,8 +9,8 @@ use std::net::{TcpListener, TcpStream};
 
 /// Starts a cluster that forwards `/slow` to the returned listener, on which the test acts as the backend
 /// server.
-fn start() -> (Site, TcpListener) {
-    let (mut site, server) = (Site::new(), TcpListener::bind(loopback::free_port().unwrap()).unwrap());
+fn start() -> (Nodes, TcpListener) {
+    let (mut site, server) = (Nodes::new(), TcpListener::bind(loopback::free_port().unwrap()).unwrap());
     server.set_nonblocking(true).unwrap();
     site.frontend_lines = " use_backend slow if { path /slow }\n".into();
     site.append_config(&format!(
@@ -33,7 +33,7 @@ fn receive(server: &TcpListener) -> TcpStream {
     stream
 }
 
-fn send(site: &Site, path: &str) -> TcpStream {
+fn send(site: &Nodes, path: &str) -> TcpStream {
     let mut stream = TcpStream::connect(site.front).unwrap();
     stream.set_read_timeout(Some(TIMEOUT)).unwrap();
     write!(stream, "GET {path} HTTP/1.1\r\nHost: a\r\n\r\n").unwrap();
@@ -54,15 +54,15 @@ fn drain_finishes_running_requests_and_serves_new_ones() {
     site.signal(first, Signal::SIGUSR1);
     assert_eq!(idle.read(&mut buffer).unwrap_or(0), 0, "an idle connection is closed");
     // The node keeps serving new requests while it drains the slow one.
-    watch.wait_for_responses(&Site::name(first));
+    watch.wait_for_responses(&Nodes::name(first));
     request.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 4\r\nConnection: close\r\n\r\nslow").unwrap();
     let mut answer = String::new();
     running.read_to_string(&mut answer).unwrap();
     assert!(answer.starts_with("HTTP/1.1 200 OK\r\n") && answer.ends_with("slow"), "{answer}");
     assert!(answer.to_lowercase().contains("\r\nconnection: close\r\n"), "{answer}");
     let second = site.holder_among(|index| index != first);
-    watch.wait_for_responses(&Site::name(second));
-    watch.stop().assert_one_move(&Site::name(first), &Site::name(second));
+    watch.wait_for_responses(&Nodes::name(second));
+    watch.stop().assert_one_move(&Nodes::name(first), &Nodes::name(second));
     let told = site.wait_for_log_and_exit(first, "planned handover.");
     assert!(!told.contains("hard-stop"), "{told}");
 }

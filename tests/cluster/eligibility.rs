@@ -2,13 +2,13 @@
 //! connections. It is also ineligible if it cannot reach backend servers that other nodes can reach.
 
 use crate::cluster::backend::BackendServer;
+use crate::cluster::fixture::{Nodes, TIMEOUT};
 use crate::cluster::layout::members;
-use crate::cluster::site::{Site, TIMEOUT};
 use lb_harness::{eventually, http_request};
 
 #[test]
 fn vip_moves_only_to_a_node_that_can_serve_it() {
-    let mut site = Site::start();
+    let mut site = Nodes::start();
     let first = site.holder();
     // The node checks its own frontend by connecting to it. Wait for a few of these checks, which must not
     // appear in the frontend's connection counter.
@@ -32,7 +32,7 @@ fn vip_moves_only_to_a_node_that_can_serve_it() {
         site.wait_for_log(index, "clients cannot be served");
     }
     std::thread::sleep(std::time::Duration::from_secs(1));
-    site.wait_for_output(second, "show cluster", &format!("\nholder: {}\n", Site::name(second)));
+    site.wait_for_output(second, "show cluster", &format!("\nholder: {}\n", Nodes::name(second)));
     assert_eq!(site.responder(site.front), None);
     assert_eq!(site.command(first, "@local enable frontend site"), "\n");
     assert!(eventually(TIMEOUT, || site.responder(site.front) == Some(first)));
@@ -40,7 +40,7 @@ fn vip_moves_only_to_a_node_that_can_serve_it() {
 
 #[test]
 fn holder_cut_off_from_its_servers_hands_over() {
-    let (mut site, web) = (Site::new(), BackendServer::start());
+    let (mut site, web) = (Nodes::new(), BackendServer::start());
     site.frontend_lines = " use_backend farm if { path /slow }\n".into();
     site.append_config(&format!(
         "backend farm\n option httpchk\n timeout check 10s\n source %SOURCE%\n \

@@ -1,21 +1,21 @@
 //! The VIP moves when its holder is killed or stopped.
 
-use crate::cluster::site::{Site, TIMEOUT};
+use crate::cluster::fixture::{Nodes, TIMEOUT};
 use crate::cluster::watch::{CONNECT_TIMEOUT, Watch};
 use nix::sys::signal::Signal;
 
 /// Stops the node that holds the VIP with `signal`. Checks that another node takes over, and that requests
 /// fail only during the failover. Returns the indices of the old and new VIP holders.
-fn assert_failover(site: &mut Site, signal: Signal) -> (usize, usize) {
+fn assert_failover(site: &mut Nodes, signal: Signal) -> (usize, usize) {
     let first = site.holder();
     // A node drops SYNs at the end of a soft stop, so allow for their retransmission.
     let connect = CONNECT_TIMEOUT * if signal == Signal::SIGUSR1 { 3 } else { 1 };
     let watch = Watch::with_timeouts(site.front, connect, TIMEOUT);
-    watch.wait_for_responses(&Site::name(first));
+    watch.wait_for_responses(&Nodes::name(first));
     let told = site.stop_node(first, signal);
     let second = site.holder_among(|index| index != first);
-    watch.wait_for_responses(&Site::name(second));
-    watch.stop().assert_one_move(&Site::name(first), &Site::name(second));
+    watch.wait_for_responses(&Nodes::name(second));
+    watch.stop().assert_one_move(&Nodes::name(first), &Nodes::name(second));
     let handed_over = told.contains("released the VIPs") && told.contains("planned handover.");
     assert_eq!(handed_over, signal != Signal::SIGKILL, "{told}");
     (first, second)
@@ -23,28 +23,28 @@ fn assert_failover(site: &mut Site, signal: Signal) -> (usize, usize) {
 
 #[test]
 fn vip_fails_over_on_sigkill_and_is_handed_over_on_sigterm() {
-    let mut site = Site::start();
+    let mut site = Nodes::start();
     let (killed, _) = assert_failover(&mut site, Signal::SIGKILL);
     // Restarting the killed node does not move the VIP.
     let watch = Watch::start(site.front);
     site.start_node(killed);
     site.wait_for_log(killed, " is the leader, term ");
     let holder = site.holder();
-    watch.wait_for_responses(&Site::name(holder));
-    watch.stop().assert_all_by(&Site::name(holder));
+    watch.wait_for_responses(&Nodes::name(holder));
+    watch.stop().assert_all_by(&Nodes::name(holder));
     assert_ne!(holder, killed);
     assert_failover(&mut site, Signal::SIGTERM);
 }
 
 #[test]
 fn handover_works_in_master_worker_mode() {
-    let mut site = Site::start_with(&["-W"]);
+    let mut site = Nodes::start_with(&["-W"]);
     assert_failover(&mut site, Signal::SIGTERM);
 }
 
 #[test]
 fn witness_votes_but_never_serves() {
-    let mut site = Site::start_with_witness(1);
+    let mut site = Nodes::start_with_witness(1);
     assert_eq!(site.responder(site.own(1)), None);
     let (_, second) = assert_failover(&mut site, Signal::SIGKILL);
     assert_ne!(second, 1);
@@ -53,6 +53,6 @@ fn witness_votes_but_never_serves() {
 
 #[test]
 fn a_soft_stop_hands_over_first() {
-    let mut site = Site::start();
+    let mut site = Nodes::start();
     assert_failover(&mut site, Signal::SIGUSR1);
 }

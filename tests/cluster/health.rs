@@ -2,8 +2,8 @@
 //! tests cover the choice of prober, the cost of a server failure, and a server that one node cannot reach.
 
 use crate::cluster::backend::BackendServer;
+use crate::cluster::fixture::{Nodes, TIMEOUT};
 use crate::cluster::layout::members;
-use crate::cluster::site::{Site, TIMEOUT};
 use lb_harness::{eventually, http_request};
 use nix::sys::signal::Signal;
 use std::collections::HashMap;
@@ -19,13 +19,13 @@ const CLIENTS: usize = 2;
 
 /// Three lb nodes in front of a pool of servers.
 struct Fixture {
-    site: Site,
+    site: Nodes,
     servers: Vec<BackendServer>,
 }
 
 impl Fixture {
     fn start(count: usize, more: &str) -> Self {
-        let mut site = Site::new();
+        let mut site = Nodes::new();
         let webs: Vec<_> = (0..count).map(|_| BackendServer::start()).collect();
         let servers: String = webs
             .iter()
@@ -83,7 +83,7 @@ impl Fixture {
 
     fn prober(&self, index: usize, server: usize) -> Option<usize> {
         let words = self.server_fields(index, server);
-        members().find(|index| words.get(3) == Some(&Site::name(*index)))
+        members().find(|index| words.get(3) == Some(&Nodes::name(*index)))
     }
 
     /// Returns whether node `index` shows `verdict` as the cluster-wide state of `server` and `here` as its
@@ -103,7 +103,7 @@ struct Load {
 }
 
 impl Load {
-    fn start(site: &Site, nodes: &[usize]) -> Self {
+    fn start(site: &Nodes, nodes: &[usize]) -> Self {
         let (stop, requests, failed) = (CancellationToken::new(), Arc::default(), Arc::default());
         let mut load = Self { stop: stop.clone().drop_guard(), requests, failed, clients: Vec::new() };
         for node in nodes {
@@ -295,7 +295,7 @@ fn node_without_quorum_checks_all_servers_itself() {
 
 #[test]
 fn statistics_page_shows_shared_health_only_within_its_scope() {
-    let mut site = Site::new();
+    let mut site = Nodes::new();
     let (server, page) = (lb_harness::loopback::free_port().unwrap(), site.work(0));
     site.append_config(&format!(
         "backend shop\n server till {server} check\nbackend payroll\n server ledger {server} check\n\

@@ -1,6 +1,6 @@
 //! Tests of a cluster with high latency between nodes, where connecting takes longer than the RPC timeout.
 
-use crate::cluster::site::{Site, TIMEOUT};
+use crate::cluster::fixture::{Nodes, TIMEOUT};
 use lb_harness::eventually;
 use nix::sys::signal::Signal;
 use socket2::{Domain, Socket, Type};
@@ -14,7 +14,7 @@ const DELAY: Duration = Duration::from_millis(20);
 
 #[test]
 fn high_latency_cluster_agrees_on_one_holder() {
-    let mut site = Site::new();
+    let mut site = Nodes::new();
     site.append_config(" bind %WORK%\n");
     for index in 0..3 {
         let (listener, to) = (TcpListener::bind(site.link(index)).unwrap(), site.work(index));
@@ -22,15 +22,15 @@ fn high_latency_cluster_agrees_on_one_holder() {
     }
     (0..3).for_each(|index| site.start_node(index));
     let all_know = || {
-        let holder = format!("\nholder: {}\n", Site::name(site.holder()));
+        let holder = format!("\nholder: {}\n", Nodes::name(site.holder()));
         (0..3).all(|index| site.command(index, "show cluster").contains(&holder))
     };
     assert!(eventually(TIMEOUT, all_know), "{}", site.command(0, "show cluster"));
 }
 
 /// Starts a cluster whose node 2 is behind a slow link. Stops that node, and then adds `paths` to an ACL.
-fn with_changes_missed_by_node_2(paths: impl Iterator<Item = String>) -> Site {
-    let mut site = Site::new();
+fn with_changes_missed_by_node_2(paths: impl Iterator<Item = String>) -> Nodes {
+    let mut site = Nodes::new();
     site.append_config(" bind %WORK%\n");
     site.frontend_lines += " http-request deny if { path -f virt@blocked }\n";
     for (index, delay) in [Duration::ZERO, Duration::ZERO, DELAY].into_iter().enumerate() {

@@ -1,19 +1,19 @@
 //! The `cluster maintenance` command, which keeps a node from holding the VIP.
 
+use crate::cluster::fixture::Nodes;
 use crate::cluster::layout::{self, members};
-use crate::cluster::site::Site;
 use crate::cluster::watch::Watch;
 use lb_harness::http_request;
 use nix::sys::signal::Signal;
 use std::time::Duration;
 
-fn page(site: &Site, index: usize, path: &str) -> String {
+fn page(site: &Nodes, index: usize, path: &str) -> String {
     http_request(site.own(index), &format!("GET {path}"), &[], "").unwrap().text()
 }
 
 #[test]
 fn preferred_node_stays_idle_across_restarts_until_maintenance_ends() {
-    let mut site = Site::new();
+    let mut site = Nodes::new();
     site.append_config(" prefer lb1\n");
     site.start_all();
     site.holder_among(|index| index == 0);
@@ -47,7 +47,7 @@ fn preferred_node_stays_idle_across_restarts_until_maintenance_ends() {
 
 #[test]
 fn node_in_maintenance_serves_as_the_last_resort() {
-    let mut site = Site::start_with_witness(2);
+    let mut site = Nodes::start_with_witness(2);
     assert_eq!(site.command(0, "cluster maintenance on"), "\n");
     site.holder_among(|index| index == 1);
     site.wait_for_output(1, "show cluster", "\nmaintenance: lb1\n");

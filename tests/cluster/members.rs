@@ -1,31 +1,31 @@
 //! Adding, removing and replacing nodes in a running cluster.
 
-use crate::cluster::site::{Site, TIMEOUT};
+use crate::cluster::fixture::{Nodes, TIMEOUT};
 use crate::cluster::watch::Watch;
 use lb_harness::eventually;
 use nix::sys::signal::Signal;
 
 #[test]
 fn nodes_can_be_added_and_removed() {
-    let mut site = Site::start();
+    let mut site = Nodes::start();
     let holder = site.holder();
     let watch = Watch::start(site.front);
     let new = site.allocate_node();
     site.start_node(new);
     // The members ignore a node that has not been added, so it remains a learner.
     site.wait_for_output(new, "show cluster", "\nnode: lb4, learner, ");
-    let added = format!("cluster add-node {} {}", Site::name(new), site.link(new));
+    let added = format!("cluster add-node {} {}", Nodes::name(new), site.link(new));
     assert_eq!(site.command(holder, &added), "\n");
     site.wait_until_follower(new);
-    site.wait_for_output(holder, "show cluster", &format!("\n{} ", Site::name(new)));
+    site.wait_for_output(holder, "show cluster", &format!("\n{} ", Nodes::name(new)));
 
     let gone = (0..3).find(|index| *index != holder).unwrap();
-    assert_eq!(site.command(holder, &format!("cluster remove-node {}", Site::name(gone))), "\n");
+    assert_eq!(site.command(holder, &format!("cluster remove-node {}", Nodes::name(gone))), "\n");
     for index in (0..=new).filter(|index| *index != gone) {
         assert!(
             eventually(TIMEOUT, || !site
                 .command(index, "show cluster")
-                .contains(&format!("\n{} ", Site::name(gone)))),
+                .contains(&format!("\n{} ", Nodes::name(gone)))),
             "{}",
             site.command(index, "show cluster")
         );
@@ -33,7 +33,7 @@ fn nodes_can_be_added_and_removed() {
     // The members ignore messages from the removed node.
     site.wait_for_output(gone, "show cluster", "\nquorum: no\n");
     site.wait_for_log(gone, "this node was removed from the cluster");
-    assert_eq!(watch.stop().holders(), [Site::name(holder)]);
+    assert_eq!(watch.stop().holders(), [Nodes::name(holder)]);
     let told = site.command(holder, "cluster remove-node lb9");
     assert!(told.contains("The cluster has no node 'lb9'."), "{told}");
 
@@ -46,14 +46,14 @@ fn nodes_can_be_added_and_removed() {
 
 #[test]
 fn wiped_node_can_be_added_again() {
-    let mut site = Site::start();
+    let mut site = Nodes::start();
     let holder = site.holder();
     let lost = (0..3).find(|index| *index != holder).unwrap();
     site.stop_node(lost, Signal::SIGKILL);
-    std::fs::remove_dir_all(site.path(&Site::name(lost))).unwrap();
+    std::fs::remove_dir_all(site.path(&Nodes::name(lost))).unwrap();
     site.start_node(lost);
     site.wait_for_log(lost, "already belongs to a cluster; waiting for 'cluster add-node' to add this node.");
-    let added = format!("cluster add-node {} {}", Site::name(lost), site.link(lost));
+    let added = format!("cluster add-node {} {}", Nodes::name(lost), site.link(lost));
     assert_eq!(site.command(site.holder(), &added), "\n");
     site.wait_until_follower(lost);
     // Check that the re-added node can vote. Stop the third node, so that the VIP holder needs the re-added

@@ -1,9 +1,9 @@
 //! Modules on a VIP: they work on every holder.
 
+use crate::cluster::fixture::{Nodes, TIMEOUT};
 use crate::cluster::layout::members;
-use crate::cluster::site::{Site, TIMEOUT};
-use crate::features::udp::{Client, Echo};
-use crate::features::{fastcgi, http3, spoe};
+use crate::modules::udp::{Client, Echo};
+use crate::modules::{fastcgi, quic as http3, spoe};
 use crate::support::client::get;
 use crate::support::compare::Collector;
 use crate::support::{message::response, origin::Origin, wait_until};
@@ -11,12 +11,12 @@ use lb_harness::{eventually, loopback};
 use nix::sys::signal::Signal;
 use std::net::{SocketAddr, UdpSocket};
 
-fn on_vip(site: &Site) -> SocketAddr {
+fn on_vip(site: &Nodes) -> SocketAddr {
     SocketAddr::new(site.front.ip(), loopback::free_port().unwrap().port())
 }
 
 /// Runs `check` before and after a crash of the holder.
-fn on_two_holders(site: &mut Site, check: impl Fn(&Site)) {
+fn on_two_holders(site: &mut Nodes, check: impl Fn(&Nodes)) {
     site.start_all();
     let first = site.holder();
     check(site);
@@ -27,7 +27,7 @@ fn on_two_holders(site: &mut Site, check: impl Fn(&Site)) {
 
 #[test]
 fn agents_authentication_mirroring_and_fastcgi_work_on_every_holder_under_chroot() {
-    let (mut site, files) = (Site::new(), crate::support::site::Site::new());
+    let (mut site, files) = (Nodes::new(), crate::support::site::Site::new());
     files.write("www/page.php", "<?php echo 'php';");
     let (Some(_agent), Some(_php)) = (spoe::agent(files.at[2]), fastcgi::php(&files)) else { return };
     files.write(
@@ -58,7 +58,7 @@ fn agents_authentication_mirroring_and_fastcgi_work_on_every_holder_under_chroot
 
 #[test]
 fn datagrams_to_the_vip_are_served_by_its_holder() {
-    let (mut site, echo) = (Site::new(), Echo::start("a"));
+    let (mut site, echo) = (Nodes::new(), Echo::start("a"));
     let (balanced, relayed, logs) = (on_vip(&site), on_vip(&site), loopback::free_port().unwrap());
     let collector = Collector::on(logs);
     site.append_config(&format!(
@@ -85,7 +85,7 @@ fn datagrams_to_the_vip_are_served_by_its_holder() {
 
 #[test]
 fn http3_clients_learn_at_once_that_the_vip_has_moved() {
-    let (mut site, files) = (Site::new(), crate::support::site::Site::new());
+    let (mut site, files) = (Nodes::new(), crate::support::site::Site::new());
     http3::certify(&files);
     let front = on_vip(&site);
     site.append_config(&format!(
@@ -106,7 +106,7 @@ fn http3_clients_learn_at_once_that_the_vip_has_moved() {
 
 #[test]
 fn broadcast_commands_reach_every_node() {
-    let mut site = Site::new();
+    let mut site = Nodes::new();
     site.start_all();
     assert_eq!(site.command(0, "set rate-limit ssl-sessions global 77").trim(), "");
     members().for_each(|index| site.wait_for_output(index, "show info", "SslRateLimit: 77"));

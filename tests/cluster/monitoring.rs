@@ -1,6 +1,6 @@
 //! Checks the alert rules and the Grafana dashboard in `examples/monitoring`, and the runbook's tables.
 
-use crate::cluster::site::{Site, TIMEOUT};
+use crate::cluster::fixture::{Nodes, TIMEOUT};
 use lb_harness::{debian, eventually, framing, http_request};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -57,7 +57,7 @@ fn collect_expressions(value: &Value, found: &mut Vec<String>) {
 }
 
 /// Returns the Prometheus exposition of one node.
-fn scrape(site: &Site, index: usize) -> String {
+fn scrape(site: &Nodes, index: usize) -> String {
     let response = http_request(site.own(index), "GET /metrics?scope=global", &[], "").unwrap();
     let body = framing::unchunked(&response.body).unwrap_or(response.body);
     String::from_utf8(body).unwrap()
@@ -118,7 +118,7 @@ fn dashboard_expressions_are_valid_promql() {
 fn exported_metrics_match_the_alerts_dashboard_and_runbook() {
     // Authenticate the nodes with certificates. With a shared secret, they would not export
     // `lb_cluster_certificate_days`.
-    let mut site = Site::new();
+    let mut site = Nodes::new();
     let keys = site.path("keys");
     let mut keygen = Command::new(crate::lb());
     keygen.args(["cluster", "keygen"]).arg(&keys).args(["lb1", "lb2", "lb3"]);

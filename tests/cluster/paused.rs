@@ -1,6 +1,6 @@
 //! Tests a VIP holder that is suspended with SIGSTOP for longer than its lease and then resumed.
 
-use crate::cluster::site::{Site, TIMEOUT};
+use crate::cluster::fixture::{Nodes, TIMEOUT};
 use crate::cluster::watch::{CONNECT_TIMEOUT, RESPONSE_TIMEOUT, Watch};
 use lb_harness::try_get;
 use nix::sys::signal::Signal;
@@ -11,7 +11,7 @@ const REQUEST: &[u8] = b"GET / HTTP/1.1\r\nHost: a\r\n\r\n";
 
 #[test]
 fn paused_holder_does_not_respond_after_its_lease_expires() {
-    let mut site = Site::new();
+    let mut site = Nodes::new();
     // The idle connection must not time out before the lease expires.
     site.frontend_lines = " timeout client 2m\n".into();
     site.start_all();
@@ -23,7 +23,7 @@ fn paused_holder_does_not_respond_after_its_lease_expires() {
     assert_ne!(kept.read(&mut buffer).unwrap(), 0);
 
     let watch = Watch::with_timeouts(site.front, CONNECT_TIMEOUT, RESPONSE_TIMEOUT);
-    watch.wait_for_responses(&Site::name(first));
+    watch.wait_for_responses(&Nodes::name(first));
     site.signal(first, Signal::SIGSTOP);
     // Wait for an HTTP response from another node. A successful connect would not show that the VIP has
     // moved, because the kernel still accepts some connections for the suspended node.
@@ -33,14 +33,14 @@ fn paused_holder_does_not_respond_after_its_lease_expires() {
     watch.wait_for_pending_requests();
     kept.write_all(REQUEST).unwrap();
     site.signal(first, Signal::SIGCONT);
-    assert_eq!(try_get(site.own(first), TIMEOUT), Some(Site::name(first)));
+    assert_eq!(try_get(site.own(first), TIMEOUT), Some(Nodes::name(first)));
     site.wait_for_log(first, "the lease expired.");
-    watch.wait_for_responses(&Site::name(second));
+    watch.wait_for_responses(&Nodes::name(second));
 
     // The resumed node has lost the VIP, so it must reset the connection opened before the suspension, with
     // neither a response nor a clean close.
     let end = kept.read(&mut buffer).map_err(|error| error.kind());
     assert_eq!(end, Err(ErrorKind::ConnectionReset), "{}", String::from_utf8_lossy(&buffer));
     let seen = watch.stop();
-    assert_eq!(seen.holders_by_completion(), [Site::name(first), Site::name(second)], "{seen:?}");
+    assert_eq!(seen.holders_by_completion(), [Nodes::name(first), Nodes::name(second)], "{seen:?}");
 }

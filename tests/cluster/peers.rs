@@ -1,15 +1,15 @@
 //! Tests of nodes whose peers are dead or have other timeouts.
 
-use crate::cluster::site::{Site, TIMEOUT};
+use crate::cluster::fixture::{Nodes, TIMEOUT};
 use lb_harness::eventually;
 use nix::sys::signal::Signal;
 
 #[test]
 fn dead_member_is_reported_on_every_node_and_rejoins_with_other_timeouts() {
-    let mut site = Site::start();
+    let mut site = Nodes::start();
     let holder = site.holder();
     let (follower, dead) = ((holder + 1) % 3, (holder + 2) % 3);
-    let name = Site::name(dead);
+    let name = Nodes::name(dead);
     site.wait_for_output(follower, "show cluster", "\ntolerated failures: 1\n");
     site.stop_node(dead, Signal::SIGKILL);
     for index in [holder, follower] {
@@ -30,7 +30,7 @@ fn dead_member_is_reported_on_every_node_and_rejoins_with_other_timeouts() {
 
 #[test]
 fn node_that_restarts_alone_applies_the_last_change() {
-    let mut site = Site::new();
+    let mut site = Nodes::new();
     site.append_config("backend app\n server s 127.0.0.1:1\n");
     site.start_all();
     let holder = site.holder();

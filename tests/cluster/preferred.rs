@@ -1,7 +1,7 @@
 //! The `prefer` and `notify` cluster directives.
 
+use crate::cluster::fixture::{Nodes, TIMEOUT};
 use crate::cluster::layout::members;
-use crate::cluster::site::{Site, TIMEOUT};
 use lb_harness::eventually;
 use nix::sys::signal::Signal;
 use std::fs;
@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 const PREEMPT_DELAY: Duration = Duration::from_secs(10);
 
 /// Returns the node, event and term of each notification that the script logged.
-fn notifications(site: &Site) -> Vec<(String, String, u64)> {
+fn notifications(site: &Nodes) -> Vec<(String, String, u64)> {
     let text = fs::read_to_string(site.path("told")).unwrap_or_default();
     let line = |line: &str| {
         let words: Vec<_> = line.split(' ').collect();
@@ -23,7 +23,7 @@ fn notifications(site: &Site) -> Vec<(String, String, u64)> {
 
 #[test]
 fn preferred_node_takes_over_after_a_delay_and_moves_are_notified() {
-    let mut site = Site::new();
+    let mut site = Nodes::new();
     let (script, log) = (site.path("moved"), site.path("told"));
     let text = format!("#!/bin/sh\necho $LB_NODE $* >> {}\n", log.display());
     // Let a child process write the script. If this process held the file open for writing, executing the
@@ -50,10 +50,10 @@ fn preferred_node_takes_over_after_a_delay_and_moves_are_notified() {
         let acquired = notifications(&site).into_iter().filter(|(_, event, _)| event == "acquired");
         acquired.max_by_key(|(.., term)| *term).map(|(node, ..)| node)
     };
-    assert!(eventually(TIMEOUT, || taken() == Some(Site::name(last))), "{:?}", notifications(&site));
+    assert!(eventually(TIMEOUT, || taken() == Some(Nodes::name(last))), "{:?}", notifications(&site));
     let all = notifications(&site);
     for index in members() {
-        let own: Vec<_> = all.iter().filter(|(node, ..)| *node == Site::name(index)).collect();
+        let own: Vec<_> = all.iter().filter(|(node, ..)| *node == Nodes::name(index)).collect();
         for pair in own.windows(2) {
             let ((_, before, earlier), (_, after, later)) = (pair[0], pair[1]);
             // Check two consecutive notifications from one node. In the same term, they must be "acquired"

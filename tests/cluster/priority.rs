@@ -1,6 +1,6 @@
 //! Scheduling priority of a node's threads.
 
-use crate::cluster::site::{Site, TIMEOUT};
+use crate::cluster::fixture::{Nodes, TIMEOUT};
 use lb_harness::debian::Tool;
 use lb_harness::{Launch, eventually, priority, skip};
 use nix::sys::signal::Signal;
@@ -39,7 +39,7 @@ fn raft_threads_stay_realtime_under_user_without_cap_sys_resource() {
     if !priority::is_realtime_permitted() {
         return skip::because("real-time scheduling is not permitted");
     }
-    let mut site = Site::new();
+    let mut site = Nodes::new();
     (1..3).for_each(|index| site.start_node(index));
     fs::create_dir(site.path("jail")).unwrap();
     let confined = format!("global\n user nobody\n chroot {}\n", site.path("jail").display());

@@ -2,8 +2,8 @@
 //! back, or applied late by a node that was down.
 
 use crate::cluster::backend::BackendServer;
+use crate::cluster::fixture::TIMEOUT;
 use crate::cluster::layout::{self, members};
-use crate::cluster::site::TIMEOUT;
 use crate::cluster::watch::{Watch, probe_once};
 use lb_harness::{Launch, Proxy, command, eventually};
 use nix::sys::signal::Signal;

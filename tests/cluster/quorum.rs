@@ -1,6 +1,6 @@
 //! Loss of quorum, and a restart of the whole cluster.
 
-use crate::cluster::site::{Site, TIMEOUT};
+use crate::cluster::fixture::{Nodes, TIMEOUT};
 use lb_harness::{eventually, try_get};
 use nix::sys::signal::Signal;
 
@@ -14,7 +14,7 @@ fn highest_term(output: &str) -> u64 {
 
 #[test]
 fn minority_releases_the_vip_and_cluster_survives_a_full_restart() {
-    let mut site = Site::start();
+    let mut site = Nodes::start();
     let holder = site.holder();
     let others: Vec<_> = (0..3).filter(|index| *index != holder).collect();
     for index in &others {
@@ -23,7 +23,7 @@ fn minority_releases_the_vip_and_cluster_survives_a_full_restart() {
     site.wait_for_log(holder, "the lease expired.");
     site.wait_for_log(holder, "quorum lost");
     assert_eq!(site.responder(site.front), None);
-    assert_eq!(try_get(site.own(holder), TIMEOUT), Some(Site::name(holder)));
+    assert_eq!(try_get(site.own(holder), TIMEOUT), Some(Nodes::name(holder)));
 
     // Restore the quorum, then kill all nodes and restart them together.
     site.start_node(others[0]);

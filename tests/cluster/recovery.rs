@@ -1,12 +1,12 @@
 //! `cluster recover`: the last surviving node forms a new cluster.
 
-use crate::cluster::site::{Site, TIMEOUT};
+use crate::cluster::fixture::{Nodes, TIMEOUT};
 use lb_harness::eventually;
 use nix::sys::signal::Signal;
 
 #[test]
 fn survivor_serves_and_former_members_cannot_form_a_second_cluster() {
-    let mut site = Site::start();
+    let mut site = Nodes::start();
     assert!(site.command(0, "cluster recover").contains("The cluster has a quorum"));
     let limited = || site.command(0, "set maxconn frontend site 77") == "\n";
     assert!(eventually(TIMEOUT, limited));
@@ -55,10 +55,10 @@ fn survivor_serves_and_former_members_cannot_form_a_second_cluster() {
     assert_eq!(site.holder(), 0);
     for former in [1, 2] {
         site.stop_node(former, Signal::SIGKILL);
-        std::fs::remove_dir_all(site.path(&Site::name(former))).unwrap();
+        std::fs::remove_dir_all(site.path(&Nodes::name(former))).unwrap();
         site.start_node(former);
         site.wait_for_output(former, "show cluster", ", learner, ");
-        let add = format!("cluster add-node {} {}", Site::name(former), site.link(former));
+        let add = format!("cluster add-node {} {}", Nodes::name(former), site.link(former));
         assert_eq!(site.command(0, &add), "\n");
         site.wait_until_follower(former);
     }

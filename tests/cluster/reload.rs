@@ -1,14 +1,14 @@
 //! Reloading the configuration of a running cluster node.
 
+use crate::cluster::fixture::Nodes;
 use crate::cluster::layout::{self, members};
-use crate::cluster::site::Site;
 use crate::cluster::watch::Watch;
 use nix::sys::signal::Signal;
 use std::fs;
 
 #[test]
 fn reload_keeps_the_vip_and_reports_settings_that_need_a_restart() {
-    let mut site = Site::start();
+    let mut site = Nodes::start();
     let holder = site.holder();
     let watch = Watch::start(site.front);
     let file = site.node(holder).dir().join("haproxy.cfg");
@@ -21,7 +21,7 @@ fn reload_keeps_the_vip_and_reports_settings_that_need_a_restart() {
     site.wait_for_log(holder, "cluster setting 'data-dir' has changed; restart lb to apply it.");
     site.wait_for_log(holder, "Loading success.");
     let own = site.own(holder);
-    assert!(lb_harness::eventually(crate::cluster::site::TIMEOUT, || {
+    assert!(lb_harness::eventually(crate::cluster::fixture::TIMEOUT, || {
         lb_harness::http_request(own, "GET /new", &[], "").is_ok_and(|answer| answer.text() == "new")
     }));
 
@@ -37,12 +37,12 @@ fn reload_keeps_the_vip_and_reports_settings_that_need_a_restart() {
         site.wait_for_log(holder, "would accept connections to the VIP");
         site.wait_for_log(holder, "Keeping the running configuration.");
     }
-    watch.stop().assert_all_by(&Site::name(holder));
+    watch.stop().assert_all_by(&Nodes::name(holder));
 }
 
 #[test]
 fn standby_keeps_serving_after_a_reload_removes_a_vip_listener() {
-    let mut site = Site::start();
+    let mut site = Nodes::start();
     let standby = (site.holder() + 1) % members().len();
     let moved = std::net::SocketAddr::new(site.front.ip(), site.work(standby).port());
     let config = site.config(standby).replace(&site.front.to_string(), &moved.to_string());

@@ -1,6 +1,6 @@
 //! Measures the resource usage of an idle cluster. Needs an otherwise idle machine.
 
-use crate::cluster::site::Site;
+use crate::cluster::fixture::Nodes;
 use std::fs;
 use std::time::{Duration, Instant};
 
@@ -32,7 +32,7 @@ fn median(mut values: Vec<f64>) -> f64 {
 #[test]
 #[ignore = "a measurement of a minute: just rest"]
 fn rest() {
-    let mut site = Site::new();
+    let mut site = Nodes::new();
     site.append_config("election-timeout 75ms 300ms\n heartbeat 50ms\n");
     (0..3).for_each(|index| site.start_node(index));
     let holder = site.holder();

@@ -1,13 +1,13 @@
 //! Lua scripts in a cluster.
 
-use crate::cluster::site::Site;
+use crate::cluster::fixture::Nodes;
 use lb_harness::{http_request, loopback};
 use nix::sys::signal::Signal;
 use std::net::SocketAddr;
 
 #[test]
 fn scripts_guard_the_vip_on_every_holder_and_change_only_their_own_node() {
-    let mut site = Site::new();
+    let mut site = Nodes::new();
     let script = r#"
         core.register_fetches("allowed", function(txn) return txn.f:path() ~= "/private" end)
         core.register_cli({ "halve" }, "halves the weight", function() core.backends.pool.servers.s:set_weight("50%") end)"#;

@@ -1,6 +1,6 @@
 //! `spread on`: each VIP has its own holder.
 
-use crate::cluster::site::{Site, TIMEOUT};
+use crate::cluster::fixture::{Nodes, TIMEOUT};
 use crate::cluster::watch::Watch;
 use lb_harness::{eventually, http_request};
 use nix::sys::signal::Signal;
@@ -8,13 +8,13 @@ use std::net::SocketAddr;
 
 /// A cluster with three VIPs.
 struct Spread {
-    site: Site,
+    site: Nodes,
     fronts: [SocketAddr; 3],
 }
 
 impl Spread {
     fn start() -> Self {
-        let mut site = Site::new();
+        let mut site = Nodes::new();
         let fronts = [100, 101, 102].map(|host| SocketAddr::new(site.network.host(host), site.front.port()));
         let more = &fronts[1..];
         site.append_config(" spread on\n");

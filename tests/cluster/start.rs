@@ -1,6 +1,6 @@
 //! Errors that prevent a node from starting, and their messages.
 
-use crate::cluster::site::Site;
+use crate::cluster::fixture::Nodes;
 use lb_harness::Launch;
 use std::net::TcpListener;
 
@@ -13,7 +13,7 @@ fn startup_error(config: &str) -> String {
 
 #[test]
 fn startup_errors_name_the_cause_and_location() {
-    let site = Site::new();
+    let site = Nodes::new();
     let config = site.config(0);
     let wrong = |from: &str, to: &str| startup_error(&config.replacen(from, to, 1));
 
@@ -34,7 +34,7 @@ fn startup_errors_name_the_cause_and_location() {
 
 #[test]
 fn two_processes_do_not_share_a_data_dir() {
-    let mut site = Site::new();
+    let mut site = Nodes::new();
     site.start_node(0);
     // Wait until the node has locked its data directory. An open socket does not prove that, but a response
     // to a command does.

@@ -1,16 +1,16 @@
 //! Cluster status as shown on each node, and the `cluster step-down` command.
 
+use crate::cluster::fixture::Nodes;
 use crate::cluster::layout::members;
-use crate::cluster::site::Site;
 use lb_harness::http_request;
 
 #[test]
 fn every_node_shows_the_holder_and_step_down_moves_it() {
-    let site = Site::start();
+    let site = Nodes::start();
     let first = site.holder();
     let shows = |index: usize, text: &str| site.wait_for_output(index, "show cluster", text);
     for index in members() {
-        shows(index, &format!("\nholder: {}\n", Site::name(first)));
+        shows(index, &format!("\nholder: {}\n", Nodes::name(first)));
         shows(index, "\nquorum: yes\n");
         let metrics = http_request(site.own(index), "GET /metrics?scope=global", &[], "").unwrap().text();
         let holds = format!("\nlb_cluster_holds_addresses {}\n", u8::from(index == first));
@@ -20,12 +20,12 @@ fn every_node_shows_the_holder_and_step_down_moves_it() {
         assert!(site.command(index, "help show cluster").contains("show cluster events [json]"));
     }
     let follower = members().find(|index| *index != first).unwrap();
-    let refused = format!("This node is not the leader: {} is.\n\n", Site::name(first));
+    let refused = format!("This node is not the leader: {} is.\n\n", Nodes::name(first));
     assert_eq!(site.command(follower, "cluster step-down"), refused);
 
     let second = site.step_down(first);
     for index in members() {
-        shows(index, &format!("\nholder: {}\n", Site::name(second)));
+        shows(index, &format!("\nholder: {}\n", Nodes::name(second)));
     }
     let events = site.command(first, "show cluster events");
     assert!(events.contains("released the VIPs") && events.contains("planned handover."), "{events}");

@@ -1,8 +1,8 @@
 //! Rolling restart with the leader last, as in an upgrade, and certificate renewal in a running
 //! cluster.
 
+use crate::cluster::fixture::{Nodes, TIMEOUT};
 use crate::cluster::layout::{self, members};
-use crate::cluster::site::{Site, TIMEOUT};
 use crate::cluster::watch::Watch;
 use lb_harness::{debian, eventually, http_request};
 use nix::sys::signal::Signal;
@@ -15,22 +15,22 @@ use std::time::{Duration, Instant};
 
 #[test]
 fn rolling_restart_moves_the_vip_once() {
-    let mut site = Site::start();
+    let mut site = Nodes::start();
     let holder = site.holder();
     let watch = Watch::start(site.front);
-    watch.wait_for_responses(&Site::name(holder));
+    watch.wait_for_responses(&Nodes::name(holder));
     for index in members().filter(|index| *index != holder) {
         site.stop_node(index, Signal::SIGTERM);
         site.start_node(index);
         site.wait_until_follower(index);
-        site.wait_for_output(index, "show cluster", &format!("\nleader: {}\n", Site::name(holder)));
+        site.wait_for_output(index, "show cluster", &format!("\nleader: {}\n", Nodes::name(holder)));
     }
     site.stop_node(holder, Signal::SIGTERM);
     let next = site.holder_among(|index| index != holder);
     site.start_node(holder);
     site.wait_until_follower(holder);
-    watch.wait_for_responses(&Site::name(next));
-    assert_eq!(watch.stop().holders(), [Site::name(holder), Site::name(next)]);
+    watch.wait_for_responses(&Nodes::name(next));
+    assert_eq!(watch.stop().holders(), [Nodes::name(holder), Nodes::name(next)]);
 }
 
 fn sh(script: &str, dir: &Path) {
@@ -40,7 +40,7 @@ fn sh(script: &str, dir: &Path) {
 }
 
 /// Returns the value of one of a node's Prometheus metrics.
-fn metric(site: &Site, index: usize, name: &str) -> f64 {
+fn metric(site: &Nodes, index: usize, name: &str) -> f64 {
     let text = http_request(site.own(index), "GET /metrics?scope=global", &[], "").unwrap().text();
     let line = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
     line.unwrap_or_else(|| panic!("no {name} in\n{text}")).parse().unwrap()
@@ -51,7 +51,7 @@ fn reload_renews_certificates_without_closing_links() {
     if (debian::Tool { program: "openssl", package: "openssl" }).require().is_none() {
         return;
     }
-    let mut site = Site::new();
+    let mut site = Nodes::new();
     let keys = site.path("keys");
     let lb = crate::lb();
     sh(&format!("{lb} cluster keygen keys lb1 lb2 lb3"), keys.parent().unwrap());
@@ -93,7 +93,7 @@ fn reload_renews_certificates_without_closing_links() {
 
 /// Waits until the temporary connections used to form the cluster have closed, and returns the remaining
 /// connections between nodes.
-fn settled_links(site: &Site) -> BTreeSet<String> {
+fn settled_links(site: &Nodes) -> BTreeSet<String> {
     let (mut known, mut since) = (links(site), Instant::now());
     let is_settled = eventually(TIMEOUT, || {
         let now = links(site);
@@ -107,7 +107,7 @@ fn settled_links(site: &Site) -> BTreeSet<String> {
 }
 
 /// Lists the established connections between nodes, each as its two addresses.
-fn links(site: &Site) -> BTreeSet<String> {
+fn links(site: &Nodes) -> BTreeSet<String> {
     let end = |index: usize| {
         let link = site.link(index);
         let IpAddr::V4(ip) = link.ip() else { unreachable!("nodes are at 127/8") };

@@ -1,6 +1,6 @@
 //! Clients that continuously send requests to the VIP, one per connection, and record the results.
 
-use crate::cluster::site::TIMEOUT;
+use crate::cluster::fixture::TIMEOUT;
 use lb_harness::{eventually, try_get, try_get_on};
 use std::fmt;
 use std::net::{SocketAddr, TcpStream};

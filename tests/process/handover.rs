@@ -1,7 +1,7 @@
 //! Transfer of listening sockets between processes (`-x`) while clients connect.
 
 use crate::process::program::{Exit, Running, Sandbox, TIMEOUT, path};
-use crate::process::reload::command;
+use crate::reloads::process::command;
 use lb_harness::debian::HAPROXY;
 use lb_harness::{eventually, loopback};
 use std::io::{Read, Write};

@@ -1,7 +1,7 @@
 //! `show info` reports real values for peers, compression and memory rather than constant zeros.
 
 use crate::process::program::{Sandbox, TIMEOUT};
-use crate::process::reload::{DEFAULTS, cli};
+use crate::reloads::process::{DEFAULTS, cli};
 use lb_harness::{eventually, http_request, loopback};
 
 /// Returns a numeric field of `show info`.

@@ -1,7 +1,7 @@
 //! The `publish backend` and `unpublish backend` commands.
 
 use crate::process::program::{Sandbox, TIMEOUT, needs_lb};
-use crate::process::reload::{body, command};
+use crate::reloads::process::{body, command};
 use lb_harness::eventually;
 use nix::sys::signal::Signal;
 

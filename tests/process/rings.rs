@@ -2,7 +2,7 @@
 //! was unreachable.
 
 use crate::process::program::{Sandbox, TIMEOUT};
-use crate::process::reload::{body, command};
+use crate::reloads::process::{body, command};
 use lb_harness::{eventually, loopback};
 use std::io::Read;
 use std::net::{SocketAddr, TcpListener, TcpStream};

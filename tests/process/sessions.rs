@@ -1,7 +1,7 @@
 //! Listing and terminating sessions with `show sess` and `shutdown session`.
 
 use crate::process::program::{Exit, Running, Sandbox, TIMEOUT, is_lb, needs_lb};
-use crate::process::reload::command;
+use crate::reloads::process::command;
 use lb_harness::{eventually, loopback};
 use nix::sys::signal::Signal;
 use std::io::{ErrorKind, Read, Write};

@@ -2,7 +2,7 @@
 //! traffic is unaffected.
 
 use crate::process::program::{Running, Sandbox, TIMEOUT, is_lb};
-use crate::process::reload::{body, command};
+use crate::reloads::process::{body, command};
 use lb_harness::eventually;
 use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;

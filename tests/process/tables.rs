@@ -1,7 +1,7 @@
 //! Stick table entries survive reloads and are transferred to a new process.
 
 use crate::process::program::{Exit, Sandbox, TIMEOUT};
-use crate::process::reload::{DEFAULTS, cli, reload_with, start_master};
+use crate::reloads::process::{DEFAULTS, cli, reload_with, start_master};
 use lb_harness::{eventually, loopback};
 
 fn entry(sandbox: &Sandbox, key: &str) -> String {

@@ -1,7 +1,7 @@
 //! Socket handover between lb and HAProxy processes under load, as observed by clients.
 
+use crate::reloads::fixture::TIMEOUT;
 use crate::reloads::load::{Load, LoadProfile, Outcome};
-use crate::reloads::site::TIMEOUT;
 use lb_harness::{Launch, OkServer, Proxy, debian, eventually, loopback};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};

@@ -3,15 +3,17 @@
 //! The default run is small; `just reloads` runs the full size at 5,000 requests per second and
 //! prints its measurements.
 
+mod fixture;
 mod handover;
 mod load;
+pub(crate) mod process;
 mod random;
-mod site;
 mod sockets;
+mod state;
 mod succession;
 
+use fixture::{Footprint, LargeProxy};
 use load::{Load, LoadProfile};
-use site::{Footprint, Site};
 use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
 
@@ -58,7 +60,7 @@ impl Measured {
 
 /// Reloads repeatedly under load and asserts that no request fails and no process is leaked.
 fn reload_under_load(workload: &Workload) -> Measured {
-    let site = Site::start(workload.backends, workload.measure_memory);
+    let site = LargeProxy::start(workload.backends, workload.measure_memory);
     let before = site.processes();
     let load = Load::start(LoadProfile {
         to: site.front,

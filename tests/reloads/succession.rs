@@ -1,7 +1,7 @@
 //! Clients do not notice a reload that starts a new worker.
 
 use super::load::{Load, LoadProfile};
-use crate::features::http3::{certify, scenario};
+use crate::modules::quic::{certify, scenario};
 use crate::support::client::{Connection, get};
 use crate::support::compare::jail;
 use crate::support::{TIMEOUT, site::Site, wait_until};

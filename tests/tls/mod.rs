@@ -1,6 +1,7 @@
 //! Black-box tests of TLS towards both clients and servers.
 
 pub(crate) mod acme;
+mod admission;
 pub(crate) mod ca;
 mod certificates;
 pub(crate) mod client;

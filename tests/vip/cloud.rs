@@ -1,7 +1,7 @@
 //! Tests with a VIP that lb's `notify` command moves between nodes, as it would by calling a cloud
 //! provider's API. In these tests, the command changes the test client's route to the VIP instead.
 
-use crate::vip::site::{Failover, OBSERVATION_TIME, Site, TIMEOUT};
+use crate::vip::fixture::{Failover, Lan, OBSERVATION_TIME, TIMEOUT};
 use crate::vip::world::World;
 use lb_harness::eventually;
 use nix::sys::signal::{Signal, kill};
@@ -19,7 +19,7 @@ const ROUTED: &str = "10.99.0.1";
 /// - `lie-once`: the next run reports success without changing the route.
 /// - `wait`: the script blocks until the file is removed.
 /// - `late-once`: the next run hangs, and changes the route once another node's run has succeeded.
-fn start(name: &str, verifies: bool) -> Option<Site> {
+fn start(name: &str, verifies: bool) -> Option<Lan> {
     let world = World::new(name, 3)?;
     let (dir, client) = (world.dir.path().display(), world.client());
     let via = "via 10.77.0.${LB_NODE#lb}";
@@ -39,13 +39,13 @@ fn start(name: &str, verifies: bool) -> Option<Site> {
     let more = format!(" virtual-ip {ROUTED} bind-only\n notify {dir}/notify\n{verify}");
     let front = " bind 10.99.0.1:80\n";
     let site =
-        Site::start_in(world, Failover::Lb { long_timeouts: true, arguments: &[], more: more.leak(), front });
+        Lan::start_in(world, Failover::Lb { long_timeouts: true, arguments: &[], more: more.leak(), front });
     wait_for_route(&site, |_| true);
     Some(site)
 }
 
 /// Waits until the VIP `ROUTED` is served by a host that `which` accepts. Returns that host's index.
-fn wait_for_route(site: &Site, which: impl Fn(usize) -> bool) -> usize {
+fn wait_for_route(site: &Lan, which: impl Fn(usize) -> bool) -> usize {
     let mut responder = None;
     let found = eventually(TIMEOUT, || {
         responder = site.responder(ROUTED).filter(|host| which(*host));
@@ -77,7 +77,7 @@ fn failed_or_ineffective_move_is_repeated() {
 fn node_whose_command_keeps_failing_hands_over() {
     let Some(site) = start("ch", true) else { return };
     let first = wait_for_route(&site, |_| true);
-    fs::write(site.world.path(&format!("fail-{}", Site::name(first))), "").unwrap();
+    fs::write(site.world.path(&format!("fail-{}", Lan::name(first))), "").unwrap();
     site.world.sh(&format!("ip -n {} route del {ROUTED}", site.world.client()));
     wait_for_route(&site, |host| host != first);
 }
@@ -110,7 +110,7 @@ fn successor_repairs_the_effect_of_a_dead_holders_late_call() {
     fs::write(site.world.path("late-once"), "").unwrap();
     let dying = site.step_down(site.holder());
     let is_known =
-        |host| site.command(host, "show cluster").contains(&format!("\nholder: {}\n", Site::name(dying)));
+        |host| site.command(host, "show cluster").contains(&format!("\nholder: {}\n", Lan::name(dying)));
     assert!(eventually(TIMEOUT, || !site.world.path("moved").exists() && (0..3).all(is_known)));
     // The script survives its parent.
     kill(Pid::from_raw(site.process(dying).unwrap().cast_signed()), Signal::SIGKILL).unwrap();

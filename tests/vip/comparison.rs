@@ -1,8 +1,8 @@
 //! Measures the outage and the broken connections that each disturbance causes, with lb and with keepalived.
 
 use crate::vip::fault::{self, Fault, cut};
+use crate::vip::fixture::{Failover, Lan, random};
 use crate::vip::outages::env_number;
-use crate::vip::site::{Failover, Site, random};
 use crate::vip::takeover::{responds, session, site_with_local_servers_in};
 use crate::vip::world::{VIP, World};
 use nix::sys::signal::{Signal, kill};
@@ -80,7 +80,7 @@ type Outcome = (Duration, usize);
 
 impl Contender {
     /// Starts the hosts with `extra` VIPs beside the usual one, and waits until they are steady.
-    fn start(self, name: &str, extra: &[IpAddr]) -> Site {
+    fn start(self, name: &str, extra: &[IpAddr]) -> Lan {
         let mut front = "listen sessions\n mode tcp\n timeout client 2m\n timeout server 2m\n bind *:82\n \
                          server s 127.0.0.1:83\n"
             .to_owned();
@@ -117,7 +117,7 @@ impl Contender {
 
 impl Disturbance {
     /// Disturbs the site and returns when the disturbance is over. Processes that ended stay down.
-    fn run(self, site: &mut Site, holder: usize, round: usize) {
+    fn run(self, site: &mut Lan, holder: usize, round: usize) {
         let mut length = FAULT_TIME;
         match self {
             Self::Nothing => {}
@@ -149,7 +149,7 @@ impl Disturbance {
     }
 
     /// Runs the disturbance under traffic. The outage is that of the usual VIP or of `last`, whichever is longer.
-    fn measure(self, site: &mut Site, last: Option<IpAddr>, round: usize) -> Outcome {
+    fn measure(self, site: &mut Lan, last: Option<IpAddr>, round: usize) -> Outcome {
         let (holder, end) = (site.holder(), CancellationToken::new());
         let guard = end.clone().drop_guard();
         let talk = |_| {
@@ -212,7 +212,7 @@ fn round(vips: u32, disturbance: Disturbance, round: usize) -> Vec<Option<Outcom
         };
         return CONTENDERS.map(|(_, contender)| std::panic::catch_unwind(|| alone(contender)).ok()).into();
     }
-    let mut sites: Vec<Option<Site>> = thread::scope(|scope| {
+    let mut sites: Vec<Option<Lan>> = thread::scope(|scope| {
         let start =
             |index: usize| scope.spawn(move || CONTENDERS[index].1.start(&format!("b{index}"), extra));
         let starting: Vec<_> = (0..CONTENDERS.len()).map(start).collect();

@@ -1,6 +1,6 @@
 //! Everyday events on a host or its network, which must cost neither the VIPs nor their connections.
 
-use crate::vip::site::{Failover, LB, Site, TIMEOUT};
+use crate::vip::fixture::{Failover, LB, Lan, TIMEOUT};
 use crate::vip::takeover::{addresses, responds, session, sessions, site_with_local_servers};
 use crate::vip::world::{VIP6, World};
 use lb_harness::{debian, eventually};
@@ -11,7 +11,7 @@ use std::net::{TcpListener, UdpSocket};
 use std::process::{Command, Stdio};
 
 /// Starts a cluster with a TCP frontend on port 82 of every VIP. `more` extends the `cluster` section.
-fn start(name: &str, more: &'static str) -> Option<Site> {
+fn start(name: &str, more: &'static str) -> Option<Lan> {
     let front = "listen sessions\n mode tcp\n timeout client 2m\n timeout server 2m\n bind *:82\n \
                  bind :::82 v6only\n server inner 127.0.0.1:83\n";
     site_with_local_servers(name, Failover::Lb { long_timeouts: true, arguments: &["-W"], more, front })
@@ -25,11 +25,11 @@ fn run(namespace: &str, script: &str) -> String {
 }
 
 #[track_caller]
-fn wait_for(site: &Site, condition: impl FnMut() -> bool) {
+fn wait_for(site: &Lan, condition: impl FnMut() -> bool) {
     assert!(eventually(TIMEOUT, condition), "{}", site.all_logs());
 }
 
-fn neighbours(site: &Site, mac: &str) -> usize {
+fn neighbours(site: &Lan, mac: &str) -> usize {
     run(&site.world.client(), "ip neigh").matches(mac).count()
 }
 
@@ -80,7 +80,7 @@ fn a_reload_adds_and_removes_vips_in_place() {
     let mut kept = sessions(&site, 2);
     let mut removed = session(&site, "10.77.0.101:82");
     let edit = |host, old, new| {
-        let file = site.world.path(&format!("{}.cfg", Site::name(host)));
+        let file = site.world.path(&format!("{}.cfg", Lan::name(host)));
         std::fs::write(&file, std::fs::read_to_string(&file).unwrap().replace(old, new)).unwrap();
     };
     let standby = (holder + 1) % site.world.hosts;
@@ -115,7 +115,7 @@ fn late_packets_follow_a_vip_that_returns_to_their_node() {
     let _draining = session(&site, "10.77.0.100:82");
     wait_for(&site, || site.log(second).contains("which is draining them"));
     for other in (0..site.world.hosts).filter(|host| ![first, second].contains(host)) {
-        site.command(second, &format!("cluster maintenance on {}", Site::name(other)));
+        site.command(second, &format!("cluster maintenance on {}", Lan::name(other)));
     }
     let mac = format!("02:4c:42:00:00:0{}", second + 1);
     run(&site.world.client(), &format!("ip neigh replace 10.77.0.100 lladdr {mac} dev eth0"));
@@ -167,7 +167,7 @@ fn virtual_mac_labels_and_routes_follow_the_holder() {
 
 #[test]
 fn node_waits_for_the_interface_of_its_vips() {
-    let Some(mut site) = Site::start("di", LB) else { return };
+    let Some(mut site) = Lan::start("di", LB) else { return };
     let holder = site.holder();
     let (late, other) = ((holder + 1) % 3, (holder + 2) % 3);
     let host = site.world.host(late);
@@ -182,7 +182,7 @@ fn node_waits_for_the_interface_of_its_vips() {
 
 #[test]
 fn guard_of_a_killed_node_expires() {
-    let Some(site) = Site::start("dk", LB) else { return };
+    let Some(site) = Lan::start("dk", LB) else { return };
     let holder = site.holder();
     let (killed, running) = ((holder + 1) % 3, (holder + 2) % 3);
     [killed, running].into_iter().for_each(|host| site.wait_until_following(host));
@@ -210,7 +210,7 @@ fn http3_download_survives_planned_moves() {
          server origin 10.77.0.99:83\n",
         world.path("keys/lb1.pem").display()
     );
-    let site = Site::start_in(
+    let site = Lan::start_in(
         world,
         Failover::Lb { long_timeouts: true, arguments: &[], more: "", front: front.leak() },
     );

@@ -2,7 +2,7 @@
 //! connections to the old holder. These connections must survive slow clients, small MTUs, expired
 //! neighbour entries and a failure of the new holder.
 
-use crate::vip::site::{Failover, OBSERVATION_TIME, Site, TIMEOUT};
+use crate::vip::fixture::{Failover, Lan, OBSERVATION_TIME, TIMEOUT};
 use crate::vip::takeover::{
     has_address, relays, responds, sessions, site_with_local_servers, site_with_sessions,
 };
@@ -19,7 +19,7 @@ const RESPONSE_SIZE: usize = 60_000;
 
 /// Starts a cluster that serves downloads on port 82. The server sends the prompt `>`, waits for one byte,
 /// sends `RESPONSE_SIZE` bytes and closes the connection.
-fn site_with_downloads(name: &str) -> Option<Site> {
+fn site_with_downloads(name: &str) -> Option<Lan> {
     let front = "listen downloads\n mode tcp\n timeout client 1m\n timeout server 1m\n bind 10.77.0.100:82\n \
                  bind fd77::100:82\n server local 127.0.0.1:84\n";
     let site =
@@ -52,7 +52,7 @@ fn connect(namespace: &str) -> [TcpStream; 2] {
     })
 }
 
-fn assert_downloads(site: &Site, streams: [TcpStream; 2]) {
+fn assert_downloads(site: &Lan, streams: [TcpStream; 2]) {
     for mut stream in streams {
         let (peer, mut body) = (stream.peer_addr(), Vec::new());
         let result = stream.read_to_end(&mut body);

@@ -2,9 +2,9 @@
 //! scenario, a node is cut off from the servers that it health-checks. In the other, a server is killed or
 //! blackholed, and the result is compared with a standalone HAProxy.
 
+use crate::vip::fixture::{Failover, Lan, OBSERVATION_TIME, TIMEOUT};
 use crate::vip::load::{CLIENTS, Load, REQUEST_INTERVAL};
 use crate::vip::outages::env_number;
-use crate::vip::site::{Failover, OBSERVATION_TIME, Site, TIMEOUT};
 use crate::vip::world::{VIP, World};
 use lb_harness::{debian, eventually, try_get};
 use std::fs;
@@ -122,7 +122,7 @@ enum ServerFault {
 
 /// Waits until `show cluster health` on every node lists exactly `up` healthy servers. Each server must
 /// also have a node assigned to run its health checks.
-fn settle(site: &Site, up: usize) {
+fn settle(site: &Lan, up: usize) {
     for node in 0..site.world.hosts {
         let shown = || site.command(node, "show cluster health");
         let agreed = || {
@@ -134,8 +134,8 @@ fn settle(site: &Site, up: usize) {
 }
 
 /// Returns the number of servers that `node` health-checks, as reported by the node `reporter`.
-fn probed_by(site: &Site, node: usize, reporter: usize) -> usize {
-    site.command(reporter, "show cluster health").matches(&format!(" up up {}", Site::name(node))).count()
+fn probed_by(site: &Lan, node: usize, reporter: usize) -> usize {
+    site.command(reporter, "show cluster health").matches(&format!(" up up {}", Lan::name(node))).count()
 }
 
 #[test]
@@ -153,7 +153,7 @@ fn cut_off_prober_fails_no_request_with_five_nodes() {
 fn cut_off_prober(name: &str, hosts: usize) {
     let Some(world) = World::new(name, hosts) else { return };
     let _farm = ServerPool::start(&world);
-    let site = Site::start_in(world, LB);
+    let site = Lan::start_in(world, LB);
     for round in 0..env_number("LB_VIP_ROUNDS").unwrap_or(1) {
         settle(&site, SERVERS);
         let holder = site.holder();
@@ -191,7 +191,7 @@ fn cut_off_prober(name: &str, hosts: usize) {
 fn lost_server_fails_no_more_requests_than_with_haproxy() {
     let Some(world) = World::new("h", 3) else { return };
     let mut pool = ServerPool::start(&world);
-    let site = Site::start_in(world, LB);
+    let site = Lan::start_in(world, LB);
     let Some(_haproxy) = haproxy(&site.world) else { return };
     settle(&site, SERVERS);
     for round in 0..env_number("LB_VIP_ROUNDS").unwrap_or(1) {
@@ -234,7 +234,7 @@ fn haproxy(world: &World) -> Option<Running> {
 /// Injects `fault` into one server under load, then restores the server. Returns the number of failed
 /// requests and the total number of requests.
 fn failures(
-    site: &Site,
+    site: &Lan,
     pool: &mut ServerPool,
     fault: ServerFault,
     server: usize,

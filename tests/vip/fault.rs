@@ -1,7 +1,7 @@
 //! Faults that can be injected into a node.
 
+use crate::vip::fixture::Lan;
 use crate::vip::freezer::Freezer;
-use crate::vip::site::Site;
 use nix::sys::signal::Signal;
 use std::thread::sleep;
 use std::time::Duration;
@@ -85,7 +85,7 @@ impl Fault {
 
     /// Injects the fault into `host`. For `OneWay`, even and odd values of `round` block opposite
     /// directions.
-    pub(crate) fn inject(self, site: &mut Site, host: usize, round: usize) {
+    pub(crate) fn inject(self, site: &mut Lan, host: usize, round: usize) {
         match self {
             Self::Crash => site.signal(host, Signal::SIGKILL),
             Self::Stop => site.signal(host, Signal::SIGSTOP),
@@ -119,7 +119,7 @@ impl Fault {
     }
 
     /// Removes the fault so that `host` rejoins the cluster.
-    pub(crate) fn heal(self, site: &mut Site, host: usize) {
+    pub(crate) fn heal(self, site: &mut Lan, host: usize) {
         match self {
             Self::Crash | Self::Terminate => site.restart(host),
             Self::Stop => site.signal(host, Signal::SIGCONT),
@@ -140,20 +140,20 @@ impl Fault {
     }
 }
 
-fn link(site: &Site, ports: &[String], state: &str) {
+fn link(site: &Lan, ports: &[String], state: &str) {
     let net = site.world.net();
     let lines = ports.iter().map(|port| format!("ip -n {net} link set {port} {state}\n"));
     site.world.sh(&lines.collect::<String>());
 }
 
 /// Drops all traffic between `host` and the bridge ports in `others`.
-fn partition(site: &Site, host: usize, others: &str) {
+fn partition(site: &Lan, host: usize, others: &str) {
     let own = format!("{{ p{host}, q{host} }}");
     cut(site, &format!("iifname {own} oifname {others} drop\n oifname {own} iifname {others} drop"));
 }
 
 /// Applies nftables `rules` to the frames that the bridges forward.
-pub(crate) fn cut(site: &Site, rules: &str) {
+pub(crate) fn cut(site: &Lan, rules: &str) {
     let net = site.world.net();
     site.world.sh(&format!(
         "ip netns exec {net} nft -f - <<'E'\n\

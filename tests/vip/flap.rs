@@ -1,8 +1,8 @@
 //! VIP stability with a flapping link.
 
+use crate::vip::fixture::{Failover, Lan};
 use crate::vip::margin::Counts;
 use crate::vip::outages::env_number;
-use crate::vip::site::{Failover, Site};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
@@ -12,7 +12,7 @@ fn flapping_link_moves_the_vip_at_most_three_times() {
     let length = Duration::from_secs(env_number("LB_VIP_SECONDS").unwrap_or(60) as u64);
     // Worst case: the flapping link belongs to the preferred node.
     let lb = Failover::Lb { long_timeouts: false, arguments: &[], more: " prefer lb1\n", front: "" };
-    let Some(site) = Site::start("p", lb) else { return };
+    let Some(site) = Lan::start("p", lb) else { return };
     site.holder_among(|host| host == 0);
     let before = Counts::all(&site);
     let net = site.world.net();

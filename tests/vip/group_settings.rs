@@ -1,6 +1,6 @@
 //! Settings of one VIP group: state scripts, tracking and the preemption delay.
 
-use crate::vip::site::{Failover, Site, TIMEOUT};
+use crate::vip::fixture::{Failover, Lan, TIMEOUT};
 use crate::vip::world::{VIP6, World};
 use lb_harness::eventually;
 use nix::sys::signal::{Signal, kill};
@@ -9,7 +9,7 @@ use std::thread::sleep;
 use std::time::Duration;
 
 #[track_caller]
-fn wait(site: &Site, mut condition: impl FnMut() -> bool) {
+fn wait(site: &Lan, mut condition: impl FnMut() -> bool) {
     let paced = || {
         sleep(Duration::from_millis(20));
         condition()
@@ -18,7 +18,7 @@ fn wait(site: &Site, mut condition: impl FnMut() -> bool) {
 }
 
 /// Starts two groups that both prefer the first node. Only the IPv6 group tracks anything or has state scripts.
-fn start(name: &str, hosts: usize, arguments: &'static [&'static str]) -> Option<Site> {
+fn start(name: &str, hosts: usize, arguments: &'static [&'static str]) -> Option<Lan> {
     let world = World::new(name, hosts)?;
     world.add_default_routes();
     let dir = world.dir.path().display();
@@ -36,18 +36,18 @@ fn start(name: &str, hosts: usize, arguments: &'static [&'static str]) -> Option
         let script = format!("umask 0; echo {state} `id -un` >>{dir}/$NODE.states");
         more += &format!(" notify-{state} \"/bin/sh -c '{script}'\" {user} for {VIP6}\n");
     }
-    Some(Site::start_in(world, Failover::Lb { long_timeouts: true, arguments, more: more.leak(), front: "" }))
+    Some(Lan::start_in(world, Failover::Lb { long_timeouts: true, arguments, more: more.leak(), front: "" }))
 }
 
 #[track_caller]
-fn wait_for_states(site: &Site, host: usize, last: &str) {
-    let file = site.world.path(&format!("{}.states", Site::name(host)));
+fn wait_for_states(site: &Lan, host: usize, last: &str) {
+    let file = site.world.path(&format!("{}.states", Lan::name(host)));
     wait(site, || fs::read_to_string(&file).is_ok_and(|states| states.ends_with(last)));
 }
 
 /// Waits until the IPv6 group is on `holder` and the other group is on the first node.
 #[track_caller]
-fn wait_for_holder(site: &Site, holder: usize) {
+fn wait_for_holder(site: &Lan, holder: usize) {
     wait_for_states(site, holder, "master nobody\n");
     wait(site, || (site.responder("10.77.0.100"), site.responder(VIP6)) == (Some(0), Some(holder)));
 }
@@ -80,7 +80,7 @@ fn lost_carrier_moves_only_its_group_in_a_pair() {
 #[test]
 fn vip_that_only_one_node_declares_is_reported() {
     let more = ".if streq(\"$NODE\",lb2)\n virtual-ip 10.77.0.101 interface eth0\n.endif\n";
-    let Some(site) = Site::start("gd", Failover::Lb { long_timeouts: true, arguments: &[], more, front: "" })
+    let Some(site) = Lan::start("gd", Failover::Lb { long_timeouts: true, arguments: &[], more, front: "" })
     else {
         return;
     };

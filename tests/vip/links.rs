@@ -1,17 +1,17 @@
 //! Tests of faults on the links between the nodes.
 
 use crate::vip::fault::{Fault, cut};
-use crate::vip::site::{LB, Site, TIMEOUT};
+use crate::vip::fixture::{LB, Lan, TIMEOUT};
 use lb_harness::eventually;
 
-fn wait_for_status(site: &Site, host: usize, text: &str) {
+fn wait_for_status(site: &Lan, host: usize, text: &str) {
     let status = || site.command(host, "show cluster");
     assert!(eventually(TIMEOUT, || status().contains(text)), "{text:?} is not in\n{}", status());
 }
 
 #[test]
 fn tcp_alone_works_and_is_reported() {
-    let Some(mut site) = Site::start("lt", LB) else { return };
+    let Some(mut site) = Lan::start("lt", LB) else { return };
     (0..3).for_each(|host| site.wait_until_following(host));
     cut(&site, "udp dport 7000 drop");
     wait_for_status(&site, 0, "\ntcp-only: lb2 lb3\n");
@@ -23,7 +23,7 @@ fn tcp_alone_works_and_is_reported() {
 
 #[test]
 fn recovery_beside_a_holder_needs_force() {
-    let Some(site) = Site::start("lr", LB) else { return };
+    let Some(site) = Lan::start("lr", LB) else { return };
     (0..3).for_each(|host| site.wait_until_following(host));
     let follower = (site.holder() + 1) % 3;
     cut(&site, &format!("ip saddr 10.78.0.{0} drop\n ip daddr 10.78.0.{0} drop", follower + 1));

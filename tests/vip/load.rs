@@ -1,8 +1,8 @@
 //! Sends 2,000 requests per second through the VIP while its holder is killed.
 
 use crate::vip::client::PROBE_TIMEOUT;
+use crate::vip::fixture::{Failover, Lan, OBSERVATION_TIME};
 use crate::vip::outages::env_number;
-use crate::vip::site::{Failover, OBSERVATION_TIME, Site};
 use crate::vip::world::{VIP, World};
 use lb_harness::try_get;
 use nix::sys::signal::Signal;
@@ -51,7 +51,7 @@ impl Load {
 #[ignore = "takes a minute and a core; `just under-load` runs it"]
 fn requests_fail_only_while_the_vip_has_no_holder() {
     let lb = Failover::Lb { long_timeouts: false, arguments: &[], more: "", front: "" };
-    let Some(mut site) = Site::start("r", lb) else { return };
+    let Some(mut site) = Lan::start("r", lb) else { return };
     for round in 0..env_number("LB_VIP_ROUNDS").unwrap_or(2) {
         let first = site.holder();
         let load = Load::start(&site.world, (VIP, 80).into());
@@ -62,7 +62,7 @@ fn requests_fail_only_while_the_vip_has_no_holder() {
         sleep(OBSERVATION_TIME * 4);
         let all = load.stop();
         let taken_over =
-            |(_, ended, by): &Probe| by.as_ref().filter(|by| **by != Site::name(first)).map(|_| *ended);
+            |(_, ended, by): &Probe| by.as_ref().filter(|by| **by != Lan::name(first)).map(|_| *ended);
         let answered = all.iter().filter_map(taken_over).min().unwrap();
         let failed: Vec<_> = all.iter().filter(|(.., by)| by.is_none()).collect();
         println!(

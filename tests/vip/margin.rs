@@ -1,6 +1,6 @@
 //! Lease and failover counters from the nodes' Prometheus metrics.
 
-use crate::vip::site::Site;
+use crate::vip::fixture::Lan;
 use lb_harness::http_request;
 use std::net::SocketAddr;
 
@@ -18,7 +18,7 @@ pub(crate) struct Counts {
 
 impl Counts {
     /// Scrapes one host's Prometheus metrics, connecting to its own IP address rather than the VIP.
-    pub(crate) fn read(site: &Site, host: usize) -> Self {
+    pub(crate) fn read(site: &Lan, host: usize) -> Self {
         let at: SocketAddr = format!("10.77.0.{}:8080", host + 1).parse().unwrap();
         let asked = site.world.on_client(move || http_request(at, "GET /metrics?scope=global", &[], ""));
         let text = asked.join().unwrap().unwrap().text();
@@ -36,7 +36,7 @@ impl Counts {
     }
 
     /// Scrapes the counters of every host.
-    pub(crate) fn all(site: &Site) -> Vec<Self> {
+    pub(crate) fn all(site: &Lan) -> Vec<Self> {
         (0..site.world.hosts).map(|host| Self::read(site, host)).collect()
     }
 

@@ -2,8 +2,8 @@
 //! without a failed request.
 
 use crate::vip::client::probe_http;
+use crate::vip::fixture::{OBSERVATION_TIME, TIMEOUT};
 use crate::vip::load::Load;
-use crate::vip::site::{OBSERVATION_TIME, TIMEOUT};
 use crate::vip::world::{VIP, World};
 use lb_harness::{command, debian, try_get_on};
 use nix::sys::signal::{Signal, kill};

@@ -1,8 +1,8 @@
 //! Repeated step-downs while many long-lived connections exchange data, to check that handovers
 //! drop none.
 
+use crate::vip::fixture::TIMEOUT;
 use crate::vip::outages::env_number;
-use crate::vip::site::TIMEOUT;
 use crate::vip::takeover::{responds, sessions, site_with_sessions};
 use std::thread::{sleep, spawn};
 use std::time::{Duration, Instant};

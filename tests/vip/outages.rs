@@ -1,7 +1,7 @@
 //! Measures the outage that each fault causes, and any time during which two nodes claim the VIP.
 
 use crate::vip::fault::{ALL, Fault};
-use crate::vip::site::{Failover, Site};
+use crate::vip::fixture::{Failover, Lan};
 use std::time::{Duration, Instant};
 
 /// Faults injected by the default test run.
@@ -50,7 +50,7 @@ impl Measurements {
 /// Injects each fault into the VIP holder `rounds` times. Returns the measured outages as Markdown table
 /// rows, one per fault.
 fn measure(name: &str, shown: &str, mover: Failover, rounds: usize, faults: &[Fault]) -> Option<Vec<String>> {
-    let mut site = Site::start(name, mover)?;
+    let mut site = Lan::start(name, mover)?;
     let mut rows = Vec::new();
     for fault in faults {
         if let Some(why) = fault.skip_reason() {
@@ -98,14 +98,14 @@ fn measure(name: &str, shown: &str, mover: Failover, rounds: usize, faults: &[Fa
 /// Asserts that the old holder served no request that began after the new holder's first response. Start
 /// times alone do not give the order, because a probe thread can be descheduled before it connects.
 fn assert_order<'a>(
-    site: &Site,
+    site: &Lan,
     answers: impl Iterator<Item = &'a Vec<(Instant, Instant, String)>>,
     first: usize,
     second: usize,
 ) {
     for answers in answers {
         let names: Vec<_> = answers.iter().map(|(.., by)| by.as_str()).collect();
-        let served_by = |host: usize| answers.iter().filter(move |(.., by)| *by == Site::name(host));
+        let served_by = |host: usize| answers.iter().filter(move |(.., by)| *by == Lan::name(host));
         let last_request = served_by(first).map(|(begun, ..)| *begun).max();
         let first_response = served_by(second).map(|(_, ended, _)| *ended).min();
         assert!(last_request < first_response, "{names:?}\n{}", site.all_logs());

@@ -3,8 +3,8 @@
 
 use crate::vip::client::Client;
 use crate::vip::fault::{ALL, Fault};
+use crate::vip::fixture::{Failover, Lan, OBSERVATION_TIME, random};
 use crate::vip::outages::env_number;
-use crate::vip::site::{Failover, OBSERVATION_TIME, Site, random};
 use crate::vip::world::World;
 use std::collections::BTreeMap;
 use std::thread::sleep;
@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 /// accepts. `LB_VIP_FAULTS` can narrow those down by name.
 fn run(layout: &str, world: World, more: &'static str, applies: impl Fn(Fault) -> bool) {
     let mut site =
-        Site::start_in(world, Failover::Lb { long_timeouts: false, arguments: &[], more, front: "" });
+        Lan::start_in(world, Failover::Lb { long_timeouts: false, arguments: &[], more, front: "" });
     let wanted = std::env::var("LB_VIP_FAULTS").unwrap_or_default();
     let is_wanted = |fault: &Fault| wanted.is_empty() || wanted.split(',').any(|name| name == fault.name());
     let faults = ALL.into_iter().filter(|fault| applies(*fault) && fault.skip_reason().is_none());

@@ -1,7 +1,7 @@
 //! `routed` and `anycast` addresses: three nodes run BIRD with the example configuration, and a multipath router
 //! connects them to a client.
 
-use crate::vip::site::TIMEOUT;
+use crate::vip::fixture::TIMEOUT;
 use crate::vip::world::World;
 use lb_harness::{command, debian, eventually};
 use nix::sys::signal::{Signal, kill, killpg};
@@ -22,13 +22,13 @@ const ROUTER: &str = "router id 10.77.0.99;\nprotocol device {}\n\
     template bgp node { local 10.77.0.99 as 65000; passive on; error wait time 1, 1;\n\
     ipv4 { import all; export none; }; ipv6 { import all; export none; }; }\n";
 
-struct Site {
+struct RoutedNetwork {
     nodes: Vec<Child>,
     daemons: Vec<Child>,
     world: World,
 }
 
-impl Site {
+impl RoutedNetwork {
     fn start(name: &str) -> Option<Self> {
         let bird = debian::BIRD.require()?.display().to_string();
         let mut site = Self { nodes: Vec::new(), daemons: Vec::new(), world: World::new(name, 3)? };
@@ -171,7 +171,7 @@ impl Site {
     }
 }
 
-impl Drop for Site {
+impl Drop for RoutedNetwork {
     fn drop(&mut self) {
         for child in self.nodes.iter_mut().chain(&mut self.daemons) {
             if child.try_wait().is_ok_and(|status| status.is_none()) {
@@ -184,7 +184,7 @@ impl Drop for Site {
 
 #[test]
 fn anycast_flows_are_spread_over_the_healthy_nodes() {
-    let Some(mut site) = Site::start("ra") else { return };
+    let Some(mut site) = RoutedNetwork::start("ra") else { return };
     site.wait_for(ANYCAST6, &[0, 1, 2]);
     kill(site.pid(0), Signal::SIGUSR2).unwrap();
     for address in [ANYCAST, ANYCAST6] {
@@ -235,7 +235,7 @@ fn anycast_flows_are_spread_over_the_healthy_nodes() {
 
 #[test]
 fn only_the_holder_announces_a_routed_address() {
-    let Some(site) = Site::start("rr") else { return };
+    let Some(site) = RoutedNetwork::start("rr") else { return };
     let others = |holder| (0..3).filter(|index| *index != holder).collect::<Vec<_>>();
     let first = site.holder_among(&[0, 1, 2]);
     assert!(site.command(first, "show cluster").contains("address: 203.0.113.20 (routed)"));
@@ -251,7 +251,7 @@ fn only_the_holder_announces_a_routed_address() {
 
 #[test]
 fn holder_without_a_bgp_session_hands_over() {
-    let Some(mut site) = Site::start("rb") else { return };
+    let Some(mut site) = RoutedNetwork::start("rb") else { return };
     let first = site.holder_among(&[0, 1, 2]);
     site.daemons[first + 1].kill().unwrap();
     site.holder_among(&[(first + 1) % 3, (first + 2) % 3]);
@@ -260,7 +260,7 @@ fn holder_without_a_bgp_session_hands_over() {
 
 #[test]
 fn best_remaining_node_announces_the_anycast_address() {
-    let Some(site) = Site::start("rl") else { return };
+    let Some(site) = RoutedNetwork::start("rl") else { return };
     for node in [1, 2] {
         site.wait("maintenance", || site.command(node, "cluster maintenance on") == "\n");
     }

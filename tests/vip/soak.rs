@@ -2,8 +2,8 @@
 
 use crate::vip::client::Client;
 use crate::vip::fault::{ALL, Fault};
+use crate::vip::fixture::{Failover, Lan, OBSERVATION_TIME, random};
 use crate::vip::outages::env_number;
-use crate::vip::site::{Failover, OBSERVATION_TIME, Site, random};
 use std::collections::HashMap;
 use std::fs;
 use std::path::Path;
@@ -33,7 +33,7 @@ fn below(limit: u32) -> u32 {
 fn soak(name: &str, hosts: usize) {
     let length = Duration::from_secs(env_number("LB_VIP_SECONDS").unwrap_or(60) as u64);
     let lb = Failover::Lb { long_timeouts: false, arguments: &[], more: "", front: "" };
-    let Some(mut site) = Site::start_with_hosts(name, lb, hosts) else { return };
+    let Some(mut site) = Lan::start_with_hosts(name, lb, hosts) else { return };
     let faults: Vec<Fault> = ALL.into_iter().filter(|fault| fault.skip_reason().is_none()).collect();
     let begun = Instant::now();
     let (mut suffered, mut sizes) = (0, Vec::new());
@@ -88,8 +88,8 @@ fn assert_terms(logs: &str) {
 }
 
 /// Returns the size of a node's data directory, in bytes.
-fn data_dir_size(site: &Site, host: usize) -> u64 {
-    size(&site.world.path(&format!("{}.data", Site::name(host))))
+fn data_dir_size(site: &Lan, host: usize) -> u64 {
+    size(&site.world.path(&format!("{}.data", Lan::name(host))))
 }
 
 fn size(path: &Path) -> u64 {

@@ -1,6 +1,6 @@
 //! `spread on`: a VIP is held and moved independently of the others.
 
-use crate::vip::site::{Failover, OBSERVATION_TIME, Site, TIMEOUT};
+use crate::vip::fixture::{Failover, Lan, OBSERVATION_TIME, TIMEOUT};
 use crate::vip::takeover::{responds, session, sessions, site_with_local_servers};
 use crate::vip::world::VIP6;
 use lb_harness::eventually;
@@ -19,7 +19,7 @@ const SPREAD: Failover = Failover::Lb {
 
 const THIRD: &str = "10.77.0.101";
 
-fn wait_for_holder(site: &Site, holder: usize) {
+fn wait_for_holder(site: &Lan, holder: usize) {
     let found = || site.responder(THIRD);
     assert!(eventually(TIMEOUT, || found() == Some(holder)), "{:?}\n{}", found(), site.all_logs());
 }
@@ -60,6 +60,6 @@ fn one_vip_moves_without_dropping_any_connection() {
     assert!(eventually(TIMEOUT, || is_elsewhere("10.77.0.100") && is_elsewhere(VIP6)), "{}", site.all_logs());
     assert!(responds(&mut third), "{}", site.all_logs());
     let probe = site.world.on_client(|| lb_harness::try_get(format!("{THIRD}:80").parse().unwrap(), TIMEOUT));
-    assert_eq!(probe.join().unwrap(), Some(Site::name(1)), "{}", site.all_logs());
+    assert_eq!(probe.join().unwrap(), Some(Lan::name(1)), "{}", site.all_logs());
     site.reap(0);
 }

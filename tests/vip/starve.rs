@@ -1,8 +1,8 @@
 //! CPU starvation must not cause a failover.
 
+use crate::vip::fixture::{Failover, Lan};
 use crate::vip::margin::Counts;
 use crate::vip::outages::env_number;
-use crate::vip::site::{Failover, Site};
 use lb_harness::debian;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -22,7 +22,7 @@ fn cpu_starved_nodes_keep_the_vip() {
     }
     let length = Duration::from_secs(env_number("LB_VIP_SECONDS").unwrap_or(60) as u64);
     let lb = Failover::Lb { long_timeouts: false, arguments: &[], more: "", front: "" };
-    let Some(site) = Site::start("s", lb) else { return };
+    let Some(site) = Lan::start("s", lb) else { return };
     let holder = site.holder();
     sleep(Duration::from_secs(2));
     let before = Counts::all(&site);
@@ -43,7 +43,7 @@ fn cpu_starved_nodes_keep_the_vip() {
     }
     let after = Counts::all(&site);
     for (host, (after, before)) in after.iter().zip(&before).enumerate() {
-        println!("{}: {:?}", Site::name(host), after.since(*before));
+        println!("{}: {:?}", Lan::name(host), after.since(*before));
     }
     assert_eq!(site.holder(), holder);
     for (after, before) in after.iter().zip(&before) {
@@ -59,7 +59,7 @@ fn cpu_starved_nodes_keep_the_vip() {
 struct Load(Child);
 
 impl Load {
-    fn start(site: &Site, length: Duration) -> Self {
+    fn start(site: &Lan, length: Duration) -> Self {
         let cores = available_parallelism().map_or(2, usize::from);
         let mut command = Command::new("ip");
         command.args(["netns", "exec", &site.world.client(), "wrk", &format!("-t{cores}")]);

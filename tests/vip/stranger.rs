@@ -1,9 +1,9 @@
 //! Floods a node's Raft port with bogus TLS handshakes and checks that the node keeps its VIP lease. Peer
 //! authentication itself is tested with the cluster transport.
 
+use crate::vip::fixture::{Failover, Lan};
 use crate::vip::margin::Counts;
 use crate::vip::outages::env_number;
-use crate::vip::site::{Failover, Site};
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::sync::Arc;
@@ -28,7 +28,7 @@ fn hello(noise: u64) -> Vec<u8> {
 fn handshake_flood_does_not_affect_the_lease() {
     let length = Duration::from_secs(env_number("LB_VIP_SECONDS").unwrap_or(20) as u64);
     let lb = Failover::Lb { long_timeouts: false, arguments: &[], more: "", front: "" };
-    let Some(site) = Site::start("x", lb) else { return };
+    let Some(site) = Lan::start("x", lb) else { return };
     let holder = site.holder();
     // Send half of the bogus handshakes from an address outside the cluster, and half from another node's
     // address.

@@ -1,7 +1,7 @@
 //! Tests of a node that gives up the VIP: it must remove its addresses and nftables rules, and its
 //! connections must survive a planned handover.
 
-use crate::vip::site::{Failover, LB, OBSERVATION_TIME, Site, TIMEOUT};
+use crate::vip::fixture::{Failover, LB, Lan, OBSERVATION_TIME, TIMEOUT};
 use crate::vip::world::World;
 use nix::sys::signal::{Signal, kill};
 use std::io::{Read, Write};
@@ -14,13 +14,13 @@ use std::time::{Duration, Instant};
 use tokio_util::sync::CancellationToken;
 
 /// Returns the `ip addr` output for a host's `eth0`.
-pub(crate) fn addresses(site: &Site, host: usize) -> String {
+pub(crate) fn addresses(site: &Lan, host: usize) -> String {
     let shown =
         Command::new("ip").args(["-n", &site.world.host(host), "addr", "show", "dev", "eth0"]).output();
     String::from_utf8(shown.unwrap().stdout).unwrap()
 }
 
-pub(crate) fn has_address(site: &Site, host: usize) -> bool {
+pub(crate) fn has_address(site: &Lan, host: usize) -> bool {
     let shown = addresses(site, host);
     shown.contains("10.77.0.100/32") && shown.contains("fd77::100/128")
 }
@@ -36,7 +36,7 @@ fn eventually(what: &str, mut is: impl FnMut() -> bool) {
 #[test]
 fn vip_is_removed_when_the_worker_is_killed() {
     let monitored = Failover::Lb { long_timeouts: true, arguments: &["-W"], more: "", front: "" };
-    let Some(mut site) = Site::start("w", monitored) else { return };
+    let Some(mut site) = Lan::start("w", monitored) else { return };
     let first = site.holder();
     assert!((0..3).all(|host| has_address(&site, host) == (host == first)));
     let worker = site.worker(first);
@@ -53,7 +53,7 @@ fn vip_is_removed_when_the_worker_is_killed() {
 
 #[test]
 fn holder_releases_and_reacquires_after_its_guard_is_flushed() {
-    let Some(site) = Site::start("f", LB) else { return };
+    let Some(site) = Lan::start("f", LB) else { return };
     let holder = site.holder();
     site.world.sh(&format!("ip netns exec {} nft flush ruleset", site.world.host(holder)));
     eventually("the loss is not logged", || site.log(holder).contains("the nftables guard was lost"));
@@ -68,7 +68,7 @@ fn address_conflict_is_logged() {
         ("c", "10.77.0.100/24", "ipv4/conf/eth0/arp_notify"),
         ("e", "fd77::100/64 nodad", "ipv6/conf/eth0/ndisc_notify"),
     ] {
-        let Some(site) = Site::start(name, LB) else { return };
+        let Some(site) = Lan::start(name, LB) else { return };
         let (holder, client) = (site.holder(), site.world.client());
         // Create an address conflict by adding the VIP to the client's host. Then change that host's MAC
         // address, so that its kernel announces the VIP by ARP or NDP.
@@ -85,7 +85,7 @@ fn losing_the_vip_closes_its_connections_on_wildcard_binds() {
     let everywhere = "frontend all\n timeout client 2m\n bind *:81\n bind :::81 v6only\n \
                       http-request return status 200 content-type text/plain string all\n";
     let Some(site) =
-        Site::start("a", Failover::Lb { long_timeouts: true, arguments: &[], more: "", front: everywhere })
+        Lan::start("a", Failover::Lb { long_timeouts: true, arguments: &[], more: "", front: everywhere })
     else {
         return;
     };
@@ -114,17 +114,17 @@ const SESSIONS: Failover = Failover::Lb {
 };
 
 /// Starts a cluster with a TCP frontend on the VIPs.
-pub(crate) fn site_with_sessions(name: &str) -> Option<Site> {
+pub(crate) fn site_with_sessions(name: &str) -> Option<Lan> {
     site_with_local_servers(name, SESSIONS)
 }
 
 /// Starts a cluster with a server on each host at 127.0.0.1:83.
-pub(crate) fn site_with_local_servers(name: &str, mover: Failover) -> Option<Site> {
+pub(crate) fn site_with_local_servers(name: &str, mover: Failover) -> Option<Lan> {
     World::new(name, 3).map(|world| site_with_local_servers_in(world, mover))
 }
 
 /// Like [`site_with_local_servers`], on an existing network.
-pub(crate) fn site_with_local_servers_in(world: World, mover: Failover) -> Site {
+pub(crate) fn site_with_local_servers_in(world: World, mover: Failover) -> Lan {
     for host in 0..world.hosts {
         // The server thread runs until the test process exits.
         World::within(&world.host(host), || {
@@ -134,7 +134,7 @@ pub(crate) fn site_with_local_servers_in(world: World, mover: Failover) -> Site 
             }
         });
     }
-    Site::start_in(world, mover)
+    Lan::start_in(world, mover)
 }
 
 /// Responds to every request until the connection closes.
@@ -147,13 +147,13 @@ fn serve(stream: &mut TcpStream) {
 
 /// Opens `count` connections, alternating between the IPv4 and IPv6 VIP, and checks each with a
 /// request.
-pub(crate) fn sessions(site: &Site, count: usize) -> Vec<TcpStream> {
+pub(crate) fn sessions(site: &Lan, count: usize) -> Vec<TcpStream> {
     let at = |number: usize| if number.is_multiple_of(2) { "10.77.0.100:82" } else { "[fd77::100]:82" };
     (0..count).map(|number| session(site, at(number))).collect()
 }
 
 /// Connects to `at` and asserts that a request on the new connection succeeds.
-pub(crate) fn session(site: &Site, at: &str) -> TcpStream {
+pub(crate) fn session(site: &Lan, at: &str) -> TcpStream {
     let at: std::net::SocketAddr = at.parse().unwrap();
     let connect = site.world.on_client(move || TcpStream::connect_timeout(&at, TIMEOUT));
     let mut stream = connect.join().unwrap().unwrap();
@@ -163,7 +163,7 @@ pub(crate) fn session(site: &Site, at: &str) -> TcpStream {
 }
 
 /// Returns whether a host has nftables rules that relay packets to another node.
-pub(crate) fn relays(site: &Site, host: usize) -> bool {
+pub(crate) fn relays(site: &Lan, host: usize) -> bool {
     let tables = format!("ip netns exec {} nft list tables", site.world.host(host));
     let tables = Command::new("sh").args(["-c", &tables]).output().unwrap();
     String::from_utf8_lossy(&tables.stdout).contains("lb_edge_relay")
@@ -249,7 +249,7 @@ fn terminated_holder_drains_its_connections() {
 }
 
 /// Returns the number of current connections on a host's `all` frontend.
-fn connections(site: &Site, host: usize) -> String {
+fn connections(site: &Lan, host: usize) -> String {
     let stat = site.command(host, "show stat");
     let line = stat.lines().find(|line| line.starts_with("all,FRONTEND,")).unwrap_or_default();
     line.split(',').nth(4).unwrap_or_default().to_owned()
@@ -265,7 +265,7 @@ pub(crate) fn responds(stream: &mut TcpStream) -> bool {
 
 #[test]
 fn externally_removed_vip_is_restored() {
-    let Some(site) = Site::start("d", LB) else { return };
+    let Some(site) = Lan::start("d", LB) else { return };
     let holder = site.holder();
     site.world.sh(&format!("ip -n {} addr del 10.77.0.100/32 dev eth0", site.world.host(holder)));
     eventually("the VIP is not restored", || has_address(&site, holder));
@@ -275,7 +275,7 @@ fn externally_removed_vip_is_restored() {
 
 #[test]
 fn node_that_starts_before_its_address_exists_joins_later() {
-    let Some(mut site) = Site::start("b", LB) else { return };
+    let Some(mut site) = Lan::start("b", LB) else { return };
     let late = (site.holder() + 1) % site.world.hosts;
     let address = format!("10.78.0.{}/24 dev eth1", late + 1);
     site.world.sh(&format!("ip -n {} addr del {address}", site.world.host(late)));

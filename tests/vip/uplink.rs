@@ -1,6 +1,6 @@
 //! Tests that a node gives up the VIP when its packets to the backend servers are silently dropped.
 
-use crate::vip::site::{Failover, TIMEOUT};
+use crate::vip::fixture::{Failover, TIMEOUT};
 use crate::vip::takeover::site_with_local_servers;
 use lb_harness::{eventually, try_get};
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! Rolling upgrade under load from version 0.1 to the current build.
 
+use crate::vip::fixture::{Failover, Lan, OBSERVATION_TIME, TIMEOUT};
 use crate::vip::load::Load;
-use crate::vip::site::{Failover, OBSERVATION_TIME, Site, TIMEOUT};
 use crate::vip::world::VIP;
 use lb_harness::command;
 use nix::sys::signal::Signal;
@@ -22,13 +22,13 @@ const FRONT: &str = "backend b\n server s 10.77.0.99:1\n";
 
 /// Builds version 0.1 and returns the path of its binary.
 fn build_previous_version() -> PathBuf {
-    let built = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/earlier")).output().unwrap();
+    let built = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/support/earlier")).output().unwrap();
     assert!(built.status.success(), "{}", String::from_utf8_lossy(&built.stderr));
     String::from_utf8(built.stdout).unwrap().trim().into()
 }
 
 /// Waits until a node's response to the command `line` contains `text`.
-fn wait_for_output(site: &Site, index: usize, line: &str, text: &str) {
+fn wait_for_output(site: &Lan, index: usize, line: &str, text: &str) {
     let begun = Instant::now();
     while !site.command(index, line).contains(text) {
         assert!(begun.elapsed() < TIMEOUT, "{text:?} is not in\n{}", site.command(index, line));
@@ -40,7 +40,7 @@ fn wait_for_output(site: &Site, index: usize, line: &str, text: &str) {
 #[ignore = "builds version 0.1, which takes minutes; `just versions` runs it"]
 fn rolling_upgrade_from_0_1_fails_no_request() {
     let patient = Failover::Lb { long_timeouts: true, arguments: &["-W"], more: "", front: FRONT };
-    let Some(mut site) = Site::start_with_binary("u", patient, &build_previous_version()) else { return };
+    let Some(mut site) = Lan::start_with_binary("u", patient, &build_previous_version()) else { return };
     let first = site.holder();
     // Change a server weight at run time, to create state that is stored only in the nodes' data
     // directories and must survive the upgrade.
@@ -58,14 +58,13 @@ fn rolling_upgrade_from_0_1_fails_no_request() {
         if index == first {
             // While one node still runs lb 0.1, `cluster config push` on an upgraded node must report that
             // the old node does not support pushes, and change nothing.
-            let file =
-                fs::read_to_string(site.world.path(&format!("{}.cfg", Site::name(others[0])))).unwrap();
-            let socket = site.world.path(&format!("{}.sock", Site::name(others[0])));
+            let file = fs::read_to_string(site.world.path(&format!("{}.cfg", Lan::name(others[0])))).unwrap();
+            let socket = site.world.path(&format!("{}.sock", Lan::name(others[0])));
             let response = command(&socket, &format!("cluster config push <<E\n{file}E"), TIMEOUT).unwrap();
-            let old = format!("{} runs a version of lb that does not support pushes", Site::name(first));
+            let old = format!("{} runs a version of lb that does not support pushes", Lan::name(first));
             assert!(response.contains(&old) && response.contains("Nothing was changed."), "{response}");
         }
-        step(&format!("{} ends", Site::name(index)));
+        step(&format!("{} ends", Lan::name(index)));
         if index == first {
             stepped = Instant::now();
             site.step_down(first);

@@ -87,7 +87,7 @@ mod faults;
 mod history;
 mod kernel;
 mod limits;
-#[path = "../../../tests/shared/linear.rs"]
+#[path = "../../../tests/cluster/replication/linear.rs"]
 mod linear;
 mod machine;
 pub(crate) mod network;

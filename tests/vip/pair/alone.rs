@@ -2,7 +2,7 @@
 
 use super::{start, start_in, wait_for_quorum, world};
 use crate::vip::fault::cut;
-use crate::vip::site::{Site, TIMEOUT};
+use crate::vip::fixture::{Lan, TIMEOUT};
 use crate::vip::takeover::{responds, sessions, site_with_sessions};
 use lb_harness::{eventually, http_request};
 use nix::sys::signal::{Signal, kill};
@@ -10,24 +10,24 @@ use nix::unistd::Pid;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-fn command(site: &Site, host: usize, line: &str) -> String {
-    lb_harness::command(&site.world.path(&format!("{}.sock", Site::name(host))), line, TIMEOUT).unwrap()
+fn command(site: &Lan, host: usize, line: &str) -> String {
+    lb_harness::command(&site.world.path(&format!("{}.sock", Lan::name(host))), line, TIMEOUT).unwrap()
 }
 
 #[track_caller]
-fn wait_for_status(site: &Site, host: usize, text: &str) {
+fn wait_for_status(site: &Lan, host: usize, text: &str) {
     let status = || site.command(host, "show cluster");
     assert!(eventually(TIMEOUT, || status().contains(text)), "{text}\n{}{}", status(), site.all_logs());
 }
 
 /// Returns the term in which `host` last acquired the VIPs.
-fn acquired_term(site: &Site, host: usize) -> u64 {
+fn acquired_term(site: &Lan, host: usize) -> u64 {
     let term =
         |line: &str| line.split_once("this node holds the VIPs, term ")?.1.trim_end_matches('.').parse().ok();
     site.log(host).lines().rev().find_map(term).unwrap_or_default()
 }
 
-fn get(site: &Site, at: &str, path: &str) -> (u16, String) {
+fn get(site: &Lan, at: &str, path: &str) -> (u16, String) {
     let (at, request) = (at.parse().unwrap(), format!("GET {path}"));
     let fetch =
         move || http_request(at, &request, &[], "").map(|response| (response.status, response.text()));
@@ -94,10 +94,10 @@ fn survivor_is_quiet_admits_the_whole_limit_and_gets_a_new_peer() {
         (1.0..10.0).contains(&((probes() - before) / begun.elapsed().as_secs_f64()))
     }));
 
-    let add = format!("cluster add-node {} 10.78.0.{}:7000", Site::name(lost), lost + 1);
+    let add = format!("cluster add-node {} 10.78.0.{}:7000", Lan::name(lost), lost + 1);
     let response = command(&site, holder, &add);
     assert!(response.contains("start it with an empty data-dir. Nothing was changed."), "{response}");
-    std::fs::remove_dir_all(site.world.path(&format!("{}.data", Site::name(lost)))).unwrap();
+    std::fs::remove_dir_all(site.world.path(&format!("{}.data", Lan::name(lost)))).unwrap();
     site.start_host(lost);
     wait_for_status(&site, lost, ", learner, ");
     assert_eq!(command(&site, holder, &add), "\n");
@@ -137,7 +137,7 @@ fn last_of_three_serves_on_command_until_the_quorum_returns() {
     let Some(mut site) = site_with_sessions("ps") else { return };
     let holder = site.holder();
     let (last, third) = ((holder + 1) % 3, (holder + 2) % 3);
-    let serve_alone = |site: &Site, words: &str, expected: &str| {
+    let serve_alone = |site: &Lan, words: &str, expected: &str| {
         let response = command(site, last, &format!("cluster serve-alone {words}"));
         assert!(response.contains(expected), "{response}{}", site.all_logs());
     };
@@ -165,7 +165,7 @@ fn last_of_three_serves_on_command_until_the_quorum_returns() {
     let (mut kept, term) = (sessions(&site, 2), acquired_term(&site, holder));
     site.restart(holder);
     assert!(eventually(TIMEOUT, || !command(&site, last, "show cluster").contains("serve-alone")));
-    wait_for_status(&site, holder, &format!("\nholder: {}\n", Site::name(last)));
+    wait_for_status(&site, holder, &format!("\nholder: {}\n", Lan::name(last)));
     assert!(kept.iter_mut().all(responds), "{}", site.all_logs());
     assert_eq!(acquired_term(&site, holder), term, "{}", site.all_logs());
     assert!(eventually(TIMEOUT, || command(&site, last, "show stat").contains(",77,")));

@@ -48,7 +48,7 @@ fn run_all(name: &str, is_survivor: bool) {
     let (mut tests, ignored) = (list(&[]), list(&["--ignored"]));
     let filter = std::env::var("LB_TEST_FILTER").unwrap_or_default();
     tests.retain(|test| {
-        ["cluster::", "shared::", "vip::"].iter().any(|suite| test.starts_with(suite))
+        ["cluster::", "vip::"].iter().any(|suite| test.starts_with(suite))
             && filter.split(' ').any(|word| test.contains(word))
             && !ignored.contains(test)
             && !exceptions(is_survivor).any(|prefix| test.starts_with(prefix))

@@ -1,0 +1,124 @@
+//! Replication of certificates and TLS ticket keys, which bypasses the Raft log.
+
+use crate::cluster::layout::{self, members};
+use crate::cluster::replication::trio::{ALL, TIMEOUT, Trio};
+use crate::tls::acme::server as acme;
+use crate::tls::ca::TestCa;
+use crate::tls::client::Client;
+use lb_harness::{eventually, http_request};
+use std::net::SocketAddr;
+use std::path::Path;
+
+/// Adds two frontends to each node. One accepts TLS with the certificate in `file`. The other accepts plain
+/// HTTP and forwards it to node 0's TLS frontend. Returns the TLS addresses and the plain addresses.
+fn add_tls_frontends(trio: &mut Trio, file: &Path) -> (Vec<SocketAddr>, Vec<SocketAddr>) {
+    let ports = layout::free_ports;
+    let (at, through) = (ports(), ports());
+    for index in members() {
+        let lines = format!(
+            "listen through\n bind {}\n http-reuse never\n server s {} ssl verify none\nfrontend secure\n bind {} ssl crt {}\n \
+             http-request return status 200 content-type text/plain lf-string \"%[ssl_fc_is_resumed]\"\n",
+            through[index],
+            at[0],
+            at[index],
+            file.display()
+        );
+        trio.set_backend_lines(index, &lines);
+        trio.reload(index);
+    }
+    trio.settle();
+    (at, through)
+}
+
+fn served_name(at: SocketAddr) -> String {
+    Client::default().served_name(at).unwrap_or_default()
+}
+
+#[test]
+fn committed_certificate_is_served_by_all_nodes() {
+    let folder = tempfile::tempdir().unwrap();
+    let ca = TestCa::new(folder.path(), "ca").unwrap();
+    let file = ca.issue("site", &["old.test"], 9).unwrap();
+    let mut trio = Trio::start();
+    let (at, _) = add_tls_frontends(&mut trio, &file);
+    assert_eq!(at.iter().map(|at| served_name(*at)).collect::<Vec<_>>(), vec!["old.test"; at.len()]);
+    let new = std::fs::read_to_string(ca.issue("new", &["new.test"], 9).unwrap()).unwrap();
+    trio.command(1, &format!("set ssl cert {} <<\n{new}\n", file.display()));
+    let answer = trio.command(1, &format!("commit ssl cert {}", file.display()));
+    assert!(answer.contains("Success!"), "{answer}");
+    let all_show = |name: &str| at.iter().all(|at| served_name(*at) == name);
+    assert!(eventually(TIMEOUT, || all_show("new.test")));
+    // A restarted node receives the new certificate, and a reload does not revert to the older
+    // file.
+    trio.kill(layout::last());
+    trio.start_node(layout::last());
+    trio.reload(0);
+    assert!(eventually(TIMEOUT, || all_show("new.test")));
+    // Restart the nodes one by one. A node reports ready only once it has received the replicated
+    // certificate, so a rolling restart cannot lose that certificate.
+    for index in members() {
+        trio.kill(index);
+        trio.start_node(index);
+        trio.wait_until_ready(index);
+        assert_eq!(served_name(at[index]), "new.test");
+    }
+    let newer = ca.issue("newer", &["newer.test"], 9).unwrap();
+    std::fs::copy(newer, &file).unwrap();
+    trio.reload(0);
+    assert!(eventually(TIMEOUT, || served_name(at[0]) == "newer.test"));
+    // The private key must not be in any node's Raft log.
+    let key = new.split("PRIVATE KEY-----").nth(1).unwrap().trim().as_bytes()[40..80].to_vec();
+    for index in members() {
+        let kept = std::fs::read(trio.data_dir(index).join("log.redb")).unwrap();
+        assert!(!kept.windows(key.len()).any(|bytes| bytes == key));
+    }
+}
+
+#[test]
+fn tls_session_resumes_on_another_node() {
+    let folder = tempfile::tempdir().unwrap();
+    let file = TestCa::new(folder.path(), "ca").unwrap().issue("site", &["site.test"], 9).unwrap();
+    let mut trio = Trio::start();
+    let (at, through) = add_tls_frontends(&mut trio, &file);
+    let resumes = |to: SocketAddr| {
+        trio.command(0, &format!("set server through/s addr {} port {}", to.ip(), to.port()));
+        http_request(through[0], "GET /", &["Connection: close"], "").is_ok_and(|answer| answer.text() == "1")
+    };
+    // Retry until sessions resume on all nodes, because the leader distributes TLS ticket keys only after
+    // it has been leader for a while.
+    assert!(eventually(TIMEOUT, || {
+        resumes(at[0]);
+        at.iter().all(|at| resumes(*at))
+    }));
+}
+
+#[test]
+fn one_node_orders_the_acme_certificate_for_all() {
+    let folder = tempfile::tempdir().unwrap();
+    let ports = layout::free_ports;
+    let (at, http) = (ports(), ports());
+    let server = acme::serve(folder.path(), http.clone()).unwrap();
+    let dir = folder.path().display();
+    let lines = |index: usize| {
+        format!(
+            "acme test\n directory http://{}/dir\n account-key {dir}/account{index}.key\n map virt@acme\ncrt-store\n load crt \
+             {dir}/site{index}.pem alias site acme test domains site.test\nfrontend secure\n bind {}\n bind {} ssl crt @/site\n http-request \
+             return status 200 content-type text/plain lf-string \"%[path,field(-1,/)].%[path,field(-1,/),map(virt@acme)]\\n\"\n",
+            server.at, http[index], at[index]
+        )
+    };
+    let trio = Trio::start_with(lines);
+    let issuer = |at: SocketAddr| {
+        let stream = Client::default().connect(at).ok()?;
+        let certificate = stream.ssl().peer_certificate()?;
+        let first = certificate.issuer_name().entries().next()?.data().to_string();
+        first.ok()
+    };
+    let all = || at.iter().all(|at| issuer(*at).as_deref() == Some("ca"));
+    assert!(eventually(TIMEOUT, all), "{}", ALL.map(|index| trio.stderr(index)).concat());
+    let is_stored = |index: usize| folder.path().join(format!("site{index}.pem")).exists();
+    assert!(eventually(TIMEOUT, || members().all(is_stored)), "every node writes the certificate");
+    // The nodes should share one ACME account. A leader change on a busy machine can register a second one,
+    // so require only that there are fewer accounts than nodes.
+    assert!(server.state.lock().unwrap().accounts.len() < ALL.len());
+}

@@ -1,0 +1,52 @@
+//! Stored commands and `@local` changes across reloads.
+
+use crate::cluster::replication::trio::{TIMEOUT, Trio};
+use crate::support::client::get;
+use lb_harness::{OkServer, eventually};
+
+#[test]
+fn reload_replays_nothing_on_live_servers_and_local_changes_are_reported() {
+    // A change of `node` needs a new worker.
+    let line = |weight: u32, node: &str| {
+        format!(" server s4 127.0.0.1:4 weight {weight}\nglobal\n master-worker\n node {node}\n")
+    };
+    let mut trio = Trio::start_with(|_| line(0, "a"));
+    let origin = OkServer::start().unwrap();
+    for command in [
+        "set server b/s1 state ready",
+        "set server b/s1 state maint",
+        "disable server b/s2",
+        "del server b/s2",
+        "set server b/s3 state ready",
+        "@local set server b/s3 state maint",
+        "set server b/s4 state drain",
+        "set weight b/s4 7",
+        &format!("add server b/added {}", origin.address()),
+        "enable server b/added",
+        "@local set weight b/added 5",
+    ] {
+        trio.command(0, command);
+    }
+    assert_eq!(get(trio.front(0), "/b", &[]).status, 200);
+    let (state, logged) = (trio.state(0), trio.stderr(0).len());
+    // The stored weight applies whenever the file has the weight that it overrode.
+    for (configured, weight, node) in [(0, 7, "a"), (2, 2, "a"), (0, 7, "b"), (2, 2, "b"), (0, 7, "b")] {
+        trio.set_backend_lines(0, &line(configured, node));
+        trio.reload(0);
+        assert_eq!(trio.state(0), state.replace(" 7 4\n", &format!(" {weight} 4\n")));
+    }
+    assert!(!trio.stderr(0)[logged..].contains("Server b/"), "{}", trio.stderr(0));
+    assert!(trio.command(0, "show info").contains("node: b\n"));
+    let statistics = trio.command(0, "show stat");
+    let added = statistics.lines().find(|row| row.starts_with("b,added,")).unwrap();
+    assert_eq!(added.split(',').nth(7), Some("1"));
+
+    let wait_for = |text: &str| {
+        let report = || trio.command(1, "show cluster config");
+        assert!(eventually(TIMEOUT, || report().contains(text)), "{}", report());
+    };
+    wait_for("lb1 added @local server b/added weight\nlb1 added @local server b/s3 state\n");
+    trio.command(0, "@local set weight b/added 1");
+    trio.command(1, "set server b/s3 state maint");
+    wait_for("alike: yes");
+}

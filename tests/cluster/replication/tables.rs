@@ -1,0 +1,160 @@
+//! A cluster-wide stick table whose counters sum over all nodes.
+
+use crate::cluster::layout::{self, members};
+use crate::cluster::replication::trio::{ALL, TIMEOUT, Trio};
+use lb_harness::{eventually, http_request};
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::net::TcpStream;
+use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+use std::thread;
+use std::time::{Duration, Instant};
+
+/// Backend lines that allow 30 requests per path across all nodes.
+const COUNT_LIMIT_RULES: &str = " stick-table type string len 32 size 1000 store http_req_cnt,conn_cur,gpt0,gpc0 cluster\n \
+                     http-request track-sc0 path\n http-request return status 429 if { sc_get_gpc0(0) ge 30 }\n \
+                     http-request sc-inc-gpc0(0)\n http-request return status 200\n";
+
+#[test]
+fn count_limit_applies_across_all_nodes() {
+    let mut trio = Trio::start();
+    for index in members() {
+        trio.set_backend_lines(index, COUNT_LIMIT_RULES);
+        trio.reload(index);
+    }
+    let request = |index: usize, path: &str| {
+        http_request(trio.front(index), &format!("GET /b/{path}"), &[], "").unwrap().status
+    };
+    // Send requests to all nodes concurrently, as fast as possible.
+    let passed = AtomicU32::new(0);
+    thread::scope(|scope| {
+        for index in members() {
+            let (passed, request) = (&passed, &request);
+            scope.spawn(move || {
+                let begun = Instant::now();
+                while passed.load(Relaxed) < 30 && begun.elapsed() < TIMEOUT {
+                    passed.fetch_add(u32::from(request(index, "x") == 200), Relaxed);
+                }
+                for _ in 0..20 {
+                    passed.fetch_add(u32::from(request(index, "x") == 200), Relaxed);
+                }
+            });
+        }
+    });
+    // The cluster-wide limit is 30 requests. Each of the three nodes checks the limit before it counts a
+    // request, so up to two extra requests may pass concurrently.
+    assert!((30..=32).contains(&passed.into_inner()), "{}", trio.command(0, "show table b"));
+
+    let counted = |trio: &Trio, index: usize| {
+        let shown = trio.command(index, "show table b key /b/y");
+        let count = shown.split_once("http_req_cnt=").and_then(|(_, rest)| rest.split_whitespace().next());
+        count.and_then(|count| count.parse::<usize>().ok())
+    };
+    for _ in 0..11 {
+        for index in members() {
+            request(index, "y");
+        }
+    }
+    for index in members() {
+        assert!(
+            eventually(TIMEOUT, || counted(&trio, index) == Some(11 * members().len())),
+            "{}",
+            trio.command(index, "show table b")
+        );
+    }
+    // Kill and restart node 1. The other nodes remember how many requests node 1 counted in the stick table
+    // and send that count back to it, so the cluster-wide total must not change.
+    trio.kill(1);
+    trio.start_node(1);
+    trio.settle();
+    for index in members() {
+        assert!(
+            eventually(TIMEOUT, || counted(&trio, index) == Some(11 * members().len())),
+            "{}",
+            trio.command(index, "show table b")
+        );
+    }
+    assert_eq!(trio.command(layout::last(), "set table b key /b/y data.http_req_cnt 3 data.gpt0 7"), "\n");
+    for index in members() {
+        let shown = || trio.command(index, "show table b key /b/y");
+        assert!(
+            eventually(TIMEOUT, || shown().contains("gpt0=7") && shown().contains("http_req_cnt=3\n")),
+            "{}",
+            shown()
+        );
+    }
+}
+
+#[test]
+fn ban_outlives_a_rolling_restart() {
+    let mut trio = Trio::start_with(|_| COUNT_LIMIT_RULES.to_owned());
+    assert_eq!(trio.command(0, "set table b key /b/banned data.gpc0 30"), "\n");
+    let wait_for_ban = |trio: &Trio| {
+        for index in members() {
+            let shown = || trio.command(index, "show table b key /b/banned");
+            assert!(eventually(TIMEOUT, || shown().contains(" gpc0=30 ")), "{index}: {}", shown());
+        }
+    };
+    wait_for_ban(&trio);
+    for index in members() {
+        trio.kill(index);
+        trio.start_node(index);
+        trio.wait_until_ready(index);
+    }
+    wait_for_ban(&trio);
+    assert_eq!(http_request(trio.front(0), "GET /b/banned", &[], "").unwrap().status, 429);
+}
+
+/// Returns backend lines that allow `limit` requests per second.
+fn rate_limit_rules(limit: u32) -> String {
+    format!(
+        " stick-table type string len 32 size 1000 store gpc0,gpc0_rate(1s) cluster\n http-request track-sc0 path\n \
+         http-request return status 429 if {{ sc_gpc0_rate(0) ge {limit} }}\n http-request sc-inc-gpc0(0)\n \
+         http-request return status 200\n"
+    )
+}
+
+/// Duration of the measurement, in seconds.
+const SECONDS: u64 = 10;
+
+#[test]
+#[ignore = "loads the machine for some seconds: `just limits`"]
+fn a_rate_holds_under_load() {
+    let limit = std::env::var("LB_LIMIT").ok().and_then(|limit| limit.parse().ok()).unwrap_or(1000);
+    let mut trio = Trio::start();
+    for index in members() {
+        trio.set_backend_lines(index, &rate_limit_rules(limit));
+        trio.reload(index);
+    }
+    let (asked, passed) = (AtomicU32::new(0), AtomicU32::new(0));
+    let begun = Instant::now();
+    let counts =
+        |since: Duration| since >= Duration::from_secs(2) && since < Duration::from_secs(2 + SECONDS);
+    thread::scope(|scope| {
+        for index in ALL.repeat(4) {
+            let (asked, passed, trio) = (&asked, &passed, &trio);
+            scope.spawn(move || {
+                let client = TcpStream::connect(trio.front(index)).unwrap();
+                let mut client = BufReader::new(client);
+                let mut line = String::new();
+                while begun.elapsed() < Duration::from_secs(2 + SECONDS) {
+                    client.get_mut().write_all(b"GET /b/x HTTP/1.1\r\nhost: a\r\n\r\n").unwrap();
+                    let mut status = String::new();
+                    client.read_line(&mut status).unwrap();
+                    while line != "\r\n" {
+                        line.clear();
+                        assert_ne!(client.read_line(&mut line).unwrap(), 0);
+                    }
+                    line.clear();
+                    if counts(begun.elapsed()) {
+                        asked.fetch_add(1, Relaxed);
+                        passed.fetch_add(u32::from(status.contains(" 200 ")), Relaxed);
+                    }
+                }
+            });
+        }
+    });
+    let (asked, passed) = (f64::from(asked.into_inner()), f64::from(passed.into_inner()));
+    let seconds = SECONDS as f64;
+    println!("{} requests a second, of which {} were let through", asked / seconds, passed / seconds);
+    assert!((passed / seconds / f64::from(limit) - 1.0).abs() <= 0.02);
+}

@@ -1,0 +1,4 @@
+//! Recorded and random exchanges, compared with HAProxy.
+
+mod conversations;
+mod wire;

@@ -1,0 +1,139 @@
+//! Wire-level tests: the exact bytes that client and server receive for valid, malformed and
+//! ambiguous HTTP/1 messages.
+//!
+//! `records/` holds the cases, recorded from HAProxy 3.2 in the syntax that [`format`] describes.
+//! The tests replay each case against lb and require the same bytes, connection states and log
+//! fields.
+//!
+//! | Variable | Effect on `./tests/run conformance::wire::` |
+//! |---|---|
+//! | `LB_WIRE_RECORD=1` | Re-records all cases from HAProxy; `=new` records only those without a recording |
+//! | `LB_WIRE_CASE=text` | Runs only the cases whose name contains the text, including pending ones |
+//! | `LB_WIRE_DIFFS=file` | Writes lb's differences to this file |
+//! | `LB_WIRE_MUTANTS=number` | With `--ignored`: number of mutated cases to compare (default 500) |
+//! | `LB_WIRE_SEED=number` | Random seed (default: derived from the clock) |
+//! | `LB_PROGRAM=path` | lb binary to test, instead of the one just built |
+//! | `HAPROXY_PROGRAM=path` | HAProxy binary to use, instead of the one from `tests/oracle` |
+//!
+//! `pending.txt` lists the cases that lb does not match yet; all others must match. The entry `%B`
+//! excludes the byte counts in log lines from the comparison.
+
+mod case;
+mod format;
+mod mutants;
+mod outcome;
+mod pending;
+mod records;
+mod replay;
+mod report;
+
+use case::Side;
+use lb_harness::debian;
+use records::Records;
+use replay::Program;
+use std::{collections::HashSet, env, path::PathBuf};
+
+/// Returns the path of HAProxy 3.2, or the binary named by `HAPROXY_PROGRAM`.
+fn haproxy_path() -> Option<PathBuf> {
+    env::var_os("HAPROXY_PROGRAM").map(PathBuf::from).or_else(|| debian::HAPROXY.require())
+}
+
+/// Returns the path of the lb under test, which `LB_PROGRAM` can override.
+fn lb() -> PathBuf {
+    crate::lb().into()
+}
+
+/// Cases in which HAProxy has two possible outcomes, depending on how much of the request it gets in its
+/// first read. The recording holds only one of them.
+const RACY_CASES: [&str; 3] = ["client-resets-in-body", "limit-chunk-extension", "limit-trailers"];
+
+/// Maximum number of times that a case is rerun on HAProxy when its outcome differs from the recorded one.
+const HAPROXY_RETRIES: usize = 5;
+
+fn env_flag(name: &str) -> bool {
+    env::var(name).is_ok_and(|value| !value.is_empty() && value != "0")
+}
+
+#[test]
+fn lb_matches_the_recording() {
+    if env_flag("LB_WIRE_RECORD") {
+        return lb_harness::skip::because("the record is being rewritten");
+    }
+    let records = Records::load();
+    let pending = pending::Pending::load(&records);
+    let program = lb();
+    let lb = Program { side: Side::Lb, path: &program, quiet: replay::RECORD_QUIET };
+    let results = lb.play(&records, &records.selected(), &|name| pending.contains(name));
+    let report = report::Report::new(Side::Lb, records.cases(), &results, !pending.ignores_log_bytes());
+    if let Some(path) = env::var_os("LB_WIRE_DIFFS") {
+        std::fs::write(path, report.text(|_| true)).expect("writing the file that LB_WIRE_DIFFS names");
+    }
+    let listed = |name: &str| pending.contains(name) && !env_flag("LB_WIRE_CASE");
+    println!("{}", report.summary());
+    for name in report.matching().filter(|name| pending.contains(name)) {
+        println!("hint: {name} matches now; remove it from tests/conformance/wire/pending.txt");
+    }
+    let failed = report.text(|name| !listed(name));
+    assert!(failed.is_empty(), "\n{failed}");
+}
+
+#[test]
+fn haproxy_matches_the_recording() {
+    let record = env_flag("LB_WIRE_RECORD");
+    let Some(program) = haproxy_path() else { return };
+    let version = replay::haproxy_version(&program).expect("checking or writing the record requires haproxy");
+    let mut records = Records::load();
+    if record && env::var("LB_WIRE_RECORD").as_deref() != Ok("new") {
+        records.clear_recordings();
+    }
+    let chosen = records.selected().into_iter().filter(|case| !record || case.record.is_none());
+    let chosen: Vec<&case::Case> = chosen.collect();
+    let haproxy = Program { side: Side::Oracle, path: &program, quiet: replay::RECORD_QUIET };
+    let mut results = haproxy.play(&records, &chosen, &|_| false);
+    if record {
+        records.write(&results, &version);
+        return;
+    }
+    // Rerun the cases that did not match the recording, because HAProxy may handle simultaneous events in
+    // either order.
+    for _ in 0..HAPROXY_RETRIES {
+        let report = report::Report::new(Side::Oracle, records.cases(), &results, true);
+        let matching: HashSet<&str> = report.matching().collect();
+        let unlike: Vec<_> = chosen.iter().copied().filter(|case| !matching.contains(&*case.name)).collect();
+        if unlike.is_empty() {
+            break;
+        }
+        results.extend(haproxy.play(&records, &unlike, &|_| false));
+    }
+    let report = report::Report::new(Side::Oracle, records.cases(), &results, true);
+    println!("haproxy {version}: {}", report.summary());
+    let failed = report.text(|name| !RACY_CASES.contains(&name));
+    assert!(failed.is_empty(), "haproxy {version} differs from the record\n{failed}");
+}
+
+#[test]
+#[ignore = "a campaign with a new seed each time"]
+fn lb_and_haproxy_agree_on_mutants() {
+    let Some(oracle) = haproxy_path() else { return };
+    let number = env::var("LB_WIRE_MUTANTS").map_or(500, |text| text.parse().unwrap());
+    let differences = mutants::differences(&Records::load(), &oracle, &lb(), number, mutants::seed());
+    assert!(differences.is_empty(), "\n{differences}");
+}
+
+#[test]
+fn every_case_has_a_recording_description_and_config() {
+    let records = Records::load();
+    for case in records.cases() {
+        assert!(env_flag("LB_WIRE_RECORD") || case.record.is_some(), "{} has no record", case.name);
+        assert!(!case.doc.is_empty(), "{} has no description", case.name);
+        assert!(records.config(&case.config).is_some(), "{}: no configs/{}.cfg", case.name, case.config);
+    }
+}
+
+#[test]
+fn record_files_round_trip() {
+    for file in Records::load().files() {
+        let text = std::fs::read_to_string(&file.path).unwrap();
+        assert_eq!(format::render(file), text, "{}", file.path.display());
+    }
+}

@@ -1,0 +1,8 @@
+//! HTTP/1 and HTTP/2, and the path of a message through rules and filters.
+
+mod edge_cases;
+pub(crate) mod filters;
+pub(crate) mod http2;
+mod message_path;
+mod reverse;
+mod tuning;

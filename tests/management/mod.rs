@@ -1,0 +1,9 @@
+//! Runtime API, statistics, metrics and logs.
+
+mod controllers;
+mod counters;
+mod logging;
+mod operation;
+mod prometheus;
+mod runtime_commands;
+mod statistics;

@@ -1,0 +1,447 @@
+//! Service discovery (`discover`) from a file and from mock Consul, Docker and Kubernetes APIs.
+
+mod edge_cases;
+pub(crate) mod http_client;
+mod registries;
+
+use lb_harness::{Launch, OkServer, Proxy, command, eventually, http_request, loopback};
+use nix::sys::signal::Signal;
+use openssl::ssl::{SslAcceptor, SslFiletype, SslMethod};
+use serde_json::json;
+use std::fs;
+use std::io::{BufRead as _, BufReader, Read, Write};
+use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::os::unix::net::UnixListener;
+use std::path::Path;
+use std::process::Command;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Condvar, Mutex};
+use std::thread;
+use std::time::Duration;
+use tokio_util::sync::CancellationToken;
+
+const TIMEOUT: Duration = Duration::from_secs(20);
+
+/// A running lb with one backend that uses a `discover` directive.
+struct Fixture {
+    proxy: Proxy,
+    front: SocketAddr,
+}
+
+impl Fixture {
+    fn start(line: &str) -> Self {
+        let front = loopback::free_port().unwrap();
+        let launch = Launch::new(crate::lb()).config(&Self::config(front, line));
+        Self { proxy: launch.listening_on(front).start().unwrap(), front }
+    }
+
+    fn config(front: SocketAddr, line: &str) -> String {
+        format!(
+            "global\n stats socket unix@cli.sock level admin\n\
+             defaults\n mode http\n balance roundrobin\n timeout connect 5s\n timeout client 5s\n timeout server 5s\n\
+             listen be\n bind {front}\n {line}\n"
+        )
+    }
+
+    /// Returns the name, address, weight and session count of each server in the backend.
+    fn servers(&self) -> Vec<(String, String, String, u64)> {
+        let said = command(&self.proxy.dir().join("cli.sock"), "show stat", TIMEOUT).unwrap();
+        let head: Vec<_> = said.lines().next().unwrap().split(',').collect();
+        let at = |name: &str| head.iter().position(|column| *column == name).unwrap();
+        let rows = said.lines().map(|line| line.split(',').collect::<Vec<_>>());
+        let servers = rows.filter(|row| row[0] == "be" && !["FRONTEND", "BACKEND"].contains(&row[1]));
+        let text = |row: &[&str], name: &str| row[at(name)].to_owned();
+        servers
+            .map(|row| {
+                (
+                    text(&row, "svname"),
+                    text(&row, "addr"),
+                    text(&row, "weight"),
+                    text(&row, "stot").parse().unwrap(),
+                )
+            })
+            .collect()
+    }
+
+    fn names(&self) -> Vec<String> {
+        let mut names: Vec<_> = self.servers().into_iter().map(|(name, ..)| name).collect();
+        names.sort_unstable();
+        names
+    }
+
+    #[track_caller]
+    fn expect(&self, names: &[&str]) {
+        assert!(
+            eventually(TIMEOUT, || self.names() == names),
+            "{:?}\n{}",
+            self.servers(),
+            self.proxy.stderr()
+        );
+    }
+
+    fn status(&self) -> u16 {
+        http_request(self.front, "GET /", &[], "").map_or(0, |answer| answer.status)
+    }
+}
+
+#[test]
+fn file_discovery_tracks_changes_and_survives_reloads() {
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("servers");
+    // Replace the file atomically, as a deployment tool would.
+    let write = |text: &str| {
+        fs::write(file.with_extension("new"), text).unwrap();
+        fs::rename(file.with_extension("new"), &file).unwrap();
+    };
+    let (one, two) = (OkServer::start().unwrap().address(), OkServer::start().unwrap().address());
+    write(&format!("one {one}\n"));
+    let line = format!("discover file {} max 3 server check inter 100ms", file.display());
+    let mut fixture = Fixture::start(&line);
+    fixture.expect(&["one"]);
+    assert_eq!(fixture.status(), 200);
+
+    write(&format!("# more\none {one}\ntwo {two} weight 7\n"));
+    fixture.expect(&["one", "two"]);
+    assert!(
+        fixture.servers().iter().any(|(name, _, weight, _)| name == "two" && weight == "7"),
+        "{:?}",
+        fixture.servers()
+    );
+
+    // An invalid server list file leaves the servers unchanged, and the error is logged once.
+    write("one\n");
+    assert!(eventually(TIMEOUT, || fixture.proxy.stderr().contains("line 1: expected NAME IP:PORT")));
+    fixture.expect(&["one", "two"]);
+
+    // Reloading must never leave the backend without servers, whether or not the `discover` line changes. A
+    // client sends requests throughout to check this.
+    let (front, end) = (fixture.front, CancellationToken::new());
+    let until = end.clone();
+    let client = thread::spawn(move || {
+        let (mut good, mut bad) = (0, Vec::new());
+        while !until.is_cancelled() {
+            match http_request(front, "GET /", &[], "") {
+                Ok(answer) if answer.status == 200 => good += 1,
+                other => bad.push(format!("{other:?}")),
+            }
+        }
+        (good, bad)
+    });
+    let end = end.drop_guard();
+    let served = |fixture: &Fixture| fixture.servers().iter().map(|(.., served)| served).sum::<u64>();
+    assert!(eventually(TIMEOUT, || served(&fixture) > 20));
+    for line in [line.clone(), line.replace("check", "maxconn 50 check")] {
+        let before = served(&fixture);
+        let reloads = |fixture: &Fixture| fixture.proxy.stderr().matches("Loading success").count();
+        let done = reloads(&fixture);
+        fs::write(fixture.proxy.dir().join("haproxy.cfg"), Fixture::config(front, &line)).unwrap();
+        fixture.proxy.signal(Signal::SIGUSR2).unwrap();
+        assert!(eventually(TIMEOUT, || reloads(&fixture) > done), "{}", fixture.proxy.stderr());
+        fixture.expect(&["one", "two"]);
+        assert!(eventually(TIMEOUT, || served(&fixture) > before + 20), "{:?}", fixture.servers());
+    }
+    let told = |fixture: &Fixture| fixture.proxy.stderr().matches("line 1: expected NAME").count();
+    assert!(
+        eventually(TIMEOUT, || told(&fixture) == 2),
+        "expected one message for each of the two lines: {}",
+        fixture.proxy.stderr()
+    );
+    write(&format!("two {one}\nthree {two}\nfour {two}\nfive {two}\n"));
+    fixture.expect(&["five", "four", "three"]);
+    drop(end);
+    let (good, bad) = client.join().unwrap();
+    assert_eq!(bad, [""; 0], "of {good}");
+    assert!(!fixture.proxy.stderr().contains("has no server available"), "{}", fixture.proxy.stderr());
+    write("");
+    fixture.expect(&[]);
+    assert_eq!(fixture.status(), 503);
+}
+
+/// Mock of Consul's `/v1/health/service` endpoint, with blocking queries.
+#[derive(Default)]
+struct Consul {
+    /// The mock's current Consul index, used by blocking queries, and its response body.
+    state: Mutex<(u64, String)>,
+    changed: Condvar,
+    /// When set, responds with 500 like a Consul cluster without a leader.
+    leaderless: AtomicBool,
+    /// Request line and token of each request received.
+    requests: Mutex<Vec<(String, String)>>,
+}
+
+impl Consul {
+    fn start() -> (SocketAddr, Arc<Self>) {
+        let listener = TcpListener::bind((loopback::own_address(), 0)).unwrap();
+        let (at, consul) = (listener.local_addr().unwrap(), Arc::new(Self::default()));
+        let own = Arc::clone(&consul);
+        thread::spawn(move || {
+            for stream in listener.incoming().flatten() {
+                let own = Arc::clone(&own);
+                lb_harness::spawn_detached(move || own.answer(stream));
+            }
+        });
+        (at, consul)
+    }
+
+    fn set(&self, instances: &[(&str, &str, SocketAddr)]) {
+        let all: Vec<_> = instances
+            .iter()
+            .map(|(node, id, at)| {
+                let service = json!({"ID": id, "Service": "web", "Tags": [], "Address": "", "Port": at.port(),
+                    "Weights": {"Passing": 1, "Warning": 1}});
+                json!({"Node": {"Node": node, "Address": at.ip().to_string()}, "Service": service, "Checks": []})
+            })
+            .collect();
+        let mut state = self.state.lock().unwrap();
+        *state = (state.0 + 5, serde_json::Value::from(all).to_string());
+        self.changed.notify_all();
+    }
+
+    fn answer(&self, mut stream: TcpStream) -> Option<()> {
+        let lines = BufReader::new(stream.try_clone().ok()?).lines();
+        let head: Vec<_> = lines.map_while(Result::ok).take_while(|line| !line.is_empty()).collect();
+        let token = head.iter().find_map(|line| line.strip_prefix("X-Consul-Token: ")).unwrap_or_default();
+        self.requests.lock().unwrap().push((head.first()?.clone(), token.to_owned()));
+        if self.leaderless.load(Ordering::Relaxed) {
+            stream
+                .write_all(
+                    b"HTTP/1.1 500 Internal Server Error\r\nContent-Length: 17\r\n\r\nNo cluster leader",
+                )
+                .ok()?;
+            return Some(());
+        }
+        let index =
+            head[0].split_once("&index=").and_then(|(_, rest)| rest.split(['&', ' ']).next()?.parse().ok());
+        let state = self.state.lock().unwrap();
+        let wait = Duration::from_secs(20);
+        let (state, _) = self
+            .changed
+            .wait_timeout_while(state, wait, |state| index.is_some_and(|index: u64| state.0 <= index))
+            .unwrap();
+        let (index, body) = state.clone();
+        drop(state);
+        let head =
+            format!("HTTP/1.1 200 OK\r\nX-Consul-Index: {index}\r\nContent-Length: {}\r\n\r\n", body.len());
+        stream.write_all((head + &body).as_bytes()).ok()
+    }
+}
+
+#[test]
+fn consul_discovery_tracks_health_and_survives_an_outage() {
+    let (at, consul) = Consul::start();
+    let (one, two) = (OkServer::start().unwrap().address(), OkServer::start().unwrap().address());
+    consul.set(&[("n1", "web", one), ("n2", "web", two)]);
+    let fixture = Fixture::start(&format!("discover consul http://{at} web token secret"));
+    fixture.expect(&["n1.web", "n2.web"]);
+    assert_eq!(fixture.status(), 200);
+    consul.set(&[("n2", "web", two)]);
+    fixture.expect(&["n2.web"]);
+    let asked = consul.requests.lock().unwrap().clone();
+    assert_eq!(asked[0], ("GET /v1/health/service/web?passing HTTP/1.1".into(), "secret".into()));
+    assert!(asked[1].0.contains("/web?passing&index=5&wait=20s "), "{asked:?}");
+
+    // Wait until lb has sent its next blocking query to the mock Consul server.
+    assert!(eventually(TIMEOUT, || consul.requests.lock().unwrap().len() >= 3));
+    consul.leaderless.store(true, Ordering::Relaxed);
+    consul.set(&[("n1", "web", one)]);
+    fixture.expect(&["n1.web"]);
+    let told = || fixture.proxy.stderr().matches("status 500. The servers are left unchanged.").count();
+    let tries = consul.requests.lock().unwrap().len();
+    assert!(eventually(TIMEOUT, || consul.requests.lock().unwrap().len() >= tries + 2));
+    assert_eq!((told(), fixture.status()), (1, 200), "{}", fixture.proxy.stderr());
+    consul.set(&[("n1", "web", one), ("n3", "web", two)]);
+    consul.leaderless.store(false, Ordering::Relaxed);
+    fixture.expect(&["n1.web", "n3.web"]);
+    assert!(eventually(TIMEOUT, || fixture
+        .proxy
+        .stderr()
+        .contains("the discovery source is available again")));
+    assert_eq!(told(), 1);
+}
+
+/// Reads one request head without consuming any bytes after it.
+fn read_head(stream: &mut impl Read) -> Option<String> {
+    let (mut head, mut byte) = (Vec::new(), [0]);
+    while !head.ends_with(b"\r\n\r\n") {
+        stream.read_exact(&mut byte).ok()?;
+        head.push(byte[0]);
+    }
+    String::from_utf8(head).ok()
+}
+
+#[test]
+fn docker_discovery_tracks_containers() {
+    let folder = tempfile::tempdir().unwrap();
+    let socket = folder.path().join("docker.sock");
+    let listener = UnixListener::bind(&socket).unwrap();
+    let there = Arc::new(Mutex::new((200, String::new())));
+    let (asked, answers) = (Arc::new(Mutex::new(Vec::new())), Arc::clone(&there));
+    let notes = Arc::clone(&asked);
+    thread::spawn(move || {
+        for mut stream in listener.incoming().flatten() {
+            let Some(head) = read_head(&mut stream) else { continue };
+            notes.lock().unwrap().push(head.lines().next().unwrap().to_owned());
+            let (status, body) = answers.lock().unwrap().clone();
+            let _ = write!(stream, "HTTP/1.1 {status} X\r\nContent-Length: {}\r\n\r\n{body}", body.len());
+        }
+    });
+    let at = OkServer::start().unwrap().address();
+    let container = |name: &str| {
+        json!({"Id": "f00", "Names": [format!("/{name}")], "State": "running", "Labels": {"app": "web"},
+            "NetworkSettings": {"Networks": {"bridge": {"IPAddress": at.ip().to_string()}}}})
+    };
+    let set = |names: &[&str]| {
+        let all: Vec<_> = names.iter().map(|name| container(name)).collect();
+        *there.lock().unwrap() = (200, serde_json::Value::from(all).to_string());
+    };
+    set(&["web-1"]);
+    let fixture = Fixture::start(&format!("discover docker {} app=web port {}", socket.display(), at.port()));
+    fixture.expect(&["web-1"]);
+    assert_eq!(fixture.status(), 200);
+    let wanted = "GET /containers/json?filters=%7B%22label%22%3A%5B%22app%3Dweb%22%5D%2C%22status%22%3A%5B%22running%22%5D%7D HTTP/1.1";
+    assert_eq!(asked.lock().unwrap()[0], wanted);
+    set(&["web-2", "web-3"]);
+    fixture.expect(&["web-2", "web-3"]);
+    *there.lock().unwrap() = (500, String::new());
+    assert!(eventually(TIMEOUT, || fixture
+        .proxy
+        .stderr()
+        .contains("status 500. The servers are left unchanged.")));
+    fixture.expect(&["web-2", "web-3"]);
+    set(&["web-3"]);
+    fixture.expect(&["web-3"]);
+}
+
+/// Mock of the Kubernetes EndpointSlice API, supporting list and watch requests.
+#[derive(Default)]
+struct Kubernetes {
+    /// Watch events: resource version, event type and object.
+    events: Mutex<Vec<(u64, &'static str, serde_json::Value)>>,
+    changed: Condvar,
+    /// Body that the mock returns for an EndpointSlice list request.
+    list: Mutex<serde_json::Value>,
+    requests: Mutex<Vec<String>>,
+}
+
+impl Kubernetes {
+    /// Starts a TLS server with the certificate and key in `pem`.
+    fn start(pem: &Path) -> (SocketAddr, Arc<Self>) {
+        let mut acceptor = SslAcceptor::mozilla_intermediate_v5(SslMethod::tls_server()).unwrap();
+        acceptor.set_certificate_chain_file(pem).unwrap();
+        acceptor.set_private_key_file(pem, SslFiletype::PEM).unwrap();
+        let acceptor = Arc::new(acceptor.build());
+        let listener = TcpListener::bind((loopback::own_address(), 0)).unwrap();
+        let (at, api) = (listener.local_addr().unwrap(), Arc::new(Self::default()));
+        let own = Arc::clone(&api);
+        thread::spawn(move || {
+            for stream in listener.incoming().flatten() {
+                let (own, acceptor) = (Arc::clone(&own), Arc::clone(&acceptor));
+                lb_harness::spawn_detached(move || own.answer(acceptor.accept(stream).ok()?));
+            }
+        });
+        (at, api)
+    }
+
+    fn slice(version: u64, pods: &[(&str, SocketAddr)]) -> serde_json::Value {
+        let endpoint = |(name, at): &(&str, SocketAddr)| json!({"addresses": [at.ip().to_string()], "conditions": {"ready": true}, "targetRef": {"kind": "Pod", "name": name}});
+        let endpoints: Vec<_> = pods.iter().map(endpoint).collect();
+        json!({"metadata": {"name": "web-x", "resourceVersion": version.to_string()}, "addressType": "IPv4",
+            "endpoints": endpoints, "ports": [{"name": "http", "port": pods[0].1.port(), "protocol": "TCP"}]})
+    }
+
+    fn list(&self, version: u64, pods: &[(&str, SocketAddr)]) {
+        *self.list.lock().unwrap() = json!({"kind": "EndpointSliceList", "metadata": {"resourceVersion": version.to_string()},
+            "items": [Self::slice(version, pods)]});
+    }
+
+    fn push_event(&self, version: u64, kind: &'static str, object: serde_json::Value) {
+        self.events.lock().unwrap().push((version, kind, object));
+        self.changed.notify_all();
+    }
+
+    fn answer(&self, mut stream: impl Read + Write) -> Option<()> {
+        let head = read_head(&mut stream)?;
+        self.requests.lock().unwrap().push(head.clone());
+        let Some((_, rest)) = head.split_once("&resourceVersion=") else {
+            let body = self.list.lock().unwrap().to_string();
+            return write!(stream, "HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n{body}", body.len()).ok();
+        };
+        let mut version: u64 = rest.split(['&', ' ']).next()?.parse().ok()?;
+        write!(stream, "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n").ok()?;
+        loop {
+            let next = |events: &[(u64, &'static str, serde_json::Value)]| {
+                events.iter().find(|event| event.0 > version).cloned()
+            };
+            let events = self.events.lock().unwrap();
+            let events = self.changed.wait_while(events, |events| next(events).is_none()).unwrap();
+            let (at, kind, object) = next(&events)?;
+            drop(events);
+            version = at;
+            let line = format!("{}\n", json!({"type": kind, "object": object}));
+            write!(stream, "{:x}\r\n{line}\r\n", line.len()).ok()?;
+            stream.flush().ok()?;
+            if kind == "ERROR" {
+                return write!(stream, "0\r\n\r\n").ok();
+            }
+        }
+    }
+}
+
+#[test]
+fn kubernetes_discovery_tracks_ready_endpoints() {
+    let folder = tempfile::tempdir().unwrap();
+    let host = loopback::own_address().to_string();
+    let made = Command::new(crate::lb()).args(["cluster", "keygen"]).arg(folder.path()).arg(&host).output();
+    assert!(made.unwrap().status.success());
+    let token = folder.path().join("token");
+    fs::write(&token, "abc\n").unwrap();
+    let (at, api) = Kubernetes::start(&folder.path().join(format!("{host}.pem")));
+    let one = OkServer::start().unwrap().address();
+    api.list(10, &[("web-a", one)]);
+    let fixture = Fixture::start(&format!(
+        "discover kubernetes https://{at} default/web port http token-file {} ca-file {}",
+        token.display(),
+        folder.path().join("ca.pem").display()
+    ));
+    fixture.expect(&["web-a"]);
+    assert_eq!(fixture.status(), 200);
+    api.push_event(11, "MODIFIED", Kubernetes::slice(11, &[("web-a", one), ("web-b", one)]));
+    fixture.expect(&["web-a", "web-b"]);
+    api.push_event(12, "BOOKMARK", json!({"kind": "EndpointSlice", "metadata": {"resourceVersion": "12"}}));
+    api.push_event(13, "MODIFIED", Kubernetes::slice(13, &[("web-b", one)]));
+    fixture.expect(&["web-b"]);
+    // Check that lb sent the Kubernetes API only one list request and one watch request.
+    let asked = api.requests.lock().unwrap().clone();
+    let path = "GET /apis/discovery.k8s.io/v1/namespaces/default/endpointslices?labelSelector=kubernetes.io%2Fservice-name%3Dweb";
+    assert!(
+        asked.len() == 2
+            && asked
+                .iter()
+                .all(|head| head.starts_with(path) && head.contains("Authorization: Bearer abc\r\n")),
+        "{asked:#?}"
+    );
+    assert!(asked[1].contains("&watch=1&allowWatchBookmarks=true&resourceVersion=10&"), "{asked:#?}");
+
+    // When a Kubernetes watch reports an expired resource version (410), lb must request the full list
+    // again and must not log an error.
+    api.list(30, &[("web-c", one)]);
+    api.push_event(14, "ERROR", json!({"kind": "Status", "code": 410, "reason": "Expired"}));
+    fixture.expect(&["web-c"]);
+    assert!(!fixture.proxy.stderr().contains("The servers are left"), "{}", fixture.proxy.stderr());
+    api.push_event(31, "DELETED", Kubernetes::slice(31, &[("web-c", one)]));
+    fixture.expect(&[]);
+}
+
+#[test]
+fn invalid_discover_directives_are_rejected_at_load() {
+    for (line, why) in [
+        ("discover file f server nonsense", "unknown keyword 'nonsense'"),
+        ("discover file f server track be/x", "'track' cannot be used with discovered servers"),
+        ("balance source\n discover file f", "Backend must use a dynamic load balancing"),
+    ] {
+        let front = loopback::free_port().unwrap();
+        let launch = Launch::new(crate::lb()).config(&Fixture::config(front, line));
+        let (status, said) = launch.run_to_exit().unwrap();
+        assert!(!status.success() && said.contains(why), "{line}: {said}");
+    }
+}

@@ -1,0 +1,87 @@
+//! The values, errors and events of HAProxy's Lua reference.
+
+use super::{GLOBAL, start};
+use crate::modules::acme::{FRONTEND, Pebble};
+use crate::support::client::get;
+use crate::support::compare::on_both;
+use crate::support::{site::Site, wait_until};
+
+#[test]
+fn caught_errors_are_strings_that_name_the_line() {
+    let script = r#"local _, loading = pcall(function() Map.new("missing.map", Map._str) end)
+        core.register_action("catch", { "http-req" }, function(txn)
+          local function wrong() txn.http:req_set_header("x", nil) end
+          local errors = {
+            loading,
+            select(2, pcall(wrong)),
+            select(2, xpcall(wrong, string.lower)),
+            select(2, coroutine.resume(coroutine.create(wrong))),
+            select(2, pcall(function() core.msleep({}) end)),
+          }
+          for index, text in ipairs(errors) do errors[index] = text:match("s.lua:(%d+):") end
+          txn:done({ status = 200, body = table.concat(errors, " ") })
+        end)"#;
+    on_both(|mut site| {
+        start(&mut site, script, "frontend f\n bind <0>\n http-request lua.catch");
+        assert_eq!(get(site.at[0], "/", &[]).text(), "1 3 3 3 9");
+    });
+}
+
+#[test]
+fn loading_scripts_see_the_process_variables_of_their_own_configuration() {
+    let mut site = Site::new();
+    site.write(
+        "s.lua",
+        r#"local seen = core.get_var("proc.second")
+        assert(not seen:find("^broken"))
+        core.register_fetches("seen", function() return seen end)"#,
+    );
+    let config = |word: &str| {
+        format!(
+            "{GLOBAL} set-var proc.first str({word})\n set-var-fmt proc.second %[var(proc.first)]%[uuid]\n lua-load s.lua\n\
+         frontend f\n bind <0>\n http-request return hdr seen %[lua.seen] hdr actual %[var(proc.second)]"
+        )
+    };
+    site.start(&config("old"));
+    let expect = |word: &str| {
+        let reply = get(site.at[0], "/", &[]);
+        assert_eq!(reply.header("seen"), reply.header("actual"));
+        assert!(reply.header("actual").unwrap().starts_with(word));
+    };
+    expect("old");
+    for _ in 0..2 {
+        site.reload(&config("new"));
+        expect("new");
+    }
+    site.configure(&config("broken"));
+    assert!(site.master("reload").contains("Success=0"));
+    expect("new");
+}
+
+#[test]
+fn scripts_receive_acme_events_and_confirm_challenges() {
+    let mut site = Site::new();
+    let Some(pebble) = Pebble::start(&site) else { return };
+    let script = r#"local events = {}
+        core.event_sub({ "ACME_NEWCERT" }, function(kind, event) core.Alert(kind .. " " .. event.crtname) end)
+        core.event_sub({ "ACME_DEPLOY" }, function(_, event)
+          events[#events + 1] = event
+          if #events ~= 2 then return end
+          assert(not pcall(ACME.challenge_ready, event.crtname, "other.test"))
+          local words = { event.provider, event.vars, #event.dns_record, #event.thumbprint }
+          for _, one in ipairs(events) do words[#words + 1] = ACME.challenge_ready(one.crtname, one.domain) end
+          core.Alert(table.concat(words, " "))
+        end)"#;
+    let config = format!("{}{FRONTEND}", pebble.sections("a.test,b.test"));
+    start(
+        &mut site,
+        script,
+        &config.replace("map virt@acme\n", "challenge dns-01\n provider-name mock\n acme-vars k=v\n"),
+    );
+    wait_until("the confirmations", || site.messages().contains("mock k=v 43 43 1 0"));
+    // The name server has no TXT records.
+    wait_until("the validation", || site.messages().contains("retrying in"));
+    let config = config.replace("site.pem", "other.pem");
+    start(&mut site, script, &config);
+    wait_until("the certificate", || site.messages().contains("ACME_NEWCERT other.pem"));
+}

@@ -1,0 +1,16 @@
+//! The built-in modules, one suite each.
+
+pub(crate) mod acme;
+mod bandwidth;
+mod cache;
+mod compression;
+mod diagnostics;
+pub(crate) mod discovery;
+pub(crate) mod fastcgi;
+mod forward_auth;
+mod lua;
+mod mirror;
+mod otel;
+pub(crate) mod quic;
+pub(crate) mod spoe;
+pub(crate) mod udp;

@@ -1,0 +1,92 @@
+//! Tests every feature that uses files or DNS in the packaged setup: `-W`, `chroot`, `user`, and a
+//! working directory that the worker cannot write to. Needs root.
+
+use crate::modules::acme::{FRONTEND, Pebble, served};
+use crate::modules::discovery::http_client::{instances, tracing};
+use crate::support::client::{Connection, Tls, get};
+use crate::support::{message::response, origin::Origin, pki::Ca, site::Site, wait_until};
+use lb_harness::{DnsReply, Syslog};
+use std::os::unix::fs::PermissionsExt;
+
+#[test]
+fn files_and_dns_work_unprivileged_and_across_a_reload() {
+    if !lb_harness::skip::unless_root() {
+        return;
+    }
+    let mut site = Site::new();
+    let Some(pebble) = Pebble::start(&site) else { return };
+    let ca = Ca::new(site.directory(), "ca.crt");
+    let ocsp = ca.ocsp_response(2, &ca, 3600);
+    let services = Origin::start(move |request| match request.target.as_str() {
+        "/ocsp" => {
+            let head = format!(
+                "HTTP/1.1 200 OK\r\nContent-Type: application/ocsp-response\r\nContent-Length: {}\r\n\r\n",
+                ocsp.len()
+            );
+            [head.as_bytes(), &ocsp].concat()
+        }
+        target if target.starts_with("/v1/health") => instances(1),
+        target if target.starts_with("/apis") => response(403, "", ""),
+        _ => response(200, "", "origin"),
+    });
+    let (host, syslog) = (format!("services.test:{}", services.address.port()), Syslog::start().unwrap());
+    pebble.dns.a("services.test", DnsReply::Addresses(vec![services.address.ip()]));
+    ca.issue_with_responder("secure", 2, Some(&format!("http://{host}/ocsp")));
+    let alice = Tls::new(Some(&ca.issue("alice", 3)));
+    for (name, content) in [
+        ("empty/.keep", ""),
+        ("crl.pem", &ca.crl(99)),
+        ("list", "secure.pem [ocsp-update on]\n"),
+        ("keys", &format!("{}\n", "QUJD".repeat(16)).repeat(3)),
+        ("m.map", "a first\n"),
+        ("blocked.acl", "/blocked\n"),
+        ("403.http", "HTTP/1.1 403 Forbidden\r\nContent-Length: 3\r\n\r\nown"),
+        ("page", "page"),
+        ("servers", "one 127.0.0.1:1\n"),
+        ("token", "secret\n"),
+        ("state", "1\n"),
+    ] {
+        site.write(name, content);
+    }
+    let config = format!(
+        "global\n chroot empty\n user nobody\n log {} local0\n server-state-file state\n{}{FRONTEND}\
+         listen web\n bind <2>\n bind <3> ssl crt-list list ca-file ca.crt crl-file crl.pem verify required tls-ticket-keys keys\n{} \
+         log global\n option httplog\n errorfile 403 403.http\n load-server-state-from-file global\n \
+         http-request deny if {{ path -f blocked.acl }}\n \
+         http-request return content-type text/plain file page hdr x %[str(a),map(m.map)] if {{ path /page }}\n \
+         server s {host} resolvers default init-addr none\n\
+         backend file\n discover file servers\nbackend consul\n discover consul http://{host} web\n\
+         backend kubernetes\n discover kubernetes http://{host} ns/web token-file token",
+        syslog.addr(),
+        pebble.sections("a.test"),
+        tracing(&site, &format!("http://{host}/v1/traces")),
+    );
+    std::fs::set_permissions(site.directory(), PermissionsExt::from_mode(0o500)).unwrap();
+    site.start(&config);
+
+    for (value, server) in [("first", "one"), ("second", "two")] {
+        let page = get(site.at[2], "/page", &[]);
+        assert_eq!((page.text().as_str(), page.header("x")), ("page", Some(value)));
+        assert_eq!(get(site.at[2], "/blocked", &[]).text(), "own");
+        wait_until("the resolved server", || get(site.at[2], "/", &[]).text() == "origin");
+        let is_admitted = Connection::open(site.at[3], true, Some(&alice))
+            .and_then(|mut client| client.get("/", &[]))
+            .is_some();
+        assert_eq!(is_admitted, value == "first");
+        wait_until("discovery", || site.servers("file") == [server] && site.servers("consul") == ["n.0"]);
+        wait_until("ACME", || served(site.at[0]).0 == ["a.test"] && site.path("site.pem").exists());
+        site.write("m.map", "a second\n");
+        site.write("servers", "two 127.0.0.1:1\n");
+        site.write("crl.pem", ca.crl(3));
+        site.reload(&config);
+    }
+    wait_until("OCSP", || site.messages().contains("secure.pem 1 \"Update successful\""));
+    wait_until("traces", || !services.requests("/v1/traces").is_empty());
+    wait_until("the log", || syslog.lines().iter().any(|line| line.contains("/blocked")));
+    wait_until("the Kubernetes request", || !services.requests("/apis").is_empty());
+    assert_eq!(services.requests("/apis")[0].header("authorization"), Some("Bearer secret"));
+    site.start(&config);
+    assert_eq!(served(site.at[0]).0, ["a.test"]);
+    assert!(site.path("ca.account.key").exists());
+    pebble.assert_issued(1);
+}

@@ -1,0 +1,174 @@
+//! Browser tests with headless Chromium, driven by chromedriver over W3C WebDriver.
+
+use crate::project::demo::demo::{Demo, TIMEOUT, proxy};
+use base64::Engine as _;
+use lb_harness::{Launch, Proxy, debian, eventually, http_request};
+use serde_json::{Value, json};
+use std::net::{Ipv4Addr, SocketAddr};
+use std::time::Duration;
+use tempfile::TempDir;
+
+/// The JSON key that WebDriver uses for element references.
+const ELEMENT: &str = "element-6066-11e4-a52e-4f735466cecf";
+
+struct Browser {
+    driver: SocketAddr,
+    session: String,
+    _program: Proxy,
+    _profile: TempDir,
+}
+
+impl Browser {
+    /// Starts a browser session, or skips the test if Chromium or chromedriver is missing.
+    fn start() -> Option<Self> {
+        let [chromium, chromedriver] = debian::require_all([debian::CHROMIUM, debian::CHROMEDRIVER])?;
+        // chromedriver listens on 127.0.0.1 only.
+        let driver =
+            SocketAddr::from((Ipv4Addr::LOCALHOST, lb_harness::loopback::free_port().unwrap().port()));
+        let profile = tempfile::tempdir().unwrap();
+        let program =
+            Launch::server(chromedriver).arg(format!("--port={}", driver.port())).listening_on(driver);
+        let program = program.env("HOME", profile.path()).start().unwrap();
+        let ready = || http_request(driver, "GET /status", &[], "").is_ok_and(|answer| answer.status == 200);
+        assert!(eventually(Duration::from_secs(20), ready), "chromedriver is not responding");
+        let mut browser = Self { driver, session: String::new(), _program: program, _profile: profile };
+        let folder = browser._profile.path().join("profile");
+        let flags = json!([
+            "--headless",
+            "--no-sandbox",
+            "--disable-gpu",
+            "--no-first-run",
+            "--disable-background-networking",
+            "--disable-component-update",
+            "--disable-sync",
+            "--disable-dev-shm-usage",
+            "--window-size=900,720",
+            format!("--user-data-dir={}", folder.display()),
+        ]);
+        let options = json!({"binary": chromium, "args": flags});
+        let wanted = json!({"capabilities": {"alwaysMatch": {"goog:chromeOptions": options}}});
+        browser.session = browser.request("POST /session", &wanted)["sessionId"].as_str().unwrap().to_owned();
+        Some(browser)
+    }
+
+    fn request(&self, request: &str, body: &Value) -> Value {
+        let body = if request.starts_with("POST") { body.to_string() } else { String::new() };
+        let answer = http_request(self.driver, request, &["Content-Type: application/json"], &body).unwrap();
+        assert_eq!(answer.status, 200, "{request} {body}: {}", answer.text());
+        let mut answer: Value = serde_json::from_slice(&answer.body).unwrap();
+        answer["value"].take()
+    }
+
+    fn command(&self, method: &str, path: &str, body: &Value) -> Value {
+        self.request(&format!("{method} /session/{}{path}", self.session), body)
+    }
+
+    fn find(&self, selector: &str) -> Vec<String> {
+        let found = self.command("POST", "/elements", &json!({"using": "css selector", "value": selector}));
+        let reference = |element: &Value| element[ELEMENT].as_str().unwrap().to_owned();
+        found.as_array().unwrap().iter().map(reference).collect()
+    }
+
+    fn click(&self, selector: &str) {
+        self.command("POST", &format!("/element/{}/click", self.find(selector)[0]), &json!({}));
+    }
+
+    fn type_into(&self, selector: &str, text: &str) {
+        self.command("POST", &format!("/element/{}/value", self.find(selector)[0]), &json!({"text": text}));
+    }
+
+    /// Returns the text of all elements that match `selector`. One JavaScript call reads them all, so that
+    /// the page cannot change in between.
+    fn texts(&self, selector: &str) -> Vec<String> {
+        let script =
+            "return [...document.querySelectorAll(arguments[0])].map((element) => element.textContent)";
+        let texts = self.command("POST", "/execute/sync", &json!({"script": script, "args": [selector]}));
+        texts.as_array().unwrap().iter().map(|text| text.as_str().unwrap().to_owned()).collect()
+    }
+}
+
+impl Drop for Browser {
+    /// Closes Chromium. chromedriver stops when its process handle is dropped.
+    fn drop(&mut self) {
+        if !self.session.is_empty() {
+            let _ = http_request(self.driver, &format!("DELETE /session/{}", self.session), &[], "");
+        }
+    }
+}
+
+/// Set `LB_SCREENSHOT=docs/notebook.png` to save a screenshot of the page.
+#[test]
+fn notes_can_be_created_listed_and_deleted_in_a_browser() {
+    let Some(browser) = Browser::start() else { return };
+    let Some(demo) = Demo::start(&proxy()) else { return };
+    let site = demo.address("SITE");
+    browser.command("POST", "/url", &json!({"url": format!("http://{site}/")}));
+    let titles = || browser.texts("#notes h2");
+    let notes = [
+        ("Shopping", "bread, cheese, two lemons"),
+        ("<b>Not markup</b>", "what a visitor types is text"),
+        ("Release day", "1. tag\n2. changelog\n3. cake"),
+    ];
+    for (title, body) in notes {
+        let before = titles().len();
+        browser.type_into("#draft [name=title]", title);
+        browser.type_into("#draft [name=body]", body);
+        browser.click("#draft button");
+        assert!(eventually(TIMEOUT, || titles().len() > before), "{:?}", browser.texts("#status"));
+    }
+    assert_eq!(titles(), ["Release day", "<b>Not markup</b>", "Shopping"]);
+    let path = browser.texts("#path li");
+    assert!(
+        path[1].starts_with("lb") && path[2].starts_with("web") && path[3].starts_with("app"),
+        "{path:?}"
+    );
+    if let Some(file) = std::env::var_os("LB_SCREENSHOT") {
+        let picture = browser.command("GET", "/screenshot", &Value::Null);
+        let picture = base64::engine::general_purpose::STANDARD.decode(picture.as_str().unwrap()).unwrap();
+        std::fs::write(file, picture).unwrap();
+    }
+
+    // Notes created by other clients appear without a page reload.
+    let body = json!({"title": "From elsewhere"}).to_string();
+    assert_eq!(
+        http_request(site, "POST /api/notes", &["Content-Type: application/json"], &body).unwrap().status,
+        201
+    );
+    assert!(eventually(TIMEOUT, || titles().first().is_some_and(|title| title == "From elsewhere")));
+
+    browser.type_into("#search", "cheese");
+    assert!(eventually(TIMEOUT, || titles() == ["Shopping"]));
+    browser.click("#notes .delete");
+    assert!(eventually(TIMEOUT, || titles().is_empty()));
+    assert!(!http_request(site, "GET /api/notes", &[], "").unwrap().text().contains("Shopping"));
+    assert_eq!(browser.texts("#status"), [""]);
+}
+
+/// Fills the stats page with large counter values, as after a day of traffic, to test the layout with its
+/// widest columns.
+#[test]
+fn stats_page_fits_a_laptop_and_shows_status_on_a_phone() {
+    let Some(browser) = Browser::start() else { return };
+    let Some(demo) = Demo::start(&proxy()) else { return };
+    browser.command("POST", "/url", &json!({"url": format!("http://{}/stats", demo.address("ADMIN"))}));
+    let ask = |script: &str| browser.command("POST", "/execute/sync", &json!({"script": script, "args": []}));
+    let size = |width: u32| browser.command("POST", "/window/rect", &json!({"width": width, "height": 900}));
+
+    size(1366);
+    assert!(ask("return innerWidth").as_u64().is_some_and(|width| width <= 1366));
+    let script = "const row = document.getElementById('pages/web1').parentNode.cells; \
+        row[13].innerHTML = row[14].innerHTML = '12<i>345</i><i>678</i><i>901</i>'; \
+        row[10].innerHTML = row[11].innerHTML = '23<i>456</i><i>789</i>'; \
+        return [row[13].innerText, [...document.querySelectorAll('.wide')].filter(e => e.scrollWidth > e.clientWidth).length]";
+    assert_eq!(ask(script), json!(["12345678901", 0]), "copied text and number of overflowing tables");
+    let check = ask("return document.getElementById('pages/web1').parentNode.innerText");
+    assert!(check.as_str().is_some_and(|row| row.contains("L7OK/200 in ")), "{check}");
+
+    size(390);
+    let beside = "return getComputedStyle(document.getElementById('pages/web1'), '::after').content";
+    assert!(
+        eventually(TIMEOUT, || ask(beside).as_str().is_some_and(|text| text.contains("UP"))),
+        "{}",
+        ask(beside)
+    );
+}

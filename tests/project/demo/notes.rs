@@ -1,0 +1,120 @@
+//! Clients that create notes and record which writes were acknowledged.
+
+use crate::project::demo::demo::{Demo, TIMEOUT};
+use lb_harness::{eventually, http_request};
+use serde_json::Value;
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex};
+use std::thread::{self, JoinHandle};
+use std::time::Duration;
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+const WRITERS: usize = 4;
+
+/// Outcomes of the writes.
+#[derive(Default, Debug, Clone)]
+pub struct Written {
+    /// Location and title of each acknowledged (201) note.
+    pub acknowledged: Vec<(String, String)>,
+    /// Number of writes that the application rejected with status 503 and the error code `unavailable`.
+    pub refused: usize,
+    /// Unexpected responses and errors.
+    pub unexpected: Vec<String>,
+}
+
+/// Handle to the running writer threads.
+pub struct Writers {
+    written: Arc<Mutex<Written>>,
+    end: DropGuard,
+    threads: Vec<JoinHandle<()>>,
+}
+
+impl Writers {
+    pub fn start(site: SocketAddr) -> Self {
+        let (written, end) = (Arc::<Mutex<Written>>::default(), CancellationToken::new());
+        let threads = (0..WRITERS)
+            .map(|number| {
+                let (written, end) = (Arc::clone(&written), end.clone());
+                thread::spawn(move || {
+                    for count in 0.. {
+                        if end.is_cancelled() {
+                            return;
+                        }
+                        let title = format!("writer {number}, note {count}");
+                        let refused = write(site, &title, &written);
+                        if refused {
+                            thread::sleep(Duration::from_millis(20));
+                        }
+                    }
+                })
+            })
+            .collect();
+        Self { written, end: end.drop_guard(), threads }
+    }
+
+    pub fn acknowledged(&self) -> usize {
+        self.written.lock().unwrap().acknowledged.len()
+    }
+
+    pub fn end(self) -> Written {
+        drop(self.end);
+        for thread in self.threads {
+            thread.join().unwrap();
+        }
+        self.written.lock().unwrap().clone()
+    }
+}
+
+/// Creates one note and returns true if the write failed.
+fn write(site: SocketAddr, title: &str, written: &Mutex<Written>) -> bool {
+    let body = serde_json::json!({ "title": title }).to_string();
+    let answer = http_request(site, "POST /api/notes", &["Content-Type: application/json"], &body);
+    let mut written = written.lock().unwrap();
+    match answer {
+        Ok(answer) if answer.status == 201 => {
+            let place = answer.header("location").unwrap().to_owned();
+            written.acknowledged.push((place, title.to_owned()));
+            false
+        }
+        Ok(answer) if answer.status == 503 && code(&answer.body).as_deref() == Some("unavailable") => {
+            written.refused += 1;
+            true
+        }
+        other => {
+            written.unexpected.push(format!("{other:?}"));
+            true
+        }
+    }
+}
+
+fn code(body: &[u8]) -> Option<String> {
+    let body: Value = serde_json::from_slice(body).ok()?;
+    Some(body["error"]["code"].as_str()?.to_owned())
+}
+
+/// Waits until the application has recovered from a database failover and answers a series of reads.
+pub fn wait_for_recovery(site: SocketAddr) {
+    let works = |_| http_request(site, "GET /api/notes", &[], "").is_ok_and(|answer| answer.status == 200);
+    assert!(eventually(TIMEOUT, || (0..20).all(works)), "the site stays unavailable");
+}
+
+/// Asserts that every acknowledged note can be read back.
+pub fn assert_all_present(site: SocketAddr, notes: &[(String, String)]) {
+    for (place, title) in notes {
+        let answer = http_request(site, &format!("GET {place}"), &[], "").unwrap();
+        assert_eq!(answer.status, 200, "{title} is lost");
+        let note: Value = serde_json::from_slice(&answer.body).unwrap();
+        assert_eq!(note["title"], title.as_str());
+    }
+}
+
+/// Takes a backup, deletes a note, restores the backup and asserts that all notes are present.
+pub fn assert_backup_restores(demo: &Demo, notes: &[(String, String)]) {
+    let (site, file) = (demo.address("SITE"), demo.file("notebook.backup"));
+    demo.control("--backup", &file);
+    let place = &notes[0].0;
+    assert_eq!(http_request(site, &format!("DELETE {place}"), &[], "").unwrap().status, 204);
+    assert_eq!(http_request(site, &format!("GET {place}"), &[], "").unwrap().status, 404);
+    demo.control("--restore", &file);
+    assert_all_present(site, notes);
+}

@@ -1,0 +1,9 @@
+//! The manual, the examples and the layout of the source.
+
+mod compatibility;
+mod demo;
+mod docs;
+mod examples;
+mod layers;
+mod manual;
+mod workspace;

@@ -1,0 +1,4 @@
+//! The rule language and stick tables.
+
+mod language;
+mod stick_tables;

@@ -1,0 +1,19 @@
+//! Health check tests, compared with HAProxy 3.2 if available: a server killed under load, email
+//! alerts, and large numbers of checked servers. The default run uses small sizes; `just health`
+//! uses the full ones.
+
+mod email;
+mod killed;
+mod many;
+mod protocols;
+
+use lb_harness::debian;
+use std::error::Error;
+use std::path::PathBuf;
+
+type TestResult = Result<(), Box<dyn Error>>;
+
+/// Returns the paths of HAProxy, if installed, and lb.
+fn binaries() -> (Option<PathBuf>, PathBuf) {
+    (debian::HAPROXY.require(), PathBuf::from(crate::lb()))
+}

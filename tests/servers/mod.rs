@@ -1,0 +1,9 @@
+//! Reaching servers: health checks, DNS, balancing and connections.
+
+mod dns;
+mod ewma;
+mod health_checks;
+mod settings;
+pub(crate) mod sockets;
+mod third_party;
+mod transport;

@@ -1,0 +1,124 @@
+//! The program behind `./tests/run`: builds the tests with Cargo and runs each in a process of its own.
+//!
+//! This runner exists because `cargo test` runs only one test binary at a time. Most integration tests wait
+//! for timers and sockets, so several can share a CPU core. The runner also lets a test skip itself at run
+//! time, which neither `cargo test` nor cargo-nextest can report.
+
+mod cargo;
+mod execute;
+mod options;
+mod report;
+mod schedule;
+mod test;
+mod throttle;
+
+use options::{Ignored, Options};
+use report::Report;
+use schedule::Schedule;
+use std::error::Error;
+use std::process::ExitCode;
+use std::sync::mpsc;
+use std::thread;
+use std::time::{Duration, Instant};
+use test::Test;
+
+type Result<T> = std::result::Result<T, Box<dyn Error>>;
+
+fn main() -> ExitCode {
+    match run() {
+        Ok(true) => ExitCode::SUCCESS,
+        Ok(false) => ExitCode::FAILURE,
+        Err(error) => {
+            eprintln!("tests/run: {error}");
+            ExitCode::from(2)
+        }
+    }
+}
+
+/// Builds and runs the selected tests. Returns false if one failed.
+fn run() -> Result<bool> {
+    let Some(options) = Options::parse(lexopt::Parser::from_env())? else {
+        println!("{}", options::USAGE);
+        return Ok(true);
+    };
+    let start = Instant::now();
+    let workspace = cargo::Workspace::read()?;
+    let binaries = workspace.build(&options)?;
+    if options.build_only {
+        return Ok(true);
+    }
+    let mut tests: Vec<Test> = Vec::new();
+    for binary in &binaries {
+        tests.extend(Test::list(binary)?);
+    }
+    if !options.only_libraries && options.packages.is_empty() {
+        tests.push(Test::documentation(workspace.doc_tests(&options)));
+        if let Some(prefix) = test::unused_prefix(&tests).filter(|_| options.suites.is_empty()) {
+            return Err(format!(
+                "no test name starts with '{prefix}': update tests/support/runner/src/test.rs"
+            )
+            .into());
+        }
+    }
+    if let Some(suite) = options.suites.iter().find(|suite| tests.iter().all(|test| test.suite() != *suite)) {
+        return Err(format!("there is no suite '{suite}'").into());
+    }
+    tests.retain(|test| options.selects(test));
+    let (tests, left_out): (Vec<Test>, Vec<Test>) =
+        tests.into_iter().partition(|test| options.ignored.runs(test.is_ignored));
+    if tests.is_empty() {
+        return Err("no test matches; campaigns need --ignored".into());
+    }
+    if options.list {
+        tests.iter().for_each(|test| println!("{}", test.name));
+        return Ok(true);
+    }
+
+    println!("running {} tests, up to {} at a time", tests.len(), options.jobs);
+    let mut report = Report::new(&tests, left_out.iter().filter(|test| test.is_ignored).count());
+    let build_time = start.elapsed();
+    run_all(&tests, &options, &mut report)?;
+    print!("{}", report.summary(build_time, start.elapsed() - build_time));
+    Ok(report.is_success())
+}
+
+/// Runs `tests` concurrently and prints each result as it arrives.
+fn run_all(tests: &[Test], options: &Options, report: &mut Report) -> Result<()> {
+    let scratch = execute::scratch_directory()?;
+    execute::catch_interrupts()?;
+    let mut schedule = Schedule::new(tests, options.jobs, lb_harness::priority::is_realtime_permitted());
+    let mut throttle = throttle::Throttle::new(options.jobs);
+    let (sender, results) = mpsc::channel();
+    thread::scope(|scope| {
+        // Detaching a thread that is exiting can crash: see `lb_harness::spawn_detached`.
+        let mut threads: Vec<thread::ScopedJoinHandle<'_, ()>> = Vec::new();
+        loop {
+            while !execute::is_interrupted()
+                && schedule.running() < throttle.poll()
+                && let Some(test) = schedule.start()
+            {
+                // Apply no time limit when `#[ignore]` tests are included, because they can run for a long
+                // time.
+                let limit =
+                    if options.ignored == Ignored::Exclude { execute::TIME_LIMIT } else { Duration::MAX };
+                let (sender, scratch) = (sender.clone(), scratch.path());
+                let run = move || drop(sender.send((test, execute::run(test, scratch, limit))));
+                threads.push(scope.spawn(run));
+            }
+            if schedule.is_idle() {
+                break;
+            }
+            let Ok((test, run)) = results.recv_timeout(throttle::SAMPLE_INTERVAL) else { continue };
+            schedule.finish(test);
+            print!("{}", report.record(test, &run, options.verbose));
+            threads.extract_if(.., |thread| thread.is_finished()).for_each(join);
+        }
+        threads.into_iter().for_each(join);
+    });
+    Ok(())
+}
+
+/// Waits for `thread` and propagates its panic, if any.
+fn join(thread: thread::ScopedJoinHandle<'_, ()>) {
+    thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+}

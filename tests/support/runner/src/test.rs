@@ -1,0 +1,192 @@
+//! Description of one test: its name, the command that runs it, and when it starts relative to other tests.
+
+use crate::Result;
+use crate::cargo::Binary;
+use lb_harness::debian::Tool;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+/// Name prefixes of the longest tests. They start first, in this order, so that no long test is left
+/// running alone at the end.
+const START_FIRST: &[&str] = &[
+    "vip::outages",
+    "project::demo::postgresql",
+    "cluster::",
+    "conformance::wire::",
+    "project::demo::",
+    "vip::",
+    "documentation::",
+];
+
+/// Name prefixes of the tests that compute for many seconds.
+const CPU_BOUND: &[&str] = &[
+    "conformance::conversations::sites::random",
+    "haproxy_cfg_parser::suites::messages::haproxy",
+    "lb_cluster::health::tests::simulation::",
+    "lb_cluster::sim::tests::",
+    "http::message_path::matrix::",
+];
+
+/// Name prefixes of the tests that need a mostly idle machine:
+///
+/// - The count of shared health checks, because a node that is starved of CPU makes the others check more.
+/// - The even spread of health checks, because a stall makes them arrive in a burst.
+/// - An election among in-process nodes, because their threads do not have real-time priority.
+/// - Reload tests, because their traffic must not time out.
+/// - Two tests of the demo, because Chromium starts slowly, and because the demo's health checks time out after
+///   one second and would then mark the only remaining application server down.
+/// - VIP handover tests, because connections are dropped if the leadership transfer misses its deadline.
+/// - `wire` tests, because they replay dozens of recorded exchanges at once with sub-second timeouts.
+const TIMING_SENSITIVE: &[&str] = &[
+    "cluster::health::sharing_cuts",
+    "servers::health_checks::many::checking_300",
+    "lb_cluster::raft::tests::node::three_nodes",
+    "reloads::process::load::",
+    "reloads::no_request_fails",
+    "project::demo::browser::",
+    "project::demo::stopped_tier",
+    "vip::pair::survivor_serves_alone",
+    "vip::takeover::connections_outlive",
+    "vip::takeover::no_new_connection",
+    "conformance::wire::haproxy_matches_the_recording",
+    "conformance::wire::lb_matches_the_recording",
+];
+
+/// Name prefixes of the tests in which lb must renew leases on time. These are timing-sensitive unless its Raft
+/// threads get real-time priority.
+const LEASE_BOUND: &[&str] = &["cluster::", "project::demo::", "vip::"];
+
+/// Name prefixes of the tests that run alone, because they count preemptions, which other tests also cause.
+const EXCLUSIVE: &[&str] = &["lb::process::reload::tests::yielding_work_progresses"];
+
+/// Third-party tests whose expectations depend on timing, one per line. They run alone.
+const RACY: &str = include_str!("../../../conformance/regression/racy.txt");
+
+/// Returns a name prefix of this module that matches none of `tests`, as happens after a test is renamed.
+pub fn unused_prefix(tests: &[Test]) -> Option<&'static str> {
+    let mut prefixes = START_FIRST
+        .iter()
+        .chain(CPU_BOUND)
+        .chain(TIMING_SENSITIVE)
+        .chain(LEASE_BOUND)
+        .chain(EXCLUSIVE)
+        .copied();
+    prefixes.find(|prefix| !tests.iter().any(|test| test.name.starts_with(prefix)))
+}
+
+/// A test's CPU demand, which determines how it is scheduled.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Load {
+    /// The test uses little CPU, because it is short or mostly waits.
+    Light,
+    /// The test keeps a core busy. Few of these run at a time, so that they do not starve tests
+    /// with timeouts.
+    CpuBound,
+    /// The test needs a mostly idle machine. It starts after all light and CPU-bound tests have finished.
+    TimingSensitive,
+    /// The test runs alone, after all others.
+    Exclusive,
+}
+
+/// A command line and its working directory.
+#[derive(Clone, Debug)]
+pub struct Invocation {
+    program: PathBuf,
+    arguments: Vec<String>,
+    directory: PathBuf,
+}
+
+impl Invocation {
+    pub fn new(program: &str, directory: &Path) -> Self {
+        Self { program: program.into(), arguments: Vec::new(), directory: directory.into() }
+    }
+
+    /// Returns a copy with more arguments.
+    pub fn with<'a>(&self, arguments: impl IntoIterator<Item = &'a str>) -> Self {
+        let mut copy = self.clone();
+        copy.arguments.extend(arguments.into_iter().map(String::from));
+        copy
+    }
+
+    /// Returns the command that runs this test, through setsid(1) if that is installed.
+    ///
+    /// setsid gives each test its own session, and Linux divides CPU time equally between sessions (see
+    /// "autogroup" in sched(7)). Otherwise a test with many busy threads could starve other tests.
+    pub fn command(&self) -> Command {
+        let setsid = Tool { program: "setsid", package: "util-linux" }.find();
+        let mut command = Command::new(setsid.as_ref().unwrap_or(&self.program));
+        command.args(setsid.map(|_| &self.program));
+        command.args(&self.arguments).current_dir(&self.directory).stdin(Stdio::null());
+        command
+    }
+}
+
+#[derive(Debug)]
+pub struct Test {
+    /// Full name, such as `vip::outages::outages`. The part before the first `::` names the suite.
+    pub name: String,
+    pub is_ignored: bool,
+    pub invocation: Invocation,
+}
+
+impl Test {
+    /// Lists the tests of a binary that speaks the protocol of Rust's test harness.
+    pub fn list(binary: &Binary) -> Result<Vec<Self>> {
+        let names = |flags: &[&str]| -> Result<Vec<String>> {
+            let list = binary.invocation.with(["--list", "--format", "terse"]);
+            let output = list.command().args(flags).stderr(Stdio::inherit()).output()?;
+            if !output.status.success() {
+                return Err(format!("cannot list the tests of {}", list.program.display()).into());
+            }
+            let text = String::from_utf8(output.stdout)?;
+            Ok(text.lines().filter_map(|line| line.strip_suffix(": test")).map(String::from).collect())
+        };
+        let ignored = names(&["--ignored"])?;
+        let test = |name: String| Self {
+            name: format!("{}{name}", binary.prefix),
+            is_ignored: ignored.contains(&name),
+            invocation: binary.invocation.with(["--exact", &name, "--include-ignored", "--nocapture"]),
+        };
+        Ok(names(&[])?.into_iter().map(test).collect())
+    }
+
+    /// Wraps all documentation tests as one test, because only Cargo can run them.
+    pub fn documentation(invocation: Invocation) -> Self {
+        Self { name: "documentation::examples".into(), is_ignored: false, invocation }
+    }
+
+    /// Wraps a shell script as a test.
+    #[cfg(test)]
+    pub fn shell(name: &str, script: &str) -> Self {
+        let invocation = Invocation::new("sh", Path::new(".")).with(["-c", script]);
+        Self { name: name.into(), is_ignored: false, invocation }
+    }
+
+    pub fn suite(&self) -> &str {
+        self.name.split("::").next().unwrap_or_default()
+    }
+
+    /// Returns the CPU demand. `has_realtime` is whether lb may use real-time scheduling.
+    pub fn load(&self, has_realtime: bool) -> Load {
+        let is_racy = |file: &str| RACY.lines().any(|line| line == file);
+        if EXCLUSIVE.iter().any(|prefix| self.name.starts_with(prefix))
+            || self.name.strip_prefix("regression::").is_some_and(is_racy)
+        {
+            Load::Exclusive
+        } else if TIMING_SENSITIVE.iter().any(|prefix| self.name.starts_with(prefix))
+            || !has_realtime && LEASE_BOUND.iter().any(|prefix| self.name.starts_with(prefix))
+        {
+            Load::TimingSensitive
+        } else if CPU_BOUND.iter().any(|prefix| self.name.starts_with(prefix)) {
+            Load::CpuBound
+        } else {
+            Load::Light
+        }
+    }
+
+    /// Returns the key by which tests are sorted before a run: the longest tests (`START_FIRST`) start
+    /// first.
+    pub fn start_order(&self) -> usize {
+        START_FIRST.iter().position(|prefix| self.name.starts_with(prefix)).unwrap_or(START_FIRST.len())
+    }
+}
