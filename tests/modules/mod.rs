@@ -8,6 +8,7 @@ mod diagnostics;
 pub(crate) mod discovery;
 pub(crate) mod fastcgi;
 mod forward_auth;
+mod grpc_web;
 mod lua;
 mod mirror;
 mod otel;

@@ -67,6 +67,8 @@ pub const OAUTH2_PROXY: Tool = Tool { program: "oauth2-proxy", package: COUNTERP
 pub const SPOA_PYTHON: Tool = Tool { program: "spoa-python", package: COUNTERPARTS };
 /// Python with the QUIC library aioquic.
 pub const AIOQUIC_PYTHON: Tool = Tool { program: "aioquic-python", package: COUNTERPARTS };
+/// Node.js with a gRPC server and a gRPC-Web client.
+pub const GRPC_NODE: Tool = Tool { program: "grpc-node", package: COUNTERPARTS };
 /// curl with HTTP/3.
 pub const CURL_H3: Tool = Tool { program: "curl-h3", package: oracle::SCRIPT };
 

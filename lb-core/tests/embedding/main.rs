@@ -2,6 +2,8 @@
 //! depend on every item used here, so none may be moved or removed.
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test ends at what goes wrong")]
 
+mod pingora;
+
 use haproxy_cfg_parser::model::Config;
 use haproxy_cfg_parser::{Diagnostic, Severity, Source, SystemWorld, parse};
 use lb_core::compile::{BindSpec, Options, Plan, compile, fingerprint, supports};
@@ -50,9 +52,9 @@ fn free_address() -> SocketAddr {
     lb_harness::loopback::free_port().unwrap()
 }
 
-fn start(address: SocketAddr, global: &str, thread_start: fn(usize)) -> Engine {
+fn start(address: SocketAddr, prelude: &str, thread_start: fn(usize)) -> Engine {
     let plan = Arc::new(plan(&format!(
-        "global\n {global}\nfrontend f\n mode http\n timeout client 5s\n bind {address}\n http-request return status 200 content-type text/plain string hello\n"
+        "global\n {prelude}\nfrontend f\n mode http\n timeout client 5s\n bind {address}\n http-request return status 200 content-type text/plain string hello\n"
     )));
     process::set_facts(Facts {
         pid: std::process::id(),
