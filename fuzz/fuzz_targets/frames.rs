@@ -86,7 +86,7 @@ fuzz_target!(|bytes: &[u8]| {
         }
         check_output(&shared);
         if shared.lock().is_idle() {
-            shared.lock().rest();
+            shared.lock().shrink_idle();
         }
     }
     drop(streams);

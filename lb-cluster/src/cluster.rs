@@ -292,7 +292,7 @@ pub(crate) async fn run_node(
     };
     match started {
         Ok(node) => Driver::new(node, driver_config).run(commands_rx).await,
-        Err(error) => events.tell(Severity::Alert, format!("this node cannot join the cluster: {error}.")),
+        Err(error) => events.record(Severity::Alert, format!("this node cannot join the cluster: {error}.")),
     }
 }
 

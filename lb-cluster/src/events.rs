@@ -36,7 +36,7 @@ impl Events {
     }
 
     /// Logs an event and appends it to the history.
-    pub fn tell(&self, severity: Severity, text: String) {
+    pub fn record(&self, severity: Severity, text: String) {
         if self.quiet {
             return tracing::debug!("cluster: {text}");
         }
@@ -68,7 +68,7 @@ mod tests {
     fn history_keeps_most_recent_events() {
         let events = Events::default();
         for number in 0..MAX_EVENTS + 2 {
-            events.tell(Severity::Notice, number.to_string());
+            events.record(Severity::Notice, number.to_string());
         }
         let kept = events.list();
         assert_eq!(kept.len(), MAX_EVENTS);

@@ -512,7 +512,7 @@ fn identity(cluster: &Cluster, name: &str, world: &dyn World) -> Result<(Identit
              reject it."
         ));
     }
-    if !identity.is_of(name) {
+    if !identity.authenticates(name) {
         return Err(format!(
             "cannot use '{crt}': the certificate has no DNS subjectAltName '{name}', so other nodes would \
              reject it."

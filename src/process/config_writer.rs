@@ -58,9 +58,11 @@ impl ConfigWriter {
     pub(super) fn serve(&mut self, host: &mut impl ConfigHost) -> bool {
         let Ok(order) = writer::receive(&self.socket) else { return false };
         let done = match order {
-            Order::Look => self.file.standing().map(Report::Standing),
+            Order::Look => self.file.status().map(Report::Standing),
             Order::Read => self.file.text().map(Report::Text).map_err(|error| error.to_string()),
-            Order::Check(text) => self.file.rehearse().and_then(|()| host.check(text)).map(Report::Done),
+            Order::Check(text) => {
+                self.file.check_replaceable().and_then(|()| host.check(text)).map(Report::Done)
+            }
             Order::Install(number, text) => self.install(number, &text, host).map(Report::Done),
             Order::Restore => self.file.restore().and_then(|()| self.load(host)).map(Report::Done),
         };
@@ -141,7 +143,7 @@ mod tests {
             Order::Restore,
         ];
         let node = std::thread::spawn(move || {
-            asked.map(|order| match ours.ask(&order) {
+            asked.map(|order| match ours.request(&order) {
                 Ok(Report::Done(warnings)) => Ok(warnings),
                 Err(why) => Err(why),
                 other => panic!("{other:?}"),

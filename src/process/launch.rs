@@ -220,7 +220,7 @@ impl Startup {
         let node = self.membership.take().map(Membership::prepare).transpose()?;
         let files = node.as_ref().and_then(|node| node.settings().shares.files());
         if let Some((files, clerk)) = files.zip(clerk) {
-            files.employ(clerk);
+            files.enable(clerk);
         }
         Ok(node)
     }

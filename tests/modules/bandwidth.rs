@@ -3,11 +3,11 @@
 //! The tests check that a transfer is not faster than its limit. They do not check for a minimum speed, which
 //! a busy machine could miss.
 
-use crate::http::filters::{connect, post, round_trip, text};
 use crate::support::client::{Connection, get};
 use crate::support::message::{Message, response};
 use crate::support::origin::Origin;
 use crate::support::site::Site;
+use crate::support::stepwise::{connect, post, round_trip, text};
 use std::io::{Read, Write};
 use std::time::{Duration, Instant};
 

@@ -9,6 +9,7 @@ pub(crate) mod origin;
 pub(crate) mod pki;
 pub(crate) mod program;
 pub(crate) mod site;
+pub(crate) mod stepwise;
 mod sys;
 
 use std::sync::LazyLock;

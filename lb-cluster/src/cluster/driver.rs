@@ -177,7 +177,7 @@ impl Driver {
                 Ok(()) = vips.changed() => self.config.backend.execute(VipCommand::SetVips(&vips.borrow())),
                 () = cert_check.tick(), if self.config.parent.is_none() => {
                     if let Some(text) = self.expiry.check(self.config.identity.days_left()) {
-                        self.config.events.tell(Severity::Warning, text);
+                        self.config.events.record(Severity::Warning, text);
                     }
                 }
                 () = tick.tick() => is_quiet = true,
@@ -261,7 +261,7 @@ impl Driver {
         let own = self.holder.held_term().map(|term| LeaseTerm { node: status.node, term });
         let holder = own.or_else(|| self.node.holder().filter(|holder| holder.node != status.node));
         let until = self.holder.held_until().map(|until| self.origin + until);
-        let (leader_heard, counted) = (self.node.leader_heard(), self.node.counters().read());
+        let (leader_heard, counted) = (self.node.last_leader_contact(), self.node.counters().read());
         self.config.view_tx.send_modify(|view| {
             // Reuse the previously published Raft status if it is unchanged, to avoid cloning its member
             // list.
@@ -281,7 +281,7 @@ impl Driver {
         if backend.claims > claims && is_warning_due(&mut self.reported.conflict) {
             let text =
                 "address conflict: another host claims a VIP that this node holds; announcing it again.";
-            self.config.events.tell(Severity::Warning, text.to_owned());
+            self.config.events.record(Severity::Warning, text.to_owned());
         }
         backend
     }

@@ -126,7 +126,7 @@ impl Applier {
 
     fn report_failures(&mut self) {
         if let Some(text) = self.complaint.take_warning() {
-            self.common.events.tell(Severity::Warning, text);
+            self.common.events.record(Severity::Warning, text);
         }
     }
 
@@ -202,20 +202,20 @@ impl Applier {
 
     fn apply(&self, plan: &Plan, entry: &Entry, is_new: bool) -> ApplyResult {
         let change = &entry.change;
-        if !is_new && change.is_passing(plan) {
+        if !is_new && change.is_transient(plan) {
             return ApplyResult::Done(Ok(()));
         }
         if !is_new && !base_matches(plan, entry) {
             return ApplyResult::Superseded;
         }
-        if is_gone(entry) && !change.is_of_added(plan) {
+        if is_gone(entry) && !change.targets_added_server(plan) {
             return ApplyResult::Done(Ok(()));
         }
         let is_same = |other: &Entry| other.change.server() == change.server();
         if change.server().is_some() && self.delayed.iter().any(is_same) || change.is_delayed(plan) {
             return ApplyResult::Delayed;
         }
-        let is_there = matches!(change, Change::AddServer { .. }) && change.is_of_added(plan);
+        let is_there = matches!(change, Change::AddServer { .. }) && change.targets_added_server(plan);
         if !is_new && is_there {
             return ApplyResult::Done(Ok(()));
         }

@@ -49,7 +49,7 @@ impl DriftDetector {
         if !is_known {
             // Publish the fingerprints of this node's configuration sections through Raft. A failure is
             // ignored, because the next check for configuration drift publishes them again.
-            let _ = node.agree(Decision::Sections(own), now() + COMMIT_TIMEOUT).await;
+            let _ = node.commit(Decision::Sections(own), now() + COMMIT_TIMEOUT).await;
             return;
         }
         self.compare(&own, &status.seats, common);
@@ -70,7 +70,7 @@ impl DriftDetector {
         let before = std::mem::replace(&mut self.reported, found);
         if self.reported.is_empty() {
             let text = "proxy sections match on all nodes again.";
-            return common.events.tell(Severity::Notice, text.to_owned());
+            return common.events.record(Severity::Notice, text.to_owned());
         }
         let new: Vec<_> = self.reported.difference(&before).collect();
         if new.is_empty() {
@@ -84,6 +84,6 @@ impl DriftDetector {
             "proxy sections differ between nodes: {}{more}; see 'show cluster config'.",
             named.join(", ")
         );
-        common.events.tell(Severity::Warning, text);
+        common.events.record(Severity::Warning, text);
     }
 }

@@ -36,7 +36,7 @@ pub(crate) async fn serve(node: Arc<Node>, questions: RequestQueue) {
     let mut work = FuturesUnordered::new();
     let arrive = async {
         loop {
-            if let Ok(place) = node.read_place(now() + READ_INDEX_TIMEOUT).await {
+            if let Ok(place) = node.read_index(now() + READ_INDEX_TIMEOUT).await {
                 return common.set_live_after(place);
             }
             sleep(READ_INDEX_TIMEOUT / 20).await;
@@ -69,10 +69,10 @@ async fn answer(node: &Node, ask: SessionRequest) {
     // Send errors are ignored: the requesting session may have ended.
     match ask {
         SessionRequest::Commit { decision, deadline, answer } => {
-            let _ = answer.send(node.agree(decision, deadline).await);
+            let _ = answer.send(node.commit(decision, deadline).await);
         }
         SessionRequest::ReadIndex { deadline, answer } => {
-            let _ = answer.send(node.read_place(deadline).await);
+            let _ = answer.send(node.read_index(deadline).await);
         }
         SessionRequest::Broadcast { words, deadline, answer } => {
             let (status, limit) = (node.status(), deadline.saturating_duration_since(now()));

@@ -283,14 +283,14 @@ impl Authority for CommandReplicator {
 
     async fn catch_up(&self, deadline: Instant) -> Applied {
         let asked = self.request(|answer| SessionRequest::ReadIndex { deadline, answer }).await;
-        let place = asked.map_err(Undecided::why)??;
+        let place = asked.map_err(Undecided::reason)??;
         self.wait_applied(place, deadline).await
     }
 
     async fn broadcast(&self, words: &[String], deadline: Instant) -> Applied {
         let words = words.to_vec();
         let failed = self.request(|answer| SessionRequest::Broadcast { words, deadline, answer }).await;
-        let reason = match failed.map_err(Undecided::why) {
+        let reason = match failed.map_err(Undecided::reason) {
             Ok(nodes) if nodes.is_empty() => return Ok(()),
             Ok(nodes) => format!("not confirmed by {}", nodes.join(", ")),
             Err(why) => format!("not sent to the other nodes, because {why}"),
@@ -332,7 +332,7 @@ impl Authority for CommandReplicator {
         let applier = Applier::new(Arc::clone(&self.common));
         if let Err(error) = applier.start(Arc::clone(stage), stop_rx) {
             let text = format!("cannot start the thread that applies replicated changes: {error}.");
-            self.common.events.tell(lb_core::process::Severity::Alert, text);
+            self.common.events.record(lb_core::process::Severity::Alert, text);
         }
     }
 

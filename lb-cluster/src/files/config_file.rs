@@ -61,7 +61,7 @@ impl ConfigFile {
     ///
     /// # Errors
     /// Fails if the file or the record of that version is unreadable.
-    pub fn standing(&self) -> Result<Standing, String> {
+    pub fn status(&self) -> Result<Standing, String> {
         let text = self.text().map_err(|error| path_error(&self.path, &error))?;
         Ok(Standing { path: self.path.display().to_string(), digest: Digest::of(&text), mark: self.mark()? })
     }
@@ -80,7 +80,7 @@ impl ConfigFile {
     /// # Errors
     /// Fails if the running configuration cannot be backed up or a temporary file cannot be
     /// written.
-    pub fn rehearse(&self) -> Result<(), String> {
+    pub fn check_replaceable(&self) -> Result<(), String> {
         if self.running.is_none() {
             return Err(format!(
                 "{}: cannot back up the running configuration: not a regular file, or larger than \
@@ -98,7 +98,7 @@ impl ConfigFile {
     /// # Errors
     /// Fails on an I/O error, leaving the file unchanged.
     pub fn install(&self, number: u64, text: &[u8]) -> Result<(), String> {
-        let Some(running) = &self.running else { return self.rehearse() };
+        let Some(running) = &self.running else { return self.check_replaceable() };
         let previous = self.mark()?.map(|mark| Box::new(Mark { previous: None, ..mark }));
         let before = Digest::of(running);
         let mark = Mark { number, digest: Digest::of(text), before, done: false, previous };
@@ -244,19 +244,19 @@ mod tests {
         let home = tempfile::tempdir().unwrap();
         let path = home.path().join("haproxy.cfg");
         let mut shelf = shelf(home.path());
-        shelf.rehearse().unwrap();
-        assert_eq!(shelf.standing().unwrap().version(), (0, false));
+        shelf.check_replaceable().unwrap();
+        assert_eq!(shelf.status().unwrap().version(), (0, false));
         for (number, text) in [(1, "second"), (2, "third")] {
             shelf.install(number, text.as_bytes()).unwrap();
             shelf.settle().unwrap();
             shelf.loaded();
             assert_eq!(fs::read_to_string(&path).unwrap(), text);
-            assert_eq!(shelf.standing().unwrap().version(), (number, false));
+            assert_eq!(shelf.status().unwrap().version(), (number, false));
         }
         assert_eq!(fs::metadata(&path).unwrap().mode() & 0o777, 0o640);
         shelf.restore().unwrap();
         assert_eq!(fs::read_to_string(&path).unwrap(), "second");
-        assert_eq!(shelf.standing().unwrap().version(), (1, false));
+        assert_eq!(shelf.status().unwrap().version(), (1, false));
         let names = |folder: &Path| fs::read_dir(folder).unwrap().count();
         assert_eq!(
             (names(home.path()), names(&home.path().join("data"))),
@@ -274,7 +274,7 @@ mod tests {
         shelf.install(1, b"second").unwrap();
         shelf.restore().unwrap();
         assert_eq!(fs::read_to_string(&path).unwrap(), "first");
-        assert_eq!(shelf.standing().unwrap().mark, None);
+        assert_eq!(shelf.status().unwrap().mark, None);
     }
 
     #[test]
@@ -290,15 +290,15 @@ mod tests {
         // Simulate a crash after the new configuration version was recorded on disk but before the
         // configuration file was replaced.
         fs::write(&real, "first").unwrap();
-        assert_eq!(shelf.standing().unwrap().version(), (0, false));
-        assert_eq!(next(&Default::default(), "lb1", &shelf.standing().unwrap(), None), Step::Idle);
+        assert_eq!(shelf.status().unwrap().version(), (0, false));
+        assert_eq!(next(&Default::default(), "lb1", &shelf.status().unwrap(), None), Step::Idle);
     }
 
     #[test]
     fn dry_run_reports_an_unreplaceable_file() {
         let home = tempfile::tempdir().unwrap();
         let shelf = ConfigFile::new(home.path(), home.path());
-        assert!(shelf.rehearse().unwrap_err().contains("not a regular file"));
+        assert!(shelf.check_replaceable().unwrap_err().contains("not a regular file"));
         assert!(shelf.install(1, b"").is_err());
     }
 }

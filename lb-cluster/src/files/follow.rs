@@ -75,7 +75,7 @@ async fn reconcile(
 ) -> Progress {
     let mut log_once = |severity, text: String| {
         if last_logged.as_ref() != Some(&text) {
-            files.0.events.tell(severity, text.clone());
+            files.0.events.record(severity, text.clone());
             *last_logged = Some(text);
         }
     };
@@ -200,7 +200,7 @@ async fn install(
 /// quorum.
 pub(super) async fn catch_up(node: &Node, replica: &Replica) -> Result<(), String> {
     let deadline = now() + REQUEST_TIMEOUT;
-    let place = node.read_place(deadline).await?;
+    let place = node.read_index(deadline).await?;
     while replica.look(|_, at| at) < place {
         if now() >= deadline {
             return Err("this node lags behind the leader".to_owned());

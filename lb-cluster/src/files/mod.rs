@@ -82,7 +82,7 @@ impl Files {
     }
 
     /// Enables configuration pushes, using `writer` to write the file.
-    pub fn employ(&self, writer: ConfigWriter) {
+    pub fn enable(&self, writer: ConfigWriter) {
         let _ = self.0.clerk.set(Arc::new(writer));
     }
 
@@ -116,7 +116,9 @@ impl Files {
     fn local_register(&self) -> Register {
         let register = self.register();
         match (&self.staging().results.abandoned, &register.trial) {
-            (Some((number, why)), Some(trial)) if trial.version.number == *number => register.taken_back(why),
+            (Some((number, why)), Some(trial)) if trial.version.number == *number => {
+                register.rolled_back(why)
+            }
             _ => register,
         }
     }
@@ -191,7 +193,7 @@ impl Files {
         let (done, response) = oneshot::channel();
         let (detached, gate) = oneshot::channel::<()>();
         let work = move || {
-            let _ = done.send(writer.ask(&order));
+            let _ = done.send(writer.request(&order));
             // Stay alive until the handle is dropped, because `pthread_detach` reads freed memory if the
             // thread exits during the call (glibc bug 19951).
             let _ = gate.blocking_recv();

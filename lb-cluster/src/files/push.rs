@@ -210,7 +210,7 @@ fn list(names: &[String]) -> String {
 async fn commit(node: &Node, files: &Files, register: &Register, trial: &Trial) -> Result<(), String> {
     let decision = register.tried(trial.clone()).decision();
     let deadline = now() + COMMIT_TIMEOUT;
-    match node.agree(decision, deadline).await {
+    match node.commit(decision, deadline).await {
         Ok(_) => {}
         Err(Undecided::Not(why)) => return Err(format!("Not committed: {why}. Nothing was changed.")),
         Err(Undecided::Unknown(why)) => {

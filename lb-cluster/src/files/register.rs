@@ -121,7 +121,7 @@ impl Register {
     }
 
     /// Returns an updated record in which the configuration on trial has been rolled back for reason `why`.
-    pub fn taken_back(&self, why: &str) -> Self {
+    pub fn rolled_back(&self, why: &str) -> Self {
         let end = (0..=MAX_REASON_LENGTH.min(why.len())).rev().find(|end| why.is_char_boundary(*end));
         let why = why.get(..end.unwrap_or(0)).unwrap_or_default().to_owned();
         let undone = self.trial.as_ref().map(|trial| Undone { number: trial.version.number, why });
@@ -160,7 +160,7 @@ pub(super) mod tests {
         let tried = Register::default().tried(trial(version(1, "a")));
         let kept = tried.settled();
         let second = kept.tried(trial(version(kept.next_number(), "b")));
-        let undone = second.taken_back(&"ü".repeat(MAX_REASON_LENGTH));
+        let undone = second.rolled_back(&"ü".repeat(MAX_REASON_LENGTH));
         let mut all = vec![&tried, &kept, &second, &undone];
         for (index, register) in (1..).zip(&all) {
             assert_eq!(state.apply(index, &register.decision()), Outcome::Done);

@@ -118,26 +118,26 @@ mod tests {
         for register in [&tried, &tried.settled()] {
             assert_eq!(next(register, "lb1", &has, None), Step::Idle);
         }
-        assert_eq!(next(&tried.taken_back("why"), "lb1", &has, None), Step::Restore);
-        assert_eq!(next(&tried.taken_back("why"), "lb1", &fresh, None), Step::Idle);
+        assert_eq!(next(&tried.rolled_back("why"), "lb1", &has, None), Step::Restore);
+        assert_eq!(next(&tried.rolled_back("why"), "lb1", &fresh, None), Step::Idle);
     }
 
     #[test]
     fn node_catches_up_after_downtime() {
         let first = Register::default().tried(trial(version(1, "a"))).settled();
         let second = first.tried(trial(version(2, "b")));
-        let third = second.taken_back("why").tried(trial(version(3, "c"))).settled();
+        let third = second.rolled_back("why").tried(trial(version(3, "c"))).settled();
         let before = mark(1, "a", "old");
         let second_mark = Mark { previous: Some(Box::new(before.clone())), ..mark(2, "b", "a") };
         // Three cases follow: a node on a rolled-back version, a node on an outdated version, and a node
         // that crashed in the middle of installing a version.
         let has = |text: &str, mark: &Mark| standing(text, Some(mark.clone()));
-        assert_eq!(next(&second.taken_back("why"), "lb1", &has("b", &second_mark), None), Step::Restore);
+        assert_eq!(next(&second.rolled_back("why"), "lb1", &has("b", &second_mark), None), Step::Restore);
         assert_eq!(next(&third, "lb1", &has("b", &second_mark), None), Step::Install(version(3, "c")));
         assert_eq!(next(&third, "lb1", &has("a", &before), None), Step::Install(version(3, "c")));
         let begun = Mark { done: false, ..second_mark };
         assert_eq!(next(&second, "lb1", &has("a", &begun), None), Step::Install(version(2, "b")));
-        assert_eq!(next(&second.taken_back("why"), "lb1", &has("a", &begun), None), Step::Idle);
+        assert_eq!(next(&second.rolled_back("why"), "lb1", &has("a", &begun), None), Step::Idle);
     }
 
     #[test]

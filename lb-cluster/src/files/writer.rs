@@ -74,7 +74,7 @@ impl ConfigWriter {
     ///
     /// # Errors
     /// Fails if the request failed or another request is in flight.
-    pub fn ask(&self, order: &Order) -> Result<Report, String> {
+    pub fn request(&self, order: &Order) -> Result<Report, String> {
         let stream = match self.0.try_lock() {
             Ok(stream) => stream,
             Err(TryLockError::Poisoned(poisoned)) => poisoned.into_inner(),
@@ -150,12 +150,12 @@ mod tests {
             }
         });
         let text = vec![b'x'; MAX_TEXT];
-        let Report::Done(said) = clerk.ask(&Order::Check(text)).unwrap() else {
+        let Report::Done(said) = clerk.request(&Order::Check(text)).unwrap() else {
             panic!("expected Report::Done")
         };
         assert_eq!(said, MAX_TEXT.to_string());
-        assert_eq!(clerk.ask(&Order::Restore).unwrap_err(), "no");
+        assert_eq!(clerk.request(&Order::Restore).unwrap_err(), "no");
         responder.join().unwrap();
-        assert!(clerk.ask(&Order::Look).unwrap_err().starts_with("the config writer does not respond"));
+        assert!(clerk.request(&Order::Look).unwrap_err().starts_with("the config writer does not respond"));
     }
 }

@@ -126,7 +126,7 @@ async fn sync_peer(mut line: Line, health: Health) {
     loop {
         let sent = now();
         let frame = health.request_for(to);
-        match line.confer(frame.clone(), REQUEST_TIMEOUT).await {
+        match line.exchange_health(frame.clone(), REQUEST_TIMEOUT).await {
             Ok(answer) => health.receive(answer),
             Err(error) => {
                 tracing::debug!("cluster: {error}");

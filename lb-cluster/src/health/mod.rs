@@ -24,7 +24,7 @@ mod assignment;
 mod core;
 mod exchange;
 mod flapping;
-mod policy;
+pub(crate) mod policy;
 mod round_robin;
 mod target;
 mod trust;

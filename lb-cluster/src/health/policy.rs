@@ -6,7 +6,7 @@
 
 mod logging;
 mod probes;
-mod snapshot;
+pub(crate) mod snapshot;
 
 pub use snapshot::{Seen, Shown};
 
@@ -141,7 +141,7 @@ impl Health {
         for (id, wake) in std::mem::take(&mut state.core.wakes) {
             let server = state.servers.get(&id).and_then(Weak::upgrade);
             if let Some(probe) = server.as_ref().and_then(|server| server.check.as_deref()) {
-                probe.ask(wake);
+                probe.signal(wake);
             }
         }
         for incident in std::mem::take(&mut state.core.events) {

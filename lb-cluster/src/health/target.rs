@@ -242,7 +242,7 @@ impl Target {
 
     /// Returns a peer's passing result if the server is up and this node has no result of its own.
     pub fn peer_result(&self) -> Option<&Found> {
-        let sure = |view: &&View| view.is_sure() == Some(true);
+        let sure = |view: &&View| view.confirmed_state() == Some(true);
         let heard = self.peer_results.values().map(|heard| &heard.view).find(sure);
         heard.filter(|_| self.local.is_none() && self.ruling == Ruling::Up).map(|view| &view.found)
     }
@@ -356,7 +356,7 @@ impl Target {
             self.force_resend();
         }
         let first_success = self.peer_results.get(&from).and_then(|peer| peer.up_since).unwrap_or(now);
-        let up_since = (view.is_sure() == Some(true)).then_some(first_success);
+        let up_since = (view.confirmed_state() == Some(true)).then_some(first_success);
         self.peer_results.insert(from, PeerResult { view, round, at: now, up_since });
     }
 
@@ -392,7 +392,7 @@ impl Target {
             Some(up) => {
                 // Peers that agree with the cluster's new decision stop sending check results, so theirs
                 // would go stale. Keep only the results of the peers that disagree.
-                self.peer_results.retain(|_, heard| heard.view.is_sure() == Some(!up));
+                self.peer_results.retain(|_, heard| heard.view.confirmed_state() == Some(!up));
                 let agrees = |own: &LocalResult| own.view.standing.is_up() == up || !up && !own.view.good;
                 match &mut self.local {
                     Some(own) if !group.is_prober() && agrees(own) => self.local = None,

@@ -44,7 +44,7 @@ pub struct View {
 impl View {
     /// Returns whether the server is up, or `None` if the last check disagrees with the server's state
     /// because the `rise` or `fall` threshold has not been reached yet.
-    pub fn is_sure(&self) -> Option<bool> {
+    pub fn confirmed_state(&self) -> Option<bool> {
         match (self.good, self.standing.is_up()) {
             (true, true) => Some(true),
             (false, false) => Some(false),

@@ -76,7 +76,7 @@ impl Sender {
     }
 
     /// Sends a notification without blocking.
-    pub fn tell(&self, notice: Notice) {
+    pub fn notify(&self, notice: Notice) {
         self.send(NodeEvent::Notice(notice));
     }
 
@@ -308,7 +308,7 @@ mod tests {
         let (sender, socket) = pair().unwrap();
         let sender = sender.with(Runner::start(socket, command).unwrap());
         for &(acquired, term) in notices {
-            sender.tell(Notice { acquired, term });
+            sender.notify(Notice { acquired, term });
             wait_until(|| !acquired || sender.event().is_some());
         }
     }
@@ -325,7 +325,7 @@ mod tests {
         let (sender, socket) = pair().unwrap();
         Runner::start(socket, command(home.path(), &script, Duration::from_secs(600))).unwrap();
         for (acquired, expected) in [(true, "acquired\n"), (false, "acquired\nreleased\n")] {
-            sender.tell(Notice { acquired, term: 3 });
+            sender.notify(Notice { acquired, term: 3 });
             wait_until(|| fs::read_to_string(&log).is_ok_and(|text| text == expected));
         }
     }
@@ -370,7 +370,7 @@ mod tests {
         let command = command(home.path(), &script, Duration::from_secs(30));
         let sender = sender.with(Runner::start(socket, command).unwrap());
         for _ in 0..2 {
-            sender.tell(Notice { acquired: true, term: 3 });
+            sender.notify(Notice { acquired: true, term: 3 });
             while sender.event() != Some(RunnerEvent::Due(3)) {
                 thread::sleep(child::MAX_POLL_INTERVAL);
             }

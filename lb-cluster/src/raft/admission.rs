@@ -53,7 +53,7 @@ pub(super) async fn follow_membership(
             roster.replace(seats.iter().map(|seat| seat.member.clone()).collect());
             let differences = listing::differences(&seats, &listed);
             for text in differences.iter().filter(|text| !warned.contains(*text)) {
-                events.tell(Severity::Warning, format!("{text}."));
+                events.record(Severity::Warning, format!("{text}."));
             }
             warned = differences;
             known = seats;
@@ -87,7 +87,7 @@ pub(super) async fn discover_members(
         if has_leader {
             links.clear();
             if status.seats.iter().any(|seat| Some(seat.node) == status.leader) {
-                roster.vouch(Vec::new());
+                roster.set_reported(Vec::new());
             }
             continue;
         }
@@ -123,7 +123,7 @@ pub(super) async fn discover_members(
             }
         }
         if !vouched.is_empty() {
-            roster.vouch(vouched.into_values().take(MAX_VOUCHED_NODES).collect());
+            roster.set_reported(vouched.into_values().take(MAX_VOUCHED_NODES).collect());
         }
     }
 }

@@ -120,7 +120,7 @@ pub(super) async fn bootstrap_cluster(
         // Warn only after several attempts have failed for the same reason. A single failure can be harmless:
         // a peer may have just created the cluster, and this node is about to learn that it is a member.
         if let (Some(why), ATTEMPTS_BEFORE_WARNING) = &last {
-            events.tell(Severity::Warning, format!("{why}."));
+            events.record(Severity::Warning, format!("{why}."));
         }
         sleep(POLL_INTERVAL).await;
     }

@@ -43,7 +43,7 @@ impl Line {
     ///
     /// # Errors
     /// Fails if no response arrives within `limit`.
-    pub async fn confer(&mut self, frame: Frame, limit: Duration) -> Result<Frame, Error> {
+    pub async fn exchange_health(&mut self, frame: Frame, limit: Duration) -> Result<Frame, Error> {
         let answer = self.request(Request::Health(frame), limit).await;
         expect_response(
             answer,

@@ -72,7 +72,7 @@ impl Machine {
 
     /// Returns the number of VIP handovers to a preferred node.
     pub(super) fn yields(&self) -> u32 {
-        self.applied().state.yields()
+        self.applied().state.preemptions()
     }
 
     /// Returns the cluster's server health verdicts, or `None` if their revision still equals `known`.

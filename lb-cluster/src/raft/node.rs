@@ -130,7 +130,7 @@ impl Node {
     }
 
     /// Returns the time of the last `AppendEntries` request from a leader.
-    pub fn leader_heard(&self) -> Option<Instant> {
+    pub fn last_leader_contact(&self) -> Option<Instant> {
         *self.last_leader_contact.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -140,7 +140,7 @@ impl Node {
     }
 
     /// Pauses (`true`) or resumes Raft's own heartbeat timer.
-    pub fn rest(&self, paused: bool) {
+    pub fn pause_heartbeats(&self, paused: bool) {
         // Setting the flag wakes Raft, even if its value stays the same.
         if self.raft.runtime_config().is_tick_enabled() == paused {
             self.raft.runtime_config().tick(!paused);
@@ -223,7 +223,7 @@ impl Node {
     }
 
     /// Returns the number of VIP handovers to a preferred node.
-    pub fn yields(&self) -> u32 {
+    pub fn preemptions(&self) -> u32 {
         self.machine.yields()
     }
 

@@ -112,7 +112,7 @@ impl Prepared {
         let replica = Arc::new(Replica::of(&contents)?);
         let udp = bind_udp(listener.local_addr()?).inspect_err(|error| {
             let text = format!("cannot bind UDP port {listen}: {error}; heartbeats use only TCP.");
-            settings.events.tell(Severity::Warning, text);
+            settings.events.record(Severity::Warning, text);
         });
         let setup = NodeSetup::new(settings, contents)?;
         let (groups, doors) = (Vec::new(), ServiceRegistry::default());
@@ -204,7 +204,7 @@ fn bind(address: SocketAddr, events: &Events) -> io::Result<TcpListener> {
                  'node' line, or add a 'bind' line.",
                 address.ip()
             );
-            events.tell(Severity::Warning, text);
+            events.record(Severity::Warning, text);
         }
         result => result?,
     }

@@ -34,7 +34,7 @@ pub enum Undecided {
 
 impl Undecided {
     /// Returns the reason for the failure.
-    pub fn why(self) -> String {
+    pub fn reason(self) -> String {
         let (Self::Not(why) | Self::Unknown(why)) = self;
         why
     }
@@ -98,7 +98,7 @@ impl Node {
     ///
     /// # Errors
     /// Fails if the decision was not committed or its outcome is unknown.
-    pub async fn agree(&self, decision: Decision, deadline: Instant) -> Result<(u64, Outcome), Undecided> {
+    pub async fn commit(&self, decision: Decision, deadline: Instant) -> Result<(u64, Outcome), Undecided> {
         if !fits_in_entry(&decision) {
             return Err(Undecided::Not("the change is too large".to_owned()));
         }
@@ -150,7 +150,7 @@ impl Node {
     ///
     /// # Errors
     /// Fails if no quorum confirms the leader before `deadline`.
-    pub async fn read_place(&self, deadline: Instant) -> Result<u64, String> {
+    pub async fn read_index(&self, deadline: Instant) -> Result<u64, String> {
         loop {
             let attempt = timeout(deadline.saturating_duration_since(now()), self.read_once(deadline)).await;
             let why = match attempt.unwrap_or_else(|_| Attempt::Retryable("the request timed out".to_owned()))
@@ -205,7 +205,7 @@ impl Node {
         let status = self.status();
         // Use the later of two times: the last quorum acknowledgement and the last message from a leader. A
         // newly elected leader has only the latter, from its predecessor.
-        let heard = status.quorum_acked.max(self.leader_heard());
+        let heard = status.quorum_acked.max(self.last_leader_contact());
         let others = status.seats.iter().filter(|seat| seat.voter).count() > 1;
         let limit = self.election * ISOLATION_TIMEOUTS;
         others && since(heard.unwrap_or(self.started)) > limit

@@ -156,7 +156,7 @@ impl Watcher {
                 format!("{name} is unreachable: {cause}. {margin}.")
             }
         };
-        self.events.tell(if reach == Reach::Full { Severity::Notice } else { Severity::Warning }, text);
+        self.events.record(if reach == Reach::Full { Severity::Notice } else { Severity::Warning }, text);
     }
 
     fn report_election(&self, theirs: Duration) {
@@ -168,7 +168,7 @@ impl Watcher {
                 theirs.as_millis(),
                 own.as_millis()
             );
-            self.events.tell(Severity::Notice, text);
+            self.events.record(Severity::Notice, text);
         }
     }
 }

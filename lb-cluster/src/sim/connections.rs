@@ -41,7 +41,7 @@ impl Connections {
 
     /// Checks the reason for any reset since the last call. A process that has lost its agent must exit anyway.
     pub(super) fn check(&mut self, has_agent: bool) {
-        let before = std::mem::replace(&mut self.term, self.lease.tenure());
+        let before = std::mem::replace(&mut self.term, self.lease.current_term());
         let has_waited = self.released.is_some_and(|released| since(released) >= MAX_PAUSE);
         if before.is_none() || before == self.term || has_waited || !has_agent {
             return;

@@ -86,7 +86,7 @@ async fn write(node: Arc<Node>, thing: usize, number: u32, op: usize) {
         by: Requester { socket: "sim".into(), peer: "sim".into() },
         at: 0,
     };
-    match node.agree(Decision::Change(Box::new(proposal)), now() + REQUEST_TIMEOUT).await {
+    match node.commit(Decision::Change(Box::new(proposal)), now() + REQUEST_TIMEOUT).await {
         Ok((_, Outcome::Done)) => record_response(thing, op, Act::Write(number.into())),
         // The write definitely failed, so no read may return its value. Recording it as starting infinitely
         // late makes the linearizability check enforce that.
@@ -99,7 +99,7 @@ async fn write(node: Arc<Node>, thing: usize, number: u32, op: usize) {
 
 async fn read(node: Arc<Node>, thing: usize, op: usize) {
     let deadline = now() + REQUEST_TIMEOUT;
-    let Ok(place) = node.read_place(deadline).await else { return };
+    let Ok(place) = node.read_index(deadline).await else { return };
     if wait_until_applied(&node, place, deadline).await {
         record_response(thing, op, Act::Read(value(&node, thing).into()));
     }

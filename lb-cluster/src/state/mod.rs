@@ -150,7 +150,7 @@ impl State {
     }
 
     /// Returns the number of VIP handovers to a preferred node.
-    pub fn yields(&self) -> u32 {
+    pub fn preemptions(&self) -> u32 {
         self.yields
     }
 
@@ -165,7 +165,7 @@ impl State {
     }
 
     /// Iterates over the audit history of recent changes, oldest first.
-    pub fn told(&self) -> impl Iterator<Item = &ChangeRecord> {
+    pub fn audit_history(&self) -> impl Iterator<Item = &ChangeRecord> {
         self.told.iter()
     }
 

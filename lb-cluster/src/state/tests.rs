@@ -128,7 +128,7 @@ fn retried_request_is_applied_once() {
     // success without being applied again.
     assert_eq!(state.apply(3, &ask(1, 5)), Outcome::Done);
     let kept: Vec<_> = state.changes().after(0).into_iter().map(|(_, entry)| entry.change).collect();
-    assert_eq!((kept, state.told().count()), (vec![weight("a", 6)], 2));
+    assert_eq!((kept, state.audit_history().count()), (vec![weight("a", 6)], 2));
 }
 
 #[test]
@@ -143,7 +143,7 @@ fn stale_duplicate_request_is_rejected() {
     // Request 2 marked all earlier requests as completed, so a late duplicate of request 1 must be rejected.
     assert!(matches!(state.apply(3, &ask(1, 5)), Outcome::Refused(why) if why.contains("completed")));
     let kept: Vec<_> = state.changes().after(0).into_iter().map(|(_, entry)| entry.change).collect();
-    assert_eq!((kept, state.told().count()), (vec![weight("a", 6)], 2));
+    assert_eq!((kept, state.audit_history().count()), (vec![weight("a", 6)], 2));
 }
 
 #[test]

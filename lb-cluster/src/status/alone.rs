@@ -85,7 +85,7 @@ pub(super) async fn replace_peer(observer: Observer, member: Member) -> Result<S
         request(commands, DriverCommand::Recover).await??;
     }
     let text = format!("an operator is replacing the lost node {} with an empty one.", member.name);
-    observer.events.tell(Severity::Warning, text);
+    observer.events.record(Severity::Warning, text);
     request(&observer.orders, |reply| DriverCommand::Admit(member, reply)).await??;
     Ok(String::new())
 }

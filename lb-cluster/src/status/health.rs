@@ -75,7 +75,7 @@ impl Report {
         let view = observer.view();
         let name =
             |node: NodeId| view.as_ref().map_or_else(|| node.to_string(), |view| view.status.name(node));
-        let Shown { enabled, shared, fit, servers, foreign } = observer.health.shown();
+        let Shown { enabled, shared, fit, servers, foreign } = observer.health.server_states();
         let servers = servers.into_iter().map(|seen| server(seen, shared, &name)).collect::<Vec<_>>();
         let mut report = Self {
             sharing: match (enabled, shared) {
@@ -180,7 +180,7 @@ pub(super) fn panel(report: &Report) -> Option<Panel> {
 
 /// Returns the metrics for shared health checks.
 pub(super) fn metrics(observer: &Observer) -> Vec<Metric> {
-    let (counts, tally) = (&observer.counts.health, observer.health.tally());
+    let (counts, tally) = (&observer.counts.health, observer.health.summary());
     let of = |ruling| tally.rulings.get(&ruling).copied().unwrap_or_default();
     let verdicts: Vec<(Labels, Reading)> = RULINGS
         .iter()

@@ -50,7 +50,7 @@ pub(super) fn recover(observer: &Observer, args: &[String]) -> Result<ResponseFu
         let name = &observer.about.me.name;
         observer
             .events
-            .tell(Severity::Warning, format!("recovered by an operator: {name} is the only member."));
+            .record(Severity::Warning, format!("recovered by an operator: {name} is the only member."));
         Ok(format!(
             "{name} is now the only member of the cluster. To add a node, start it with an empty data-dir and run \
              'cluster add-node' here.\n"

@@ -120,7 +120,7 @@ impl Observer {
             |node: NodeId| view.as_ref().map_or_else(|| node.to_string(), |view| view.status.name(node));
         let mut all = self.events.list();
         self.replica.look(|state, _| {
-            all.extend(state.told().map(|told| {
+            all.extend(state.audit_history().map(|told| {
                 let node = name(told.node);
                 let by = [&*node, &told.by.socket, &told.by.peer].into_iter().filter(|part| !part.is_empty());
                 let text = format!("{} (requested by: {})", told.what, by.collect::<Vec<_>>().join(", "));

@@ -178,7 +178,7 @@ fn add_node_and_remove_node_validate_and_submit_changes() {
 #[test]
 fn events_are_listed_with_timestamps() {
     let (observer, _ordered) = observer(None);
-    observer.events.tell(Severity::Warning, "something happened.".into());
+    observer.events.record(Severity::Warning, "something happened.".into());
     let text = call(&observer, "show cluster events").unwrap();
     let (time, rest) = text.split_once(' ').unwrap();
     assert!(time.ends_with('Z') && time.len() == "2026-01-01T00:00:00.000Z".len(), "{text}");

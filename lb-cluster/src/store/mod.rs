@@ -90,7 +90,7 @@ pub enum Error {
 
 impl Error {
     /// Returns whether the disk is full or the quota is exceeded, which may be temporary.
-    pub fn is_for_want_of_room(&self) -> bool {
+    pub fn is_out_of_space(&self) -> bool {
         let source = match self {
             Self::Io { source, .. } | Self::Database { source: redb::Error::Io(source), .. } => source,
             _ => return false,

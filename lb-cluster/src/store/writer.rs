@@ -62,7 +62,7 @@ impl Writer {
                 store = left;
                 let is_low = store.is_low_on_space();
                 if tight.swap(is_low, Ordering::Relaxed) != is_low {
-                    events.tell(
+                    events.record(
                         if is_low { Severity::Alert } else { Severity::Notice },
                         disk_space_message(is_low),
                     );
@@ -154,15 +154,15 @@ fn persist(mut store: Store, batch: &Batch, events: &Events) -> (Option<Store>, 
         let error = match store.commit(&batch.writes) {
             Ok(()) => {
                 if told {
-                    events.tell(Severity::Notice, "the data-dir has free disk space again.".to_owned());
+                    events.record(Severity::Notice, "the data-dir has free disk space again.".to_owned());
                 }
                 return (Some(store), Ok(()));
             }
-            Err(error) if error.is_for_want_of_room() => error,
+            Err(error) if error.is_out_of_space() => error,
             Err(error) => return (Some(store), Err(error)),
         };
         if !std::mem::replace(&mut told, true) {
-            events.tell(
+            events.record(
                 Severity::Alert,
                 format!("{error} This node is suspended from the cluster until space is available."),
             );
@@ -176,7 +176,7 @@ fn persist(mut store: Store, batch: &Batch, events: &Events) -> (Option<Store>, 
             }
             match Store::reopen(closed.clone()) {
                 Ok(store) => break store,
-                Err(error) if error.is_for_want_of_room() => {}
+                Err(error) if error.is_out_of_space() => {}
                 Err(error) => return (None, Err(error)),
             }
         };

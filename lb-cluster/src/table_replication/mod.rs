@@ -207,7 +207,7 @@ impl TableReplicator {
             known.sync_generation = newest;
         }
         for message in &parcel.messages {
-            if tables.hear(place + 1, parcel.lesson.is_some(), message).is_none() {
+            if tables.apply_message(place + 1, parcel.lesson.is_some(), message).is_none() {
                 tracing::debug!("cluster: received an invalid stick table update");
                 break;
             }

@@ -84,8 +84,8 @@ pub(crate) async fn run(node: Arc<Node>, shares: TableReplicator, view: watch::R
         // a peer's batch promises that the peer has been sent all local updates made before that batch
         // arrived.
         let received = inner.received_batches();
-        let updates: Vec<_> = tables.news().into_iter().map(Arc::new).collect();
-        let sent = tables.heard.made();
+        let updates: Vec<_> = tables.encode_updates().into_iter().map(Arc::new).collect();
+        let sent = tables.heard.last_sequence();
         for (id, sender) in peers.iter() {
             let progress = Progress { sent, received: received.get(&id).copied().unwrap_or_default() };
             sender.outbox.put(&updates, progress);
@@ -134,7 +134,7 @@ async fn sync_peer(mut line: Line, me: NodeId, inner: Arc<Inner>, outbox: Arc<Ou
             && let Some((first, full_sync)) = &mut full_sync
             && let Some(tables) = inner.tables()
         {
-            parcel.messages.extend(tables.teach(full_sync));
+            parcel.messages.extend(tables.encode_full_sync(full_sync));
             parcel.lesson = Some((std::mem::take(first), parcel.messages.is_empty()));
         }
         let ends = parcel.lesson.is_some_and(|(_, last)| last);
@@ -194,6 +194,6 @@ impl Inner {
             }
             false => (Severity::Notice, "limits on shared stick tables apply cluster-wide again."),
         };
-        self.events.tell(severity, text.to_owned());
+        self.events.record(severity, text.to_owned());
     }
 }

@@ -70,7 +70,7 @@ impl GroupPolicy {
 
     /// Returns whether the group's own track scripts pass.
     pub(crate) fn is_well(&mut self) -> bool {
-        self.watch.as_mut().is_none_or(Watch::is_well)
+        self.watch.as_mut().is_none_or(Watch::is_passing)
     }
 }
 

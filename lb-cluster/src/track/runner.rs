@@ -52,7 +52,7 @@ impl Watch {
     }
 
     /// Reads pending reports and returns whether all scripts are passing.
-    pub fn is_well(&mut self) -> bool {
+    pub fn is_passing(&mut self) -> bool {
         let mut packet = [0; ALL_PASSED.len()];
         loop {
             match recv(self.socket.as_raw_fd(), &mut packet, MsgFlags::empty()) {
@@ -63,7 +63,7 @@ impl Watch {
         }
     }
 
-    /// Returns whether, as of the last call of [`Self::is_well`], every script has succeeded at least once.
+    /// Returns whether, as of the last call of [`Self::is_passing`], every script has succeeded at least once.
     pub(crate) fn have_all_passed(&self) -> bool {
         self.have_all_passed
     }
@@ -189,7 +189,7 @@ mod tests {
 
     fn wait_for_state(watch: &mut Watch, well: bool) {
         let begun = Instant::now();
-        while watch.is_well() != well {
+        while watch.is_passing() != well {
             assert!(begun.elapsed() < Duration::from_secs(30));
             thread::sleep(Duration::from_millis(1));
         }
@@ -205,7 +205,7 @@ mod tests {
         });
         let (watch, theirs) = pair().unwrap();
         let mut watch = watch.with(Tracker::start(theirs, scripts.to_vec()).unwrap());
-        assert!(watch.is_well());
+        assert!(watch.is_passing());
         std::fs::write(&first, "").unwrap();
         wait_for_state(&mut watch, false);
         std::fs::write(&second, "").unwrap();

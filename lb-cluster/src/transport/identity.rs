@@ -101,7 +101,7 @@ impl Identity {
     }
 
     /// Returns whether these credentials can authenticate a node called `name`.
-    pub fn is_of(&self, name: &str) -> bool {
+    pub fn authenticates(&self, name: &str) -> bool {
         let carried = |session: Ssl| session.certificate().is_some_and(|own| has_dns_name(own, name));
         !self.uses_certificates || self.session().is_ok_and(carried)
     }

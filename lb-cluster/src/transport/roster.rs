@@ -29,7 +29,7 @@ impl Roster {
 
     /// Sets the nodes that other members report as part of the cluster. They may connect even if this node's
     /// own member list lacks them.
-    pub fn vouch(&self, vouched: Vec<Member>) {
+    pub fn set_reported(&self, vouched: Vec<Member>) {
         self.0.write().unwrap_or_else(PoisonError::into_inner).vouched = vouched;
     }
 
@@ -63,13 +63,13 @@ mod tests {
         let address = |host| IpAddr::from([10, 0, 0, host]);
         let roster = Roster::new(vec![member("a", 1)]);
         assert!(roster.allows_address(address(1)) && !roster.allows_address(address(4)));
-        roster.vouch(vec![member("d", 4)]);
+        roster.set_reported(vec![member("d", 4)]);
         assert!(roster.allows_address(address(4)) && roster.member("d", address(4)).is_some());
         assert_eq!(roster.member("d", address(1)), None);
         // Replacing the member list must not affect node `d`, which was allowed separately through `vouch`.
         roster.replace(vec![member("a", 1), member("b", 2)]);
         assert!(roster.allows_address(address(4)));
-        roster.vouch(Vec::new());
+        roster.set_reported(Vec::new());
         assert!(!roster.allows_address(address(4)) && roster.allows_address(address(2)));
     }
 }

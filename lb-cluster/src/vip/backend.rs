@@ -86,7 +86,7 @@ impl DefaultVipBackend {
 
     fn scripts_pass(&mut self) -> bool {
         let watch = self.scripts.as_ref().map(|watch| watch.lock().unwrap_or_else(PoisonError::into_inner));
-        watch.is_none_or(|mut watch| watch.is_well()) & self.policy.is_well()
+        watch.is_none_or(|mut watch| watch.is_passing()) & self.policy.is_well()
     }
 }
 
@@ -146,7 +146,7 @@ impl VipBackend for DefaultVipBackend {
     }
 
     fn look(&mut self) {
-        self.listen_lease.ask();
+        self.listen_lease.request_probes();
     }
 
     fn may_leave(&mut self, since: Duration) -> bool {
@@ -180,12 +180,12 @@ impl VipBackend for DefaultVipBackend {
         if let Some(agent) = &mut self.agent {
             agent.drain(until);
         }
-        self.listen_lease.part();
+        self.listen_lease.start_draining();
         self.grant(until);
     }
 
     fn part(&mut self) {
-        self.listen_lease.part();
+        self.listen_lease.start_draining();
     }
 
     fn refuse(&mut self, refuses: bool) {

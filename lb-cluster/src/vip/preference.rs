@@ -61,7 +61,7 @@ impl Preference {
     }
 
     /// Forgets how long each peer has been healthy. Call while this node does not hold the VIPs.
-    pub fn rest(&mut self) {
+    pub fn reset(&mut self) {
         self.healthy_since.clear();
     }
 
@@ -125,7 +125,7 @@ mod tests {
 
     /// Returns how many seconds node `a` must be healthy before holder `c` hands over to it.
     fn wait(preference: &mut Preference, from: u64) -> u64 {
-        preference.rest();
+        preference.reset();
         let waited = (0..1000).find(|now| preference.better(s(from + now), "c", peers(true, true)).is_some());
         waited.unwrap_or(u64::MAX)
     }

@@ -70,7 +70,7 @@ impl Context {
     /// returned future completes once they have handled it.
     pub fn end_sessions(&self, servers: &[Arc<Server>]) -> impl Future<Output = ()> + Send + 'static {
         let servers: Vec<_> = servers.iter().map(Identity::of).collect();
-        let asked = self.errands.ask(move || sessions::kill(|row| servers.contains(&row.server)));
+        let asked = self.errands.query_all(move || sessions::kill(|row| servers.contains(&row.server)));
         async move {
             asked.await;
         }

@@ -76,7 +76,7 @@ impl Engine {
         while remaining().is_some() && !self.is_finished() {
             let ((sender, results), step) = (mpsc::channel(), step.clone());
             // The jobs are queued at once. The returned future would need a runtime.
-            drop(self.shared.admin.errands.ask(move || sender.send(step())));
+            drop(self.shared.admin.errands.query_all(move || sender.send(step())));
             let results = std::iter::from_fn(|| results.recv_timeout(remaining()?).ok());
             if results.filter(|is_done| *is_done).count() == self.shared.threads {
                 return;

@@ -80,7 +80,7 @@ impl pingora_core::services::Service for TrafficThread {
         let mut acceptors = Acceptors::default();
         event_loop(self.index, &self.shared, &mut acceptors).await;
         // The runtime runs until all threads have finished, so this thread's stats sockets need closing.
-        acceptors.leave_admin();
+        acceptors.close_stats_sockets();
         // Clear the server connection pools while the runtime, with which their sockets are registered, exists.
         shared::clear();
         pool::clear();
@@ -140,7 +140,7 @@ async fn event_loop(index: usize, shared: &Arc<Shared>, acceptors: &mut Acceptor
                             set_phase(*phases.borrow_and_update());
                             let has_successor = thread::is_superseded() || process::live().handed_over.load(Ordering::Relaxed);
                             if phase() >= Phase::Draining && has_successor {
-                                acceptors.leave_admin();
+                                acceptors.close_stats_sockets();
                             }
                         }
                         Err(_) => return,

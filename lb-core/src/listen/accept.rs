@@ -51,7 +51,7 @@ pub struct Acceptors {
 
 impl Acceptors {
     /// Stops accepting runtime API sessions because another process has taken over the sockets.
-    pub fn leave_admin(&mut self) {
+    pub fn close_stats_sockets(&mut self) {
         self.admin.drain(..).for_each(|(_, task)| task.abort());
     }
 
@@ -340,7 +340,7 @@ fn start_session(listener: &mut Arc<Listener>, io: Io, source: Option<SocketAddr
     let (Some(frontend), Some(plan)) = (frontend, current::plan()) else { return false };
     // Find the address that the client connected to. It is the bound address, except on a
     // wildcard socket, which needs a system call.
-    let reached = listener.bound.or_else(|| source.and_then(|_| io.near()));
+    let reached = listener.bound.or_else(|| source.and_then(|_| io.local_address()));
     if is_probe(listener, source, reached) {
         io.abandon();
         return false;
@@ -351,7 +351,7 @@ fn start_session(listener: &mut Arc<Listener>, io: Io, source: Option<SocketAddr
         io.abandon();
         return false;
     }
-    let tenure = listener.permit_for(reached).map(LeaseTerm::of);
+    let tenure = listener.lease_for(reached).map(LeaseTerm::of);
     if matches!(tenure, Some(None)) {
         // This node lost the VIP's lease while the connection was queued, so reset the connection.
         io.abandon();

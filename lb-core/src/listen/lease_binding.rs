@@ -33,7 +33,7 @@ impl LeaseBinding {
     /// Stops listening on the socket.
     pub(super) fn stop_listening(&mut self, socket: &Socket) {
         match &self.permit {
-            Some(permit) => permit.rest(socket),
+            Some(permit) => permit.pause_socket(socket),
             None => stop_listening(socket),
         }
         (self.listening, self.awaiting_lease) = (None, None);
@@ -54,7 +54,7 @@ impl LeaseBinding {
     /// Starts listening. Returns false if this node has lost the lease on the socket's VIP in the meantime.
     pub(super) fn listen(&mut self, socket: &Socket) -> io::Result<bool> {
         let Some(permit) = &self.permit else { return socket.listen(RESUMED_BACKLOG).map(|()| true) };
-        self.tenure = permit.tenure();
+        self.tenure = permit.current_term();
         self.listening = permit.listen(socket, RESUMED_BACKLOG)?;
         self.awaiting_lease = None;
         Ok(self.listening.is_some())

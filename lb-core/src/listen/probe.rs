@@ -170,7 +170,7 @@ impl ListenerProber {
             return false;
         }
         let permit = self.listener.permit.clone();
-        let tenure = permit.as_ref().map(ListenLease::tenure);
+        let tenure = permit.as_ref().map(ListenLease::current_term);
         if tenure == Some(None) {
             // This node does not hold the VIP's lease, so the socket is not expected to be listening.
             return true;
@@ -178,7 +178,7 @@ impl ListenerProber {
         match self.probe.connect().await {
             Ok(stream) => self.is_accepted(stream).await,
             Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => {
-                permit.as_ref().map(ListenLease::tenure) != tenure
+                permit.as_ref().map(ListenLease::current_term) != tenure
             }
             // A connect timeout means that the accept queue is full, which is not a failure as long as the
             // traffic threads still respond.
@@ -190,7 +190,7 @@ impl ListenerProber {
 
     /// Returns true if every traffic thread responds to a no-op message.
     async fn threads_respond(&self) -> bool {
-        !self.errands.ask(|| ()).await.contains(&None)
+        !self.errands.query_all(|| ()).await.contains(&None)
     }
 
     /// Waits for the accept loop to close the probe connection. Returns false if the traffic

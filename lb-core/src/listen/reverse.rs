@@ -69,7 +69,7 @@ async fn serve(listener: &mut Arc<Listener>, arrival: Arrival) {
 async fn connect_reverse(listener: &Arc<Listener>, frontend: Arc<Frontend>) -> Option<Arrival> {
     let plan = current::plan()?;
     let (io, to) = open(&plan, listener.reverse_http.as_ref()?).await?;
-    let ends = (to, io.near());
+    let ends = (to, io.local_address());
     Some(Arrival::new(plan, Arc::clone(listener), frontend, io, ends, None))
 }
 

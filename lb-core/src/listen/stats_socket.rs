@@ -119,14 +119,14 @@ async fn session(
             (Ok(End::Sockets), Io::Unix(stream)) if exposes => transfer_sockets(stream, &context).await,
             _ => {}
         },
-        () = entry.cut() => {}
+        () = entry.killed() => {}
     }
 }
 
 /// Sends all listening sockets to the process that is taking over. This process keeps accepting
 /// until it is signalled to stop.
 async fn transfer_sockets(stream: &mut UnixStream, context: &admin::Context) {
-    let threads = context.errands.ask(listening).await;
+    let threads = context.errands.query_all(listening).await;
     let sockets: Vec<Socket> = threads.into_iter().flatten().flatten().collect();
     match handover::give(stream, &sockets).await {
         Ok(()) => {

@@ -65,7 +65,7 @@ fn none(_: &Source<'_>) -> Value {
 }
 
 fn compression_limit(source: &Source<'_>) -> Value {
-    let kilobytes = source.plan.compression_rate.load(Relaxed);
+    let kilobytes = source.plan.compression_rate.load(Ordering::Relaxed);
     Value::U32(kilobytes.saturating_mul(1024).try_into().unwrap_or(u32::MAX))
 }
 

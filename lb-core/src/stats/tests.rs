@@ -189,6 +189,8 @@ pub(crate) fn plan() -> Arc<Plan> {
         backend("li", 5, Tcp, "roundrobin", 100, vec![line("z", "127.0.0.1:9", |_| {})]),
     ];
     Arc::new(Plan {
+        tuning: lb_wire::tuning::current(),
+        compression_rate: 0.into(),
         http_client: Arc::default(),
         modules: Default::default(),
         caches: Vec::new(),

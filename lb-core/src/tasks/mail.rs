@@ -45,7 +45,7 @@ fn dialogue(mail: &Mail, date: &str) -> [(&'static str, String); 7] {
 async fn deliver(route: &Mailer, mail: &Mail) -> Result<(), &'static str> {
     let mut deadline = Deadline::default();
     deadline.after(Instant::now(), Some(route.timeout));
-    let way = connect::Route::straight(route.address.clone());
+    let way = connect::Route::direct(route.address.clone());
     let (mut io, _) =
         ConnectParams::plain(way).connect(b"", &mut deadline).await.map_err(|_| "cannot connect")?;
     let date = jiff::Zoned::now().strftime("%a, %d %b %Y %T %z (%Z)").to_string();

@@ -247,8 +247,8 @@ impl Entry {
     }
 
     /// Waits until the session is killed.
-    pub async fn cut(&self) {
-        poll_fn(|_| if self.0.take_cut() { Poll::Ready(()) } else { Poll::Pending }).await;
+    pub async fn killed(&self) {
+        poll_fn(|_| if self.0.take_kill() { Poll::Ready(()) } else { Poll::Pending }).await;
     }
 }
 
@@ -295,11 +295,11 @@ impl KillWatch {
     /// Returns `true` on the first call after the session was killed, and `false` otherwise. The caller
     /// then aborts the operation that it is waiting for.
     #[inline]
-    pub fn take_cut(self) -> bool {
+    pub fn take_kill(self) -> bool {
         self.take_cut_after(|_| ())
     }
 
-    /// Like [`Self::take_cut`], for a session that is about to wait. `is_unbounded` means that no timeout applies.
+    /// Like [`Self::take_kill`], for a session that is about to wait. `is_unbounded` means that no timeout applies.
     #[inline]
     pub(crate) fn take_cut_or_wait(self, is_unbounded: bool) -> bool {
         self.take_cut_after(|record| record.is_unbounded = is_unbounded)
@@ -394,14 +394,14 @@ mod tests {
         let other = Entry::session(None, 2, &waker().await);
         let id = rows().iter().find(|row| row.listener == 1).map(|row| row.id);
         assert_eq!(kill(|row| Some(row.id) == id), 1);
-        entry.cut().await;
-        assert!(entry.mark().is_ending() && !entry.mark().take_cut());
-        assert!(!other.mark().take_cut() && !other.mark().is_ending());
+        entry.killed().await;
+        assert!(entry.mark().is_ending() && !entry.mark().take_kill());
+        assert!(!other.mark().take_kill() && !other.mark().is_ending());
         drop(entry);
         assert_eq!(rows().len(), 1);
         // A new entry reuses the slot but gets a new ID and state.
         let next = Entry::session(None, 3, &waker().await);
         assert!(rows().iter().all(|row| Some(row.id) != id));
-        assert!(!next.mark().is_ending() && !KillWatch::default().take_cut());
+        assert!(!next.mark().is_ending() && !KillWatch::default().take_kill());
     }
 }

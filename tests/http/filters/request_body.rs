@@ -1,11 +1,11 @@
 //! Tests request bodies that lb forwards only in part. The rest of such a body must never be parsed as a new
 //! request, and the server must never see the partial body as complete.
 
-use super::{connect, round_trip};
 use crate::support::TIMEOUT;
 use crate::support::message::{Message, response};
 use crate::support::origin::Origin;
 use crate::support::site::Site;
+use crate::support::stepwise::{connect, round_trip};
 use lb_harness::{End, Received, Script, Server, Step, framing, loopback};
 use std::io::{Read, Write};
 use std::net::TcpListener;
@@ -43,7 +43,7 @@ fn body_is_discarded_when_a_retry_finds_no_server() {
         origin.address
     ));
     let mut client = connect(site.at[0]);
-    assert_eq!(round_trip(&mut client, &super::post("/", SMUGGLED)).unwrap().status, 503);
+    assert_eq!(round_trip(&mut client, &crate::support::stepwise::post("/", SMUGGLED)).unwrap().status, 503);
     assert_eq!(origin.requests("/").len(), 1);
     let next = round_trip(&mut client, b"DELETE / HTTP/1.1\r\nhost: a\r\n\r\n");
     assert_eq!(next.map(|response| response.status), Some(503));

@@ -1,9 +1,9 @@
 //! `filter-sequence`, which HAProxy has had since 3.4.
 
-use super::text;
 use crate::support::client::{Connection, get};
 use crate::support::compare::on_newer;
 use crate::support::message::response;
+use crate::support::stepwise::text;
 use crate::support::{origin::Origin, site::Site};
 
 const GLOBAL: &str = "global\n tune.lua.bool-sample-conversion normal\n lua-load s.lua\n";

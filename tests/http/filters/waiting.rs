@@ -1,10 +1,10 @@
 //! Tests actions that make rule evaluation wait, such as `pause` and `do-resolve`.
 
-use super::connect;
 use crate::support::client::Connection;
 use crate::support::message::response;
 use crate::support::origin::Origin;
 use crate::support::site::Site;
+use crate::support::stepwise::connect;
 use crate::support::wait_until;
 use std::io::Write;
 

@@ -1,7 +1,7 @@
 //! Tests that the cache follows the server when requests, invalidations, failures and reloads overlap.
 
 use super::*;
-use crate::http::filters::{Manual, memory_gauge};
+use crate::support::stepwise::{Manual, memory_gauge};
 
 /// Returns a configuration with `rules` between `cache-use` and `cache-store`.
 fn config(server: &Manual, options: &str, rules: &str) -> String {

@@ -5,7 +5,6 @@ mod access;
 mod consistency;
 
 use crate::cluster::replication::trio::{ALL, Trio, socket_command};
-use crate::http::filters::{connect, round_trip};
 use crate::http::http2::rfc9113::frame::{
     END_HEADERS, END_STREAM, HEADERS, PREFACE, SETTINGS, fields, frame,
 };
@@ -13,6 +12,7 @@ use crate::support::client::{Connection, get};
 use crate::support::message::{Message, response};
 use crate::support::origin::Origin;
 use crate::support::site::Site;
+use crate::support::stepwise::{connect, round_trip};
 use crate::support::wait_until;
 use std::io::{Read, Write};
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};

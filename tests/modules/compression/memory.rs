@@ -1,7 +1,7 @@
 //! Tests the memory of compressed bodies that stay open.
 
-use crate::http::filters::{Forwarded, Manual, memory_gauge, text};
 use crate::support::site::Site;
+use crate::support::stepwise::{Forwarded, Manual, memory_gauge, text};
 use crate::support::wait_until;
 use std::io::BufRead;
 

@@ -3,11 +3,11 @@
 
 mod memory;
 
-use crate::http::filters::{connect, post, round_trip, text};
 use crate::support::client::{Connection, get};
 use crate::support::message::{Message, response};
 use crate::support::origin::Origin;
 use crate::support::site::Site;
+use crate::support::stepwise::{connect, post, round_trip, text};
 use lb_harness::debian::{self, CURL};
 use lb_harness::loopback;
 use std::io::{BufRead, BufReader, Read, Write};

@@ -109,7 +109,7 @@ impl Driver {
 
     fn track_contact(&mut self, status: &Status, inputs: &Inputs) {
         let acked = status.quorum_acked.filter(|_| inputs.leads.is_some());
-        let contact = acked.max(self.node.leader_heard()).max(self.node.eligibility().last_query());
+        let contact = acked.max(self.node.last_leader_contact()).max(self.node.eligibility().last_query());
         let (alone, election) = (&mut self.alone, self.config.election);
         let is_older =
             |contact: Option<Moment>, age: Duration| contact.is_none_or(|at| inputs.now > at + age);
@@ -249,7 +249,7 @@ impl Driver {
         if self.config.flags.has_permit.swap(false, Ordering::Relaxed) {
             let is_expected = matches!(obstacle, Obstacle::Quorum | Obstacle::Revoked);
             let text = format!("'cluster serve-alone' has ended for {}: {obstacle}.", self.config.addresses);
-            self.config.events.tell(if is_expected { Severity::Notice } else { Severity::Warning }, text);
+            self.config.events.record(if is_expected { Severity::Notice } else { Severity::Warning }, text);
         }
     }
 
@@ -268,9 +268,9 @@ impl Driver {
             let text = format!(
                 "{cause}: serving {addresses} alone. Cluster-wide changes are refused until it is back."
             );
-            events.tell(Severity::Warning, text);
+            events.record(Severity::Warning, text);
         } else if was_alone && !is_alone {
-            events.tell(Severity::Notice, format!("no longer serving {addresses} alone."));
+            events.record(Severity::Notice, format!("no longer serving {addresses} alone."));
         }
     }
 }

@@ -50,7 +50,7 @@ impl Driver {
         let status = self.node.status();
         if status.role == Role::Leader && self.reachable_peers(&status).next().is_none() {
             let text = "cannot step down: no other node that can hold the VIPs is reachable.";
-            return self.config.events.tell(Severity::Warning, text.to_owned());
+            return self.config.events.record(Severity::Warning, text.to_owned());
         }
         self.step_down = (status.role == Role::Leader).then(|| (status.term, now()));
     }

@@ -104,7 +104,7 @@ impl Driver {
                  check the disks of the data-dirs.",
                 self.config.addresses
             );
-            self.config.events.tell(Severity::Warning, text);
+            self.config.events.record(Severity::Warning, text);
         }
     }
 
@@ -190,7 +190,7 @@ impl Driver {
         release.listing = None;
         if release.list.is_none() && running > 0 {
             let text = format!("draining {running} connections to {} on this node.", self.config.addresses);
-            self.config.events.tell(Severity::Notice, text);
+            self.config.events.record(Severity::Notice, text);
         }
         let sender = release.list.get_or_insert_with(watch::Sender::default);
         // An empty list while proxy sessions are still running means that the kernel query failed. In that

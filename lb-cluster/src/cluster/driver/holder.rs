@@ -115,7 +115,7 @@ impl Driver {
         let left = self.config.backend.open_connections();
         if left > 0 {
             let text = format!("closed {left} connections to {}: {reason}.", self.config.addresses);
-            self.config.events.tell(Severity::Warning, text);
+            self.config.events.record(Severity::Warning, text);
         }
         self.config.backend.execute(VipCommand::CloseGuard);
     }
@@ -139,7 +139,7 @@ impl Driver {
         self.unrecorded_release = None;
         self.config.counts.acquired.inc();
         let text = format!("this node holds {}, term {}.", self.config.addresses, lease.term);
-        self.config.events.tell(Severity::Notice, text);
+        self.config.events.record(Severity::Notice, text);
         self.notify(true, lease.term);
         self.propose_in_background(Decision::Acquired(lease));
     }
@@ -157,16 +157,16 @@ impl Driver {
         let text = format!("this node released {addresses} held in term {term}: {why}.");
         if cause == Some(Cause::Preferred) {
             let text = format!("a preferred node is healthy and stable: handing over {addresses}.");
-            self.config.events.tell(Severity::Notice, text);
+            self.config.events.record(Severity::Notice, text);
             self.propose_in_background(Decision::Yielded(lease));
         }
-        self.config.events.tell(severity, text);
+        self.config.events.record(severity, text);
         self.notify(false, term);
     }
 
     fn notify(&mut self, acquired: bool, term: u64) {
         if let Some(sender) = &self.config.notify {
-            sender.tell(Notice { acquired, term });
+            sender.notify(Notice { acquired, term });
             self.standing.await_notify(acquired.then_some(term));
         }
     }

@@ -56,9 +56,9 @@ impl Driver {
                     "the tie-breaker does not answer ping, so this node cannot serve {addresses} alone; check the \
                      default route, set 'tie-breaker', or run 'cluster serve-alone on'."
                 );
-                events.tell(Severity::Warning, text);
+                events.record(Severity::Warning, text);
             }
-            (true, false) => events.tell(Severity::Notice, "the tie-breaker answers again.".to_owned()),
+            (true, false) => events.record(Severity::Notice, "the tie-breaker answers again.".to_owned()),
             _ => {}
         }
     }

@@ -118,7 +118,7 @@ impl Driver {
         if has_changed && config.parent.is_none() {
             let text =
                 if in_maintenance { "this node is in maintenance." } else { "this node is in service." };
-            config.events.tell(Severity::Notice, text.to_owned());
+            config.events.record(Severity::Notice, text.to_owned());
         }
         standing.is_stalled = self.node.disk_stalled() > DISK_STALL_LIMIT;
         let is_able =
@@ -276,7 +276,7 @@ impl Driver {
             }
             self.step_down = None;
             let text = "cannot step down: every other node is unhealthy or in maintenance.";
-            self.config.events.tell(Severity::Warning, text.to_owned());
+            self.config.events.record(Severity::Warning, text.to_owned());
         }
         match (rank, self.better_peer(status)) {
             // A node that cannot serve needs no planned handover, because the VIP state machine releases
@@ -293,9 +293,9 @@ impl Driver {
     fn preferred_peer(&mut self, status: &Status) -> Option<NodeId> {
         let now = since(self.origin);
         self.config.preference.delay = self.config.backend.policy().and_then(|policy| policy.preempt_delay);
-        self.config.preference.remember(now, self.node.yields());
+        self.config.preference.remember(now, self.node.preemptions());
         if !self.holds() {
-            self.config.preference.rest();
+            self.config.preference.reset();
             return None;
         }
         let healthy: Vec<NodeId> = self

@@ -116,7 +116,7 @@ impl Driver {
                 if relay.listed > 0 {
                     let text =
                         format!("relaying {} connections to {from}, which is draining them.", relay.listed);
-                    self.config.events.tell(Severity::Notice, text);
+                    self.config.events.record(Severity::Notice, text);
                 }
             }
             HandoverMessage::Stays => {}

@@ -30,7 +30,8 @@ impl Driver {
     /// quorum within the election timeout; any other node must have received a message from the leader
     /// within that time.
     pub(super) fn has_quorum(&self, status: &Status) -> bool {
-        let heard = if status.role == Role::Leader { status.quorum_acked } else { self.node.leader_heard() };
+        let heard =
+            if status.role == Role::Leader { status.quorum_acked } else { self.node.last_leader_contact() };
         heard.is_some_and(|heard| since(heard) < self.config.election)
     }
 
@@ -50,7 +51,7 @@ impl Driver {
             && (reported.leader != Some(leader) || reported.outage.is_some())
         {
             let text = format!("{} is the leader, term {}.", status.name(leader.0), leader.1);
-            config.events.tell(Severity::Notice, text);
+            config.events.record(Severity::Notice, text);
             if reported.leader != Some(leader) {
                 config.counts.leader_changes.inc();
             }
@@ -64,7 +65,7 @@ impl Driver {
         let is_lasting =
             reported.quorum_lost_at.is_some_and(|at| since(at) > config.election * QUORUM_LOSS_TIMEOUTS);
         if is_lasting && reported.outage.replace(outage) != Some(outage) {
-            config.events.tell(Severity::Warning, format!("{outage}."));
+            config.events.record(Severity::Warning, format!("{outage}."));
         }
     }
 }

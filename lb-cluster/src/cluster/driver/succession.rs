@@ -46,15 +46,16 @@ impl Driver {
     pub(super) fn campaign_if_due(&mut self, status: &Status) -> bool {
         let election = self.config.election;
         let window = election.max(DEFAULT_ELECTION) * CAMPAIGN_WINDOW_TIMEOUTS;
-        let (silence, first_turn, stagger) = match (self.node.leader_departed(), self.node.leader_heard()) {
-            (Some(departed), _) => (since(departed), Duration::ZERO, DEPARTURE_STAGGER),
-            (None, Some(heard)) if since(heard) >= election / 2 => (
-                since(heard),
-                election + LEASE_SKEW_MARGIN.min(election / 30),
-                CAMPAIGN_STAGGER.min(election / 2),
-            ),
-            _ => return false,
-        };
+        let (silence, first_turn, stagger) =
+            match (self.node.leader_departed(), self.node.last_leader_contact()) {
+                (Some(departed), _) => (since(departed), Duration::ZERO, DEPARTURE_STAGGER),
+                (None, Some(heard)) if since(heard) >= election / 2 => (
+                    since(heard),
+                    election + LEASE_SKEW_MARGIN.min(election / 30),
+                    CAMPAIGN_STAGGER.min(election / 2),
+                ),
+                _ => return false,
+            };
         if status.role != Role::Follower || silence >= window {
             return false;
         }

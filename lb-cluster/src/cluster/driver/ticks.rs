@@ -35,10 +35,10 @@ impl Driver {
     pub(super) fn drive_raft_timer(&mut self, status: &Status) -> Option<Instant> {
         let now = now();
         self.adopt_timing(status.role);
-        let heard = self.node.leader_heard().filter(|heard| now < *heard + self.config.election / 2);
+        let heard = self.node.last_leader_contact().filter(|heard| now < *heard + self.config.election / 2);
         let heard = heard.filter(|_| status.role == Role::Follower && self.node.leader_departed().is_none());
         let leads = status.role == Role::Leader;
-        self.node.rest(true);
+        self.node.pause_heartbeats(true);
         if leads {
             // Clear the time of the previous leader's last message. Otherwise, when this node steps down,
             // its election timeout would appear to have expired, and it would campaign against its

@@ -69,13 +69,13 @@ pub(in crate::files) async fn supervise_trials(
         }));
         let next = match bench.evaluate(&trial, &told.await, now()) {
             Some(Verdict::Keep) => Some(register.settled()),
-            Some(Verdict::Undo(why)) => Some(register.taken_back(&why)),
+            Some(Verdict::Undo(why)) => Some(register.rolled_back(&why)),
             None => None,
         };
         if let Some(next) = next {
             // Commit the decision to keep or roll back the configuration. If the commit fails, the next
             // iteration retries it.
-            let _ = node.agree(next.decision(), now() + COMMIT_TIMEOUT).await;
+            let _ = node.commit(next.decision(), now() + COMMIT_TIMEOUT).await;
         }
         sleep(TRIAL_POLL_INTERVAL).await;
     }

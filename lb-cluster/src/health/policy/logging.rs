@@ -14,7 +14,7 @@ impl Health {
                 "no quorum: this node checks every server itself and uses its own results.",
             ),
         };
-        self.0.events.tell(severity, text.to_owned());
+        self.0.events.record(severity, text.to_owned());
     }
 
     pub(super) fn log_event(&self, incident: HealthEvent) {
@@ -59,21 +59,21 @@ impl Health {
                     // The backend already logs ordinary up and down transitions.
                     _ => return,
                 };
-                self.0.events.tell(severity, text);
+                self.0.events.record(severity, text);
             }
             HealthEvent::Trusts(false) => {
                 let text = "more than half of the servers that this node checks failed at once: it \
                             distrusts its own checks and leaves them to other nodes.";
-                self.0.events.tell(Severity::Warning, text.to_owned());
+                self.0.events.record(Severity::Warning, text.to_owned());
             }
             HealthEvent::Trusts(true) => {
-                self.0.events.tell(Severity::Notice, "this node trusts its own checks again.".to_owned());
+                self.0.events.record(Severity::Notice, "this node trusts its own checks again.".to_owned());
             }
         }
     }
 
     /// Logs a warning as a cluster event.
     pub(super) fn warn(&self, text: String) {
-        self.0.events.tell(Severity::Warning, text);
+        self.0.events.record(Severity::Warning, text);
     }
 }

@@ -49,7 +49,8 @@ impl Health {
         asked: CheckContext<'_>,
     ) -> Option<(Operational, Report)> {
         let server = asked.server;
-        let (to, found) = inside.core.resolve_state(id, standing(server), server.answered(), self.now())?;
+        let (to, found) =
+            inside.core.resolve_state(id, standing(server), server.since_last_response(), self.now())?;
         let to = match to {
             Standing::Up => Operational::Running,
             Standing::Stopping => Operational::Stopping,
@@ -136,7 +137,7 @@ impl ProbePolicy for Health {
         }
         let mut inside = self.lock();
         let Some(id) = self.register(&mut inside, asked) else { return };
-        if asked.server.unreached().is_some_and(|age| age < asked.probe.pace.inter) {
+        if asked.server.since_last_failure().is_some_and(|age| age < asked.probe.pace.inter) {
             let now = self.now();
             inside.core.on_connect_failure(id, now);
         }

@@ -60,7 +60,7 @@ pub struct Tally {
 
 impl Health {
     /// Returns a snapshot of every server's cluster-wide health state, for status commands.
-    pub fn shown(&self) -> Shown {
+    pub fn server_states(&self) -> Shown {
         let now = self.now();
         let inside = self.lock();
         let core = &inside.core;
@@ -93,7 +93,7 @@ impl Health {
 
     /// Returns a summary for metrics: the number of servers in each cluster-wide health state, whether
     /// those states are in use, and whether this node trusts its own checks.
-    pub fn tally(&self) -> Tally {
+    pub fn summary(&self) -> Tally {
         let inside = self.lock();
         let core = &inside.core;
         let mut rulings = BTreeMap::new();

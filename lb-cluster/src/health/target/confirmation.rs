@@ -142,7 +142,7 @@ impl Target {
     pub(super) fn reconsider(&self, group: &ProbeGroup, now: Duration) -> Option<Ruling> {
         let own = &self.local.as_ref()?.view;
         let heard = || group.others().filter_map(|node| self.recent_result(node, now));
-        let good = heard().filter(|heard| heard.view.is_sure() == Some(true)).count();
+        let good = heard().filter(|heard| heard.view.confirmed_state() == Some(true)).count();
         if self.dissents {
             return Some(Ruling::Disputed);
         }

@@ -159,7 +159,7 @@ impl<K: Kernel> VipAgent<K> {
 
     /// Handles kernel events: removal of the VIP packet filter or of a VIP, link changes and address
     /// conflicts.
-    pub fn hear(&mut self, told: KernelEvents) {
+    pub fn handle_events(&mut self, told: KernelEvents) {
         let held = self.until.is_some();
         if told.guard_lost && (self.kernel.guard_may_be_intact() || self.drains.is_some()) {
             self.reinstall();

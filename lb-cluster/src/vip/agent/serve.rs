@@ -83,7 +83,7 @@ fn serve(orders: &OwnedFd, updates: &VipUpdates, agent: &mut VipAgent<Linux>) ->
     loop {
         report(orders, agent, &mut last)?;
         wait(orders, updates, agent)?;
-        let events = agent.kernel().told();
+        let events = agent.kernel().take_events();
         run_iteration(orders, agent, events)?;
         if let Some((addresses, options)) = updates.take()
             && !agent.kernel().has_settings(&addresses, &options)
@@ -106,7 +106,7 @@ pub(crate) fn run_iteration<K: Kernel>(
     events: KernelEvents,
 ) -> io::Result<()> {
     // Handle kernel events first, since they can invalidate queued commands.
-    agent.hear(events);
+    agent.handle_events(events);
     agent.tick();
     while let Some(command) = receive_command(orders)? {
         match command {

@@ -199,7 +199,7 @@ fn guard_that_opens_after_its_deadline_is_closed_at_once() {
 #[test]
 fn lost_guard_removes_vips_before_rebuilding() {
     let mut agent = holding();
-    agent.hear(KernelEvents { guard_lost: true, ..KernelEvents::default() });
+    agent.handle_events(KernelEvents { guard_lost: true, ..KernelEvents::default() });
     assert_eq!(done(&mut agent), ["close", "remove", "build"]);
     let report = agent.report();
     assert!(!report.guarded && report.able);
@@ -209,7 +209,7 @@ fn lost_guard_removes_vips_before_rebuilding() {
 fn lost_events_replace_the_guard_but_keep_the_vips() {
     let mut agent = holding();
     agent.kernel().lost_events = true;
-    agent.hear(KernelEvents { guard_lost: true, ..KernelEvents::default() });
+    agent.handle_events(KernelEvents { guard_lost: true, ..KernelEvents::default() });
     assert_eq!(done(&mut agent), ["build", "open 200", "add", "frame 0", "frame 1"]);
     assert!(agent.report().guarded);
 }
@@ -218,7 +218,7 @@ fn lost_events_replace_the_guard_but_keep_the_vips() {
 fn failed_guard_build_is_reported_and_retried() {
     let mut agent = holding();
     agent.kernel().broken = true;
-    agent.hear(KernelEvents { guard_lost: true, ..KernelEvents::default() });
+    agent.handle_events(KernelEvents { guard_lost: true, ..KernelEvents::default() });
     assert!(!agent.report().able);
     assert_eq!(agent.due(), Some(ms(2000)));
     done(&mut agent);
@@ -255,11 +255,11 @@ fn deadline_beyond_the_lease_or_in_the_past_is_rejected() {
 #[test]
 fn externally_removed_vip_is_restored() {
     let mut agent = holding();
-    agent.hear(KernelEvents { address_lost: true, ..KernelEvents::default() });
+    agent.handle_events(KernelEvents { address_lost: true, ..KernelEvents::default() });
     assert_eq!(done(&mut agent), ["add"]);
     assert_eq!(agent.report().stirred, 1);
     let mut resting = self::keeper();
-    resting.hear(KernelEvents { address_lost: true, claims: 3, ..KernelEvents::default() });
+    resting.handle_events(KernelEvents { address_lost: true, claims: 3, ..KernelEvents::default() });
     assert_eq!(done(&mut resting), [""; 0]);
     assert_eq!((resting.report().stirred, resting.report().claims), (0, 0));
 }
@@ -268,7 +268,7 @@ fn externally_removed_vip_is_restored() {
 fn conflicts_and_link_changes_are_reported() {
     let mut agent = holding();
     agent.kernel().no_carrier = true;
-    agent.hear(KernelEvents { link: true, claims: 2, ..KernelEvents::default() });
+    agent.handle_events(KernelEvents { link: true, claims: 2, ..KernelEvents::default() });
     let report = agent.report();
     assert_eq!((report.carrier, report.claims, report.stirred), (false, 2, 1));
 }

@@ -142,7 +142,7 @@ impl Linux {
             arming_order: ARMED,
         };
         linux.configure(addresses, VipOptions::default())?;
-        linux.told();
+        linux.take_events();
         Ok(linux)
     }
 

@@ -165,7 +165,7 @@ impl Announcer {
             if Selection::from_ne_bytes(packet) != 0 && !is_failing(self.failed_at.replace(now)) {
                 let text =
                     "cannot add an address to the lb-route device; restart lb if the device was deleted.";
-                self.events.tell(Severity::Warning, text.to_owned());
+                self.events.record(Severity::Warning, text.to_owned());
             }
         }
         !is_failing(self.failed_at) && settings.interfaces.iter().all(|name| links.has_carrier(name))
@@ -175,7 +175,7 @@ impl Announcer {
         let node = (self.node)();
         let scripts = self.scripts.as_ref().map(|watch| watch.lock().unwrap_or_else(PoisonError::into_inner));
         let (scripts_pass, have_passed) =
-            scripts.map_or((true, true), |mut watch| (watch.is_well(), watch.have_all_passed()));
+            scripts.map_or((true, true), |mut watch| (watch.is_passing(), watch.have_all_passed()));
         let is_healthy =
             scripts_pass && can_route && self.anycast_lease().is_none_or(|lease| lease.is_served());
         match () {
@@ -210,8 +210,10 @@ impl Announcer {
         );
         for ((ip, state), (_, before)) in states.iter().zip(before).skip(settings.routed.len()) {
             match (before, state) {
-                (Err(_), Ok(())) => self.events.tell(Severity::Notice, format!("this node announces {ip}.")),
-                (Ok(()), Err(why)) => self.events.tell(Severity::Warning, format!("withdrew {ip}: {why}.")),
+                (Err(_), Ok(())) => {
+                    self.events.record(Severity::Notice, format!("this node announces {ip}."))
+                }
+                (Ok(()), Err(why)) => self.events.record(Severity::Warning, format!("withdrew {ip}: {why}.")),
                 _ => {}
             }
         }

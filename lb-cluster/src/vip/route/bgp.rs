@@ -42,9 +42,9 @@ fn poll(mut sockets: BgpSockets, mut is_required: bool, shared: &Weak<AtomicBool
             match (shared.swap(session.is_none(), Ordering::Relaxed), session) {
                 (false, None) => {
                     let text = "this node has no BGP session, so its routes reach no router; check the routing daemon.";
-                    events.tell(Severity::Warning, text.to_owned());
+                    events.record(Severity::Warning, text.to_owned());
                 }
-                (true, Some(_)) => events.tell(Severity::Notice, "this node has a BGP session.".to_owned()),
+                (true, Some(_)) => events.record(Severity::Notice, "this node has a BGP session.".to_owned()),
                 _ => {}
             }
         }

@@ -41,7 +41,7 @@ impl Hints {
     pub(crate) fn write(&self, response: &mut Response) {
         start_response(response, 103, b"Early Hints");
         self.links.append_to(&mut response.headers);
-        response.weight = response.counted_size();
+        response.set_head_size(response.counted_size());
     }
 }
 

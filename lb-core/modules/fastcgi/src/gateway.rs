@@ -104,7 +104,7 @@ impl Application {
         exchange
             .server
             .as_ref()
-            .filter(|server| is_allowed && !server.is_personal())
+            .filter(|server| is_allowed && !server.restricts_reuse())
             .map(|server| server.moves())
     }
 
@@ -150,5 +150,5 @@ impl Gateway for Application {
 
 /// Describes a health check, whose client is lb itself.
 fn check_environment(io: &Io) -> Environment {
-    Environment { client: io.near(), destination: io.far(), ..Environment::default() }
+    Environment { client: io.local_address(), destination: io.peer_address(), ..Environment::default() }
 }

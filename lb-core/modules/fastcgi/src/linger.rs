@@ -34,7 +34,7 @@ impl Linger {
         let is_shared = backend.http_reuse != HttpReuse::Never
             && backend.options.keep_alive == KeepAlive::KeepAlive
             && exchange.frontend.options.keep_alive != KeepAlive::ServerClose
-            && !(server.is_personal() || server.is_single_use() || exchange.server_marking.is_set());
+            && !(server.restricts_reuse() || server.is_single_use() || exchange.server_marking.is_set());
         Some(Self {
             timeout: exchange
                 .server_timeout(backend)

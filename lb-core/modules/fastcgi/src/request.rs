@@ -133,7 +133,7 @@ impl Transfer {
                 }
             }
         }
-        response.weight = response.counted_size();
+        response.set_head_size(response.counted_size());
     }
 }
 

@@ -1,7 +1,6 @@
 //! The global keywords for Lua.
 
 use haproxy_cfg_parser::model::Global;
-use haproxy_cfg_parser::parse_time;
 use haproxy_cfg_parser::setting::{self, Key};
 use std::time::Duration;
 

@@ -115,7 +115,7 @@ impl Acceptor {
     fn action(&self, candidate: &Candidate, incoming: &Incoming, local: SocketAddr) -> InitialAction {
         // The client repeats a dropped packet, which then finds room or the VIP's next holder.
         if self.settings.rejects_privileged_ports && incoming.remote_address().port() < 1024
-            || self.listener.permit_for(Some(local)).is_some_and(|lease| !lease.takes_more())
+            || self.listener.lease_for(Some(local)).is_some_and(|lease| !lease.is_accepting())
             || !has_room(&self.plan, &self.frontend, &self.listener)
         {
             return InitialAction::Drop;

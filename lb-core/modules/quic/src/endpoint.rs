@@ -226,7 +226,7 @@ impl Task {
             has_changed |= self.phase == Phase::Draining;
         }
         for (lease, seen) in &mut self.leases {
-            let state = (lease.tenure(), lease.parts());
+            let state = (lease.current_term(), lease.is_draining());
             has_changed |= std::mem::replace(seen, state) != state;
         }
         if has_changed {
@@ -302,7 +302,7 @@ impl Task {
     ) {
         let Self { acceptor, endpoint, entries, outbox, ready, .. } = self;
         let local = destination.map_or(acceptor.local, |ip| SocketAddr::new(ip, acceptor.local.port()));
-        let lease = acceptor.listener.permit_for(Some(local));
+        let lease = acceptor.listener.lease_for(Some(local));
         if lease.is_some_and(|lease| !lease.is_granted()) {
             return Event::Dropped.count();
         }

@@ -3,7 +3,7 @@
 use crate::send_buffer::{Pressure, YieldingFactory};
 use haproxy_cfg_parser::model::{Bind, BindOptions, Global, Mode, Proxy, Refusal};
 use haproxy_cfg_parser::setting::{self, Key};
-use haproxy_cfg_parser::{Severity, parse_size, parse_time};
+use haproxy_cfg_parser::{Severity, parse_size};
 use lb_proxy::module::{Setup, State};
 use lb_proxy::plan::Context;
 use quinn_proto::congestion::{BbrConfig, ControllerFactory, CubicConfig, NewRenoConfig};

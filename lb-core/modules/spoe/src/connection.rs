@@ -64,7 +64,7 @@ impl Pool {
     /// Starts the handshake on a new connection.
     pub(crate) fn add(&self, io: Io, server: &Arc<Server>, offer: Terms, hello: &[u8]) -> Arc<Connection> {
         // A connection that carries a client's address, as with `send-proxy`, serves only one frame.
-        let closing = server.is_personal().then_some(Status::NORMAL);
+        let closing = server.restricts_reuse().then_some(Status::NORMAL);
         let state = Mutex::new(State { out: hello.to_vec(), closing, ..State::default() });
         let connection = Arc::new(Connection { server: Arc::clone(server), moves: server.moves(), state });
         let mut pool = self.of_thread();

@@ -107,7 +107,7 @@ impl Relay {
 
     /// Returns whether this node may use `local`, which is false for a VIP that it does not hold.
     fn holds(&self, local: SocketAddr) -> bool {
-        self.listener.permit_for(Some(local)).is_none_or(ListenLease::is_granted)
+        self.listener.lease_for(Some(local)).is_none_or(ListenLease::is_granted)
     }
 
     /// Forwards one batch of the clients' datagrams. Returns whether more may be queued.

@@ -55,7 +55,7 @@ impl Change {
 
     /// Returns true if the change forces a server up or down, and that server has health or agent checks.
     /// Such a change is temporary, because later check results override it.
-    pub fn is_passing(&self, plan: &Plan) -> bool {
+    pub fn is_transient(&self, plan: &Plan) -> bool {
         matches!(self, Self::Health { .. } | Self::Agent { .. })
             && self.server().is_some_and(|(backend, server)| {
                 find(plan, backend, server)

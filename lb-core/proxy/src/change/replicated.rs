@@ -84,7 +84,7 @@ impl Change {
     }
 
     /// Returns true if the change targets an existing server that was created by `add server`.
-    pub fn is_of_added(&self, plan: &Plan) -> bool {
+    pub fn targets_added_server(&self, plan: &Plan) -> bool {
         let found = self.server().and_then(|(backend, server)| find(plan, backend, server).ok());
         found.is_some_and(|server| server.dynamic && !server.discovered)
     }
@@ -168,7 +168,7 @@ impl PatternEdit {
                 // The `prepare map` or `prepare acl` command that allocated this version of the list may
                 // have run only on another node, so allocate the version here too.
                 version.iter().for_each(|version| versions.prepare(*version));
-                for (key, value) in versions.lacking(*version, entries) {
+                for (key, value) in versions.missing(*version, entries) {
                     versions.add(*version, key, value.as_deref(), kind)?;
                 }
                 Ok(())

@@ -55,7 +55,7 @@ impl Change {
             Self::State { .. } => of_server("state", &|server| {
                 (server.admin.load(Relaxed) & (admin::FORCED_MAINT | admin::FORCED_DRAIN)).into()
             }),
-            Self::Health { .. } if !self.is_passing(plan) => {
+            Self::Health { .. } if !self.is_transient(plan) => {
                 of_server("health", &|server| server.up().into())
             }
             Self::ServerMaxconn { .. } => of_server("maxconn", &|server| server.maxconn.load(Relaxed).into()),

@@ -191,7 +191,7 @@ pub fn settings(config: &Config, options: &Options<'_>) -> Settings {
     Settings {
         spread: config.global.spread_checks.unwrap_or(0),
         max_spread: config.global.max_spread_checks,
-        side: (Arc::new(frontend), Arc::new(Listener::nowhere())),
+        side: (Arc::new(frontend), Arc::new(Listener::placeholder())),
     }
 }
 

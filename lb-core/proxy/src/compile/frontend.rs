@@ -89,7 +89,7 @@ pub(super) fn frontend(
         filters: step_logger.into_iter().chain(context.filters.iter().cloned()).collect(),
         status_codes: context.config.global.status_codes,
         inspect_delay: proxy.tcp_inspect_delay,
-        asks_kernel: context.asks_kernel(),
+        asks_kernel: context.uses_tcp_info(),
         reads_http: std::mem::take(&mut context.reads_http),
         switch_selector: Selector::new(switching.iter().map(|rule| rule.condition.as_ref())),
         switching,
@@ -215,10 +215,11 @@ fn logging(proxy: &model::Proxy, context: &mut Context<'_>) -> Logging {
     };
     Logging {
         logger,
-        asks_near: formats().any(|format| uses_alias(format, &["bi", "bp"])) || context.asks_any("bc_src"),
-        asks_far: context.asks_any("bc_dst"),
-        asks_server_kernel: context.asks_any("bc_rtt"),
-        asks_server_tls: context.asks_any("ssl_bc") || context.asks_any("ssl_s_"),
+        asks_near: formats().any(|format| uses_alias(format, &["bi", "bp"]))
+            || context.uses_fetch_prefix("bc_src"),
+        asks_far: context.uses_fetch_prefix("bc_dst"),
+        asks_server_kernel: context.uses_fetch_prefix("bc_rtt"),
+        asks_server_tls: context.uses_fetch_prefix("ssl_bc") || context.uses_fetch_prefix("ssl_s_"),
         early: !http
             && Steps::of(proxy).is_none()
             && !formats()

@@ -147,7 +147,7 @@ pub fn compile(
     let MessageLimits { bufsize, maxrewrite, max_headers } = MessageLimits::of(&config.global.tune);
     let (shows_bodies, shows_answers) = {
         let context = compiler.context(config, None, options.world);
-        let uses = |names: &[&str]| names.iter().any(|name| context.asks_any(name));
+        let uses = |names: &[&str]| names.iter().any(|name| context.uses_fetch_prefix(name));
         let mut algorithms = config.proxies.iter().filter_map(|proxy| proxy.balance.as_ref());
         let hashes_forms = algorithms.any(|balance| balance.algorithm == "url_param");
         (hashes_forms || uses(&["req.body", "req.len", "req_len"]), uses(&["res.body", "res.len"]))

@@ -155,7 +155,7 @@ impl Entrance<'_> {
         let in_backend = InBackend::new(Arc::clone(&backend));
         let named =
             |name: &str| backend.servers.load().iter().find(|one| one.name == name && one.up()).cloned();
-        let direct = previous.and_then(named).or_else(|| backend.ruled_server(&exchange));
+        let direct = previous.and_then(named).or_else(|| backend.server_by_rules(&exchange));
         let direct = backend.sticky_server(direct, &mut exchange);
         // A datagram never waits in a queue.
         let slot = match admit(&backend, &exchange, direct.as_ref(), None) {
@@ -256,7 +256,7 @@ impl DatagramSession {
 
     /// Returns whether an operator has ended the session.
     pub fn is_killed(&self) -> bool {
-        self.entry.mark().take_cut()
+        self.entry.mark().take_kill()
     }
 
     /// Counts forwarded bytes, from and to the client.

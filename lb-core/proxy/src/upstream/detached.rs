@@ -55,7 +55,7 @@ impl Detached {
     /// Selects a server and connects to it, with the backend's queueing, timeouts and retries. The result has no
     /// connection if `reuse` found one. Returns `None` if no server could be reached.
     pub async fn connect(&mut self, reuse: Reuse<'_>) -> Option<Box<Upstream<Option<Io>>>> {
-        let ruled = self.backend.ruled_server(&self.exchange);
+        let ruled = self.backend.server_by_rules(&self.exchange);
         let direct = self.backend.sticky_server(ruled, &mut self.exchange);
         let mut attempts = Attempts::new(self.backend.retries, direct.as_ref());
         let mut waiter = Unwatched { exchange: &mut self.exchange, reuse };

@@ -156,7 +156,7 @@ fn local_header(style: Style, io: &Io, to: &ServerAddress) -> Vec<u8> {
         ServerAddress::Inet(to) => Some(*to),
         _ => None,
     };
-    let ends = || -> Option<(SocketAddr, SocketAddr)> { io.near().zip(to) };
+    let ends = || -> Option<(SocketAddr, SocketAddr)> { io.local_address().zip(to) };
     let mut header = Vec::new();
     let has_addresses = style.version == 1 || lb_wire::tuning::current().pp2_never_sends_local;
     proxy_protocol::write(style, ends().filter(|_| has_addresses), |_| None, &[], &mut header);

@@ -76,14 +76,14 @@ pub(crate) trait ServerConnection {
 impl ServerConnection for Io {
     #[inline]
     fn tie(&self, server: &Arc<Server>) -> Option<KillHandle> {
-        server.tie(self.fd())
+        server.register_connection(self.fd())
     }
 }
 
 impl ServerConnection for Link {
     #[inline]
     fn tie(&self, server: &Arc<Server>) -> Option<KillHandle> {
-        self.with_io(|io| server.tie(io.fd())).flatten()
+        self.with_io(|io| server.register_connection(io.fd())).flatten()
     }
 }
 
@@ -293,7 +293,7 @@ fn upstream<P: ServerConnection>(
     let is_deliberate =
         !server.up() && exchange.backend.as_ref().is_some_and(|backend| backend.uses_down_servers(exchange));
     let tie = if is_deliberate { None } else { io.tie(server) };
-    exchange.severed = tie.as_ref().map(|tie| Arc::clone(tie.severed()));
+    exchange.severed = tie.as_ref().map(|tie| Arc::clone(tie.kill_status()));
     Box::new(Upstream { tie, io, in_use, slot, reused })
 }
 

@@ -177,7 +177,7 @@ pub(crate) fn mark_proven(server: &Server, stream: &Stream, bound: bool) {
     if server.connects_itself() {
         if bound {
             server.arrivals.remove(stream.shared());
-            stream.shared().lock().leave();
+            stream.shared().lock().go_away();
         }
         return;
     }
@@ -192,7 +192,7 @@ pub(crate) fn mark_proven(server: &Server, stream: &Stream, bound: bool) {
                 Sharing::All
             }
             Sharing::All if bound => {
-                pooled.connection.lock().leave();
+                pooled.connection.lock().go_away();
                 Sharing::All
             }
             other => other,
@@ -310,7 +310,7 @@ impl Driver {
             && max_idle.is_none_or(|max_idle| others < max_idle)
             && !self.server.retired.load(Relaxed);
         if !is_wanted {
-            connection.leave();
+            connection.go_away();
         }
         !is_wanted
     }
@@ -329,8 +329,8 @@ impl Driver {
             let mut connection = self.wire.connection.lock();
             // The idle timeout has expired, so queue a GOAWAY frame. If an earlier GOAWAY is still waiting to
             // be sent, give up and close the connection.
-            let was_closing = connection.is_left();
-            connection.leave();
+            let was_closing = connection.is_going_away();
+            connection.go_away();
             return Poll::Ready(!was_closing);
         }
         received
@@ -347,13 +347,13 @@ impl Drop for Driver {
         if is_taken {
             // Another thread has taken over the connection. Wake that thread's task, because the socket's
             // read waker may still point to the task that is ending here.
-            connection.stir();
+            connection.wake_task();
         } else {
             // The first call counts a connection that ended before its task ever waited.
             for is_closed in [false, true] {
                 connection.report(self.server.counters.mine().protocols(), is_closed);
             }
-            connection.lose();
+            connection.mark_lost();
         }
         drop(connection);
         // Ignore an access error: the thread-local pool may already have been destroyed if the thread is

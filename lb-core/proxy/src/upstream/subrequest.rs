@@ -97,7 +97,7 @@ impl Detached {
                 Link::Own(io)
                     if is_reusable && !is_bound && policy != HttpReuse::Never && !server.is_single_use() =>
                 {
-                    let key = server.is_personal().then(|| reuse_key(server, &self.exchange).into());
+                    let key = server.restricts_reuse().then(|| reuse_key(server, &self.exchange).into());
                     pool::release_named(server, in_use, io, reused, clock::now(), key);
                 }
                 Link::Own(_) => {}
@@ -114,7 +114,7 @@ fn take_idle(server: &Arc<Server>, exchange: &Exchange) -> Option<Link> {
     if stream.is_some() || needs_h2 == Some(true) {
         return stream.map(Link::Stream);
     }
-    let io = match server.is_personal() {
+    let io = match server.restricts_reuse() {
         true => pool::take_named(server, Wanted::Any, &reuse_key(server, exchange)),
         false => pool::take(server, Wanted::Any),
     };

@@ -105,7 +105,7 @@ impl H2Check {
                 let _ = poll_flush(wire, cx);
                 if !*has_response {
                     let mut response = Response::default();
-                    match stream.poll_answer(cx, &mut response) {
+                    match stream.poll_response(cx, &mut response) {
                         Poll::Ready(Ok(_)) => {
                             write_response(&response, ConnectionHeader::None, head);
                             *has_response = true;
@@ -159,7 +159,7 @@ fn poll_receive(wire: &mut Option<H2Io>, cx: &mut Context<'_>) -> bool {
     match wire.poll_receive(cx) {
         Poll::Ready(true) => true,
         Poll::Ready(false) => {
-            wire.connection.lock().lose();
+            wire.connection.lock().mark_lost();
             true
         }
         Poll::Pending => false,

@@ -24,7 +24,7 @@ impl ProbePolicy for BackToBackPolicy {
         asked.server.checked(asked.probe, report);
         self.found.lock().unwrap().push((!report.early, asked.probe.last().health.value()));
         if self.checks.fetch_sub(1, Relaxed) > 1 {
-            asked.probe.ask(Wake::Now);
+            asked.probe.signal(Wake::Now);
         } else {
             self.done.notify_one();
         }

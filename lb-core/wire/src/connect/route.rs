@@ -28,7 +28,7 @@ pub struct Route<'a> {
 impl Route<'_> {
     /// Creates a direct route to `to` with default options.
     #[inline]
-    pub fn straight(to: ServerAddress) -> Self {
+    pub fn direct(to: ServerAddress) -> Self {
         Self { to, from: Origin::default(), via: None, user_timeout: None, fast_open: false, socket: None }
     }
 }

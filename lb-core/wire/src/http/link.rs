@@ -203,7 +203,7 @@ impl Link {
     ) -> Poll<Result<Option<Connection>, Unanswered>> {
         let io = match self {
             Self::Own(io) => io,
-            Self::Stream(stream) => return stream.poll_answer(cx, response).map_ok(Some),
+            Self::Stream(stream) => return stream.poll_response(cx, response).map_ok(Some),
         };
         match io.poll_read_first(cx, buffer.space()) {
             Poll::Ready(Ok(0) | Err(_)) => Poll::Ready(Err(Unanswered::Lost)),
@@ -362,16 +362,16 @@ impl Link {
     }
 
     /// Closes the whole HTTP/2 connection of a rejected client, not just this stream.
-    pub fn expel(&self) {
+    pub fn reject_connection(&self) {
         if let Self::Stream(stream) = self {
-            stream.expel();
+            stream.reject_connection();
         }
     }
 
-    /// Makes the connection close without notifying the peer (`silent-drop`); see [`Io::vanish`].
-    pub fn vanish(&self, ttl: u8) {
+    /// Makes the connection close without notifying the peer (`silent-drop`); see [`Io::close_silently`].
+    pub fn close_silently(&self, ttl: u8) {
         match self {
-            Self::Own(io) => io.vanish(ttl),
+            Self::Own(io) => io.close_silently(ttl),
             Self::Stream(stream) => stream.vanish(ttl),
         }
     }

@@ -355,12 +355,26 @@ pub struct Response {
     protocol: Option<Span>,
     /// Framing of the body.
     pub framing: Framing,
-    /// Size of the received head as HAProxy counts it for logs (`%B`): header names, values and the
-    /// start line.
+    #[doc(hidden)]
+    #[deprecated(since = "0.4.0", note = "use `head_size` and `set_head_size`")]
     pub weight: u64,
 }
 
+#[allow(deprecated, reason = "a public field cannot be renamed")]
 impl Response {
+    /// Returns the size of the received head as HAProxy counts it for logs (`%B`): header names, values and the
+    /// start line.
+    #[inline]
+    pub fn head_size(&self) -> u64 {
+        self.weight
+    }
+
+    /// Sets the value of [`Self::head_size`].
+    #[inline]
+    pub fn set_head_size(&mut self, size: u64) {
+        self.weight = size;
+    }
+
     /// Resets the response, keeping its allocations.
     #[inline]
     pub fn clear(&mut self) {

@@ -57,13 +57,13 @@ impl Deadline {
     /// Returns `true` on the first call after the task's session was killed, for example by `shutdown
     /// session`. Does not check the expiry time.
     #[inline]
-    pub fn take_cut(&self) -> bool {
-        self.mark.take_cut()
+    pub fn take_kill(&self) -> bool {
+        self.mark.take_kill()
     }
 
     /// Returns whether the deadline fired because the session was killed.
     #[inline]
-    pub fn was_cut(&self) -> bool {
+    pub fn was_killed(&self) -> bool {
         self.mark.is_ending()
     }
 

@@ -353,14 +353,14 @@ impl Io {
 
     /// Returns the local IP address and port, if there are any.
     #[inline]
-    pub fn near(&self) -> Option<SocketAddr> {
+    pub fn local_address(&self) -> Option<SocketAddr> {
         let fd = self.fd();
         socket2::SockRef::from(&fd).local_addr().ok()?.as_socket()
     }
 
     /// Returns the peer's IP address and port, if there are any.
     #[inline]
-    pub fn far(&self) -> Option<SocketAddr> {
+    pub fn peer_address(&self) -> Option<SocketAddr> {
         let fd = self.fd();
         socket2::SockRef::from(&fd).peer_addr().ok()?.as_socket()
     }
@@ -368,7 +368,7 @@ impl Io {
     /// Makes the next close a TCP reset.
     pub fn reset_on_close(&self) {
         if let Self::Tls(tls) = self {
-            tls.hush();
+            tls.skip_close_notify();
         }
         let fd = self.fd();
         // On failure the close is graceful, which is slower but still correct.
@@ -378,9 +378,9 @@ impl Io {
     /// Makes the next close invisible to the peer (`silent-drop`). With the privilege to set `TCP_REPAIR`,
     /// no packet is sent. Without it, a TCP reset is sent with time-to-live `ttl`, so that it expires
     /// before it reaches the peer.
-    pub fn vanish(&self, ttl: u8) {
+    pub fn close_silently(&self, ttl: u8) {
         if let Self::Tls(tls) = self {
-            tls.hush();
+            tls.skip_close_notify();
         }
         let fd = self.fd();
         if crate::sys::set_tcp_option(&fd, libc::TCP_REPAIR, 1).is_err() {

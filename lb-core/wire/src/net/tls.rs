@@ -240,7 +240,7 @@ impl Tls {
 
     /// Sends `close_notify` and shuts down the write side of the underlying connection.
     pub fn poll_shutdown(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.hush();
+        self.skip_close_notify();
         match Pin::new(&mut self.stream).poll_shutdown(cx) {
             // No buffer space for `close_notify`, so only shut down the transport.
             Poll::Pending => self.stream.get_mut().poll_shutdown(cx),
@@ -260,7 +260,7 @@ impl Tls {
     }
 
     /// Suppresses `close_notify` on close.
-    pub fn hush(&self) {
+    pub fn skip_close_notify(&self) {
         self.silent.store(true, Relaxed);
     }
 }

@@ -96,7 +96,7 @@ pub enum Refusal {
 
 impl Refusal {
     /// Returns HAProxy's log message for this error.
-    pub fn told(self, kind: Kind) -> &'static str {
+    pub fn log_message(self, kind: Kind) -> &'static str {
         self.fault(kind).text
     }
 

@@ -29,7 +29,7 @@ impl Mailboxes {
 
     /// Runs `question` on every thread. Returns the results in thread order, with `None` for a
     /// thread that did not reply in time.
-    pub fn ask<T: Send + 'static>(
+    pub fn query_all<T: Send + 'static>(
         &self,
         question: impl Fn() -> T + Clone + Send + 'static,
     ) -> impl Future<Output = Vec<Option<T>>> + Send + 'static {
@@ -67,7 +67,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn unresponsive_thread_yields_none() {
         let (errands, mut threads) = Mailboxes::new(2);
-        let asked = errands.ask(|| 7);
+        let asked = errands.query_all(|| 7);
         let (answers, ()) = tokio::join!(asked, async {
             if let Some(errand) = threads.first_mut().and_then(|thread| thread.try_recv().ok()) {
                 errand();

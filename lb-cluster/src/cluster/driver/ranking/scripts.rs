@@ -33,7 +33,7 @@ impl Driver {
         if let Some(term) = self.standing.notify_due.take_if(|_| holds)
             && self.standing.notify.is_some_and(|(own, _)| own == term)
         {
-            sender.tell(Notice { acquired: true, term });
+            sender.notify(Notice { acquired: true, term });
         }
     }
 
@@ -48,7 +48,8 @@ impl Driver {
             sender.report_stray_call();
         }
         // In a pair, a query counts as contact, so none is sent to a leader that has fallen silent.
-        let is_responsive = self.node.leader_heard().is_some_and(|at| since(at) < self.config.heartbeat * 2);
+        let is_responsive =
+            self.node.last_leader_contact().is_some_and(|at| since(at) < self.config.heartbeat * 2);
         let Some(lease) = lease else { return };
         let new = || PeerCall { lease, has_succeeded: Arc::default(), next_query: now() };
         let call = self.standing.peer_call.get_or_insert_with(new);

@@ -13,14 +13,14 @@ const MAX_FRAME_SIZE: usize = 128;
 const MAX_FRAMES_PER_POLL: usize = 64;
 
 impl Linux {
-    /// Returns the descriptors that become readable when [`Self::told`] has kernel events to return.
+    /// Returns the descriptors that become readable when [`Self::take_events`] has kernel events to return.
     pub fn sources(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
         let receiver = self.interfaces.iter().flat_map(|interface| &interface.conflict_sockets);
         [self.route_events.as_fd(), self.filter_events.as_fd()].into_iter().chain(receiver.map(AsFd::as_fd))
     }
 
     /// Returns the kernel events since the last call.
-    pub fn told(&mut self) -> KernelEvents {
+    pub fn take_events(&mut self) -> KernelEvents {
         let mut changes = KernelEvents::default();
         self.read_nftables_events(&mut changes);
         self.read_route_events(&mut changes);

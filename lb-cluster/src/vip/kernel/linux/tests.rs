@@ -188,7 +188,7 @@ fn address_conflicts_are_detected_for_ipv4_and_ipv6() {
             sleep(FRAME_WAIT);
             let mut reported = 0;
             let _ = eventually(TIMEOUT, || {
-                reported += linux.told().claims;
+                reported += linux.take_events().claims;
                 reported >= claims
             });
             assert_eq!(reported, claims, "{ip}");
@@ -211,29 +211,29 @@ fn only_external_changes_are_reported() {
         linux.open(Duration::from_millis(20)).unwrap();
         linux.add().unwrap();
         sleep(Duration::from_millis(60));
-        assert_eq!(linux.told(), super::KernelEvents::default());
+        assert_eq!(linux.take_events(), super::KernelEvents::default());
         sh("ip addr del 10.9.8.7/32 dev near");
-        let events = linux.told();
+        let events = linux.take_events();
         assert!(events.address_lost && !events.guard_lost, "{events:?}");
         sh("ip link set far down");
         let mut events = super::KernelEvents::default();
         assert!(eventually(TIMEOUT, || {
-            events = linux.told();
+            events = linux.take_events();
             events.link
         }));
         assert!(!events.link_up && !linux.carrier(), "{events:?}");
         sh("ip link set far up");
-        assert!(eventually(TIMEOUT, || linux.told().link_up) && linux.carrier());
+        assert!(eventually(TIMEOUT, || linux.take_events().link_up) && linux.carrier());
         sh("ip link set near address 02:00:00:00:00:07");
-        assert!(linux.told().link_up, "a new MAC address must be announced");
+        assert!(linux.take_events().link_up, "a new MAC address must be announced");
         for change in ["flush ruleset", "delete element netdev lb_edge addresses4 { 10.9.8.7 }"] {
             linux.build().unwrap();
-            assert!(!linux.told().guard_lost);
+            assert!(!linux.take_events().guard_lost);
             sh(&format!("nft '{change}'"));
-            assert!(linux.told().guard_lost, "{change}");
+            assert!(linux.take_events().guard_lost, "{change}");
         }
         sh("ip link del near");
-        assert!(linux.told().link);
+        assert!(linux.take_events().link);
         assert!(linux.build().is_err() && !linux.carrier());
     });
 }

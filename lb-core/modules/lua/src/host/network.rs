@@ -45,7 +45,7 @@ pub(super) const IMMEDIATE: &[Immediate] = &[
     ("socket_name", |_, _, args| {
         let address = lock(&args.object::<Socket>(0)?.0)
             .as_ref()
-            .and_then(|(io, _)| if args.flag(1) { io.far() } else { io.near() });
+            .and_then(|(io, _)| if args.flag(1) { io.peer_address() } else { io.local_address() });
         Ok(address.map(|address| address.to_string()).into())
     }),
     ("parse_network", |_, _, args| Ok(Network::parse(&args.word(0)?).map(Datum::object).into())),
@@ -149,7 +149,7 @@ async fn connect(environment: Arc<Environment>, args: Args) -> Outcome {
     });
     let mut deadline = Deadline::default();
     deadline.after(Instant::now(), Some(args.time(3)?.unwrap_or(CONNECT_TIMEOUT)));
-    let params = ConnectParams { tls, ..ConnectParams::plain(Route::straight(address)) };
+    let params = ConnectParams { tls, ..ConnectParams::plain(Route::direct(address)) };
     let Ok((io, _)) = params.connect(b"", &mut deadline).await else { return Ok(Datum::Nil) };
     let token = Arc::new(environment.memory.charge(SOCKET_SIZE));
     in_frame(|frame| {

@@ -50,8 +50,8 @@ impl ListenLeases {
     #[doc(hidden)]
     pub async fn terms_changed(&self, seen: &[Option<u64>]) -> Vec<Option<u64>> {
         let seen = seen.iter().copied().chain(std::iter::repeat(None));
-        wait_any(self.all().zip(seen).map(|(one, seen)| one.turned(seen))).await;
-        self.all().map(ListenLease::tenure).collect()
+        wait_any(self.all().zip(seen).map(|(one, seen)| one.wait_for_term_change(seen))).await;
+        self.all().map(ListenLease::current_term).collect()
     }
 }
 

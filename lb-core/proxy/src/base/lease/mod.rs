@@ -128,7 +128,7 @@ impl ListenLease {
     fn start_listening(&self) {
         let mut sockets = self.0.sockets.lock().unwrap_or_else(PoisonError::into_inner);
         let waiting = self.0.waiting.lock().unwrap_or_else(PoisonError::into_inner);
-        if !self.takes_more() {
+        if !self.is_accepting() {
             return;
         }
         for (socket, backlog) in
@@ -183,7 +183,7 @@ impl ListenLease {
     /// Fails if the address is in use or the descriptor cannot be duplicated.
     pub fn listen(&self, socket: &Socket, backlog: i32) -> io::Result<Option<Arc<Socket>>> {
         let mut sockets = self.0.sockets.lock().unwrap_or_else(PoisonError::into_inner);
-        if !self.takes_more() {
+        if !self.is_accepting() {
             return Ok(None);
         }
         // Remove the SYN-dropping socket filter that an earlier VIP handover may have left. The call fails
@@ -198,7 +198,7 @@ impl ListenLease {
 
     /// Starts draining the VIPs before they move to another node. Open connections are asked to close early.
     /// Connections accepted from now on are counted separately from older ones.
-    pub fn part(&self) {
+    pub fn start_draining(&self) {
         self.0.parts.store(true, Ordering::Release);
     }
 
@@ -267,19 +267,19 @@ impl ListenLease {
 
     /// Returns true if the lease is granted and is not refusing new connections.
     #[inline]
-    pub fn takes_more(&self) -> bool {
+    pub fn is_accepting(&self) -> bool {
         self.is_granted() && !self.0.refuses.load(Ordering::Acquire)
     }
 
     /// Returns true if the VIPs are being drained for a handover, so that their connections should close
     /// early.
     #[inline]
-    pub fn parts(&self) -> bool {
+    pub fn is_draining(&self) -> bool {
         self.0.parts.load(Ordering::Acquire)
     }
 
     /// Returns two counts of open client connections to the lease's VIPs. The first excludes those accepted
-    /// during a handover drain ([`Self::part`]). The second is the total.
+    /// during a handover drain ([`Self::start_draining`]). The second is the total.
     pub fn running(&self) -> (usize, usize) {
         let [before, since] = [0, 1].map(|age| self.count(age).load(Ordering::Acquire));
         (before, before + since)
@@ -304,7 +304,7 @@ impl ListenLease {
 
     /// Asks this lease's listeners to test themselves now with a local connection. Otherwise they do so only
     /// rarely while this node does not hold the lease.
-    pub fn ask(&self) {
+    pub fn request_probes(&self) {
         self.0.probe_requested.notify_waiters();
     }
 
@@ -313,7 +313,7 @@ impl ListenLease {
     pub async fn probe_due(&self) {
         tokio::select! {
             () = self.0.probe_requested.notified() => {}
-            _ = self.turned(None) => {}
+            _ = self.wait_for_term_change(None) => {}
         }
     }
 
@@ -327,12 +327,12 @@ impl ListenLease {
 
     /// Stops listening on `socket`. Holds the lease's lock, so that a concurrent grant or revocation cannot
     /// interfere.
-    pub fn rest(&self, socket: &Socket) {
+    pub fn pause_socket(&self, socket: &Socket) {
         let _in_turn = self.0.sockets.lock().unwrap_or_else(PoisonError::into_inner);
         stop_listening(socket);
     }
 
-    /// Like [`Self::rest`], but leaves the socket alone if the lease has been granted in the meantime. Returns
+    /// Like [`Self::stop_listening`], but leaves the socket alone if the lease has been granted in the meantime. Returns
     /// whether it stopped the socket.
     #[doc(hidden)]
     pub fn rest_unless_granted(&self, socket: &Socket) -> bool {
@@ -352,7 +352,7 @@ impl ListenLease {
 
     /// Returns the number of the current lease term (an uninterrupted period in which the lease is
     /// granted), or `None` if the lease is not granted.
-    pub fn tenure(&self) -> Option<u64> {
+    pub fn current_term(&self) -> Option<u64> {
         // Check the expiry before reading the term number. In the opposite order, a new grant between the
         // two reads could make an ended lease term appear current.
         self.remaining().map(|_| self.0.number.load(Ordering::Acquire))
@@ -361,15 +361,15 @@ impl ListenLease {
     /// Returns true if the lease term with the given number has ended.
     #[inline]
     pub fn is_over(&self, tenure: u64) -> bool {
-        self.tenure() != Some(tenure)
+        self.current_term() != Some(tenure)
     }
 
     /// Waits until the lease is gained or lost. `seen` is the term number that the caller last got from
-    /// [`Self::tenure`]. Returns the new term number, or `None` if the lease is not granted.
-    pub async fn turned(&self, seen: Option<u64>) -> Option<u64> {
+    /// [`Self::current_term`]. Returns the new term number, or `None` if the lease is not granted.
+    pub async fn wait_for_term_change(&self, seen: Option<u64>) -> Option<u64> {
         let mut turns = self.0.changes.subscribe();
         loop {
-            let tenure = self.tenure();
+            let tenure = self.current_term();
             if tenure != seen {
                 return tenure;
             }
@@ -423,13 +423,13 @@ mod tests {
         let permit = ListenLease::default();
         assert!(!permit.is_granted());
         permit.grant(Instant::now() + LONG);
-        let first = permit.turned(None).await;
+        let first = permit.wait_for_term_change(None).await;
         assert!(permit.is_granted() && first.is_some());
-        let (turned, ()) = tokio::join!(permit.turned(first), async { permit.withdraw() });
+        let (turned, ()) = tokio::join!(permit.wait_for_term_change(first), async { permit.withdraw() });
         assert_eq!(turned, None);
         assert!(!permit.is_granted());
         permit.grant(Instant::now() + Duration::from_millis(5));
-        permit.turned(permit.tenure()).await;
+        permit.wait_for_term_change(permit.current_term()).await;
         assert!(!permit.is_granted());
     }
 
@@ -499,7 +499,7 @@ mod tests {
         assert!(!connects());
         // Stop the socket a second time; the revocation above has already stopped it once. After the next
         // grant, it must still accept working connections.
-        permit.rest(&socket);
+        permit.pause_socket(&socket);
         permit.grant(Instant::now() + LONG);
         assert!(permit.listen(&socket, 8).unwrap().is_some());
         let mut client = std::net::TcpStream::connect(address).unwrap();

@@ -22,7 +22,7 @@ pub struct LeaseTerm {
 impl LeaseTerm {
     /// Creates the guard for a new connection to a VIP. Returns `None` if the VIP's lease is not granted.
     pub fn of(permit: &ListenLease) -> Option<Self> {
-        let number = permit.tenure()?;
+        let number = permit.current_term()?;
         let counter_index = permit.counter_index();
         permit.count(counter_index).fetch_add(1, Ordering::AcqRel);
         Some(Self { permit: permit.clone(), number, counter_index })
@@ -37,8 +37,8 @@ impl LeaseTerm {
     /// Returns true if the VIP is being drained for a handover, so that the connection holding this guard
     /// should close early.
     #[inline]
-    pub fn parts(&self) -> bool {
-        self.permit.parts()
+    pub fn is_draining(&self) -> bool {
+        self.permit.is_draining()
     }
 }
 
@@ -76,7 +76,7 @@ impl Covered {
     }
 
     /// Returns the first VIP's listen lease, which permits this node to accept connections to that VIP.
-    pub fn permit(&self) -> &ListenLease {
+    pub fn first_lease(&self) -> &ListenLease {
         &self.permit
     }
 
@@ -149,13 +149,13 @@ mod tests {
         let permit = ListenLease::default();
         permit.grant(Instant::now() + LONG);
         let before = LeaseTerm::of(&permit);
-        permit.part();
+        permit.start_draining();
         let since = LeaseTerm::of(&permit);
         assert_eq!(permit.running(), (1, 2));
         drop(before);
         assert_eq!(permit.running(), (0, 1));
         permit.refuse();
-        assert!(permit.is_granted() && !permit.takes_more() && !since.as_ref().unwrap().is_over());
+        assert!(permit.is_granted() && !permit.is_accepting() && !since.as_ref().unwrap().is_over());
         drop(since);
         assert_eq!(permit.running(), (0, 0));
     }

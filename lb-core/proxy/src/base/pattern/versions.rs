@@ -313,7 +313,7 @@ impl Versions {
 
     /// Returns the distinct key/value pairs of `entries` that this ACL or map does not contain yet. Checks
     /// the given version of the list (see `prepare map`), or the current version if `None`.
-    pub fn lacking<'a>(
+    pub fn missing<'a>(
         &self,
         version: Option<u32>,
         entries: &'a [(String, Option<String>)],
@@ -426,7 +426,7 @@ mod tests {
         versions.delete_nth("a", 0).unwrap();
         assert!(versions.delete_nth("a", 1).is_err() && versions.set_nth("b", 1, "x").is_err());
         let pair = |value: &str| ("a".to_owned(), Some(value.to_owned()));
-        assert_eq!(versions.lacking(None, &[pair("2"), pair("1")]), [&pair("1")]);
+        assert_eq!(versions.missing(None, &[pair("2"), pair("1")]), [&pair("1")]);
         versions.renumber(4, 6);
         assert_eq!(
             (keys(&versions), versions.current(), versions.next()),

@@ -37,7 +37,7 @@ impl AckTracker {
     }
 
     /// Returns the sequence number of the most recent batch of stick-table updates.
-    pub fn made(&self) -> u64 {
+    pub fn last_sequence(&self) -> u64 {
         self.made.load(Relaxed)
     }
 

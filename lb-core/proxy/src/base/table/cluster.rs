@@ -63,7 +63,7 @@ impl Tables {
     /// Encodes the stick table changes since the previous call as messages for all other nodes. The
     /// messages of one call form a numbered batch, which those nodes acknowledge as a whole. No batch is
     /// created if nothing has changed.
-    pub fn news(&self) -> Vec<Vec<u8>> {
+    pub fn encode_updates(&self) -> Vec<Vec<u8>> {
         let (mut messages, mut batch) = (Vec::new(), None);
         for table in self.shared() {
             let mut changes = table.changes();
@@ -76,7 +76,7 @@ impl Tables {
     }
 
     /// Returns the next message of a full sync, or `None` once it is complete.
-    pub fn teach(&self, lesson: &mut FullSync) -> Option<Vec<u8>> {
+    pub fn encode_full_sync(&self, lesson: &mut FullSync) -> Option<Vec<u8>> {
         loop {
             let table = self.shared().nth(lesson.table)?;
             if !lesson.entries.is_empty() {
@@ -93,7 +93,7 @@ impl Tables {
     ///
     /// `node` is the sender's index, from 1 to [`MAX_OTHER_NODES`]. `lesson` is true if the message is part
     /// of a full sync.
-    pub fn hear(&self, node: usize, lesson: bool, mut message: &[u8]) -> Option<()> {
+    pub fn apply_message(&self, node: usize, lesson: bool, mut message: &[u8]) -> Option<()> {
         let restores = message.first() == Some(&RESTORE);
         message = message.get(usize::from(restores)..)?;
         let rest = &mut message;
@@ -351,9 +351,9 @@ mod tests {
 
         fn exchange_updates(&self) {
             for (from, tables) in self.0.iter().enumerate() {
-                for message in tables.news() {
+                for message in tables.encode_updates() {
                     for (to, other) in self.0.iter().enumerate().filter(|(to, _)| *to != from) {
-                        other.hear(Self::number(from, to), false, &message).unwrap();
+                        other.apply_message(Self::number(from, to), false, &message).unwrap();
                     }
                 }
             }
@@ -440,7 +440,7 @@ mod tests {
         /// Sends a node's pending updates to the other nodes.
         fn write(&mut self, node: usize) {
             let (come, tables) = (self.received[node], &self.nodes.0[node]);
-            let (updates, batch) = (tables.news(), tables.heard.made());
+            let (updates, batch) = (tables.encode_updates(), tables.heard.last_sequence());
             for to in (0..3).filter(|to| *to != node) {
                 self.links[node][to].push_back(InFlight {
                     news: updates.clone(),
@@ -456,7 +456,7 @@ mod tests {
         fn read(&mut self, from: usize, to: usize) {
             let Some(letter) = self.links[from][to].pop_front() else { return };
             for message in &letter.news {
-                self.nodes.0[to].hear(Nodes::number(from, to), false, message).unwrap();
+                self.nodes.0[to].apply_message(Nodes::number(from, to), false, message).unwrap();
             }
             self.received[to][from] = letter.told;
             self.acked[to][from] = letter.heard;
@@ -510,10 +510,10 @@ mod tests {
             nodes.table(0).set(&tracked.entry, Data::Gpt0, 0, 7);
             std::mem::forget(tracked);
         }
-        nodes.0[0].news();
+        nodes.0[0].encode_updates();
         let (mut lesson, mut messages) = (FullSync::default(), 0);
-        while let Some(message) = nodes.0[0].teach(&mut lesson) {
-            nodes.0[1].hear(1, true, &message).unwrap();
+        while let Some(message) = nodes.0[0].encode_full_sync(&mut lesson) {
+            nodes.0[1].apply_message(1, true, &message).unwrap();
             messages += 1;
         }
         assert!((1..=2).contains(&messages), "{messages}");
@@ -538,7 +538,7 @@ mod tests {
         nodes.0[0] = Nodes::new(1, &names).0.remove(0);
         for peer in [1, 2] {
             for message in nodes.0[peer].restart_node(1) {
-                nodes.0[0].hear(peer, false, &message).unwrap();
+                nodes.0[0].apply_message(peer, false, &message).unwrap();
             }
         }
         nodes.exchange_updates();
@@ -554,14 +554,14 @@ mod tests {
     fn malformed_messages_are_rejected() {
         let nodes = Nodes::new(1, &["gpc0"]);
         nodes.table(0).enter(b"a").unwrap();
-        let message = nodes.0[0].teach(&mut FullSync::default()).unwrap();
-        assert_eq!(nodes.0[0].hear(1, true, &message), Some(()));
+        let message = nodes.0[0].encode_full_sync(&mut FullSync::default()).unwrap();
+        assert_eq!(nodes.0[0].apply_message(1, true, &message), Some(()));
         for length in 0..message.len() {
             // A truncated message must not cause a panic. Ignore the result, because a message that is cut
             // between two entries is still valid.
-            let _ = nodes.0[0].hear(1, true, &message[..length]);
+            let _ = nodes.0[0].apply_message(1, true, &message[..length]);
         }
-        assert_eq!(nodes.0[0].hear(1, true, &message[..message.len() - 1]), None);
-        assert_eq!(nodes.0[0].hear(1, true, b"\xff\xff\xff"), None);
+        assert_eq!(nodes.0[0].apply_message(1, true, &message[..message.len() - 1]), None);
+        assert_eq!(nodes.0[0].apply_message(1, true, b"\xff\xff\xff"), None);
     }
 }

@@ -72,7 +72,7 @@ pub(super) const ROWS: &[FetchSpec] = &[
     fetch("srv_weight", Type::Int, Nothing, |args, context| {
         server(args, context, |server| {
             // The effective weight is reduced during `slowstart`.
-            Sample::int((server.weight.load(Relaxed) * server.warmth()).div_ceil(STEPS))
+            Sample::int((server.weight.load(Relaxed) * server.slowstart_step()).div_ceil(STEPS))
         })
     }),
     fetch("srv_sess_rate", Type::Int, Nothing, |args, context| {

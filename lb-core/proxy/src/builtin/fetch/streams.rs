@@ -10,14 +10,10 @@ use lb_wire::http::h2::{Connection, Shared};
 pub(super) const ROWS: &[FetchSpec] = &[
     fetch("fc_glitches", Type::Int, Client, |_, _| of_client(None, Connection::glitches)),
     fetch("fc_nb_streams", Type::Int, Client, |_, _| of_client(Some(1), Connection::streams)),
-    fetch("fc_settings_streams_limit", Type::Int, Client, |_, _| {
-        of_client(Some(1), Connection::most_streams)
-    }),
+    fetch("fc_settings_streams_limit", Type::Int, Client, |_, _| of_client(Some(1), Connection::max_streams)),
     fetch("bc_glitches", Type::Int, Server, |_, _| of_server(None, Connection::glitches)),
     fetch("bc_nb_streams", Type::Int, Server, |_, _| of_server(Some(1), Connection::streams)),
-    fetch("bc_settings_streams_limit", Type::Int, Server, |_, _| {
-        of_server(Some(1), Connection::most_streams)
-    }),
+    fetch("bc_settings_streams_limit", Type::Int, Server, |_, _| of_server(Some(1), Connection::max_streams)),
 ];
 
 type Number = fn(&Connection) -> u32;

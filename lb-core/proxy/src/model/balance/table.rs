@@ -59,7 +59,8 @@ impl Table {
         let scale = if expires_at.is_some() { STEPS } else { 1 };
         if expires_at.is_some() {
             for member in &mut members {
-                let warmth = servers.get(member.index as usize).map_or(STEPS, |server| server.warmth());
+                let warmth =
+                    servers.get(member.index as usize).map_or(STEPS, |server| server.slowstart_step());
                 member.weight *= warmth;
             }
         }

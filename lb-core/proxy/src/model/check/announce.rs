@@ -42,7 +42,7 @@ pub struct Moved {
 impl Announcer {
     /// Returns whether `option log-health-checks` is set, in which case state change messages omit
     /// the reason.
-    pub fn tells_checks(&self) -> bool {
+    pub fn logs_checks(&self) -> bool {
         self.log_checks
     }
 

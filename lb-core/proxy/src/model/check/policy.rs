@@ -22,8 +22,8 @@ pub struct CheckContext<'a> {
 pub trait ProbePolicy: Send + Sync {
     /// Returns whether check results are shared with other cluster nodes. Sharing has two further effects:
     /// - Results of passive checks (`observe`) are also passed to [`Self::found`].
-    /// - Each server records the time of its last good response ([`Server::answered`]) and of its last failed
-    ///   connection ([`Server::unreached`]).
+    /// - Each server records the time of its last good response ([`Server::since_last_response`]) and of its last failed
+    ///   connection ([`Server::since_last_failure`]).
     fn is_shared(&self) -> bool {
         false
     }
@@ -39,7 +39,7 @@ pub trait ProbePolicy: Send + Sync {
     }
 
     /// Re-evaluates a server's state from the check results already available, without running a new check.
-    /// [`Probe::ask`] triggers this, for example after a connection to the server has failed.
+    /// [`Probe::signal`] triggers this, for example after a connection to the server has failed.
     fn look(&self, _asked: CheckContext<'_>) {}
 
     /// Returns whether other nodes can reach a server that is down on this node.

@@ -151,7 +151,7 @@ impl Probe {
     }
 
     /// Sends the request `wake`, such as "check now", to the task that runs this check.
-    pub fn ask(&self, wake: Wake) {
+    pub fn signal(&self, wake: Wake) {
         self.wake_requests.fetch_or(wake as u8, Relaxed);
         self.wakeup.notify_one();
     }
@@ -362,7 +362,7 @@ impl Server {
     /// Returns the cause to log with a state change.
     fn cause<'a>(&self, report: &'a Report) -> Cause<'a> {
         // Do not repeat the reason if the check result has already been logged.
-        let already_logged = self.farm.announcer().is_some_and(|announcer| announcer.tells_checks());
+        let already_logged = self.farm.announcer().is_some_and(|announcer| announcer.logs_checks());
         if already_logged { Cause::Unsaid } else { Cause::Check(report) }
     }
 
@@ -410,13 +410,13 @@ impl Server {
         let now = clock::millis();
         // All threads share this cache line, so write it at most once per millisecond.
         if at.load(Relaxed) != now && at.swap(now, Relaxed) != now && event != Event::GoodResponse {
-            probe.ask(Wake::Look);
+            probe.signal(Wake::Look);
         }
     }
 
     /// Returns the time since the server's last good response, unless a connection has failed since.
     /// Maintained only when cluster nodes share their health check results.
-    pub fn answered(&self) -> Option<Duration> {
+    pub fn since_last_response(&self) -> Option<Duration> {
         let (answered, unreached) =
             (self.observed.answered.load(Relaxed), self.observed.unreached.load(Relaxed));
         let age = clock::millis().saturating_sub(answered);
@@ -424,8 +424,8 @@ impl Server {
     }
 
     /// Returns the time since the last failed connection to the server, unless a good response followed.
-    /// Like [`Self::answered`], maintained only when cluster nodes share their health check results.
-    pub fn unreached(&self) -> Option<Duration> {
+    /// Like [`Self::since_last_response`], maintained only when cluster nodes share their health check results.
+    pub fn since_last_failure(&self) -> Option<Duration> {
         let (answered, unreached) =
             (self.observed.answered.load(Relaxed), self.observed.unreached.load(Relaxed));
         let age = clock::millis().saturating_sub(unreached);
@@ -454,7 +454,7 @@ impl Server {
         self.observed.errors.store(0, Relaxed);
         self.observed.reactions.fetch_add(1, Relaxed);
         if self.config.check.fastinter.is_some() {
-            probe.ask(Wake::Soon);
+            probe.signal(Wake::Soon);
         }
     }
 }

@@ -48,19 +48,25 @@ fn latest_traffic_event_wins() {
     let server = observed_server();
     let probe = server.check.as_deref().unwrap();
     server.observe(Event::GoodResponse);
-    assert_eq!((server.answered(), server.unreached()), (None, None), "tracked only with shared health");
+    assert_eq!(
+        (server.since_last_response(), server.since_last_failure()),
+        (None, None),
+        "tracked only with shared health"
+    );
     probe.set_shared(true);
     server.observe(Event::GoodResponse);
     assert!(
-        server.answered().is_some() && server.unreached().is_none() && !probe.take_wake_request(Wake::Look)
+        server.since_last_response().is_some()
+            && server.since_last_failure().is_none()
+            && !probe.take_wake_request(Wake::Look)
     );
     tick();
     server.observe(Event::NotConnected);
-    assert!(server.answered().is_none() && server.unreached().is_some());
+    assert!(server.since_last_response().is_none() && server.since_last_failure().is_some());
     assert!(probe.take_wake_request(Wake::Look) && !probe.take_wake_request(Wake::Look));
     tick();
     server.observe(Event::GoodResponse);
-    assert!(server.answered().is_some() && server.unreached().is_none());
+    assert!(server.since_last_response().is_some() && server.since_last_failure().is_none());
 }
 
 #[test]

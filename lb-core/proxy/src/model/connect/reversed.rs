@@ -104,13 +104,13 @@ impl Driver {
             if phase() == Phase::Stopped || (connection.is_over() && is_written) {
                 return Poll::Ready(());
             }
-            if !connection.is_left()
+            if !connection.is_going_away()
                 && (phase() >= Phase::Draining || self.attachment.server.retired.load(Relaxed))
             {
-                connection.leave();
+                connection.go_away();
                 continue;
             }
-            let (is_flooded, is_greeted) = (connection.is_flooded(), connection.is_greeted());
+            let (is_flooded, is_greeted) = (connection.is_flooded(), connection.has_peer_settings());
             drop(connection);
             if is_greeted && !std::mem::replace(&mut self.is_listed, true) {
                 self.deadline.set(None);
@@ -138,6 +138,6 @@ impl Driver {
 impl Drop for Driver {
     fn drop(&mut self) {
         self.attachment.server.arrivals.remove(&self.wire.connection);
-        self.wire.connection.lock().lose();
+        self.wire.connection.lock().mark_lost();
     }
 }

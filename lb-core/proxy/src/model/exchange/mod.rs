@@ -238,7 +238,7 @@ pub struct Lookup {
 impl Exchange {
     /// Waits for the pending `do-resolve` lookup and stores the address in its variable. A failed
     /// lookup leaves the variable unchanged.
-    pub async fn looked_up(&mut self) {
+    pub async fn finish_lookup(&mut self) {
         let Some(lookup) = self.lookup.take() else { return };
         if let Ok(address) = lookup.address.await {
             self.set_var(lookup.variable, Some(Sample::Ip(address)));

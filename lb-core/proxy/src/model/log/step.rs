@@ -151,7 +151,7 @@ impl FilterState for Steps {
                 if self.response
                     && (exchange.server_connection.status != 0 || exchange.service.is_some()) =>
             {
-                (Step::RESPONSE, exchange.response.weight)
+                (Step::RESPONSE, exchange.response.head_size())
             }
             _ => return,
         };

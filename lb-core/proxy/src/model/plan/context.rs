@@ -128,7 +128,7 @@ impl<'a> Context<'a> {
     }
 
     /// Returns true if any expression reports a rule's location, as `last_rule_file` and `last_entity` do.
-    pub fn tells_rules(&mut self) -> bool {
+    pub fn reports_rules(&mut self) -> bool {
         let is_used = || self.uses(|name| name.starts_with("last_rule_") || name.ends_with("_entity"));
         let is_used = self.tells_rules.unwrap_or_else(is_used);
         *self.tells_rules.insert(is_used)
@@ -141,7 +141,7 @@ impl<'a> Context<'a> {
     }
 
     /// Returns true if the configuration uses a fetch whose name starts with `beginning`.
-    pub fn asks_any(&self, beginning: &str) -> bool {
+    pub fn uses_fetch_prefix(&self, beginning: &str) -> bool {
         self.uses(|name| name.starts_with(beginning))
     }
 

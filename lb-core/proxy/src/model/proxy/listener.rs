@@ -110,7 +110,7 @@ pub struct Listener {
 
 impl Listener {
     /// Creates a placeholder listener for evaluating expressions without a client connection.
-    pub fn nowhere() -> Self {
+    pub fn placeholder() -> Self {
         Self {
             name: String::new(),
             id: 0,
@@ -156,7 +156,7 @@ impl Listener {
     /// Returns whether connections start with a PROXY or NetScaler header that carries the client's
     /// address.
     #[inline]
-    pub fn announces(&self) -> bool {
+    pub fn expects_proxy_header(&self) -> bool {
         self.accept_proxy || self.accept_netscaler.is_some()
     }
 
@@ -164,14 +164,14 @@ impl Listener {
     /// data.
     #[inline]
     pub(crate) fn has_prelude(&self) -> bool {
-        self.announces() || self.tls.is_some()
+        self.expects_proxy_header() || self.tls.is_some()
     }
 
     /// Returns the VIP lease that this node must hold to serve a connection. A listener bound to a VIP has
     /// its own lease. A wildcard listener looks up the lease by the connection's destination address,
     /// `reached`.
     #[inline]
-    pub fn permit_for(&self, reached: Option<SocketAddr>) -> Option<&ListenLease> {
+    pub fn lease_for(&self, reached: Option<SocketAddr>) -> Option<&ListenLease> {
         match (&self.permit, &self.covered) {
             (None, Some(covered)) => covered.at(reached?),
             (permit, _) => permit.as_ref(),

@@ -409,8 +409,8 @@ impl Logging {
     /// expression uses is returned as `None`, which saves a system call.
     #[inline]
     pub(crate) fn server_addresses(&self, io: &Io) -> (Option<SocketAddr>, Option<SocketAddr>) {
-        let near = if self.asks_near { io.near() } else { None };
-        let far = if self.asks_far { io.far() } else { None };
+        let near = if self.asks_near { io.local_address() } else { None };
+        let far = if self.asks_far { io.peer_address() } else { None };
         (near, far)
     }
 

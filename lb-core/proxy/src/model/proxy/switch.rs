@@ -51,7 +51,7 @@ impl Frontend {
 
 impl Backend {
     /// Returns the server of the first matching `use-server` rule.
-    pub fn ruled_server(&self, exchange: &Exchange) -> Option<Arc<Server>> {
+    pub fn server_by_rules(&self, exchange: &Exchange) -> Option<Arc<Server>> {
         let (selector, mut walk) = (self.server_selector.as_deref(), Walk::default());
         let mut next = 0;
         while let Some(position) = selector::next(selector, next, self.use_server.len(), &mut walk, exchange)

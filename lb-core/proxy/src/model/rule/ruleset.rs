@@ -222,7 +222,7 @@ impl Ruleset {
     }
 
     #[cfg(test)]
-    pub(super) fn has_selector(&self) -> bool {
+    pub(crate) fn has_selector(&self) -> bool {
         self.selector.is_some()
     }
 
@@ -329,7 +329,7 @@ fn compile(rule: &model::Rule, kind: Kind, context: &mut Context<'_>) -> Option<
     match (row.build)(&mut build) {
         Ok(action) => {
             context.hash_rules.restrict(first, || condition.as_ref()?.pure_copy());
-            let place = context.tells_rules().then(|| rule.place.clone());
+            let place = context.reports_rules().then(|| rule.place.clone());
             Some(Rule { condition, action, name, preserves_samples: action::preserves_samples(name), place })
         }
         Err(action::Error::Reported) => None,

@@ -48,7 +48,7 @@ pub struct KillHandle {
 impl KillHandle {
     /// Returns the shared status that records whether `on-marked-down` or `on-marked-up` has shut this
     /// connection down.
-    pub fn severed(&self) -> &Arc<KillStatus> {
+    pub fn kill_status(&self) -> &Arc<KillStatus> {
         &self.severed
     }
 }
@@ -74,7 +74,7 @@ impl Drop for KillHandle {
 impl Server {
     /// Registers a connection, if this server's connections may be shut down on a state change.
     #[inline]
-    pub fn tie(self: &Arc<Self>, connection: BorrowedFd<'_>) -> Option<KillHandle> {
+    pub fn register_connection(self: &Arc<Self>, connection: BorrowedFd<'_>) -> Option<KillHandle> {
         let ties = self.ties.get()?;
         let fd = connection.as_raw_fd();
         let severed = {

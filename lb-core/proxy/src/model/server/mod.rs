@@ -303,7 +303,7 @@ impl Server {
     /// Returns whether a connection to this server is tied to one client or request, which restricts its
     /// reuse. That is the case if the connection sends a PROXY header, if its source or destination address
     /// depends on the client, or if a name such as its SNI is computed per request.
-    pub fn is_personal(&self) -> bool {
+    pub fn restricts_reuse(&self) -> bool {
         self.presents_client() || self.follows_client() || self.way.has_dynamic_name()
     }
 

@@ -28,7 +28,7 @@ impl Server {
     }
 
     /// Returns the current fraction of the server's weight, out of [`STEPS`].
-    pub fn warmth(&self) -> u32 {
+    pub fn slowstart_step(&self) -> u32 {
         let Some((since, whole)) = self.slow_start_progress() else { return STEPS };
         let parts = (u64::from(STEPS) * since + whole) / whole;
         u32::try_from(parts).unwrap_or(STEPS).clamp(1, STEPS)
@@ -58,6 +58,6 @@ impl Server {
             return None;
         }
         let weight = self.weight.load(Ordering::Relaxed);
-        Some((100 * weight * self.warmth() + STEPS - 1) / (STEPS * weight.max(1)))
+        Some((100 * weight * self.slowstart_step() + STEPS - 1) / (STEPS * weight.max(1)))
     }
 }

@@ -67,7 +67,7 @@ async fn admit_connection(arrival: &mut Arrival, frontend: &Arc<Frontend>) -> bo
             }
             let silent = refusal.is_silent() && frontend.options.dontlognull;
             if !silent {
-                log(arrival, frontend, refusal.told(kind));
+                log(arrival, frontend, refusal.log_message(kind));
             }
             return false;
         }
@@ -158,7 +158,7 @@ fn run_rules(
         Some(Verdict::Continue | Verdict::Accept) => true,
         verdict => {
             if let Some(Verdict::SilentDrop { ttl }) = verdict {
-                arrival.io.vanish(ttl);
+                arrival.io.close_silently(ttl);
             }
             refused(frontend.stats.counters.mine()).inc();
             if let Some(session) = &arrival.session {

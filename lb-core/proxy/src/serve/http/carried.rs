@@ -76,7 +76,7 @@ impl Candidate {
     /// Returns whether the client has connected to a VIP that this node is handing over or has lost.
     pub fn must_leave(&self) -> bool {
         let Session { listener, dst, .. } = &*self.0.session;
-        listener.permit_for(*dst).is_some_and(|lease| !lease.takes_more())
+        listener.lease_for(*dst).is_some_and(|lease| !lease.is_accepting())
     }
 
     /// Records the end of the TLS handshake.
@@ -126,7 +126,7 @@ impl Candidate {
         }
         let Session { listener, dst, .. } = &*self.0.session;
         let term = listener
-            .permit_for(*dst)
+            .lease_for(*dst)
             .map(|lease| LeaseTerm::of(lease).ok_or(Refusal::Unavailable))
             .transpose()?;
         let counted = Counted::new(&plan, listener, &frontend);
@@ -215,7 +215,7 @@ impl CarriedClient {
     pub fn must_leave(&mut self) -> bool {
         self.is_outdated()
             || thread::must_close(self.session.number)
-            || self.term.as_ref().is_some_and(|term| term.parts())
+            || self.term.as_ref().is_some_and(|term| term.is_draining())
     }
 
     /// Counts a violation of the protocol, and logs it if it concerns a request.

@@ -169,9 +169,9 @@ impl H2Client {
                 give_large(std::mem::replace(&mut this.input, Buffer::none()));
             }
             let Self { io, shared, _woken, .. } = this;
-            shared.lock().lose();
+            shared.lock().mark_lost();
             if let Some(ttl) = shared.lock().vanishes {
-                io.vanish(ttl);
+                io.close_silently(ttl);
             }
             drop(io);
             // The connection counts against `maxconn` until its last request has ended.
@@ -210,15 +210,15 @@ impl H2Client {
             if phase() == thread::Phase::Stopped {
                 return Poll::Ready(());
             }
-            let is_handing_over = || self.tenure.as_ref().is_some_and(|tenure| tenure.parts());
+            let is_handing_over = || self.tenure.as_ref().is_some_and(|tenure| tenure.is_draining());
             let is_leaving = || {
                 thread::must_close(self.session.number)
                     || self.session.listener.is_closing()
                     || is_handing_over()
             };
-            if !connection.is_left() && is_leaving() {
+            if !connection.is_going_away() && is_leaving() {
                 if !thread::is_in_grace_period() {
-                    connection.leave();
+                    connection.go_away();
                     continue;
                 }
                 let timer = self.reset_timer.get_or_insert_default();
@@ -254,7 +254,7 @@ impl H2Client {
                 }
                 Poll::Pending => {
                     if is_idle && is_written {
-                        self.shared.lock().rest();
+                        self.shared.lock().shrink_idle();
                     }
                     self.shrink_input();
                     match self.ping.as_mut().map(|ping| ping.poll(cx, &self.shared)) {
@@ -269,7 +269,7 @@ impl H2Client {
                     // Timed out: send GOAWAY before closing.
                     let mut connection = self.shared.lock();
                     connection.send_delayed_reset();
-                    connection.leave();
+                    connection.go_away();
                 }
             }
         }

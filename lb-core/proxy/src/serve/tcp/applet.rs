@@ -49,7 +49,7 @@ impl Stream {
                 }
                 self.deadline.after(since, self.exchange.client_timeout());
                 match self.deadline.poll(cx) {
-                    true if self.deadline.was_cut() => Poll::Ready(Err(Cause::Killed)),
+                    true if self.deadline.was_killed() => Poll::Ready(Err(Cause::Killed)),
                     true => Poll::Ready(Err(Cause::ClientTimeout)),
                     false => Poll::Pending,
                 }

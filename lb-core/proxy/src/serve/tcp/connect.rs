@@ -25,7 +25,7 @@ impl Stream {
         &mut self,
         backend: &Arc<Backend>,
     ) -> Result<Box<Upstream<Io>>, NoConnection> {
-        let ruled = backend.ruled_server(&self.exchange).or_else(|| backend.rdp_server(&self.exchange));
+        let ruled = backend.server_by_rules(&self.exchange).or_else(|| backend.rdp_server(&self.exchange));
         let ruled = backend.sticky_server(ruled, &mut self.exchange);
         let retries = self.exchange.limits.retries.unwrap_or(backend.retries);
         let mut attempts = Attempts::new(retries, ruled.as_ref());
@@ -97,7 +97,7 @@ impl Waiter for Stream {
             if until.poll(cx) {
                 return Poll::Ready(Ok(None));
             }
-            if self.deadline.take_cut() {
+            if self.deadline.take_kill() {
                 return Poll::Ready(Err(NoConnection::Killed));
             }
             self.poll_client(cx);

@@ -34,7 +34,7 @@ impl Stream {
         }
         self.try_read_client();
         let Some(verdict) = self.run_rules(rules, delay, reads_http, &mut Source::Client).await else {
-            if self.deadline.was_cut() {
+            if self.deadline.was_killed() {
                 self.terminate(Cause::Killed, Phase::Done);
             } else {
                 self.client_lost();
@@ -56,7 +56,7 @@ impl Stream {
             }
             verdict => {
                 if let Verdict::SilentDrop { ttl } = verdict {
-                    self.io.vanish(ttl);
+                    self.io.close_silently(ttl);
                 }
                 self.refuse_request();
                 Inspected::Refused
@@ -90,7 +90,7 @@ impl Stream {
             Verdict::Continue | Verdict::Accept | Verdict::Close => {}
             verdict => {
                 if let Verdict::SilentDrop { ttl } = verdict {
-                    self.io.vanish(ttl);
+                    self.io.close_silently(ttl);
                 }
                 relay.down.kill();
                 self.terminate(Cause::Proxy, Phase::Data);

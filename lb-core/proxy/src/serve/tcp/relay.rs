@@ -221,7 +221,7 @@ impl Relay {
             if !deadline.poll(cx) {
                 return Poll::Pending;
             }
-            if deadline.was_cut() {
+            if deadline.was_killed() {
                 self.abort(Cause::Killed);
                 return Poll::Ready(());
             }

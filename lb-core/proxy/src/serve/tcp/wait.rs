@@ -104,12 +104,12 @@ impl Stream {
             Poll::Pending
         })
         .await;
-        (!self.deadline.was_cut()).then_some(())
+        (!self.deadline.was_killed()).then_some(())
     }
 
     /// Returns whether the session was killed or its client connection has failed.
     fn is_lost(&self, source: &Source<'_>) -> bool {
-        self.deadline.was_cut()
+        self.deadline.was_killed()
             || self.exchange.termination.cause == Cause::Client
             || matches!(source, Source::Server(relay, _) if relay.down.flow.shut)
     }
@@ -135,7 +135,7 @@ impl Stream {
     fn poll_peers(&mut self, cx: &mut Context<'_>, source: &mut Source<'_>) -> bool {
         let has_sent = self.poll_injected(cx);
         let has_received = match source {
-            Source::Client => self.poll_client(cx) | self.deadline.take_cut(),
+            Source::Client => self.poll_client(cx) | self.deadline.take_kill(),
             Source::Server(relay, server) => self.poll_server(cx, relay, server),
         };
         if has_sent || (has_received && matches!(source, Source::Server(..))) {
@@ -176,7 +176,7 @@ impl Stream {
             (peeked.response, peeked.has_ended) = (relay.down.flow.take_buffer(), relay.down.flow.ended);
             has_sent |= relay.up.flow.take_from(&mut peeked.forwarded);
         }
-        has_sent || before != (relay.down.flow.total, relay.down.flow.ended) || self.deadline.was_cut()
+        has_sent || before != (relay.down.flow.total, relay.down.flow.ended) || self.deadline.was_killed()
     }
 
     /// Waits until what scripts have sent is on its way, except to a server that is not connected yet. Returns

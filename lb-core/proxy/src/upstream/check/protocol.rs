@@ -231,6 +231,7 @@ pub(super) fn agent(view: &ExpectInput<'_>, _: bool) -> Verdict {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::model::check::script::ResponseParser;
     use proptest::prelude::*;
 
     fn evaluate(read: ResponseParser, input: &[u8], is_complete: bool) -> (Option<Status>, i32, String) {

@@ -91,7 +91,7 @@ async fn dial(
     let name = Some(host.trim_end_matches('.').to_owned());
     let tls =
         connector.map(|connector| TlsParams { connector, name, protocols: None, allow_early_data: false });
-    let opening = ConnectParams { tls, ..ConnectParams::plain(Route::straight(address)) };
+    let opening = ConnectParams { tls, ..ConnectParams::plain(Route::direct(address)) };
     opening.connect(b"", &mut deadline).await.map(|(io, _)| io)
 }
 

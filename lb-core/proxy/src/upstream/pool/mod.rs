@@ -275,6 +275,7 @@ mod tests {
     use super::*;
     use crate::testing::http_frontend;
     use lb_wire::thread;
+    use lb_wire::thread::PerThread;
     use std::future::poll_fn;
     use tokio::io::AsyncWriteExt as _;
     use tokio::net::UnixStream;

@@ -98,7 +98,7 @@ fn libraries(maps: &str) -> String {
 }
 
 fn tasks(call: &Call<'_>) -> Outcome {
-    let replies = call.context.errands.ask(thread_activity);
+    let replies = call.context.errands.query_all(thread_activity);
     Outcome::Deferred(Box::pin(async move {
         let pulses = replies.await;
         let all: u64 = pulses.iter().flatten().map(|pulse| pulse.tasks).sum();

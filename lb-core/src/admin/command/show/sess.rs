@@ -108,7 +108,7 @@ fn sess(call: &Call<'_>) -> Outcome {
         Err(text) => return Outcome::Error(text),
     };
     let shows_uri = filter.shows_uri;
-    let replies = call.context.errands.ask(move || sessions::list(shows_uri));
+    let replies = call.context.errands.query_all(move || sessions::list(shows_uri));
     // In HAProxy, a connection from before a reload still reaches the old worker. haproxy-ingress relies on that
     // when it shuts down every session that such a connection lists.
     let is_old =

@@ -51,7 +51,7 @@ fn activity(call: &Call<'_>) -> Result<Outcome, String> {
         "" => -1,
         word => word.parse().map_err(|_| "Expects a thread number, 0 or -1.".to_owned())?,
     };
-    let (replies, own) = (call.context.errands.ask(thread_activity), thread::index() + 1);
+    let (replies, own) = (call.context.errands.query_all(thread_activity), thread::index() + 1);
     Ok(Outcome::Deferred(Box::pin(async move {
         let pulses = replies.await;
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
@@ -76,7 +76,7 @@ fn activity(call: &Call<'_>) -> Result<Outcome, String> {
 }
 
 fn threads(call: &Call<'_>) -> Outcome {
-    let (replies, own) = (call.context.errands.ask(thread_activity), thread::index());
+    let (replies, own) = (call.context.errands.query_all(thread_activity), thread::index());
     Outcome::Deferred(Box::pin(async move {
         let mut out = String::new();
         for (index, pulse) in replies.await.into_iter().enumerate() {
@@ -94,7 +94,7 @@ fn threads(call: &Call<'_>) -> Outcome {
 }
 
 fn pools(call: &Call<'_>) -> Outcome {
-    let (replies, size) = (call.context.errands.ask(thread_activity), call.plan.bufsize);
+    let (replies, size) = (call.context.errands.query_all(thread_activity), call.plan.bufsize);
     Outcome::Deferred(Box::pin(async move {
         let pulses: Vec<ThreadActivity> = replies.await.into_iter().flatten().collect();
         let sum = |read: Read| -> u64 { pulses.iter().map(read).sum() };

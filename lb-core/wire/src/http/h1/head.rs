@@ -379,7 +379,7 @@ impl HeadScan {
 /// Removes a header during parsing and subtracts its length from the response size that is logged (`%B`).
 fn remove_uncounted(response: &mut Response, id: HeaderId, name: &str) {
     if let Some(value) = response.headers.first_of(id) {
-        response.weight = response.weight.saturating_sub((name.len() + value.len()) as u64);
+        response.set_head_size(response.head_size().saturating_sub((name.len() + value.len()) as u64));
         response.headers.remove_of(id);
     }
 }

@@ -505,7 +505,7 @@ fn response_head(
         Parsed::Invalid(_, at) => return Parsed::Invalid(502, whole + at),
         Parsed::Partial => return Parsed::Partial,
     };
-    response.weight = message_weight(digits, response.reason().len()) + scan.counted_size;
+    response.set_head_size(message_weight(digits, response.reason().len()) + scan.counted_size);
     let finished = scan.finish_response(response, method);
     *lenience = scan.lenience;
     match finished {

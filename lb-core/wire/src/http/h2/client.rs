@@ -96,7 +96,7 @@ impl Connection {
     }
 
     /// Returns whether the peer's initial SETTINGS frame has arrived.
-    pub fn is_greeted(&self) -> bool {
+    pub fn has_peer_settings(&self) -> bool {
         self.preface_received.1
     }
 
@@ -163,7 +163,7 @@ impl Connection {
         self.last_stream_id = id;
         self.ids.push((id, slot));
         self.write_block(id, ends, |out| encode_request::request(request, &tunnel, out));
-        self.stir();
+        self.wake_task();
         true
     }
 
@@ -242,7 +242,7 @@ impl Connection {
         for (_, state) in self.streams.iter_mut().filter(|(_, state)| state.id > last) {
             state.on_reset(Code::Refused as u32);
         }
-        self.stir();
+        self.wake_task();
         Ok(())
     }
 
@@ -265,7 +265,7 @@ impl Connection {
             write_u32_frame(WINDOW_UPDATE, 0, &[more], &mut self.out);
             self.last_data = None;
             self.recv_window += i64::from(more);
-            self.stir();
+            self.wake_task();
         }
     }
 }

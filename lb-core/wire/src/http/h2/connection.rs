@@ -196,7 +196,7 @@ impl Connection {
     }
 
     /// Wakes the connection's I/O task.
-    pub fn stir(&self) {
+    pub fn wake_task(&self) {
         if let Some(driver) = &self.driver {
             driver.wake_by_ref();
         }
@@ -227,7 +227,7 @@ impl Connection {
     }
 
     /// Releases the memory of an idle connection, keeping only enough for a small response.
-    pub fn rest(&mut self) {
+    pub fn shrink_idle(&mut self) {
         if self.out.is_empty() && self.out.capacity() > MAX_IDLE_OUTPUT_CAPACITY {
             self.out = Vec::new();
         }
@@ -260,7 +260,7 @@ impl Connection {
 
     /// Returns whether the connection has failed, or has finished all its streams after GOAWAY.
     pub fn is_over(&self) -> bool {
-        self.failed || (self.is_left() && self.is_idle() && self.next_delayed_reset().is_none())
+        self.failed || (self.is_going_away() && self.is_idle() && self.next_delayed_reset().is_none())
     }
 
     /// Returns the number of glitches (protocol anomalies) caused by the peer.
@@ -274,7 +274,7 @@ impl Connection {
     }
 
     /// Returns the maximum number of concurrent streams.
-    pub fn most_streams(&self) -> u32 {
+    pub fn max_streams(&self) -> u32 {
         if self.is_client { self.limits.streams.min(self.allowed.streams) } else { self.limits.streams }
     }
 
@@ -298,17 +298,17 @@ impl Connection {
     /// that it stops.
     pub(super) fn hand_over(&mut self) {
         self.moves += 1;
-        self.stir();
+        self.wake_task();
     }
 
     /// Returns whether a GOAWAY, sent or received, prevents any new stream from being opened.
-    pub fn is_left(&self) -> bool {
+    pub fn is_going_away(&self) -> bool {
         self.goaway_stream_id.is_some_and(|last| self.is_client || last <= self.last_stream_id)
     }
 
     /// Sends GOAWAY. Active streams continue, but no new ones are accepted.
-    pub fn leave(&mut self) {
-        if !self.is_left() {
+    pub fn go_away(&mut self) {
+        if !self.is_going_away() {
             self.goaway_stream_id = Some(self.last_stream_id);
             self.send_goaway(self.last_stream_id, Code::NoError);
         }
@@ -341,7 +341,7 @@ impl Connection {
     }
 
     /// Marks the connection as lost and aborts all its streams.
-    pub fn lose(&mut self) {
+    pub fn mark_lost(&mut self) {
         self.failed = true;
         for (_, state) in &mut self.streams {
             state.on_reset(Code::Cancel as u32);
@@ -355,7 +355,7 @@ impl Connection {
         self.glitches = self.glitches.saturating_add(u32::from(code != Code::EnhanceYourCalm));
         self.events.add(H2Event::ConnectionError);
         self.send_goaway(self.last_stream_id, code);
-        self.lose();
+        self.mark_lost();
     }
 
     /// Queues a GOAWAY frame. `last` is the highest stream ID that lb will process. Servers open no streams,
@@ -372,7 +372,7 @@ impl Connection {
         if let Some(id) = self.streams.get(slot).map(|state| state.id) {
             self.reset(id, Code::EnhanceYourCalm);
             self.fail(Code::EnhanceYourCalm);
-            self.stir();
+            self.wake_task();
         }
     }
 
@@ -448,7 +448,7 @@ impl Connection {
         write_u32_frame(WINDOW_UPDATE, 0, &[self.unannounced], &mut self.out);
         self.last_data = None;
         self.recv_window += i64::from(std::mem::take(&mut self.unannounced));
-        self.stir();
+        self.wake_task();
         true
     }
 

@@ -106,7 +106,7 @@ impl ResponseBuilder {
         };
         response.framing = framing;
         response.set_start(status, Span::default(), Version::Http2);
-        response.weight = response.counted_size();
+        response.set_head_size(response.counted_size());
         Some(follows)
     }
 }

@@ -34,7 +34,7 @@ impl Connection {
         state.is_successful = response.status < 300;
         let id = state.id;
         self.write_block(id, ends, |out| encode::response(response, frame, out));
-        self.stir();
+        self.wake_task();
     }
 
     /// Writes a header block as a HEADERS frame, plus CONTINUATION frames if needed.
@@ -166,7 +166,7 @@ impl Connection {
             self.out.extend_from_slice(&part[..taken]);
             left -= taken;
         }
-        self.stir();
+        self.wake_task();
         Poll::Ready(Ok(length))
     }
 
@@ -191,7 +191,7 @@ impl Connection {
             FrameHeader { length: 0, kind: DATA, flags: END_STREAM, stream: id }.write(&mut self.out);
         }
         self.last_data = None;
-        self.stir();
+        self.wake_task();
     }
 
     /// Removes a stream whose handle was dropped, resetting it if it is unfinished.
@@ -214,6 +214,6 @@ impl Connection {
                 self.reset(state.id, code);
             }
         }
-        self.stir();
+        self.wake_task();
     }
 }

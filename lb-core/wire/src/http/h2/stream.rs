@@ -331,7 +331,7 @@ impl Stream {
 
     /// Polls for the next response head and stores it in `response`. Returns the flags derived from the
     /// head, such as whether it is a protocol upgrade.
-    pub fn poll_answer(
+    pub fn poll_response(
         &self,
         cx: &mut Context<'_>,
         response: &mut Response,
@@ -343,7 +343,7 @@ impl Stream {
     }
 
     /// Closes the whole connection because its client was rejected.
-    pub fn expel(&self) {
+    pub fn reject_connection(&self) {
         match self.carrier() {
             Some(carrier) => carrier.disconnect(false),
             None => self.connection.lock().expel(self.slot),

@@ -299,7 +299,7 @@ fn floods_close_the_connection() {
 fn open_streams_finish_after_goaway() {
     let mut client = Client::new();
     client.send(&request(1, END_STREAM, &[]));
-    client.shared.lock().leave();
+    client.shared.lock().go_away();
     assert_eq!(client.take_output(), [(GOAWAY, 0, 0, vec![0, 0, 0, 1, 0, 0, 0, 0])]);
     assert_eq!(client.send(&request(3, END_STREAM, &[])), 0);
     assert!(!client.shared.lock().is_over());

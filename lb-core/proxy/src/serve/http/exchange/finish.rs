@@ -127,7 +127,7 @@ impl Run<'_> {
 
     /// Writes the log line before the response body is transferred (`option logasap`).
     pub(super) fn log_early(&mut self) {
-        let head = self.exchange.response.weight;
+        let head = self.exchange.response.head_size();
         self.exchange.bytes_out += head;
         self.log();
         self.exchange.bytes_out -= head;

@@ -328,7 +328,7 @@ impl Run<'_> {
 
     /// Returns whether the exchange was killed from outside its task, for example by `shutdown session`.
     fn was_killed(&self) -> bool {
-        self.client.deadline.was_cut()
+        self.client.deadline.was_killed()
     }
 
     /// Sets the termination state unless it is already set.
@@ -347,7 +347,7 @@ impl Run<'_> {
     fn is_draining(&self) -> bool {
         let session = &self.exchange.session;
         thread::must_close(session.number)
-            || session.listener.permit_for(session.ends.1).is_some_and(ListenLease::parts)
+            || session.listener.lease_for(session.ends.1).is_some_and(ListenLease::is_draining)
     }
 
     /// Decides whether the client connection stays open after this exchange.

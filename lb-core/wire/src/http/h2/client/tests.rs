@@ -68,7 +68,7 @@ impl Server {
 
 fn poll_response(stream: &Stream) -> Poll<Result<(u16, Framing), Unanswered>> {
     let mut response = Response::default();
-    let answer = stream.poll_answer(&mut Context::from_waker(Waker::noop()), &mut response);
+    let answer = stream.poll_response(&mut Context::from_waker(Waker::noop()), &mut response);
     answer.map_ok(|_| (response.status, response.framing))
 }
 
@@ -116,7 +116,7 @@ async fn refused_streams_are_distinguished_from_lost_ones() {
     assert_eq!(poll_response(&third), Poll::Ready(Err(Unanswered::Refused)));
     assert_eq!(poll_response(&first), Poll::Pending);
     assert_eq!(server.0.lock().room(), 0);
-    server.0.lock().lose();
+    server.0.lock().mark_lost();
     assert_eq!(poll_response(&first), Poll::Ready(Err(Unanswered::Lost)));
 }
 
@@ -132,7 +132,7 @@ async fn complete_response_survives_reset_and_connection_loss() {
         let stream = server.open_request(false);
         server.send(&whole);
         if ends_all {
-            server.0.lock().lose();
+            server.0.lock().mark_lost();
         } else {
             server.send(&frame(RST_STREAM, 0, 1, &[0; 4]));
         }

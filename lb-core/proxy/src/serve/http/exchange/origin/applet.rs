@@ -230,7 +230,7 @@ impl Run<'_> {
         };
         client.deadline.after(since, timeout);
         if client.deadline.poll(cx) {
-            return Poll::Ready(Err(if client.deadline.was_cut() { Cause::Killed } else { cause }));
+            return Poll::Ready(Err(if client.deadline.was_killed() { Cause::Killed } else { cause }));
         }
         if is_gone { Poll::Ready(Err(Cause::Client)) } else { Poll::Pending }
     }

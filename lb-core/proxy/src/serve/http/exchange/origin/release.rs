@@ -20,7 +20,7 @@ impl Run<'_> {
             self.record_upload(upload);
         }
         if let Source::Server(_) = source {
-            let (framing, head) = (self.exchange.response.framing, self.exchange.response.weight);
+            let (framing, head) = (self.exchange.response.framing, self.exchange.response.head_size());
             self.exchange.bytes_out += head + self.discard_body(source, framing);
         }
     }

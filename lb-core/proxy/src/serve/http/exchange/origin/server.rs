@@ -154,7 +154,7 @@ impl Run<'_> {
     /// Returns the server selected by a `use-server` rule, the persistence cookie or a stick rule.
     /// The cookie is always parsed and, if configured, removed.
     fn direct_server(&mut self, backend: &Backend) -> Option<Arc<Server>> {
-        let ruled = backend.ruled_server(&self.exchange);
+        let ruled = backend.server_by_rules(&self.exchange);
         let Some(cookie) = &backend.cookie else { return backend.sticky_server(ruled, &mut self.exchange) };
         let is_decided = ruled.is_some() || self.exchange.persist == Persist::Ignored;
         let uses_down_servers = backend.uses_down_servers(&self.exchange);
@@ -312,7 +312,7 @@ impl Run<'_> {
 
     /// Takes an idle HTTP/1 connection that this request may reuse.
     fn reuse_h1(&mut self, backend: &Backend, server: &Arc<Server>) -> Option<Io> {
-        self.reuse_key = server.is_personal().then(|| reuse_key(server, &self.exchange).into());
+        self.reuse_key = server.restricts_reuse().then(|| reuse_key(server, &self.exchange).into());
         if self.exchange.server_marking.is_set() {
             return None;
         }

@@ -220,7 +220,8 @@ impl Run<'_> {
                 // request could not be distinguished from data of the new protocol.
                 let is_early = sent_at.is_none();
                 if self.exchange.response.status == 101 && (is_early || !self.may_switch(connection)) {
-                    self.exchange.bytes_out += self.exchange.response.weight + self.work.server.len() as u64;
+                    self.exchange.bytes_out +=
+                        self.exchange.response.head_size() + self.work.server.len() as u64;
                     return Err(NoResponse::Invalid);
                 }
                 if self.exchange.response.status >= 200 || connection.upgrade {
@@ -271,7 +272,7 @@ impl Run<'_> {
                 };
                 client.deadline.after(sent_at.unwrap_or(upload.last_progress), timeout);
                 if client.deadline.poll(cx) {
-                    return Poll::Ready(Err(match client.deadline.was_cut() {
+                    return Poll::Ready(Err(match client.deadline.was_killed() {
                         true => NoResponse::Killed,
                         false if by_client => NoResponse::ClientTimedOut,
                         false => NoResponse::TimedOut,

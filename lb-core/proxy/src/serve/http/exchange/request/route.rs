@@ -126,7 +126,7 @@ impl Run<'_> {
     /// Runs a proxy's last request steps, which come after its filters: the statistics page, then `redirect`
     /// lines.
     async fn final_rules(&mut self, rules: &Rules, page: Option<&Arc<Page>>) -> Result<(), Target> {
-        let Some(page) = page.filter(|page| page.is_asked(&self.exchange.request)) else {
+        let Some(page) = page.filter(|page| page.is_requested(&self.exchange.request)) else {
             return self.run_request_rules(&rules.redirect).await;
         };
         self.run_request_rules(&page.rules).await?;
@@ -250,8 +250,8 @@ impl Run<'_> {
         self.count_denied(Phase::Request);
         self.log();
         match verdict {
-            Verdict::SilentDrop { ttl } => self.client.link.vanish(*ttl),
-            _ => self.client.link.expel(),
+            Verdict::SilentDrop { ttl } => self.client.link.close_silently(*ttl),
+            _ => self.client.link.reject_connection(),
         }
         self.close = true;
         Stop::Closed

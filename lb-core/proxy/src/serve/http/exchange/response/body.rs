@@ -111,7 +111,7 @@ impl Run<'_> {
         let mut is_over = [upload.is_done(), false];
         let ended = poll_fn(|cx| self.poll_bodies(cx, peer, upload, &mut download, &mut is_over)).await;
         self.exchange.bytes_in += upload.take_uncounted();
-        self.exchange.bytes_out += self.exchange.response.weight + download.counted_size;
+        self.exchange.bytes_out += self.exchange.response.head_size() + download.counted_size;
         if self.exchange.filters.is_some() {
             let connection = &mut self.exchange.server_connection;
             (connection.request_growth, connection.response_growth) = (upload.growth(), download.growth());
@@ -203,7 +203,7 @@ impl Run<'_> {
         let is_throttled = download.is_throttled() || (!*upload_over && upload.is_throttled());
         deadline.after(last_progress, timeout.filter(|_| !is_throttled));
         if deadline.poll(cx) {
-            return Poll::Ready(Err(if deadline.was_cut() {
+            return Poll::Ready(Err(if deadline.was_killed() {
                 Abort::Killed
             } else {
                 Abort::TimedOut(waiting)

@@ -29,10 +29,10 @@ impl Run<'_> {
     ) -> Result<Option<Box<FilteredBody>>, Stop> {
         if origin != Origin::Server {
             self.work.server.clear();
-            self.exchange.response.weight = self.exchange.response.counted_size();
+            self.exchange.response.set_head_size(self.exchange.response.counted_size());
         }
         self.exchange.vars.end_request();
-        self.exchange.response_room = self.room(self.exchange.response.weight, &self.work.server);
+        self.exchange.response_room = self.room(self.exchange.response.head_size(), &self.work.server);
         if self.client.plan.shows_answers {
             self.show_arrived(Some(source)).await;
         }
@@ -163,7 +163,7 @@ impl Run<'_> {
             (Verdict::Reply(reply) | Verdict::Tarpit(reply), _) => return Err(self.reply(reply)),
             (Verdict::Reject, source) => return Err(self.reject_response(source)),
             (Verdict::SilentDrop { ttl }, source) => {
-                self.client.link.vanish(ttl);
+                self.client.link.close_silently(ttl);
                 return Err(self.reject_response(source));
             }
             // A `close` action gives up the server connection, including any data not yet received.
@@ -179,7 +179,7 @@ impl Run<'_> {
         // exchange.
         self.release_server(source, false);
         self.exchange.times.response = None;
-        self.exchange.bytes_out += self.exchange.response.weight + self.work.server.len() as u64;
+        self.exchange.bytes_out += self.exchange.response.head_size() + self.work.server.len() as u64;
         self.terminate(Cause::Proxy, Phase::Data);
         self.count_denied(Phase::Headers);
         self.finish();

@@ -71,7 +71,7 @@ impl Run<'_> {
             Some(_) => self.body = RequestBody::Read,
             None => self.abandon_request_body(),
         }
-        self.exchange.response.weight = self.exchange.response.counted_size();
+        self.exchange.response.set_head_size(self.exchange.response.counted_size());
         let relayed = Box::pin(async {
             let mut nothing = Pump::new(Framing::None, false, Vec::new(), clock::now());
             self.relay_response(body, Framing::UntilClose, upload.unwrap_or(&mut nothing), filters).await

@@ -124,7 +124,7 @@ impl Run<'_> {
             let timeout = timeout.filter(|_| !up.is_throttled() && !down.is_throttled());
             client.deadline.after(up.last_progress.max(down.last_progress), timeout);
             if client.deadline.poll(cx) {
-                if client.deadline.was_cut() {
+                if client.deadline.was_killed() {
                     return Poll::Ready(Some(Cause::Killed));
                 }
                 return Poll::Ready(Some(cause));
@@ -136,7 +136,7 @@ impl Run<'_> {
         })
         .await;
         self.exchange.bytes_in += up.taken;
-        self.exchange.bytes_out += self.exchange.response.weight + down.counted_size;
+        self.exchange.bytes_out += self.exchange.response.head_size() + down.counted_size;
         if let Some(cause) = ended {
             let phase = if cause == Cause::Killed { Phase::Done } else { Phase::Data };
             self.terminate(cause, phase);

@@ -68,7 +68,7 @@ impl Run<'_> {
     /// Sends the 1xx response stored in `exchange.response` to the client.
     pub(crate) async fn send_interim(&mut self) -> Result<(), Fail> {
         self.put_head(FramingHeader::Silent, ConnectionHeader::None, false);
-        self.exchange.bytes_out += self.exchange.response.weight;
+        self.exchange.bytes_out += self.exchange.response.head_size();
         self.send_out().await
     }
 

@@ -4,6 +4,8 @@
 //! and functions use `pub use`, because a type alias cannot fully replace them. The compiler ignores
 //! `#[deprecated]` on `pub use`, so those old names cause no warning.
 
+mod methods;
+
 pub(crate) mod check {
     #[doc(hidden)]
     #[deprecated(since = "0.3.0", note = "renamed to `CheckSpec`")]

@@ -4,6 +4,8 @@
 //! and functions use `pub use`, because a type alias cannot fully replace them. The compiler gives no
 //! deprecation warning for those re-exports.
 
+mod methods;
+
 pub(crate) mod root {
     #[doc(hidden)]
     #[deprecated(since = "0.3.0", note = "renamed to `sessions`")]

@@ -4,6 +4,8 @@
 //! traits and functions need a re-export, because a type alias cannot fully replace them. The compiler
 //! ignores `#[deprecated]` on a re-export, so their old names cause no warning.
 
+mod methods;
+
 pub(crate) mod root {
     #[doc(hidden)]
     #[deprecated(since = "0.3.0", note = "renamed to `command_replication`")]

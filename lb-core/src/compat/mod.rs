@@ -6,6 +6,8 @@
 //! Enums, traits and functions use `pub use`, because a type alias cannot fully replace them. Their old names
 //! give no warning, because the compiler ignores `#[deprecated]` on a re-export.
 
+mod methods;
+
 pub(crate) mod admin {
     #[doc(hidden)]
     #[deprecated(since = "0.3.0", note = "renamed to `Requester`")]
