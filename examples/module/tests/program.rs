@@ -73,6 +73,7 @@ fn module_keywords_work() {
         .args(["-db", "-f", "lb.cfg"])
         .current_dir(&directory)
         .env("GATE", gate.local_addr().unwrap().to_string());
+    command.stderr(std::fs::File::create(directory.join("errors")).unwrap());
     let _running = Running(command.spawn().unwrap(), directory.clone());
     let get = |socket: &str, target: &str, version: &str| {
         send(
@@ -96,6 +97,10 @@ fn module_keywords_work() {
     assert_eq!(send(&directory.join("admin"), "show shout\n").trim(), "4");
     assert!(get("origin", "/metrics", "1.1").contains("shout_bodies_total 4"));
 
+    let mut aborted = UnixStream::connect(directory.join("origin")).unwrap();
+    aborted.write_all(b"POST / HTTP/1.1\r\nhost: a\r\ncontent-length: 9\r\n\r\nx").unwrap();
+    get("origin", "/", "1.1");
+    drop(aborted);
     let upload =
         format!("POST / HTTP/1.0\r\nhost: a\r\ncontent-length: 3000000\r\n\r\n{}", "x".repeat(3_000_000));
     let response = send(&directory.join("pingora"), &upload);
@@ -103,6 +108,8 @@ fn module_keywords_work() {
     let response =
         send(&directory.join("pingora"), "GET /metrics HTTP/1.0\r\nhost: a\r\naccept-encoding: gzip\r\n\r\n");
     assert!(response.contains("content-encoding: gzip") && response.contains("\r\n\r\n\x1f"), "{response}");
+
+    assert!(!std::fs::read_to_string(directory.join("errors")).unwrap().contains("panicked"));
 
     drop(gate);
     assert_eq!((get("web", "/", "1.1"), get("stream", "/", "1.1")), (String::new(), String::new()));

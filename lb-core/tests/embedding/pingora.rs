@@ -81,6 +81,9 @@ impl HttpServerApp for Echo {
     ) -> Option<ReusedHttpStream> {
         session.read_request().await.ok()?;
         assert_ne!(session.req_header().uri.path(), "/panic", "simulated failure");
+        if session.req_header().uri.path() == "/silent" {
+            std::future::pending::<()>().await;
+        }
         let mut part = session.read_request_body().await.ok()?;
         let mut head = ResponseHeader::build(200, None).ok()?;
         head.insert_header("x-client", session.client_addr()?.to_string()).ok()?;
@@ -101,7 +104,7 @@ impl HttpServerApp for Echo {
 fn start() -> (lb_core::engine::Engine, SocketAddr) {
     let address = super::free_address();
     let proxy = format!(
-        "frontend p\n mode http\n timeout client 60s\n bind {address}\n filter upper\n http-request use-service echo"
+        "frontend p\n mode http\n timeout client 60s\n bind {address}\n http-request set-timeout client 2s if {{ path /silent }}\n filter upper\n http-request use-service echo"
     );
     (super::start(super::free_address(), &proxy, |_| ()), address)
 }
@@ -141,6 +144,7 @@ fn a_failure_ends_only_its_request() {
         ("/panic", 'a', 500),
         ("/module-panic", 'a', 500),
         ("/denied", 'a', 403),
+        ("/silent", 'a', 504),
         ("/", '+', 500),
         ("/", 'a', 200),
     ] {

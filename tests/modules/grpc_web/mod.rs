@@ -9,7 +9,9 @@ use std::process::Command;
 #[test]
 fn browser_client_calls_a_grpc_server() {
     let Some(node) = lb_harness::debian::GRPC_NODE.require() else { return };
-    let site = Site::running("listen api\n bind <0>\n filter grpc-web\n server grpc <1> proto h2");
+    let site = Site::running(
+        "listen api\n bind <0>\n http-request set-header accept-encoding gzip\n compression algo gzip\n filter compression\n filter grpc-web\n server grpc <1> proto h2",
+    );
     let output = Command::new(node)
         .arg("tests/modules/grpc_web/calls.cjs")
         .args([1, 0].map(|index| site.at[index].to_string()))

@@ -97,7 +97,12 @@ impl HttpModule for GrpcWeb {
 
     async fn response_header_filter(&mut self, response: &mut ResponseHeader, _: bool) -> Result<()> {
         self.bridge.response_header_filter(response);
-        self.encodes_response &= self.bridge == GrpcWebCtx::Trailers;
+        if self.bridge != GrpcWebCtx::Trailers {
+            self.encodes_response = false;
+            return Ok(());
+        }
+        // A compression filter before this one would leave the trailers outside its stream.
+        response.append_header(http::header::CACHE_CONTROL, "no-transform")?;
         if self.encodes_response {
             let kind = lower_case(&response.headers, CONTENT_TYPE).replacen(BINARY, TEXT, 1);
             response.insert_header(CONTENT_TYPE, kind)?;

@@ -62,7 +62,47 @@ impl<A: HttpServerApp + Send + Sync + 'static> Service for Adapter<A> {
     }
 
     fn applet(&self, exchange: &Exchange) -> Option<Box<dyn Applet>> {
-        Some(start(Arc::clone(&self.application), exchange, &Handle::try_current().ok()?))
+        let applet = start(Arc::clone(&self.application), exchange, &Handle::try_current().ok()?);
+        // The exchange itself applies the timeout of a selected backend.
+        let frontend = &exchange.frontend;
+        let own = frontend.default_backend.get().filter(|backend| backend.id == frontend.id);
+        let limit = own.and_then(|backend| exchange.server_timeout(backend)).or(exchange.client_timeout());
+        Some(match limit.filter(|_| exchange.backend.is_none()) {
+            Some(limit) => Box::new(Timed {
+                applet,
+                limit,
+                timer: Box::pin(tokio::time::sleep(limit)),
+                has_responded: false,
+            }),
+            None => applet,
+        })
+    }
+}
+
+/// Fails an applet that neither reads nor writes for `limit`.
+struct Timed {
+    applet: Box<dyn Applet>,
+    limit: Duration,
+    timer: std::pin::Pin<Box<tokio::time::Sleep>>,
+    has_responded: bool,
+}
+
+impl Applet for Timed {
+    fn poll(&mut self, cx: &mut Context<'_>, io: &mut AppletIo, exchange: &mut Exchange) -> Poll<bool> {
+        let unread = io.input.len();
+        let polled = self.applet.poll(cx, io, exchange);
+        self.has_responded |= io.head.is_some();
+        if io.input.len() < unread || io.wants_input || io.head.is_some() || !io.output.is_empty() {
+            self.timer.set(tokio::time::sleep(self.limit));
+        }
+        if polled.is_ready() || self.timer.as_mut().poll(cx).is_pending() {
+            return polled;
+        }
+        if !self.has_responded {
+            let page = Message::clone(&lb_proxy::rule::error_reply(exchange, 504));
+            (io.output, io.head) = (page.body.to_vec(), Some(page));
+        }
+        Poll::Ready(!self.has_responded)
     }
 }
 
@@ -174,12 +214,13 @@ struct Channels {
     response: mpsc::Receiver<HttpTask>,
     /// Whether the response has a length, so that lb can tell by itself if it is complete.
     has_length: bool,
+    has_head: bool,
 }
 
 impl Channels {
     fn new(SubrequestHandle { tx, rx, .. }: SubrequestHandle) -> Option<Self> {
         let abort = Some(tx.clone().try_reserve_owned().ok()?);
-        Some(Self { request: PollSender::new(tx), abort, response: rx, has_length: false })
+        Some(Self { request: PollSender::new(tx), abort, response: rx, has_length: false, has_head: false })
     }
 
     fn upload(&mut self, cx: &mut Context<'_>, io: &mut AppletIo) {
@@ -203,7 +244,7 @@ impl Channels {
                     let Some(head) = response_head(&head) else { return Poll::Ready(false) };
                     self.has_length = matches!(head.status, 204 | 304)
                         || head.headers.iter().any(|(key, _)| key.name() == b"content-length");
-                    io.head = Some(head);
+                    (io.head, self.has_head) = (Some(head), true);
                 }
                 Some(HttpTask::Body(data, _)) => io.output = data.unwrap_or_default().into(),
                 Some(HttpTask::Trailer(trailers)) => {
@@ -223,6 +264,11 @@ impl Drop for Channels {
     fn drop(&mut self) {
         if let Some(abort) = self.abort.take() {
             abort.send(HttpTask::Failed(Error::new_down(ErrorType::ConnectionClosed)));
+        }
+        // Pingora panics if an application writes a body after its head was refused, as `ServeHttp` does.
+        if let (false, Ok(runtime)) = (self.has_head, Handle::try_current()) {
+            let mut response = std::mem::replace(&mut self.response, mpsc::channel(1).1);
+            runtime.spawn(async move { while matches!(response.recv().await, Some(HttpTask::Header(head, _)) if head.status.is_informational()) {} });
         }
     }
 }
