@@ -1,6 +1,6 @@
 //! Browser tests with headless Chromium, driven by chromedriver over W3C WebDriver.
 
-use crate::project::demo::demo::{Demo, TIMEOUT, proxy};
+use crate::project::demo::fixture::{Demo, TIMEOUT, proxy};
 use base64::Engine as _;
 use lb_harness::{Launch, Proxy, debian, eventually, http_request};
 use serde_json::{Value, json};

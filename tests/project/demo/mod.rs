@@ -3,12 +3,12 @@
 //! HAProxy on the same configuration.
 
 mod browser;
-mod demo;
+mod fixture;
 mod load;
 mod notes;
 mod postgresql;
 
-use demo::{Demo, TIMEOUT, proxies, proxy};
+use fixture::{Demo, TIMEOUT, proxies, proxy};
 use lb_harness::{eventually, http_request};
 use load::Load;
 use std::path::Path;
@@ -157,7 +157,7 @@ fn restarts_lose_no_more_requests_than_with_haproxy() {
                 begun.len(),
                 others.len()
             );
-            if *proxy == demo::proxy() {
+            if *proxy == fixture::proxy() {
                 assert_eq!(stopped, [""; 0]);
                 assert_eq!(others.first(), None);
             }

@@ -1,6 +1,6 @@
 //! Clients that create notes and record which writes were acknowledged.
 
-use crate::project::demo::demo::{Demo, TIMEOUT};
+use crate::project::demo::fixture::{Demo, TIMEOUT};
 use lb_harness::{eventually, http_request};
 use serde_json::Value;
 use std::net::SocketAddr;

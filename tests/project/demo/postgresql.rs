@@ -1,6 +1,6 @@
 //! `./examples/run --postgres`: routing of writes between a PostgreSQL primary and its standby.
 
-use crate::project::demo::demo::{Demo, TIMEOUT, proxies};
+use crate::project::demo::fixture::{Demo, TIMEOUT, proxies};
 use crate::project::demo::notes;
 use lb_harness::{eventually, skip};
 use std::path::Path;

@@ -2,8 +2,9 @@
 
 use super::{Options, tls, transport};
 use crate::base::table::Tables;
+use crate::base::table::all::{local, local_sections};
 use crate::model::connect::TransportOptions;
-use crate::model::peers::{self, Peer, Section, SectionParts};
+use crate::model::peers::{Peer, Section, SectionParts};
 use crate::model::plan::{Context, server_address};
 use haproxy_cfg_parser::Rebased;
 use haproxy_cfg_parser::fingerprint::fingerprint;
@@ -18,10 +19,10 @@ pub(super) fn sections(
     options: &Options<'_>,
     context: &mut Context<'_>,
 ) -> Vec<(Arc<Section>, Option<Bind>)> {
-    let local = peers::local(config);
+    let local = local(config);
     let mut sections = Vec::new();
     // Skip `peers` sections that do not list the local peer; the parser has already warned about them.
-    for peers in crate::base::table::all::local_sections(config) {
+    for peers in local_sections(config) {
         let Some(own) = peers.peers.iter().find(|peer| peer.name == local) else { continue };
         let bind = peers.bind.clone().or_else(|| local_bind(own, &peers.default_bind));
         let endpoint = bind.as_ref().and_then(|bind| {

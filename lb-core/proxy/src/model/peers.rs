@@ -2,10 +2,8 @@
 
 use crate::base::table::Table;
 use crate::model::connect::TransportOptions;
-use haproxy_cfg_parser::model::Config;
 use lb_tls::Endpoint;
 use lb_wire::net::ServerAddress;
-use lb_wire::process;
 use std::os::fd::OwnedFd;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Instant;
@@ -103,11 +101,6 @@ impl Peer {
     pub fn update_state(&self, change: impl FnOnce(&mut State)) {
         change(&mut self.state.lock().unwrap_or_else(PoisonError::into_inner));
     }
-}
-
-/// Returns this process's peer name: `localpeer`, or else the host name.
-pub(crate) fn local(config: &Config) -> String {
-    config.global.localpeer.clone().unwrap_or_else(process::hostname)
 }
 
 /// Constructor arguments for a `Section`.

@@ -45,7 +45,7 @@ impl Attempts {
 
     /// Updates the statistics for a connection attempt on `server`. Returns `true` if the attempt is a
     /// redispatch, meaning that the previous attempt failed on a different server. `now` is the current time
-    /// from [`crate::clock`].
+    /// from [`lb_wire::clock`].
     pub fn count(&self, backend: &Backend, server: &Arc<Server>, now: u64) -> bool {
         let counters = server.counters.mine();
         counters.sess_tot.inc();

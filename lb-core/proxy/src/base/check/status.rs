@@ -151,7 +151,7 @@ pub struct Report {
     pub status: Status,
     /// Protocol code, such as an HTTP status or an exit code.
     pub code: i32,
-    /// Description of the result, truncated to [`MAX_INFO_LEN`] bytes.
+    /// Description of the result, truncated to `MAX_INFO_LEN` bytes.
     pub info: Vec<u8>,
     /// Duration of the check in milliseconds; `None` for results from `observe`.
     pub duration: Option<u64>,

@@ -1,8 +1,8 @@
 //! The set of stick tables of a configuration.
 
 use super::{AckTracker, Table, Usage};
-use crate::model::peers::local;
 use haproxy_cfg_parser::model::{self, Config, StickTable};
+use lb_wire::process;
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use tokio::sync::watch;
@@ -110,4 +110,9 @@ pub(crate) fn local_sections(config: &Config) -> impl Iterator<Item = &model::Pe
     let local = local(config);
     let is_in = move |peers: &&model::Peers| peers.peers.iter().any(|peer| peer.name == local);
     config.peers.iter().filter(|peers| !peers.disabled).filter(is_in)
+}
+
+/// Returns this process's peer name: `localpeer`, or else the host name.
+pub(crate) fn local(config: &Config) -> String {
+    config.global.localpeer.clone().unwrap_or_else(process::hostname)
 }

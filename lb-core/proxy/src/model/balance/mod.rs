@@ -1,6 +1,6 @@
 //! Load-balancing algorithms (manual 4.2 "balance", "hash-type").
 //!
-//! An algorithm works on a [`Table`]: the eligible servers plus data precomputed from their
+//! An algorithm works on a `Table`: the eligible servers plus data precomputed from their
 //! weights. The table is rebuilt when a server's weight or state changes; selecting from it is
 //! lock-free.
 

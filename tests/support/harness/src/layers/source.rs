@@ -93,6 +93,8 @@ impl Source {
             rest = after;
             match (token, after) {
                 (Punct(_), [Group(attribute), item @ ..]) if is_cfg_test(attribute) => rest = skip_item(item),
+                // An exported macro must use the public paths.
+                (Punct(dollar), [Ident(_), after @ ..]) if dollar.as_char() == '$' => rest = after,
                 (Ident(word), [Ident(name), body, after @ ..]) if word == "mod" => {
                     rest = after;
                     self.module(&name.to_string(), body, place)?;
