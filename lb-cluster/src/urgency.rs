@@ -56,7 +56,7 @@ impl<T> Slot<T> {
     }
 }
 
-/// Raises the resource limits so that threads can call [`raise_priority`] after the process has dropped its
+/// Raises the resource limits so that threads can call `raise_priority` after the process has dropped its
 /// privileges. Has no effect without `CAP_SYS_RESOURCE`.
 pub fn allow() {
     let limits =

@@ -4,8 +4,8 @@
 //! receives its response once the local node has applied the change. A read first waits for the
 //! node to catch up with the leader's read index.
 //!
-//! Three components take part: runtime API sessions on the traffic threads; [`dispatcher`] on the cluster
-//! thread, which communicates with the other nodes; and [`applier`], which updates the engine on its
+//! Three components take part: runtime API sessions on the traffic threads; `dispatcher` on the cluster
+//! thread, which communicates with the other nodes; and `applier`, which updates the engine on its
 //! own thread because large pattern lists are slow to rebuild.
 //!
 //! Each proposal has a unique ID. The node that received the command retries until it gets a

@@ -3,11 +3,11 @@
 //! Every node validates the new configuration, then all load it for a trial period. All roll back if a node
 //! fails to load it or if it causes servers to go down.
 //!
-//! - [`register`] records the digest of the current version in the Raft log.
-//! - [`step`] compares that record with a node's file on disk to choose the node's next action.
+//! - `register` records the digest of the current version in the Raft log.
+//! - `step` compares that record with a node's file on disk to choose the node's next action.
 //! - [`config_file`] and [`writer`] write the file and trigger the reload, in the privileged process.
-//! - [`push`] coordinates the validation and the commit, on the node that received the command.
-//! - [`trial`] decides, on the leader, whether to keep the version or roll it back. Without a quorum, each
+//! - `push` coordinates the validation and the commit, on the node that received the command.
+//! - `trial` decides, on the leader, whether to keep the version or roll it back. Without a quorum, each
 //!   node can still roll back its own file.
 //!
 //! The file's content is sent directly between nodes. It may be too large for a Raft log entry, and every

@@ -2,15 +2,15 @@
 //! declares a server down only after other nodes have confirmed the failure. A node whose own checks
 //! contradict that decision uses its own result.
 //!
-//! - [`assignment`]: assignment of servers to probers.
-//! - [`votes`]: vote counting.
-//! - [`target`]: state of one server on one node.
-//! - [`flapping`]: flap detection.
-//! - [`trust`]: detection of a node on which the checks of many servers fail at once.
-//! - [`round_robin`]: fair iteration over servers.
-//! - [`core`]: state of all servers on one node. This and the modules above perform no I/O.
-//! - [`policy`]: interface to the proxy, on the thread that runs the checks.
-//! - [`exchange`]: communication with peers, on the cluster thread.
+//! - `assignment`: assignment of servers to probers.
+//! - `votes`: vote counting.
+//! - `target`: state of one server on one node.
+//! - `flapping`: flap detection.
+//! - `trust`: detection of a node on which the checks of many servers fail at once.
+//! - `round_robin`: fair iteration over servers.
+//! - `core`: state of all servers on one node. This and the modules above perform no I/O.
+//! - `policy`: interface to the proxy, on the thread that runs the checks.
+//! - `exchange`: communication with peers, on the cluster thread.
 //!
 //! Nodes exchange check results in batches and keep them in memory. Only the cluster's decisions on a
 //! server's health (verdicts) enter the Raft log. The replicated state stores a verdict only for a server

@@ -103,7 +103,7 @@ impl Error {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
 pub enum Fact {
-    /// File format version ([`FORMAT`]).
+    /// File format version (`FORMAT`).
     Format = 0,
     /// The node's random ID.
     Node = 1,

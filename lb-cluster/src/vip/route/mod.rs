@@ -20,7 +20,7 @@ use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-/// A node's routed addresses. There are at most 64, so that a selection fits into a [`Selection`].
+/// A node's routed addresses. There are at most 64, so that a selection fits into a `Selection`.
 #[derive(Clone, Debug)]
 pub struct RouteSettings {
     /// Addresses that only their holder announces.
