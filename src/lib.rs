@@ -6,6 +6,7 @@
 
 mod check;
 mod cli;
+mod client;
 mod cluster;
 mod condition;
 mod keywords;
@@ -17,12 +18,12 @@ mod objects;
 mod passphrase;
 mod process;
 mod report;
+mod restricted;
 mod sys;
 mod trace;
 mod version;
 
 use cli::{Action, CliError, Options};
-use cluster::push::PushOutcome;
 use load::{Failure, HostWorld};
 use message::Messages;
 use process::{Invocation, Role, Successor};
@@ -34,6 +35,13 @@ use trace::Trace;
 #[global_allocator]
 static ALLOCATOR: sys::memory::Allocator = sys::memory::Allocator;
 
+lb_core::register!(lb_api::MODULE);
+
+/// Takes the remaining arguments and returns the exit code.
+type Subcommand = fn(&[String]) -> u8;
+
+const SUBCOMMANDS: &[(&str, Subcommand)] = &[("cluster", cluster::command::run), ("ctl", client::ctl::run)];
+
 /// Runs lb with the arguments of this process, and returns its exit code. Must be called before any thread is
 /// started, because lb may fork.
 pub fn main() -> ExitCode {
@@ -41,9 +49,9 @@ pub fn main() -> ExitCode {
     let mut words: Vec<_> =
         std::env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned()).collect();
     if let [first, rest @ ..] = words.as_slice()
-        && first == "cluster"
+        && let Some((_, run)) = SUBCOMMANDS.iter().find(|(name, _)| name == first)
     {
-        return ExitCode::from(cluster_command(rest));
+        return ExitCode::from(run(rest));
     }
     let master =
         words.first().and_then(|first| first.strip_prefix(process::SUCCESSOR_FLAG)).map(str::to_owned);
@@ -57,49 +65,6 @@ pub fn main() -> ExitCode {
         }
     };
     ExitCode::from(code)
-}
-
-/// Runs an `lb cluster` subcommand, which needs no configuration to be loaded. Returns the exit
-/// code.
-fn cluster_command(words: &[String]) -> u8 {
-    if words.iter().any(|word| matches!(word.as_str(), "--help" | "-h")) || words == ["help"] {
-        show(if words.first().is_some_and(|verb| verb == "push") {
-            cluster::push::USAGE
-        } else {
-            cluster::keygen::USAGE
-        });
-        return 0;
-    }
-    if let [verb, words @ ..] = words
-        && verb == "push"
-    {
-        return push(words);
-    }
-    match cluster::keygen::command(words) {
-        Ok(text) => {
-            show(&text);
-            0
-        }
-        Err(text) => {
-            Messages::default().alert(&text);
-            1
-        }
-    }
-}
-
-/// Runs `lb cluster push`. Returns exit code 0 on success, 1 if the push was refused and 2 if its
-/// outcome is unknown.
-fn push(words: &[String]) -> u8 {
-    let (code, text) = match cluster::push::command(words) {
-        PushOutcome::Done(text) => {
-            show(&text);
-            return 0;
-        }
-        PushOutcome::Refused(text) => (1, text),
-        PushOutcome::Unknown(text) => (2, text),
-    };
-    Messages::default().write_raw(|| text.trim_end().to_owned() + "\n");
-    code
 }
 
 /// `master` is the descriptor of the channel to the master, if this process is to replace a worker.

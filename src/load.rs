@@ -82,7 +82,13 @@ pub(crate) enum Stage<'a> {
     Start,
     /// A reload. `previous` and `cluster` are the compiled configuration and the cluster's settings now in use.
     /// `threads` is the number of traffic threads, or 0 if this process carries no traffic.
-    Reload { threads: usize, previous: Option<&'a Plan>, cluster: Option<(&'a Cluster, &'a ClusterOptions)> },
+    Reload {
+        threads: usize,
+        previous: Option<&'a Plan>,
+        cluster: Option<(&'a Cluster, &'a ClusterOptions)>,
+        /// Reads the node's own keys, which a pushed configuration may not.
+        keys: &'a dyn World,
+    },
 }
 
 /// The environment variables as they were at startup. Every reload is parsed with these, so that it does
@@ -97,12 +103,16 @@ static ENVIRONMENT: OnceLock<Vec<(String, String)>> = OnceLock::new();
 /// then exits with code 1.
 pub(crate) fn load(options: &Options, messages: &Messages, saved: &[SavedFile]) -> Result<Loaded, Failure> {
     prepare(options)?;
+    if let (Some(file), Action::Run) = (options.files.first(), &options.action) {
+        lb_cluster::files::tree::Tree::new(file).recover().map_err(Failure::Fatal)?;
+    }
     let world = &HostWorld::new(options);
     let sources = match saved {
         [] => sources(options, world)?,
         _ => saved.iter().map(|(name, text)| parser::Source::new(name.as_str(), text.clone())).collect(),
     };
     compile(parse(options, sources, world), options, messages, world, Stage::Start)
+        .inspect(|loaded| crate::restricted::record_grants(&loaded.plan))
 }
 
 /// Performs the one-time setup: changes the working directory and sets the predefined environment
@@ -145,6 +155,7 @@ pub(crate) fn parse(options: &Options, mut sources: Vec<parser::Source>, world: 
         *files = files.trim_start_matches("-dV;").to_owned();
     }
     apply_overrides(&mut config, options);
+    cluster::enrollment::complete(&mut config, world);
     let files = sources.iter().skip(options.skips_verification.into()).filter(|_| config.cluster.is_some());
     let cluster_sources = files.map(|file| (file.name.to_string(), file.bytes.clone())).collect();
     Parsed { config, diagnostics, cluster_sources }
@@ -193,8 +204,8 @@ pub(crate) fn compile(
         Stage::Reload { .. } => None,
     };
     let renewed_credentials = match stage {
-        Stage::Reload { cluster: Some((cluster, _)), .. } => {
-            cluster::credentials(cluster, &config, world, &mut diagnostics)
+        Stage::Reload { cluster: Some((cluster, _)), keys, .. } => {
+            cluster::credentials(cluster, &config, keys, &mut diagnostics)
         }
         _ => None,
     };
@@ -459,10 +470,12 @@ impl World for HostWorld {
     }
 
     fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
+        crate::restricted::record_use(path, false);
         passphrase::run(path).unwrap_or_else(|| self.system.read(path))
     }
 
     fn list_dir(&self, path: &Path) -> io::Result<Vec<String>> {
+        crate::restricted::record_use(path, false);
         self.system.list_dir(path)
     }
 

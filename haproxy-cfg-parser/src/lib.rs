@@ -52,7 +52,10 @@ pub use render::{errors_found, fatal_errors, render, render_caret, render_carets
 pub use source::{LoadError, Source, load};
 pub use world::{SystemWorld, World};
 #[doc(hidden)]
-pub use {parse::parse_added_server, print::dump, rebased::Rebased, value::parse_size, value::parse_time};
+pub use {
+    parse::parse_added_server, parse::statements, print::dump, rebased::Rebased, value::parse_size,
+    value::parse_time,
+};
 
 /// Checks the arguments of a fetch or converter that a script calls, and converts them to their types.
 ///

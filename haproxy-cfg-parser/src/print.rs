@@ -1,8 +1,9 @@
 //! Prints configuration files in normalised form, with variables expanded.
 
 use crate::model::Place;
+use crate::model::Statement;
 use crate::modernise::rewrite;
-use crate::parse::parse_with_words;
+use crate::parse::statements;
 use crate::{Source, World, raw};
 use std::collections::HashMap;
 
@@ -20,7 +21,8 @@ use std::collections::HashMap;
 /// assert_eq!(printed[0].bytes, b"global\n    setenv A \"x y\"\n    description \"x y!\"\n");
 /// ```
 pub fn print(sources: &[Source], world: &dyn World) -> Vec<Source> {
-    let lines: HashMap<Place, String> = parse_with_words(sources, world).into_iter().collect();
+    let lines: HashMap<Place, String> =
+        statements(sources, world).into_iter().map(|line| (line.place.clone(), line.text())).collect();
     rewrite(sources, |place, line, out| match lines.get(place) {
         Some(words) if !words.is_empty() => {
             let indented = line.first().is_some_and(u8::is_ascii_whitespace);
@@ -34,15 +36,12 @@ pub fn print(sources: &[Source], world: &dyn World) -> Vec<Source> {
 /// Returns the directives of `sources` without comments, for `-dC`. Each is on its own line, indented unless it
 /// starts a section. With a `key`, every word after the keyword is replaced by a keyed hash.
 pub fn dump(sources: &[Source], world: &dyn World, key: Option<u32>) -> String {
-    const MAIN_SECTIONS: &str =
-        "global defaults frontend backend listen userlist http-errors mailers resolvers cluster healthcheck";
     let mut out = String::new();
-    for (_, line) in parse_with_words(sources, world) {
+    for statement in statements(sources, world) {
+        let line = statement.text();
         let mut words = line.split_whitespace();
         let Some(keyword) = words.next() else { continue };
-        let starts_section = MAIN_SECTIONS.split(' ').any(|name| name == keyword)
-            || crate::section::keywords::other::section(keyword).is_some();
-        out.push_str(if starts_section { "" } else { "\t" });
+        out.push_str(if statement.is_header { "" } else { "\t" });
         match key {
             None => out.push_str(line.trim()),
             Some(key) => {
@@ -54,4 +53,11 @@ pub fn dump(sources: &[Source], world: &dyn World, key: Option<u32>) -> String {
         out.push('\n');
     }
     out
+}
+
+impl Statement {
+    /// Joins the words, with quotes where they need them.
+    pub fn text(&self) -> String {
+        crate::lex::line(self.words.iter().map(String::as_str))
+    }
 }

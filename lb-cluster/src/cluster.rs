@@ -8,6 +8,7 @@ mod permit;
 
 use crate::command_replication::CommandReplicator;
 use crate::control::{DriverCommand, DriverFlags, View};
+use crate::management::Management;
 use crate::notify::Sender;
 use crate::raft::{self, Error, Node, Prepared, PreparedGroup};
 use crate::runtime;
@@ -39,6 +40,7 @@ pub struct Cluster {
     flags: Vec<Arc<DriverFlags>>,
     thread: Option<JoinHandle<()>>,
     routes: Option<RouteAnnouncer>,
+    management: Arc<Management>,
 }
 
 impl Cluster {
@@ -131,12 +133,6 @@ impl Cluster {
             let starting = async { part.start(doors).await.map(Arc::new) };
             node_tasks.push(run_node(starting, driver_config, commands_rx));
         }
-        let starting = async move {
-            let node = Arc::new(Node::start(prepared).await?);
-            // Ignore the result: setting the cell cannot fail, because this is the only place that sets it.
-            let _ = known.set(Arc::downgrade(&node));
-            Ok(node)
-        };
         let groups = groups.into();
         let observer = Observer {
             about: Arc::new(about),
@@ -152,6 +148,18 @@ impl Cluster {
             flags: parent.flags,
             routes: Default::default(),
         };
+        let management = Arc::new(Management::new(observer.clone(), Arc::clone(&known)));
+        let sharing = sharing.with_management(Arc::clone(&management) as _, Arc::new(observer.files.clone()));
+        let manager = Arc::clone(&management);
+        let starting = async move {
+            let node = Arc::new(Node::start(prepared).await?);
+            // Ignore the result: setting the cell cannot fail, because this is the only place that sets it.
+            let _ = known.set(Arc::downgrade(&node));
+            node.set_manager(Arc::clone(&manager) as _);
+            // The task ends with the runtime.
+            tokio::spawn(async move { manager.run().await });
+            Ok(node)
+        };
         let work = move || {
             // Spawn the work as tasks instead of awaiting it directly, because waking the `block_on` future
             // costs an extra poll of tokio's I/O driver.
@@ -162,7 +170,14 @@ impl Cluster {
             });
         };
         let thread = urgency::spawn("lb-cluster", work)?;
-        Ok(Self { observer, sharing: Arc::new(sharing), flags, thread: Some(thread), routes: None })
+        Ok(Self {
+            observer,
+            sharing: Arc::new(sharing),
+            flags,
+            thread: Some(thread),
+            routes: None,
+            management,
+        })
     }
 
     /// Starts announcing the `routed` and `anycast` addresses, whose listen leases are among `leases`. `scripts` has
@@ -199,6 +214,15 @@ impl Cluster {
     /// Returns the handle that provides cluster status to operators.
     pub fn observer(&self) -> &Observer {
         &self.observer
+    }
+
+    /// Returns the observer's extension, plus the commands that involve other nodes.
+    #[doc(hidden)]
+    pub fn extension(&self) -> lb_core::extension::Extension {
+        let mut extension = self.observer.extension();
+        extension.commands.extend(self.management.commands());
+        extension.commands.sort_by_key(|command| command.words);
+        extension
     }
 
     /// Returns the object through which runtime API changes are replicated to all nodes.

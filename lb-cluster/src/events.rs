@@ -2,6 +2,7 @@
 
 use crate::runtime::time_of_day;
 use lb_core::process::{self, Severity};
+use lb_core::timeline;
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::SystemTime;
@@ -45,6 +46,7 @@ impl Events {
         #[cfg(not(test))]
         let told = false;
         if !told {
+            timeline::record(timeline::Kind::Cluster, severity, &text);
             process::report(severity, &format!("cluster: {text}"));
         }
         let mut kept = self.history.lock().unwrap_or_else(PoisonError::into_inner);

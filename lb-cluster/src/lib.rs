@@ -32,6 +32,7 @@ pub mod counts;
 mod events;
 pub mod files;
 pub mod health;
+mod management;
 mod messages;
 pub mod notify;
 mod peer_tasks;

@@ -97,7 +97,7 @@ pub fn preserve_across<T>(drop_privileges: impl FnOnce() -> T) -> io::Result<T> 
     Ok(result)
 }
 
-/// Spawns a thread with the highest priority that [`raise_priority`] or [`preserve_across`] can provide.
+/// Spawns a thread with the highest priority that `raise_priority` or [`preserve_across`] can provide.
 pub(crate) fn spawn(name: &str, work: impl FnOnce() + Send + 'static) -> io::Result<JoinHandle<()>> {
     let builder = Builder::new().name(name.into());
     let start = move || {

@@ -28,12 +28,12 @@ mod tasks;
 pub use compat::root::*;
 pub use compat::{cache, otel, proxy};
 pub use lb_pingora as pingora;
-#[doc(hidden)]
-pub use lb_proxy::privileged;
 pub use lb_proxy::{
     acl, balance, check, connect, exchange, filter, forwarded, http, log, module, peers, register, resolve,
     rule, sample, server, service, table, tcp,
 };
+#[doc(hidden)]
+pub use lb_proxy::{privileged, timeline};
 pub use lb_tls as tls;
 #[doc(hidden)]
 pub use lb_wire::sys::descriptors;

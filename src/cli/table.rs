@@ -281,8 +281,6 @@ pub(crate) fn usage(program: &str) -> String {
             text.push_str(&format!("  {left:<26} {doc}\n"));
         }
     }
-    text.push_str(&format!(
-        "   or: {program} cluster keygen|import|push ...   (see {program} cluster --help)\n"
-    ));
+    text.push_str(&format!("   or: {program} cluster|ctl ...   (see {program} cluster --help)\n"));
     text
 }

@@ -13,6 +13,7 @@ pub(crate) fn changed_options(
         before.ne(now)
     };
     let differs = [
+        ("shared-config", before.is_restricted != now.is_restricted),
         ("pair", before.pair != now.pair),
         ("tie-breaker", before.tie_breaker != now.tie_breaker),
         ("virtual-ip", (&before.routed, &before.anycast) != (&now.routed, &now.anycast)),

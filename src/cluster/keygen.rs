@@ -13,8 +13,7 @@ pub(crate) const USAGE: &str = "Usage: lb cluster keygen DIR NODE...\n\n\
     NODE.pem  a node's certificate and key (crt)\n\n\
     If DIR already contains a CA, it signs the new certificates. Existing files are never overwritten.\n\n\
     Usage: lb cluster import KEEPALIVED.CONF\n\n\
-    Converts a keepalived configuration to a 'cluster' section and lists the unconverted directives.\n\n\
-    lb cluster push FILE   loads a configuration file on all nodes: see lb cluster push\n";
+    Converts a keepalived configuration to a 'cluster' section and lists the unconverted directives.\n";
 
 /// Runs the subcommand in `words`, the arguments after `cluster`. Returns the text for stdout or an
 /// error message.
@@ -28,7 +27,7 @@ pub(crate) fn command(words: &[String]) -> Result<String, String> {
         [verb, ..] if verb == "keygen" => {
             Err(format!("expected a directory and at least one node name.\n{USAGE}"))
         }
-        [verb, ..] => Err(format!("unknown command '{verb}'.\n{USAGE}")),
+        [verb, ..] => Err(format!("unknown command '{verb}'; see 'lb cluster --help'.")),
     }
 }
 

@@ -2,11 +2,17 @@
 //! section.
 
 mod changes;
+pub(crate) mod command;
+pub(crate) mod enrollment;
 mod import;
-pub(crate) mod keygen;
-pub(crate) mod push;
+mod init;
+mod join;
+mod keygen;
+mod push;
 mod scripts;
 mod section;
+mod start;
+mod status;
 
 pub(crate) use changes::{changed, changed_options};
 pub(crate) use section::{

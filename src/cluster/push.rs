@@ -1,25 +1,30 @@
 //! `lb cluster push FILE`: sends a configuration file to one node, which distributes it to the
 //! cluster.
 
+pub(super) mod files;
 mod follow;
 
-use crate::cli::Options;
-use crate::load::{HostWorld, reason};
-use haproxy_cfg_parser::model::{Address, Host, Level};
-use haproxy_cfg_parser::{Source, parse};
+use crate::client::{self, Fallible, Target};
+use crate::load::reason;
+use lb_cluster::files::tree::Tree;
 use lb_cluster::files::{DONE, INTERRUPTED, MAX_TEXT, WATCH};
+use lb_core::admin::deploy::Stored;
 use std::io::{self, Read, Write};
-use std::net::{IpAddr, SocketAddr, TcpStream};
-use std::os::unix::net::UnixStream;
 use std::path::Path;
+use std::time::Duration;
+
+/// The node answers only after any validation that is in progress.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(330);
 
 pub(crate) const USAGE: &str = "Usage: lb cluster push [--socket <path|ip:port>] [--min-up <percent>] \
-    [--watch <seconds>] [--force] FILE\n\n\
+    [--watch <seconds>] [--force] [--files|--no-files] FILE\n\n\
     Validates FILE on all nodes, replaces their configuration files with it and reloads them. All nodes\n\
     roll back if one fails to load it, or if fewer than <percent> (default 50) of a backend's servers\n\
     are up within <seconds> (default 60).\n    \
     --socket  a node's runtime socket with 'level admin cluster-write' (default: the first in FILE)\n    \
-    --force   also replace files that were edited locally since the last push\n\n\
+    --force   also replace files that were edited locally since the last push\n    \
+    --files   also send the maps, lists, error pages and certificates below the configuration's\n              \
+    directory (the default with 'shared-config restricted')\n\n\
     Exit code: 0 all reachable nodes run FILE; 1 rejected or rolled back; 2 outcome unknown.\n";
 
 /// Outcome of a configuration push, with the text to print.
@@ -41,6 +46,7 @@ struct PushArgs {
     /// Length of the trial in seconds, unless it is the default.
     watch: Option<u64>,
     file: String,
+    carries_files: Option<bool>,
 }
 
 impl PushArgs {
@@ -61,6 +67,7 @@ impl PushArgs {
                     }
                     read.options += &format!(" {} {value}", word.trim_start_matches('-'));
                 }
+                "--files" | "--no-files" => read.carries_files = Some(word == "--files"),
                 "--force" => read.options += " force",
                 word if word.starts_with('-') || !read.file.is_empty() => {
                     return Err(format!("unexpected argument '{word}'.\n{USAGE}"));
@@ -76,11 +83,18 @@ impl PushArgs {
 pub(crate) fn command(words: &[String]) -> PushOutcome {
     let begun = PushArgs::parse(words).and_then(|words| {
         let text = text(&words.file)?;
-        let socket = match words.socket {
-            Some(socket) => socket,
-            None => socket(&words.file, &text)?,
+        let target = Target { files: vec![words.file.clone().into()], socket: words.socket.clone() };
+        // A relative socket path may only resolve beside the installed file.
+        let target = if target.connect().is_err()
+            && target.socket.is_none()
+            && std::env::var_os("LB_CONFIG").is_some()
+        {
+            Target::default()
+        } else {
+            target
         };
-        let stream = connect(&socket).map_err(|error| format!("{socket}: {}.", reason(&error)))?;
+        let text = with_files(text, &words, &target)?;
+        let (stream, socket) = target.connect()?;
         Ok((stream, request(&words.options, &text), socket, words.watch.unwrap_or(WATCH)))
     });
     let (mut stream, request, socket, watch) = match begun {
@@ -129,46 +143,44 @@ fn text(file: &str) -> Result<String, String> {
     }
 }
 
-/// Returns the address of the configuration's first `stats socket` with
-/// `level admin cluster-write`.
-fn socket(file: &str, text: &str) -> Result<String, String> {
-    let world = HostWorld::new(&Options::default());
-    let (config, _) = parse(&[Source::new(file, text)], &world);
-    let sockets = config.global.stats_sockets.iter().map(|socket| &socket.bind);
-    let mut fitting =
-        sockets.filter(|bind| bind.options.cluster_write && bind.options.level == Some(Level::Admin));
-    let address = fitting.find_map(|bind| match &bind.addresses.first()?.0 {
-        Address::Unix(path) => Some(path.clone()),
-        Address::Inet { host: Host::Ip(ip), ports, .. } => Some(SocketAddr::new(*ip, ports.0).to_string()),
-        Address::Inet { host: Host::Any | Host::AnyV4, ports, .. } => {
-            Some(SocketAddr::new(IpAddr::from([127, 0, 0, 1]), ports.0).to_string())
-        }
-        _ => None,
-    });
-    address.ok_or_else(|| {
-        format!(
-            "{file}: no 'stats socket' with 'level admin cluster-write'; specify a node's socket with \
-             '--socket'."
-        )
-    })
-}
-
-trait Stream: Read + Write {}
-impl<T: Read + Write> Stream for T {}
-
-fn connect(socket: &str) -> io::Result<Box<dyn Stream>> {
-    Ok(match socket.parse::<SocketAddr>() {
-        Ok(address) => Box::new(TcpStream::connect(address)?),
-        Err(_) => Box::new(UnixStream::connect(socket)?),
-    })
-}
-
-/// Builds the runtime command with the file as its payload, choosing an end marker that does not
-/// occur as a line of the file.
 fn request(options: &str, text: &str) -> String {
-    let is_free = |end: &String| text.lines().all(|line| line != end);
-    let end = (0..).map(|number| format!("END{number}")).find(is_free).unwrap_or_default();
-    format!("cluster config push{options} <<{end}\n{text}{end}\n")
+    client::with_payload(&format!("cluster config push{options}"), text)
+}
+
+/// Adds the files that the configuration needs, if the node or the command line requests that.
+fn with_files(text: String, args: &PushArgs, target: &Target) -> Result<String, String> {
+    let node = target
+        .query("show cluster files", QUERY_TIMEOUT)
+        .and_then(|json| serde_json::from_str::<Stored>(&json).map_err(|error| error.to_string()));
+    let node = match node {
+        Ok(node) if args.carries_files.unwrap_or(node.is_restricted) => node,
+        Err(why) if args.carries_files == Some(true) => return Err(why),
+        _ => return Ok(text),
+    };
+    let (bundle, outside) =
+        files::collect(text.into_bytes(), Tree::new(args.file.as_ref()).directory(), &node);
+    for path in outside {
+        // A write error on stderr cannot be reported anywhere.
+        _ = writeln!(
+            io::stderr(),
+            "{} is not sent, because it is outside {}.",
+            path.display(),
+            Tree::new(&node.path).directory().display()
+        );
+    }
+    let text = String::from_utf8(bundle.encode()).ok().filter(|text| text.len() <= MAX_TEXT);
+    text.ok_or_else(|| {
+        format!("With its files in base64, {} exceeds {MAX_TEXT} bytes; use --no-files.", args.file)
+    })
+}
+
+pub(super) fn run(words: &[String]) -> Fallible<u8> {
+    match command(words) {
+        PushOutcome::Done(text) => crate::show(&text),
+        PushOutcome::Refused(text) => return Err(text.into()),
+        PushOutcome::Unknown(text) => return Ok(client::fail(text, 2)),
+    }
+    Ok(0)
 }
 
 #[cfg(test)]
@@ -191,14 +203,5 @@ mod tests {
         for wrong in ["", "--force", "a b", "--watch", "--watch x a", "-f a"] {
             assert!(words(wrong).unwrap_err().contains("Usage: lb cluster push"), "{wrong}");
         }
-    }
-
-    #[test]
-    fn socket_defaults_to_the_one_in_the_configuration() {
-        let text = |line: &str| format!("global\n stats socket /a level admin\n {line}\n");
-        let found = |line: &str| socket("f", &text(line));
-        assert_eq!(found("stats socket /b level admin cluster-write").unwrap(), "/b");
-        assert_eq!(found("stats socket ipv4@*:99 level admin cluster-write").unwrap(), "127.0.0.1:99");
-        assert!(found("stats socket /b level operator cluster-write").unwrap_err().contains("--socket"));
     }
 }

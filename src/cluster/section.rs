@@ -124,20 +124,25 @@ fn guard_kind(cluster: &Cluster) -> GuardKind {
 
 /// Returns whether this process is a witness, which votes but carries no traffic.
 pub(crate) fn is_witness(cluster: &Cluster, config: &Config) -> bool {
-    find_node(cluster, &name(config)).is_some_and(|node| node.witness)
+    find_node(cluster, config).is_some_and(|node| node.witness)
 }
 
 fn name(config: &Config) -> String {
     config.global.localpeer.clone().unwrap_or_else(hostname)
 }
 
-fn find_node<'a>(cluster: &'a Cluster, name: &str) -> Option<&'a Node> {
-    cluster.nodes.iter().find(|node| node.name == name)
+/// Returns this machine's node.
+fn find_node<'a>(cluster: &'a Cluster, config: &'a Config) -> Option<&'a Node> {
+    config
+        .cluster_options
+        .local_node
+        .as_ref()
+        .or_else(|| cluster.nodes.iter().find(|node| node.name == name(config)))
 }
 
 /// Returns whether the `cluster` section lists this process as a node.
 pub(crate) fn lists_local_node(config: &Config) -> bool {
-    config.cluster.as_ref().is_some_and(|cluster| find_node(cluster, &name(config)).is_some())
+    config.cluster.as_ref().is_some_and(|cluster| find_node(cluster, config).is_some())
 }
 
 fn diagnostic(severity: Severity, cluster: &Cluster, place: &Place, text: &str) -> Diagnostic {
@@ -152,7 +157,10 @@ impl Membership {
         let cluster = config.cluster.as_ref()?;
         let place = &cluster.place;
         let name = name(config);
-        let Some(me) = find_node(cluster, &name) else {
+        let Some(me) = find_node(cluster, config) else {
+            if config.cluster_options.is_invited {
+                return credentials(cluster, config, world, found).and(None);
+            }
             let nodes: Vec<_> = cluster.nodes.iter().map(|node| node.name.as_str()).collect();
             let text = format!(
                 "has no node '{name}' (the local peer name); start lb with `-L NAME`, where NAME is one of \
@@ -181,7 +189,7 @@ impl Membership {
             cluster: cluster.name.clone(),
             me: member(me),
             listen: cluster.bind.unwrap_or(me.address),
-            listed: cluster.nodes.iter().map(member).collect(),
+            listed: cluster.nodes.iter().chain(&config.cluster_options.local_node).map(member).collect(),
             identity,
             data_dir: PathBuf::from(&cluster.data_dir),
             heartbeat: cluster.heartbeat,
@@ -198,7 +206,7 @@ impl Membership {
             program: notify.command.clone(),
             limit: notify.timeout,
             cluster: cluster.name.clone(),
-            node: name,
+            node: me.name.clone(),
             addresses: Vec::new(),
         });
         let group = |group: AddressGroup<'_>| Group {
@@ -481,6 +489,10 @@ pub(crate) fn credentials(
 /// Loads and validates this node's credentials. Also returns a warning if the certificate has
 /// expired or expires soon.
 fn identity(cluster: &Cluster, name: &str, world: &dyn World) -> Result<(Identity, Option<String>), String> {
+    if cluster.nodes.is_empty() {
+        let identity = Identity::pinned(&super::enrollment::read(&cluster.data_dir, world)?);
+        return Ok((identity.map_err(|error| format!("cannot use this node's key: {error}."))?, None));
+    }
     let read = |file: &str| {
         world.read(Path::new(file)).map_err(|error| {
             let text = format!("cannot read '{file}': {}.", reason(&error));

@@ -118,6 +118,7 @@ macro_rules! real_answers {
         }
     };
 }
+pub(crate) use real_answers;
 
 /// Reads files and resolves host names for the configuration parser, and records the results in a `Bundle`.
 pub(crate) struct Recorder {
@@ -171,40 +172,6 @@ impl World for Recorder {
     }
 }
 
-/// Reads files and resolves host names for the configuration parser, but returns `text` as the contents of
-/// the file at `path`.
-pub(crate) struct Overlay {
-    real: HostWorld,
-    path: PathBuf,
-    text: Vec<u8>,
-}
-
-impl Overlay {
-    pub(crate) fn new(real: HostWorld, path: PathBuf, text: Vec<u8>) -> Self {
-        Self { real, path, text }
-    }
-}
-
-impl World for Overlay {
-    real_answers!();
-
-    fn addresses(&self, host: &str) -> io::Result<Vec<IpAddr>> {
-        self.real.addresses(host)
-    }
-
-    fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
-        if path == self.path { Ok(self.text.clone()) } else { self.real.read(path) }
-    }
-
-    fn list_dir(&self, path: &Path) -> io::Result<Vec<String>> {
-        self.real.list_dir(path)
-    }
-
-    fn is_dir(&self, path: &Path) -> bool {
-        self.real.is_dir(path)
-    }
-}
-
 /// Answers the configuration parser's file reads and DNS lookups from a `Bundle` that another process
 /// recorded.
 pub(crate) struct Replay {
@@ -254,11 +221,7 @@ mod tests {
     #[test]
     fn reload_reports_the_same_tls_library_as_startup() {
         let real = || HostWorld::new(&Default::default());
-        let worlds: [&dyn World; 3] = [
-            &Recorder::new(real()),
-            &Overlay::new(real(), PathBuf::new(), Vec::new()),
-            &Replay::new(Bundle::default(), real()),
-        ];
+        let worlds: [&dyn World; 2] = [&Recorder::new(real()), &Replay::new(Bundle::default(), real())];
         for world in worlds {
             assert_eq!(world.tls_library(), real().tls_library());
         }

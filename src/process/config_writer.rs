@@ -3,9 +3,15 @@
 
 use super::master_cli::ReloadOutcome;
 use crate::cli::Options;
+use crate::load::HostWorld;
+use crate::restricted::{self, Protected};
 use haproxy_cfg_parser::model::Config;
+use haproxy_cfg_parser::setting::SharedConfig;
+use lb_cluster::files::Digest;
 use lb_cluster::files::config_file::ConfigFile;
+use lb_cluster::files::tree::Tree;
 use lb_cluster::files::writer::{self, Order, Report};
+use lb_core::admin::deploy::{STORAGE, Selection, Stored};
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::net::UnixStream;
@@ -14,7 +20,14 @@ use std::path::Path;
 /// The config writer's socket to the cluster node, and the configuration file with its backup.
 pub(crate) struct ConfigWriter {
     socket: UnixStream,
-    file: ConfigFile,
+    /// `None` with `shared-config off`, which allows only reading.
+    file: Option<ConfigFile>,
+    tree: Tree,
+    protected: Protected,
+    is_restricted: bool,
+    is_in_cluster: bool,
+    /// The last text that has passed validation, which need not be validated again to install it.
+    checked: Option<Digest>,
 }
 
 /// Checks and reloads the configuration on behalf of the config writer.
@@ -27,52 +40,117 @@ pub(crate) trait ConfigHost {
 }
 
 impl ConfigWriter {
-    /// Creates both ends of the channel for pushed configurations: the cluster node's handle and the config
-    /// writer. Returns `None` unless `shared-config` is on.
-    ///
-    /// # Errors
-    /// Fails if the socket pair cannot be created.
+    /// Creates the writer, and the handle through which the worker sends it requests.
     pub(super) fn create(
         options: &Options,
         config: &Config,
     ) -> io::Result<Option<(writer::ConfigWriter, Self)>> {
-        let cluster = config.cluster.as_ref().filter(|cluster| cluster.shared_config);
-        let Some((cluster, path)) = cluster.zip(options.files.first()) else { return Ok(None) };
-        let (ours, socket) = writer::pair()?;
-        Ok(Some((ours, Self { socket, file: ConfigFile::new(path, Path::new(&cluster.data_dir)) })))
+        let Some(path) = options.files.first() else { return Ok(None) };
+        let ((ours, socket), tree, access) = (writer::pair()?, Tree::new(path), config.shared_config());
+        let state = config
+            .cluster
+            .as_ref()
+            .map_or_else(|| tree.hidden("state"), |cluster| cluster.data_dir.clone().into());
+        let file = (access != SharedConfig::Off).then(|| ConfigFile::new(path, &state));
+        Ok(Some((
+            ours,
+            Self {
+                socket,
+                file,
+                tree,
+                protected: Protected::new(&options.files, config),
+                is_restricted: access == SharedConfig::Restricted,
+                is_in_cluster: config.cluster.is_some(),
+                checked: None,
+            },
+        )))
     }
 
     /// Records the file's current content as the running configuration, after a reload that was not caused
     /// by `lb cluster push`.
     pub(super) fn loaded(&mut self) {
-        self.file.loaded();
+        self.checked = None;
+        self.file.iter_mut().for_each(ConfigFile::loaded);
     }
 
     /// Records `text` as the running configuration, although the file has other content.
     pub(super) fn runs(&mut self, text: Vec<u8>) {
-        self.file.set_running(text);
+        if let Some(file) = &mut self.file {
+            file.set_running(text);
+        }
     }
 
     /// Handles one request from the cluster node. Returns `false` if the node has closed the
     /// socket.
     pub(super) fn serve(&mut self, host: &mut impl ConfigHost) -> bool {
         let Ok(order) = writer::receive(&self.socket) else { return false };
-        let done = match order {
-            Order::Look => self.file.status().map(Report::Standing),
-            Order::Read => self.file.text().map(Report::Text).map_err(|error| error.to_string()),
-            Order::Check(text) => {
-                self.file.check_replaceable().and_then(|()| host.check(text)).map(Report::Done)
-            }
-            Order::Install(number, text) => self.install(number, &text, host).map(Report::Done),
-            Order::Restore => self.file.restore().and_then(|()| self.load(host)).map(Report::Done),
-        };
+        let done = self.perform(order, host);
         writer::answer(&self.socket, &done.unwrap_or_else(Report::Failed)).is_ok()
     }
 
+    fn file(&self) -> Result<&ConfigFile, String> {
+        self.file.as_ref().ok_or_else(|| "'shared-config' is off".to_owned())
+    }
+
+    fn perform(&mut self, order: Order, host: &mut impl ConfigHost) -> Result<Report, String> {
+        match order {
+            Order::Look => self.file()?.status().map(Report::Standing),
+            Order::Read => self.file()?.text().map(Report::Text).map_err(|error| error.to_string()),
+            Order::Fetch(selection) => self.fetch(&selection).map(Report::Stored),
+            Order::Check(text) => {
+                self.file()?.check_replaceable()?;
+                let digest = Digest::of(&text);
+                let warnings = host.check(text)?;
+                self.checked = Some(digest);
+                Ok(Report::Done(warnings))
+            }
+            Order::Install(number, text) => {
+                if self.is_restricted && self.checked.take() != Some(Digest::of(&text)) {
+                    host.check(text.clone())?;
+                }
+                self.install(number, &text, host).map(Report::Done)
+            }
+            Order::Restore => self.file()?.restore().and_then(|()| self.load(host)).map(Report::Done),
+        }
+    }
+
+    fn fetch(&self, selection: &Selection) -> Result<Stored, String> {
+        let tree = &self.tree;
+        let mut names = match selection {
+            Selection::None | Selection::Witness => Vec::new(),
+            Selection::Pushed => tree.manifest(),
+            Selection::Needed => [tree.manifest(), restricted::used_files(tree)].concat(),
+            Selection::Directory(name) if STORAGE.contains(&name.as_str()) && self.file.is_some() => {
+                let entries = std::fs::read_dir(tree.directory().join(name)).into_iter().flatten().flatten();
+                entries
+                    .filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_file()))
+                    .filter_map(|entry| tree.name_of(&entry.path()))
+                    .collect()
+            }
+            Selection::Directory(name) => return Err(format!("'{name}' is not a storage directory")),
+        };
+        names.retain(|name| !self.protected.contains(&tree.directory().join(name)));
+        let mut bundle = tree.read(std::collections::BTreeSet::from_iter(names))?;
+        if let Selection::Witness = selection {
+            bundle.config = witness_part(bundle.config).into_bytes();
+        }
+        let (version, is_edited) =
+            self.file.as_ref().map(ConfigFile::status).transpose()?.unwrap_or_default().version();
+        // A cluster refuses to overwrite a local edit. Without one, the edit counts as a version.
+        let version = version + u64::from(is_edited && !self.is_in_cluster);
+        Ok(Stored {
+            version,
+            path: tree.path.clone(),
+            working_directory: std::env::current_dir().unwrap_or_default(),
+            is_restricted: self.is_restricted,
+            bundle,
+        })
+    }
+
     fn install(&mut self, number: u64, text: &[u8], host: &mut impl ConfigHost) -> Result<String, String> {
-        self.file.install(number, text)?;
+        self.file()?.install(number, text)?;
         let loaded = self.load(host);
-        let noted = if loaded.is_ok() { self.file.settle() } else { self.file.restore() };
+        let noted = if loaded.is_ok() { self.file()?.settle() } else { self.file()?.restore() };
         match (loaded, noted) {
             (Ok(warnings), Ok(())) => Ok(warnings),
             // The new configuration is running, but recording that fact on disk failed. Report success, and
@@ -89,7 +167,7 @@ impl ConfigWriter {
         let problems: String =
             logs.split_inclusive('\n').filter(|line| !line.starts_with("[NOTICE]")).collect();
         if success {
-            self.file.loaded();
+            self.loaded();
             Ok(problems)
         } else {
             Err(problems)
@@ -101,6 +179,25 @@ impl AsFd for ConfigWriter {
     fn as_fd(&self) -> BorrowedFd<'_> {
         self.socket.as_fd()
     }
+}
+
+/// Extracts the `cluster` section and the sockets that manage it. A witness gets none of the proxies' secrets.
+fn witness_part(config: Vec<u8>) -> String {
+    let lines = haproxy_cfg_parser::statements(
+        &[haproxy_cfg_parser::Source::new("haproxy.cfg", config)],
+        &HostWorld::new(&Options::default()),
+    );
+    let (mut sockets, mut cluster, mut section) = (String::new(), String::new(), "");
+    for line in lines.iter().filter(|line| line.is_active && !line.words.is_empty()) {
+        section = if line.is_header { &line.words[0] } else { section };
+        let text = format!("{}{}\n", if line.is_header { "" } else { "    " }, line.text());
+        match section {
+            "cluster" => cluster += &text,
+            "global" if line.words.iter().any(|word| word == "cluster-write") => sockets += &text,
+            _ => {}
+        }
+    }
+    format!("global\n{sockets}\n{cluster}")
 }
 
 #[cfg(test)]
@@ -157,6 +254,7 @@ mod tests {
         let trouble = || "[ALERT] b\n".to_owned();
         assert_eq!(node.join().unwrap(), [Err("no".into()), Err(trouble()), Ok(trouble()), Ok(trouble())]);
         let alone = Config::default();
-        assert!(ConfigWriter::create(&options, &alone).unwrap().is_none());
+        let (_, mut read_only) = ConfigWriter::create(&options, &alone).unwrap().unwrap();
+        assert!(read_only.perform(Order::Install(3, b"third".to_vec()), &mut StubHost(path)).is_err());
     }
 }

@@ -9,13 +9,14 @@ use nix::net::if_::if_nametoindex;
 use std::collections::BTreeSet;
 
 /// `global` keywords that are compared by their arguments.
-const KEYWORDS: [Key<Global, setting::Flag>; 8] = [
+const KEYWORDS: [Key<Global, setting::Flag>; 9] = [
     setting::CLUSTER_SECRET.flag(),
     setting::CPU_SET.flag(),
     setting::INSECURE_SETUID_WANTED.flag(),
     setting::NOREUSEPORT.flag(),
     setting::SET_DUMPABLE.flag(),
     setting::SETCAP.flag(),
+    setting::SHARED_CONFIG.flag(),
     setting::THREAD_HARD_LIMIT.flag(),
     setting::RENICE_RUNTIME.flag(),
 ];
@@ -31,6 +32,8 @@ pub(crate) struct FixedSettings {
     pub(super) threads: usize,
     pub(super) cluster: Option<Cluster>,
     pub(super) cluster_options: ClusterOptions,
+    /// Whether `shared-config restricted` applies.
+    pub(super) is_restricted: bool,
 }
 
 impl FixedSettings {
@@ -41,6 +44,7 @@ impl FixedSettings {
             threads,
             cluster: config.cluster.clone(),
             cluster_options: config.cluster_options.clone(),
+            is_restricted: config.shared_config() == setting::SharedConfig::Restricted,
         }
     }
 
@@ -88,7 +92,7 @@ impl FixedSettings {
         let terms = |cluster: &Cluster| {
             let first = cluster.groups().into_iter().next().filter(|_| cluster.spread);
             let vips = first.map(|group| group.addresses.iter().map(|vip| vip.ip).collect::<Vec<_>>());
-            (cluster.name.clone(), cluster.data_dir.clone(), cluster.guard, vips)
+            (cluster.name.clone(), cluster.data_dir.clone(), cluster.guard, vips, cluster.nodes.is_empty())
         };
         let has_moved_node = |old: &Cluster, new: &Cluster| {
             old.nodes

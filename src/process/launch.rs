@@ -65,12 +65,12 @@ impl Startup {
     ) -> Result<u8, String> {
         let mut reloader = self.reloader(options, messages);
         let (ours, clerk) = self.config_writer.take().unzip();
-        let node = self.prepare_node(ours)?;
+        let (node, standalone) = self.prepare_node(ours)?;
         self.drop_privileges(messages)?;
         let mut pidfile = self.pidfile.take();
         let ends = std::mem::take(&mut self.helpers).start_in_process()?;
         let cluster = self.start_node(node, ends)?;
-        let engine = self.start_engine(cluster.as_ref(), &mut reloader)?;
+        let engine = self.start_engine(cluster.as_ref(), standalone, &mut reloader)?;
         let ready = || {
             if let Some(Err(error)) = pidfile.as_mut().map(PidFile::write) {
                 messages.alert(&in_main(&cannot("write the pidfile", &error)));
@@ -106,7 +106,7 @@ impl Startup {
                 // sockets for sending requests to them.
                 let ends = std::mem::take(&mut self.helpers).into_handles();
                 let (ours, _) = self.config_writer.take().unzip();
-                let node = self.prepare_node(ours)?;
+                let (node, standalone) = self.prepare_node(ours)?;
                 self.drop_privileges(messages)?;
                 // Have the kernel kill this worker if its parent, the monitor, dies. This must come after
                 // dropping privileges, which clears the setting. Then check that the parent is still alive.
@@ -115,7 +115,7 @@ impl Startup {
                     return Ok(1);
                 }
                 let cluster = self.start_node(node, ends)?;
-                let engine = self.start_engine(cluster.as_ref(), &mut reloader)?;
+                let engine = self.start_engine(cluster.as_ref(), standalone, &mut reloader)?;
                 worker::serve(engine, cluster, reloader, Some(theirs), None, || starter.detach_worker())
                     .map_err(|error| cannot("serve", &error))
             }
@@ -198,6 +198,7 @@ impl Startup {
             options: Arc::clone(options),
             messages: Arc::clone(messages),
             fixed: FixedSettings::new(&self.config, self.plan.threads),
+            protected: crate::restricted::Protected::new(&options.files, &self.config),
             has_monitor: self.layout.monitor.is_some(),
             privileges: self.identity.clone(),
             scripts_use_system: lb_core::scripts_use_system(&self.plan),
@@ -213,16 +214,19 @@ impl Startup {
     fn prepare_node(
         &mut self,
         clerk: Option<files::writer::ConfigWriter>,
-    ) -> Result<Option<Prepared>, String> {
+    ) -> Result<(Option<Prepared>, files::Standalone), String> {
         if self.membership.is_some() {
             urgency::allow();
         }
         let node = self.membership.take().map(Membership::prepare).transpose()?;
         let files = node.as_ref().and_then(|node| node.settings().shares.files());
-        if let Some((files, clerk)) = files.zip(clerk) {
-            files.enable(clerk);
+        let is_writable = self.config.shared_config() != haproxy_cfg_parser::setting::SharedConfig::Off;
+        match (files, clerk) {
+            (Some(files), Some(writer)) => files.attach_writer(writer, is_writable),
+            (None, Some(writer)) => return Ok((node, files::Standalone::new(writer, is_writable))),
+            (_, None) => {}
         }
-        Ok(node)
+        Ok((node, files::Standalone::default()))
     }
 
     fn drop_privileges(&self, messages: &Messages) -> Result<(), String> {
@@ -277,7 +281,12 @@ impl Startup {
         node.map(start).transpose().map_err(|error| cannot("start the cluster thread", &error))
     }
 
-    fn start_engine(self, cluster: Option<&Cluster>, reloader: &mut Reloader) -> Result<Arc<Engine>, String> {
+    fn start_engine(
+        self,
+        cluster: Option<&Cluster>,
+        standalone: files::Standalone,
+        reloader: &mut Reloader,
+    ) -> Result<Arc<Engine>, String> {
         reloader.observer = cluster.map(|cluster| cluster.observer().clone());
         let messages = &reloader.messages;
         let process = reloader.process.insert(Arc::new(self.process_info(messages)));
@@ -293,11 +302,11 @@ impl Startup {
                 }
             }),
             authority: cluster
-                .map_or_else(|| Arc::new(admin::Local) as Arc<dyn admin::Authority>, Cluster::authority),
+                .map_or_else(|| Arc::new(standalone) as Arc<dyn admin::Authority>, Cluster::authority),
             process: Arc::clone(process),
             probes: cluster.map_or_else(|| Arc::new(check::Unconditional) as _, Cluster::probes),
             admin_timeout: self.config.global.stats_timeout.unwrap_or(DEFAULT_STATS_TIMEOUT),
-            extension: cluster.map(|cluster| cluster.observer().extension()).unwrap_or_default(),
+            extension: cluster.map(Cluster::extension).unwrap_or_default(),
         };
         process::set_facts(Facts {
             pid: std::process::id(),

@@ -14,7 +14,7 @@
 //! in its poll loop.
 
 pub(crate) mod affinity;
-mod bundle;
+pub(crate) mod bundle;
 mod channel;
 mod config_writer;
 mod daemon;
@@ -30,6 +30,7 @@ mod master_cli;
 mod memory_file;
 mod monitor;
 mod notify;
+mod overlay;
 mod pidfile;
 mod postponed_stop;
 mod predecessors;
@@ -224,10 +225,7 @@ fn prepare(
         }
     };
     let helpers = membership.as_ref().map(PrivilegedHelpers::new).transpose()?.unwrap_or_default();
-    let config_writer = match &membership {
-        Some(_) if !is_witness => ConfigWriter::create(options, &config),
-        _ => Ok(None),
-    };
+    let config_writer = if is_witness { Ok(None) } else { ConfigWriter::create(options, &config) };
     let mut config_writer = config_writer.map_err(|error| cannot("create a socket pair", &error))?;
     if let (Some((_, writer)), Role::Successor(successor)) = (&mut config_writer, &role)
         && let Some((_, text)) = successor.sources.first()

@@ -7,22 +7,27 @@
 //! Reading and compiling run on a thread that yields the CPU at short intervals (`lb_core::engine::Yielding`), so
 //! that a reload does not add latency to requests.
 
-use super::bundle::{Bundle, Overlay, Recorder, Replay};
+use super::bundle::{Bundle, Recorder, Replay};
 use super::channel::Channel;
 use super::fixed::FixedSettings;
 use super::helpers::VipReload;
 use super::identity::Identity as Privileges;
+use super::overlay::Overlay;
 use super::protocol::{Attempt, MasterSettings, Message};
 use super::signals::Signals;
 use crate::cli::Options;
 use crate::cluster;
 use crate::load::{self, Failure, HostWorld, Loaded, Parsed, Stage};
 use crate::message::Messages;
+use crate::restricted::{self, Policy, Protected};
 use crate::sys;
 use haproxy_cfg_parser::World;
 use haproxy_cfg_parser::model::{Cluster, Config};
+use haproxy_cfg_parser::statements;
+use lb_cluster::files::tree::Tree;
 use lb_cluster::status::Observer;
 use lb_cluster::transport::Identity;
+use lb_core::admin::deploy;
 use lb_core::compile::Plan;
 use lb_core::engine::{Engine, Yielding};
 use lb_core::listen::{self, SocketFiles, Sockets};
@@ -41,6 +46,7 @@ pub(crate) struct Reloader {
     pub(crate) options: Arc<Options>,
     pub(crate) messages: Arc<Messages>,
     pub(crate) fixed: FixedSettings,
+    pub(crate) protected: Protected,
     /// Whether there is a monitor, which can start a new worker.
     pub(crate) has_monitor: bool,
     /// The worker's user, group and root directory.
@@ -97,7 +103,7 @@ impl Reloader {
     fn compile(
         &self,
         parsed: Parsed,
-        world: &dyn World,
+        [world, keys]: [&dyn World; 2],
         previous: Option<&Plan>,
         messages: &Messages,
     ) -> Result<Loaded, ReloadError> {
@@ -108,7 +114,7 @@ impl Reloader {
             (self.fixed.cluster.clone(), self.fixed.cluster_options.clone())
         };
         let cluster = cluster.as_ref().map(|cluster| (cluster, &options));
-        let stage = Stage::Reload { threads: self.fixed.threads, previous, cluster };
+        let stage = Stage::Reload { threads: self.fixed.threads, previous, cluster, keys };
         let loaded = load::compile(parsed, &self.options, messages, world, stage)
             .map_err(|why| failure_message(&why))?;
         if !loaded.listens() {
@@ -148,11 +154,11 @@ impl Reloader {
     /// # Errors
     /// Returns the diagnostics if the configuration cannot run.
     pub(crate) fn check(&self, text: Vec<u8>, previous: Option<&Plan>) -> Result<String, String> {
-        let path = self.options.files.first().cloned().unwrap_or_default();
-        let world = Overlay::new(HostWorld::new(&self.options), path, text);
+        let bundle = deploy::Bundle::decode(&text)?;
         let messages = Messages::new(true, false);
         let check = || {
-            let loaded = self.compile(self.parse(&world)?, &world, previous, &messages)?;
+            let world = HostWorld::new(&self.options);
+            let loaded = self.compile_pushed(bundle, &world, previous, &messages)?;
             if self.fixed.cluster.is_some() && !cluster::lists_local_node(&loaded.config) {
                 return Err(
                     "config : this node has no 'node' line and would not rejoin after a restart.".to_owned()
@@ -171,13 +177,57 @@ impl Reloader {
         checked.map_or_else(|()| Err(logs.clone()), |()| Ok(logs.clone()))
     }
 
+    /// Compiles a pushed configuration without writing it, unless `shared-config restricted` forbids it.
+    fn compile_pushed(
+        &self,
+        bundle: deploy::Bundle,
+        real: &HostWorld,
+        previous: Option<&Plan>,
+        messages: &Messages,
+    ) -> Result<Loaded, ReloadError> {
+        let tree = &Tree::new(self.options.files.first().ok_or("config : there is no file to replace.")?);
+        if let Some(name) =
+            bundle.files.keys().find(|name| self.protected.contains(&tree.directory().join(name)))
+        {
+            return Err(format!("config : a push may not write '{name}', which belongs to this node."));
+        }
+        let mut sources = load::sources(&self.options, real).map_err(|failure| failure_message(&failure))?;
+        let installed = self.fixed.is_restricted.then(|| statements(&sources, real));
+        let policy = installed.as_ref().map(|lines| Policy::new(tree, &self.protected, lines));
+        let world = Overlay {
+            real,
+            tree,
+            files: &bundle.files,
+            policy: policy.as_ref(),
+            refused: Default::default(),
+        };
+        sources[0] = haproxy_cfg_parser::Source::new(&*sources[0].name, bundle.config);
+        if let Some(policy) = &policy {
+            let violations = policy.check_push(&statements(&sources, &world), &bundle.files);
+            restricted::verdict(violations.into_iter().chain(world.refused.take()).collect())?;
+        }
+        // The parser has been seen to read only permitted files, so it may now read the node's own too.
+        let parsed = load::parse(
+            &self.options,
+            sources,
+            &Overlay { policy: None, refused: Default::default(), ..world },
+        );
+        if parsed.is_valid() {
+            self.fixed.check_new_interfaces(&parsed.config)?;
+        }
+        let loaded = self.compile(parsed, [&world, real], previous, messages);
+        let grants =
+            policy.iter().zip(&loaded).flat_map(|(policy, loaded)| policy.check_grants(&loaded.plan));
+        restricted::verdict(grants.chain(world.refused.take()).collect()).and(loaded)
+    }
+
     /// Reloads in single-process mode: reads the configuration files, binds new sockets and switches the
     /// running proxy (`engine`) to the new configuration.
     pub(crate) fn reload_in_process(&mut self, engine: &Engine) -> Result<(), ReloadError> {
         let running = engine.plan();
         let loaded = run_yielding(|| {
             let world = &HostWorld::new(&self.options);
-            self.compile(self.parse(world)?, world, Some(&running), &self.messages)
+            self.compile(self.parse(world)?, [world; 2], Some(&running), &self.messages)
         })?;
         raise_limits(&loaded, &self.messages)?;
         let (sockets, files) = self.bind(&listen::addresses(&running), &loaded.plan)?;
@@ -231,7 +281,8 @@ impl Reloader {
         if let Some(why) = self.needs_worker(&parsed.config).filter(|_| parsed.is_valid()) {
             return Ok(ControlFlow::Break(why));
         }
-        let loaded = self.compile(parsed, &recorder, None, &self.messages)?;
+        let loaded = self.compile(parsed, [&recorder; 2], None, &self.messages)?;
+        restricted::record_grants(&loaded.plan);
         super::programs::check_identities(&loaded.config)?;
         if self.is_confined() && lb_core::scripts_use_system(&loaded.plan) {
             return Ok(ControlFlow::Break(PRIVILEGED_SCRIPT.to_owned()));
@@ -255,7 +306,7 @@ impl Reloader {
             // The monitor has already printed the diagnostics.
             let silent = Messages::new(true, false);
             let (loaded, logs) = silent.record(|| {
-                let loaded = self.compile(self.parse(&replay)?, &replay, Some(&running), &silent)?;
+                let loaded = self.compile(self.parse(&replay)?, [&replay; 2], Some(&running), &silent)?;
                 raise_limits(&loaded, &silent).map(|()| loaded)
             });
             loaded.map_err(|why| if self.is_confined() { NEEDS_PRIVILEGES.to_owned() } else { logs + &why })
@@ -270,6 +321,9 @@ impl Reloader {
     /// Applies the parts of the now running configuration that are outside the plan.
     fn commit(&mut self, engine: &Engine, loaded: Loaded) {
         engine.resume();
+        if !self.has_monitor {
+            restricted::record_grants(&loaded.plan);
+        }
         if let (Some(identity), Some(renewed)) = (&self.identity, &loaded.renewed_credentials) {
             identity.renew(renewed);
         }

@@ -26,6 +26,7 @@ const CRATES: &[(&str, &[&str])] = &[
         "lb-cluster",
         &[
             "cluster",
+            "management",
             "status",
             // These start a node and pass the requests from other nodes to the services.
             "raft::group raft::node::startup raft::prepared raft::service",

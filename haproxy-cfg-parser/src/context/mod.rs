@@ -96,7 +96,7 @@ pub(crate) struct Cx<'w> {
     /// Whether `ssl-server-verify none` is set.
     pub(crate) server_verify_off: bool,
     /// Normalised text of each line. Collected only when [`crate::print()`] is rewriting the configuration.
-    pub(crate) words: Option<Vec<(Place, String)>>,
+    pub(crate) words: Option<Vec<crate::model::Statement>>,
     /// Edits that replace obsolete syntax, applied by `modernise`.
     pub(crate) edits: Vec<(Place, Edit)>,
     /// True while lines are being parsed; diagnostics get the [`PARSING_PREFIX`] prefix only during that

@@ -51,6 +51,12 @@ pub struct Cluster {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ClusterOptions {
+    /// `membership invited`: nodes join by token, and the section has no `node` lines.
+    pub is_invited: bool,
+    /// This node, with `membership invited`. The program reads it from the data directory.
+    pub local_node: Option<super::Node>,
+    /// `shared-config restricted`.
+    pub is_restricted: bool,
     /// `pair`: two-node mode. If one node is unreachable, the other may hold the VIPs without a quorum.
     pub pair: bool,
     /// `tie-breaker`: host to ping when the two nodes of a `pair` cluster lose contact. A node may hold the

@@ -23,6 +23,7 @@ mod section;
 mod server;
 pub(crate) mod server_origin;
 mod spoe;
+mod statement;
 mod status;
 mod table;
 mod uses;
@@ -54,6 +55,8 @@ pub use section::*;
 pub use server::*;
 #[doc(hidden)]
 pub use spoe::{SpoeAgent, SpoeEngine, SpoeEvent, SpoeMessage};
+#[doc(hidden)]
+pub use statement::Statement;
 pub use status::*;
 pub use table::*;
 pub use uses::*;

@@ -4,6 +4,7 @@ use crate::context::{Args, Cx, Edit};
 use crate::directive::Blocks;
 use crate::lex::{self, Document, LexError, MAX_WORDS, RawLine, Words};
 use crate::model::Place;
+use crate::model::Statement;
 use crate::section::Sections;
 use crate::section::preprocessor::preprocessor_directive;
 use crate::{Config, Diagnostic, Severity, Source, World, raw};
@@ -49,7 +50,7 @@ pub(crate) fn parse_with_edits(
 
 /// Parses `sources` and returns each line with its variables expanded and its quoting normalised. Lines that
 /// cannot be split into words are omitted.
-pub(crate) fn parse_with_words(sources: &[Source], world: &dyn World) -> Vec<(Place, String)> {
+pub fn statements(sources: &[Source], world: &dyn World) -> Vec<Statement> {
     let mut cx = Cx::new(sources, world);
     cx.words = Some(Vec::new());
     read(&mut cx, sources);
@@ -144,8 +145,13 @@ fn file(cx: &mut Cx<'_>, sections: &mut Sections, source: &Source) {
             continue;
         }
         if let Some(lines) = &mut cx.words {
-            let line = lex::line(words.iter().map(|word| word.text.as_ref()));
-            lines.push((cx.place.clone(), line));
+            let keyword = words.first().map_or("", |word| &word.text);
+            lines.push(Statement {
+                place: cx.place.clone(),
+                words: Args::new(&words).owned(0),
+                is_active: blocks.active() && !keyword.starts_with('.'),
+                is_header: starts_section(keyword),
+            });
         }
         let Some(first) = words.first() else { continue };
         if first.text.starts_with('.') && preprocessor_directive(cx, &mut blocks, &words) {
@@ -206,4 +212,10 @@ fn excerpt(text: &str, at: usize) -> (String, usize) {
     let body: String = stripped.chars().skip(skip).take(74).collect();
     let tail = if skip + 74 < length { "..." } else { "" };
     (format!("{lead}{body}{tail}"), column - skip + lead.len())
+}
+
+fn starts_section(keyword: &str) -> bool {
+    const MAIN_SECTIONS: &str = "global defaults frontend backend listen userlist http-errors mailers resolvers cluster healthcheck udp-lb";
+    MAIN_SECTIONS.split(' ').any(|name| name == keyword)
+        || crate::section::keywords::other::section(keyword).is_some()
 }

@@ -62,6 +62,12 @@ pub(crate) fn nice(r: &mut Reader<'_, '_, '_>) -> Parsed {
 
 /// Parses `use-service NAME`.
 pub(crate) fn service(r: &mut Reader<'_, '_, '_>) -> Parsed {
+    if r.eat("api") {
+        let usage = "'use-service api' expects 'userlist NAME' or no argument.";
+        let [list] =
+            if r.eat("userlist") { r.exactly(usage)? } else { r.exactly(usage).map(|[]| ["api"])? };
+        return Ok(vec![ActionArg::Str("api".into()), ActionArg::Str(list.into())]);
+    }
     let [name] = r.exactly("'use-service' expects a service name.")?;
     let is_of_module = || extension::words().any(|word| matches!(word, Word::Service(own) if own == name));
     if name != "prometheus-exporter" && !(r.cx.lua && name.starts_with("lua.")) && !is_of_module() {

@@ -34,6 +34,16 @@ impl BindOptions {
 }
 
 impl Config {
+    /// Returns who may replace the configuration. A `cluster` section that allows pushes overrides `global`.
+    #[doc(hidden)]
+    pub fn shared_config(&self) -> setting::SharedConfig {
+        match self.cluster.as_ref().filter(|cluster| cluster.shared_config) {
+            Some(_) if self.cluster_options.is_restricted => setting::SharedConfig::Restricted,
+            Some(_) => setting::SharedConfig::On,
+            None => self.global.get(setting::SHARED_CONFIG).unwrap_or(setting::SharedConfig::Off),
+        }
+    }
+
     /// Returns the section that defines the health check of `server`: its `healthcheck`, or else `backend`. Returns
     /// `None` if the named section does not exist.
     #[doc(hidden)]

@@ -86,6 +86,7 @@ keys! { Global;
     SNDBUF_CLIENT: Size = "tune.sndbuf.client",
     SNDBUF_FRONTEND: Size = "tune.sndbuf.frontend",
     SNDBUF_SERVER: Size = "tune.sndbuf.server",
+    SHARED_CONFIG: SharedConfig = "shared-config",
     SSL_HARD_MAXRECORD: Size = "tune.ssl.hard-maxrecord",
     SSL_MAXRECORD: Size = "tune.ssl.maxrecord",
     VARS_GLOBAL_MAX_SIZE: Size = "tune.vars.global-max-size",

@@ -99,4 +99,5 @@ choices! {
     HashAffinity { Always = "always", Maxconn = "maxconn", Maxqueue = "maxqueue" }
     HashKey { Id = "id", Id32 = "id32", Guid = "guid", Address = "addr", AddressAndPort = "addr-port" }
     LogProtocol { Legacy = "legacy", OctetCount = "octet-count" }
+    SharedConfig { Off = "off", Restricted = "restricted", On = "on" }
 }

@@ -33,6 +33,8 @@ use crate::state::{Decision, Entry, NodeId, Outcome, Proposal, RequestId, is_gon
 use crate::table_replication::TableReplicator;
 use async_trait::async_trait;
 use differences::{Differences, LocalChange};
+use lb_core::admin::deploy::ConfigStore;
+use lb_core::admin::peers::Peers;
 use lb_core::admin::{ActivePlan, Applied, Authority, Change, Requester};
 use lb_core::compile::Plan;
 use lb_core::tls::FileCopy;
@@ -131,6 +133,8 @@ pub struct CommandReplicator {
     /// Replicator of stick tables, secrets and configuration files. It is stored here so that it can be
     /// attached to the running proxy together with the command replicator.
     shares: TableReplicator,
+    peers: Option<Arc<dyn Peers>>,
+    store: Option<Arc<dyn ConfigStore>>,
 }
 
 /// Receiving end of the channel that carries requests from runtime API sessions to the cluster thread.
@@ -162,7 +166,14 @@ impl CommandReplicator {
         });
         let questions = RequestQueue { common: Arc::clone(&common), requests: asked };
         (
-            Self { common, requests, applier_tx: Mutex::default(), shares: TableReplicator::default() },
+            Self {
+                common,
+                requests,
+                applier_tx: Mutex::default(),
+                shares: TableReplicator::default(),
+                peers: None,
+                store: None,
+            },
             questions,
         )
     }
@@ -170,6 +181,10 @@ impl CommandReplicator {
     /// Attaches the replicator of stick tables, secrets and configuration files.
     pub(crate) fn with_replication(self, shares: TableReplicator) -> Self {
         Self { shares, ..self }
+    }
+
+    pub(crate) fn with_management(self, peers: Arc<dyn Peers>, store: Arc<dyn ConfigStore>) -> Self {
+        Self { peers: Some(peers), store: Some(store), ..self }
     }
 
     async fn request<T>(
@@ -296,6 +311,14 @@ impl Authority for CommandReplicator {
             Err(why) => format!("not sent to the other nodes, because {why}"),
         };
         Err(format!("Done on this node, but {reason}. It is safe to repeat the command."))
+    }
+
+    fn peers(&self) -> Option<Arc<dyn Peers>> {
+        self.peers.clone()
+    }
+
+    fn config_store(&self) -> Option<Arc<dyn ConfigStore>> {
+        self.store.clone()
     }
 
     fn is_shared(&self) -> bool {

@@ -26,6 +26,10 @@ impl Availability {
         Self(levels.collect())
     }
 
+    pub fn empty_backends(self) -> Vec<String> {
+        self.0.into_iter().filter(|(_, (up, all))| *up == 0 && *all > 0).map(|(name, _)| name).collect()
+    }
+
     /// Returns a message about the first backend whose availability has regressed. That means its
     /// percentage of servers up is below `min_up` and also lower than in `before`. A new backend is
     /// compared with 100%.

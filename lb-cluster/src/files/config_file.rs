@@ -4,9 +4,11 @@
 
 use super::MAX_TEXT;
 use super::step::{Mark, Standing};
+use super::tree::{Tree, path_error, read, write_private};
 #[doc(hidden)]
 pub use crate::compat::files_config_file::*;
 use crate::messages::config::Digest;
+use lb_core::admin::deploy::{Bundle, Files};
 use std::fs::{self, File, OpenOptions, Permissions};
 use std::io::{self, Read, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
@@ -14,6 +16,8 @@ use std::path::{Path, PathBuf};
 
 /// Name of the backup file in the data directory.
 const BACKUP_FILE: &str = "config.before";
+/// The previous contents of the files that the last push wrote for the first time.
+const DISPLACED_FILE: &str = "config.displaced";
 /// Name of the file in the data directory that records which pushed configuration version was installed.
 const INSTALL_RECORD_FILE: &str = "config.mark";
 
@@ -21,7 +25,7 @@ const INSTALL_RECORD_FILE: &str = "config.mark";
 /// version.
 #[derive(Debug)]
 pub struct ConfigFile {
-    path: PathBuf,
+    tree: Tree,
     data_dir: PathBuf,
     /// Content of the running configuration, or `None` if the file was unreadable or too large.
     running: Option<Vec<u8>>,
@@ -32,7 +36,7 @@ impl ConfigFile {
     /// they survive a `chdir`.
     pub fn new(path: &Path, folder: &Path) -> Self {
         let whole = |path: &Path| std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
-        let mut shelf = Self { path: whole(path), data_dir: whole(folder), running: None };
+        let mut shelf = Self { tree: Tree::new(path), data_dir: whole(folder), running: None };
         shelf.loaded();
         shelf
     }
@@ -45,7 +49,8 @@ impl ConfigFile {
     /// Records `text` as the running configuration.
     #[doc(hidden)]
     pub fn set_running(&mut self, text: Vec<u8>) {
-        self.running = Some(text);
+        let files = self.tree.read(self.tree.manifest()).unwrap_or_default().files;
+        self.running = Some(Bundle { config: text, files }.encode());
     }
 
     /// Reads the configuration file.
@@ -53,7 +58,7 @@ impl ConfigFile {
     /// # Errors
     /// Fails if the file is unreadable or too large.
     pub fn text(&self) -> io::Result<Vec<u8>> {
-        read(&self.path)
+        Ok(self.tree.read(self.tree.manifest()).map_err(io::Error::other)?.encode())
     }
 
     /// Returns the configuration file's digest, along with the last pushed version that this node
@@ -62,8 +67,12 @@ impl ConfigFile {
     /// # Errors
     /// Fails if the file or the record of that version is unreadable.
     pub fn status(&self) -> Result<Standing, String> {
-        let text = self.text().map_err(|error| path_error(&self.path, &error))?;
-        Ok(Standing { path: self.path.display().to_string(), digest: Digest::of(&text), mark: self.mark()? })
+        let text = self.text().map_err(|error| error.to_string())?;
+        Ok(Standing {
+            path: self.tree.path.display().to_string(),
+            digest: Digest::of(&text),
+            mark: self.mark()?,
+        })
     }
 
     fn mark(&self) -> Result<Option<Mark>, String> {
@@ -85,12 +94,10 @@ impl ConfigFile {
             return Err(format!(
                 "{}: cannot back up the running configuration: not a regular file, or larger than \
                  {MAX_TEXT} bytes",
-                self.path.display()
+                self.tree.path.display()
             ));
         }
-        let (path, temp) = self.resolve_paths()?;
-        write_temp_like(&path, &temp, b"").map_err(|error| path_error(&temp, &error))?;
-        fs::remove_file(&temp).map_err(|error| path_error(&temp, &error))
+        self.tree.check_writable()
     }
 
     /// Backs up the running configuration and installs `text` as version `number`.
@@ -102,9 +109,13 @@ impl ConfigFile {
         let previous = self.mark()?.map(|mark| Box::new(Mark { previous: None, ..mark }));
         let before = Digest::of(running);
         let mark = Mark { number, digest: Digest::of(text), before, done: false, previous };
+        let (bundle, saved) = (Bundle::decode(text)?, Bundle::decode(running)?.files);
+        let displaced =
+            self.tree.read(bundle.files.keys().filter(|name| !saved.contains_key(*name)).cloned())?.files;
+        self.write_atomic(DISPLACED_FILE, &Bundle { config: Vec::new(), files: displaced }.encode())?;
         self.write_atomic(BACKUP_FILE, running)?;
         self.write_mark(Some(&mark))?;
-        self.replace(text).inspect_err(|_| {
+        self.tree.replace(&bundle, &Files::new()).inspect_err(|_| {
             let _ = self.write_mark(mark.previous.as_deref());
         })
     }
@@ -131,7 +142,9 @@ impl ConfigFile {
         if Digest::of(&text) != mark.before {
             return Err(format!("{}: the backup does not match the previous configuration", path.display()));
         }
-        self.replace(&text)?;
+        // Releases up to 0.3 wrote no such file.
+        let displaced = fs::read(self.data_dir.join(DISPLACED_FILE)).unwrap_or_default();
+        self.tree.replace(&Bundle::decode(&text)?, &Bundle::decode(&displaced)?.files)?;
         self.write_mark(mark.previous.as_deref())
     }
 
@@ -147,80 +160,11 @@ impl ConfigFile {
         }
     }
 
-    /// Atomically writes a file in the data directory.
     fn write_atomic(&self, name: &str, text: &[u8]) -> Result<(), String> {
-        let (path, temp) = (self.data_dir.join(name), self.data_dir.join(format!("{name}.new")));
-        let write = || {
-            let mut file = create(&temp)?;
-            file.write_all(text)?;
-            file.sync_all()?;
-            rename(&temp, &path)
-        };
-        write().map_err(|error| path_error(&path, &error))
+        // Without a cluster, nothing else creates the directory.
+        fs::create_dir_all(&self.data_dir).map_err(|error| path_error(&self.data_dir, &error))?;
+        write_private(&self.data_dir.join(name), text)
     }
-
-    /// Returns the file's path with symlinks resolved, and a temporary path in the same directory.
-    fn resolve_paths(&self) -> Result<(PathBuf, PathBuf), String> {
-        let path = fs::canonicalize(&self.path).map_err(|error| path_error(&self.path, &error))?;
-        let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
-        // Use a dotfile, which is skipped when a configuration directory is loaded.
-        let temp = path.with_file_name(format!(".{name}.new"));
-        Ok((path, temp))
-    }
-
-    fn replace(&self, text: &[u8]) -> Result<(), String> {
-        let (path, temp) = self.resolve_paths()?;
-        let written = write_temp_like(&path, &temp, text).and_then(|()| rename(&temp, &path));
-        written.map_err(|error| {
-            let _ = fs::remove_file(&temp);
-            path_error(&path, &error)
-        })
-    }
-}
-
-fn path_error(path: &Path, error: &io::Error) -> String {
-    format!("{}: {error}", path.display())
-}
-
-/// Reads a file of at most `MAX_TEXT` bytes.
-fn read(path: &Path) -> io::Result<Vec<u8>> {
-    let mut text = Vec::new();
-    File::open(path)?.take(MAX_TEXT as u64 + 1).read_to_end(&mut text)?;
-    if text.len() > MAX_TEXT {
-        return Err(io::Error::other(format!("file is larger than {MAX_TEXT} bytes")));
-    }
-    Ok(text)
-}
-
-/// Creates a file with mode 0600, replacing any left by an earlier attempt.
-fn create(path: &Path) -> io::Result<File> {
-    match fs::remove_file(path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-        _ => {}
-    }
-    OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)
-}
-
-/// Writes `text` to `temp` with the owner, group and mode of `path`.
-fn write_temp_like(path: &Path, temp: &Path, text: &[u8]) -> io::Result<()> {
-    let like = fs::metadata(path)?;
-    let mut file = create(temp)?;
-    let write = || {
-        fchown(&file, Some(like.uid()), Some(like.gid()))?;
-        file.set_permissions(Permissions::from_mode(like.mode() & 0o7777))?;
-        file.write_all(text)?;
-        file.sync_all()
-    };
-    let mut write = write;
-    write().inspect_err(|_| {
-        let _ = fs::remove_file(temp);
-    })
-}
-
-/// Renames a file and syncs its directory.
-fn rename(from: &Path, to: &Path) -> io::Result<()> {
-    fs::rename(from, to)?;
-    to.parent().map_or(Ok(()), |folder| File::open(folder)?.sync_all())
 }
 
 #[cfg(test)]

@@ -9,6 +9,7 @@ use super::{Files, MAX_TEXT};
 use crate::messages::config::{CheckResult, ConfigRequest, ConfigResponse, Digest};
 use crate::raft::{Node, Replica};
 use crate::runtime::{now, sleep};
+use lb_core::admin::deploy::{Bundle, Selection};
 use lb_core::process::Severity;
 use std::sync::Arc;
 use std::time::Duration;
@@ -110,6 +111,11 @@ async fn reconcile(
     match step {
         Step::Idle => Progress::Done,
         Step::Edited(version) => {
+            if let Some(text) = obtain(node, files, &version).await
+                && has_local_edits(files, text).await
+            {
+                return install(node, files, &version, log_once).await;
+            }
             log_once(
                 Severity::Warning,
                 format!(
@@ -236,7 +242,8 @@ async fn check(node: &Node, files: &Files, candidate: &Candidate) -> CheckResult
         }
     };
     let (version, _) = standing.version();
-    let edited = standing.loses(digest).then(|| standing.path.clone());
+    let edited = (standing.loses(digest) && !has_local_edits(files, Arc::clone(&text)).await)
+        .then(|| standing.path.clone());
     match files.call_writer(Order::Check(text.to_vec())).await {
         Ok(Report::Done(said)) => CheckResult { refused: None, said, version, edited },
         Ok(_) => refused("unexpected response from the config writer".to_owned()),
@@ -296,4 +303,11 @@ impl Files {
     fn next_candidate(&self) -> Option<Candidate> {
         self.staging().next()
     }
+}
+
+/// Returns whether the pushed `text` has this node's files as they are, although it adds others.
+async fn has_local_edits(files: &Files, text: Text) -> bool {
+    let Ok(own) = files.fetch(Selection::Pushed).await else { return false };
+    let compare = async move { Bundle::decode(&text).is_ok_and(|pushed| pushed.includes(&own.bundle)) };
+    lb_core::admin::management::run(compare).await == Ok(true)
 }

@@ -15,7 +15,9 @@
 //! a crash or a long downtime in the same way.
 //!
 //! Whoever controls the configuration can gain the rights of the privileged process. Each node must
-//! therefore opt in with `shared-config on`.
+//! therefore opt in with `shared-config`, and that process enforces `restricted`.
+//!
+//! What the nodes exchange and hash is an encoded `Bundle`: the configuration with all files that were ever pushed.
 
 mod availability;
 pub mod config_file;
@@ -23,7 +25,11 @@ mod follow;
 mod push;
 mod register;
 mod staging;
+mod standalone;
 mod step;
+mod store;
+#[doc(hidden)]
+pub mod tree;
 mod trial;
 pub mod writer;
 
@@ -35,6 +41,8 @@ pub use push::{DONE, MIN_UP, WATCH};
 #[doc(hidden)]
 pub use push::{INTERRUPTED, TRIAL_EXTRA_TIME};
 pub use register::Register;
+#[doc(hidden)]
+pub use standalone::Standalone;
 pub use step::{Mark, Standing};
 
 use crate::control::View;
@@ -46,6 +54,7 @@ use availability::Availability;
 use lb_core::admin::ActivePlan;
 use register::Trial;
 use staging::{Candidate, InstallResults, StagingArea, Text};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
@@ -64,7 +73,8 @@ pub struct Files(Arc<Inner>);
 #[derive(Default)]
 struct Inner {
     events: Events,
-    clerk: OnceLock<Arc<ConfigWriter>>,
+    clerk: OnceLock<Arc<tokio::sync::Mutex<ConfigWriter>>>,
+    is_writable: AtomicBool,
     /// The local replica of the cluster state, and this node's name.
     place: OnceLock<(Arc<Replica>, String)>,
     stage: OnceLock<Arc<ActivePlan>>,
@@ -83,12 +93,24 @@ impl Files {
 
     /// Enables configuration pushes, using `writer` to write the file.
     pub fn enable(&self, writer: ConfigWriter) {
-        let _ = self.0.clerk.set(Arc::new(writer));
+        self.attach_writer(writer, true);
+    }
+
+    /// Like [`Self::enable`], for a writer that may only read.
+    #[doc(hidden)]
+    pub fn attach_writer(&self, writer: ConfigWriter, is_writable: bool) {
+        self.0.clerk.get_or_init(|| Arc::new(writer.into()));
+        self.0.is_writable.store(is_writable, Relaxed);
+    }
+
+    /// Returns the backends whose checked servers are all down.
+    pub(crate) fn empty_backends(&self) -> Vec<String> {
+        self.availability().map(|levels| levels.empty_backends()).unwrap_or_default()
     }
 
     /// Returns whether this node accepts configuration pushes.
     pub(crate) fn accepts_pushes(&self) -> bool {
-        self.0.clerk.get().is_some()
+        self.0.is_writable.load(Relaxed)
     }
 
     /// Sets the replica and the node name. Must be called before the node starts.
@@ -190,6 +212,7 @@ impl Files {
         let Some(writer) = self.0.clerk.get().cloned() else {
             return Err(push::PUSH_DISABLED_MESSAGE.to_owned());
         };
+        let writer = writer.lock_owned().await;
         let (done, response) = oneshot::channel();
         let (detached, gate) = oneshot::channel::<()>();
         let work = move || {
@@ -246,7 +269,11 @@ impl Files {
     }
 
     fn condition(&self) -> TrialStatus {
-        let min_up = self.register().trial.map_or(0, |trial| trial.min_up);
+        self.condition_in(self.register().trial.as_ref())
+    }
+
+    fn condition_in(&self, trial: Option<&Trial>) -> TrialStatus {
+        let min_up = trial.map_or(0, |trial| trial.min_up);
         let now = if min_up == 0 { None } else { self.availability() };
         let StagingArea { version, results, .. } = &*self.staging();
         // Compare the available servers with those before the new configuration was loaded. A node that has

@@ -14,6 +14,8 @@ use crate::raft::{Node, Undecided};
 use crate::runtime::{Tasks, incarnation_id, now, since, sleep, wall_millis};
 use endpoint::{send_request, voter_endpoints};
 use futures_util::future::join_all;
+use lb_core::admin::deploy::DeployError::{self, Conflict, Rejected, Unavailable};
+use lb_core::admin::deploy::Deployment;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
@@ -49,20 +51,10 @@ const ROLLBACK_TIMEOUT: Duration = Duration::from_secs(30);
 /// Time that an unreachable node has to reconnect and confirm its rollback of a pushed configuration.
 const UNREACHABLE_ROLLBACK_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// An operator's request to push a configuration.
-#[derive(Debug)]
+/// A request to push a configuration.
 pub struct PushRequest {
-    /// Content of the configuration file.
-    pub text: String,
-    /// Minimum percentage of each backend's servers that must be up; see [`MIN_UP`].
-    pub min_up: u8,
-    /// Length of the trial period in seconds, during which failing servers cause a rollback. The default is
-    /// [`WATCH`].
-    pub watch: u64,
-    /// Whether to replace a node's configuration file even if it has been edited locally.
-    pub force: bool,
-    /// Channel that returns the result to the runtime API session.
-    pub answer: oneshot::Sender<Result<String, String>>,
+    pub change: Deployment,
+    pub answer: oneshot::Sender<Result<String, DeployError>>,
 }
 
 /// Executes push requests until the future is dropped.
@@ -75,57 +67,51 @@ pub(super) async fn serve(
     let mut pushes = Tasks::new();
     loop {
         tokio::select! {
-            biased;
-            Some(request) = requests.recv() => {
-                let (node, files, me) = (Arc::clone(node), files.clone(), me.to_owned());
-                pushes.spawn(async move {
-                    let PushRequest { text, min_up, watch, force, answer } = request;
-                    let trial = Trial { version: Version::default(), nodes: Vec::new(), min_up, watch };
-                    // Sending the result fails if the operator has disconnected, which does not affect the
-                    // configuration push.
-                    let _ = answer.send(push(&node, &files, &me, text, trial, force).await);
-                });
-            }
-            Some(_) = pushes.join_next() => {}
-            else => std::future::pending().await,
-        }
+                    biased;
+                    Some(request) = requests.recv() => {
+                        let (node, files, me) = (Arc::clone(node), files.clone(), me.to_owned());
+                        pushes.spawn(async move {
+                            let PushRequest { change, answer } = request;
+        // Sending the result fails if the operator has disconnected, which does not affect the
+                            // configuration push.
+                            let _ = answer.send(push(&node, &files, &me, change).await);
+                        });
+                    }
+                    Some(_) = pushes.join_next() => {}
+                    else => std::future::pending().await,
+                }
     }
 }
 
-async fn push(
-    node: &Node,
-    files: &Files,
-    me: &str,
-    text: String,
-    trial: Trial,
-    force: bool,
-) -> Result<String, String> {
-    if text.len() > MAX_TEXT {
-        return Err(format!("The file is larger than {MAX_TEXT} bytes."));
-    }
-    if text.contains(char::REPLACEMENT_CHARACTER) {
-        return Err("The file is not valid UTF-8.".to_owned());
-    }
-    let (digest, length) = (Digest::of(text.as_bytes()), text.len());
+async fn push(node: &Node, files: &Files, me: &str, mut change: Deployment) -> Result<String, DeployError> {
     // A follower may not have applied the outcome of the previous push yet. `start_trial` reports a failure
     // to catch up, after the nodes' objections: those name a leader whose lb version is too old.
     let _ = catch_up(node, files).await;
     let register = files.register();
+    let kept = register.kept.as_ref().map_or(0, |version| version.number);
+    super::store::check_base(&change, kept)?;
+    if change.config.is_none() && files.version() != kept {
+        return Err(Conflict(format!(
+            "Nothing was changed: this node does not run version {kept} at the moment."
+        )));
+    }
+    let text = files.merge(&mut change).await?;
+    let (digest, length, force) = (Digest::of(&text), text.len(), change.force);
     if let Some(running) = &register.trial {
         let number = running.version.number;
         if running.version.digest == digest {
             return outcome(node, files, me, running).await;
         }
-        return Err(format!(
+        return Err(Conflict(format!(
             "Nothing was changed: version {number} is still on trial. Push again when the trial has \
              finished."
-        ));
+        )));
     }
-    files.staging().cache(digest.clone(), Text::new(text.into_bytes()));
+    files.staging().cache(digest.clone(), Text::new(text));
     let id: PushId = (node.status().node, incarnation_id());
     let mut endpoints = voter_endpoints(node, me);
     if endpoints.iter().all(|(name, _)| name != me) {
-        return Err(NOT_JOINED_MESSAGE.to_owned());
+        return Err(Unavailable(NOT_JOINED_MESSAGE.to_owned()));
     }
     let ask = ConfigRequest::Check { push: id, digest: digest.clone(), length };
     let validations = join_all(
@@ -135,7 +121,8 @@ async fn push(
     );
     let validations = validations.await;
     let version = Version { number: 0, digest, length, at: wall_millis(), asked: me.to_owned(), force };
-    let begun = start_trial(node, files, &register, Trial { version, ..trial }, &validations).await;
+    let trial = Trial { version, nodes: Vec::new(), min_up: change.min_up, watch: change.watch };
+    let begun = start_trial(node, files, &register, trial, &validations).await;
     let withdraw = endpoints
         .iter_mut()
         .map(async |(_, endpoint)| send_request(files, me, endpoint, ConfigRequest::Withdraw(id)).await);
@@ -170,12 +157,20 @@ async fn start_trial(
     register: &Register,
     mut trial: Trial,
     validations: &[(String, Validation)],
-) -> Result<PushStart, String> {
-    check_objections(validations, trial.version.force)?;
+) -> Result<PushStart, DeployError> {
+    let is_contested = validations.iter().any(|(_, validation)| match validation {
+        Validation::Checked(result) => result.edited.is_some(),
+        other => *other == Validation::Busy,
+    });
+    check_objections(validations, trial.version.force).map_err(if is_contested {
+        Conflict
+    } else {
+        Rejected
+    })?;
     // The commit is unconditional, so check for a concurrent push now that the nodes are reserved for this one.
-    catch_up(node, files).await?;
+    catch_up(node, files).await.map_err(Unavailable)?;
     if files.register().turn() != register.turn() {
-        return Err(SUPERSEDED_MESSAGE.to_owned());
+        return Err(Conflict(SUPERSEDED_MESSAGE.to_owned()));
     }
     let checked = validations.iter().filter_map(|(name, validation)| match validation {
         Validation::Checked(checked) => Some((name.clone(), checked)),
@@ -193,7 +188,7 @@ async fn start_trial(
     }
     trial.nodes = nodes;
     trial.version.number = register.next_number();
-    commit(node, files, register, &trial).await?;
+    commit(node, files, register, &trial).await.map_err(Unavailable)?;
     Ok(PushStart::Trial(trial))
 }
 
@@ -227,7 +222,7 @@ async fn commit(node: &Node, files: &Files, register: &Register, trial: &Trial) 
 
 /// Waits until the cluster keeps or rolls back the pushed configuration, and returns the response for the
 /// operator.
-async fn outcome(node: &Node, files: &Files, me: &str, trial: &Trial) -> Result<String, String> {
+async fn outcome(node: &Node, files: &Files, me: &str, trial: &Trial) -> Result<String, DeployError> {
     let number = trial.version.number;
     let deadline = now() + Duration::from_secs(trial.watch) + TRIAL_EXTRA_TIME;
     while now() < deadline {
@@ -241,12 +236,14 @@ async fn outcome(node: &Node, files: &Files, me: &str, trial: &Trial) -> Result<
             return Ok(format!("{DONE} {number} runs on {}.\n", list(&trial.nodes)));
         }
         let Some(undone) = register.undone.filter(|undone| undone.number == number) else {
-            return Err(SUPERSEDED_MESSAGE.to_owned());
+            return Err(Conflict(SUPERSEDED_MESSAGE.to_owned()));
         };
         let end = await_rollback(node, files, me, trial).await;
-        return Err(format!("Rolled back version {number}: {}\n{end}", undone.why));
+        return Err(Rejected(format!("Rolled back version {number}: {}\n{end}", undone.why)));
     }
-    Err(format!("The outcome of version {number} is not known yet; check 'show cluster config'."))
+    Err(Unavailable(format!(
+        "The outcome of version {number} is not known yet; check 'show cluster config'."
+    )))
 }
 
 /// Waits for the nodes to roll back and returns a message listing those that have not.

@@ -1,13 +1,13 @@
 //! Request-response channel from a node to the privileged process that writes and reloads its
 //! configuration file.
 //!
-//! One request is in flight at a time. Requests contain no paths, so the node cannot choose which
-//! file is written.
+//! One request is in flight at a time. Requests can name only files below the configuration's directory.
 
 use super::MAX_TEXT;
 use super::step::Standing;
 #[doc(hidden)]
 pub use crate::compat::files_writer::*;
+use lb_core::admin::deploy::{Selection, Stored};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::io::{self, Read, Write};
@@ -36,6 +36,8 @@ pub enum Order {
     Install(u64, Vec<u8>),
     /// Restores and loads the previous configuration.
     Restore,
+    #[doc(hidden)]
+    Fetch(Selection),
 }
 
 /// Response from the config writer.
@@ -49,6 +51,8 @@ pub enum Report {
     Done(String),
     /// Failure, with the reason.
     Failed(String),
+    #[doc(hidden)]
+    Stored(Stored),
 }
 
 /// The node's end of the channel to the privileged process that writes and reloads the configuration file.

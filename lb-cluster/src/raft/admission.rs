@@ -42,7 +42,7 @@ pub(super) async fn follow_membership(
     metrics: Metrics,
     mut changes: RoleChanges,
     roster: Roster,
-    listed: Vec<Member>,
+    listed: Option<Vec<Member>>,
     events: Events,
 ) {
     let mut known = Vec::new();
@@ -51,7 +51,8 @@ pub(super) async fn follow_membership(
         let seats = Status::of(&metrics.borrow_watched()).seats;
         if !seats.is_empty() && seats != known {
             roster.replace(seats.iter().map(|seat| seat.member.clone()).collect());
-            let differences = listing::differences(&seats, &listed);
+            let differences =
+                listed.as_ref().map(|listed| listing::differences(&seats, listed)).unwrap_or_default();
             for text in differences.iter().filter(|text| !warned.contains(*text)) {
                 events.record(Severity::Warning, format!("{text}."));
             }

@@ -106,6 +106,8 @@ pub(super) async fn bootstrap_cluster(
                 }
                 None
             }
+            // An invited node requests its own admission.
+            BootstrapCheck::Exists(_) if caller.identity.pins().is_some() => None,
             BootstrapCheck::Exists(name) => Some(format!(
                 "{name} already belongs to a cluster; waiting for 'cluster add-node' to add this node"
             )),

@@ -104,6 +104,8 @@ pub(super) enum Request {
     Command(Vec<String>),
     /// Requests a key for datagrams from this run of the sender. Versions up to 0.3 refuse it.
     OpenSession(RunId),
+    /// A message of the management layer.
+    Manage(Vec<u8>),
 }
 
 /// Response to a `Request`.
@@ -140,6 +142,7 @@ pub(super) enum Response {
     /// Result of the runtime API command sent in `Request::Command`.
     Executed(Result<(), String>),
     Session(Grant),
+    Managed(Result<Vec<u8>, String>),
 }
 
 /// Returns whether an encoded request carries a snapshot chunk.

@@ -101,7 +101,7 @@ impl Prepared {
     /// # Errors
     /// Fails if the settings are invalid, the data directory is corrupt or locked, or the address
     /// cannot be bound.
-    pub fn new(settings: Settings) -> Result<Self, Error> {
+    pub fn new(mut settings: Settings) -> Result<Self, Error> {
         // Reject invalid settings before anything is created.
         config(&settings)?;
         let listen = settings.listen;
@@ -109,6 +109,12 @@ impl Prepared {
         let listener = listener.map_err(|source| Error::Listen { address: listen, source })?;
         let directory = Directory::open(&settings.data_dir)?;
         let (store, contents) = Store::open(&directory)?;
+        if let Some(pins) = settings.identity.pins() {
+            if let Some(stored) = contents.fact(Fact::Trust) {
+                *pins.trust() = serde_json::from_slice(stored).map_err(io::Error::from)?;
+            }
+            settings.listed = pins.listed();
+        }
         let replica = Arc::new(Replica::of(&contents)?);
         let udp = bind_udp(listener.local_addr()?).inspect_err(|error| {
             let text = format!("cannot bind UDP port {listen}: {error}; heartbeats use only TCP.");

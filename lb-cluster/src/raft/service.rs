@@ -49,6 +49,7 @@ pub(crate) struct Service {
     pub(super) caller: Caller,
     pub(super) writer: Writer,
     pub(super) node: NodeId,
+    pub(super) manager: super::manager::ManagerSlot,
     pub(super) listed: Vec<Member>,
     pub(super) handover: Arc<Handover>,
     pub(super) heartbeat_ack: Arc<HeartbeatAck>,
@@ -71,6 +72,10 @@ async fn unless_stalled<T>(request: impl Future<Output = T>) -> Result<T, String
 impl Handler for Service {
     async fn handle(&self, peer: &Member, request: &[u8]) -> Result<Vec<u8>, String> {
         self.respond(peer, None, request).await
+    }
+
+    async fn welcome(&self, application: crate::transport::join::Application) -> Result<Vec<u8>, String> {
+        self.manager.get().ok_or("it is starting")?.welcome(application).await
     }
 }
 
@@ -158,6 +163,10 @@ impl Service {
                 Some(plan) => CommandSpec::run_broadcast(&plan, &words).await,
                 // A witness, or a node that is still starting, has no proxy and so no state to change.
                 None => Ok(()),
+            })),
+            Request::Manage(request) => Ok(Response::Managed(match self.manager.get() {
+                Some(manager) => manager.handle(peer, &request).await,
+                None => Err("it is starting".to_owned()),
             })),
             Request::Agree(decision) => handle_proposal(raft, &self.writer, decision).await,
             Request::Members => {

@@ -7,6 +7,7 @@ mod files;
 mod former_members;
 mod health;
 mod journal;
+mod keys;
 mod maintenance;
 mod member;
 mod proposal;

@@ -225,7 +225,7 @@ fn text(report: &Report, observer: &Observer) -> String {
     out
 }
 
-fn severity(event: &Event) -> &'static str {
+pub(super) fn severity(event: &Event) -> &'static str {
     match event.severity {
         Severity::Alert => "alert",
         Severity::Warning => "warning",

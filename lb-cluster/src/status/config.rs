@@ -17,7 +17,7 @@ pub(super) struct ConfigComparison {
     /// Cluster members that have not published a configuration summary.
     unknown: Vec<String>,
     /// Sections that differ from this node's configuration.
-    differences: Vec<Difference>,
+    pub(super) differences: Vec<Difference>,
     /// Status of the last configuration push, or `None` if there has been none.
     pushed: Option<PushStatus>,
 }

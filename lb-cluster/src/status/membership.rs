@@ -19,9 +19,13 @@ pub(super) fn add(observer: &Observer, args: &[String]) -> Result<ResponseFuture
             "'{address}' is not an IP address and port; use the form 192.0.2.1:7000 or [2001:db8::1]:7000."
         )
     })?;
-    let member = Member { name: name.to_owned(), address, witness };
+    admit(observer, Member { name: name.to_owned(), address, witness })
+}
+
+/// Adds a running node, in place of any member of that name.
+pub(crate) fn admit(observer: &Observer, member: Member) -> Result<ResponseFuture, String> {
     let report = observer.report();
-    if !witness && super::alone::is_lost_peer(&report, name) {
+    if replaces_lost_peer(&report, &member) {
         return Ok(Box::pin(super::alone::replace_peer(observer.clone(), member)));
     }
     need_leader(&report)?;
@@ -62,4 +66,9 @@ pub(super) fn submit(
             }
         }
     }))
+}
+
+/// Returns whether this node is the survivor of a pair, which admits `member` without a quorum.
+pub(crate) fn replaces_lost_peer(report: &Report, member: &Member) -> bool {
+    !member.witness && super::alone::is_lost_peer(report, &member.name)
 }

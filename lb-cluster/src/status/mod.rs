@@ -6,8 +6,10 @@ mod command;
 mod config;
 mod health;
 mod maintenance;
-mod membership;
+pub(crate) mod membership;
 mod metrics;
+#[doc(hidden)]
+pub mod overview;
 mod panel;
 mod push;
 mod reachability;
@@ -82,7 +84,7 @@ impl Observer {
         if report.role == "follower" && report.quorum && is_set(&self.flags.catching_up) {
             report.role = "silent";
         }
-        report.pair = alone::pair_status(self);
+        report.pair = alone::pair_status(self).filter(|_| report.nodes.len() <= 2);
         reachability::complete(&mut report, self);
         report
     }
@@ -109,7 +111,7 @@ impl Observer {
 
     /// Returns a copy of the latest status that the node's event loop has published. Holding a borrow of
     /// the watch channel instead would block that loop.
-    fn view(&self) -> Option<View> {
+    pub(crate) fn view(&self) -> Option<View> {
         self.view.borrow().clone()
     }
 

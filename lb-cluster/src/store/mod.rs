@@ -118,6 +118,9 @@ pub enum Fact {
     /// Maximum election timeout configured in the node's previous run. It determines how long the restarted
     /// node stays out of elections.
     Election = 6,
+    /// The pinned keys and open invitations, with `membership invited`.
+    #[doc(hidden)]
+    Trust = 7,
 }
 
 /// Single write operation on the store.

@@ -1,6 +1,10 @@
 //! Node authentication, by a certificate that contains the node's name or by a shared secret.
 
 use super::Error;
+use super::join::Enrollment;
+use super::trust::{KeyHash, Pinned, Trust};
+use crate::runtime::wall_millis;
+use crate::state::Member;
 use openssl::error::ErrorStack;
 use openssl::pkey::{PKey, Private};
 use openssl::sha::sha256;
@@ -13,6 +17,7 @@ use openssl::x509::store::X509StoreBuilder;
 use openssl::x509::verify::{X509VerifyFlags, X509VerifyParam};
 use openssl::x509::{X509, X509Ref, X509StoreContext};
 use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{Mutex, MutexGuard};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 const SECONDS_PER_DAY: i64 = 86_400;
@@ -51,6 +56,50 @@ pub struct Identity {
     /// The TLS context, and the earliest expiry in the certificate's chain as Unix time.
     context: Arc<RwLock<(SslContext, Option<i64>)>>,
     uses_certificates: bool,
+    pins: Option<Arc<Pins>>,
+}
+
+/// Validity of a self-signed certificate, and the remaining validity at which it is replaced.
+const SELF_SIGNED_DAYS: i32 = 365;
+const RENEWAL_DAYS: i64 = 90;
+
+/// The keys of a node with `membership invited`.
+pub(crate) struct Pins {
+    key: PKey<Private>,
+    pub(crate) me: Pinned,
+    pub(crate) inviter: Option<Member>,
+    trust: Mutex<Trust>,
+}
+
+impl Pins {
+    pub(crate) fn trust(&self) -> MutexGuard<'_, Trust> {
+        self.trust.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the known members, including this node.
+    pub(crate) fn listed(&self) -> Vec<Member> {
+        let mut members = self.trust().directory.members.clone();
+        members.retain(|member| member.name != self.me.member.name);
+        members.push(self.me.member.clone());
+        members
+    }
+
+    fn context(&self, days: i32) -> Result<(SslContext, Option<i64>), ErrorStack> {
+        let certificate = super::keygen::self_signed(&self.me.member.name, &self.key, days)?;
+        let mut builder = SslContextBuilder::new(SslMethod::tls())?;
+        builder.set_min_proto_version(Some(SslVersion::TLS1_3))?;
+        builder.set_certificate(&certificate)?;
+        builder.set_private_key(&self.key)?;
+        // The handshake proves that the peer has its key. `verify_peer_name` then checks the pin.
+        builder.set_verify_callback(SslVerifyMode::PEER | SslVerifyMode::FAIL_IF_NO_PEER_CERT, |_, _| true);
+        Ok((finish(builder), Some(expiry(&certificate)?)))
+    }
+}
+
+impl std::fmt::Debug for Pins {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.me.fmt(f)
+    }
 }
 
 impl Identity {
@@ -85,17 +134,44 @@ impl Identity {
     }
 
     fn of(context: SslContext, expiry: Option<i64>, uses_certificates: bool) -> Self {
-        Self { context: Arc::new(RwLock::new((context, expiry))), uses_certificates }
+        Self { context: Arc::new(RwLock::new((context, expiry))), uses_certificates, pins: None }
+    }
+
+    /// Creates the identity of a node with `membership invited`.
+    #[doc(hidden)]
+    pub fn pinned(enrollment: &Enrollment) -> Result<Self, Error> {
+        let key = PKey::private_key_from_pem(enrollment.key.as_bytes())?;
+        let pins = Pins {
+            me: Pinned { member: enrollment.me.clone(), key: key_hash(&key)? },
+            key,
+            inviter: enrollment.inviter.clone(),
+            trust: Mutex::new(Trust { directory: enrollment.directory.clone(), invitations: Vec::new() }),
+        };
+        let (context, expiry) = pins.context(SELF_SIGNED_DAYS)?;
+        Ok(Self { pins: Some(Arc::new(pins)), ..Self::of(context, expiry, true) })
+    }
+
+    pub(crate) fn pins(&self) -> Option<&Arc<Pins>> {
+        self.pins.as_ref()
     }
 
     fn context(&self) -> (SslContext, Option<i64>) {
-        self.context.read().unwrap_or_else(PoisonError::into_inner).clone()
+        let current = self.context.read().unwrap_or_else(PoisonError::into_inner).clone();
+        let is_due =
+            || current.1 < Some((wall_millis() / 1000).cast_signed() + RENEWAL_DAYS * SECONDS_PER_DAY);
+        let Some(Ok(renewed)) =
+            self.pins.as_ref().filter(|_| is_due()).map(|pins| pins.context(SELF_SIGNED_DAYS))
+        else {
+            return current;
+        };
+        *self.context.write().unwrap_or_else(PoisonError::into_inner) = renewed.clone();
+        renewed
     }
 
     /// Uses the credentials of `other` for new connections. Does nothing if that would switch
     /// between certificates and a secret.
     pub fn renew(&self, other: &Self) {
-        if self.uses_certificates == other.uses_certificates {
+        if self.uses_certificates == other.uses_certificates && self.pins.is_none() && other.pins.is_none() {
             *self.context.write().unwrap_or_else(PoisonError::into_inner) = other.context();
         }
     }
@@ -120,6 +196,10 @@ impl Identity {
 
     /// Returns whether the peer's certificate contains `name`. Always true with a shared secret.
     pub(super) fn verify_peer_name(&self, session: &SslRef, name: &str) -> bool {
+        if let Some(pins) = &self.pins {
+            return peer_key(session)
+                .is_some_and(|key| pins.trust().authenticates(name, &key, wall_millis()));
+        }
         !self.uses_certificates
             || session.peer_certificate().is_some_and(|certificate| has_dns_name(&certificate, name))
     }
@@ -217,4 +297,31 @@ fn finish(mut builder: SslContextBuilder) -> SslContext {
 fn expiry(certificate: &X509Ref) -> Result<i64, ErrorStack> {
     let since_epoch = openssl::asn1::Asn1Time::from_unix(0)?.diff(certificate.not_after())?;
     Ok(i64::from(since_epoch.days) * SECONDS_PER_DAY + i64::from(since_epoch.secs))
+}
+
+pub(super) fn key_hash(key: &PKey<impl openssl::pkey::HasPublic>) -> Result<KeyHash, ErrorStack> {
+    Ok(sha256(&key.public_key_to_der()?))
+}
+
+pub(super) fn peer_key(session: &SslRef) -> Option<KeyHash> {
+    key_hash(&session.peer_certificate()?.public_key().ok()?).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+
+    #[test]
+    fn a_self_signed_certificate_renews_itself_with_the_same_key() {
+        let me = Member { name: "a".into(), address: ([127, 0, 0, 1], 1).into(), witness: false };
+        let identity = Identity::pinned(&Enrollment::new(me).unwrap()).unwrap();
+        let pins = identity.pins().unwrap();
+        *identity.context.write().unwrap() = pins.context(1).unwrap();
+        assert!(identity.days_left() > Some(300));
+        assert_eq!(
+            key_hash(&identity.session().unwrap().certificate().unwrap().public_key().unwrap()).unwrap(),
+            pins.me.key
+        );
+    }
 }

@@ -103,7 +103,7 @@ impl Authority {
     }
 }
 
-fn key() -> Result<PKey<Private>, ErrorStack> {
+pub(super) fn key() -> Result<PKey<Private>, ErrorStack> {
     let group = EcGroup::from_curve_name(Nid::X9_62_PRIME256V1)?;
     PKey::from_ec_key(EcKey::generate(&group)?)
 }
@@ -129,4 +129,12 @@ fn certificate_builder(common: &str, key: &PKey<Private>, days: i32) -> Result<X
     builder.set_not_before(&*Asn1Time::from_unix(now - day)?)?;
     builder.set_not_after(&*Asn1Time::from_unix(now + i64::from(days) * day)?)?;
     Ok(builder)
+}
+
+/// Creates the certificate of a node whose peers pin its key.
+pub(super) fn self_signed(node: &str, key: &PKey<Private>, days: i32) -> Result<X509, ErrorStack> {
+    let mut builder = certificate_builder(node, key, days)?;
+    builder.set_issuer_name(&*name(node)?)?;
+    builder.sign(key, MessageDigest::sha256())?;
+    Ok(builder.build())
 }

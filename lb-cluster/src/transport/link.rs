@@ -215,7 +215,7 @@ impl Link {
     }
 }
 
-async fn dial(from: IpAddr, to: SocketAddr) -> std::io::Result<TcpStream> {
+pub(super) async fn dial(from: IpAddr, to: SocketAddr) -> std::io::Result<TcpStream> {
     let socket = if to.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
     socket.bind(SocketAddr::new(from, 0))?;
     let tcp = socket.connect(to).await?;

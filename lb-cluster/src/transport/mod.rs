@@ -1,7 +1,8 @@
 //! Transport between nodes: framed requests and responses over TCP, secured by mutual TLS or a pre-shared
 //! key. Payloads are opaque bytes. Small urgent requests can also travel over UDP (`datagram`).
 //!
-//! A connection from an address that belongs to no member is closed before any byte is read. Handshakes are
+//! A connection from an address that belongs to no member is closed before any byte is read, unless an
+//! invitation is open. Handshakes are
 //! limited in number and duration. Before a peer may send requests, it must authenticate with a certificate
 //! for its name or with the pre-shared key, and present a hash of its `cluster` settings that matches this
 //! node's. Otherwise the connection is closed and the failure is counted.
@@ -10,11 +11,14 @@ mod counters;
 pub(crate) mod datagram;
 mod frame;
 mod identity;
+#[doc(hidden)]
+pub mod join;
 pub mod keygen;
 mod link;
 mod roster;
 mod server;
 mod terms;
+pub(crate) mod trust;
 
 #[doc(hidden)]
 pub use crate::compat::transport::*;
@@ -22,6 +26,7 @@ pub use counters::{Counted, Counters};
 #[doc(hidden)]
 pub use datagram::Farewell;
 pub use frame::MAX_BODY;
+pub(crate) use identity::Pins;
 pub use identity::{Credentials, Identity};
 pub(crate) use link::Connection;
 pub use link::{Caller, Link};
@@ -91,6 +96,12 @@ impl Hello {
     /// Returns whether the sender can form a cluster with a node that has `terms`.
     fn agrees_with(&self, terms: &[u8]) -> bool {
         self.terms == terms || self.mixes_timeouts && Terms::are_compatible(terms, &self.terms)
+    }
+}
+
+impl From<openssl::error::ErrorStack> for Error {
+    fn from(error: openssl::error::ErrorStack) -> Self {
+        Self::Tls(error.to_string())
     }
 }
 

@@ -14,12 +14,19 @@ struct Entries {
     /// Nodes that other members report as part of the cluster. They may connect even if they are missing from
     /// `members`, which can be out of date.
     vouched: Vec<Member>,
+    /// Adds the nodes that have used a token.
+    pins: Option<Arc<super::Pins>>,
 }
 
 impl Roster {
     /// Creates a roster of `members`.
     pub fn new(members: Vec<Member>) -> Self {
-        Self(Arc::new(RwLock::new(Entries { members, vouched: Vec::new() })))
+        Self(Arc::new(RwLock::new(Entries { members, vouched: Vec::new(), pins: None })))
+    }
+
+    pub(crate) fn with_pins(self, pins: Option<&Arc<super::Pins>>) -> Self {
+        self.0.write().unwrap_or_else(PoisonError::into_inner).pins = pins.cloned();
+        self
     }
 
     /// Replaces the members. A removed node's connections are closed at their next request.
@@ -45,7 +52,10 @@ impl Roster {
 
     fn find(&self, which: impl Fn(&Member) -> bool) -> Option<Member> {
         let known = self.0.read().unwrap_or_else(PoisonError::into_inner);
-        known.members.iter().chain(&known.vouched).find(|member| which(member)).cloned()
+        known.members.iter().chain(&known.vouched).find(|member| which(member)).cloned().or_else(|| {
+            let trust = known.pins.as_ref()?.trust();
+            trust.joining(crate::runtime::wall_millis()).map(|node| node.member.clone()).find(&which)
+        })
     }
 }
 

@@ -3,6 +3,7 @@
 
 use super::counters::Event;
 use super::frame::{self, FrameType};
+use super::join;
 use super::link::{Caller, Stream, buffered, receive_hello, send_hello};
 use super::{Counters, Error, HANDSHAKE_TIMEOUT, Hello, Roster};
 use crate::state::Member;
@@ -18,6 +19,8 @@ use tokio_openssl::SslStream;
 /// Maximum connections per source address and service: enough for the requests, heartbeats and
 /// snapshots of a few members on one host.
 const MAX_CONNECTIONS_PER_SOURCE: usize = 32;
+/// Limit on the handshakes of non-members, which run on the thread that renews the lease.
+const MAX_GUESTS_PER_SECOND: usize = 10;
 /// Time after which an idle connection is closed.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -28,6 +31,15 @@ pub trait Handler: Send + Sync + 'static {
     /// # Errors
     /// The error message is sent to the peer as a refusal.
     fn handle(&self, peer: &Member, request: &[u8]) -> impl Future<Output = Result<Vec<u8>, String>> + Send;
+
+    /// Handles the token of a node that is not a member yet.
+    #[doc(hidden)]
+    fn welcome(
+        &self,
+        _application: join::Application,
+    ) -> impl Future<Output = Result<Vec<u8>, String>> + Send {
+        std::future::ready(Err("it accepts no tokens".to_owned()))
+    }
 }
 
 /// Registered service: a request handler and the peers allowed to use it.
@@ -98,6 +110,8 @@ struct Server<H> {
     front: Arc<ServiceEntry<H>>,
     registry: ServiceRegistry<H>,
     sources: Mutex<HashMap<IpAddr, usize>>,
+    /// Start of the current second, and the connections from other addresses that were admitted in it.
+    guests: Mutex<(Option<std::time::Instant>, usize)>,
 }
 
 /// Accepts peers and serves their requests until the future is dropped.
@@ -122,7 +136,12 @@ pub async fn serve_all<H: Handler>(
     handler: H,
 ) {
     let open = registry.register(me, roster, counters, handler);
-    let server = Arc::new(Server { front: Arc::clone(&open.service), registry, sources: Mutex::default() });
+    let server = Arc::new(Server {
+        front: Arc::clone(&open.service),
+        registry,
+        sources: Mutex::default(),
+        guests: Mutex::default(),
+    });
     let mut connections = tokio::task::JoinSet::new();
     loop {
         tokio::select! {
@@ -160,9 +179,30 @@ impl<H: Handler> Drop for ConnectionSlot<H> {
 }
 
 impl<H: Handler> Server<H> {
+    /// Returns whether `source` may connect to redeem a token.
+    fn admits_guest(&self, source: IpAddr) -> bool {
+        if !self
+            .front
+            .me
+            .identity
+            .pins()
+            .is_some_and(|pins| pins.trust().expects(source, crate::runtime::wall_millis()))
+        {
+            return false;
+        }
+        let (start, count) = &mut *self.guests.lock().unwrap_or_else(PoisonError::into_inner);
+        if start.is_none_or(|start| start.elapsed() >= Duration::from_secs(1)) {
+            (*start, *count) = (Some(std::time::Instant::now()), 0);
+        }
+        *count += 1;
+        *count <= MAX_GUESTS_PER_SECOND
+    }
+
     /// Checks the source address and the connection limit before any byte is read.
     fn admit(self: &Arc<Self>, source: IpAddr) -> Option<ConnectionSlot<H>> {
-        if self.registry.find(|service| service.roster.allows_address(source)).is_none() {
+        if self.registry.find(|service| service.roster.allows_address(source)).is_none()
+            && !self.admits_guest(source)
+        {
             self.front.counters.count(Event::UnknownSource);
             return None;
         }
@@ -178,17 +218,16 @@ impl<H: Handler> Server<H> {
     }
 
     /// Performs the server handshake, selects the service and authenticates the peer.
-    async fn handshake(
-        &self,
-        tcp: TcpStream,
-        source: SocketAddr,
-    ) -> Result<(Stream, Member, Arc<ServiceEntry<H>>), Error> {
+    async fn handshake(&self, tcp: TcpStream, source: SocketAddr) -> Result<(Stream, Visitor<H>), Error> {
         tcp.set_nodelay(true)?;
         let mut stream = SslStream::new(self.front.me.identity.session()?, tcp)
             .map_err(|error| Error::Tls(error.to_string()))?;
         Pin::new(&mut stream).accept().await.map_err(|error| Error::Tls(error.to_string()))?;
         let mut stream = buffered(stream);
         let theirs = receive_hello(&mut stream).await?;
+        if theirs.terms == join::TERMS {
+            return Ok((stream, Visitor::Guest));
+        }
         let selected = self.registry.find(|service| theirs.agrees_with(&service.me.terms));
         let service = selected.unwrap_or_else(|| Arc::clone(&self.front));
         let known = service.roster.member(&theirs.name, source.ip());
@@ -202,11 +241,18 @@ impl<H: Handler> Server<H> {
         let hello = Hello::new(&service.me);
         send_hello(&mut stream, &hello).await?;
         if theirs.agrees_with(&service.me.terms) {
-            Ok((stream, peer, service))
+            Ok((stream, Visitor::Member(peer, service)))
         } else {
             Err(Error::OtherTerms)
         }
     }
+}
+
+/// The other end of a connection after its handshake.
+enum Visitor<H> {
+    Member(Member, Arc<ServiceEntry<H>>),
+    /// An unauthenticated node that wants to redeem a token.
+    Guest,
 }
 
 impl<H: Handler> ServiceEntry<H> {
@@ -238,7 +284,13 @@ async fn connection<H: Handler>(
     let _place = slot;
     let handshake = timeout(HANDSHAKE_TIMEOUT, server.handshake(tcp, source)).await;
     let (mut stream, peer, service) = match handshake.unwrap_or(Err(Error::Late(HANDSHAKE_TIMEOUT))) {
-        Ok(known) => known,
+        Ok((stream, Visitor::Member(peer, service))) => (stream, peer, service),
+        Ok((mut stream, Visitor::Guest)) => {
+            if join::serve(&mut stream, source, &server.front.handler).await.is_err() {
+                server.front.counters.count(Event::Handshake);
+            }
+            return;
+        }
         Err(error) => {
             let event = match error {
                 Error::OtherTerms => Event::SettingsMismatch,

@@ -153,7 +153,7 @@ pub(crate) struct Inputs {
 #[derive(Clone, Debug)]
 pub(crate) struct Pair {
     origin: Instant,
-    is_senior: bool,
+    pub(crate) is_senior: bool,
     heartbeat: Duration,
     /// Maximum election timeout. Any Raft lease of the peer has expired after that much silence.
     election: Duration,

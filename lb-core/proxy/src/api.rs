@@ -1,10 +1,10 @@
 //! The public paths, which group items by topic and do not depend on the layers. Only other crates use them.
 
 #[doc(hidden)]
-pub use crate::base::{discover, handle, lease, privileged, task};
-pub use crate::model::{balance, filter, module, peers, resolve, service};
+pub use crate::base::{discover, handle, lease, privileged, task, timeline};
 #[doc(hidden)]
-pub use crate::model::{mail, plan};
+pub use crate::model::{auth, mail, plan};
+pub use crate::model::{balance, filter, module, peers, resolve, service};
 #[doc(hidden)]
 pub use crate::serve::{arrival, datagram};
 

@@ -26,4 +26,6 @@ pub use api::{
     rule, sample, server, service, table, tcp,
 };
 #[doc(hidden)]
-pub use api::{arrival, datagram, discover, handle, http_client, lease, mail, plan, privileged, task};
+pub use api::{
+    arrival, auth, datagram, discover, handle, http_client, lease, mail, plan, privileged, task, timeline,
+};

@@ -8,6 +8,10 @@ pub(crate) mod broadcast;
 mod command;
 pub(crate) mod console;
 mod line;
+#[doc(hidden)]
+pub mod management;
+#[doc(hidden)]
+pub mod remote;
 mod session;
 mod suggest;
 
@@ -26,6 +30,11 @@ pub(crate) use line::matches_command;
 pub use line::words;
 pub use line::{commands, payload};
 pub use session::{ClientInfo, End, resume, serve};
+#[doc(hidden)]
+pub use {
+    change::deploy, change::peers, command::show::servers::ServerRecord, session::REPORT_STATUS,
+    session::detached::Invocation,
+};
 
 use crate::compile::Plan;
 use crate::extension::Extension;

@@ -1,6 +1,8 @@
 //! A connection to a `stats socket`.
 
+pub(super) mod detached;
 mod execute;
+mod nodes;
 mod script;
 
 use super::change::Requester;
@@ -79,7 +81,17 @@ struct Session<'a> {
     watch: Option<RingSubscription>,
     /// The input that follows the running line, which a script's command may read.
     unread: Vec<u8>,
+    /// Whether a command has failed.
+    has_failed: bool,
+    /// Set by [`REPORT_STATUS`].
+    reports_status: bool,
+    /// The other nodes' statistics, during a command with `@sum`.
+    totals: Option<std::sync::Arc<crate::stats::totals::Totals>>,
 }
+
+/// A command for `lb ctl`. The rest of its line stops at the first failure. A NUL byte precedes the failed command's
+/// message, and the output ends with another one.
+pub const REPORT_STATUS: &str = "_status";
 
 /// Serves one connection: a single line, or any number of lines in interactive mode. `level` is the
 /// privilege level of the socket.
@@ -102,23 +114,7 @@ pub async fn resume<S>(stream: S, guest: ClientInfo, context: &Context, said: Ve
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
-    let session = Session {
-        context,
-        level: guest.level,
-        cluster_write: guest.shares,
-        by: guest.by,
-        connected_under: context.stage.plan().generation,
-        socket_lines: socket_lines(&context.stage.plan()),
-        mode: Mode::Once,
-        timed: false,
-        severity: Severity::None,
-        timeout: context.timeout,
-        experimental: false,
-        expert: false,
-        watch: None,
-        unread: Vec::new(),
-    };
-    session.run(stream, said).await
+    Session::new(guest, context).run(stream, said).await
 }
 
 /// Returns the hashes of the `stats socket` lines.
@@ -134,7 +130,29 @@ struct Input {
     consumed: usize,
 }
 
-impl Session<'_> {
+impl<'a> Session<'a> {
+    fn new(guest: ClientInfo, context: &'a Context) -> Self {
+        Self {
+            context,
+            level: guest.level,
+            cluster_write: guest.shares,
+            by: guest.by,
+            connected_under: context.stage.plan().generation,
+            socket_lines: socket_lines(&context.stage.plan()),
+            mode: Mode::Once,
+            timed: false,
+            severity: Severity::None,
+            timeout: context.timeout,
+            experimental: false,
+            expert: false,
+            watch: None,
+            unread: Vec::new(),
+            has_failed: false,
+            reports_status: false,
+            totals: None,
+        }
+    }
+
     async fn run(
         mut self,
         mut stream: impl AsyncRead + AsyncWrite + Unpin,
@@ -255,6 +273,10 @@ impl Session<'_> {
         let last = commands.len() - 1;
         for (index, command) in commands.into_iter().enumerate() {
             let words = line::words(command);
+            if words == [REPORT_STATUS] {
+                self.reports_status = true;
+                continue;
+            }
             // The payload belongs to the last command, which precedes the `<<` marker.
             let payload = payload.filter(|_| index == last);
             if self.execute(&words, payload, &mut out, stream).await? {
@@ -263,13 +285,17 @@ impl Session<'_> {
             if out.len() >= PIECE {
                 self.send(&mut out, stream).await?;
             }
-            if !is_silent(&words) {
+            if self.reports_status && self.has_failed {
+                break;
+            }
+            if !is_silent(&words) && !self.reports_status {
                 out.push('\n');
             }
             if self.mode == Mode::Prompt {
                 out.push_str(&self.prompt());
             }
         }
+        out.extend(self.reports_status.then_some('\0'));
         self.send(&mut out, stream).await.map(|()| false)
     }
 
@@ -376,7 +402,10 @@ impl Session<'_> {
 
     /// Writes a message, prefixed with its syslog severity (from 3 for error to 6 for info) if
     /// `set severity-output` is enabled.
-    fn message(&self, severity: u8, text: &str, out: &mut String) {
+    fn message(&mut self, severity: u8, text: &str, out: &mut String) {
+        if severity == 3 {
+            self.mark_failed(out);
+        }
         match (self.severity, severity) {
             (Severity::None, _) => {}
             (Severity::Number, number) => out.push_str(&format!("[{number}]: ")),
@@ -387,6 +416,11 @@ impl Session<'_> {
         }
         out.push_str(text);
         out.push('\n');
+    }
+
+    fn mark_failed(&mut self, out: &mut String) {
+        let is_first = !std::mem::replace(&mut self.has_failed, true);
+        out.extend((is_first && self.reports_status).then_some('\0'));
     }
 
     fn prompt(&self) -> String {

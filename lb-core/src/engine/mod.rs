@@ -29,7 +29,7 @@ use crate::compile::{self, Plan};
 use crate::extension::Extension;
 use crate::listen::{self, ForwardedSession, Sockets};
 use crate::thread::ThreadJob;
-use crate::{admin, clock, process, stats};
+use crate::{admin, clock, process, stats, timeline};
 use arc_swap::ArcSwap;
 use lb_proxy::transfer::State;
 use std::convert::Infallible;
@@ -159,6 +159,11 @@ impl Engine {
         });
         shared.admin.authority.begin(&shared.stage);
         shared.stage.with(compile::activate);
+        if let Some(peers) = shared.admin.authority.peers() {
+            // Started by the cluster thread, the management thread would inherit its priority.
+            admin::management::runtime().map_err(io::Error::other)?;
+            peers.set_responder(admin::remote::responder(&shared.admin));
+        }
         let (control, service) = Control::new(probes);
         control.start(&shared, &shared.plan.load());
         let server = server::start(&shared, service)?;
@@ -245,6 +250,7 @@ impl Engine {
             shared.min_generation.store(plan.generation, Ordering::Release);
         }
         shared.admin.authority.reloaded();
+        timeline::record(timeline::Kind::Reload, process::Severity::Notice, "Reloaded the configuration.");
         shared.reloads.send_modify(|count| *count += 1);
         Ok(())
     }

@@ -13,6 +13,8 @@ mod process;
 pub mod prometheus;
 mod resolvers;
 mod row;
+#[doc(hidden)]
+pub mod totals;
 mod value;
 
 #[doc(hidden)]

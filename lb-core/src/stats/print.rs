@@ -3,6 +3,7 @@
 use super::column::COLUMNS;
 use super::info::{FIELDS, Source};
 use super::row::{Row, RowFilter, Walk, rows};
+use super::totals::Totals;
 use super::value::{Tags, Value};
 use super::{Process, column};
 use crate::plan::Plan;
@@ -30,7 +31,7 @@ pub fn print_stat(plan: &Plan, only: RowFilter, style: Style) -> String {
     let mut out = String::new();
     begin_stat(style, &mut out);
     for (at, row) in rows(plan, only).iter().enumerate() {
-        stat_row(row, at == 0, style, &mut out);
+        stat_row(row, &Totals::default(), at == 0, style, &mut out);
     }
     end_stat(style, &mut out);
     out
@@ -39,14 +40,16 @@ pub fn print_stat(plan: &Plan, only: RowFilter, style: Style) -> String {
 /// Returns the `wanted` rows of `show stat` as a body that is generated while it is sent.
 pub(crate) fn stream_stat(
     plan: Arc<Plan>,
+    totals: Arc<Totals>,
     style: Style,
     wanted: impl Fn(&Row<'_>) -> bool + Send + 'static,
 ) -> Box<dyn Pieces> {
-    Box::new(Dump { walk: Walk::new(&plan), plan, style, wanted, began: false, first: true })
+    Box::new(Dump { walk: Walk::new(&plan), plan, totals, style, wanted, began: false, first: true })
 }
 
 struct Dump<F> {
     plan: Arc<Plan>,
+    totals: Arc<Totals>,
     walk: Walk,
     style: Style,
     wanted: F,
@@ -65,7 +68,7 @@ impl<F: Fn(&Row<'_>) -> bool + Send> Pieces for Dump<F> {
                 return false;
             };
             if (self.wanted)(&row) {
-                stat_row(&row, std::mem::take(&mut self.first), self.style, out);
+                stat_row(&row, &self.totals, std::mem::take(&mut self.first), self.style, out);
             }
         }
         true
@@ -87,16 +90,16 @@ pub(super) fn begin_stat(style: Style, out: &mut String) {
 }
 
 /// Writes one row in the selected format.
-pub(super) fn stat_row(row: &Row<'_>, first: bool, style: Style, out: &mut String) {
+pub(super) fn stat_row(row: &Row<'_>, totals: &Totals, first: bool, style: Style, out: &mut String) {
     if style.json {
         if !first {
             out.push(',');
         }
-        out.push_str(&json_row(row, style));
+        out.push_str(&json_row(row, totals, style));
     } else if style.typed {
-        typed_row(row, style, out);
+        typed_row(row, totals, style, out);
     } else {
-        for (_, _, value) in values(row, style) {
+        for (_, _, value) in values(row, totals, style) {
             csv(&value.text(style.float), out);
             out.push(',');
         }
@@ -112,26 +115,28 @@ pub(super) fn end_stat(style: Style, out: &mut String) {
 }
 
 /// Iterates over the position, definition and value of every column in a row.
-fn values<'a>(
-    row: &'a Row<'_>,
+fn values(
+    row: &Row<'_>,
+    totals: &Totals,
     style: Style,
-) -> impl Iterator<Item = (usize, &'static column::Column, Value)> + 'a {
-    COLUMNS.iter().enumerate().map(move |(at, column)| {
+) -> impl Iterator<Item = (usize, &'static column::Column, Value)> {
+    COLUMNS.iter().zip(totals.values(row)).enumerate().map(move |(at, (column, value))| {
         let hidden = column.private && !style.private;
-        (at, column, if hidden { Value::None } else { column.read(row) })
+        (at, column, if hidden { Value::None } else { value })
     })
 }
 
 /// Iterates over the non-empty columns of a row, for typed and JSON output.
-fn filled<'a>(
-    row: &'a Row<'_>,
+fn filled(
+    row: &Row<'_>,
+    totals: &Totals,
     style: Style,
-) -> impl Iterator<Item = (usize, &'static column::Column, Value)> + 'a {
-    values(row, style).filter(|(_, column, value)| *value != Value::None && column.name != "-")
+) -> impl Iterator<Item = (usize, &'static column::Column, Value)> {
+    values(row, totals, style).filter(|(_, column, value)| *value != Value::None && column.name != "-")
 }
 
-fn typed_row(row: &Row<'_>, style: Style, out: &mut String) {
-    for (at, column, value) in filled(row, style) {
+fn typed_row(row: &Row<'_>, totals: &Totals, style: Style, out: &mut String) {
+    for (at, column, value) in filled(row, totals, style) {
         let (letter, proxy, id) = (row.letter(), row.proxy_id(), row.id());
         let _ = write!(out, "{letter}.{proxy}.{id}.{at}.{}.1:", column.name);
         typed(column.tags, &value, column.doc, style, out);
@@ -150,8 +155,8 @@ fn describe(doc: &str, style: Style, out: &mut String) {
     }
 }
 
-fn json_row(row: &Row<'_>, style: Style) -> String {
-    let fields: Vec<_> = filled(row, style)
+fn json_row(row: &Row<'_>, totals: &Totals, style: Style) -> String {
+    let fields: Vec<_> = filled(row, totals, style)
         .map(|(at, column, value)| {
             let head = format!(
                 "\"objType\":\"{}\",\"proxyId\":{},\"id\":{},",

@@ -1,8 +1,10 @@
 //! Follows a push whose configuration restarts the node that received it.
 
-use super::{PushOutcome, connect};
+use super::PushOutcome;
+use crate::client::connect;
 use lb_cluster::files::{DONE, TRIAL_EXTRA_TIME};
 use serde::Deserialize;
+use std::io::Write;
 use std::time::{Duration, Instant};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);

@@ -169,7 +169,7 @@ impl ClusterChecker<'_> {
         let problem = match self.options.tie_breaker {
             Some(_) if !self.options.pair => "has a 'tie-breaker', which requires 'pair on'.",
             _ if !self.options.pair => return,
-            _ if nodes.len() != 2 || nodes.iter().any(|node| node.witness) => {
+            _ if !self.options.is_invited && (nodes.len() != 2 || nodes.iter().any(|node| node.witness)) => {
                 "has 'pair on', which requires exactly two nodes and no witness."
             }
             _ if addresses.is_empty() || addresses.iter().any(|vip| vip.holding == Holding::BindOnly) => {
@@ -194,7 +194,24 @@ impl ClusterChecker<'_> {
                 Some("add `data-dir /var/lib/lb`"),
             );
         }
-        if self.options.pair {
+        if self.options.is_invited {
+            if voters > 0 || self.cluster.trust.is_some() {
+                self.error(
+                    "has 'membership invited', which excludes 'node', 'crt' and 'secret-file'.".to_owned(),
+                    None,
+                );
+            }
+            if self.cluster.spread && self.cluster.groups().iter().any(|group| group.preferred.is_empty()) {
+                let text = "has 'spread on' and no 'node' lines, so one node may hold all VIPs.".to_owned();
+                self.report(
+                    Severity::Warning,
+                    &place,
+                    text,
+                    Some("end each `virtual-ip` line with `prefer NODE`"),
+                );
+            }
+        }
+        if self.options.pair || self.options.is_invited {
             return;
         }
         if voters < MIN_VOTERS {
@@ -321,6 +338,7 @@ impl ClusterChecker<'_> {
         for list in lists {
             for (index, name) in list.iter().enumerate() {
                 let reason = match cluster.nodes.iter().find(|node| node.name == *name) {
+                    None if self.options.is_invited => continue,
                     None => "which is not a declared node",
                     Some(node) if node.witness => "which is a witness and cannot hold a VIP",
                     _ if list.iter().take(index).any(|other| other == name) => {

@@ -260,9 +260,19 @@ pub(crate) fn shared_health(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>)
     draft.cluster.shared_health = on_off(cx, args).unwrap_or(draft.cluster.shared_health);
 }
 
-/// Parses `shared-config on|off`.
+/// Parses `shared-config on|off|restricted`.
 pub(crate) fn shared_config(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
-    draft.cluster.shared_config = on_off(cx, args).unwrap_or(draft.cluster.shared_config);
+    super::global::choice::shared_config(cx, &mut (), args);
+    (draft.cluster.shared_config, draft.options.is_restricted) =
+        (args.get(1) != "off", args.get(1) == "restricted");
+}
+
+/// Parses `membership listed|invited`.
+pub(crate) fn membership(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
+    if !cx.too_many(args, 1) && !matches!(args.get(1), "listed" | "invited") {
+        cx.error(args, 1, "'membership' expects 'listed' or 'invited'.");
+    }
+    draft.options.is_invited = args.get(1) == "invited";
 }
 
 /// Parses `pair on|off`, which enables failover between two nodes without a quorum.

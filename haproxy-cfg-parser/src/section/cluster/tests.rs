@@ -154,7 +154,7 @@ fn invalid_lines_are_reported() {
         ("election-timeout 299ms 300ms\n    heartbeat 101ms", "a third of the maximum"),
         ("heartbeat 1x", "unexpected character 'x' in 'heartbeat'"),
         ("shared-health maybe", "'shared-health' expects 'on' or 'off', not 'maybe'"),
-        ("shared-config", "'shared-config' expects 'on' or 'off'"),
+        ("shared-config", "'shared-config' expects 'on', 'off' or 'restricted'"),
         ("guard strong", "'guard' expects 'kernel' or 'weak'"),
         ("prefer lb9", "which is not a declared node"),
         ("prefer lb3", "is a witness and cannot hold a VIP"),

@@ -98,3 +98,10 @@ fn options(cx: &mut Cx<'_>, args: &Args<'_>, known: &[&str]) {
         };
     }
 }
+
+/// Validates `shared-config on|off|restricted`.
+pub(crate) fn shared_config(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
+    if !cx.too_many(args, 1) && !matches!(args.get(1), "on" | "off" | "restricted") {
+        cx.error(args, 1, "'shared-config' expects 'on', 'off' or 'restricted'.");
+    }
+}

@@ -132,6 +132,7 @@ pub(crate) const KEYWORDS: &[Keyword<()>] = &[
     row("set-var-fmt", environment::set_var_fmt, "Sets a process-wide variable from a format string.", "set-var-fmt proc.a x"),
     row("setcap", runtime::capabilities, "Linux capabilities to keep after dropping privileges.", "setcap cap_net_raw"),
     row("setenv", environment::setenv, "Sets an environment variable.", "setenv A x"),
+    row("shared-config", choice::shared_config, "Whether the HTTP API may replace the configuration and its files: off (the default), restricted, or on, which amounts to root access.", "shared-config restricted"),
     row("shm-stats-file", plain::word, "File that holds statistics in shared memory.", "shm-stats-file f"),
     row("shm-stats-file-max-objects", plain::integer, "Maximum number of objects in `shm-stats-file`.", "shm-stats-file-max-objects 100"),
     row("spread-checks", process::spread_checks, "Random jitter applied to health check intervals, in percent.", "spread-checks 5"),

@@ -36,6 +36,10 @@ impl Driver {
         };
         let rank = if is_pair { rank } else { Rank::Unable };
         let peer_departed = self.node.leader_departed().is_some();
+        // A cluster that has grown by invitation started without its peer's name.
+        if let [one, other] = &status.seats[..] {
+            pair.is_senior = (one.member.name < other.member.name) == (one.node == status.node);
+        }
         pair.set_timing(self.config.heartbeat, self.config.election);
         let probe = pair.step(&pair::Inputs { now, contact, rank, holds, raft_decides, peer_departed });
         let (alone_until, is_down) = (pair.alone_until(), !pair.tie_breaker_responds(now));

@@ -80,7 +80,7 @@ impl Node {
             Caller { identity: settings.identity.clone(), me: settings.me.clone(), terms: fingerprint };
         let heartbeat_schedule = HeartbeatSchedule::new(settings.heartbeat, election);
         let (counts, schedule) = (Arc::clone(&settings.counts), heartbeat_schedule.clone());
-        let roster = Roster::new(settings.listed.clone());
+        let roster = Roster::new(settings.listed.clone()).with_pins(settings.identity.pins());
         let (endpoint, datagrams) = port.attach(settings.me.address, roster.clone())?;
         let configured = Timing { election, heartbeat: settings.heartbeat };
         let messenger = Messenger { me: node, configured, endpoint, contacts, peer_started: Arc::default() };
@@ -111,7 +111,10 @@ impl Node {
             links: LinkPool::default(),
             election,
             started: now(),
-            has_found_cluster: Arc::new(AtomicBool::new(false)),
+            has_found_cluster: Arc::new(AtomicBool::new(
+                settings.identity.pins().is_some_and(|pins| pins.inviter.is_some()),
+            )),
+            manager: Arc::default(),
             tasks: Tasks::new(),
             _directory: directory,
         };
@@ -172,6 +175,7 @@ impl Node {
             handover: Arc::clone(&self.handover),
             messenger: self.messenger.clone(),
             departure: Arc::clone(&self.departure),
+            manager: Arc::clone(&self.manager),
             heartbeat_ack: Default::default(),
             partial_snapshots: Default::default(),
         }
@@ -191,7 +195,7 @@ impl Node {
             self.raft.metrics(),
             RoleChanges::new(&self.raft),
             roster,
-            settings.listed.clone(),
+            settings.identity.pins().is_none().then(|| settings.listed.clone()),
             settings.events.clone(),
         ));
     }

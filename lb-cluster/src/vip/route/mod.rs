@@ -48,7 +48,7 @@ impl RouteSettings {
         self.routed.iter().chain(&self.anycast).copied()
     }
 
-    /// Returns each address with its bit in a [`Selection`].
+    /// Returns each address with its bit in a `Selection`.
     fn bits(&self) -> impl Iterator<Item = (IpAddr, Selection)> {
         self.addresses().zip((0..Selection::BITS).map(|index| 1 << index))
     }

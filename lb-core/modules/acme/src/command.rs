@@ -69,5 +69,9 @@ fn renew(plan: &Plan, args: &[String]) -> CommandOutput {
 
 fn status(plan: &Plan, _: &[String]) -> CommandOutput {
     let head = "# certificate\tsection\tstate\texpiration date (UTC)\texpires in\tscheduled date (UTC)\tscheduled in\n";
-    CommandOutput::Dump(sections(plan).iter().fold(head.to_owned(), |text, section| text + &section.status()))
+    let line = |crate::Status { certificate, section, state, expiry, renewal }| {
+        let renewal = renewal.map_or("-\t-".into(), |time| time.join("\t"));
+        format!("{certificate}\t{section}\t{state}\t{}\t{renewal}\n", expiry.join("\t"))
+    };
+    CommandOutput::Dump(head.to_owned() + &crate::statuses(plan).into_iter().map(line).collect::<String>())
 }

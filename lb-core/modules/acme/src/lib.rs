@@ -212,23 +212,23 @@ impl Section {
         self.progress.pending_records.mark_ready(certificate, name)
     }
 
-    /// Returns the output of `acme status`, one line per certificate.
-    pub(crate) fn status(&self) -> String {
+    fn statuses(&self) -> Vec<Status> {
         let running: HashSet<String> = lock(&self.progress.running).keys().cloned().collect();
-        let line = |certificate: &Certificate| {
+        let status = |certificate: &Certificate| {
             let name = &certificate.name;
             let (_, end) = self.store.certificate(name)?.validity()?;
             let (due, now) = (self.due(certificate)?, unix_seconds());
             let idle = if self.is_scheduled { "Scheduled" } else { "Stopped" };
-            let state = if running.contains(name) { "Running" } else { idle };
-            let (section, expires) = (&self.name, date(end));
-            let next = match running.contains(name) || !self.is_scheduled {
-                true => "-\t-".to_owned(),
-                false => format!("{}\t{}", date(due.max(now)), format_duration(due - now)),
-            };
-            Some(format!("{name}\t{section}\t{state}\t{expires}\t{}\t{next}\n", format_duration(end - now)))
+            Some(Status {
+                certificate: name.to_string(),
+                section: self.name.to_string(),
+                state: if running.contains(name) { "Running" } else { idle },
+                expiry: [date(end), format_duration(end - now)],
+                renewal: (self.is_scheduled && !running.contains(name))
+                    .then(|| [date(due.max(now)), format_duration(due - now)]),
+            })
         };
-        self.certificates.iter().filter_map(line).collect()
+        self.certificates.iter().filter_map(status).collect()
     }
 }
 
@@ -241,6 +241,21 @@ fn format_duration(seconds: i64) -> String {
     let seconds = seconds.max(0);
     let (days, hours, minutes) = (seconds / 86_400, seconds / 3600 % 24, seconds / 60 % 60);
     format!("{days}d {hours}h{minutes:02}m{:02}s", seconds % 60)
+}
+
+/// The state of one certificate. Each time is a date and the duration until it.
+#[doc(hidden)]
+pub struct Status {
+    pub certificate: String,
+    pub section: String,
+    pub state: &'static str,
+    pub expiry: [String; 2],
+    pub renewal: Option<[String; 2]>,
+}
+
+#[doc(hidden)]
+pub fn statuses(plan: &Plan) -> Vec<Status> {
+    sections(plan).iter().flat_map(|section| section.statuses()).collect()
 }
 
 #[cfg(test)]

@@ -18,3 +18,5 @@ pub(crate) mod sample;
 pub mod table;
 #[doc(hidden)]
 pub mod task;
+#[doc(hidden)]
+pub mod timeline;

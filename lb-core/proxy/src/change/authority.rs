@@ -93,6 +93,18 @@ pub trait Authority: Send + Sync {
         Vec::new()
     }
 
+    /// Returns the other nodes, in a cluster.
+    #[doc(hidden)]
+    fn peers(&self) -> Option<Arc<dyn super::peers::Peers>> {
+        None
+    }
+
+    /// Returns the access to the configuration's files, if the program provides one.
+    #[doc(hidden)]
+    fn config_store(&self) -> Option<Arc<dyn super::deploy::ConfigStore>> {
+        None
+    }
+
     /// Called after a reload has activated a new configuration.
     fn reloaded(&self) {}
 }

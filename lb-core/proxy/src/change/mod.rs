@@ -8,7 +8,9 @@ mod apply;
 mod authority;
 mod check;
 mod clear;
+pub mod deploy;
 mod file;
+pub mod peers;
 mod replicated;
 mod setting;
 

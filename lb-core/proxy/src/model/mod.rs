@@ -3,7 +3,8 @@
 //! These modules refer to each other. Code that does not need that belongs in another layer.
 
 pub mod acl;
-pub(crate) mod auth;
+#[doc(hidden)]
+pub mod auth;
 pub mod balance;
 pub mod check;
 pub mod connect;

@@ -17,7 +17,7 @@ pub(super) mod rename;
 mod replicated;
 mod server;
 mod session;
-mod show;
+pub(super) mod show;
 mod shutdown;
 mod table;
 mod unsupported;
@@ -98,6 +98,8 @@ pub(super) struct Call<'a> {
     pub(super) args: &'a [String],
     /// The payload that followed the command (`<<`), if any.
     pub(super) payload: Option<&'a str>,
+    /// The other nodes' statistics, after `@sum`.
+    pub(super) totals: Option<&'a std::sync::Arc<crate::stats::totals::Totals>>,
 }
 
 impl Call<'_> {

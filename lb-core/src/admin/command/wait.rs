@@ -3,9 +3,15 @@
 use super::server::server_arg;
 use super::session::parse_duration;
 use super::{Call, Command, Level, Outcome};
+use crate::admin::Invocation;
 use crate::admin::change::backend;
+use crate::admin::peers::{Peers, QueryError};
+use crate::admin::remote::{self, Query};
 use crate::compile::{DeleteBlocker, backend_removable, removable};
+use futures_util::future::try_join_all;
+use std::sync::Arc;
 use std::time::Duration;
+use tokio::time::Instant;
 
 pub(super) const WAIT: Command = Command {
     words: &["wait"],
@@ -49,36 +55,80 @@ fn wait(call: &Call<'_>) -> Result<Outcome, String> {
                 Err(why) => return Err(why),
             };
             let plan = call.context.stage.plan();
-            Ok(poll_until(delay, move || removable(&plan, &server)))
+            Ok(poll_until(call, delay, move || removable(&plan, &server)))
         }
         "be-removable" => {
             let backend = backend(call.plan, call.arg(2)).map_err(|why| failed(&why))?;
             let plan = call.context.stage.plan();
-            Ok(poll_until(delay, move || backend_removable(&plan, &backend)))
+            Ok(poll_until(call, delay, move || backend_removable(&plan, &backend)))
         }
         _ => Err(HELP.into()),
     }
 }
 
 const DONE: &str = "Done.";
+const EXPIRED: &str = "Wait delay expired.";
 
 fn failed(why: &str) -> String {
     format!("Failed. {why}")
 }
 
 /// Polls a condition until it succeeds, fails permanently or `delay` expires.
-fn poll_until(delay: Duration, check: impl Fn() -> Result<(), DeleteBlocker> + Send + 'static) -> Outcome {
+fn poll_until(
+    call: &Call<'_>,
+    delay: Duration,
+    check: impl Fn() -> Result<(), DeleteBlocker> + Send + 'static,
+) -> Outcome {
+    let peers = call.context.authority.peers().filter(|_| call.shared);
+    let condition = call.args.get(1..).unwrap_or_default().to_vec();
     Outcome::DeferredInfo(Box::pin(async move {
-        let end = tokio::time::Instant::now() + delay;
+        let end = Instant::now() + delay;
         loop {
             match check() {
-                Ok(()) => return Ok(DONE.into()),
+                Ok(()) => break,
                 Err(DeleteBlocker::Permanent(why)) => return Err(failed(why)),
-                Err(DeleteBlocker::Transient(_)) if tokio::time::Instant::now() < end => {
+                Err(DeleteBlocker::Transient(_)) if Instant::now() < end => {
                     tokio::time::sleep(POLL_INTERVAL).await;
                 }
-                Err(DeleteBlocker::Transient(why)) => return Err(format!("Wait delay expired. {why}")),
+                Err(DeleteBlocker::Transient(why)) => return Err(format!("{EXPIRED} {why}")),
             }
         }
+        let Some(peers) = peers else { return Ok(DONE.into()) };
+        let others: Vec<_> =
+            peers.nodes().into_iter().filter(|node| !node.is_local && !node.is_witness).collect();
+        let notes =
+            try_join_all(others.iter().map(|node| wait_on(&peers, &node.name, &condition, end))).await?;
+        Ok(DONE.to_owned() + &notes.concat())
     }))
+}
+
+/// Waits for `condition` on another node. A node that is down holds no VIP, so it only adds a note to the response.
+async fn wait_on(
+    peers: &Arc<dyn Peers>,
+    node: &str,
+    condition: &[String],
+    end: Instant,
+) -> Result<String, String> {
+    loop {
+        let left = end.saturating_duration_since(Instant::now());
+        let words =
+            [&["@local".into(), "wait".into(), left.as_millis().max(1).to_string()], condition].concat();
+        let query = Query::CommandWhenCurrent(Invocation::new(words, Level::Operator));
+        let why = match remote::query::<Result<String, String>>(peers, node, &query).await {
+            Ok(Err(text)) if !text.starts_with(&failed("No such ")) => {
+                return Err(format!("{} (on {node})", text.trim_end()));
+            }
+            Ok(_) => return Ok(String::new()),
+            Err(why) => why,
+        };
+        let is_up = peers.nodes().iter().any(|known| known.name == node && known.is_reachable);
+        let note = remote::no_answer(node, &why);
+        if !is_up || matches!(why, QueryError::Unsupported) {
+            return Ok(format!("\n# {note}"));
+        }
+        if left.is_zero() {
+            return Err(format!("{EXPIRED} There is {note}."));
+        }
+        tokio::time::sleep(10 * POLL_INTERVAL).await;
+    }
 }

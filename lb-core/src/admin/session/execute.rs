@@ -23,7 +23,7 @@ struct ExecOptions<'a> {
 }
 
 /// Prefix that restricts a command to this node.
-const LOCAL_PREFIX: &str = "@local";
+pub(super) const LOCAL_PREFIX: &str = "@local";
 /// The remedy for a change that cannot be replicated.
 const LOCAL_HINT: &str = "Prefix a command with '@local' to change this node only.";
 /// Start of the response to a change that the cluster has certainly not stored.
@@ -36,7 +36,7 @@ const MAX_PREPARE_ATTEMPTS: usize = 8;
 
 impl Session<'_> {
     /// Runs one command. Returns true if it ends the session.
-    pub(super) async fn execute(
+    pub(super) async fn execute_here(
         &mut self,
         words: &[String],
         payload: Option<&str>,
@@ -74,7 +74,10 @@ impl Session<'_> {
             }
             match extension.command(words) {
                 Some(added) => self.execute_extension(added, local, words, payload, out).await,
-                None => self.message(6, &suggest::unknown(words, extension), out),
+                None => {
+                    self.mark_failed(out);
+                    self.message(6, &suggest::unknown(words, extension), out);
+                }
             }
             return Ok(false);
         };
@@ -166,6 +169,7 @@ impl Session<'_> {
             connected_under: self.connected_under,
             args,
             payload,
+            totals: self.totals.as_ref(),
         };
         let (changes, output) = match (command.run)(&call) {
             Outcome::Change(change) => (vec![change], Outcome::Dump(String::new())),
@@ -215,7 +219,7 @@ impl Session<'_> {
 
     /// Runs a command added by the embedding program.
     async fn execute_extension(
-        &self,
+        &mut self,
         command: &extension::Command,
         local: bool,
         words: &[String],

@@ -11,5 +11,7 @@ pub(super) fn export(page: &Arc<Page>, view: View, present: &RenderContext) -> B
     let (typed, json) = (view.form == OutputFormat::Typed, view.form == OutputFormat::Json);
     let style = Style { typed, json, private: page.legends, ..Style::default() };
     let page = Arc::clone(page);
-    stream_stat(Arc::clone(&present.plan), style, move |row| super::shows(&page, &view, row))
+    stream_stat(Arc::clone(&present.plan), Default::default(), style, move |row| {
+        super::shows(&page, &view, row)
+    })
 }

@@ -5,6 +5,7 @@
 //! without reading any file.
 
 mod edit;
+mod inventory;
 mod jwt;
 mod lists;
 mod load;

@@ -86,3 +86,36 @@ impl Users {
         self.users.get(user).filter(|entry| entry.password.verify(password))
     }
 }
+
+/// A userlist for a service that checks passwords itself.
+pub struct Accounts(Arc<Users>);
+
+impl Accounts {
+    /// # Errors
+    /// Fails if a password has an unsupported scheme.
+    pub fn compile(list: &Userlist, context: &mut Context<'_>) -> Result<Self, String> {
+        // No implicit rule may hash a password before the service has applied its rate limit.
+        let rules = context.hash_rules.pending.len();
+        let users = Users::compile(list, context);
+        context.hash_rules.pending.truncate(rules);
+        users.map(Self)
+    }
+
+    pub fn groups(&self) -> impl Iterator<Item = &String> {
+        self.0.users.values().flat_map(|entry| &entry.groups)
+    }
+
+    /// Returns the user's groups if the password is right. Hashes are computed on another thread.
+    pub async fn verify(&self, user: &[u8], password: &[u8]) -> Option<&[String]> {
+        // An unknown name costs a hash too, so that the delay does not reveal which names exist.
+        let entry = self.0.users.get(user).or_else(|| self.0.users.values().next())?;
+        if let Some(hash) = entry
+            .password
+            .hash_for(password)
+            .filter(|hash| password_cache::get(&hash.text, password).is_none())
+        {
+            offload::fill_cache(Arc::clone(hash), password.to_vec()).await;
+        }
+        self.0.find(user, password).map(|entry| &entry.groups[..])
+    }
+}

@@ -109,7 +109,7 @@ impl Action for HashPassword {
 /// Compares `password` with `hash` on another thread, and caches the result on the calling thread.
 ///
 /// If the future is dropped, a running thread keeps its permit until it ends.
-async fn fill_cache(hash: Arc<Hash>, password: Vec<u8>) {
+pub(super) async fn fill_cache(hash: Arc<Hash>, password: Vec<u8>) {
     let permit = THREADS.acquire().await;
     // A browser sends many requests with the same password at once.
     if password_cache::get(&hash.text, &password).is_some() {

@@ -1,6 +1,7 @@
 //! Reports server state changes in logs, operator messages and email alerts, with HAProxy's wording.
 
 use crate::base::check::{Health, Report};
+use crate::base::timeline;
 use crate::model::log::{LEVEL_ALERT, LEVEL_EMERG, LEVEL_INFO, LEVEL_NOTICE, Logger};
 use crate::model::mail::Mailbox;
 use crate::model::proxy::ProxyStats;
@@ -74,6 +75,11 @@ impl Announcer {
 
     fn emit(&self, level: u8, mail: Option<u8>, text: &str) {
         process::report(Severity::Warning, text);
+        timeline::record(
+            timeline::Kind::Server,
+            if level <= LEVEL_ALERT { Severity::Warning } else { Severity::Notice },
+            text,
+        );
         if let Some(logger) = &self.logger {
             logger.send(level, text.as_bytes());
         }

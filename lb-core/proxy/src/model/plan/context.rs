@@ -64,6 +64,9 @@ pub struct Context<'a> {
     pub references: Arc<References>,
     /// The loaded certificates and other TLS files.
     pub store: Arc<Store>,
+    /// The userlist of the `use-service` rule being compiled.
+    #[doc(hidden)]
+    pub service_userlist: Option<String>,
     /// The location of the expression being compiled.
     pub here: model::Place,
     /// The saved states of this section's servers, from the server state file.
@@ -113,6 +116,7 @@ impl<'a> Context<'a> {
             tables: Arc::default(),
             references: Arc::default(),
             store: Arc::default(),
+            service_userlist: None,
             here: model::Place::default(),
             states: States::new(),
             saved: Vec::new(),

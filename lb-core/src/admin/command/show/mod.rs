@@ -13,7 +13,7 @@ pub(super) mod info;
 mod names;
 pub(super) mod peers;
 pub(super) mod resolvers;
-pub(super) mod servers;
+pub(crate) mod servers;
 pub(super) mod sess;
 pub(super) mod stat;
 pub(super) mod threads;

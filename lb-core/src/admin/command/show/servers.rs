@@ -1,11 +1,15 @@
 //! The `show servers state` and `show servers conn` commands.
 
 use super::{Call, Command, Level, Outcome};
+use crate::check::CheckSpec;
 use crate::check::{DEFAULT_RISE, Probe};
 use crate::connect::pool;
 use crate::proxy::Backend;
 use crate::server::{Server, ServerAddress};
+use std::collections::HashMap;
 use std::fmt::Write;
+use std::net::IpAddr;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 pub(in super::super) const STATE: Command = Command {
@@ -78,56 +82,107 @@ fn state(call: &Call<'_>) -> Outcome {
     for backend in
         call.plan.backends.load().iter().filter(|backend| wanted.is_empty() || backend.name == wanted)
     {
-        for server in backend.servers.load().iter() {
-            line(backend, server, &mut out);
+        for (server, record) in ServerRecord::all(backend) {
+            line(backend, &server, &record, &mut out);
         }
     }
     Outcome::Dump(out)
 }
 
-fn line(backend: &Backend, server: &Server, out: &mut String) {
-    let address = server.address();
-    let (ip, port) = (address.ip().map_or_else(|| "-".to_owned(), |ip| ip.to_string()), address.port());
-    let hostname = server.hostname();
-    let hostname = hostname.as_deref().map_or("-", String::as_str);
-    let service = server.service().unwrap_or("-");
-    let load = Ordering::Relaxed;
-    let since = crate::clock::since(&server.changed) / 1000;
-    let (check, agent) = (server.check.as_deref(), server.agent.as_deref());
-    let last = check.map(|probe| probe.last());
-    // For a server without checks, report the health counter that HAProxy would: `rise`, or 0 in
-    // maintenance.
-    let rise = server.config.check.rise.unwrap_or(DEFAULT_RISE);
-    let health = last.as_ref().map_or(if server.up() { rise } else { 0 }, |last| last.health.value());
-    let watches = backend.watches.load();
-    let watch = |agent| watches.iter().find(|watch| watch.agent == agent && watch.server.uid == server.uid);
-    let target = |agent| watch(agent).and_then(|watch| watch.address.as_ref());
-    let aimed = |agent| watch(agent).and_then(|watch| watch.port);
-    let shown = |address: Option<&ServerAddress>| match address {
-        Some(ServerAddress::Inet(address)) => address.ip().to_string(),
-        _ => "-".to_owned(),
-    };
+/// The state of a server, with the field names of the Data Plane API.
+#[derive(serde::Serialize)]
+pub struct ServerRecord {
+    address: Option<IpAddr>,
+    port: u16,
+    uweight: u64,
+    iweight: u64,
+    last_time_change: u64,
+    check_status: u8,
+    check_result: u8,
+    check_health: u64,
+    check_state: u8,
+    agent_state: u8,
+    forced_id: u8,
+    fqdn: Option<String>,
+    check_port: u16,
+    check_addr: Option<IpAddr>,
+    agent_addr: Option<IpAddr>,
+    agent_port: u16,
+}
+
+impl ServerRecord {
+    /// Reads the state of each server of `backend`.
+    pub fn all(backend: &Backend) -> Vec<(Arc<Server>, Self)> {
+        let watches = backend.watches.load();
+        let checks = watches.iter().map(|check| ((check.server.uid, check.agent), &**check)).collect();
+        backend.servers.load().iter().map(|server| (Arc::clone(server), Self::of(server, &checks))).collect()
+    }
+
+    fn of(server: &Server, checks: &HashMap<(usize, bool), &CheckSpec>) -> Self {
+        let load = Ordering::Relaxed;
+        let since = crate::clock::since(&server.changed) / 1000;
+        let (check, agent) = (server.check.as_deref(), server.agent.as_deref());
+        let last = check.map(|probe| probe.last());
+        // For a server without checks, report the health counter that HAProxy would: `rise`, or 0 in
+        // maintenance.
+        let rise = server.config.check.rise.unwrap_or(DEFAULT_RISE);
+        let health = last.as_ref().map_or(if server.up() { rise } else { 0 }, |last| last.health.value());
+        let watch = |agent| checks.get(&(server.uid, agent));
+        let target = |agent| watch(agent).and_then(|watch| watch.address.as_ref());
+        let aimed = |agent| watch(agent).and_then(|watch| watch.port);
+
+        Self {
+            address: server.address().ip(),
+            port: server.address().port(),
+            uweight: server.weight.load(load).into(),
+            iweight: server.config.weight.into(),
+            last_time_change: since,
+            check_status: last.as_ref().map_or(1, |last| last.report.status as u8),
+            check_result: last.as_ref().map_or(0, |last| last.outcome as u8),
+            check_health: health.into(),
+            check_state: check.map_or(if server.config.disabled { PAUSED } else { 0 }, bits),
+            agent_state: agent.map_or(0, |agent| bits(agent) | AGENT),
+            forced_id: server.config.id.is_some().into(),
+            fqdn: server.hostname().as_deref().cloned(),
+            check_port: aimed(false).or(server.config.check.port).unwrap_or(0),
+            check_addr: target(false).and_then(ServerAddress::ip),
+            agent_addr: target(true).and_then(ServerAddress::ip),
+            agent_port: aimed(true).or(server.config.check.agent.port).unwrap_or(0),
+        }
+    }
+}
+
+fn line(backend: &Backend, server: &Server, record: &ServerRecord, out: &mut String) {
+    let ServerRecord {
+        port,
+        uweight,
+        iweight,
+        last_time_change,
+        check_status,
+        check_result,
+        check_health,
+        check_state,
+        agent_state,
+        forced_id,
+        check_port,
+        agent_port,
+        ..
+    } = record;
+    let [address, check_addr, agent_addr] = [record.address, record.check_addr, record.agent_addr]
+        .map(|ip| ip.map_or_else(|| "-".to_owned(), |ip| ip.to_string()));
     let _ = writeln!(
         out,
-        "{} {} {} {} {ip} {} {} {} {} {since} {} {} {health} {} {} 0 {} {hostname} {port} {service} {} {} {} {} {}",
+        "{} {} {} {} {address} {} {} {uweight} {iweight} {last_time_change} {check_status} {check_result} {check_health} \
+         {check_state} {agent_state} 0 {forced_id} {} {port} {} {} {check_port} {check_addr} {agent_addr} {agent_port}",
         backend.id,
         backend.name,
         server.id,
         server.name,
         server.state() as u8,
-        server.admin.load(load),
-        server.weight.load(load),
-        server.config.weight,
-        last.as_ref().map_or(1, |last| last.report.status as u8),
-        last.as_ref().map_or(0, |last| last.outcome as u8),
-        check.map_or(if server.config.disabled { PAUSED } else { 0 }, bits),
-        agent.map_or(0, |agent| bits(agent) | AGENT),
-        u8::from(server.config.id.is_some()),
+        server.admin.load(Ordering::Relaxed),
+        record.fqdn.as_deref().unwrap_or("-"),
+        server.service().unwrap_or("-"),
         server.way.tls.as_ref().map_or(-i8::from(server.config.no_ssl), |one| one.use_for_traffic()),
-        aimed(false).or(server.config.check.port).unwrap_or(0),
-        shown(target(false)),
-        shown(target(true)),
-        aimed(true).or(server.config.check.agent.port).unwrap_or(0),
     );
 }
 

@@ -46,5 +46,10 @@ fn stat(call: &Call<'_>) -> Result<Outcome, String> {
     if resolvers {
         return Ok(Outcome::Dump(print_resolvers(call.plan, style)));
     }
-    Ok(Outcome::Chunks(stream_stat(call.context.stage.plan(), style, move |row| only.wants(row))))
+    Ok(Outcome::Chunks(stream_stat(
+        call.context.stage.plan(),
+        call.totals.cloned().unwrap_or_default(),
+        style,
+        move |row| only.wants(row),
+    )))
 }

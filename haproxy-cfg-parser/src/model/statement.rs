@@ -1,0 +1,14 @@
+//! A line of the configuration as words.
+
+use super::Place;
+
+/// A line after tokenising and the expansion of variables.
+#[derive(Clone, Debug)]
+pub struct Statement {
+    pub place: Place,
+    pub words: Vec<String>,
+    /// False for a directive such as `.if`, and for the lines that it excludes.
+    pub is_active: bool,
+    /// Whether the line starts a section.
+    pub is_header: bool,
+}

@@ -1,0 +1,130 @@
+//! The inviting node's three steps: it issues a token, redeems it, and admits the new node once that runs.
+
+use super::Management;
+use crate::runtime::{now, wall_millis};
+use crate::state::{Decision, Member};
+use crate::status::membership::{self, replaces_lost_peer};
+use crate::transport::join::{Application, Token, Welcome, is_node_name};
+use crate::transport::trust::{Invitation, Secret};
+use lb_core::admin::deploy::{ConfigStore, Selection};
+use lb_core::process::Severity;
+use std::time::Duration;
+
+const DEFAULT_SECONDS: u64 = 3600;
+const MAX_SECONDS: u64 = 7 * 86_400;
+const MAX_NODES: usize = 15;
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
+
+impl Management {
+    /// Runs `cluster invite`.
+    pub(super) async fn invite(&self, args: &[String]) -> Result<String, String> {
+        let pins = self.pins()?;
+        if pins.me.member.witness {
+            return Err("A witness has no configuration to pass on; run this on another node.".into());
+        }
+        let mut words = args.iter().map(String::as_str);
+        let name = words.next().filter(|name| is_node_name(name)).ok_or(
+            "Expects a node name of letters, digits, '-', '_' and '.', other than 'all', 'local' and 'sum'.",
+        )?;
+        let (mut witness, mut source, mut seconds) = (false, None, DEFAULT_SECONDS);
+        while let Some(word) = words.next() {
+            match word {
+                "witness" => witness = true,
+                "from" => {
+                    source = Some(
+                        words.next().and_then(|ip| ip.parse().ok()).ok_or("'from' expects an IP address.")?,
+                    )
+                }
+                "valid" => {
+                    seconds = words
+                        .next()
+                        .and_then(|text| text.parse().ok())
+                        .filter(|time| (1..=MAX_SECONDS).contains(time))
+                        .ok_or("A token can be valid for one second to seven days.")?
+                }
+                _ => return Err(format!("Unknown option '{word}'.")),
+            }
+        }
+        self.check_vacancy(&Member { name: name.into(), witness, ..pins.me.member.clone() })?;
+        let mut secret = Secret::default();
+        getrandom::fill(&mut secret).map_err(|error| error.to_string())?;
+        let invitation = Invitation {
+            name: name.into(),
+            witness,
+            source,
+            secret_hash: openssl::sha::sha256(&secret),
+            expires: wall_millis() + seconds * 1000,
+            used_by: None,
+        };
+        pins.trust().invite(invitation, wall_millis())?;
+        self.save().await?;
+        self.observer.events.record(Severity::Notice, format!("invited {name} for {seconds} s."));
+        Ok(Token { name: name.into(), inviter: pins.me.clone(), secret }.encode() + "\n")
+    }
+
+    /// Checks that `member` can be added, and would replace no running node.
+    fn check_vacancy(&self, member: &Member) -> Result<(), String> {
+        let (report, name) = (self.observer.report(), &member.name);
+        match report.nodes.iter().find(|node| node.name == *name) {
+            Some(node) if node.reachable != Some(false) => {
+                Err(format!("{name} is a running member; stop it first, or choose another name."))
+            }
+            None if report.nodes.len() >= MAX_NODES => {
+                Err(format!("A cluster has at most {MAX_NODES} nodes."))
+            }
+            _ if report.quorum || replaces_lost_peer(&report, member) => Ok(()),
+            _ => {
+                Err("The cluster has no quorum. Start its nodes, or run 'cluster recover' if they are lost."
+                    .into())
+            }
+        }
+    }
+
+    pub(super) async fn redeem(
+        &self,
+        Application { secret, address, key }: Application,
+    ) -> Result<Welcome, String> {
+        let pins = self.pins()?;
+        // Try it on a copy, so that a failure of the next steps does not use up the token.
+        let member = pins.trust().clone().redeem(&secret, address, key, wall_millis())?;
+        self.check_vacancy(&member)?;
+        if self.observer.files.register().trial.is_some() {
+            return Err("a pushed configuration is on trial; try again when that has ended".into());
+        }
+
+        let selection = if member.witness { Selection::Witness } else { Selection::Needed };
+        let stored = self.observer.files.read(selection).await.map_err(|error| error.to_string())?;
+        pins.trust().redeem(&secret, address, key, wall_millis())?;
+        self.save().await?;
+        self.observer
+            .events
+            .record(Severity::Notice, format!("{} at {address} has used its token.", member.name));
+        Ok(Welcome { member, directory: pins.trust().directory.clone(), stored })
+    }
+
+    /// Pins the key of a node that has used its token, and makes it a voter. The node repeats its request until this
+    /// succeeds.
+    pub(super) async fn admit(&self, name: &str) -> Result<(), String> {
+        let pins = self.pins()?;
+        let node = pins.trust().joining(wall_millis()).find(|node| node.member.name == name).cloned();
+        let node =
+            node.ok_or("it has no invitation for this node; empty the data-dir and join with a new token")?;
+        let add = async || membership::admit(&self.observer, node.member.clone())?.await;
+        // The survivor of a pair can commit nothing until it has replaced its peer.
+        if replaces_lost_peer(&self.observer.report(), &node.member) {
+            add().await?;
+        }
+        if !self.observer.replica.look(|state, _| state.keys().contains(&node)) {
+            self.node()?
+                .commit(Decision::pin(&node), now() + COMMIT_TIMEOUT)
+                .await
+                .map_err(|error| error.reason())?;
+        }
+        add().await?;
+        // The key must stay trusted without a gap.
+        self.follow_log(pins).await;
+        pins.trust().invitations.retain(|invitation| invitation.name != name);
+        self.observer.events.record(Severity::Notice, format!("{name} has joined the cluster."));
+        self.save().await
+    }
+}

@@ -1,0 +1,183 @@
+//! Operation of the cluster as one machine: queries to other nodes, the overview, and joining by invitation.
+
+mod invitation;
+mod pinning;
+mod queries;
+
+use crate::raft::{self, ManagerLink, Node, Rank};
+use crate::state::Member;
+use crate::status::Observer;
+use crate::status::overview::{Description, Overview};
+use crate::transport::join::Application;
+use async_trait::async_trait;
+use futures_util::future::join_all;
+use lb_core::admin::deploy::{ConfigStore, Selection};
+use lb_core::admin::peers::{QueryError, Responder};
+use lb_core::admin::remote::{decode, encode};
+use lb_core::admin::{Level, management};
+use lb_core::extension::{Command, CommandResult};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
+
+/// Time after which a node counts as not answering.
+const ANSWER_TIMEOUT: Duration = Duration::from_millis(800);
+
+/// Encoded with postcard, so later versions may only append variants.
+#[derive(Serialize, Deserialize)]
+enum Message {
+    Query(queries::Step),
+    Describe,
+    Directory,
+    /// The sender has redeemed a token at the receiver, and is running.
+    Admit,
+}
+
+pub(crate) struct Management {
+    observer: Observer,
+    node: Arc<OnceLock<Weak<Node>>>,
+    responder: OnceLock<Responder>,
+    queries: queries::Open,
+    /// Keeps an older state of the invitations from being written after a newer one.
+    saving: tokio::sync::Mutex<()>,
+}
+
+impl Management {
+    pub(crate) fn new(observer: Observer, node: Arc<OnceLock<Weak<Node>>>) -> Self {
+        Self {
+            observer,
+            node,
+            responder: OnceLock::new(),
+            queries: Default::default(),
+            saving: Default::default(),
+        }
+    }
+
+    fn node(&self) -> Result<Arc<Node>, String> {
+        self.node.get().and_then(Weak::upgrade).ok_or_else(|| "this node is starting or stopping".to_owned())
+    }
+
+    fn link(&self, name: &str) -> Result<ManagerLink, QueryError> {
+        let node = self.node().map_err(QueryError::Failed)?;
+        let seat = node.status().seats.into_iter().rfind(|seat| seat.member.name == name);
+        Ok(node.manager_link(seat.ok_or(QueryError::Failed("it is not a member".into()))?.member))
+    }
+
+    pub(crate) fn commands(self: &Arc<Self>) -> [Command; 3] {
+        [
+            self.command(
+                &["cluster", "invite"],
+                "cluster invite <name> [witness] [from <ip>] [valid <seconds>]",
+                "create the token with which a node joins",
+                Level::Admin,
+                |this, args| async move { this.invite(&args).await },
+            ),
+            self.command(
+                &["show", "cluster", "files"],
+                "show cluster files",
+                "show, as JSON, where pushes write and which files they have written",
+                Level::Admin,
+                |this, _| async move { this.files().await },
+            ),
+            self.command(
+                &["show", "cluster", "status"],
+                "show cluster status [json]",
+                "query all nodes, and list the cluster's problems",
+                Level::User,
+                |this, args| async move {
+                    match &args[..] {
+                        [] => Ok(this.overview().await.to_string()),
+                        [word] if word == "json" => {
+                            Ok(format!("{}\n", serde_json::json!(this.overview().await)))
+                        }
+                        _ => Err("Only the argument 'json' is accepted.".into()),
+                    }
+                },
+            ),
+        ]
+    }
+
+    fn command<F: Future<Output = CommandResult> + Send + 'static>(
+        self: &Arc<Self>,
+        words: &'static [&'static str],
+        usage: &'static str,
+        doc: &'static str,
+        level: Level,
+        run: fn(Arc<Self>, Vec<String>) -> F,
+    ) -> Command {
+        let this = Arc::clone(self);
+        Command {
+            words,
+            usage,
+            doc,
+            level,
+            writes: !words.contains(&"show"),
+            run: Box::new(move |args| {
+                let result = management::run(run(Arc::clone(&this), args));
+                Box::pin(async { result.await? })
+            }),
+        }
+    }
+
+    async fn files(&self) -> CommandResult {
+        let mut stored =
+            self.observer.files.read(Selection::Pushed).await.map_err(|error| error.to_string())?;
+        stored.bundle.config.clear();
+        stored.bundle.files.values_mut().flatten().for_each(Vec::clear);
+        serde_json::to_string(&stored).map(|text| text + "\n").map_err(|error| error.to_string())
+    }
+
+    fn describe(&self) -> Description {
+        let report = self.observer.report();
+        Description {
+            version: env!("CARGO_PKG_VERSION").into(),
+            config_version: self.observer.files.version(),
+            is_healthy: self.node().is_ok_and(|node| node.eligibility().handle_query().rank == Rank::Healthy),
+            has_quorum: report.quorum,
+            certificate_days: report.certificate_days,
+            holds: report
+                .addresses
+                .iter()
+                .filter(|address| address.holds)
+                .map(|address| address.ip)
+                .collect(),
+        }
+    }
+
+    async fn overview(&self) -> Overview {
+        let report = self.observer.report();
+        let descriptions = join_all(report.nodes.iter().map(async |node| {
+            if node.name == report.node {
+                return Ok(self.describe());
+            }
+            call(&mut self.link(&node.name)?, &Message::Describe, ANSWER_TIMEOUT).await
+        }));
+        Overview::new(&self.observer, &report, descriptions.await)
+    }
+}
+
+async fn call<T: DeserializeOwned>(
+    link: &mut ManagerLink,
+    message: &Message,
+    limit: Duration,
+) -> Result<T, QueryError> {
+    decode(&link.call(encode(message).map_err(QueryError::Failed)?, limit).await?).map_err(QueryError::Failed)
+}
+
+#[async_trait]
+impl raft::Manager for Management {
+    async fn handle(&self, peer: &Member, request: &[u8]) -> Result<Vec<u8>, String> {
+        match decode(request)? {
+            Message::Query(step) => encode(&self.continue_query(&peer.name, step).await?),
+            Message::Describe => encode(&self.describe()),
+            Message::Directory => encode(&self.pins()?.trust().directory),
+            Message::Admit => encode(&self.admit(&peer.name).await?),
+        }
+    }
+
+    async fn welcome(&self, application: Application) -> Result<Vec<u8>, String> {
+        let welcome = self.redeem(application).await?;
+        management::run(async move { encode(&welcome) }).await?
+    }
+}

@@ -1,0 +1,265 @@
+//! `lb cluster status`: all nodes' own reports, and the problems that follow from them.
+
+use super::config::ConfigComparison;
+use super::{Observer, Report};
+use lb_core::admin::peers::QueryError;
+use lb_core::timeline::summary;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use std::fmt;
+use std::net::IpAddr;
+
+const MAX_EVENTS: usize = 8;
+/// Limit on the names in one sentence.
+const MAX_NAMES: usize = 5;
+const EXPIRY_WARNING_DAYS: i32 = 30;
+
+/// The discriminants are the exit codes of a Nagios plugin.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum State {
+    Ok = 0,
+    Warning = 1,
+    Critical = 2,
+}
+
+/// What a node reports about itself. Sent between nodes with postcard.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Description {
+    pub(crate) version: String,
+    pub(crate) config_version: u64,
+    pub(crate) is_healthy: bool,
+    pub(crate) has_quorum: bool,
+    pub(crate) certificate_days: Option<i32>,
+    pub(crate) holds: Vec<IpAddr>,
+}
+
+#[derive(Serialize, Deserialize)]
+pub struct Overview {
+    pub cluster: String,
+    pub node: String,
+    pub state: State,
+    /// Whether this node votes, and has caught up with a leader.
+    pub is_member: bool,
+    problems: Vec<Problem>,
+    nodes: Vec<Node>,
+    pub vips: Vec<Vip>,
+    events: Vec<Event>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Problem {
+    severity: State,
+    text: String,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Node {
+    name: String,
+    address: String,
+    role: String,
+    is_up: bool,
+    maintenance: bool,
+    /// The sections in which its configuration differs from the reporting node's.
+    differences: Vec<String>,
+    /// `None` if the node is down or runs an older version.
+    report: Option<Description>,
+}
+
+#[derive(Serialize, Deserialize)]
+pub struct Vip {
+    pub address: IpAddr,
+    pub holder: Option<String>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Event {
+    at: String,
+    severity: String,
+    text: String,
+}
+
+impl Overview {
+    /// `answers` has one entry for each of the report's nodes.
+    pub(crate) fn new(
+        observer: &Observer,
+        report: &Report,
+        answers: Vec<Result<Description, QueryError>>,
+    ) -> Self {
+        let differences = ConfigComparison::of(observer).differences;
+        let nodes: Vec<Node> = report
+            .nodes
+            .iter()
+            .zip(answers)
+            .map(|(node, answer)| Node {
+                name: node.name.clone(),
+                address: node.address.clone(),
+                role: if node.name == report.node && observer.about.me.witness {
+                    "witness"
+                } else {
+                    node.role
+                }
+                .into(),
+                is_up: !matches!(answer, Err(QueryError::Failed(_))),
+                maintenance: node.maintenance,
+                differences: differences
+                    .iter()
+                    .filter(|one| one.node == node.name)
+                    .map(|one| one.section.clone())
+                    .collect(),
+                report: answer.ok(),
+            })
+            .collect();
+        let vips = report.addresses.iter().map(|vip| {
+            let holds = |node: &&Node| match &node.report {
+                Some(own) => own.holds.contains(&vip.ip),
+                None => node.is_up && vip.holder.as_ref() == Some(&node.name),
+            };
+            Vip { address: vip.ip, holder: nodes.iter().find(holds).map(|node| node.name.clone()) }
+        });
+        let history = observer.history();
+        let events = history[history.len().saturating_sub(MAX_EVENTS)..].iter().map(|event| Event {
+            at: format!("{:.0}", jiff::Timestamp::try_from(event.at).unwrap_or_default()),
+            severity: super::command::severity(event).into(),
+            text: summary(&event.text),
+        });
+        let votes = report.nodes.iter().any(|node| node.name == report.node && node.votes);
+        let mut overview = Self {
+            cluster: report.cluster.clone(),
+            node: report.node.clone(),
+            state: State::Ok,
+            is_member: votes && report.quorum && matches!(report.role, "leader" | "follower"),
+            problems: Vec::new(),
+            vips: vips.collect(),
+            nodes,
+            events: events.collect(),
+        };
+        let critical =
+            overview.outages(report).into_iter().map(|text| Problem { severity: State::Critical, text });
+        let warnings = overview
+            .risks(observer, report)
+            .into_iter()
+            .map(|text| Problem { severity: State::Warning, text });
+        overview.problems = critical.chain(warnings).collect();
+        overview.state = overview.problems.first().map_or(State::Ok, |problem| problem.severity);
+        overview
+    }
+
+    fn outages(&self, report: &Report) -> Vec<String> {
+        let idle = names(self.vips.iter().filter(|vip| vip.holder.is_none()).map(|vip| vip.address));
+        let quorum = match () {
+            () if report.removed => Some(format!(
+                "{} was removed from the cluster. To rejoin, it needs an empty data-dir.",
+                self.node
+            )),
+            () if report.quorum || report.pair.is_some_and(|pair| pair.alone) => None,
+            () => Some(format!(
+                "{} has no quorum. Start the other nodes, and check the firewall between them.",
+                self.node
+            )),
+        };
+        idle.map(|vips| format!("No reachable node holds {vips}.")).into_iter().chain(quorum).collect()
+    }
+
+    fn risks(&self, observer: &Observer, report: &Report) -> Vec<String> {
+        let mut texts: Vec<String> = self.nodes.iter().flat_map(|node| node.risks(&self.node)).collect();
+        let serving = self.nodes.iter().filter(|node| node.role != "witness").count();
+        if self.nodes.iter().all(|node| node.is_up) && (report.tolerated_failures == 0 || serving < 2) {
+            let remedy = match report.pair {
+                _ if serving < 2 => "Add a node",
+                Some(_) => "The pair's tie-breaker does not answer ping",
+                None => "Add a third node or a witness",
+            };
+            texts.push(format!("The cluster would not survive the failure of a node. {remedy}."));
+        }
+        let versions: BTreeSet<&str> =
+            self.nodes.iter().filter(|node| node.is_up).map(Node::version).collect();
+        texts.extend((versions.len() > 1).then(|| "The nodes run different versions of lb.".to_owned()));
+        texts.extend(
+            names(observer.files.empty_backends().into_iter())
+                .map(|backends| format!("No server is up in {backends}.")),
+        );
+        texts
+    }
+}
+
+impl Node {
+    fn version(&self) -> &str {
+        self.report.as_ref().map_or(if self.is_up { "older" } else { "-" }, |own| &own.version)
+    }
+
+    fn is_unhealthy(&self) -> bool {
+        self.role != "witness" && !self.maintenance && self.report.as_ref().is_some_and(|own| !own.is_healthy)
+    }
+
+    fn risks(&self, reporter: &str) -> Vec<String> {
+        let (name, own) = (&self.name, self.report.as_ref());
+        if !self.is_up {
+            return vec![format!("{name} ({}) does not answer.", self.address)];
+        }
+        [
+            self.maintenance.then(|| format!("{name} is in maintenance.")),
+            self.is_unhealthy().then(|| {
+                format!("{name} is starting, or an interface, listener or track script fails on it.")
+            }),
+            own.filter(|own| !own.has_quorum && name != reporter)
+                .map(|_| format!("{name} has no contact with a leader.")),
+            own.and_then(|own| own.certificate_days)
+                .filter(|days| *days < EXPIRY_WARNING_DAYS)
+                .map(|days| format!("The node certificate of {name} has {days} days left.")),
+            names(self.differences.iter())
+                .map(|sections| format!("{name} differs from {reporter} in {sections}.")),
+        ]
+        .into_iter()
+        .flatten()
+        .collect()
+    }
+}
+
+/// Joins the first few names, or returns `None` if there are none.
+fn names(mut all: impl Iterator<Item = impl ToString>) -> Option<String> {
+    let first: Vec<String> = all.by_ref().take(MAX_NAMES).map(|name| name.to_string()).collect();
+    let more = Some(all.count()).filter(|count| *count > 0).map(|count| format!(" and {count} more"));
+    (!first.is_empty()).then(|| first.join(", ") + &more.unwrap_or_default())
+}
+
+impl fmt::Display for Overview {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(f, "Cluster {}: {}", self.cluster, ["OK", "WARNING", "CRITICAL"][self.state as usize])?;
+        self.problems.iter().try_for_each(|problem| writeln!(f, "  - {}", problem.text))?;
+        let mut rows =
+            vec![["NODE", "ADDRESS", "ROLE", "STATE", "VERSION", "CONFIG", "HOLDS"].map(String::from)];
+        for node in &self.nodes {
+            let state = match () {
+                () if !node.is_up => "DOWN",
+                () if node.maintenance => "maintenance",
+                () if node.is_unhealthy() => "unhealthy",
+                () => "up",
+            };
+            let config = node.report.as_ref().map_or("-".into(), |own| own.config_version.to_string());
+            let vips = names(
+                self.vips.iter().filter(|vip| vip.holder.as_ref() == Some(&node.name)).map(|vip| vip.address),
+            );
+            rows.push(
+                [
+                    &node.name,
+                    &node.address,
+                    &node.role,
+                    state,
+                    node.version(),
+                    &config,
+                    vips.as_deref().unwrap_or("-"),
+                ]
+                .map(String::from),
+            );
+        }
+        for row in &rows {
+            let width = |column: usize| rows.iter().map(|row| row[column].len() + 2).max().unwrap_or(0);
+            let line: String =
+                row.iter().enumerate().map(|(column, cell)| format!("{cell:0$}", width(column))).collect();
+            writeln!(f, "{}", line.trim_end())?;
+        }
+        writeln!(f, "Recent events on {}:", self.node)?;
+        self.events.iter().try_for_each(|event| writeln!(f, "  {} {}", event.at, event.text))
+    }
+}

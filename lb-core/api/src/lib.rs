@@ -1,0 +1,3 @@
+//! x
+/// x
+pub static MODULE: lb_core::module::Module = lb_core::module::Module::EMPTY;

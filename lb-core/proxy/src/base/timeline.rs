@@ -1,0 +1,64 @@
+//! The recent events of this process, for the HTTP API. Viewers can read them, so they must hold no secret.
+
+use haproxy_cfg_parser::Severity;
+use serde::Serialize;
+use std::collections::VecDeque;
+use std::sync::LazyLock;
+use std::time::UNIX_EPOCH;
+use tokio::sync::watch;
+
+const MAX_EVENTS: usize = 1024;
+const MAX_CHARACTERS: usize = 400;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Kind {
+    Audit,
+    Cluster,
+    Reload,
+    Server,
+}
+
+#[derive(Clone, Debug, Serialize)]
+pub struct Event {
+    /// Microseconds since 1970, made unique. Unlike a counter, it lets a client resume on another node.
+    pub id: u64,
+    pub kind: Kind,
+    pub severity: &'static str,
+    pub text: String,
+}
+
+static EVENTS: LazyLock<watch::Sender<VecDeque<Event>>> = LazyLock::new(Default::default);
+
+/// Shortens a message to its first line, without the parser's diagnostics, which quote the configuration.
+pub fn summary(text: &str) -> String {
+    let end = ["\n", "[ALERT]", "[WARNING]", "[NOTICE]"].iter().filter_map(|mark| text.find(mark)).min();
+    text[..end.unwrap_or(text.len())].trim_end_matches([' ', ':']).chars().take(MAX_CHARACTERS).collect()
+}
+
+pub fn record(kind: Kind, severity: Severity, text: &str) {
+    let severity = match severity {
+        Severity::Alert => "alert",
+        Severity::Warning => "warning",
+        _ => "notice",
+    };
+    let (now, text) = (UNIX_EPOCH.elapsed().unwrap_or_default().as_micros() as u64, summary(text));
+    EVENTS.send_modify(|events| {
+        let id = events.back().map_or(0, |last| last.id + 1).max(now);
+        if events.len() == MAX_EVENTS {
+            events.pop_front();
+        }
+        events.push_back(Event { id, kind, severity, text });
+    });
+}
+
+/// Returns the events after `id`, oldest first.
+pub fn after(id: u64) -> Vec<Event> {
+    EVENTS.borrow().iter().filter(|event| event.id > id).cloned().collect()
+}
+
+/// Waits until there is an event after `id`.
+pub async fn wait(id: u64) {
+    // The sender is static, so the wait cannot fail.
+    drop(EVENTS.subscribe().wait_for(|events| events.back().is_some_and(|last| last.id > id)).await);
+}

@@ -1,0 +1,171 @@
+//! Replacement of the configuration and its files, on one node or in a cluster.
+
+use async_trait::async_trait;
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// First line of an encoded [`Bundle`] with files. Older versions reject it as an unknown keyword.
+const MAGIC: &[u8] = b"pushing-files-needs-lb-0.4\n";
+pub const MAX_FILES: usize = 2048;
+
+/// Contents by path, relative to the configuration's directory. `None` means that the file must not exist.
+pub type Files = BTreeMap<String, Option<Vec<u8>>>;
+
+/// A configuration with the files that it needs.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Bundle {
+    pub config: Vec<u8>,
+    pub files: Files,
+}
+
+/// Omits the contents, which include private keys.
+impl std::fmt::Debug for Bundle {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_list().entries(self.files.keys()).finish()
+    }
+}
+
+/// Returns whether `name` is a relative path that cannot leave its directory or name a hidden file.
+pub fn is_file_name(name: &str) -> bool {
+    let is_plain = |part: &str| (1..=200).contains(&part.len()) && !part.starts_with('.');
+    name.len() <= 512 && name.split('/').all(is_plain) && !name.contains(char::is_control)
+}
+
+impl Bundle {
+    /// Returns the configuration, preceded by one comment line per file. Without files, that is the format of 0.3.
+    pub fn encode(&self) -> Vec<u8> {
+        if self.files.is_empty() {
+            return self.config.clone();
+        }
+        let line = |(name, content): (&String, &Option<Vec<u8>>)| {
+            format!(
+                "#{} {name}\n",
+                content.as_ref().map_or("-".into(), |bytes| BASE64_STANDARD.encode(bytes))
+            )
+        };
+        [MAGIC, self.files.iter().map(line).collect::<String>().as_bytes(), b"\n", &self.config].concat()
+    }
+
+    /// # Errors
+    /// Fails if a file's line is malformed or has an unsafe name.
+    pub fn decode(bytes: &[u8]) -> Result<Self, String> {
+        let Some(rest) = bytes.strip_prefix(MAGIC) else {
+            return Ok(Self { config: bytes.to_vec(), files: Files::new() });
+        };
+        let entry = |line: &str| {
+            let (content, name) =
+                line.strip_prefix('#')?.split_once(' ').filter(|(_, name)| is_file_name(name))?;
+            Some((
+                name.to_owned(),
+                if content == "-" { None } else { Some(BASE64_STANDARD.decode(content).ok()?) },
+            ))
+        };
+        let bundle = memchr::memmem::find(rest, b"\n\n").and_then(|end| {
+            let files = str::from_utf8(&rest[..end]).ok()?.lines().map(entry).collect::<Option<_>>()?;
+            Some(Self { config: rest[end + 2..].to_vec(), files })
+        });
+        bundle
+            .filter(|bundle| bundle.files.len() <= MAX_FILES && !bundle.config.starts_with(MAGIC))
+            .ok_or_else(|| format!("The list of files is malformed, or has more than {MAX_FILES} entries."))
+    }
+
+    /// Returns whether installing this bundle over `other` loses nothing.
+    pub fn includes(&self, other: &Self) -> bool {
+        self.config == other.config
+            && other.files.iter().all(|(name, content)| self.files.get(name) == Some(content))
+    }
+}
+
+/// The configuration on a node's disk.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Stored {
+    /// The number of the last accepted push, or 0.
+    pub version: u64,
+    /// Absolute path of the configuration file.
+    pub path: std::path::PathBuf,
+    pub working_directory: std::path::PathBuf,
+    pub is_restricted: bool,
+    /// The contents, as far as they were requested.
+    pub bundle: Bundle,
+}
+
+/// The files that [`ConfigStore::read`] returns.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum Selection {
+    None,
+    /// Those that pushes have written.
+    Pushed,
+    /// Those that pushes have written or the configuration has read.
+    Needed,
+    /// Those in one of the [`STORAGE`] directories.
+    Directory(String),
+    /// None, and only the part of the configuration that a witness needs.
+    Witness,
+}
+
+/// The directories of the HTTP API's storage paths, beside the configuration file.
+pub const STORAGE: [&str; 3] = ["general", "maps", "ssl"];
+
+/// A change to the stored configuration. Files that it does not name stay as they are.
+#[derive(Clone, Default)]
+pub struct Deployment {
+    /// `None` keeps the configuration's text.
+    pub config: Option<Vec<u8>>,
+    pub files: Files,
+    /// The version on which the change is based. It fails if that is no longer the current one.
+    pub base: Option<u64>,
+    /// Percentage of each backend's servers that must stay up.
+    pub min_up: u8,
+    /// Length of the trial in seconds.
+    pub watch: u64,
+    /// Whether to overwrite local edits.
+    pub force: bool,
+    /// Who requests the change, for the history.
+    pub by: String,
+}
+
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum DeployError {
+    #[error("{0}")]
+    Disabled(String),
+    /// Another change came first.
+    #[error("{0}")]
+    Conflict(String),
+    /// The change is invalid, or was rolled back.
+    #[error("{0}")]
+    Rejected(String),
+    /// There is no quorum, or the outcome is unknown.
+    #[error("{0}")]
+    Unavailable(String),
+}
+
+#[async_trait]
+pub trait ConfigStore: Send + Sync {
+    async fn read(&self, selection: Selection) -> Result<Stored, DeployError>;
+
+    /// Validates a change on this node, and returns the warnings.
+    async fn check(&self, change: Deployment) -> Result<String, DeployError>;
+
+    /// Installs a change and waits for the end of its trial. Returns a report.
+    async fn deploy(&self, change: Deployment) -> Result<String, DeployError>;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn bundles_round_trip_unless_a_name_is_unsafe() {
+        let bundle = |name: &str| Bundle {
+            config: b"\nglobal\n\n".into(),
+            files: [(name.into(), Some(vec![0, 255])), ("empty".into(), Some(vec![])), ("gone".into(), None)]
+                .into(),
+        };
+        assert_eq!(Bundle::decode(&bundle("maps/a b.map").encode()), Ok(bundle("maps/a b.map")));
+        for name in ["/etc/passwd", "../a", "a/../../b", "a//b", ".hidden", "", "a\nb", "a/"] {
+            assert!(Bundle::decode(&bundle(name).encode()).is_err(), "{name}");
+        }
+        assert_eq!(Bundle::decode(b"global\n").map(|plain| plain.encode()), Ok(b"global\n".into()));
+    }
+}

@@ -1,0 +1,41 @@
+//! Requests from this node's management interfaces to the other nodes of a cluster.
+
+use async_trait::async_trait;
+use std::pin::Pin;
+use std::sync::Arc;
+
+/// Limit on the size of a node's answer.
+pub const MAX_ANSWER: usize = 64 << 20;
+
+#[derive(Clone, Debug)]
+pub struct Node {
+    pub name: String,
+    pub is_local: bool,
+    pub is_witness: bool,
+    /// Whether the node has answered recent heartbeats.
+    pub is_reachable: bool,
+}
+
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum QueryError {
+    #[error("{0}")]
+    Failed(String),
+    #[error("it runs an older version of lb")]
+    Unsupported,
+}
+
+pub type Answer = Pin<Box<dyn Future<Output = Result<Vec<u8>, String>> + Send>>;
+
+/// Answers a query. It is called on the cluster thread, so it must do its work elsewhere.
+pub type Responder = Arc<dyn Fn(Vec<u8>) -> Answer + Send + Sync>;
+
+#[async_trait]
+pub trait Peers: Send + Sync {
+    /// Returns all nodes by name, including this one.
+    fn nodes(&self) -> Vec<Node>;
+
+    /// Waits for the answer of `node`, which may be this one. Fails within a second if the node stops responding.
+    async fn query(&self, node: &str, query: Vec<u8>) -> Result<Vec<u8>, QueryError>;
+
+    fn set_responder(&self, responder: Responder);
+}

@@ -1,0 +1,108 @@
+//! Queries between the nodes of a cluster. Both ends run on the management thread.
+
+use super::peers::{Answer, Node, Peers, QueryError, Responder};
+use super::{Context, Invocation, management};
+use crate::stats::totals::{Counts, Totals};
+use futures_util::future::join_all;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+
+/// Encoded with postcard, so later versions may only append variants.
+#[derive(Clone, Serialize, Deserialize)]
+pub enum Query {
+    /// Answered with the command's `Result<String, String>`.
+    Command(Invocation),
+    /// Like `Command`, after the node has applied all committed changes.
+    CommandWhenCurrent(Invocation),
+    /// Answered with [`Counts`].
+    Statistics,
+    /// Answered by the [`ApiResponder`].
+    Api(Vec<u8>),
+}
+
+/// Handles the requests that the HTTP API of another node forwards.
+pub struct ApiResponder(pub fn(Arc<Context>, Vec<u8>) -> Answer);
+
+inventory::collect!(ApiResponder);
+
+/// # Errors
+/// Fails for a type that postcard does not support.
+pub fn encode(value: &impl Serialize) -> Result<Vec<u8>, String> {
+    postcard::to_allocvec(value).map_err(|error| error.to_string())
+}
+
+/// # Errors
+/// Fails if the sender runs a later version with other messages.
+pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
+    postcard::from_bytes(bytes).map_err(|_| "the nodes' versions of lb differ".to_owned())
+}
+
+pub(crate) fn responder(context: &Arc<Context>) -> Responder {
+    let context = Arc::downgrade(context);
+    Arc::new(move |query| {
+        let context = context.clone();
+        let answer = management::run(async move {
+            answer(context.upgrade().ok_or("it is stopping")?, decode(&query)?).await
+        });
+        Box::pin(async { answer.await? })
+    })
+}
+
+async fn answer(context: Arc<Context>, query: Query) -> Result<Vec<u8>, String> {
+    match query {
+        Query::Command(command) => encode(&command.run(&context).await),
+        Query::CommandWhenCurrent(command) => {
+            context.authority.catch_up(std::time::Instant::now() + super::COMMIT_TIMEOUT).await?;
+            encode(&command.run(&context).await)
+        }
+        Query::Statistics => encode(&Counts::read(&context.stage.plan())),
+        Query::Api(request) => {
+            inventory::iter::<ApiResponder>().next().ok_or("it has no HTTP API")?.0(context, request).await
+        }
+    }
+}
+
+/// # Errors
+/// Fails if the node does not answer.
+pub async fn query<T: DeserializeOwned + Send + 'static>(
+    peers: &Arc<dyn Peers>,
+    node: &str,
+    query: &Query,
+) -> Result<T, QueryError> {
+    let (peers, node, query) =
+        (Arc::clone(peers), node.to_owned(), encode(query).map_err(QueryError::Failed)?);
+    let answer =
+        management::run(async move { decode(&peers.query(&node, query).await?).map_err(QueryError::Failed) });
+    answer.await.map_err(QueryError::Failed)?
+}
+
+/// Queries the `wanted` nodes concurrently. Returns the answers by name.
+pub async fn query_all<T: DeserializeOwned + Send + 'static>(
+    peers: &Arc<dyn Peers>,
+    wanted: impl Fn(&Node) -> bool,
+    request: &Query,
+) -> Vec<(String, Result<T, QueryError>)> {
+    let names: Vec<String> = peers.nodes().into_iter().filter(wanted).map(|node| node.name).collect();
+    let answers = join_all(names.iter().map(|name| query(peers, name, request))).await;
+    names.into_iter().zip(answers).collect()
+}
+
+/// Collects the other nodes' statistics.
+pub async fn totals(context: &Context) -> Totals {
+    let mut totals = Totals::default();
+    let Some(peers) = context.authority.peers() else { return totals };
+    for (name, answer) in
+        query_all(&peers, |node| !node.is_local && !node.is_witness, &Query::Statistics).await
+    {
+        match answer {
+            Ok(counts) => totals.add(counts),
+            Err(why) => totals.missing.push(no_answer(&name, &why)),
+        }
+    }
+    totals
+}
+
+pub fn no_answer(node: &str, why: &QueryError) -> String {
+    format!("no answer from {node}: {why}")
+}

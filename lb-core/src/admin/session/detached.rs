@@ -1,0 +1,74 @@
+//! Runs one command without a socket, for the HTTP API and for other nodes.
+
+use super::{ClientInfo, Session};
+use crate::admin::peers::MAX_ANSWER;
+use crate::admin::{Context, Level, Requester};
+use serde::{Deserialize, Serialize};
+use tokio::io::AsyncReadExt;
+
+/// A command with its client's rights. The words are never joined into a line, so they need no escaping.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Invocation {
+    pub words: Vec<String>,
+    pub payload: Option<String>,
+    #[serde(with = "LevelEncoding")]
+    pub level: Level,
+    pub may_write_cluster: bool,
+    pub is_expert: bool,
+    pub is_experimental: bool,
+    pub by: Requester,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "Level")]
+enum LevelEncoding {
+    User,
+    Operator,
+    Admin,
+}
+
+impl Invocation {
+    pub fn new(words: Vec<String>, level: Level) -> Self {
+        Self {
+            words,
+            payload: None,
+            level,
+            may_write_cluster: false,
+            is_expert: false,
+            is_experimental: false,
+            by: Requester::default(),
+        }
+    }
+
+    /// Returns the command's output.
+    ///
+    /// # Errors
+    /// Returns the output of a command that has failed.
+    pub async fn run(self, context: &Context) -> Result<String, String> {
+        context.stage.plan().tuning.install();
+        let mut session = Session::new(
+            ClientInfo { level: self.level, shares: self.may_write_cluster, by: self.by },
+            context,
+        );
+        (session.expert, session.experimental) = (self.is_expert, self.is_experimental);
+        let (mut near, far) = tokio::io::duplex(64 << 10);
+        let execute = async move {
+            let mut rest = String::new();
+            session.execute(&self.words, self.payload.as_deref(), &mut rest, &mut near).await?;
+            if session.watch.is_some() {
+                session.message(3, "Waiting for events needs the node's own socket.", &mut rest);
+            }
+            session.send(&mut rest, &mut near).await.map(|()| session.has_failed)
+        };
+        let mut output = Vec::new();
+        let (has_failed, _) = tokio::join!(Box::pin(execute), async {
+            far.take(MAX_ANSWER as u64 / 2).read_to_end(&mut output).await
+        });
+        let has_failed = has_failed
+            .ok()
+            .filter(|_| output.len() < MAX_ANSWER / 2)
+            .ok_or("The output is too large; use the node's own socket.\n")?;
+        let output = String::from_utf8_lossy(&output).into_owned();
+        if has_failed { Err(output) } else { Ok(output) }
+    }
+}

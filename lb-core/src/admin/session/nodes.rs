@@ -1,0 +1,106 @@
+//! The prefixes `@all`, `@sum` and `@NODE`, which reach the other nodes of a cluster.
+
+use super::execute::LOCAL_PREFIX;
+use super::{NEEDS_CLUSTER_WRITE, Session};
+use crate::admin::peers::Peers;
+use crate::admin::remote::{self, Query};
+use crate::admin::{Invocation, Level, matches_command};
+use std::io;
+use std::sync::Arc;
+use tokio::io::{AsyncRead, AsyncWrite};
+
+impl Session<'_> {
+    /// Runs one command on the nodes that its prefix selects. Returns whether the session must end.
+    pub(super) async fn execute(
+        &mut self,
+        mut words: &[String],
+        payload: Option<&str>,
+        out: &mut String,
+        stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
+    ) -> io::Result<bool> {
+        let prefix =
+            words.first().filter(|word| *word != LOCAL_PREFIX).and_then(|word| word.strip_prefix('@'));
+        let rest = words.get(1..).unwrap_or_default();
+        match (prefix, self.context.authority.peers()) {
+            (Some("sum"), _)
+                if !matches_command(&["show", "stat"], rest)
+                    || rest.iter().any(|word| word == "resolvers") =>
+            {
+                self.message(3, "'@sum' applies only to 'show stat' for proxies.", out);
+                return Ok(false);
+            }
+            (Some("sum"), _) => {
+                (words, self.totals) = (rest, Some(Arc::new(remote::totals(self.context).await)))
+            }
+            (Some("all"), None) => words = rest,
+            (Some(target), Some(peers)) => {
+                if let Err(text) = self.forward(&peers, target, rest, payload, out).await {
+                    self.message(3, text.trim_end(), out);
+                }
+                return Ok(false);
+            }
+            _ => {}
+        }
+        let is_over = self.execute_here(words, payload, out, stream).await?;
+        for text in self.totals.take().iter().flat_map(|totals| &totals.missing) {
+            self.message(3, &format!("# {text}"), out);
+        }
+        Ok(is_over)
+    }
+
+    async fn forward(
+        &self,
+        peers: &Arc<dyn Peers>,
+        target: &str,
+        words: &[String],
+        payload: Option<&str>,
+        out: &mut String,
+    ) -> Result<(), String> {
+        let verb = words
+            .first()
+            .filter(|word| !word.starts_with('@'))
+            .ok_or_else(|| format!("'@{target}' expects a command."))?;
+        if !self.cluster_write && !matches!(verb.as_str(), "show" | "get") {
+            return Err(NEEDS_CLUSTER_WRITE.into());
+        }
+        let is_cluster_command = self.context.extension.command(words).is_some_and(|command| command.writes);
+        let mut command = Invocation {
+            words: words.to_vec(),
+            payload: payload.map(str::to_owned),
+            // A socket that may not change other nodes may not read their keys either.
+            level: if self.cluster_write { self.level } else { self.level.min(Level::Operator) },
+            may_write_cluster: self.cluster_write,
+            is_expert: self.expert,
+            is_experimental: self.experimental,
+            by: self.by.clone(),
+        };
+        if target != "all" {
+            if !peers.nodes().iter().any(|node| node.name == target) {
+                return Err(format!("The cluster has no node '{target}'."));
+            }
+            command.words.splice(..0, (!is_cluster_command).then(|| LOCAL_PREFIX.to_owned()));
+            let answer =
+                remote::query::<Result<String, String>>(peers, target, &Query::Command(command)).await;
+            *out += &answer.map_err(|why| remote::no_answer(target, &why))??;
+            return Ok(());
+        }
+        if is_cluster_command {
+            return Err("Run 'cluster' commands on one node only.".into());
+        }
+        let mut failures = String::new();
+        for (name, answer) in remote::query_all::<Result<String, String>>(
+            peers,
+            |node| !node.is_witness,
+            &Query::Command(command),
+        )
+        .await
+        {
+            match answer {
+                Ok(Ok(text)) => *out += &format!("# node {name}\n{text}"),
+                Ok(Err(text)) => failures += &format!("# node {name}\n{text}"),
+                Err(why) => failures += &format!("# {}\n", remote::no_answer(&name, &why)),
+            }
+        }
+        if failures.is_empty() { Ok(()) } else { Err(failures) }
+    }
+}

@@ -1,0 +1,92 @@
+//! Statistics that are combined over the nodes of a cluster.
+//!
+//! Counters, rates and gauges of traffic are summed. Peaks and average times take the highest node's value. States,
+//! settings and health checks stay those of the node that prints them.
+
+use super::{COLUMNS, Column, Row, RowFilter, Value, rows};
+use crate::compile::Plan;
+use serde::{Deserialize, Serialize};
+use std::collections::HashMap;
+
+type Combine = fn(u64, u64) -> u64;
+
+fn combination(column: &Column) -> Option<Combine> {
+    const SHARED_STATE: [&str; 8] =
+        ["agent_", "agg_", "check_", "chk", "downtime", "srid", "uweight", "weight"];
+    match column.tags.0 {
+        _ if SHARED_STATE.iter().any(|prefix| column.name.starts_with(prefix)) => None,
+        [b'M', b'C' | b'G' | b'R', _] => Some(u64::saturating_add),
+        [b'M', b'M' | b'a', _] => Some(u64::max),
+        _ => None,
+    }
+}
+
+/// Identifies a row by name, because IDs differ between nodes whose files do.
+fn key(row: &Row<'_>) -> String {
+    match row {
+        Row::Server(backend, server) => format!("{}/{}", backend.name, server.name),
+        _ => format!("{} {}{}", row.proxy(), row.letter(), row.id()),
+    }
+}
+
+/// One node's numbers other than zero.
+#[derive(Serialize, Deserialize)]
+pub struct Counts {
+    columns: Vec<String>,
+    /// Pairs of an index into `columns` and a value.
+    rows: HashMap<String, Vec<(u16, u64)>>,
+}
+
+impl Counts {
+    pub(crate) fn read(plan: &Plan) -> Self {
+        let columns: Vec<&Column> = COLUMNS.iter().filter(|column| combination(column).is_some()).collect();
+        let numbers = |row: &Row<'_>| {
+            let number = |(index, column): (u16, &&Column)| match column.read(row) {
+                Value::U32(number @ 1..) => Some((index, number.into())),
+                Value::U64(number @ 1..) => Some((index, number)),
+                _ => None,
+            };
+            (key(row), (0..).zip(&columns).filter_map(number).collect())
+        };
+        let rows = rows(plan, RowFilter::default()).iter().map(numbers).collect();
+        Self { columns: columns.iter().map(|column| column.name.to_owned()).collect(), rows }
+    }
+}
+
+/// For each of a node's columns, the index in [`COLUMNS`] and the way to combine it.
+type Layout = Vec<Option<(usize, Combine)>>;
+
+/// The numbers of the other nodes.
+#[derive(Default)]
+pub struct Totals {
+    nodes: Vec<(Counts, Layout)>,
+    /// One message for each node that did not answer.
+    pub missing: Vec<String>,
+}
+
+impl Totals {
+    pub(crate) fn add(&mut self, counts: Counts) {
+        let find = |name: &String| {
+            let (index, column) = COLUMNS.iter().enumerate().find(|(_, column)| column.name == name)?;
+            Some((index, combination(column)?))
+        };
+        let layout = counts.columns.iter().map(find).collect();
+        self.nodes.push((counts, layout));
+    }
+
+    /// Returns the values of a local row, combined with the other nodes', in the order of [`COLUMNS`].
+    pub fn values(&self, row: &Row<'_>) -> Vec<Value> {
+        let mut values: Vec<Value> = COLUMNS.iter().map(|column| column.read(row)).collect();
+        for (counts, layout) in &self.nodes {
+            for (index, number) in counts.rows.get(&key(row)).into_iter().flatten() {
+                let Some(Some((index, combine))) = layout.get(usize::from(*index)) else { continue };
+                match &mut values[*index] {
+                    Value::U32(own) => *own = combine((*own).into(), *number).try_into().unwrap_or(u32::MAX),
+                    Value::U64(own) => *own = combine(*own, *number),
+                    _ => {}
+                }
+            }
+        }
+        values
+    }
+}

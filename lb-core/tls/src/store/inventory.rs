@@ -1,0 +1,51 @@
+//! The public contents of the store as values, for the HTTP API.
+
+use super::{Kind, Store};
+use openssl::x509::{X509, X509Crl};
+
+#[doc(hidden)]
+impl Store {
+    pub fn names(&self, kind: Kind) -> Vec<String> {
+        let files = self.files();
+        match kind {
+            Kind::Certificate => files.certificates.keys().map(ToString::to_string).collect(),
+            Kind::Authorities => files.ca_files.keys().map(ToString::to_string).collect(),
+            Kind::Revoked => files.crls.keys().map(ToString::to_string).collect(),
+        }
+    }
+
+    pub fn is_used(&self, kind: Kind, name: &str) -> bool {
+        self.uses(kind, name) > 0
+    }
+
+    /// Returns a certificate followed by its chain, or the certificates of a CA file.
+    pub fn certificates_of(&self, kind: Kind, name: &str) -> Vec<X509> {
+        let files = self.files();
+        if kind == Kind::Authorities {
+            return files.ca_files.get(name).map(|all| all.to_vec()).unwrap_or_default();
+        }
+        let parts = files.certificates.get(name).and_then(|stored| stored.parts());
+        parts.into_iter().flat_map(|parts| parts.certificate.iter().chain(&parts.chain)).cloned().collect()
+    }
+
+    pub fn map_crls<T>(&self, name: &str, read: impl Fn(&X509Crl) -> T) -> Vec<T> {
+        self.files().crls.get(name).map(|lists| lists.iter().map(read).collect()).unwrap_or_default()
+    }
+
+    pub fn list_names(&self) -> Vec<String> {
+        self.files().lists.keys().map(ToString::to_string).collect()
+    }
+
+    /// Returns the numbered lines of a crt-list, in the syntax of its file.
+    pub fn list_lines(&self, name: &str) -> Option<Vec<(usize, String)>> {
+        Some(
+            self.files()
+                .lists
+                .get(name)?
+                .items
+                .iter()
+                .map(|item| (item.line as usize, item.show(false)))
+                .collect(),
+        )
+    }
+}

@@ -1,0 +1,76 @@
+//! `lb ctl`: runs runtime API commands, with an exit code.
+
+use super::{Fallible, Target, execute, fail};
+use crate::load::reason;
+use lexopt::prelude::*;
+use std::io;
+
+const USAGE: &str = "\
+Usage: lb ctl [-f FILE]... [--socket PATH|IP:PORT] [--payload FILE] [@all|@sum|@NODE] COMMAND...
+
+Runs a runtime API command; 'lb ctl help' lists them. A single argument is sent as it is, and may have
+several commands separated by ';'. They stop at the first failure.
+    -f         the configuration that names the socket (default: $LB_CONFIG, or /etc/haproxy/haproxy.cfg)
+    --payload  a file to send with the command, such as a certificate; '-' is the standard input
+    @all       run the command on every node of the cluster; @NODE on one
+    @sum       add up 'show stat' over the nodes
+
+Exit code: 0 success; 1 the command failed; 2 wrong usage, or no answer from lb.
+";
+
+pub(crate) fn run(words: &[String]) -> u8 {
+    send(words).unwrap_or_else(|error| fail(error, 2))
+}
+
+fn send(words: &[String]) -> Fallible<u8> {
+    let (mut parser, mut target, mut payload) = (lexopt::Parser::from_args(words), Target::default(), None);
+    let first = loop {
+        match parser.next()?.ok_or(USAGE)? {
+            Short('f') => target.files.push(parser.value()?.into()),
+            Short('s') | Long("socket") => target.socket = Some(parser.value()?.string()?),
+            Long("payload") => {
+                let file = parser.value()?.string()?;
+                let text = if file == "-" {
+                    io::read_to_string(io::stdin())
+                } else {
+                    std::fs::read_to_string(&file)
+                };
+                payload = Some(text.map_err(|error| format!("{file}: {}.", reason(&error)))?);
+            }
+            Short('h') | Long("help") => {
+                crate::show(USAGE);
+                return Ok(0);
+            }
+            Value(word) => break word,
+            other => return Err(other.unexpected().into()),
+        }
+    };
+    let words: Vec<String> =
+        [first].into_iter().chain(parser.raw_args()?).map(|word| word.string()).collect::<Result<_, _>>()?;
+    if words.iter().any(|word| word.trim().is_empty() || word.contains(['\n', '\r'])) {
+        return Err("An argument is empty or has a line break; send several lines with --payload.".into());
+    }
+    let line = match &words[..] {
+        [line] => line.clone(),
+        [prefix, line] if prefix.starts_with('@') => lb_core::admin::commands(line)
+            .iter()
+            .map(|command| format!("{prefix} {command};"))
+            .collect::<String>()
+            .trim_end_matches(';')
+            .into(),
+        _ => words.iter().map(|word| escape(word)).collect::<Vec<_>>().join(" "),
+    };
+    let (socket, address) = target.connect()?;
+    match execute(&socket, &line, payload.as_deref(), &mut io::stdout().lock()) {
+        Ok(result) => Ok(result.map_or_else(|message| fail(message, 1), |()| 0)),
+        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(2),
+        Err(error) => Err(format!("{address}: {}.", reason(&error)).into()),
+    }
+}
+
+/// Makes `word` a single argument of a command.
+pub(crate) fn escape(word: &str) -> String {
+    word.chars()
+        .flat_map(|c| matches!(c, ' ' | '\t' | ';' | '\\' | '<').then_some('\\').into_iter().chain([c]))
+        .collect()
+}

@@ -1,0 +1,132 @@
+//! Finds the files that a configuration needs, by loading it.
+
+use crate::cli::Options;
+use crate::load::HostWorld;
+use crate::process::bundle::real_answers;
+use crate::restricted::Protected;
+use haproxy_cfg_parser::{Source, World, parse};
+use lb_cluster::files::tree::Tree;
+use lb_core::admin::deploy::{Bundle, Files, Stored};
+use lb_core::compile;
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::io;
+use std::net::{IpAddr, Ipv4Addr};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+/// Keywords whose files hold one node's state.
+const STATE_KEYWORDS: [&[u8]; 3] = [b"load-server-state-from-file", b"server-state-file", b"stats-file"];
+
+/// The node's view of the file system, with `source` laid over its configuration's directory.
+struct Collector<'a> {
+    real: HostWorld,
+    node: &'a Stored,
+    source: &'a Path,
+    files: RefCell<Files>,
+    outside: RefCell<BTreeSet<PathBuf>>,
+}
+
+impl Collector<'_> {
+    fn name_of(&self, path: &Path) -> Option<String> {
+        Tree::new(&self.node.path).name_of(&self.node.working_directory.join(path))
+    }
+
+    fn locate(&self, path: &Path) -> PathBuf {
+        let own = self.name_of(path).map(|name| self.source.join(name)).filter(|own| own.exists());
+        own.unwrap_or_else(|| self.node.working_directory.join(path))
+    }
+}
+
+impl World for Collector<'_> {
+    real_answers!();
+
+    /// Addresses do not matter here.
+    fn addresses(&self, _: &str) -> io::Result<Vec<IpAddr>> {
+        Ok(vec![Ipv4Addr::LOCALHOST.into()])
+    }
+
+    fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
+        let content = self.real.read(&self.locate(path))?;
+        match self.name_of(path) {
+            Some(name) => drop(self.files.borrow_mut().insert(name, Some(content.clone()))),
+            None => drop(self.outside.borrow_mut().insert(path.into())),
+        }
+        Ok(content)
+    }
+
+    /// A certificate that was pushed earlier and has left its directory must leave it on the nodes too.
+    fn list_dir(&self, path: &Path) -> io::Result<Vec<String>> {
+        let names = self.real.list_dir(&self.locate(path))?;
+        let prefix = format!("{}/", self.name_of(path).unwrap_or_default());
+        let is_gone = |name: &&String| {
+            name.strip_prefix(&prefix)
+                .is_some_and(|rest| !rest.contains('/') && names.iter().all(|name| name != rest))
+        };
+        self.files
+            .borrow_mut()
+            .extend(self.node.bundle.files.keys().filter(is_gone).map(|name| (name.clone(), None)));
+        Ok(names)
+    }
+
+    fn is_dir(&self, path: &Path) -> bool {
+        self.locate(path).is_dir()
+    }
+}
+
+/// Bundles `config` with its files from the directory `source`. Also returns the paths that a push cannot carry.
+/// Errors are left to the nodes, which may have files that this machine lacks.
+pub(crate) fn collect(config: Vec<u8>, source: &Path, node: &Stored) -> (Bundle, Vec<PathBuf>) {
+    let world = Collector {
+        real: HostWorld::new(&Options::default()),
+        node,
+        source,
+        files: RefCell::default(),
+        outside: RefCell::default(),
+    };
+    let lines = config
+        .split_inclusive(|byte| *byte == b'\n')
+        .filter(|line| !STATE_KEYWORDS.iter().any(|word| line.trim_ascii().starts_with(word)));
+    let parsed = Arc::new(
+        parse(
+            &[Source::new(
+                node.path.to_string_lossy().as_ref(),
+                lines.flatten().copied().collect::<Vec<u8>>(),
+            )],
+            &world,
+        )
+        .0,
+    );
+    let held = parsed
+        .cluster
+        .as_ref()
+        .map(|cluster| crate::cluster::held_vips(cluster, &parsed.cluster_options))
+        .unwrap_or_default();
+    if let Ok((plan, _)) = compile::compile(
+        &parsed,
+        &compile::Options { threads: 1, maxconn: 1000, world: &world, previous: None, held: &held },
+    ) {
+        // ACME and service discovery keep their own files current.
+        for name in compile::grants(&plan).0.iter().filter_map(|(_, path)| world.name_of(path.as_ref())) {
+            world.files.borrow_mut().remove(&name);
+        }
+    }
+    let (mut files, protected) =
+        (world.files.take(), Protected::new(std::slice::from_ref(&node.path), &parsed));
+    files.retain(|name, _| !protected.contains(&node.path.with_file_name(name)));
+    (
+        Bundle { config, files },
+        world.outside.take().into_iter().filter(|path| !crate::restricted::is_system_file(path)).collect(),
+    )
+}
+
+/// Bundles `config` with the files in `tree`, which is the working directory, unless they are too large to push.
+pub(crate) fn in_place(tree: &Tree, config: Vec<u8>) -> Bundle {
+    let node =
+        Stored { path: tree.path.clone(), working_directory: tree.directory().into(), ..Stored::default() };
+    let (mut bundle, _) = collect(config, tree.directory(), &node);
+    if bundle.encode().len() > lb_cluster::files::MAX_TEXT {
+        bundle.files.clear();
+    }
+    bundle
+}

@@ -1,0 +1,201 @@
+//! Limits what a pushed configuration may do. The privileged process enforces this, because the worker that
+//! forwards a push is not trusted.
+//!
+//! Under `shared-config restricted`, the reference is what root has put on this node's disk. A push may keep that, and
+//! add only data files below the configuration's directory.
+
+mod lines;
+
+use haproxy_cfg_parser::model::{Config, Statement, Trust};
+use lb_cluster::files::tree::Tree;
+use lb_core::admin::deploy::Files;
+use lb_core::compile::Plan;
+use lb_core::privileged::Operation;
+use lines::Privileged;
+use std::collections::BTreeSet;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Component, Path, PathBuf};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+const MAX_KNOWN_PATHS: usize = 100_000;
+
+/// Extensions of the files that lb reads as data.
+const DATA: &[&str] = &[
+    "acl", "cer", "crl", "crt", "crt-list", "css", "dsa", "ecdsa", "html", "http", "ico", "issuer", "json",
+    "key", "list", "lst", "map", "ocsp", "pem", "png", "rsa", "sctl", "svg", "txt", "xml",
+];
+/// Extensions of files that lb reads, and that have code or further paths.
+const CODE: &[&str] = &["lua", "so", "yaml", "yml"];
+/// Directories that other programs keep their settings in too.
+const SHARED_DIRECTORIES: &[&str] =
+    &["/", "/etc", "/home", "/opt", "/root", "/srv", "/tmp", "/usr/local", "/usr/local/etc", "/var"];
+/// Public files that keywords such as `@system-ca` and `parse-resolv-conf` read.
+const SYSTEM_FILES: &[&str] = &[
+    "/etc/hosts",
+    "/etc/pki/tls/certs",
+    "/etc/resolv.conf",
+    "/etc/ssl/cert.pem",
+    "/etc/ssl/certs",
+    "/usr/lib/ssl/certs",
+];
+
+/// The paths that this process's configurations have used, each with whether it is for writing.
+fn known() -> MutexGuard<'static, BTreeSet<(PathBuf, bool)>> {
+    static KNOWN: Mutex<BTreeSet<(PathBuf, bool)>> = Mutex::new(BTreeSet::new());
+    KNOWN.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+fn absolute(path: &Path) -> PathBuf {
+    std::path::absolute(path).unwrap_or_else(|_| path.into())
+}
+
+pub(crate) fn record_use(path: &Path, writes: bool) {
+    let mut known = known();
+    if known.len() < MAX_KNOWN_PATHS {
+        known.insert((absolute(path), writes));
+    }
+}
+
+/// Returns the paths that `plan` uses at run time, each with whether it is for writing.
+pub(crate) fn granted(plan: &Plan) -> impl Iterator<Item = (PathBuf, bool)> {
+    lb_core::compile::grants(plan)
+        .0
+        .into_iter()
+        .map(|(operation, path)| (path.into(), operation != Operation::Read))
+}
+
+/// Records the grants of a configuration that was read from the disk.
+pub(crate) fn record_grants(plan: &Plan) {
+    granted(plan).for_each(|(path, writes)| record_use(&path, writes));
+}
+
+/// Returns the existing files in `tree` that a configuration has read.
+pub(crate) fn used_files(tree: &Tree) -> Vec<String> {
+    known().iter().filter_map(|(path, _)| tree.name_of(path).filter(|_| path.is_file())).collect()
+}
+
+pub(crate) fn is_system_file(path: &Path) -> bool {
+    SYSTEM_FILES.iter().any(|known| path.starts_with(known))
+        && path.components().all(|part| part != Component::ParentDir)
+}
+
+/// The paths that are never sent, served or written as a configuration's files.
+#[derive(Default)]
+pub(crate) struct Protected(Vec<PathBuf>);
+
+impl Protected {
+    /// `sources` are the `-f` arguments.
+    pub(crate) fn new(sources: &[PathBuf], config: &Config) -> Self {
+        let mut paths = sources.to_vec();
+        if let Some(cluster) = &config.cluster {
+            paths.push(cluster.data_dir.clone().into());
+            match &cluster.trust {
+                Some(Trust::Secret(file)) => paths.push(file.into()),
+                Some(Trust::Certificate { crt, ca_file }) => {
+                    let keys = cluster
+                        .nodes
+                        .iter()
+                        .map(|node| format!("{}.pem", node.name))
+                        .chain(["ca.key".into()]);
+                    paths.extend(
+                        keys.map(|name| Path::new(crt).with_file_name(name))
+                            .chain([crt.into(), ca_file.into()]),
+                    );
+                }
+                None => {}
+            }
+        }
+        Self(
+            paths
+                .iter()
+                .flat_map(|path| [Some(absolute(path)), path.canonicalize().ok()])
+                .flatten()
+                .collect(),
+        )
+    }
+
+    pub(crate) fn contains(&self, path: &Path) -> bool {
+        [Some(absolute(path)), path.canonicalize().ok()]
+            .iter()
+            .flatten()
+            .any(|path| self.0.iter().any(|known| path.starts_with(known)))
+    }
+}
+
+/// The rules of `shared-config restricted` on this node.
+pub(crate) struct Policy<'a> {
+    tree: &'a Tree,
+    protected: &'a Protected,
+    installed: Privileged<'a>,
+}
+
+impl<'a> Policy<'a> {
+    pub(crate) fn new(tree: &'a Tree, protected: &'a Protected, installed: &'a [Statement]) -> Self {
+        Self { tree, protected, installed: Privileged::of(installed) }
+    }
+
+    /// Returns whether `path` is below the configuration's own directory, without a symbolic link on the way.
+    fn is_inside(&self, path: &Path) -> bool {
+        let directory = self.tree.directory();
+        let is_own = !SHARED_DIRECTORIES.iter().any(|shared| directory == Path::new(shared));
+        is_own
+            && self.tree.name_of(path).is_some_and(|name| {
+                Path::new(&name)
+                    .ancestors()
+                    .all(|part| part == Path::new("") || !directory.join(part).is_symlink())
+            })
+    }
+
+    pub(crate) fn may_read(&self, path: &Path) -> bool {
+        let is_data = self.is_inside(path) && (has_extension(path, DATA) || !path.is_file());
+        !self.protected.contains(path)
+            && (is_data || is_system_file(path) || known().contains(&(absolute(path), false)))
+    }
+
+    fn may_write(&self, path: &Path) -> bool {
+        let is_data = has_extension(path, DATA)
+            || !has_extension(path, CODE) && path.is_file() && known().contains(&(absolute(path), false));
+        let is_program = path.metadata().is_ok_and(|file| file.mode() & 0o111 != 0)
+            || self.installed.mentions(&path.file_name().unwrap_or_default().to_string_lossy());
+        is_data && !is_program && self.is_inside(path) && !self.protected.contains(path)
+    }
+
+    /// Lists what the pushed lines and files may not do. Nothing may be compiled unless the list is empty.
+    pub(crate) fn check_push(&self, statements: &[Statement], files: &Files) -> Vec<String> {
+        let refused = files.iter().filter(|(name, content)| {
+            let path = self.tree.directory().join(name);
+            !(self.may_write(&path) || self.may_read(&path) && std::fs::read(&path).ok() == **content)
+        });
+        let refused = refused.map(|(name, _)| {
+            format!("write '{name}', which is not a data file such as NAME.map, NAME.lst or NAME.pem")
+        });
+        Privileged::of(statements).violations(&self.installed).into_iter().chain(refused).collect()
+    }
+
+    /// Lists the paths that the compiled configuration may not use at run time.
+    pub(crate) fn check_grants(&self, plan: &Plan) -> Vec<String> {
+        let is_allowed = |(path, writes): &(PathBuf, bool)| match writes {
+            true => self.may_write(path) || known().contains(&(absolute(path), true)),
+            false => self.may_read(path),
+        };
+        granted(plan)
+            .filter(|grant| !is_allowed(grant))
+            .map(|(path, _)| format!("use '{}'", path.display()))
+            .collect()
+    }
+}
+
+fn has_extension(path: &Path, known: &[&str]) -> bool {
+    path.extension().is_some_and(|extension| known.iter().any(|known| extension.eq_ignore_ascii_case(known)))
+}
+
+/// Turns violations into one error.
+pub(crate) fn verdict(violations: Vec<String>) -> Result<(), String> {
+    if violations.is_empty() {
+        return Ok(());
+    }
+    let list: String = violations.iter().take(20).map(|text| format!("\n  - {text}")).collect();
+    Err(format!(
+        "config : with 'shared-config restricted', a push may not:{list}\nMake such a change in each node's files, and reload."
+    ))
+}
