@@ -3,6 +3,7 @@
 use super::Place;
 
 /// A line after tokenising and the expansion of variables.
+#[doc(hidden)]
 #[derive(Clone, Debug)]
 pub struct Statement {
     pub place: Place,

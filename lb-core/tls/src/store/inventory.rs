@@ -38,14 +38,6 @@ impl Store {
 
     /// Returns the numbered lines of a crt-list, in the syntax of its file.
     pub fn list_lines(&self, name: &str) -> Option<Vec<(usize, String)>> {
-        Some(
-            self.files()
-                .lists
-                .get(name)?
-                .items
-                .iter()
-                .map(|item| (item.line as usize, item.show(false)))
-                .collect(),
-        )
+        Some(self.files().lists.get(name)?.items.iter().map(|item| (item.line, item.show(false))).collect())
     }
 }
