@@ -10,7 +10,7 @@ use std::ffi::OsString;
 use std::io;
 use std::net::IpAddr;
 use std::os::fd::OwnedFd;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 /// Recorded files and directories by path, and resolved addresses by host name.
 #[derive(Debug, Default, PartialEq, Eq)]

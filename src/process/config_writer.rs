@@ -15,7 +15,6 @@ use lb_core::admin::deploy::{STORAGE, Selection, Stored};
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::net::UnixStream;
-use std::path::Path;
 
 /// The config writer's socket to the cluster node, and the configuration file with its backup.
 pub(crate) struct ConfigWriter {

@@ -9,9 +9,8 @@ use super::tree::{Tree, path_error, read, write_private};
 pub use crate::compat::files_config_file::*;
 use crate::messages::config::Digest;
 use lb_core::admin::deploy::{Bundle, Files};
-use std::fs::{self, File, OpenOptions, Permissions};
-use std::io::{self, Read, Write};
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
+use std::fs::{self};
+use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 /// Name of the backup file in the data directory.

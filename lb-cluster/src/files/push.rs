@@ -6,9 +6,9 @@ mod validation;
 
 pub(super) use supervisor::supervise_trials;
 
+use super::Files;
 use super::register::{Register, Trial, Version};
 use super::staging::Text;
-use super::{Files, MAX_TEXT};
 use crate::messages::config::{ConfigRequest, ConfigResponse, Digest, PushId};
 use crate::raft::{Node, Undecided};
 use crate::runtime::{Tasks, incarnation_id, now, since, sleep, wall_millis};

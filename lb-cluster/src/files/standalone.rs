@@ -25,6 +25,7 @@ pub struct Standalone {
 }
 
 impl Standalone {
+    /// Creates the store. Unless `is_writable`, it refuses all changes.
     pub fn new(writer: ConfigWriter, is_writable: bool) -> Self {
         let this = Self::default();
         this.files.attach_writer(writer, is_writable);

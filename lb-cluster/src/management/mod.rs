@@ -133,7 +133,7 @@ impl Management {
         Description {
             version: env!("CARGO_PKG_VERSION").into(),
             config_version: self.observer.files.version(),
-            is_healthy: self.node().is_ok_and(|node| node.eligibility().handle_query().rank == Rank::Healthy),
+            is_healthy: self.node().is_ok_and(|node| node.eligibility().own_rank() == Rank::Healthy),
             has_quorum: report.quorum,
             certificate_days: report.certificate_days,
             holds: report

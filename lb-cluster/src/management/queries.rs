@@ -31,7 +31,7 @@ pub(super) struct Step {
 /// A part of the answer, and whether it is the last.
 type Progress = (Vec<u8>, bool);
 
-enum State {
+pub(super) enum State {
     Receiving(Vec<u8>),
     Working(Answer),
     Sending(Vec<u8>, usize),

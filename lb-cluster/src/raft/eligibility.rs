@@ -87,6 +87,12 @@ impl Eligibility {
         reports.own
     }
 
+    /// Returns the rank in this node's latest report, and triggers a refresh.
+    pub(crate) fn own_rank(&self) -> Rank {
+        self.0.queried.notify_one();
+        self.lock().own.rank
+    }
+
     /// Returns the time at which this node last answered the leader's query about its ability to hold the
     /// VIPs.
     pub(crate) fn last_query(&self) -> Option<Instant> {

@@ -2,7 +2,7 @@
 
 use super::Observer;
 use super::command::ResponseFuture;
-use crate::files::{Digest, INTERRUPTED, MIN_UP, PushRequest, Register, WATCH};
+use crate::files::{INTERRUPTED, MIN_UP, PushRequest, Register, WATCH};
 use lb_core::admin::deploy::{Bundle, Deployment};
 use std::ops::RangeInclusive;
 use tokio::sync::oneshot;

@@ -8,6 +8,7 @@ use tokio::io::AsyncReadExt;
 
 /// A command with its client's rights. The words are never joined into a line, so they need no escaping.
 #[derive(Clone, Serialize, Deserialize)]
+#[doc(hidden)]
 pub struct Invocation {
     pub words: Vec<String>,
     pub payload: Option<String>,
@@ -27,6 +28,7 @@ enum LevelEncoding {
     Admin,
 }
 
+#[doc(hidden)]
 impl Invocation {
     pub fn new(words: Vec<String>, level: Level) -> Self {
         Self {
