@@ -33,7 +33,7 @@ pub use lb_proxy::{
     rule, sample, server, service, table, tcp,
 };
 #[doc(hidden)]
-pub use lb_proxy::{privileged, timeline};
+pub use lb_proxy::{outcomes, privileged, timeline};
 pub use lb_tls as tls;
 #[doc(hidden)]
 pub use lb_wire::sys::descriptors;

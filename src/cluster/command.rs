@@ -21,6 +21,8 @@ const SUBCOMMANDS: &[Subcommand] = &[
     Subcommand { name: "join", summary: "join a cluster with a token", usage: join::USAGE, run: join::run, failure: 1 },
     Subcommand { name: "status", summary: "show the nodes, the VIPs and any problems", usage: status::USAGE, run: status::run, failure: 3 },
     Subcommand { name: "push", summary: "load a configuration on all nodes", usage: push::USAGE, run: push::run, failure: 1 },
+    Subcommand { name: "history", summary: "list the recent versions of the configuration", usage: push::history::USAGE, run: push::history::run, failure: 1 },
+    Subcommand { name: "rollback", summary: "return to an earlier version", usage: push::history::ROLLBACK_USAGE, run: push::history::rollback, failure: 1 },
 ];
 
 /// Runs the subcommand in `words`, the arguments after `cluster`.

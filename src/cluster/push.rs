@@ -3,12 +3,13 @@
 
 pub(super) mod files;
 mod follow;
+pub(super) mod history;
 
 use crate::client::{self, Fallible, Target};
 use crate::load::reason;
 use lb_cluster::files::tree::Tree;
 use lb_cluster::files::{DONE, INTERRUPTED, MAX_TEXT, WATCH};
-use lb_core::admin::deploy::Stored;
+use lb_core::admin::deploy::{RollbackOn, Stored};
 use std::io::{self, Read, Write};
 use std::path::Path;
 use std::time::Duration;
@@ -16,16 +17,23 @@ use std::time::Duration;
 /// The node answers only after any validation that is in progress.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(330);
 
-pub(crate) const USAGE: &str = "Usage: lb cluster push [--socket <path|ip:port>] [--min-up <percent>] \
-    [--watch <seconds>] [--force] [--files|--no-files] FILE\n\n\
-    Validates FILE on all nodes, replaces their configuration files with it and reloads them. All nodes\n\
-    roll back if one fails to load it, or if fewer than <percent> (default 50) of a backend's servers\n\
-    are up within <seconds> (default 60).\n    \
-    --socket  a node's runtime socket with 'level admin cluster-write' (default: the first in FILE)\n    \
-    --force   also replace files that were edited locally since the last push\n    \
-    --files   also send the maps, lists, error pages and certificates below the configuration's\n              \
-    directory (the default with 'shared-config restricted')\n\n\
-    Exit code: 0 all reachable nodes run FILE; 1 rejected or rolled back; 2 outcome unknown.\n";
+pub(crate) const USAGE: &str = "\
+Usage: lb cluster push [OPTIONS] FILE
+
+Validates FILE on all nodes, replaces their configuration files with it and reloads them. All nodes roll back
+if one fails to load it, if servers go down, or if clearly more requests fail. It also works without a cluster.
+    --watch SECONDS        the length of the trial (default: 60)
+    --min-up PERCENT       the share of each backend's servers that must stay up (default: 50)
+    --rollback-on WHAT     'failures' (default); 'denials', which adds refused requests and handshakes;
+                           or 'none' (the default with --min-up 0)
+    --force                also replace files that were edited locally since the last push
+    --files, --no-files    whether to send the maps, lists, error pages and certificates below the
+                           configuration's directory (default: only with 'shared-config restricted')
+    --socket PATH|IP:PORT  a runtime socket with 'level admin cluster-write' (default: the first in FILE)
+    -f INSTALLED           take the socket from this configuration instead
+
+Exit code: 0 all reachable nodes run FILE; 1 rejected or rolled back; 2 outcome unknown.
+";
 
 /// Outcome of a configuration push, with the text to print.
 pub(crate) enum PushOutcome {
@@ -37,30 +45,37 @@ pub(crate) enum PushOutcome {
     Unknown(String),
 }
 
-/// Arguments of `lb cluster push`.
+/// Arguments of `lb cluster push` and `rollback`.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct PushArgs {
-    socket: Option<String>,
+    target: Target,
     /// Options to append to the `cluster config push` runtime command.
     options: String,
     /// Length of the trial in seconds, unless it is the default.
     watch: Option<u64>,
-    file: String,
+    /// The file or the version.
+    operand: String,
     carries_files: Option<bool>,
 }
 
 impl PushArgs {
-    fn parse(words: &[String]) -> Result<Self, String> {
+    fn parse(words: &[String], usage: &str) -> Result<Self, String> {
         let mut read = Self::default();
         let mut words = words.iter().map(String::as_str);
         while let Some(word) = words.next() {
-            let mut value = || words.next().ok_or_else(|| format!("'{word}' expects a value.\n{USAGE}"));
+            let mut value = || words.next().ok_or_else(|| format!("'{word}' expects a value.\n{usage}"));
             match word {
-                "--socket" => read.socket = Some(value()?.to_owned()),
+                "--socket" => read.target.socket = Some(value()?.to_owned()),
+                "-f" => read.target.files.push(value()?.into()),
+                "--rollback-on" => {
+                    let value = value()?;
+                    value.parse::<RollbackOn>()?;
+                    read.options += &format!(" rollback-on {value}");
+                }
                 "--min-up" | "--watch" => {
                     let value = value()?;
                     if value.parse::<u32>().is_err() {
-                        return Err(format!("'{word}' expects a number, not '{value}'.\n{USAGE}"));
+                        return Err(format!("'{word}' expects a number, not '{value}'.\n{usage}"));
                     }
                     if word == "--watch" {
                         read.watch = value.parse().ok();
@@ -69,36 +84,64 @@ impl PushArgs {
                 }
                 "--files" | "--no-files" => read.carries_files = Some(word == "--files"),
                 "--force" => read.options += " force",
-                word if word.starts_with('-') || !read.file.is_empty() => {
-                    return Err(format!("unexpected argument '{word}'.\n{USAGE}"));
+                word if word.starts_with('-') || !read.operand.is_empty() => {
+                    return Err(format!("unexpected argument '{word}'.\n{usage}"));
                 }
-                word => read.file = word.to_owned(),
+                word => read.operand = word.to_owned(),
             }
         }
-        if read.file.is_empty() { Err(format!("expected a configuration file.\n{USAGE}")) } else { Ok(read) }
+        Ok(read)
     }
 }
 
-/// Runs `lb cluster push` with the given arguments.
-pub(crate) fn command(words: &[String]) -> PushOutcome {
-    let begun = PushArgs::parse(words).and_then(|words| {
-        let text = text(&words.file)?;
-        let target = Target { files: vec![words.file.clone().into()], socket: words.socket.clone() };
+pub(super) fn run(words: &[String]) -> Fallible<u8> {
+    let mut args = PushArgs::parse(words, USAGE)?;
+    if args.operand.is_empty() {
+        return Err(format!("expected a configuration file.\n{USAGE}").into());
+    }
+    let text = text(&args.operand)?;
+    if args.target == Target::default() {
+        let named = Target { files: vec![args.operand.clone().into()], socket: None };
         // A relative socket path may only resolve beside the installed file.
-        let target = if target.connect().is_err()
-            && target.socket.is_none()
-            && std::env::var_os("LB_CONFIG").is_some()
-        {
-            Target::default()
-        } else {
-            target
-        };
-        let text = with_files(text, &words, &target)?;
-        let (stream, socket) = target.connect()?;
-        Ok((stream, request(&words.options, &text), socket, words.watch.unwrap_or(WATCH)))
-    });
-    let (mut stream, request, socket, watch) = match begun {
-        Ok(begun) => begun,
+        if std::env::var_os("LB_CONFIG").is_none() || named.connect().is_ok() {
+            args.target = named;
+        }
+    }
+    let node = args
+        .target
+        .query("show cluster files", QUERY_TIMEOUT)
+        .map_err(explain)
+        .and_then(|json| serde_json::from_str::<Stored>(&json).map_err(|error| error.to_string()));
+    // Nodes before 0.4 have neither that command nor this option.
+    if node.is_ok() {
+        args.options += &signature();
+    }
+    let text = with_files(text, &args, node)?;
+    finish(submit(&args.target, &request(&args.options, &text), args.watch))
+}
+
+/// Returns the option that names the user in the history.
+fn signature() -> String {
+    let uid = nix::unistd::getuid();
+    let account = || nix::unistd::User::from_uid(uid).ok().flatten().map(|user| user.name);
+    let name = std::env::var("SUDO_USER")
+        .ok()
+        .or_else(account)
+        .filter(|name| !name.is_empty() && !name.contains(char::is_control));
+    format!(" by {}", client::ctl::escape(&name.unwrap_or_else(|| uid.to_string())))
+}
+
+/// Replaces the list of commands with which a process responds if it accepts no pushes.
+fn explain(error: String) -> String {
+    const DISABLED: &str =
+        "This needs lb 0.4 or later, with 'shared-config restricted' in the 'global' or 'cluster' section.";
+    if error.starts_with("Unknown command") { DISABLED.to_owned() } else { error }
+}
+
+/// Sends a command that starts a trial of `watch` seconds, and waits for its outcome.
+fn submit(target: &Target, request: &str, watch: Option<u64>) -> PushOutcome {
+    let (mut stream, socket) = match target.connect() {
+        Ok(connected) => connected,
         Err(why) => return PushOutcome::Refused(why),
     };
     let mut answer = Vec::new();
@@ -115,9 +158,9 @@ pub(crate) fn command(words: &[String]) -> PushOutcome {
     match write_result.and(read_result) {
         _ if answer.starts_with(DONE) => PushOutcome::Done(answer),
         _ if answer.starts_with(INTERRUPTED) => {
-            follow::outcome(&socket, &answer, watch).unwrap_or(PushOutcome::Unknown(answer))
+            follow::outcome(&socket, &answer, watch.unwrap_or(WATCH)).unwrap_or(PushOutcome::Unknown(answer))
         }
-        _ if answer.len() > 1 => PushOutcome::Refused(answer),
+        _ if answer.len() > 1 => PushOutcome::Refused(explain(answer)),
         failed => {
             let why = failed
                 .err()
@@ -148,17 +191,14 @@ fn request(options: &str, text: &str) -> String {
 }
 
 /// Adds the files that the configuration needs, if the node or the command line requests that.
-fn with_files(text: String, args: &PushArgs, target: &Target) -> Result<String, String> {
-    let node = target
-        .query("show cluster files", QUERY_TIMEOUT)
-        .and_then(|json| serde_json::from_str::<Stored>(&json).map_err(|error| error.to_string()));
+fn with_files(text: String, args: &PushArgs, node: Result<Stored, String>) -> Result<String, String> {
     let node = match node {
         Ok(node) if args.carries_files.unwrap_or(node.is_restricted) => node,
         Err(why) if args.carries_files == Some(true) => return Err(why),
         _ => return Ok(text),
     };
     let (bundle, outside) =
-        files::collect(text.into_bytes(), Tree::new(args.file.as_ref()).directory(), &node);
+        files::collect(text.into_bytes(), Tree::new(args.operand.as_ref()).directory(), &node);
     for path in outside {
         // A write error on stderr cannot be reported anywhere.
         _ = writeln!(
@@ -170,12 +210,12 @@ fn with_files(text: String, args: &PushArgs, target: &Target) -> Result<String, 
     }
     let text = String::from_utf8(bundle.encode()).ok().filter(|text| text.len() <= MAX_TEXT);
     text.ok_or_else(|| {
-        format!("With its files in base64, {} exceeds {MAX_TEXT} bytes; use --no-files.", args.file)
+        format!("With its files in base64, {} exceeds {MAX_TEXT} bytes; use --no-files.", args.operand)
     })
 }
 
-pub(super) fn run(words: &[String]) -> Fallible<u8> {
-    match command(words) {
+fn finish(outcome: PushOutcome) -> Fallible<u8> {
+    match outcome {
         PushOutcome::Done(text) => crate::show(&text),
         PushOutcome::Refused(text) => return Err(text.into()),
         PushOutcome::Unknown(text) => return Ok(client::fail(text, 2)),
@@ -188,20 +228,23 @@ mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
 
-    fn words(text: &str) -> Result<PushArgs, String> {
-        PushArgs::parse(&text.split_whitespace().map(str::to_owned).collect::<Vec<_>>())
+    fn words(text: &str) -> Vec<String> {
+        text.split_whitespace().map(str::to_owned).collect()
     }
 
     #[test]
     fn options_are_passed_to_the_runtime_command() {
-        let read = words("--min-up 30 --force --socket /s a.cfg --watch 5").unwrap();
-        assert_eq!(read.socket.as_deref(), Some("/s"));
+        let read = PushArgs::parse(&words("--min-up 30 --force --socket /s a.cfg --watch 5"), USAGE).unwrap();
+        assert_eq!(read.target.socket.as_deref(), Some("/s"));
         assert_eq!(
             request(&read.options, "a\nEND0\n"),
             "cluster config push min-up 30 force watch 5 <<END1\na\nEND0\nEND1\n"
         );
         for wrong in ["", "--force", "a b", "--watch", "--watch x a", "-f a"] {
-            assert!(words(wrong).unwrap_err().contains("Usage: lb cluster push"), "{wrong}");
+            assert!(
+                run(&words(wrong)).unwrap_err().to_string().contains("Usage: lb cluster push"),
+                "{wrong}"
+            );
         }
     }
 }

@@ -51,25 +51,29 @@ impl ConfigWriter {
             .as_ref()
             .map_or_else(|| tree.hidden("state"), |cluster| cluster.data_dir.clone().into());
         let file = (access != SharedConfig::Off).then(|| ConfigFile::new(path, &state));
-        Ok(Some((
-            ours,
-            Self {
-                socket,
-                file,
-                tree,
-                protected: Protected::new(&options.files, config),
-                is_restricted: access == SharedConfig::Restricted,
-                is_in_cluster: config.cluster.is_some(),
-                checked: None,
-            },
-        )))
+        let mut writer = Self {
+            socket,
+            file,
+            tree,
+            protected: Protected::new(&options.files, config),
+            is_restricted: access == SharedConfig::Restricted,
+            is_in_cluster: config.cluster.is_some(),
+            checked: None,
+        };
+        writer.loaded();
+        Ok(Some((ours, writer)))
     }
 
     /// Records the file's current content as the running configuration, after a reload that was not caused
     /// by `lb cluster push`.
     pub(super) fn loaded(&mut self) {
         self.checked = None;
-        self.file.iter_mut().for_each(ConfigFile::loaded);
+        if let Some(file) = &mut self.file {
+            let mut names = restricted::used_files(&self.tree);
+            names.retain(|name| !self.protected.contains(&self.tree.directory().join(name)));
+            file.loaded();
+            file.loaded_files(names);
+        }
     }
 
     /// Records `text` as the running configuration, although the file has other content.
@@ -96,6 +100,15 @@ impl ConfigWriter {
             Order::Look => self.file()?.status().map(Report::Standing),
             Order::Read => self.file()?.text().map(Report::Text).map_err(|error| error.to_string()),
             Order::Fetch(selection) => self.fetch(&selection).map(Report::Stored),
+            Order::Running => {
+                self.file()?.running().map(Report::Text).ok_or_else(|| "the running file is unknown".into())
+            }
+            Order::Archived(digest) => {
+                self.file()?.archive().get(&digest).map(Report::Text).ok_or_else(|| "no such version".into())
+            }
+            Order::Originals => Ok(Report::Text(self.file()?.archive().originals())),
+            Order::LoadState => Ok(Report::Text(self.file()?.load_state())),
+            Order::SaveState(state) => self.file()?.save_state(&state).map(|()| Report::Done(String::new())),
             Order::Check(text) => {
                 self.file()?.check_replaceable()?;
                 let digest = Digest::of(&text);

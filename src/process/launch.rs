@@ -292,6 +292,7 @@ impl Startup {
         let process = reloader.process.insert(Arc::new(self.process_info(messages)));
         let config = Arc::clone(&self.config);
         let for_threads = Arc::clone(messages);
+        let extension = cluster.map_or_else(|| standalone.extension(), Cluster::extension);
         let hooks = Hooks {
             thread_start: Box::new(move |thread| {
                 if let Err(error) = affinity::bind(&config.global.cpu_map, thread) {
@@ -306,7 +307,7 @@ impl Startup {
             process: Arc::clone(process),
             probes: cluster.map_or_else(|| Arc::new(check::Unconditional) as _, Cluster::probes),
             admin_timeout: self.config.global.stats_timeout.unwrap_or(DEFAULT_STATS_TIMEOUT),
-            extension: cluster.map(Cluster::extension).unwrap_or_default(),
+            extension,
         };
         process::set_facts(Facts {
             pid: std::process::id(),

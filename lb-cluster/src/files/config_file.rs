@@ -3,14 +3,15 @@
 //! directory.
 
 use super::MAX_TEXT;
+use super::archive::Archive;
 use super::step::{Mark, Standing};
 use super::tree::{Tree, path_error, read, write_private};
 #[doc(hidden)]
 pub use crate::compat::files_config_file::*;
 use crate::messages::config::Digest;
 use lb_core::admin::deploy::{Bundle, Files};
-use std::fs::{self};
-use std::io::{self, Read};
+use std::fs;
+use std::io;
 use std::path::{Path, PathBuf};
 
 /// Name of the backup file in the data directory.
@@ -19,6 +20,8 @@ const BACKUP_FILE: &str = "config.before";
 const DISPLACED_FILE: &str = "config.displaced";
 /// Name of the file in the data directory that records which pushed configuration version was installed.
 const INSTALL_RECORD_FILE: &str = "config.mark";
+/// The history and the running trial of a node without a cluster.
+const STATE_FILE: &str = "config.state";
 
 /// The configuration file on disk, with a backup of its previous content and a record of the installed
 /// version.
@@ -28,6 +31,8 @@ pub struct ConfigFile {
     data_dir: PathBuf,
     /// Content of the running configuration, or `None` if the file was unreadable or too large.
     running: Option<Vec<u8>>,
+    /// The files that no push has written yet, as the running configuration has read them.
+    unpushed: Bundle,
 }
 
 impl ConfigFile {
@@ -35,7 +40,12 @@ impl ConfigFile {
     /// they survive a `chdir`.
     pub fn new(path: &Path, folder: &Path) -> Self {
         let whole = |path: &Path| std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
-        let mut shelf = Self { tree: Tree::new(path), data_dir: whole(folder), running: None };
+        let mut shelf = Self {
+            tree: Tree::new(path),
+            data_dir: whole(folder),
+            running: None,
+            unpushed: Bundle::default(),
+        };
         shelf.loaded();
         shelf
     }
@@ -43,6 +53,34 @@ impl ConfigFile {
     /// Records the file's current content as the running configuration.
     pub fn loaded(&mut self) {
         self.running = self.text().ok();
+    }
+
+    /// Records the contents of files that were just loaded, so that a rollback also undoes edits made in place.
+    #[doc(hidden)]
+    pub fn loaded_files(&mut self, mut names: Vec<String>) {
+        let pushed = std::collections::BTreeSet::from_iter(self.tree.manifest());
+        names.retain(|name| !pushed.contains(name));
+        self.unpushed.files = self.tree.read(names).unwrap_or_default().files;
+    }
+
+    #[doc(hidden)]
+    pub fn running(&self) -> Option<Vec<u8>> {
+        self.running.clone()
+    }
+
+    #[doc(hidden)]
+    pub fn archive(&self) -> Archive {
+        Archive::new(&self.data_dir)
+    }
+
+    #[doc(hidden)]
+    pub fn load_state(&self) -> Vec<u8> {
+        read(&self.data_dir.join(STATE_FILE)).unwrap_or_default()
+    }
+
+    #[doc(hidden)]
+    pub fn save_state(&self, state: &[u8]) -> Result<(), String> {
+        self.write_atomic(STATE_FILE, state)
     }
 
     /// Records `text` as the running configuration.
@@ -109,8 +147,17 @@ impl ConfigFile {
         let before = Digest::of(running);
         let mark = Mark { number, digest: Digest::of(text), before, done: false, previous };
         let (bundle, saved) = (Bundle::decode(text)?, Bundle::decode(running)?.files);
-        let displaced =
+        let mut displaced =
             self.tree.read(bundle.files.keys().filter(|name| !saved.contains_key(*name)).cloned())?.files;
+        for (name, content) in &mut displaced {
+            if let Some(loaded) = self.unpushed.files.get(name) {
+                content.clone_from(loaded);
+            }
+        }
+        let archive = self.archive();
+        archive.add(running)?;
+        archive.add(text)?;
+        archive.add_originals(&displaced, &bundle.files)?;
         self.write_atomic(DISPLACED_FILE, &Bundle { config: Vec::new(), files: displaced }.encode())?;
         self.write_atomic(BACKUP_FILE, running)?;
         self.write_mark(Some(&mark))?;
@@ -144,6 +191,9 @@ impl ConfigFile {
         // Releases up to 0.3 wrote no such file.
         let displaced = fs::read(self.data_dir.join(DISPLACED_FILE)).unwrap_or_default();
         self.tree.replace(&Bundle::decode(&text)?, &Bundle::decode(&displaced)?.files)?;
+        if mark.digest != mark.before {
+            self.archive().mark_rolled_back(&mark.digest);
+        }
         self.write_mark(mark.previous.as_deref())
     }
 
@@ -171,6 +221,8 @@ mod tests {
     #![allow(clippy::unwrap_used)]
     use super::super::step::{Step, next};
     use super::*;
+    use std::fs::Permissions;
+    use std::os::unix::fs::{MetadataExt, PermissionsExt};
 
     fn shelf(home: &Path) -> ConfigFile {
         let path = home.join("haproxy.cfg");
@@ -203,7 +255,7 @@ mod tests {
         let names = |folder: &Path| fs::read_dir(folder).unwrap().count();
         assert_eq!(
             (names(home.path()), names(&home.path().join("data"))),
-            (2, 2),
+            (2, 4),
             "no temporary files remain"
         );
     }

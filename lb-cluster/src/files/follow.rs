@@ -32,6 +32,7 @@ pub(super) async fn follow(node: &Node, files: &Files, me: &str) {
     let mut settled: Option<Register> = None;
     loop {
         if let Some(candidate) = files.next_candidate() {
+            files.start_baseline();
             let checked = check(node, files, &candidate).await;
             files.staging().set_result(candidate.push, checked);
             continue;
@@ -114,7 +115,7 @@ async fn reconcile(
             if let Some(text) = obtain(node, files, &version).await
                 && has_local_edits(files, text).await
             {
-                return install(node, files, &version, log_once).await;
+                return install(node, files, me, &version, log_once).await;
             }
             log_once(
                 Severity::Warning,
@@ -127,7 +128,7 @@ async fn reconcile(
             Progress::Done
         }
         Step::Restore => restore(files, register, version, log_once).await,
-        Step::Install(version) => install(node, files, &version, log_once).await,
+        Step::Install(version) => install(node, files, me, &version, log_once).await,
     }
 }
 
@@ -158,6 +159,7 @@ async fn restore(
 async fn install(
     node: &Node,
     files: &Files,
+    me: &str,
     version: &Version,
     mut log_once: impl FnMut(Severity, String),
 ) -> Progress {
@@ -170,12 +172,14 @@ async fn install(
         log_once(Severity::Warning, text);
         return Progress::RetryLater;
     };
-    let before = files.availability();
-    {
-        // If the version needs a new worker, this task ends before the response.
-        let results = &mut files.staging().results;
-        (results.loading, results.before) = (Some(version.number), before);
-    }
+    let trial = || files.register().trial.filter(|trial| trial.version.number == version.number);
+    let baseline = match trial() {
+        Some(trial) => super::push::gather_baseline(node, files, me, trial).await,
+        None => Default::default(),
+    };
+    files.save_baseline(version.number, baseline);
+    // If the version needs a new worker, this task ends before the response.
+    files.staging().results.loading = Some(version.number);
     let installed = files.call_writer(Order::Install(version.number, text.to_vec())).await;
     let mut staging = files.staging();
     staging.results.loading = None;
@@ -183,6 +187,9 @@ async fn install(
         Ok(_) => {
             staging.version = version.number;
             drop(staging);
+            if let Some(trial) = trial() {
+                files.watch_traffic(&trial);
+            }
             log_once(
                 Severity::Notice,
                 format!("loaded configuration version {}, pushed via {}.", version.number, version.asked),
@@ -216,7 +223,7 @@ pub(super) async fn catch_up(node: &Node, replica: &Replica) -> Result<(), Strin
     Ok(())
 }
 
-async fn inspect_file(files: &Files) -> Result<Standing, String> {
+pub(super) async fn inspect_file(files: &Files) -> Result<Standing, String> {
     match files.call_writer(Order::Look).await? {
         Report::Standing(standing) => Ok(standing),
         _ => Err("unexpected response from the config writer".to_owned()),
@@ -257,7 +264,7 @@ async fn obtain(node: &Node, files: &Files, version: &Version) -> Option<Text> {
 
 /// Returns a configuration from the local cache or file, or downloads it from a peer. The error is
 /// that of the last peer tried.
-async fn fetch(
+pub(super) async fn fetch(
     node: &Node,
     files: &Files,
     from: Option<&str>,
@@ -271,9 +278,12 @@ async fn fetch(
         return Ok(text);
     }
     let status = node.status();
-    let others = status.seats.into_iter().filter(|seat| seat.node != status.node && !seat.member.witness);
+    let mut others = status.seats;
+    others.retain(|seat| {
+        seat.node != status.node && !seat.member.witness && from.is_none_or(|from| seat.member.name == from)
+    });
     let mut why = "the source node is not a known member yet".to_owned();
-    for seat in others.filter(|seat| from.is_none_or(|from| seat.member.name == from)) {
+    for seat in others {
         let mut line = node.line(seat.node, seat.member);
         let mut text = Vec::new();
         while text.len() < length {

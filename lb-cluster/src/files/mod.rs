@@ -1,7 +1,7 @@
 //! Distribution of one configuration file to all nodes (`lb cluster push`).
 //!
 //! Every node validates the new configuration, then all load it for a trial period. All roll back if a node
-//! fails to load it or if it causes servers to go down.
+//! fails to load it or if it causes servers to go down or requests to fail.
 //!
 //! - `register` records the digest of the current version in the Raft log.
 //! - `step` compares that record with a node's file on disk to choose the node's next action.
@@ -9,6 +9,8 @@
 //! - `push` coordinates the validation and the commit, on the node that received the command.
 //! - `trial` decides, on the leader, whether to keep the version or roll it back. Without a quorum, each
 //!   node can still roll back its own file.
+//! - `traffic` compares the outcomes of requests with those before the push.
+//! - `history` lists the recent versions, and `archive` keeps their contents for `lb cluster rollback`.
 //!
 //! The file's content is sent directly between nodes. It may be too large for a Raft log entry, and every
 //! node stores it on disk anyway. A node acts only on the Raft state and its own disk, so it recovers from
@@ -19,15 +21,19 @@
 //!
 //! What the nodes exchange and hash is an encoded `Bundle`: the configuration with all files that were ever pushed.
 
+mod archive;
 mod availability;
+pub(crate) mod commands;
 pub mod config_file;
 mod follow;
+mod history;
 mod push;
 mod register;
 mod staging;
 mod standalone;
 mod step;
 mod store;
+mod traffic;
 #[doc(hidden)]
 pub mod tree;
 mod trial;
@@ -55,7 +61,7 @@ use lb_core::admin::ActivePlan;
 use register::Trial;
 use staging::{Candidate, InstallResults, StagingArea, Text};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::time::Duration;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use writer::{ConfigWriter, Order, Report};
@@ -79,6 +85,8 @@ struct Inner {
     place: OnceLock<(Arc<Replica>, String)>,
     stage: OnceLock<Arc<ActivePlan>>,
     staging: Mutex<StagingArea>,
+    sampler: Mutex<traffic::Sampler>,
+    node: OnceLock<Weak<Node>>,
     /// Wakes the [`follow`] task, which keeps this node's configuration file in line with the cluster's.
     wake: Notify,
     push_tx: OnceLock<mpsc::Sender<PushRequest>>,
@@ -152,6 +160,14 @@ impl Files {
         self.0.wake.notify_one();
     }
 
+    /// Has the trial of version `number` fail when this node is next polled.
+    fn reject(&self, number: u64, why: &str) {
+        let rejected = &mut self.staging().results.rejected;
+        if rejected.as_ref().is_none_or(|(earlier, _)| *earlier < number) {
+            *rejected = Some((number, format!("{}{why}", trial::REJECTED)));
+        }
+    }
+
     /// Returns the configuration version running on this node.
     pub(crate) fn version(&self) -> u64 {
         self.staging().version
@@ -161,7 +177,12 @@ impl Files {
     /// node to restart with it.
     pub(crate) fn is_unproven(&self, time: Duration) -> bool {
         let is_early = |trial: Trial| time < Duration::from_secs(trial.watch.min(WATCH)) / 6;
-        self.register().trial.is_some_and(|trial| is_early(trial) || self.condition().low.is_some())
+        self.register().trial.is_some_and(|trial| {
+            let TrialStatus { failed, low, .. } = self.condition();
+            failed.is_some_and(|(number, _)| number == trial.version.number)
+                || low.is_some()
+                || is_early(trial)
+        })
     }
 
     /// Returns whether the cluster has rolled back the version that this node is still loading.
@@ -227,13 +248,16 @@ impl Files {
         response.await.unwrap_or_else(|_| Err("this node is stopping".to_owned()))
     }
 
-    /// Returns the configuration with the given digest from the cache or the local file.
+    /// Returns the configuration with the given digest from the cache, the archive or the local file.
     async fn text(&self, digest: &Digest) -> Option<Text> {
         let held = self.staging().text(digest);
         if held.is_some() {
             return held;
         }
-        let Ok(Report::Text(text)) = self.call_writer(Order::Read).await else { return None };
+        let text = match self.request_text(Order::Archived(digest.clone())).await {
+            Ok(text) => text,
+            Err(_) => self.request_text(Order::Read).await.ok()?,
+        };
         let (of, text) = (Digest::of(&text), Arc::new(text));
         self.staging().cache(of.clone(), Arc::clone(&text));
         (of == *digest).then_some(text)
@@ -253,7 +277,9 @@ impl Files {
                 response
             }
             ConfigRequest::Withdraw(push) => {
-                self.staging().withdraw(push);
+                if self.staging().withdraw(push) {
+                    self.release_baseline();
+                }
                 ConfigResponse::Noted
             }
             ConfigRequest::Piece(digest, from) => {
@@ -265,6 +291,11 @@ impl Files {
                 ConfigResponse::Piece(piece)
             }
             ConfigRequest::State => ConfigResponse::State(self.condition()),
+            ConfigRequest::Traffic(number) => ConfigResponse::Traffic(self.traffic_report(number)),
+            ConfigRequest::Baseline(number) => {
+                let bytes = postcard::to_allocvec(&self.baseline(number)).ok();
+                ConfigResponse::Piece(bytes.filter(|bytes| bytes.len() <= CHUNK_SIZE))
+            }
         }
     }
 
@@ -280,7 +311,8 @@ impl Files {
         // restarted since then has lost that baseline, and assumes that all servers were up.
         let low =
             now.and_then(|now| now.find_regression(&results.before.clone().unwrap_or_default(), min_up));
-        TrialStatus { version: *version, failed: results.failed.clone().max(results.abandoned.clone()), low }
+        let failures = [&results.abandoned, &results.rejected, &results.failed].into_iter().flatten();
+        TrialStatus { version: *version, failed: failures.max_by_key(|failure| failure.0).cloned(), low }
     }
 }
 
@@ -289,6 +321,7 @@ pub(crate) async fn run(node: Arc<Node>, files: Files, view: watch::Receiver<Opt
     let Some((_, me)) = files.0.place.get() else { return };
     let (wishes, push_rx) = mpsc::channel(PUSH_QUEUE_CAPACITY);
     let _ = files.0.push_tx.set(wishes);
+    let _ = files.0.node.set(Arc::downgrade(&node));
     tokio::join!(
         follow::follow(&node, &files, me),
         push::serve(&node, &files, me, push_rx),

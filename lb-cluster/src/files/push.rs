@@ -2,9 +2,11 @@
 
 mod endpoint;
 mod supervisor;
+mod traffic;
 mod validation;
 
 pub(super) use supervisor::supervise_trials;
+pub(super) use traffic::gather_baseline;
 
 use super::Files;
 use super::register::{Register, Trial, Version};
@@ -15,9 +17,9 @@ use crate::runtime::{Tasks, incarnation_id, now, since, sleep, wall_millis};
 use endpoint::{send_request, voter_endpoints};
 use futures_util::future::join_all;
 use lb_core::admin::deploy::DeployError::{self, Conflict, Rejected, Unavailable};
-use lb_core::admin::deploy::Deployment;
+use lb_core::admin::deploy::{Deployment, RollbackOn};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::sync::{mpsc, oneshot};
 use validation::{Validation, check_objections, format_warnings, validate_on};
 
@@ -45,9 +47,9 @@ const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
 /// loading the configuration and for a leader change.
 pub const TRIAL_EXTRA_TIME: Duration = Duration::from_secs(420);
 /// Polling interval while waiting for a pushed configuration to be validated, committed or rolled back.
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Maximum wait for reachable nodes to roll back.
-const ROLLBACK_TIMEOUT: Duration = Duration::from_secs(30);
+pub(super) const ROLLBACK_TIMEOUT: Duration = Duration::from_secs(30);
 /// Time that an unreachable node has to reconnect and confirm its rollback of a pushed configuration.
 const UNREACHABLE_ROLLBACK_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -67,19 +69,18 @@ pub(super) async fn serve(
     let mut pushes = Tasks::new();
     loop {
         tokio::select! {
-                    biased;
-                    Some(request) = requests.recv() => {
-                        let (node, files, me) = (Arc::clone(node), files.clone(), me.to_owned());
-                        pushes.spawn(async move {
-                            let PushRequest { change, answer } = request;
-        // Sending the result fails if the operator has disconnected, which does not affect the
-                            // configuration push.
-                            let _ = answer.send(push(&node, &files, &me, change).await);
-                        });
-                    }
-                    Some(_) = pushes.join_next() => {}
-                    else => std::future::pending().await,
-                }
+            biased;
+            Some(request) = requests.recv() => {
+                let (node, files, me) = (Arc::clone(node), files.clone(), me.to_owned());
+                pushes.spawn(async move {
+                    let PushRequest { change, answer } = request;
+                    // Sending the result fails if the operator has disconnected, which does not affect the push.
+                    let _ = answer.send(push(&node, &files, &me, change).await);
+                });
+            }
+            Some(_) = pushes.join_next() => {}
+            else => std::future::pending().await,
+        }
     }
 }
 
@@ -87,7 +88,7 @@ async fn push(node: &Node, files: &Files, me: &str, mut change: Deployment) -> R
     // A follower may not have applied the outcome of the previous push yet. `start_trial` reports a failure
     // to catch up, after the nodes' objections: those name a leader whose lb version is too old.
     let _ = catch_up(node, files).await;
-    let register = files.register();
+    let mut register = files.register();
     let kept = register.kept.as_ref().map_or(0, |version| version.number);
     super::store::check_base(&change, kept)?;
     if change.config.is_none() && files.version() != kept {
@@ -107,12 +108,18 @@ async fn push(node: &Node, files: &Files, me: &str, mut change: Deployment) -> R
              finished."
         )));
     }
+    if kept == 0
+        && let Ok(original) = files.running_version().await
+    {
+        register = register.with_original(&Version { asked: me.to_owned(), ..original });
+    }
     files.staging().cache(digest.clone(), Text::new(text));
     let id: PushId = (node.status().node, incarnation_id());
     let mut endpoints = voter_endpoints(node, me);
     if endpoints.iter().all(|(name, _)| name != me) {
         return Err(Unavailable(NOT_JOINED_MESSAGE.to_owned()));
     }
+    let began = now();
     let ask = ConfigRequest::Check { push: id, digest: digest.clone(), length };
     let validations = join_all(
         endpoints
@@ -121,8 +128,8 @@ async fn push(node: &Node, files: &Files, me: &str, mut change: Deployment) -> R
     );
     let validations = validations.await;
     let version = Version { number: 0, digest, length, at: wall_millis(), asked: me.to_owned(), force };
-    let trial = Trial { version, nodes: Vec::new(), min_up: change.min_up, watch: change.watch };
-    let begun = start_trial(node, files, &register, trial, &validations).await;
+    let trial = Trial::new(version, &change);
+    let begun = start_trial(node, files, &register, trial, &validations, began).await;
     let withdraw = endpoints
         .iter_mut()
         .map(async |(_, endpoint)| send_request(files, me, endpoint, ConfigRequest::Withdraw(id)).await);
@@ -135,7 +142,7 @@ async fn push(node: &Node, files: &Files, me: &str, mut change: Deployment) -> R
 }
 
 /// Waits until this node has applied all committed entries. The error is a message for the operator.
-async fn catch_up(node: &Node, files: &Files) -> Result<(), String> {
+pub(super) async fn catch_up(node: &Node, files: &Files) -> Result<(), String> {
     let (replica, _) = files.0.place.get().ok_or(NOT_JOINED_MESSAGE)?;
     let result = super::follow::catch_up(node, replica).await;
     result.map_err(|why| format!("Not committed: {why}. Nothing was changed."))
@@ -150,13 +157,15 @@ enum PushStart {
 }
 
 /// Starts the trial period of a pushed configuration by committing it to the Raft log. Fails if
-/// `validations` shows that a node objects to the configuration, or if `register` may be outdated.
+/// `validations` shows that a node objects to the configuration, or if `register` may be outdated. `began` is the
+/// start of the validation.
 async fn start_trial(
     node: &Node,
     files: &Files,
     register: &Register,
     mut trial: Trial,
     validations: &[(String, Validation)],
+    began: Instant,
 ) -> Result<PushStart, DeployError> {
     let is_contested = validations.iter().any(|(_, validation)| match validation {
         Validation::Checked(result) => result.edited.is_some(),
@@ -167,11 +176,7 @@ async fn start_trial(
     } else {
         Rejected
     })?;
-    // The commit is unconditional, so check for a concurrent push now that the nodes are reserved for this one.
-    catch_up(node, files).await.map_err(Unavailable)?;
-    if files.register().turn() != register.turn() {
-        return Err(Conflict(SUPERSEDED_MESSAGE.to_owned()));
-    }
+    require_latest(node, files, register).await?;
     let checked = validations.iter().filter_map(|(name, validation)| match validation {
         Validation::Checked(checked) => Some((name.clone(), checked)),
         _ => None,
@@ -188,8 +193,23 @@ async fn start_trial(
     }
     trial.nodes = nodes;
     trial.version.number = register.next_number();
+    if trial.rollback_on() != RollbackOn::None {
+        traffic::await_baseline(node, files, &trial.version.asked, &trial, began).await;
+        require_latest(node, files, register).await?;
+    }
     commit(node, files, register, &trial).await.map_err(Unavailable)?;
     Ok(PushStart::Trial(trial))
+}
+
+/// Fails if a concurrent push has changed the register. The commit is unconditional, so this must be checked while the
+/// nodes are reserved for this push.
+async fn require_latest(node: &Node, files: &Files, register: &Register) -> Result<(), DeployError> {
+    catch_up(node, files).await.map_err(Unavailable)?;
+    if files.register().turn() == register.turn() {
+        Ok(())
+    } else {
+        Err(Conflict(SUPERSEDED_MESSAGE.to_owned()))
+    }
 }
 
 fn list(names: &[String]) -> String {
@@ -233,7 +253,8 @@ async fn outcome(node: &Node, files: &Files, me: &str, trial: &Trial) -> Result<
             continue;
         }
         if register.kept.as_ref().is_some_and(is) {
-            return Ok(format!("{DONE} {number} runs on {}.\n", list(&trial.nodes)));
+            let notes = traffic::notes(node, files, me, trial).await;
+            return Ok(format!("{DONE} {number} runs on {}.\n{notes}", list(&trial.nodes)));
         }
         let Some(undone) = register.undone.filter(|undone| undone.number == number) else {
             return Err(Conflict(SUPERSEDED_MESSAGE.to_owned()));

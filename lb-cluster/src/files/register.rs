@@ -9,8 +9,10 @@
 //! A node may apply a duplicate of an old entry after newer entries. The record therefore has a revision
 //! number (`turn`), and the highest revision wins.
 
+use super::history::History;
 use crate::messages::config::Digest;
 use crate::state::{Decision, NodeId, Sections, State};
+use lb_core::admin::deploy::{Deployment, RollbackOn};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -21,6 +23,8 @@ const REVISION_SLOTS: u64 = 8;
 /// Maximum length of a rollback reason in bytes. The limit keeps the `Register`, which contains the reason,
 /// within one Raft log entry.
 const MAX_REASON_LENGTH: usize = 8 << 10;
+/// Maximum number of characters of a user's name in the history.
+const MAX_NAME_LENGTH: usize = 64;
 
 /// Metadata of one pushed configuration.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -42,7 +46,7 @@ pub struct Version {
 
 /// A pushed configuration version that the nodes run on trial before it is accepted or rolled back, with
 /// the parameters of the trial.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Trial {
     /// The configuration version that is being tried before it is accepted or rolled back.
     pub version: Version,
@@ -54,6 +58,28 @@ pub struct Trial {
     pub min_up: u8,
     /// Time in seconds for which the nodes run the new configuration on trial before it is accepted.
     pub watch: u64,
+    // Releases up to 0.3 neither write nor read the remaining fields.
+    rollback_on: Option<RollbackOn>,
+    #[serde(default)]
+    by: String,
+    restores: Option<u64>,
+}
+
+impl Trial {
+    pub(super) fn new(version: Version, change: &Deployment) -> Self {
+        let Deployment { min_up, watch, rollback_on, restores, .. } = *change;
+        Self { version, nodes: Vec::new(), min_up, watch, rollback_on, by: author(change), restores }
+    }
+
+    /// Scripts use `min-up 0` to install a file whose servers are known to be down.
+    pub(super) fn rollback_on(&self) -> RollbackOn {
+        self.rollback_on.unwrap_or(if self.min_up == 0 { RollbackOn::None } else { RollbackOn::Failures })
+    }
+}
+
+/// Returns the name of the user behind `change`, fit for storing and printing.
+pub(super) fn author(change: &Deployment) -> String {
+    change.by.chars().filter(|c| !c.is_control()).take(MAX_NAME_LENGTH).collect()
 }
 
 /// Configuration version that was rolled back.
@@ -69,6 +95,7 @@ pub struct Undone {
 /// change produces a new revision of this record.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Register {
+    /// Must stay the first field; see [`Self::read`].
     turn: u64,
     /// Latest accepted configuration version, which every node must run.
     pub kept: Option<Version>,
@@ -76,16 +103,59 @@ pub struct Register {
     pub trial: Option<Trial>,
     /// Most recently rolled-back version.
     pub undone: Option<Undone>,
+    /// Releases up to 0.3 omit this field from the revisions that they write.
+    #[serde(default)]
+    pub(super) history: History,
 }
 
 impl Register {
     /// Reads the latest revision of this record from the Raft state.
     pub fn read(state: &State) -> Self {
-        let turns = (0..REVISION_SLOTS).filter_map(|slot| {
-            let (text, _) = state.files().of(slot_node_id(slot))?.sections.first_key_value()?;
-            serde_json::from_str::<Self>(text).ok()
+        let mut texts: Vec<&str> = (0..REVISION_SLOTS)
+            .filter_map(|slot| {
+                Some(state.files().of(slot_node_id(slot))?.sections.first_key_value()?.0.as_str())
+            })
+            .collect();
+        // This runs after every commit, so only the needed revisions are parsed. Each starts with its number.
+        texts.sort_by_cached_key(|text| {
+            text.split([':', ',']).nth(1).and_then(|turn| turn.parse::<u64>().ok())
         });
-        turns.max_by_key(|register| register.turn).unwrap_or_default()
+        let mut recent: Vec<Self> = Vec::new();
+        while recent.last().is_none_or(|register| register.history.is_empty())
+            && let Some(text) = texts.pop()
+        {
+            recent.extend(serde_json::from_str::<Self>(text).ok());
+        }
+        let oldest = recent.pop().unwrap_or_default().recorded();
+        recent.into_iter().rfold(oldest, |older, newer| Self { history: older.history, ..newer }.recorded())
+    }
+
+    /// Brings the history in line with the other fields.
+    fn recorded(mut self) -> Self {
+        if let Some(kept) = &self.kept {
+            self.history.add(kept, "", None);
+            self.history.accept(kept.number);
+        }
+        if let Some(undone) = &self.undone {
+            self.history.roll_back(undone.number, &undone.why);
+        }
+        if let Some(trial) = &self.trial {
+            self.history.add(&trial.version, &trial.by, trial.restores);
+        }
+        self
+    }
+
+    /// Adds the file that ran before the first accepted push to the history, as version 0.
+    pub(super) fn with_original(mut self, original: &Version) -> Self {
+        self.history.remove(0);
+        self.history.add(original, "", None);
+        self.history.accept(0);
+        self
+    }
+
+    /// Makes a file that was loaded without a push the accepted version. Only for a node without a cluster.
+    pub(super) fn adopted(self, version: Version) -> Self {
+        Self { kept: Some(version), ..self }.recorded()
     }
 
     /// Returns the revision number, which increases with every change to this record.
@@ -111,13 +181,13 @@ impl Register {
 
     /// Returns an updated record in which the pushed configuration `trial` has started its trial period.
     pub fn tried(&self, trial: Trial) -> Self {
-        Self { turn: self.turn + 1, trial: Some(trial), ..self.clone() }
+        Self { turn: self.turn + 1, trial: Some(trial), ..self.clone() }.recorded()
     }
 
     /// Returns an updated record in which the configuration on trial has been accepted.
     pub fn settled(&self) -> Self {
         let kept = self.trial.as_ref().map(|trial| trial.version.clone()).or_else(|| self.kept.clone());
-        Self { turn: self.turn + 1, kept, trial: None, undone: self.undone.clone() }
+        Self { turn: self.turn + 1, kept, trial: None, ..self.clone() }.recorded()
     }
 
     /// Returns an updated record in which the configuration on trial has been rolled back for reason `why`.
@@ -126,7 +196,7 @@ impl Register {
         let why = why.get(..end.unwrap_or(0)).unwrap_or_default().to_owned();
         let undone = self.trial.as_ref().map(|trial| Undone { number: trial.version.number, why });
         let undone = undone.or_else(|| self.undone.clone());
-        Self { turn: self.turn + 1, kept: self.kept.clone(), trial: None, undone }
+        Self { turn: self.turn + 1, trial: None, undone, ..self.clone() }.recorded()
     }
 }
 
@@ -150,7 +220,24 @@ pub(super) mod tests {
 
     pub(crate) fn trial(version: Version) -> Trial {
         let nodes = ["lb1", "lb2", "lb3"].map(str::to_owned).to_vec();
-        Trial { version, nodes, min_up: 50, watch: 60 }
+        Trial { version, nodes, min_up: 50, watch: 60, ..Trial::default() }
+    }
+
+    #[test]
+    fn history_is_bounded_and_survives_an_older_leader() {
+        let (mut state, mut register) = (State::default(), Register::default());
+        for number in 1..=60 {
+            let tried = register.tried(Trial { by: "ann".into(), ..trial(version(number, "a")) });
+            let ended = if number <= 30 { tried.settled() } else { tried.rolled_back(&"x".repeat(9000)) };
+            state.apply(2 * number - 1, &tried.decision());
+            state.apply(2 * number, &Register { history: History::default(), ..ended.clone() }.decision());
+            register = Register::read(&state);
+            assert_eq!(register, ended);
+        }
+        let numbers: Vec<u64> = register.history.revisions().iter().rev().map(|one| one.version).collect();
+        assert_eq!(numbers, (11..=30).chain(51..=60).collect::<Vec<u64>>());
+        assert_eq!(register.history.find(None).unwrap().revision.version, 29);
+        assert!(postcard::to_allocvec(&register.decision()).unwrap().len() < 32 << 10);
     }
 
     #[test]

@@ -2,6 +2,7 @@
 //! cannot change the nodes concurrently.
 
 use super::availability::Availability;
+use super::traffic::Baseline;
 use crate::messages::config::{CheckResult, ConfigResponse, Digest, PushId};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -55,6 +56,10 @@ pub struct InstallResults {
     pub abandoned: Option<(u64, String)>,
     /// Availability of the backend servers just before the running configuration was installed.
     pub before: Option<Availability>,
+    /// The last version that was installed, and the traffic before it.
+    pub traffic: Option<(u64, Baseline)>,
+    /// Version whose trial has failed because of this node's traffic or by an operator's command, with the reason.
+    pub rejected: Option<(u64, String)>,
 }
 
 impl StagingArea {
@@ -92,9 +97,9 @@ impl StagingArea {
     }
 
     /// Discards the pushed configuration `push` if it occupies the staging area, so that another push can
-    /// be validated.
-    pub fn withdraw(&mut self, push: PushId) {
-        self.reservation.take_if(|held| held.candidate.push == push);
+    /// be validated. Returns whether it did.
+    pub fn withdraw(&mut self, push: PushId) -> bool {
+        self.reservation.take_if(|held| held.candidate.push == push).is_some()
     }
 
     pub fn text(&self, digest: &Digest) -> Option<Text> {

@@ -1,14 +1,21 @@
 //! Replacement of the configuration without a cluster, with the same writer and the same trial.
+//!
+//! A file takes the place of the Raft log. It is written before each step, so that a new worker, or a process that
+//! starts after a crash, continues the trial.
 
-use super::register::{Trial, Version};
+use super::register::{Register, Trial, Version};
+use super::staging::InstallResults;
 use super::store::check_base;
+use super::traffic::is_baseline_complete;
 use super::trial::{TrialMonitor, Verdict};
 use super::writer::{ConfigWriter, Order};
-use super::{DONE, Files};
-use crate::runtime::{now, sleep};
+use super::{DONE, Digest, Files, INTERRUPTED, commands, follow};
+use crate::runtime::{now, since, sleep, wall_millis};
 use async_trait::async_trait;
-use lb_core::admin::deploy::{ConfigStore, DeployError, Deployment, Selection, Stored};
-use lb_core::admin::{ActivePlan, Applied, Authority, Change, Local, Requester};
+use lb_core::admin::deploy::DeployError::{self, Conflict, Rejected, Unavailable};
+use lb_core::admin::deploy::{Bundle, ConfigStore, Deployment, Revision, RollbackOn, Selection, Stored};
+use lb_core::admin::{ActivePlan, Applied, Authority, Change, Local, Requester, management};
+use lb_core::extension::{CommandResult, Extension};
 use lb_core::process::{self, Severity};
 use lb_core::timeline;
 use std::sync::Arc;
@@ -21,6 +28,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 #[derive(Clone, Default)]
 pub struct Standalone {
     files: Files,
+    /// Held from the validation of a change to the end of its trial.
     deploying: Arc<tokio::sync::Mutex<()>>,
 }
 
@@ -32,7 +40,109 @@ impl Standalone {
         this
     }
 
-    /// Returns `None` if a new worker has taken over, whose servers and traffic this one cannot see.
+    /// Returns the runtime API commands for pushes, if those are enabled.
+    pub fn extension(&self) -> Extension {
+        if !self.files.accepts_pushes() {
+            return Extension::default();
+        }
+        let mut all = commands::all(Arc::new(self.clone()));
+        all.push(commands::command(
+            self,
+            &["show", "cluster", "config"],
+            "show cluster config",
+            "show, as JSON, the state of the last push",
+            Self::status,
+        ));
+        Extension { commands: all, ..Extension::default() }
+    }
+
+    async fn status(self, _: Vec<String>) -> CommandResult {
+        let (register, _) = self.load().await.map_err(|error| error.to_string())?;
+        let (runs, _) = follow::inspect_file(&self.files).await?.version();
+        let version = register.kept.map(|version| version.number);
+        let tried = register.trial.map(|trial| trial.version.number);
+        let undone = register.undone.map(|undone| (undone.number, undone.why));
+        let pushed =
+            serde_json::json!({ "version": version, "tried": tried, "undone": undone, "runs": runs });
+        Ok(format!("{}\n", serde_json::json!({ "pushed": pushed })))
+    }
+
+    async fn load(&self) -> Result<(Register, InstallResults), DeployError> {
+        self.files.require_writable()?;
+        Ok(serde_json::from_slice(&self.files.request_text(Order::LoadState).await?).unwrap_or_default())
+    }
+
+    async fn save(&self, register: &Register) -> Result<(), DeployError> {
+        let state = match register.trial {
+            Some(_) => serde_json::to_vec(&(register, &self.files.staging().results)),
+            None => serde_json::to_vec(&(register, InstallResults::default())),
+        };
+        self.files.perform(Order::SaveState(state.unwrap_or_default())).await.map(drop)
+    }
+
+    async fn push(&self, mut change: Deployment) -> Result<String, DeployError> {
+        let (files, began) = (&self.files, now());
+        let (mut register, _) = self.load().await?;
+        let current = files.fetch(Selection::None).await?.version;
+        check_base(&change, current)?;
+        let text = files.merge(&mut change).await?;
+        let digest = Digest::of(&text);
+        files.start_baseline();
+        let warnings = files.perform(Order::Check(text.clone())).await?;
+        let running = files.running_version().await?;
+        let standing = follow::inspect_file(files).await.map_err(Unavailable)?;
+        if register.kept.as_ref().is_none_or(|kept| kept.digest != running.digest) {
+            let number = if register.kept.is_some() { register.next_number() } else { 0 };
+            register = register.adopted(Version { number, ..running });
+        }
+        // A client may have read an edited file as version `current`, so other content needs a higher number.
+        let number = register.next_number().max(current + u64::from(standing.digest != digest));
+        let version = Version { number, digest, length: text.len(), at: wall_millis(), ..Version::default() };
+        let trial = Trial::new(version, &change);
+        while trial.rollback_on() != RollbackOn::None
+            && !is_baseline_complete(files.traffic_report(number).samples, since(began), trial.watch)
+        {
+            sleep(POLL_INTERVAL / 4).await;
+        }
+        files.save_baseline(number, files.baseline(number));
+        let register = register.tried(trial.clone());
+        self.save(&register).await?;
+        if let Err(error) = files.perform(Order::Install(number, text)).await {
+            let why = format!("this node cannot load it:\n{error}");
+            self.save(&register.rolled_back(&why)).await?;
+            return Err(Rejected(format!("Rolled back version {number}: {why}")));
+        }
+        Ok(self.conclude(&register, &trial).await? + &warnings)
+    }
+
+    /// Watches the installed version, and keeps it or rolls it back.
+    async fn conclude(&self, register: &Register, trial: &Trial) -> Result<String, DeployError> {
+        let number = trial.version.number;
+        self.files.staging().version = number;
+        self.files.watch_traffic(trial);
+        let verdict = self.watch(trial).await;
+        self.files.end_traffic_watch();
+        match verdict {
+            None => {
+                Err(Unavailable(format!("{INTERRUPTED} as version {number}. Check 'lb cluster history'.")))
+            }
+            Some(Verdict::Keep) => {
+                self.save(&register.settled()).await?;
+                let mut text = format!("{DONE} {number} runs.\n");
+                text.extend(
+                    self.files.traffic_report(number).notes.iter().map(|note| format!("Note: {note}\n")),
+                );
+                Ok(text)
+            }
+            Some(Verdict::Undo(why)) => {
+                let saved = self.save(&register.rolled_back(&why)).await;
+                let text = self.restore(number, &why).await?;
+                saved.and(Err(Rejected(text)))
+            }
+        }
+    }
+
+    /// Returns `None` if this worker stops first.
     async fn watch(&self, trial: &Trial) -> Option<Verdict> {
         let mut monitor = TrialMonitor::new(now());
         while !process::live().stopping.load(Relaxed) {
@@ -43,6 +153,40 @@ impl Standalone {
             sleep(POLL_INTERVAL).await;
         }
         None
+    }
+
+    /// Restores the predecessor of version `number`, and returns the message that it has logged.
+    async fn restore(&self, number: u64, why: &str) -> Result<String, DeployError> {
+        let standing = follow::inspect_file(&self.files).await.map_err(Unavailable)?;
+        let result = if standing.version() == (number, false) {
+            self.files.perform(Order::Restore).await
+        } else {
+            Err(Conflict(format!("{} was edited during the trial.", standing.path)))
+        };
+        let text = match &result {
+            Ok(_) => format!("Rolled back version {number}: {why}"),
+            Err(error) => format!("Cannot roll back version {number}, although {why} {error}"),
+        };
+        process::report(Severity::Warning, &text);
+        timeline::record(timeline::Kind::Reload, Severity::Warning, &text);
+        if result.is_ok() { Ok(text) } else { Err(Conflict(text)) }
+    }
+
+    /// Completes the trial or the rollback that an earlier worker has begun.
+    async fn resume(&self) -> Result<(), DeployError> {
+        let (register, results) = self.load().await?;
+        let (installed, is_edited) = follow::inspect_file(&self.files).await.map_err(Unavailable)?.version();
+        match (&register.trial, &register.undone) {
+            (Some(trial), _) if trial.version.number == installed => {
+                self.files.staging().results = results;
+                self.conclude(&register, trial).await.map(drop)
+            }
+            (Some(_), _) => self.save(&register.rolled_back("lb stopped before it was installed.")).await,
+            (None, Some(undone)) if undone.number == installed && !is_edited => {
+                self.restore(installed, &undone.why).await.map(drop)
+            }
+            _ => Ok(()),
+        }
     }
 }
 
@@ -56,42 +200,49 @@ impl ConfigStore for Standalone {
         self.files.check(change).await
     }
 
-    async fn deploy(&self, mut change: Deployment) -> Result<String, DeployError> {
-        let files = &self.files;
-        files.require_writable()?;
-        let _deploying = self
-            .deploying
-            .try_lock()
-            .map_err(|_| DeployError::Conflict("Another change is still on trial.".into()))?;
-        let current = files.fetch(Selection::None).await?.version;
-        check_base(&change, current)?;
-        // The number of a version that was rolled back is not used again, because a client may have read it.
-        let number = current.max(files.version()) + 1;
-        let text = files.merge(&mut change).await?;
-        let warnings = files.perform(Order::Check(text.clone())).await?;
-        let before = files.availability();
-        files.staging().results.before = before;
-        files.perform(Order::Install(number, text)).await?;
-        files.staging().version = number;
-        let trial = Trial {
-            version: Version { number, ..Version::default() },
-            nodes: Vec::new(),
-            min_up: change.min_up,
-            watch: change.watch,
-        };
-        match self.watch(&trial).await {
-            Some(Verdict::Keep) => Ok(format!("{DONE} {number} runs.\n{warnings}")),
-            None => Ok(format!(
-                "{DONE} {number} runs in a new worker, and was therefore not watched.\n{warnings}"
-            )),
-            Some(Verdict::Undo(why)) => {
-                files.perform(Order::Restore).await?;
-                let text = format!("Rolled back version {number}: {why}");
-                process::report(Severity::Warning, &text);
-                timeline::record(timeline::Kind::Reload, Severity::Warning, &text);
-                Err(DeployError::Rejected(text))
-            }
+    async fn deploy(&self, change: Deployment) -> Result<String, DeployError> {
+        // The short wait covers `resume` just after the start.
+        let guard =
+            crate::runtime::timeout(5 * POLL_INTERVAL, Arc::clone(&self.deploying).lock_owned()).await;
+        let guard =
+            guard.map_err(|_| Conflict("Nothing was changed: another change is still on trial.".into()))?;
+        // A separate task completes the trial even if the client leaves.
+        let this = self.clone();
+        let task = management::runtime().map_err(Unavailable)?.spawn(async move {
+            let result = this.push(change).await;
+            this.files.release_baseline();
+            drop(guard);
+            result
+        });
+        task.await.map_err(|error| Unavailable(error.to_string()))?
+    }
+
+    async fn history(&self) -> Result<Vec<Revision>, DeployError> {
+        Ok(self.load().await?.0.history.revisions())
+    }
+
+    async fn content(&self, version: u64) -> Result<Bundle, DeployError> {
+        let (register, _) = self.load().await?;
+        self.files.archived(register.history.find(Some(version))?).await
+    }
+
+    async fn rollback(&self, version: Option<u64>, options: Deployment) -> Result<String, DeployError> {
+        let (register, _) = self.load().await?;
+        if let Some(number) = self.files.cancel_trial(&register, version, &options) {
+            let _finished = self.deploying.lock().await;
+            // A worker that the rollback has replaced can no longer reach the writer.
+            return match follow::inspect_file(&self.files).await {
+                Ok(standing) if standing.version().0 == number => {
+                    Err(Conflict(format!("This node still runs version {number}; see 'lb cluster history'.")))
+                }
+                _ => Ok(format!("{DONE} {number} was rolled back.\n")),
+            };
         }
+        // After a reload of an edited file, the last pushed version is the previous one.
+        let running = self.files.running_version().await?.digest;
+        let superseded = register.kept.as_ref().filter(|kept| kept.digest != running).map(|kept| kept.number);
+        let entry = register.history.find(version.or(superseded))?;
+        self.deploy(self.files.restoring(entry, options).await?).await
     }
 }
 
@@ -109,6 +260,17 @@ impl Authority for Standalone {
 
     fn begin(&self, stage: &Arc<ActivePlan>) {
         self.files.attach_engine(stage);
+        if self.files.accepts_pushes()
+            && let (Ok(runtime), Ok(guard)) =
+                (management::runtime(), Arc::clone(&self.deploying).try_lock_owned())
+        {
+            let this = self.clone();
+            runtime.spawn(async move {
+                // No client waits for the outcome, which is in the log and the history.
+                _ = this.resume().await;
+                drop(guard);
+            });
+        }
     }
 
     fn config_store(&self) -> Option<Arc<dyn ConfigStore>> {

@@ -1,10 +1,15 @@
 //! A node's configuration as a [`ConfigStore`].
 
+use super::history::Entry;
+use super::register::{Register, Version, author};
 use super::writer::{Order, Report};
-use super::{Files, INTERRUPTED, MAX_TEXT, PushRequest};
+use super::{DONE, Digest, Files, INTERRUPTED, MAX_TEXT, PushRequest, follow, push};
+use crate::raft::Node;
+use crate::runtime::{now, since, sleep};
 use async_trait::async_trait;
-use lb_core::admin::deploy::{Bundle, ConfigStore, DeployError, Deployment, Selection, Stored};
+use lb_core::admin::deploy::{Bundle, ConfigStore, DeployError, Deployment, Revision, Selection, Stored};
 use lb_core::admin::management;
+use std::sync::{Arc, Weak};
 
 impl Files {
     pub(super) fn require_writable(&self) -> Result<(), DeployError> {
@@ -37,6 +42,102 @@ impl Files {
         Ok(text)
     }
 
+    /// Sends an order that responds with a file's content.
+    pub(super) async fn request_text(&self, order: Order) -> Result<Vec<u8>, DeployError> {
+        match self.call_writer(order).await.map_err(DeployError::Unavailable)? {
+            Report::Text(text) => Ok(text),
+            _ => Err(DeployError::Unavailable("unexpected response from the config writer".into())),
+        }
+    }
+
+    /// Describes the running configuration as a version that was not pushed.
+    pub(super) async fn running_version(&self) -> Result<Version, DeployError> {
+        let text = self.request_text(Order::Running).await?;
+        Ok(Version { digest: Digest::of(&text), length: text.len(), ..Version::default() })
+    }
+
+    fn node(&self) -> Option<Arc<Node>> {
+        self.0.node.get().and_then(Weak::upgrade)
+    }
+
+    /// Returns the register with all committed changes, or as this node has it if there is no quorum.
+    async fn latest_register(&self) -> Register {
+        if let Some(node) = self.node() {
+            _ = push::catch_up(&node, self).await;
+        }
+        self.register()
+    }
+
+    /// Returns the content of a version, from this node or another one.
+    pub(super) async fn archived(&self, entry: &Entry) -> Result<Bundle, DeployError> {
+        let text = match self.node() {
+            Some(node) => follow::fetch(&node, self, None, &entry.digest, entry.length).await.ok(),
+            None => self.text(&entry.digest).await,
+        };
+        let number = entry.revision.version;
+        let missing =
+            || DeployError::Unavailable(format!("No reachable node has the content of version {number}."));
+        Bundle::decode(&text.ok_or_else(missing)?).map_err(DeployError::Rejected)
+    }
+
+    /// Returns the change that restores `entry`. A file that only later versions have pushed returns to its state
+    /// before that.
+    pub(super) async fn restoring(
+        &self,
+        entry: &Entry,
+        options: Deployment,
+    ) -> Result<Deployment, DeployError> {
+        let bundle = self.archived(entry).await?;
+        let pushed = self.fetch(Selection::Pushed).await?.bundle.files;
+        let mut files = Bundle::decode(&self.request_text(Order::Originals).await?).unwrap_or_default().files;
+        files.retain(|name, _| pushed.contains_key(name));
+        files.extend(bundle.files);
+        Ok(Deployment {
+            config: Some(bundle.config),
+            files,
+            restores: Some(entry.revision.version),
+            ..options
+        })
+    }
+
+    /// Has the running trial fail if that leads to version `target`. Returns the number of the version on trial.
+    pub(super) fn cancel_trial(
+        &self,
+        register: &Register,
+        target: Option<u64>,
+        options: &Deployment,
+    ) -> Option<u64> {
+        let kept = register.kept.as_ref().map_or(0, |version| version.number);
+        let number =
+            register.trial.as_ref().filter(|_| target.is_none_or(|target| target == kept))?.version.number;
+        let by = if options.by.is_empty() { "an operator".to_owned() } else { author(options) };
+        self.reject(number, &format!("{by} requested the rollback."));
+        Some(number)
+    }
+
+    /// Waits until version `number` is rolled back, and this node has restored its predecessor or restarts to do so.
+    async fn await_cancellation(&self, number: u64) -> Result<String, DeployError> {
+        let began = now();
+        while since(began) < push::ROLLBACK_TIMEOUT {
+            let Register { kept, undone, .. } = self.local_register();
+            if kept.is_some_and(|kept| kept.number == number) {
+                return Err(DeployError::Conflict(format!(
+                    "The trial of version {number} had just ended; repeat the command."
+                )));
+            }
+            let is_stopping = self.0.push_tx.get().is_none_or(|pushes| pushes.is_closed());
+            if undone.is_some_and(|undone| undone.number == number)
+                && (self.version() != number || is_stopping)
+            {
+                return Ok(format!("{DONE} {number} was rolled back.\n"));
+            }
+            sleep(push::POLL_INTERVAL).await;
+        }
+        Err(DeployError::Unavailable(format!(
+            "This node still runs version {number}; check 'show cluster config'."
+        )))
+    }
+
     /// Sends an order that responds with warnings.
     pub(super) async fn perform(&self, order: Order) -> Result<String, DeployError> {
         let report = self.call_writer(order).await.map_err(DeployError::Rejected)?;
@@ -47,7 +148,8 @@ impl Files {
 pub(super) fn check_base(change: &Deployment, current: u64) -> Result<(), DeployError> {
     let conflict = || {
         DeployError::Conflict(
-            "Version mismatch: the configuration has changed since it was read. Nothing was changed.".into(),
+            "Nothing was changed: version mismatch, because the configuration has changed since it was read."
+                .into(),
         )
     };
     change.base.is_none_or(|base| base == current).then_some(()).ok_or_else(conflict)
@@ -65,9 +167,45 @@ impl ConfigStore for Files {
     }
 
     async fn deploy(&self, change: Deployment) -> Result<String, DeployError> {
-        self.require_writable()?;
+        if !self.accepts_pushes() {
+            return Err(DeployError::Disabled(push::PUSH_DISABLED_MESSAGE.into()));
+        }
         let (answer, result) = tokio::sync::oneshot::channel();
+        let first = self.register().next_number();
         self.submit_push(PushRequest { change, answer }).map_err(DeployError::Unavailable)?;
-        result.await.map_err(|_| DeployError::Unavailable(format!("{INTERRUPTED}.")))?
+        result.await.unwrap_or_else(|_| {
+            let (Register { trial, undone, .. }, me) =
+                (self.register(), self.0.place.get().map(|(_, me)| me));
+            let tried =
+                trial.filter(|trial| Some(&trial.version.asked) == me).map(|trial| trial.version.number);
+            let number = tried.or(undone.map(|undone| undone.number).filter(|number| *number >= first));
+            let version = number.map(|number| format!(" as version {number}")).unwrap_or_default();
+            Err(DeployError::Unavailable(format!(
+                "{INTERRUPTED}{version}. Check 'show cluster config' on another node."
+            )))
+        })
+    }
+
+    async fn history(&self) -> Result<Vec<Revision>, DeployError> {
+        Ok(self.latest_register().await.history.revisions())
+    }
+
+    async fn content(&self, version: u64) -> Result<Bundle, DeployError> {
+        self.require_writable()?;
+        let register = self.latest_register().await;
+        self.archived(register.history.find(Some(version))?).await
+    }
+
+    async fn rollback(&self, version: Option<u64>, mut options: Deployment) -> Result<String, DeployError> {
+        self.require_writable()?;
+        let register = self.latest_register().await;
+        if let (Some(trial), Some((_, me))) = (&register.trial, self.0.place.get())
+            && trial.nodes.contains(me)
+            && let Some(number) = self.cancel_trial(&register, version, &options)
+        {
+            return self.await_cancellation(number).await;
+        }
+        options.base = options.base.or(register.kept.as_ref().map(|kept| kept.number));
+        self.deploy(self.restoring(register.history.find(version)?, options).await?).await
     }
 }

@@ -15,6 +15,9 @@ const UNREACHABLE_TIMEOUT: Duration = Duration::from_secs(15);
 /// shorter shortage is tolerated, because some servers count as up only after their first health checks.
 const LOW_AVAILABILITY_DIVISOR: u32 = 6;
 
+/// Marks a failure in a [`TrialStatus`] that is not a load error. Leaders before 0.4 roll back for it too.
+pub(super) const REJECTED: &str = "The trial has failed: ";
+
 /// Outcome of a configuration trial.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
@@ -63,7 +66,10 @@ impl TrialMonitor {
             };
             self.last_response.insert(node.clone(), now);
             if let Some((_, why)) = condition.failed.as_ref().filter(|(failed, _)| *failed == number) {
-                return Some(Verdict::Undo(format!("{node} cannot load it:\n{}", why.trim_end())));
+                return Some(Verdict::Undo(match why.strip_prefix(REJECTED) {
+                    Some(why) => format!("on {node}, {why}"),
+                    None => format!("{node} cannot load it:\n{}", why.trim_end()),
+                }));
             }
             all &= condition.version == number;
             match &condition.low {

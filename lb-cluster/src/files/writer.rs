@@ -38,6 +38,20 @@ pub enum Order {
     Restore,
     #[doc(hidden)]
     Fetch(Selection),
+    /// Returns the configuration that is running, which differs from the file after an edit.
+    #[doc(hidden)]
+    Running,
+    /// Returns an earlier version.
+    #[doc(hidden)]
+    Archived(super::Digest),
+    /// Returns the pushed files as they were before their first push.
+    #[doc(hidden)]
+    Originals,
+    /// Returns the state of a node without a cluster.
+    #[doc(hidden)]
+    LoadState,
+    #[doc(hidden)]
+    SaveState(Vec<u8>),
 }
 
 /// Response from the config writer.

@@ -11,7 +11,6 @@ use crate::status::overview::{Description, Overview};
 use crate::transport::join::Application;
 use async_trait::async_trait;
 use futures_util::future::join_all;
-use lb_core::admin::deploy::{ConfigStore, Selection};
 use lb_core::admin::peers::{QueryError, Responder};
 use lb_core::admin::remote::{decode, encode};
 use lb_core::admin::{Level, management};
@@ -64,7 +63,7 @@ impl Management {
         Ok(node.manager_link(seat.ok_or(QueryError::Failed("it is not a member".into()))?.member))
     }
 
-    pub(crate) fn commands(self: &Arc<Self>) -> [Command; 3] {
+    pub(crate) fn commands(self: &Arc<Self>) -> [Command; 2] {
         [
             self.command(
                 &["cluster", "invite"],
@@ -72,13 +71,6 @@ impl Management {
                 "create the token with which a node joins",
                 Level::Admin,
                 |this, args| async move { this.invite(&args).await },
-            ),
-            self.command(
-                &["show", "cluster", "files"],
-                "show cluster files",
-                "show, as JSON, where pushes write and which files they have written",
-                Level::Admin,
-                |this, _| async move { this.files().await },
             ),
             self.command(
                 &["show", "cluster", "status"],
@@ -118,14 +110,6 @@ impl Management {
                 Box::pin(async { result.await? })
             }),
         }
-    }
-
-    async fn files(&self) -> CommandResult {
-        let mut stored =
-            self.observer.files.read(Selection::Pushed).await.map_err(|error| error.to_string())?;
-        stored.bundle.config.clear();
-        stored.bundle.files.values_mut().flatten().for_each(Vec::clear);
-        serde_json::to_string(&stored).map(|text| text + "\n").map_err(|error| error.to_string())
     }
 
     fn describe(&self) -> Description {

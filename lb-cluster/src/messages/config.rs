@@ -24,6 +24,11 @@ impl Digest {
         }
         Self(hex)
     }
+
+    /// Returns the digest as a file name, unless it is malformed.
+    pub(crate) fn hex(&self) -> Option<&str> {
+        (self.0.len() == 64 && self.0.bytes().all(|byte| byte.is_ascii_hexdigit())).then_some(self.0.as_str())
+    }
 }
 
 impl fmt::Debug for Digest {
@@ -52,6 +57,10 @@ pub enum ConfigRequest {
     Piece(Digest, usize),
     /// Requests the version number and health of the configuration that the receiver runs.
     State,
+    /// Requests the receiver's observations of the traffic around this version. Since 0.4.
+    Traffic(u64),
+    /// Requests the receiver's samples of the traffic before this version, as one piece. Since 0.4.
+    Baseline(u64),
 }
 
 /// Response to a peer's request during a configuration push. Variant order is part of the wire format.
@@ -71,6 +80,16 @@ pub enum ConfigResponse {
     Piece(Option<Vec<u8>>),
     /// Which configuration version the node runs, and any problems with it, such as a load error.
     State(TrialStatus),
+    Traffic(TrafficReport),
+}
+
+/// A node's observations of its traffic during a push.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TrafficReport {
+    /// Size of the baseline, while it is being collected.
+    pub samples: usize,
+    /// Descriptions of the errors and denials that have become more frequent.
+    pub notes: Vec<String>,
 }
 
 /// Result of validating a configuration on one node.

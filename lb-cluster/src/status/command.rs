@@ -1,7 +1,7 @@
 //! The table of cluster runtime API commands, and the handlers of `show cluster`,
 //! `show cluster events` and `cluster step-down`.
 
-use super::{Observer, Report, alone, config, health, maintenance, membership, push, spread};
+use super::{Observer, Report, alone, config, health, maintenance, membership, spread};
 use crate::control::DriverCommand;
 use crate::events::Event;
 use lb_core::admin::Level;
@@ -32,12 +32,6 @@ pub(super) fn all(observer: &Observer) -> Vec<Command> {
             "cluster add-node <name> <ip>:<port> [witness]",
             "add a running node with an empty data-dir, replacing any member of that name",
             membership::add,
-        ),
-        order(
-            &["cluster", "config", "push"],
-            "cluster config push [min-up <percent>] [watch <seconds>] [force] <payload>",
-            "load a configuration file on all nodes, and roll back if it fails",
-            push::push,
         ),
         order(
             &["cluster", "maintenance"],

@@ -11,7 +11,6 @@ mod metrics;
 #[doc(hidden)]
 pub mod overview;
 mod panel;
-mod push;
 mod reachability;
 mod report;
 mod restart;
@@ -142,8 +141,10 @@ impl Observer {
     /// with the proxy.
     pub fn extension(&self) -> Extension {
         let (metrics, panel) = (self.clone(), self.clone());
+        let mut commands = command::all(self);
+        commands.extend(crate::files::commands::all(Arc::new(self.files.clone())));
         Extension {
-            commands: command::all(self),
+            commands,
             metrics: Some(Box::new(move || {
                 let shared = health::metrics(&metrics);
                 metrics::read(&metrics.report(), &metrics).into_iter().chain(shared).collect()

@@ -6,7 +6,7 @@ pub use crate::base::{discover, handle, lease, privileged, task, timeline};
 pub use crate::model::{auth, mail, plan};
 pub use crate::model::{balance, filter, module, peers, resolve, service};
 #[doc(hidden)]
-pub use crate::serve::{arrival, datagram};
+pub use crate::serve::{arrival, datagram, outcomes};
 
 /// ACLs and conditions (HAProxy manual 7.1, 7.2).
 pub mod acl {

@@ -16,7 +16,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 /// Interval at which the leader polls the nodes while it monitors a pushed configuration.
-const TRIAL_POLL_INTERVAL: Duration = Duration::from_millis(500);
+const TRIAL_POLL_INTERVAL: Duration = Duration::from_millis(150);
 
 /// While this node is the leader, monitors each pushed configuration during its trial period and commits
 /// the decision to keep it or roll it back. Without a quorum, monitors only this node.
@@ -33,6 +33,7 @@ pub(in crate::files) async fn supervise_trials(
     loop {
         let register = files.register();
         let Some(trial) = register.trial.clone() else {
+            files.end_traffic_watch();
             bench = None;
             if places.changed().await.is_err() {
                 return;
@@ -41,6 +42,7 @@ pub(in crate::files) async fn supervise_trials(
             continue;
         };
         let number = trial.version.number;
+        files.watch_traffic(&trial);
         let role = view.borrow_and_update().as_ref().filter(|view| view.quorum).map(|view| view.status.role);
         local = local.filter(|local| role.is_none() && local.number == number);
         if role.is_none() && files.version() == number {

@@ -123,6 +123,59 @@ pub struct Deployment {
     pub force: bool,
     /// Who requests the change, for the history.
     pub by: String,
+    /// The default is `Failures`, or `None` if `min_up` is 0.
+    pub rollback_on: Option<RollbackOn>,
+    /// The version of which this change is a copy, for the history. [`ConfigStore::rollback`] sets it.
+    pub restores: Option<u64>,
+}
+
+/// The changes in the traffic that roll a version back.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum RollbackOn {
+    None,
+    /// Requests without a backend or a server, failed connections, and servers' errors.
+    Failures,
+    /// Failures, and also denials, error pages and refused handshakes.
+    Denials,
+}
+
+impl std::str::FromStr for RollbackOn {
+    type Err = String;
+
+    fn from_str(word: &str) -> Result<Self, String> {
+        match word {
+            "none" => Ok(Self::None),
+            "failures" => Ok(Self::Failures),
+            "denials" => Ok(Self::Denials),
+            _ => Err("'rollback-on' expects 'failures', 'denials' or 'none'.".into()),
+        }
+    }
+}
+
+/// One version in the history, without secrets. It is stored as JSON, so rename no field.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Revision {
+    pub version: u64,
+    /// Seconds since 1970, or 0 for a file that was not pushed.
+    pub time: u64,
+    pub by: String,
+    /// The node that received the push; empty without a cluster.
+    pub node: String,
+    pub state: RevisionState,
+    /// Why the version was rolled back.
+    pub reason: Option<String>,
+    /// The version of which this one is a copy.
+    pub restores: Option<u64>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum RevisionState {
+    OnTrial,
+    Current,
+    Replaced,
+    RolledBack,
 }
 
 #[derive(Clone, Debug, thiserror::Error)]
@@ -149,6 +202,16 @@ pub trait ConfigStore: Send + Sync {
 
     /// Installs a change and waits for the end of its trial. Returns a report.
     async fn deploy(&self, change: Deployment) -> Result<String, DeployError>;
+
+    /// Lists the recent versions, newest first.
+    async fn history(&self) -> Result<Vec<Revision>, DeployError>;
+
+    /// Returns a version of the history with its files, which may include private keys.
+    async fn content(&self, version: u64) -> Result<Bundle, DeployError>;
+
+    /// Ends a running trial, or else deploys `version` again; by default, the one before the current one. The
+    /// contents in `options` are ignored.
+    async fn rollback(&self, version: Option<u64>, options: Deployment) -> Result<String, DeployError>;
 }
 
 #[cfg(test)]

@@ -5,4 +5,6 @@ pub mod arrival;
 #[doc(hidden)]
 pub mod datagram;
 pub mod http;
+#[doc(hidden)]
+pub mod outcomes;
 pub mod tcp;

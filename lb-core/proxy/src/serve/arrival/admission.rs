@@ -7,6 +7,7 @@ use crate::base::table::Event;
 use crate::model::exchange::{Cause, Exchange, Phase, Times};
 use crate::model::proxy::{Frontend, ProxyCounters};
 use crate::model::rule::{Ruleset, Verdict};
+use crate::serve::outcomes::{Outcome, record_refusal};
 use lb_wire::process;
 use lb_wire::proxy_protocol::{self, Kind, Refusal};
 use lb_wire::thread::Counter;
@@ -36,6 +37,9 @@ async fn run_admission(mut arrival: Box<Arrival>) -> Option<Box<Arrival>> {
     if let Some(endpoint) = endpoint {
         arrival = Box::new(wrap_in_tls(*arrival, &endpoint)?);
         if let Err(failure) = handshake(&mut arrival, &frontend).await {
+            if !failure.is_silent() {
+                record_refusal(&frontend, arrival.session.as_deref(), Outcome::HandshakeFailed);
+            }
             if !(failure.is_silent() && frontend.options.dontlognull) {
                 log(&mut arrival, &frontend, &failure.to_string());
             }
@@ -64,6 +68,9 @@ async fn admit_connection(arrival: &mut Arrival, frontend: &Arc<Frontend>) -> bo
         if let Err(refusal) = read_header(kind, arrival, frontend).await {
             if let Some(session) = &mut arrival.session {
                 session.fault = Some(refusal.fault(kind));
+            }
+            if !refusal.is_silent() {
+                record_refusal(frontend, arrival.session.as_deref(), Outcome::HandshakeFailed);
             }
             let silent = refusal.is_silent() && frontend.options.dontlognull;
             if !silent {
@@ -161,6 +168,7 @@ fn run_rules(
                 arrival.io.close_silently(ttl);
             }
             refused(frontend.stats.counters.mine()).inc();
+            record_refusal(frontend, arrival.session.as_deref(), Outcome::Denied);
             if let Some(session) = &arrival.session {
                 session.listener.count(|counters| refused(counters).inc());
             }

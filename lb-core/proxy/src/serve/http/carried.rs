@@ -11,6 +11,7 @@ use crate::model::plan::{Plan, current};
 use crate::model::proxy::{Frontend, InitialAction, Listener, ProxyCounters, ProxyStats};
 use crate::model::rule::{Ruleset, Verdict};
 use crate::serve::arrival::{Counted, count_handshake};
+use crate::serve::outcomes::{self, record_refusal};
 use haproxy_cfg_parser::model::Timeouts;
 use lb_tls::{Failure, quic};
 use lb_wire::http::carrier::Carrier;
@@ -87,6 +88,9 @@ impl Candidate {
         (session.tls, *number) = (Some(Arc::new(outcome.info)), process::live().next_exchange());
         session.end_handshake();
         session.fault = outcome.failure.as_ref().map(Failure::fault);
+        if outcome.failure.is_some() {
+            record_refusal(frontend, Some(&**session), outcomes::Outcome::HandshakeFailed);
+        }
         outcome.failure
     }
 
@@ -107,6 +111,7 @@ impl Candidate {
             return Ok(());
         }
         refused(frontend.stats.counters.mine()).inc();
+        record_refusal(frontend, Some(&**session), outcomes::Outcome::Denied);
         session.listener.count(|counters| refused(counters).inc());
         Err(if matches!(verdict, Verdict::SilentDrop { .. }) { Refusal::Silent } else { Refusal::Denied })
     }

@@ -46,6 +46,9 @@ impl Stream {
     /// Counts the finished session and writes its log line.
     pub(super) fn finish(&mut self) {
         self.exchange.end_filters();
+        if self.exchange.times.connected.is_none() {
+            crate::serve::outcomes::record(&self.exchange);
+        }
         let now = Instant::now();
         let exchange = &self.exchange;
         let (bytes_in, bytes_out) = (exchange.bytes_in, exchange.bytes_out);

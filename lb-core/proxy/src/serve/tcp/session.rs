@@ -233,6 +233,7 @@ impl Stream {
         };
         self.exchange.fire_server_connected();
         self.log_early();
+        crate::serve::outcomes::record(&self.exchange);
         self.entry.enter(Stage::Data);
         let Some(peeked) = &mut self.exchange.peeked else { return };
         let request = std::mem::replace(&mut peeked.request, Buffer::none());

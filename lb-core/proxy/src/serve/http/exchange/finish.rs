@@ -49,6 +49,7 @@ impl Run<'_> {
     /// Counts the finished exchange and writes its log line.
     pub(super) fn finish(&mut self) {
         self.exchange.end_filters();
+        crate::serve::outcomes::record(&self.exchange);
         let now = clock::now();
         let exchange = &self.exchange;
         let (bytes_in, bytes_out) = self.meter.uncounted(exchange.bytes_in, exchange.bytes_out);

@@ -238,6 +238,7 @@ impl Run<'_> {
         self.exchange.times.request = None;
         self.exchange.response.status = 500;
         self.terminate(Cause::Internal, Phase::Request);
+        crate::serve::outcomes::record(&self.exchange);
         self.log();
         self.close = true;
         Stop::Closed
@@ -249,6 +250,7 @@ impl Run<'_> {
         self.terminate(Cause::Proxy, Phase::Request);
         self.count_denied(Phase::Request);
         self.log();
+        crate::serve::outcomes::record(&self.exchange);
         match verdict {
             Verdict::SilentDrop { ttl } => self.client.link.close_silently(*ttl),
             _ => self.client.link.reject_connection(),

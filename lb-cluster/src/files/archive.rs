@@ -1,0 +1,84 @@
+//! The contents of earlier versions on a node's disk, by digest. Only the privileged process can read them.
+
+use super::history::{MAX_ACCEPTED, MAX_ROLLED_BACK};
+use super::tree::{path_error, read, write_private};
+use crate::messages::config::Digest;
+use lb_core::admin::deploy::{Bundle, Files};
+use std::fs::{self, DirBuilder};
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+
+/// Rolled-back versions have their own directory, so that they cannot displace the ones that worked.
+const INSTALLED: &str = "installed";
+const ROLLED_BACK: &str = "rolled-back";
+/// The pushed files as they were before their first push.
+const ORIGINALS: &str = "originals";
+/// Allowance for the version on trial and for local edits, which the history does not list.
+const SPARE_ENTRIES: usize = 4;
+
+#[derive(Debug)]
+pub struct Archive(PathBuf);
+
+impl Archive {
+    pub(super) fn new(data_dir: &Path) -> Self {
+        Self(data_dir.join("config.history"))
+    }
+
+    pub fn get(&self, digest: &Digest) -> Option<Vec<u8>> {
+        let name = digest.hex()?;
+        let texts = [INSTALLED, ROLLED_BACK].map(|part| read(&self.0.join(part).join(name)).ok());
+        texts.into_iter().flatten().find(|text| Digest::of(text) == *digest)
+    }
+
+    /// Returns the encoded bundle of the files' contents before their first push.
+    pub fn originals(&self) -> Vec<u8> {
+        read(&self.0.join(ORIGINALS)).unwrap_or_default()
+    }
+
+    pub(super) fn add(&self, text: &[u8]) -> Result<(), String> {
+        let directory = self.directory(INSTALLED)?;
+        write_private(&directory.join(Digest::of(text).hex().unwrap_or_default()), text)?;
+        prune(&directory, MAX_ACCEPTED + SPARE_ENTRIES);
+        Ok(())
+    }
+
+    /// Adds `displaced`, and drops the entries that are not among the `pushed` files.
+    pub(super) fn add_originals(&self, displaced: &Files, pushed: &Files) -> Result<(), String> {
+        if displaced.is_empty() {
+            return Ok(());
+        }
+        let mut originals = Bundle::decode(&self.originals()).unwrap_or_default();
+        originals.files.extend(displaced.clone());
+        originals.files.retain(|name, _| pushed.contains_key(name));
+        write_private(&self.0.join(ORIGINALS), &originals.encode())
+    }
+
+    /// Ignores errors, which must not stop a rollback.
+    pub(super) fn mark_rolled_back(&self, digest: &Digest) {
+        if let (Some(name), Ok(directory)) = (digest.hex(), self.directory(ROLLED_BACK)) {
+            _ = fs::rename(self.0.join(INSTALLED).join(name), directory.join(name));
+            prune(&directory, MAX_ROLLED_BACK);
+        }
+    }
+
+    fn directory(&self, name: &str) -> Result<PathBuf, String> {
+        let path = self.0.join(name);
+        DirBuilder::new()
+            .recursive(true)
+            .mode(0o700)
+            .create(&path)
+            .map_err(|error| path_error(&path, &error))?;
+        Ok(path)
+    }
+}
+
+/// Removes all but the newest `limit` files. The next call retries after an error.
+fn prune(directory: &Path, limit: usize) {
+    let entries = fs::read_dir(directory).into_iter().flatten().flatten();
+    let mut files: Vec<_> =
+        entries.filter_map(|entry| Some((entry.metadata().ok()?.modified().ok()?, entry.path()))).collect();
+    files.sort();
+    for (_, path) in files.iter().rev().skip(limit) {
+        _ = fs::remove_file(path);
+    }
+}

@@ -1,0 +1,100 @@
+//! The list of recent versions, which is a part of the `Register`. `archive` has their contents.
+
+use super::register::Version;
+use crate::messages::config::Digest;
+use lb_core::admin::deploy::{DeployError, Revision, RevisionState};
+use serde::{Deserialize, Serialize};
+
+pub(super) const MAX_ACCEPTED: usize = 20;
+pub(super) const MAX_ROLLED_BACK: usize = 10;
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Entry {
+    pub(super) revision: Revision,
+    pub(super) digest: Digest,
+    pub(super) length: usize,
+}
+
+/// The entries, oldest first.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct History(Vec<Entry>);
+
+impl History {
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Lists the versions, newest first.
+    pub(super) fn revisions(&self) -> Vec<Revision> {
+        self.0.iter().rev().map(|entry| entry.revision.clone()).collect()
+    }
+
+    /// Adds `version` as being on trial, unless it is known.
+    pub(super) fn add(&mut self, version: &Version, by: &str, restores: Option<u64>) {
+        if let Err(index) = self.0.binary_search_by_key(&version.number, |entry| entry.revision.version) {
+            let revision = Revision {
+                version: version.number,
+                time: version.at / 1000,
+                by: by.to_owned(),
+                node: version.asked.clone(),
+                state: RevisionState::OnTrial,
+                reason: None,
+                restores,
+            };
+            self.0.insert(index, Entry { revision, digest: version.digest.clone(), length: version.length });
+        }
+    }
+
+    pub(super) fn remove(&mut self, number: u64) {
+        self.0.retain(|entry| entry.revision.version != number);
+    }
+
+    pub(super) fn accept(&mut self, number: u64) {
+        for Entry { revision, .. } in &mut self.0 {
+            if revision.version == number {
+                revision.state = RevisionState::Current;
+            } else if revision.state == RevisionState::Current {
+                revision.state = RevisionState::Replaced;
+            }
+        }
+        self.trim();
+    }
+
+    pub(super) fn roll_back(&mut self, number: u64, why: &str) {
+        if let Some(entry) = self.0.iter_mut().find(|entry| entry.revision.version == number) {
+            entry.revision.state = RevisionState::RolledBack;
+            entry.revision.reason = Some(lb_core::timeline::summary(why));
+        }
+        self.trim();
+    }
+
+    fn trim(&mut self) {
+        let newest = self.0.last().map(|entry| entry.revision.version);
+        for (accepted, limit) in [(true, MAX_ACCEPTED), (false, MAX_ROLLED_BACK)] {
+            let is_counted = |entry: &Entry| {
+                let Revision { version, state, .. } = entry.revision;
+                let is_running_trial = state == RevisionState::OnTrial && Some(version) == newest;
+                !is_running_trial
+                    && matches!(state, RevisionState::Current | RevisionState::Replaced) == accepted
+            };
+            let mut excess = self.0.iter().filter(|entry| is_counted(entry)).count().saturating_sub(limit);
+            self.0.retain(|entry| {
+                let is_dropped = excess > 0 && is_counted(entry);
+                excess -= usize::from(is_dropped);
+                !is_dropped
+            });
+        }
+    }
+
+    /// Returns the entry of `version`, or else that of the last accepted version before the current one.
+    pub(super) fn find(&self, version: Option<u64>) -> Result<&Entry, DeployError> {
+        let found = self.0.iter().rfind(|entry| match version {
+            Some(number) => entry.revision.version == number,
+            None => entry.revision.state == RevisionState::Replaced,
+        });
+        found.ok_or_else(|| {
+            let what = version.map_or("earlier version".to_owned(), |number| format!("version {number}"));
+            DeployError::Rejected(format!("The history has no {what}; see 'lb cluster history'."))
+        })
+    }
+}

@@ -1,0 +1,167 @@
+//! Observes this node's traffic before and during a trial. `watch` and `compare` judge it, without I/O.
+//!
+//! Sampling starts when a configuration arrives for validation. What was sampled until its installation is the
+//! *baseline*. The samples are processed on the management thread.
+
+mod compare;
+mod watch;
+
+pub(super) use watch::Baseline;
+
+use super::Files;
+use super::register::Trial;
+use crate::messages::config::TrafficReport;
+use crate::runtime::{now, sleep};
+use lb_core::admin::management;
+use lb_core::outcomes;
+use std::sync::{MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+use watch::Watch;
+
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
+/// Time after which sampling stops if no trial has begun. It exceeds the timeout for validation.
+const BASELINE_TIMEOUT: Duration = Duration::from_secs(150);
+/// Time for a committed trial to reach this node after the end of the validation.
+const COMMIT_DELAY: Duration = Duration::from_secs(5);
+const MIN_BASELINE_TIME: Duration = Duration::from_secs(1);
+const MAX_BASELINE_TIME: Duration = Duration::from_secs(5);
+/// Number of samples for which a push waits, between those two times.
+const WANTED_SAMPLES: usize = 50;
+
+#[derive(Default)]
+pub(super) struct Sampler {
+    phase: Phase,
+    has_task: bool,
+    /// The last version that was watched, and what has changed under it.
+    notes: (u64, Vec<String>),
+}
+
+#[derive(Default)]
+enum Phase {
+    #[default]
+    Idle,
+    /// The baseline is being collected, at most until the deadline.
+    Before(Baseline, Instant),
+    /// The version is on trial. The watch is absent while the task works on it without the lock.
+    During(u64, Option<Box<Watch>>),
+}
+
+/// Returns whether a push with a trial of `watch` seconds has observed the traffic for long enough.
+pub(super) fn is_baseline_complete(samples: usize, time: Duration, watch: u64) -> bool {
+    let limit = MAX_BASELINE_TIME.min(Duration::from_secs(watch));
+    time >= limit || time >= MIN_BASELINE_TIME && !(1..WANTED_SAMPLES).contains(&samples)
+}
+
+impl Files {
+    fn sampler(&self) -> MutexGuard<'_, Sampler> {
+        self.0.sampler.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn start_baseline(&self) {
+        self.enter(Phase::Before(Baseline::default(), now() + BASELINE_TIMEOUT));
+    }
+
+    /// Stops collecting the baseline soon, unless a trial begins.
+    pub(super) fn release_baseline(&self) {
+        if let Phase::Before(_, deadline) = &mut self.sampler().phase {
+            *deadline = now() + COMMIT_DELAY;
+        }
+    }
+
+    /// Returns the traffic before version `number`.
+    pub(super) fn baseline(&self, number: u64) -> Baseline {
+        if let Some((_, saved)) = self.staging().results.traffic.as_ref().filter(|(of, _)| *of == number) {
+            return saved.clone();
+        }
+        match &self.sampler().phase {
+            Phase::Before(baseline, _) => baseline.clone(),
+            _ => Baseline::default(),
+        }
+    }
+
+    /// Saves the state of the servers and the traffic, just before version `number` is installed.
+    pub(super) fn save_baseline(&self, number: u64, mut baseline: Baseline) {
+        if let Some(stage) = self.0.stage.get() {
+            let plan = stage.plan();
+            let backends = plan.backends.snapshot();
+            let staffed = backends.iter().filter(|backend| !backend.servers.load().is_empty());
+            baseline.backends = staffed.map(|backend| backend.name.clone()).collect();
+            baseline.frontends = plan.frontends.iter().map(|frontend| frontend.name.clone()).collect();
+        }
+        let before = self.availability();
+        let results = &mut self.staging().results;
+        (results.before, results.traffic) = (before, Some((number, baseline)));
+    }
+
+    /// Starts to compare the traffic with the baseline, if this node runs the version of `trial`. Idempotent.
+    pub(super) fn watch_traffic(&self, trial: &Trial) {
+        let number = trial.version.number;
+        let Some(stage) = self.0.stage.get().filter(|_| self.version() == number) else { return };
+        if self.sampler().notes.0 == number {
+            return;
+        }
+        let frontends = stage.plan().frontends.iter().map(|frontend| frontend.name.clone()).collect();
+        let watch = Watch::new(self.baseline(number), &frontends, trial.rollback_on(), trial.watch, now());
+        self.sampler().notes = (number, Vec::new());
+        self.enter(Phase::During(number, Some(Box::new(watch))));
+    }
+
+    pub(super) fn end_traffic_watch(&self) {
+        let mut sampler = self.sampler();
+        if matches!(sampler.phase, Phase::During(..)) {
+            sampler.phase = Phase::Idle;
+        }
+    }
+
+    pub(super) fn traffic_report(&self, number: u64) -> TrafficReport {
+        let sampler = self.sampler();
+        TrafficReport {
+            samples: if let Phase::Before(baseline, _) = &sampler.phase { baseline.size() } else { 0 },
+            notes: if sampler.notes.0 == number { sampler.notes.1.clone() } else { Vec::new() },
+        }
+    }
+
+    fn enter(&self, phase: Phase) {
+        let Ok(runtime) = management::runtime() else { return };
+        let mut sampler = self.sampler();
+        sampler.phase = phase;
+        outcomes::enable(true);
+        if !std::mem::replace(&mut sampler.has_task, true) {
+            let files = self.clone();
+            runtime.spawn(async move {
+                while files.process_samples() {
+                    sleep(SAMPLE_INTERVAL).await;
+                }
+            });
+        }
+    }
+
+    /// Returns `false` once sampling has stopped.
+    fn process_samples(&self) -> bool {
+        let mut sampler = self.sampler();
+        let (number, mut watch) = match &mut sampler.phase {
+            Phase::Before(baseline, deadline) if now() < *deadline => {
+                baseline.add(outcomes::take());
+                return true;
+            }
+            Phase::During(number, watch) if watch.is_some() => (*number, watch.take()),
+            _ => {
+                (sampler.phase, sampler.has_task) = (Phase::Idle, false);
+                outcomes::enable(false);
+                return false;
+            }
+        };
+        // The cluster thread must not wait for the comparison.
+        drop(sampler);
+        if let Some(why) = watch.as_mut().and_then(|watch| watch.add(outcomes::take(), now())) {
+            self.reject(number, &why);
+            watch = None;
+        }
+        let notes = watch.iter().flat_map(|watch| watch.notes()).collect();
+        let mut sampler = self.sampler();
+        if matches!(sampler.phase, Phase::During(current, None) if current == number) {
+            (sampler.phase, sampler.notes) = (Phase::During(number, watch), (number, notes));
+        }
+        true
+    }
+}

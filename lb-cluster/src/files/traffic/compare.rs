@@ -1,0 +1,170 @@
+//! Decides whether one frontend's requests fare clearly worse than before.
+//!
+//! A client must not be able to undo a change by provoking errors, so the client with the most errors is left out.
+//! All traffic may come from one address, however, such as another proxy's. That client therefore counts where it was
+//! served before and no other client is served now.
+
+use lb_core::outcomes::{Outcome, Sample};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Number of earlier requests below which a frontend is not judged.
+pub(super) const MIN_BASELINE: usize = 20;
+/// The same limit for a route, or for a client on a route.
+const MIN_GROUP_BASELINE: u32 = 5;
+/// Number of errors below which nothing is a regression.
+const MIN_ERRORS: u32 = 12;
+/// Number of errors from which a client or route that hardly ever succeeded counts as already failing.
+const MIN_KNOWN_ERRORS: u32 = 8;
+/// Width of the confidence intervals, in standard deviations.
+const Z: f64 = 3.0;
+/// Required gap between the confidence intervals of the two error rates.
+const MARGIN: f64 = 0.05;
+
+/// The outcomes that count as errors in a comparison.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Class {
+    /// What no configuration intends.
+    Failure,
+    /// What the configuration requests.
+    Denial,
+}
+
+impl Class {
+    pub(super) fn of(outcome: Outcome) -> Option<Self> {
+        use Outcome::*;
+        match outcome {
+            Served => None,
+            NoBackend | NoServer | ConnectFailed | ServerError => Some(Self::Failure),
+            Denied | ErrorPage | EmptyBackend | HandshakeFailed => Some(Self::Denial),
+        }
+    }
+
+    fn contains(self, sample: &Sample) -> bool {
+        Self::of(sample.outcome) == Some(self)
+    }
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Share {
+    pub(super) errors: u32,
+    pub(super) total: u32,
+}
+
+impl Share {
+    pub(super) fn of<'a>(
+        samples: impl IntoIterator<Item = &'a Sample>,
+        is_error: impl Fn(&Sample) -> bool,
+    ) -> Self {
+        samples.into_iter().fold(Self::default(), |share, sample| Self {
+            errors: share.errors + u32::from(is_error(sample)),
+            total: share.total + 1,
+        })
+    }
+
+    /// Returns a bound of the Wilson score interval: the lower one if `z` is negative.
+    pub(super) fn bound(self, z: f64) -> f64 {
+        let (errors, total) = (f64::from(self.errors), f64::from(self.total));
+        let spread = (errors * (total - errors) / total.max(1.0) + z * z / 4.0).sqrt();
+        (errors + z * z / 2.0 + z * spread) / (total + z * z)
+    }
+
+    fn clearly_exceeds(self, before: Self) -> bool {
+        self.errors >= MIN_ERRORS
+            && before.total >= MIN_GROUP_BASELINE
+            && self.bound(-Z) > before.bound(Z) + MARGIN
+    }
+
+    fn is_nearly_all(self) -> bool {
+        self.errors * 10 >= self.total * 9
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Regression {
+    pub(super) before: Share,
+    pub(super) after: Share,
+    /// The most frequent error.
+    pub(super) outcome: Outcome,
+    /// Whether the figures are those of one route, and not of the whole frontend.
+    pub(super) is_route: bool,
+}
+
+pub(super) fn find_regression(before: &[Sample], after: &[Sample], class: Class) -> Option<Regression> {
+    if before.len() < MIN_BASELINE || Share::of(after, |sample| class.contains(sample)).errors < MIN_ERRORS {
+        return None;
+    }
+    let clients = already_failing(before, |sample| sample.client);
+    let routes = already_failing(before, |sample| sample.route);
+    let is_relevant = |sample: &Sample| !clients.contains(&sample.client) && !routes.contains(&sample.route);
+    // A request that was denied does not show whether it would have failed, nor the reverse.
+    let is_evidence = |sample: &Sample| sample.outcome == Outcome::Served || class.contains(sample);
+    let before: Vec<Sample> = before.iter().copied().filter(is_relevant).filter(is_evidence).collect();
+    let after: Vec<Sample> = after.iter().copied().filter(is_relevant).collect();
+    let comparison = Comparison { class, frontend: &after };
+    comparison.judge(&before, &after, false).or_else(|| {
+        let earlier = group(&before, |sample| sample.route);
+        let later = group(&after, |sample| sample.route);
+        later.iter().find_map(|(route, after)| comparison.judge(earlier.get(route)?, after, true))
+    })
+}
+
+struct Comparison<'a> {
+    class: Class,
+    /// All of the frontend's new samples.
+    frontend: &'a [Sample],
+}
+
+impl Comparison<'_> {
+    fn judge(&self, before: &[Sample], after: &[Sample], is_route: bool) -> Option<Regression> {
+        let is_error = |sample: &Sample| self.class.contains(sample);
+        let (old, new) = (Share::of(before, is_error), Share::of(after, is_error));
+        if !new.clearly_exceeds(old) {
+            return None;
+        }
+        let errors: Vec<Sample> = after.iter().copied().filter(is_error).collect();
+        let worst = most_frequent(&errors, |sample| sample.client)?;
+        let outcome = most_frequent(&errors, |sample| sample.outcome)?;
+        let share = |samples: &[Sample], of_worst: bool| {
+            Share::of(samples.iter().filter(|sample| (sample.client == worst) == of_worst), is_error)
+        };
+        let serves_others = |samples: &[Sample]| {
+            samples.iter().any(|sample| sample.client != worst && sample.outcome == Outcome::Served)
+        };
+        let hurts_others = share(after, false).clearly_exceeds(share(before, false));
+        let hurts_only_client = share(after, true).clearly_exceeds(share(before, true))
+            && match outcome {
+                // These errors are the easiest to provoke.
+                Outcome::ServerError => is_route && new.is_nearly_all() && !serves_others(self.frontend),
+                _ => (is_route || new.is_nearly_all()) && !serves_others(after),
+            };
+        (hurts_others || hurts_only_client).then_some(Regression {
+            before: old,
+            after: new,
+            outcome,
+            is_route,
+        })
+    }
+}
+
+fn group<K: Ord>(samples: &[Sample], key: fn(&Sample) -> K) -> BTreeMap<K, Vec<Sample>> {
+    let mut groups: BTreeMap<K, Vec<Sample>> = BTreeMap::new();
+    for sample in samples {
+        groups.entry(key(sample)).or_default().push(*sample);
+    }
+    groups
+}
+
+fn most_frequent<K: Ord>(samples: &[Sample], key: fn(&Sample) -> K) -> Option<K> {
+    group(samples, key).into_iter().max_by_key(|(_, members)| members.len()).map(|(key, _)| key)
+}
+
+fn already_failing(samples: &[Sample], key: fn(&Sample) -> u32) -> BTreeSet<u32> {
+    let mut groups = group(samples, key);
+    // Key 0 stands for all unknown clients, or for all connections without a request.
+    groups.remove(&0);
+    groups.retain(|_, members| {
+        let share = Share::of(members.iter(), |sample| sample.outcome != Outcome::Served);
+        share.errors >= MIN_KNOWN_ERRORS && share.is_nearly_all()
+    });
+    groups.into_keys().collect()
+}

@@ -1,0 +1,293 @@
+//! Follows the traffic of all frontends through a trial.
+//!
+//! Samples are judged in consecutive batches, several of which must show a regression. Batches grow longer as the
+//! trial proceeds: a fault of the configuration shows at once, while a late burst of errors rarely stems from it.
+
+use super::compare::{Class, MIN_BASELINE, Regression, Share, find_regression};
+use lb_core::admin::deploy::RollbackOn;
+use lb_core::outcomes::{Outcome, Sample, Samples};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+/// Limit of one frontend's baseline, and of one batch.
+const MAX_SAMPLES: usize = 2000;
+/// Limit of all frontends' baselines together, which must fit into a message to another node.
+const MAX_BASELINE: usize = 24_000;
+const MIN_BATCH_TIME: Duration = Duration::from_millis(390);
+/// Time after which a batch without a regression is discarded.
+const MAX_BATCH_TIME: Duration = Duration::from_secs(10);
+const MAX_NOTES: usize = 20;
+
+/// The traffic before a change. Nodes exchange it with postcard, and a new worker inherits it as JSON.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Baseline {
+    /// The latest samples of each frontend.
+    samples: BTreeMap<String, Vec<Sample>>,
+    pub(super) frontends: BTreeSet<String>,
+    /// The backends that had servers.
+    pub(super) backends: BTreeSet<String>,
+}
+
+impl Baseline {
+    pub(super) fn size(&self) -> usize {
+        self.samples.values().map(Vec::len).sum()
+    }
+
+    pub(super) fn add(&mut self, samples: Samples) {
+        for (frontend, new) in samples {
+            self.samples.entry(frontend).or_default().extend(new.into_iter().map(|(sample, _)| sample));
+        }
+        self.trim();
+    }
+
+    /// Takes another node's samples for the frontends that had hardly any traffic here, in case their VIP moves.
+    pub fn supplement(&mut self, other: Self) {
+        for (frontend, theirs) in other.samples {
+            let own = self.samples.entry(frontend).or_default();
+            if own.len() < MIN_BASELINE {
+                own.extend(theirs);
+            }
+        }
+        self.trim();
+    }
+
+    fn trim(&mut self) {
+        let limit = MAX_SAMPLES.min(MAX_BASELINE / self.samples.len().max(1));
+        for samples in self.samples.values_mut() {
+            samples.drain(..samples.len().saturating_sub(limit));
+        }
+    }
+}
+
+pub(super) struct Watch {
+    baseline: Baseline,
+    /// The samples of the frontends that no longer exist. A new frontend may be one of them under another name.
+    orphaned: Vec<Sample>,
+    frontends: BTreeMap<String, Progress>,
+    classes: &'static [Class],
+    required_batches: u32,
+    began: Instant,
+}
+
+/// One frontend's traffic since the change.
+#[derive(Default)]
+struct Progress {
+    batch: Vec<Sample>,
+    /// Start of the batch, relative to that of the watch.
+    batch_began: Duration,
+    /// Number of consecutive batches with a regression.
+    bad_batches: u32,
+    /// The count of each outcome, and the backend in which it last occurred.
+    totals: BTreeMap<Outcome, (u32, Option<String>)>,
+}
+
+impl Watch {
+    /// `frontends` are those of the new configuration, and `seconds` is the length of the trial.
+    pub(super) fn new(
+        baseline: Baseline,
+        frontends: &BTreeSet<String>,
+        rollback_on: RollbackOn,
+        seconds: u64,
+        now: Instant,
+    ) -> Self {
+        let gone = baseline.samples.iter().filter(|(name, _)| !frontends.contains(*name));
+        let orphaned = gone.flat_map(|(_, samples)| samples).copied().take(MAX_SAMPLES).collect();
+        let classes: &'static [Class] = match rollback_on {
+            RollbackOn::None => &[],
+            RollbackOn::Failures => &[Class::Failure],
+            RollbackOn::Denials => &[Class::Failure, Class::Denial],
+        };
+        let required_batches = if seconds < 2 { 2 } else { 3 };
+        Self { baseline, orphaned, frontends: BTreeMap::new(), classes, required_batches, began: now }
+    }
+
+    fn before(&self, frontend: &str) -> &[Sample] {
+        match self.baseline.samples.get(frontend) {
+            Some(samples) => samples,
+            None if self.baseline.frontends.contains(frontend) => &[],
+            None => &self.orphaned,
+        }
+    }
+
+    /// Adds the latest samples. Returns the reason if the change must be rolled back.
+    pub(super) fn add(&mut self, samples: Samples, now: Instant) -> Option<String> {
+        let time = now.saturating_duration_since(self.began);
+        for (name, samples) in samples {
+            let mut progress = self.frontends.remove(&name).unwrap_or_default();
+            for (mut sample, backend) in samples {
+                let had_servers = backend.as_ref().is_some_and(|name| self.baseline.backends.contains(name));
+                if sample.outcome == Outcome::EmptyBackend && had_servers {
+                    sample.outcome = Outcome::NoServer;
+                }
+                let total = progress.totals.entry(sample.outcome).or_default();
+                *total = (total.0.saturating_add(1), backend);
+                progress.batch.push(sample);
+            }
+            if let Some(regression) = progress.judge(self.before(&name), self.classes, time)
+                && progress.bad_batches >= self.required_batches
+            {
+                let Regression { before, after, outcome, is_route } = regression;
+                let scope = if is_route { " for one host and path" } else { "" };
+                return Some(progress.describe(&name, scope, outcome, before, after));
+            }
+            self.frontends.insert(name, progress);
+        }
+        None
+    }
+
+    /// Describes the errors and denials that have become more frequent.
+    pub(super) fn notes(&self) -> Vec<String> {
+        let mut notes = Vec::new();
+        for (name, progress) in &self.frontends {
+            let total = progress.totals.values().map(|(count, _)| *count).fold(0, u32::saturating_add);
+            for (&outcome, &(errors, _)) in &progress.totals {
+                if outcome == Outcome::Served || notes.len() == MAX_NOTES {
+                    continue;
+                }
+                let before = Share::of(self.before(name), |sample| sample.outcome == outcome);
+                let after = Share { errors, total };
+                if before.errors == 0 || after.bound(-2.0) > before.bound(2.0) {
+                    notes.push(progress.describe(name, "", outcome, before, after));
+                }
+            }
+        }
+        notes
+    }
+}
+
+impl Progress {
+    /// Ends the batch if it shows a regression, or is too large or too old.
+    fn judge(&mut self, before: &[Sample], classes: &[Class], time: Duration) -> Option<Regression> {
+        self.batch.drain(..self.batch.len().saturating_sub(MAX_SAMPLES));
+        let age = time.saturating_sub(self.batch_began);
+        if age < (time / 6).clamp(MIN_BATCH_TIME, MAX_BATCH_TIME / 2) {
+            return None;
+        }
+        let found = classes.iter().find_map(|class| find_regression(before, &self.batch, *class));
+        if found.is_some() || age >= MAX_BATCH_TIME || self.batch.len() == MAX_SAMPLES {
+            self.bad_batches = if found.is_some() { self.bad_batches + 1 } else { 0 };
+            self.batch_began = time;
+            self.batch.clear();
+        }
+        found
+    }
+
+    fn describe(&self, frontend: &str, scope: &str, outcome: Outcome, before: Share, after: Share) -> String {
+        let what = match outcome {
+            Outcome::Served => "were served",
+            Outcome::NoBackend => "had no backend",
+            Outcome::NoServer | Outcome::EmptyBackend => "had no server",
+            Outcome::ConnectFailed => "could not connect to their server",
+            Outcome::ServerError => "got a server error",
+            Outcome::Denied => "were denied",
+            Outcome::ErrorPage => "got an error page",
+            Outcome::HandshakeFailed => "failed in the handshake",
+        };
+        let backend = self.totals.get(&outcome).and_then(|(_, backend)| backend.as_ref());
+        let backend = backend.map(|name| format!(" (the last in backend {name})")).unwrap_or_default();
+        format!(
+            "in frontend {frontend}, {} of {} sampled requests{scope} {what}{backend}; before, {} of {}.",
+            after.errors, after.total, before.errors, before.total
+        )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use Outcome::*;
+    use fastrand::Rng;
+
+    /// Draws a request, given the number of 100 ms steps since the change. That is negative before the change.
+    type Traffic = fn(&mut Rng, i32) -> Sample;
+
+    /// Runs a trial of ten seconds with `rate` requests per step. Returns the step of the rollback.
+    fn trial(seed: u64, rate: usize, rollback_on: RollbackOn, traffic: Traffic) -> Option<i32> {
+        let (mut rng, began, mut baseline) = (Rng::with_seed(seed), Instant::now(), Baseline::default());
+        let mut draw = |step: i32| -> Samples {
+            [("web".to_owned(), (0..rate).map(|_| (traffic(&mut rng, step), None)).collect())].into()
+        };
+        (-10..0).for_each(|step| baseline.add(draw(step)));
+        let mut watch = Watch::new(baseline, &["web".to_owned()].into(), rollback_on, 10, began);
+        (1..=100).find(|step: &i32| {
+            watch.add(draw(*step), began + Duration::from_millis(100) * step.unsigned_abs()).is_some()
+        })
+    }
+
+    /// Draws one of 20 clients and 4 routes, with 3 % of errors.
+    fn usual(rng: &mut Rng) -> Sample {
+        let outcome = if rng.u8(..100) < 3 { ServerError } else { Served };
+        Sample { client: rng.u32(1..=20), route: rng.u32(1..=4), outcome }
+    }
+
+    fn with(sample: Sample, is_affected: bool, outcome: Outcome) -> Sample {
+        if is_affected { Sample { outcome, ..sample } } else { sample }
+    }
+
+    #[test]
+    fn faults_are_rolled_back() {
+        let faults: [(&str, i32, Traffic); 6] = [
+            ("no backend", 12, |rng, step| with(usual(rng), step > 0, NoBackend)),
+            ("one address, unique paths", 12, |rng, step| {
+                with(Sample { client: 1, route: rng.u32(..), outcome: Served }, step > 0, NoBackend)
+            }),
+            ("one address, 5xx", 30, |rng, step| {
+                with(Sample { client: 1, ..usual(rng) }, step > 0, ServerError)
+            }),
+            ("half of the servers", 80, |rng, step| with(usual(rng), step > 0 && rng.bool(), ConnectFailed)),
+            ("one route", 50, |rng, step| {
+                let sample = usual(rng);
+                with(sample, step > 0 && sample.route == 1, NoServer)
+            }),
+            ("beside a failing client", 30, |rng, step| match rng.bool() {
+                true => Sample { client: 99, route: 1, outcome: ServerError },
+                false => with(usual(rng), step > 0, NoBackend),
+            }),
+        ];
+        for (name, limit, traffic) in faults {
+            for seed in 0..10 {
+                let step = trial(seed, 10, RollbackOn::Failures, traffic);
+                assert!(step.is_some_and(|step| step <= limit), "{name}, seed {seed}: {step:?}");
+            }
+            assert_eq!(trial(0, 10, RollbackOn::None, traffic), None, "{name}");
+        }
+    }
+
+    #[test]
+    fn noise_is_not_rolled_back() {
+        let noises: [(&str, Traffic); 6] = [
+            ("earlier errors", |rng, _| with(usual(rng), rng.u8(..3) == 0, ServerError)),
+            ("a burst", |rng, step| with(usual(rng), (3..9).contains(&step), ConnectFailed)),
+            ("a client turns hostile", |rng, step| match rng.bool() {
+                true => with(Sample { client: 99, route: 9, outcome: Served }, step > 0, ServerError),
+                false => usual(rng),
+            }),
+            ("a hostile client behind the same proxy", |rng, step| match step > 0 && rng.bool() {
+                true => Sample { client: 1, route: 9, outcome: NoServer },
+                false => Sample { client: 1, ..usual(rng) },
+            }),
+            ("only a broken route remains", |rng, step| match step > 0 || rng.bool() {
+                true => Sample { route: 9, outcome: NoServer, ..usual(rng) },
+                false => usual(rng),
+            }),
+            ("the end of a maintenance", |rng, step| {
+                with(with(usual(rng), rng.bool(), ServerError), step < 0, ErrorPage)
+            }),
+        ];
+        for (name, traffic) in noises {
+            for seed in 0..5 {
+                assert_eq!(trial(seed, 10, RollbackOn::Failures, traffic), None, "{name}, seed {seed}");
+            }
+        }
+        let outage: Traffic = |rng, step| with(usual(rng), step > 0, NoBackend);
+        assert_eq!(trial(0, 1, RollbackOn::Failures, outage), None, "little traffic");
+    }
+
+    #[test]
+    fn denials_are_rolled_back_only_on_request() {
+        let ban: Traffic = |rng, step| with(usual(rng), step > 0, Denied);
+        assert_eq!(trial(0, 10, RollbackOn::Failures, ban), None);
+        assert_eq!(trial(0, 10, RollbackOn::Denials, ban), Some(12));
+    }
+}

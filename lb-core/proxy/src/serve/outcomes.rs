@@ -1,0 +1,177 @@
+//! Samples how requests end, so that a configuration on trial can be compared with its predecessor.
+//!
+//! While sampling is off, a request pays one relaxed load. While it is on, a request takes its thread's lock, and
+//! only the first few of each frontend are kept until the next [`take`].
+
+use crate::model::exchange::{Cause, Exchange, Phase, Session};
+use crate::model::proxy::{Backend, Frontend};
+use crate::model::server::admin;
+use lb_wire::http::HeaderId;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
+
+/// Limit per shard and frontend, so that a busy frontend does not displace a quiet one.
+const MAX_PENDING: usize = 32;
+const SHARD_COUNT: usize = 32;
+
+/// Nodes exchange this type with postcard, so variants may only be appended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Outcome {
+    Served,
+    NoBackend,
+    NoServer,
+    ConnectFailed,
+    /// A 5xx status, an invalid response or none.
+    ServerError,
+    Denied,
+    /// An error status from a rule, or a backend whose servers were all taken out of service.
+    ErrorPage,
+    /// A backend without any server, which is the classic way to serve a maintenance page.
+    EmptyBackend,
+    HandshakeFailed,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Sample {
+    /// Hash of the client's IPv4 address or IPv6 /64 prefix.
+    pub client: u32,
+    /// Hash of the host and the first path segment, or 0 without an HTTP request.
+    pub route: u32,
+    pub outcome: Outcome,
+}
+
+/// Samples by frontend. Each has the name of its backend, unless it was served.
+pub type Samples = BTreeMap<String, Vec<(Sample, Option<String>)>>;
+
+#[repr(align(128))]
+struct Shard(Mutex<Samples>);
+
+impl Shard {
+    fn lock(&self) -> MutexGuard<'_, Samples> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+static IS_ENABLED: AtomicBool = AtomicBool::new(false);
+static SHARDS: [Shard; SHARD_COUNT] = [const { Shard(Mutex::new(Samples::new())) }; SHARD_COUNT];
+
+/// Starts or stops sampling, and discards the pending samples.
+pub fn enable(is_enabled: bool) {
+    IS_ENABLED.store(is_enabled, Relaxed);
+    take();
+}
+
+/// Removes and returns the pending samples.
+pub fn take() -> Samples {
+    let mut all = Samples::new();
+    for shard in &SHARDS {
+        let pending = std::mem::take(&mut *shard.lock());
+        for (frontend, samples) in pending {
+            all.entry(frontend).or_default().extend(samples);
+        }
+    }
+    all
+}
+
+/// Records a finished exchange, or a TCP session that has reached its server or has ended without one.
+#[inline]
+pub(crate) fn record(exchange: &Exchange) {
+    if IS_ENABLED.load(Relaxed) {
+        record_exchange(exchange);
+    }
+}
+
+/// Records a connection that was closed before its first request.
+pub(crate) fn record_refusal(frontend: &Frontend, session: Option<&Session>, outcome: Outcome) {
+    if IS_ENABLED.load(Relaxed) {
+        let client = hash_client(session.and_then(|session| session.src));
+        store(frontend, || Some((Sample { client, route: 0, outcome }, None)));
+    }
+}
+
+#[cold]
+#[inline(never)]
+fn record_exchange(exchange: &Exchange) {
+    store(&exchange.frontend, || {
+        let outcome = classify(exchange)?;
+        let sample = Sample { client: hash_client(exchange.src()), route: hash_route(exchange), outcome };
+        let backend = exchange.backend.as_ref().filter(|_| outcome != Outcome::Served);
+        Some((sample, backend.map(|backend| backend.name.clone())))
+    });
+}
+
+fn store(frontend: &Frontend, sample: impl FnOnce() -> Option<(Sample, Option<String>)>) {
+    let mut shard = SHARDS[lb_wire::thread::index() % SHARD_COUNT].lock();
+    match shard.get_mut(&frontend.name) {
+        Some(pending) if pending.len() >= MAX_PENDING => {}
+        Some(pending) => pending.extend(sample()),
+        None => drop(shard.insert(frontend.name.clone(), Vec::from_iter(sample()))),
+    }
+}
+
+/// Returns `None` if the outcome depends on neither the configuration nor the servers.
+fn classify(exchange: &Exchange) -> Option<Outcome> {
+    let server_status = exchange.server_connection.status;
+    Some(match (exchange.termination.cause, exchange.termination.phase) {
+        // A service's errors include the HTTP API's reports of other changes.
+        _ if exchange.service.is_some() => Outcome::Served,
+        _ if server_status >= 500 => Outcome::ServerError,
+        (Cause::Server | Cause::ServerTimeout | Cause::Resource, Phase::Connect | Phase::Queue) => {
+            match (&exchange.backend, &exchange.server) {
+                (None, _) => Outcome::NoBackend,
+                (Some(backend), None) => without_server(backend),
+                _ => Outcome::ConnectFailed,
+            }
+        }
+        // The client has given up while its connection was being retried.
+        (Cause::Client, Phase::Connect) if exchange.retries > 0 => Outcome::ConnectFailed,
+        (Cause::Server | Cause::ServerTimeout, Phase::Request | Phase::Headers) | (Cause::Internal, _) => {
+            Outcome::ServerError
+        }
+        (Cause::Proxy, Phase::Headers) if server_status == 0 && exchange.server.is_some() => {
+            (exchange.status() >= 500).then_some(Outcome::ServerError)?
+        }
+        (Cause::Proxy, _) => Outcome::Denied,
+        (Cause::Local, _) if exchange.status() >= 400 => Outcome::ErrorPage,
+        (Cause::Normal | Cause::Local, _) => Outcome::Served,
+        _ => (server_status != 0).then_some(Outcome::Served)?,
+    })
+}
+
+fn without_server(backend: &Backend) -> Outcome {
+    const OUT_OF_SERVICE: u8 =
+        admin::FORCED_MAINT | admin::INHERITED_MAINT | admin::FORCED_DRAIN | admin::INHERITED_DRAIN;
+    let servers = backend.servers.load();
+    if servers.is_empty() {
+        Outcome::EmptyBackend
+    } else if servers.iter().all(|server| server.admin.load(Relaxed) & OUT_OF_SERVICE != 0) {
+        Outcome::ErrorPage
+    } else {
+        Outcome::NoServer
+    }
+}
+
+fn hash_client(address: Option<SocketAddr>) -> u32 {
+    match address.map(|address| address.ip().to_canonical()) {
+        Some(IpAddr::V4(ip)) => xxh3_64(&ip.octets()) as u32,
+        Some(IpAddr::V6(ip)) => xxh3_64(&ip.octets()[..8]) as u32,
+        None => 0,
+    }
+}
+
+/// Uses the target as it was received, because the two configurations may rewrite it differently.
+fn hash_route(exchange: &Exchange) -> u32 {
+    if exchange.has_no_request() {
+        return 0;
+    }
+    let request = &exchange.request;
+    let target = request.original_line().split(|byte| *byte == b' ').nth(1).unwrap_or_default();
+    // The absolute form has two more slashes before the path.
+    let position = if target.starts_with(b"/") { 1 } else { 3 };
+    let segment = target.split(|byte| matches!(byte, b'/' | b'?')).nth(position).unwrap_or_default();
+    xxh3_64_with_seed(segment, xxh3_64(request.headers.first_of(HeaderId::Host).unwrap_or_default())) as u32
+}
