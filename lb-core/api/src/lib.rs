@@ -1,3 +1,62 @@
-//! x
-/// x
-pub static MODULE: lb_core::module::Module = lb_core::module::Module::EMPTY;
+//! The HTTP API (`http-request use-service api`): the Data Plane API's paths below `/v3`, and lb's own below `/lb/v1`.
+//!
+//! It is a Pingora application on the management thread. One table of routes drives the dispatch, the access check,
+//! the validation of input and the OpenAPI document. Handlers read the plan directly, and change it only through
+//! runtime commands and deployments.
+
+mod access;
+mod call;
+mod dispatch;
+mod message;
+mod openapi;
+mod route;
+mod routes;
+mod server;
+mod shape;
+
+use lb_core::admin::management;
+use lb_core::exchange::Exchange;
+use lb_core::module::{Module, ServiceSpec};
+use lb_core::rule::Message;
+use lb_core::service::{Answer, Applet, Service};
+use lb_proxy::auth::Accounts;
+use std::sync::Arc;
+
+/// Provides `use-service api`.
+#[doc(hidden)]
+pub static MODULE: Module = Module {
+    name: "api",
+    services: &[ServiceSpec {
+        name: "api",
+        build: |context| Ok(Arc::new(Api(Arc::new(access::compile(context)?)))),
+    }],
+    ..Module::EMPTY
+};
+
+struct Api(Arc<Accounts>);
+
+impl Service for Api {
+    fn name(&self) -> &'static str {
+        "<API>"
+    }
+
+    fn reads_body(&self, _: &Exchange) -> bool {
+        false
+    }
+
+    /// Only called if the management thread cannot start.
+    fn answer(self: Arc<Self>, _: &Exchange, _: Option<&[u8]>) -> Answer {
+        Answer::Message(Message::new(503).body(""))
+    }
+
+    fn applet(&self, exchange: &Exchange) -> Option<Box<dyn Applet>> {
+        let context = lb_core::engine::admin()?;
+        let server = server::Server {
+            accounts: Arc::clone(&self.0),
+            generation: context.stage.plan().generation,
+            context,
+            client: exchange.src().map(|address| address.ip()),
+        };
+        Some(lb_core::pingora::start(Arc::new(server), exchange, &management::runtime().ok()?, None))
+    }
+}

@@ -1,0 +1,129 @@
+//! Authentication, roles, and the refusal of cross-site requests.
+
+use crate::message::{Error, Result};
+use base64::prelude::{BASE64_STANDARD, Engine};
+use lb_core::compile::Context;
+use lb_proxy::auth::Accounts;
+use pingora_http::RequestHeader;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv6Addr};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+/// Time after which one failed login is forgotten.
+pub(crate) const PENALTY: Duration = Duration::from_secs(6);
+const MAX_FAILURES: u32 = 10;
+/// Further addresses share one limit.
+const MAX_ADDRESSES: usize = 4096;
+
+/// Each role includes the ones before it.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) enum Role {
+    Viewer,
+    Operator,
+    Admin,
+}
+
+impl Role {
+    pub(crate) fn name(self) -> &'static str {
+        ["viewer", "operator", "admin"][self as usize]
+    }
+
+    fn highest<'a>(groups: impl Iterator<Item = &'a String>) -> Option<Self> {
+        groups
+            .filter_map(|group| {
+                [Self::Viewer, Self::Operator, Self::Admin].into_iter().find(|role| role.name() == group)
+            })
+            .max()
+    }
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct User {
+    pub(crate) name: String,
+    pub(crate) role: Role,
+    address: Option<IpAddr>,
+}
+
+impl std::fmt::Display for User {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}", self.name.escape_debug())?;
+        self.address.iter().try_for_each(|ip| write!(f, " at {ip}"))
+    }
+}
+
+pub(crate) fn compile(context: &mut Context<'_>) -> Result<Accounts, String> {
+    let name = context.service_userlist.clone().unwrap_or_else(|| "api".into());
+    let needed =
+        format!("the API needs 'userlist {name}' with a user in the group 'viewer', 'operator' or 'admin'");
+    let list = context.config.userlists.iter().find(|list| list.name == name).ok_or(&needed)?;
+    let accounts = Accounts::compile(list, context)?;
+    Role::highest(accounts.groups()).ok_or(needed)?;
+    Ok(accounts)
+}
+
+/// Refuses a request that another site's page has caused, because browsers add stored passwords to it.
+pub(crate) fn check_origin(head: &RequestHeader) -> Result<()> {
+    let values =
+        |name| head.headers.get_all(name).into_iter().map(|value| value.to_str().unwrap_or_default());
+    let is_own = |origin: &str| {
+        origin
+            .split_once("://")
+            .zip(values("host").next())
+            .is_some_and(|((_, from), host)| from.eq_ignore_ascii_case(host))
+    };
+    if values("origin").all(is_own)
+        && values("sec-fetch-site").all(|site| matches!(site, "same-origin" | "none"))
+    {
+        return Ok(());
+    }
+    Err(Error::new(403, "Cross-site requests are refused."))
+}
+
+pub(crate) async fn authenticate(
+    accounts: &Accounts,
+    head: &RequestHeader,
+    address: Option<IpAddr>,
+) -> Result<User> {
+    let (name, password) =
+        credentials(head).ok_or_else(|| Error::new(401, "Log in with HTTP Basic authentication."))?;
+    // An address checks one password at a time, so that parallel guesses count too.
+    let mut clear_at = failures_of(address).lock_owned().await;
+    let is_blocked = |clear_at: Instant| clear_at > Instant::now() + PENALTY * (MAX_FAILURES - 1);
+    if is_blocked(*clear_at) {
+        return Err(Error::new(429, "Too many failed logins from this address."));
+    }
+    let Some(groups) = accounts.verify(&name, &password).await else {
+        *clear_at = Instant::now().max(*clear_at) + PENALTY;
+        return Err(Error::new(401, "Wrong user name or password."));
+    };
+    let role = Role::highest(groups.iter())
+        .ok_or_else(|| Error::new(403, "This user is in none of the groups viewer, operator and admin."))?;
+    Ok(User { name: String::from_utf8_lossy(&name).into(), role, address })
+}
+
+fn credentials(head: &RequestHeader) -> Option<(Vec<u8>, Vec<u8>)> {
+    let (scheme, encoded) = head.headers.get("authorization")?.to_str().ok()?.split_once(' ')?;
+    let decoded =
+        BASE64_STANDARD.decode(encoded.trim()).ok().filter(|_| scheme.eq_ignore_ascii_case("basic"))?;
+    let colon = decoded.iter().position(|byte| *byte == b':')?;
+    Some((decoded[..colon].to_vec(), decoded[colon + 1..].to_vec()))
+}
+
+/// The time at which all failed logins of an address are forgotten.
+type Failures = Arc<tokio::sync::Mutex<Instant>>;
+
+fn failures_of(address: Option<IpAddr>) -> Failures {
+    static ALL: Mutex<BTreeMap<Option<IpAddr>, Failures>> = Mutex::new(BTreeMap::new());
+    let network = address.map(|ip| match ip.to_canonical() {
+        IpAddr::V6(ip) => Ipv6Addr::from_bits(ip.to_bits() >> 64 << 64).into(),
+        ip => ip,
+    });
+    let (mut all, now) = (ALL.lock().unwrap_or_else(PoisonError::into_inner), Instant::now());
+    if all.len() >= MAX_ADDRESSES {
+        all.retain(|_, failures| !failures.try_lock().is_ok_and(|clear_at| *clear_at <= now));
+    }
+    let key = network.filter(|_| all.len() < MAX_ADDRESSES || all.contains_key(&network));
+    Arc::clone(all.entry(key).or_insert_with(|| Arc::new(now.into())))
+}

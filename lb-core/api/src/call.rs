@@ -1,0 +1,140 @@
+//! A validated request, with a handler's means to read and change lb.
+
+use crate::message::{Error, Request, Result};
+use crate::route::{self, Body, Route};
+use crate::shape::{Shape, members};
+use lb_core::admin::deploy::ConfigStore;
+use lb_core::admin::{Context, Invocation, Level, Requester};
+use lb_core::compile::Plan;
+use serde_json::{Map, Value};
+use std::convert::Infallible;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+/// Time for which a read waits for changes that were made through other nodes.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(150);
+
+pub(crate) struct Call {
+    pub(crate) context: Arc<Context>,
+    /// For an upload, the body is the file's content.
+    pub(crate) request: Request,
+    pub(crate) query: Value,
+    pub(crate) json: Value,
+    /// The parameters in the path, followed by the name of an uploaded file.
+    names: Vec<String>,
+    details: Mutex<String>,
+}
+
+/// Returns a member that is a string, or "" if it is absent.
+pub(crate) fn text<'a>(object: &'a Value, name: &str) -> &'a str {
+    object[name].as_str().unwrap_or_default()
+}
+
+impl Call {
+    pub(crate) async fn new(
+        context: Arc<Context>,
+        route: &Route,
+        mut names: Vec<String>,
+        mut request: Request,
+    ) -> Result<Self> {
+        let given = |name| request.query.get(name).map_or("", String::as_str);
+        if !given("transaction_id").is_empty() || given("full_section").eq_ignore_ascii_case("true") {
+            return Err(route::structured_editing());
+        }
+        // Clients of the Data Plane API add parameters such as `version` to every request, so unknown ones are no error.
+        let query: Map<_, _> = members(route.query)
+            .filter_map(|(name, shape, _)| Some((name.into(), shape.parse(request.query.get(name)?))))
+            .collect();
+        let (query, mut json) = (Value::Object(query), Value::Null);
+        Shape::Object(route.query).validate("query", &query).map_err(Error::invalid)?;
+        match route.input {
+            Body::Json(shape) => {
+                json = serde_json::from_slice(&request.body)
+                    .map_err(|error| Error::invalid(format!("The body is not JSON: {error}.")))?;
+                shape.validate("body", &json).map_err(Error::invalid)?;
+            }
+            Body::Upload => names.push(unpack(&mut request).await.ok_or_else(|| {
+                Error::invalid("Expected multipart/form-data with the file 'file_upload'.")
+            })?),
+            Body::None | Body::Raw(_) => {}
+        }
+        let call = Self { context, request, query, json, names, details: Mutex::default() };
+        if !call.is_local() && route.path().contains("/runtime/") {
+            // Without a quorum, this node's own state is the best answer.
+            _ = call.context.authority.catch_up(Instant::now() + CATCH_UP_TIMEOUT).await;
+        }
+        Ok(call)
+    }
+
+    pub(crate) fn name(&self, index: usize) -> &str {
+        self.names.get(index).map_or("", String::as_str)
+    }
+
+    pub(crate) fn flag(&self, name: &str) -> bool {
+        self.query[name] == true
+    }
+
+    pub(crate) fn plan(&self) -> Arc<Plan> {
+        self.context.stage.plan()
+    }
+
+    pub(crate) fn is_for_all_nodes(&self) -> bool {
+        self.request.query.get("node").is_some_and(|node| node == "all")
+    }
+
+    pub(crate) fn is_local(&self) -> bool {
+        self.request.query.contains_key("node") && !self.is_for_all_nodes()
+    }
+
+    pub(crate) fn store(&self) -> Result<Arc<dyn ConfigStore>> {
+        self.context
+            .authority
+            .config_store()
+            .ok_or_else(|| Error::new(501, "This process has no configuration file."))
+    }
+
+    pub(crate) fn details(&self) -> MutexGuard<'_, String> {
+        self.details.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Adds to the audit record, which viewers can read.
+    pub(crate) fn note(&self, detail: &str) {
+        self.details().extend([" ", detail]);
+    }
+
+    /// Runs a runtime command. The route has checked the user's role.
+    pub(crate) async fn run(&self, words: &[&str]) -> Result<String> {
+        self.run_with(words, None).await
+    }
+
+    pub(crate) async fn run_with(&self, words: &[&str], payload: Option<String>) -> Result<String> {
+        let words =
+            self.is_local().then_some("@local").iter().chain(words).map(|word| (*word).to_owned()).collect();
+        let by = Requester { socket: "the HTTP API".into(), peer: self.request.user.to_string() };
+        let command = Invocation {
+            payload,
+            by,
+            may_write_cluster: !self.is_local(),
+            ..Invocation::new(words, Level::Admin)
+        };
+        command.run(&self.context).await.map_err(|message| {
+            let is_undecided =
+                ["Not committed", "Commit status unknown"].iter().any(|start| message.starts_with(start));
+            Error::new(if is_undecided { 503 } else { 400 }, message)
+        })
+    }
+}
+
+/// Replaces a form with the content of its file, and returns that file's name.
+async fn unpack(request: &mut Request) -> Option<String> {
+    let body = futures_util::stream::iter([Ok::<_, Infallible>(std::mem::take(&mut request.body))]);
+    let mut form = multer::Multipart::new(body, multer::parse_boundary(&request.content_type).ok()?);
+    loop {
+        let field = form.next_field().await.ok()??;
+        if field.name() == Some("file_upload") {
+            let name = field.file_name().unwrap_or_default().to_owned();
+            request.body = field.bytes().await.ok()?.into();
+            return Some(name);
+        }
+    }
+}

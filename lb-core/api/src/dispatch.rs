@@ -1,0 +1,113 @@
+//! Runs a request on the nodes that it names, and audits changes.
+
+use crate::call::Call;
+use crate::message::{Error, Request, Response, Result, list};
+use crate::route::{self, Route, Scope};
+use futures_util::future::join_all;
+use lb_core::admin::Context;
+use lb_core::admin::remote::{self, ApiResponder, Query};
+use lb_core::process::{self, Severity};
+use lb_core::timeline;
+use serde_json::{Value, json};
+use std::sync::Arc;
+use tokio::sync::Semaphore;
+
+const SYSLOG_NOTICE: u8 = 5;
+
+inventory::submit!(ApiResponder(|context, request| Box::pin(async move {
+    // The task outlives the query, so that no change stops halfway.
+    let response =
+        tokio::spawn(run_here(context, remote::decode(&request)?)).await.map_err(|_| "internal error")?;
+    remote::encode(&response.unwrap_or_else(Response::from))
+})));
+
+pub(crate) async fn dispatch(context: Arc<Context>, route: &Route, request: Request) -> Result {
+    // Bounds the memory of the responses that are being built.
+    static READERS: Semaphore = Semaphore::const_new(4);
+    let _turn = if route.method() == "GET" && route.scope != Scope::Cluster {
+        READERS.acquire().await.ok()
+    } else {
+        None
+    };
+    match (request.query.get("node").cloned().as_deref(), route.scope) {
+        (Some("all"), Scope::Node) => {
+            let responses = on_each(&context, |_| request.clone()).await.into_iter().map(
+                |(node, response): (String, Response)| {
+                    let body: Value = serde_json::from_slice(&response.body)
+                        .unwrap_or_else(|_| String::from_utf8_lossy(&response.body).into());
+                    json!({ "node": node, "status": response.status, "body": body })
+                },
+            );
+            Ok(list(responses).await?.status(207))
+        }
+        (None | Some("all"), _) => run_here(context, request).await,
+        (Some(_), Scope::Cluster) => Err(Error::invalid("This operation cannot be limited to one node.")),
+        (Some(node), _) => run_on(&context, node, request).await,
+    }
+}
+
+/// Returns this node's name, or the host name without a cluster.
+pub(crate) fn local_name(context: &Context) -> String {
+    let nodes = context.authority.peers().map(|peers| peers.nodes()).unwrap_or_default();
+    nodes.into_iter().find(|node| node.is_local).map_or_else(process::hostname, |node| node.name)
+}
+
+/// Runs a request on each node but the witnesses.
+pub(crate) async fn on_each(
+    context: &Arc<Context>,
+    request: impl Fn(&str) -> Request,
+) -> Vec<(String, Response)> {
+    let names: Vec<String> = match context.authority.peers() {
+        Some(peers) => {
+            peers.nodes().into_iter().filter(|node| !node.is_witness).map(|node| node.name).collect()
+        }
+        None => vec![local_name(context)],
+    };
+    let results = join_all(names.iter().map(|name| run_on(context, name, request(name)))).await;
+    names.into_iter().zip(results.into_iter().map(|result| result.unwrap_or_else(Response::from))).collect()
+}
+
+async fn run_on(context: &Arc<Context>, node: &str, mut request: Request) -> Result {
+    request.query.insert("node".into(), node.into());
+    if node == local_name(context) {
+        return run_here(Arc::clone(context), request).await;
+    }
+    let peers = context
+        .authority
+        .peers()
+        .filter(|peers| peers.nodes().iter().any(|known| known.name == node))
+        .ok_or_else(|| Error::missing("node", node))?;
+    let query = Query::Api(remote::encode(&request).map_err(Error::invalid)?);
+    remote::query(&peers, node, &query).await.map_err(|why| Error::new(503, remote::no_answer(node, &why)))
+}
+
+async fn run_here(context: Arc<Context>, request: Request) -> Result {
+    let (route, names) = route::find(&request.method, &request.path, request.user.role)?;
+    let call = Call::new(context, route, names, request).await?;
+    let mut response = (route.run)(&call).await.unwrap_or_else(Response::from);
+    let status = *response.status.get_or_insert(route.statuses[0]);
+    if route.is_audited {
+        audit(&call, route, status);
+    }
+    Ok(response)
+}
+
+fn audit(call: &Call, route: &Route, status: u16) {
+    let Request { user, method, path, .. } = &call.request;
+    let describe = |path: &str| {
+        let path = path.trim_start_matches(route::SERVICES).escape_debug();
+        format!("API: {user}: {method} {path}{}: {status}", call.details().escape_debug())
+    };
+    // Viewers read the timeline, and the key of an entry may be a secret.
+    let parent = path.trim_end_matches('/').rsplit_once('/').filter(|_| route.path().ends_with("{id}"));
+    timeline::record(
+        timeline::Kind::Audit,
+        Severity::Notice,
+        &describe(parent.map_or(path, |(parent, _)| parent)),
+    );
+    let text = describe(path);
+    process::report(Severity::Notice, &text);
+    if let Some(logger) = lb_core::log::process_logger(&call.plan()) {
+        logger.send(SYSLOG_NOTICE, text.as_bytes());
+    }
+}

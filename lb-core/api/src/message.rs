@@ -1,0 +1,155 @@
+//! Requests and responses, in a form that can travel between nodes.
+
+use crate::access::User;
+use lb_core::admin::deploy::DeployError;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+
+pub(crate) const JSON: &str = "application/json";
+pub(crate) const TEXT: &str = "text/plain";
+pub(crate) const FILE: &str = "application/octet-stream";
+pub(crate) const EVENTS: &str = "text/event-stream";
+/// Maximum size of a list in a response.
+const MAX_LIST: usize = 60 << 20;
+
+pub(crate) type Result<T = Response, E = Error> = std::result::Result<T, E>;
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct Request {
+    pub(crate) method: String,
+    /// Still percent-encoded.
+    pub(crate) path: String,
+    pub(crate) query: BTreeMap<String, String>,
+    pub(crate) content_type: String,
+    pub(crate) body: Vec<u8>,
+    pub(crate) user: User,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+pub(crate) struct Response {
+    /// `None` stands for the route's first status.
+    pub(crate) status: Option<u16>,
+    pub(crate) headers: Vec<(String, String)>,
+    pub(crate) body: Vec<u8>,
+    /// The rest of the body, as it becomes available.
+    #[serde(skip)]
+    pub(crate) stream: Option<tokio::sync::mpsc::Receiver<String>>,
+}
+
+impl Response {
+    pub(crate) fn new(content_type: &str, body: Vec<u8>) -> Self {
+        Self { body, ..Self::default() }.header("content-type", content_type)
+    }
+
+    pub(crate) fn header(mut self, name: &str, value: impl ToString) -> Self {
+        self.headers.push((name.into(), value.to_string()));
+        self
+    }
+
+    pub(crate) fn status(self, status: u16) -> Self {
+        Self { status: Some(status), ..self }
+    }
+}
+
+/// Removes the members that are null, which the Data Plane API omits.
+fn prune(value: &mut Value) {
+    match value {
+        Value::Object(members) => members.retain(|_, member| {
+            prune(member);
+            !member.is_null()
+        }),
+        Value::Array(items) => items.iter_mut().for_each(prune),
+        _ => {}
+    }
+}
+
+impl From<Value> for Response {
+    fn from(mut value: Value) -> Self {
+        prune(&mut value);
+        Self::new(JSON, value.to_string().into_bytes())
+    }
+}
+
+pub(crate) fn empty() -> Result {
+    Ok(Response::default())
+}
+
+/// Responds with a JSON array.
+pub(crate) async fn list(items: impl IntoIterator<Item = Value>) -> Result {
+    serialize_list(items.into_iter().map(|mut item| {
+        prune(&mut item);
+        item
+    }))
+    .await
+}
+
+/// Serialises one item at a time, and lets other requests run in between.
+pub(crate) async fn serialize_list(items: impl Iterator<Item = impl Serialize>) -> Result {
+    let mut body = vec![b'['];
+    for item in items {
+        body.extend((body.len() > 1).then_some(b','));
+        serde_json::to_writer(&mut body, &item).map_err(|error| Error::new(500, error))?;
+        if body.len() > MAX_LIST {
+            return Err(Error::invalid(
+                "The list is larger than 60 MiB; narrow the request, or use 'lb ctl'.",
+            ));
+        }
+        tokio::task::coop::consume_budget().await;
+    }
+    body.push(b']');
+    Ok(Response::new(JSON, body))
+}
+
+pub(crate) struct Error {
+    pub(crate) status: u16,
+    message: String,
+    /// The methods of the path, for a 405.
+    pub(crate) allowed: String,
+}
+
+impl Error {
+    pub(crate) fn new(status: u16, message: impl ToString) -> Self {
+        Self { status, message: message.to_string(), allowed: String::new() }
+    }
+
+    pub(crate) fn invalid(message: impl ToString) -> Self {
+        Self::new(400, message)
+    }
+
+    pub(crate) fn missing(kind: &str, name: &str) -> Self {
+        Self::new(404, format!("No such {kind}: '{name}'."))
+    }
+
+    pub(crate) fn exists(name: &str) -> Self {
+        Self::new(409, format!("'{name}' already exists."))
+    }
+
+    pub(crate) fn busy() -> Self {
+        Self::new(503, "The API is overloaded; try again.")
+    }
+}
+
+impl From<DeployError> for Error {
+    fn from(error: DeployError) -> Self {
+        let status = match error {
+            DeployError::Rejected(_) => 400,
+            DeployError::Disabled(_) => 403,
+            DeployError::Conflict(_) => 409,
+            DeployError::Unavailable(_) => 503,
+        };
+        Self::new(status, error)
+    }
+}
+
+impl From<Error> for Response {
+    fn from(Error { status, message, allowed }: Error) -> Self {
+        let response = Self::from(json!({ "code": status, "message": message.trim_end() })).status(status);
+        match status {
+            401 => response.header("www-authenticate", "Basic realm=\"lb\", charset=\"UTF-8\""),
+            405 => response.header("allow", allowed),
+            429 => response.header("retry-after", crate::access::PENALTY.as_secs()),
+            _ => response,
+        }
+    }
+}

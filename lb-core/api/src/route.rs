@@ -1,0 +1,183 @@
+//! The description of one operation, and the search for a request's.
+
+use crate::access::Role;
+use crate::call::Call;
+use crate::message::{Error, Result};
+use crate::shape::{Fields, Shape};
+use futures_util::future::BoxFuture;
+use percent_encoding::percent_decode_str;
+
+/// Prefix of the routes whose path does not start with a slash.
+pub(crate) const SERVICES: &str = "/v3/services/haproxy/";
+
+type Handler = for<'a> fn(&'a Call) -> BoxFuture<'a, Result>;
+
+#[derive(Clone, Copy)]
+pub(crate) enum Body {
+    None,
+    Json(Shape),
+    /// Bytes of this media type.
+    Raw(&'static str),
+    /// A form with the file `file_upload`.
+    Upload,
+}
+
+/// The meaning of the parameter `node`.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Scope {
+    /// The operation concerns one node, and `all` repeats it on each.
+    Node,
+    /// The handler takes care of `all`, by combining the nodes' data or by making a replicated change.
+    Combined,
+    /// The operation cannot be limited to a node.
+    Cluster,
+}
+
+pub(crate) struct Route {
+    /// The method and the path.
+    line: &'static str,
+    pub(crate) summary: &'static str,
+    pub(crate) role: Role,
+    pub(crate) scope: Scope,
+    pub(crate) query: Fields,
+    pub(crate) input: Body,
+    pub(crate) statuses: &'static [u16],
+    pub(crate) output: Body,
+    pub(crate) is_audited: bool,
+    pub(crate) run: Handler,
+}
+
+/// Starts a route that viewers may use.
+pub(crate) const fn read(line: &'static str, summary: &'static str, run: Handler) -> Route {
+    Route {
+        line,
+        summary,
+        role: Role::Viewer,
+        scope: Scope::Node,
+        query: &[],
+        input: Body::None,
+        statuses: &[200],
+        output: Body::None,
+        is_audited: false,
+        run,
+    }
+}
+
+/// Starts a route with which admins make a replicated change.
+pub(crate) const fn change(
+    line: &'static str,
+    statuses: &'static [u16],
+    summary: &'static str,
+    run: Handler,
+) -> Route {
+    Route {
+        role: Role::Admin,
+        scope: Scope::Combined,
+        statuses,
+        is_audited: true,
+        ..read(line, summary, run)
+    }
+}
+
+impl Route {
+    pub(crate) const fn role(self, role: Role) -> Self {
+        Self { role, ..self }
+    }
+
+    pub(crate) const fn scope(self, scope: Scope) -> Self {
+        Self { scope, ..self }
+    }
+
+    pub(crate) const fn query(self, query: Fields) -> Self {
+        Self { query, ..self }
+    }
+
+    pub(crate) const fn input(self, input: Body) -> Self {
+        Self { input, ..self }
+    }
+
+    pub(crate) const fn takes(self, shape: Shape) -> Self {
+        self.input(Body::Json(shape))
+    }
+
+    pub(crate) const fn returns(self, shape: Shape) -> Self {
+        Self { output: Body::Json(shape), ..self }
+    }
+
+    pub(crate) const fn sends(self, media_type: &'static str) -> Self {
+        Self { output: Body::Raw(media_type), ..self }
+    }
+
+    pub(crate) fn method(&self) -> &'static str {
+        self.line.split(' ').next().unwrap_or_default()
+    }
+
+    fn pattern(&self) -> &'static str {
+        self.line.rsplit(' ').next().unwrap_or_default()
+    }
+
+    pub(crate) fn path(&self) -> String {
+        format!("{}{}", if self.pattern().starts_with('/') { "" } else { SERVICES }, self.pattern())
+    }
+
+    /// Returns the decoded parameters of `path`, if it matches.
+    fn capture(&self, path: &str) -> Option<Vec<String>> {
+        let path = if self.pattern().starts_with('/') { path } else { path.strip_prefix(SERVICES)? };
+        let (mut given, mut names) = (path.split('/'), Vec::new());
+        for expected in self.pattern().split('/') {
+            let segment = given.next()?;
+            if expected.starts_with('{') {
+                names.push(percent_decode_str(segment).decode_utf8_lossy().into_owned());
+            } else if expected != segment {
+                return None;
+            }
+        }
+        given.next().is_none().then_some(names)
+    }
+}
+
+/// Returns the route and the parameters in the path, if `role` may use that route.
+pub(crate) fn find(method: &str, path: &str, role: Role) -> Result<(&'static Route, Vec<String>)> {
+    let mut allowed = Vec::new();
+    for route in crate::routes::all() {
+        match route.capture(path.strip_suffix('/').unwrap_or(path)) {
+            Some(_) if route.method() != method => allowed.push(route.method()),
+            Some(_) if role < route.role => {
+                return Err(Error::new(403, format!("This needs the role '{}'.", route.role.name())));
+            }
+            Some(names) => return Ok((route, names)),
+            None => {}
+        }
+    }
+    let area = path.strip_prefix(SERVICES).and_then(|rest| rest.split('/').next());
+    let is_edit =
+        matches!(method, "POST" | "PUT" | "DELETE") && !path.ends_with("/raw") && !path.ends_with("/version");
+    Err(match area {
+        Some("configuration" | "transactions" | "sites" | "spoe") if allowed.is_empty() || is_edit => {
+            structured_editing()
+        }
+        _ if !allowed.is_empty() => {
+            let mut error = Error::new(405, format!("This path does not accept {method}."));
+            error.allowed = allowed.join(", ");
+            error
+        }
+        Some("runtime" | "storage" | "stats" | "reloads") => Error::missing("path", path),
+        _ if path.starts_with("/v3/") => Error::new(
+            501,
+            "lb does not implement this part of the Data Plane API. /lb/v1/openapi.json lists its paths.",
+        ),
+        _ if path.starts_with("/v2/") || path.starts_with("/v1/") => {
+            Error::new(501, "lb implements version 3 of the Data Plane API, below /v3.")
+        }
+        _ => Error::new(404, "No such path. /lb/v1/openapi.json lists all."),
+    })
+}
+
+pub(crate) fn structured_editing() -> Error {
+    Error::new(
+        501,
+        format!(
+            "lb has no structured editing or transactions, because they reorder lines and lose keywords. Use {SERVICES}configuration/raw."
+        ),
+    )
+}

@@ -1,0 +1,99 @@
+//! The process, the user and the API itself.
+
+use crate::call::Call;
+use crate::message::Result;
+use crate::route::{Route, read};
+use crate::shape::Shape::{Any, Choice, Integer, List, Object, Text};
+use crate::shape::{Fields, Shape, members};
+use lb_core::stats::{FIELDS, Source};
+use serde_json::{Value, json};
+
+const ENDPOINTS: Shape = List(&Object(&[("url! title! description!", Text)]));
+const INFO: Shape = Object(&[
+    ("api", Object(&[("version", Text)])),
+    ("system", Object(&[("hostname", Text), ("time", Integer)])),
+]);
+const PROCESS: Fields = &[
+    ("node release_date version", Text),
+    (
+        "active_peers busy_polling bytes_out_rate compress_bps_in compress_bps_out compress_bps_rate_lim \
+      conn_rate conn_rate_limit connected_peers cum_conns cum_req cum_ssl_conns curr_conns curr_ssl_conns \
+      dropped_logs failed_resolutions hard_max_conn idle_pct jobs listeners max_conn max_conn_rate max_pipes \
+      max_sess_rate max_sock max_ssl_conns max_ssl_rate max_zlib_mem_usage mem_max_mb nbthread pid pipes_free \
+      pipes_used pool_alloc_mb pool_failed pool_used_mb process_num processes run_queue sess_rate \
+      sess_rate_limit ssl_backend_key_rate ssl_backend_max_key_rate ssl_cache_lookups ssl_cache_misses \
+      ssl_frontend_key_rate ssl_frontend_max_key_rate ssl_frontend_session_reuse ssl_rate ssl_rate_limit \
+      stopping tasks total_bytes_out ulimit_n unstoppable uptime zlib_mem_usage",
+        Integer,
+    ),
+];
+
+pub(super) const ROUTES: &[Route] = &[
+    read("GET /v3/health", "Check that lb runs", |call| Box::pin(health(call)))
+        .returns(Object(&[("haproxy!", Choice("up down"))])),
+    read("GET /v3/info", "Show the version and the host", |call| Box::pin(info(call))).returns(INFO),
+    read("GET /v3/specification_openapiv3", "Show this document", |call| Box::pin(specification(call)))
+        .returns(Any),
+    read("GET /lb/v1/openapi.json", "Show this document", |call| Box::pin(specification(call))).returns(Any),
+    read("GET /lb/v1/whoami", "Show the user and the node", |call| Box::pin(whoami(call)))
+        .returns(Object(&[("user! node!", Text), ("role!", Choice("viewer operator admin"))])),
+    read("GET runtime", "List the runtime paths", |call| Box::pin(endpoints(call))).returns(ENDPOINTS),
+    read("GET stats", "List the statistics paths", |call| Box::pin(endpoints(call))).returns(ENDPOINTS),
+    read("GET storage", "List the storage paths", |call| Box::pin(endpoints(call))).returns(ENDPOINTS),
+    read("GET runtime/info", "Show the counters and limits of the process", |call| Box::pin(process(call)))
+        .returns(Object(&[("info!", Object(PROCESS))])),
+];
+
+async fn health(_: &Call) -> Result {
+    let is_stopping = lb_core::process::live().stopping.load(std::sync::atomic::Ordering::Relaxed);
+    Ok(json!({ "haproxy": if is_stopping { "down" } else { "up" } }).into())
+}
+
+async fn info(_: &Call) -> Result {
+    let system =
+        json!({ "hostname": lb_core::process::hostname(), "time": jiff::Timestamp::now().as_second() });
+    Ok(json!({ "api": { "version": concat!("v3.2.0 lb-", env!("CARGO_PKG_VERSION")) }, "system": system })
+        .into())
+}
+
+async fn specification(_: &Call) -> Result {
+    Ok(crate::openapi::document().into())
+}
+
+async fn whoami(call: &Call) -> Result {
+    let (user, node) = (&call.request.user, crate::dispatch::local_name(&call.context));
+    Ok(json!({ "user": user.name, "role": user.role.name(), "node": node }).into())
+}
+
+async fn endpoints(call: &Call) -> Result {
+    let parent = call.request.path.trim_end_matches('/');
+    let children = super::all().filter(|route| {
+        route.method() == "GET" && route.path().rsplit_once('/').is_some_and(|(start, _)| start == parent)
+    });
+    let describe = |route: &Route| json!({ "url": route.path().strip_prefix("/v3"), "title": route.summary, "description": route.summary });
+    Ok(Value::from_iter(children.map(describe)).into())
+}
+
+async fn process(call: &Call) -> Result {
+    let source = Source { plan: &call.plan(), process: &call.context.process };
+    let letters = |name: &str| name.replace(['_', '-', ' '], "").to_lowercase();
+    let read = |(name, shape, _): (&'static str, Shape, bool)| {
+        let wanted = letters(match name {
+            "processes" => "Nbproc",
+            "ssl_frontend_session_reuse" => "SslFrontendSessionReuse_pct",
+            "unstoppable" => "Unstoppable Jobs",
+            "uptime" => "Uptime_sec",
+            _ => name,
+        });
+        let value = (FIELDS.iter().find(|field| letters(field.name) == wanted)?.read)(&source);
+        Some((
+            name,
+            if name == "release_date" {
+                value.text(false).replace('/', "-").into()
+            } else {
+                super::statistics::convert(&value, shape)?
+            },
+        ))
+    };
+    Ok(json!({ "info": Value::from_iter(members(PROCESS).filter_map(read)) }).into())
+}

@@ -1,0 +1,263 @@
+//! Servers at run time.
+
+use crate::access::Role::{Admin, Operator};
+use crate::call::{Call, text};
+use crate::message::{Error, Result, empty, list};
+use crate::route::{Route, change, read};
+use crate::shape::Shape::{Choice, Flag, Integer, List, Name, Object, Text, UpTo, Word};
+use crate::shape::{Fields, Shape, members};
+use lb_core::admin::ServerRecord;
+use lb_core::proxy::Backend;
+use lb_core::server::{Operational, Server};
+use serde_json::{Value, json};
+use std::sync::Arc;
+
+const SERVER: Shape = Object(&[
+    ("admin_state", Choice("ready maint drain")),
+    ("operational_state", Choice("up down stopping")),
+    ("weight", UpTo(256)),
+    ("address", Name),
+    ("port", UpTo(65_535)),
+    ("agent_addr backend_name check_addr fqdn id name srvrecord", Text),
+    (
+        "agent_port agent_state backend_forced_id backend_id check_health check_port check_result check_state \
+      check_status forced_id iweight last_time_change uweight",
+        Integer,
+    ),
+    ("use_ssl", Flag),
+]);
+const SWITCH: &str = "enabled disabled";
+const NEW_SERVER: Fields = &[
+    ("name! address! agent-addr health_check_address id", Name),
+    ("port agent-port health_check_port", UpTo(65_535)),
+    (
+        "agent-inter downinter error_limit fall fastinter inter maxconn maxqueue minconn pool_low_conn \
+      pool_max_conn pool_purge_delay rise slowstart weight",
+        Integer,
+    ),
+    (
+        "agent-check backup check check-send-proxy check-ssl check_via_socks4 force_sslv3 force_tlsv10 \
+      force_tlsv11 force_tlsv12 force_tlsv13 maintenance no_sslv3 no_tlsv10 no_tlsv11 no_tlsv12 no_tlsv13 \
+      send-proxy send-proxy-v2 send_proxy_v2_ssl send_proxy_v2_ssl_cn ssl ssl_reuse tfo tls_tickets",
+        Choice(SWITCH),
+    ),
+    (
+        "alpn check-sni check_alpn check_proto ciphers ciphersuites crl_file npn observe on-error on-marked-down \
+      on-marked-up proto sni source ssl_cafile ssl_certificate ssl_max_ver ssl_min_ver track verify verifyhost \
+      ws",
+        Word,
+    ),
+    ("agent-send", Text),
+    ("allow_0rtt", Flag),
+    ("proxy-v2-options", List(&Name)),
+];
+
+pub(super) const ROUTES: &[Route] = &[
+    read("GET runtime/backends/{parent_name}/servers", "List a backend's servers", |call| {
+        Box::pin(all(call))
+    })
+    .returns(List(&SERVER)),
+    change("POST runtime/backends/{parent_name}/servers", &[201], "Add a server, in maintenance", |call| {
+        Box::pin(add(call))
+    })
+    .takes(Object(NEW_SERVER))
+    .returns(Object(NEW_SERVER)),
+    read("GET runtime/backends/{parent_name}/servers/{name}", "Show a server", |call| Box::pin(one(call)))
+        .returns(SERVER),
+    change(
+        "PUT runtime/backends/{parent_name}/servers/{name}",
+        &[200],
+        "Set the state, weight or address",
+        |call| Box::pin(update(call)),
+    )
+    .role(Operator)
+    .takes(SERVER)
+    .returns(SERVER),
+    change("DELETE runtime/backends/{parent_name}/servers/{name}", &[204], "Delete an idle server", |call| {
+        Box::pin(delete(call))
+    }),
+    change(
+        "POST /lb/v1/backends/{backend}/servers/{name}/drain",
+        &[200],
+        "Put a server into maintenance, and wait until no node uses it",
+        |call| Box::pin(drain(call)),
+    )
+    .role(Operator)
+    .query(&[("seconds", UpTo(3600))])
+    .returns(Object(&[("message!", Text)])),
+];
+
+pub(super) fn backend(call: &Call, name: &str) -> Result<Arc<Backend>> {
+    call.plan().backends.load().named(name).cloned().ok_or_else(|| Error::missing("backend", name))
+}
+
+fn describe(backend: &Backend, server: &Server, record: &ServerRecord) -> Value {
+    let mut value = json!(record);
+    for port in ["port", "check_port", "agent_port"] {
+        if value[port] == 0 {
+            value[port].take();
+        }
+    }
+    value["name"] = json!(server.name);
+    value["id"] = json!(server.id.to_string());
+    value["backend_name"] = json!(backend.name);
+    value["backend_id"] = json!(backend.id);
+    value["weight"] = value["uweight"].clone();
+    value["srvrecord"] = json!(server.service());
+    value["use_ssl"] = json!(server.way.tls.as_ref().is_some_and(|tls| tls.use_for_traffic() == 1));
+    value["admin_state"] = if server.in_maintenance() {
+        "maint"
+    } else if server.draining() {
+        "drain"
+    } else {
+        "ready"
+    }
+    .into();
+    value["operational_state"] = match server.state() {
+        Operational::Stopped => "down",
+        Operational::Stopping => "stopping",
+        Operational::Starting | Operational::Running => "up",
+    }
+    .into();
+    value
+}
+
+/// Returns the server's name for commands, and its description.
+fn find(call: &Call, name: &str) -> Result<(String, Value)> {
+    let backend = backend(call, call.name(0))?;
+    let (server, record) = ServerRecord::all(&backend)
+        .into_iter()
+        .find(|(server, _)| server.name == name)
+        .ok_or_else(|| Error::missing("server", name))?;
+    Ok((format!("{}/{name}", backend.name), describe(&backend, &server, &record)))
+}
+
+async fn all(call: &Call) -> Result {
+    let backend = backend(call, call.name(0))?;
+    list(ServerRecord::all(&backend).into_iter().map(|(server, record)| describe(&backend, &server, &record)))
+        .await
+}
+
+async fn one(call: &Call) -> Result {
+    Ok(find(call, call.name(1))?.1.into())
+}
+
+fn word(value: &Value) -> String {
+    match value {
+        Value::String(text) => text.clone(),
+        Value::Array(items) => Vec::from_iter(items.iter().map(word)).join(","),
+        _ => value.to_string(),
+    }
+}
+
+async fn update(call: &Call) -> Result {
+    let (server, before) = find(call, call.name(1))?;
+    // Clients send back what they have read, so only a difference is a request. Other members are read-only.
+    let changed = |name: &str| {
+        Some(&call.json[name]).filter(|value| !value.is_null() && **value != before[name]).map(word)
+    };
+    let mut settings = Vec::new();
+    if changed("address").or(changed("port")).is_some() {
+        if call.request.user.role < Admin {
+            return Err(Error::new(403, "Changing an address needs the role 'admin'."));
+        }
+        let port = changed("port").into_iter().flat_map(|port| ["port".into(), port]);
+        settings.push(
+            ["addr".into(), changed("address").unwrap_or(word(&before["address"]))]
+                .into_iter()
+                .chain(port)
+                .collect(),
+        );
+    }
+    // Another node may have a local state or weight, so these two are always set.
+    for (name, setting) in [("weight", "weight"), ("admin_state", "state")] {
+        settings.extend(
+            Some(&call.json[name])
+                .filter(|value| !value.is_null())
+                .map(|value| vec![setting.to_owned(), word(value)]),
+        );
+    }
+    settings.extend(changed("operational_state").map(|state| vec!["health".into(), state]));
+    for setting in settings {
+        call.note(&setting.join(" "));
+        let words: Vec<&str> =
+            ["set", "server", &server].into_iter().chain(setting.iter().map(String::as_str)).collect();
+        call.run(&words).await?;
+    }
+    one(call).await
+}
+
+/// Translates the members of a new server into the options of a `server` line.
+fn options(server: &Value) -> Vec<String> {
+    let mut words = Vec::new();
+    for (name, shape, _) in members(NEW_SERVER).filter(|(name, ..)| !server[name].is_null()) {
+        let keyword = match name {
+            "name" | "address" | "port" | "maintenance" => continue,
+            "health_check_address" => "addr",
+            "health_check_port" => "port",
+            "ssl_cafile" => "ca-file",
+            "ssl_certificate" => "crt",
+            _ => name,
+        }
+        .replace('_', "-");
+        match shape {
+            Flag | Choice(SWITCH) if server[name] == true || server[name] == "enabled" => words.push(keyword),
+            Choice(SWITCH) if matches!(name, "ssl_reuse" | "tls_tickets" | "check-ssl") => {
+                words.push(format!("no-{keyword}"))
+            }
+            Flag | Choice(SWITCH) => {}
+            List(_) if server[name] == json!([]) => {}
+            _ => words.extend([keyword, word(&server[name])]),
+        }
+    }
+    words
+}
+
+async fn add(call: &Call) -> Result {
+    let (name, host) = (text(&call.json, "name"), text(&call.json, "address"));
+    let server = format!("{}/{name}", backend(call, call.name(0))?.name);
+    if find(call, name).is_ok() {
+        return Err(Error::exists(&server));
+    }
+    let host = if host.parse::<std::net::Ipv6Addr>().is_ok() { format!("[{host}]") } else { host.into() };
+    let address = host + &call.json["port"].as_u64().map(|port| format!(":{port}")).unwrap_or_default();
+    call.note(&format!("{name} {address}"));
+    let options = options(&call.json);
+    let words: Vec<&str> =
+        ["add", "server", &server, &address].into_iter().chain(options.iter().map(String::as_str)).collect();
+    call.run(&words).await?;
+    for (member, value, subject) in [
+        ("check", "enabled", "health"),
+        ("agent-check", "enabled", "agent"),
+        ("maintenance", "disabled", "server"),
+    ] {
+        if call.json[member] == value {
+            call.run(&["enable", subject, &server]).await?;
+        }
+    }
+    Ok(call.json.clone().into())
+}
+
+/// Puts the server into maintenance, and waits for its last request on every node.
+async fn await_idle(call: &Call, server: &str, seconds: u64) -> Result<String> {
+    call.run(&["set", "server", server, "state", "maint"]).await?;
+    call.run(&["wait", &(seconds * 1000).max(1).to_string(), "srv-removable", server]).await.map_err(
+        |mut error| {
+            error.status = 409;
+            error
+        },
+    )
+}
+
+async fn drain(call: &Call) -> Result {
+    let message =
+        await_idle(call, &find(call, call.name(1))?.0, call.query["seconds"].as_u64().unwrap_or(30)).await?;
+    Ok(json!({ "message": message.trim_end() }).into())
+}
+
+async fn delete(call: &Call) -> Result {
+    let (server, _) = find(call, call.name(1))?;
+    await_idle(call, &server, 1).await?;
+    call.run(&["del", "server", &server]).await?;
+    empty()
+}

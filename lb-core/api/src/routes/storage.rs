@@ -1,0 +1,226 @@
+//! Files in the directories `general`, `maps` and `ssl` beside the configuration. Each change is a push.
+
+use super::configuration::{Deployed, RELOAD, deploy_file, lock_files};
+use super::x509::{self, CERTIFICATE};
+use crate::access::Role::Admin;
+use crate::call::Call;
+use crate::message::{Error, FILE, Response, Result, TEXT, empty};
+use crate::route::{Body, Route, Scope, change, read};
+use crate::shape::Shape;
+use crate::shape::Shape::{Integer, List, Object, Text};
+use Area::{Certificates, CrtLists, General, Maps};
+use lb_core::admin::deploy::{Selection, Stored, is_file_name};
+use openssl::x509::X509;
+use serde_json::Value;
+
+const STORED: Shape = Object(&[("file! storage_name!", Text), ("size", Integer)]);
+
+pub(super) const ROUTES: &[Route] = &[
+    read("GET storage/general", "List the stored files", |call| Box::pin(all(call, General)))
+        .returns(List(&STORED)),
+    change("POST storage/general", &[201], "Store a new file", |call| Box::pin(create(call, General)))
+        .scope(Scope::Cluster)
+        .input(Body::Upload)
+        .returns(STORED),
+    read("GET storage/general/{name}", "Download a file", |call| Box::pin(download(call, General)))
+        .role(Admin)
+        .sends(FILE),
+    change("PUT storage/general/{name}", &[202, 204], "Replace a file", |call| {
+        Box::pin(replace(call, General))
+    })
+    .scope(Scope::Cluster)
+    .query(RELOAD)
+    .input(Body::Upload),
+    change("DELETE storage/general/{name}", &[204], "Delete an unused file", |call| {
+        Box::pin(delete(call, General))
+    })
+    .scope(Scope::Cluster),
+    read("GET storage/maps", "List the stored maps", |call| Box::pin(all(call, Maps))).returns(List(&STORED)),
+    change("POST storage/maps", &[201], "Store a new map", |call| Box::pin(create(call, Maps)))
+        .scope(Scope::Cluster)
+        .input(Body::Upload)
+        .returns(STORED),
+    read("GET storage/maps/{name}", "Download a map", |call| Box::pin(download(call, Maps)))
+        .role(Admin)
+        .sends(FILE),
+    change("PUT storage/maps/{name}", &[202, 204], "Replace a map", |call| Box::pin(replace(call, Maps)))
+        .scope(Scope::Cluster)
+        .query(RELOAD)
+        .input(Body::Raw(TEXT)),
+    change("DELETE storage/maps/{name}", &[204], "Delete an unused map", |call| Box::pin(delete(call, Maps)))
+        .scope(Scope::Cluster),
+    read("GET storage/ssl_certificates", "List the stored certificates", |call| {
+        Box::pin(all(call, Certificates))
+    })
+    .returns(List(&CERTIFICATE)),
+    change("POST storage/ssl_certificates", &[201], "Store a new certificate", |call| {
+        Box::pin(create(call, Certificates))
+    })
+    .scope(Scope::Cluster)
+    .input(Body::Upload)
+    .returns(CERTIFICATE),
+    read("GET storage/ssl_certificates/{name}", "Describe a stored certificate", |call| {
+        Box::pin(certificate(call))
+    })
+    .returns(CERTIFICATE),
+    change("PUT storage/ssl_certificates/{name}", &[202, 200], "Replace a certificate", |call| {
+        Box::pin(replace(call, Certificates))
+    })
+    .scope(Scope::Cluster)
+    .query(RELOAD)
+    .input(Body::Raw(TEXT))
+    .returns(CERTIFICATE),
+    change("DELETE storage/ssl_certificates/{name}", &[204], "Delete an unused certificate", |call| {
+        Box::pin(delete(call, Certificates))
+    })
+    .scope(Scope::Cluster),
+    read("GET storage/ssl_crt_lists", "List the stored crt-lists", |call| Box::pin(all(call, CrtLists)))
+        .returns(List(&STORED)),
+    change("POST storage/ssl_crt_lists", &[201], "Store a new crt-list", |call| {
+        Box::pin(create(call, CrtLists))
+    })
+    .scope(Scope::Cluster)
+    .input(Body::Upload)
+    .returns(STORED),
+    read("GET storage/ssl_crt_lists/{name}", "Download a crt-list", |call| {
+        Box::pin(download(call, CrtLists))
+    })
+    .role(Admin)
+    .sends(FILE),
+    change("PUT storage/ssl_crt_lists/{name}", &[202, 200], "Replace a crt-list", |call| {
+        Box::pin(replace(call, CrtLists))
+    })
+    .scope(Scope::Cluster)
+    .query(RELOAD)
+    .input(Body::Raw(TEXT))
+    .returns(STORED),
+    change("DELETE storage/ssl_crt_lists/{name}", &[204], "Delete an unused crt-list", |call| {
+        Box::pin(delete(call, CrtLists))
+    })
+    .scope(Scope::Cluster),
+];
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Area {
+    General,
+    Maps,
+    Certificates,
+    CrtLists,
+}
+
+impl Area {
+    /// A crt-list in `ssl` would break a `bind` line that loads this whole directory.
+    fn directory(self) -> &'static str {
+        match self {
+            General | CrtLists => "general",
+            Maps => "maps",
+            Certificates => "ssl",
+        }
+    }
+
+    /// Returns the path of the request's file, relative to the configuration's directory.
+    fn file(self, call: &Call) -> Result<String> {
+        let name = call.name(0);
+        if !is_file_name(name) || !name.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c)) {
+            return Err(Error::invalid(
+                "A file name has up to 200 letters, digits, '.', '_' and '-', and does not start with a dot.",
+            ));
+        }
+        Ok(format!("{}/{name}", self.directory()))
+    }
+
+    async fn load(self, call: &Call) -> Result<Stored> {
+        Ok(call.store()?.read(Selection::Directory(self.directory().into())).await?)
+    }
+
+    pub(super) async fn read(self, call: &Call) -> Result<(Stored, Vec<u8>)> {
+        let (file, mut stored) = (self.file(call)?, self.load(call).await?);
+        let content = stored
+            .bundle
+            .files
+            .remove(&file)
+            .flatten()
+            .ok_or_else(|| Error::missing("file", call.name(0)))?;
+        Ok((stored, content))
+    }
+
+    fn describe(self, stored: &Stored, file: &str, content: &[u8]) -> Value {
+        let chain =
+            if self == Certificates { X509::stack_from_pem(content).unwrap_or_default() } else { Vec::new() };
+        let mut value = x509::certificate(&stored.path.with_file_name(file).to_string_lossy(), &chain);
+        value["storage_name"] = super::base_name(file).into();
+        value["size"] = content.len().into();
+        value
+    }
+
+    /// Returns the uploaded content.
+    fn content(self, call: &Call) -> Result<Option<Vec<u8>>> {
+        let body = &call.request.body;
+        if self == Certificates
+            && !call.name(0).ends_with(".key")
+            && X509::stack_from_pem(body).unwrap_or_default().is_empty()
+        {
+            return Err(Error::invalid("The file has no PEM certificate."));
+        }
+        Ok(Some(body.clone()))
+    }
+}
+
+/// Replaces an existing file with the result of `change`, or deletes it.
+pub(super) async fn edit(
+    call: &Call,
+    area: Area,
+    change: impl FnOnce(Vec<u8>) -> Result<Option<Vec<u8>>>,
+) -> Result<Deployed> {
+    let _files = lock_files().await;
+    let (stored, content) = area.read(call).await?;
+    deploy_file(call, &area.file(call)?, change(content)?, stored.version).await
+}
+
+async fn all(call: &Call, area: Area) -> Result {
+    let stored = area.load(call).await?;
+    let files = stored.bundle.files.iter().filter(|(file, _)| {
+        area != CrtLists || ["list", ".lst", ".txt"].iter().any(|end| file.ends_with(end))
+    });
+    Ok(Value::from_iter(
+        files.filter_map(|(file, content)| Some(area.describe(&stored, file, content.as_ref()?))),
+    )
+    .into())
+}
+
+async fn certificate(call: &Call) -> Result {
+    let (stored, content) = Certificates.read(call).await?;
+    Ok(Certificates.describe(&stored, &Certificates.file(call)?, &content).into())
+}
+
+async fn download(call: &Call, area: Area) -> Result {
+    Ok(Response::new(FILE, area.read(call).await?.1))
+}
+
+async fn create(call: &Call, area: Area) -> Result {
+    let (file, _files) = (area.file(call)?, lock_files().await);
+    call.note(call.name(0));
+    let stored = area.load(call).await?;
+    if stored.bundle.files.contains_key(&file) {
+        return Err(Error::exists(call.name(0)));
+    }
+    deploy_file(call, &file, area.content(call)?, stored.version).await?;
+    Ok(area.describe(&stored, &file, &call.request.body).into())
+}
+
+async fn replace(call: &Call, area: Area) -> Result {
+    let deployed = edit(call, area, |_| area.content(call)).await?;
+    Ok(match area {
+        General | Maps => deployed.respond(call, 204, Response::default()),
+        Certificates | CrtLists => deployed.respond(
+            call,
+            200,
+            area.describe(&deployed.0, &area.file(call)?, &call.request.body).into(),
+        ),
+    })
+}
+
+async fn delete(call: &Call, area: Area) -> Result {
+    edit(call, area, |_| Ok(None)).await?;
+    empty()
+}

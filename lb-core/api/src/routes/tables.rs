@@ -1,0 +1,159 @@
+//! Stick tables.
+
+use crate::access::Role::Operator;
+use crate::call::{Call, text};
+use crate::message::{Error, Result, empty, list};
+use crate::route::{Route, Scope, change, read};
+use crate::shape::Shape;
+use crate::shape::Shape::{Flag, Integer, Line, List, Object, Text, UpTo};
+use lb_core::table::{Cell, Data, Entry, Table, parse_key, write_key};
+use serde_json::{Value, json};
+use std::cmp::Ordering;
+use std::sync::Arc;
+
+const TABLE: Shape = Object(&[
+    ("name! type", Text),
+    ("size used", Integer),
+    ("fields", List(&Object(&[("field type", Text), ("idx period", Integer)]))),
+]);
+const ENTRY: Shape = Object(&[
+    ("id key", Text),
+    ("use", Flag),
+    ("gpc gpc_rate gpt", Object(&[("idx", UpTo(99)), ("value!", Integer)])),
+    (
+        "bytes_in_cnt bytes_in_rate bytes_out_cnt bytes_out_rate conn_cnt conn_cur conn_rate exp glitch_cnt \
+      glitch_rate gpc0 gpc0_rate gpc1 gpc1_rate gpt0 http_err_cnt http_err_rate http_fail_cnt http_fail_rate \
+      http_req_cnt http_req_rate server_id sess_cnt sess_rate",
+        Integer,
+    ),
+]);
+
+pub(super) const ROUTES: &[Route] = &[
+    read("GET runtime/stick_tables", "List the stick tables", |call| Box::pin(all(call)))
+        .returns(List(&TABLE)),
+    read("GET runtime/stick_tables/{name}", "Show a stick table", |call| Box::pin(one(call))).returns(TABLE),
+    read("GET runtime/stick_tables/{parent_name}/entries", "List a table's entries", |call| {
+        Box::pin(entries(call))
+    })
+    .role(Operator)
+    .query(&[("filter key", Text), ("count offset", UpTo(u32::MAX as u64))])
+    .returns(List(&ENTRY)),
+    change("POST runtime/stick_tables/{parent_name}/entries", &[204], "Set an entry's data", |call| {
+        Box::pin(set(call))
+    })
+    .role(Operator)
+    .scope(Scope::Node)
+    .takes(Object(&[("key!", Line), ("data_type!", ENTRY)])),
+];
+
+fn find(call: &Call) -> Result<Arc<Table>> {
+    call.plan().tables.get(call.name(0)).ok_or_else(|| Error::missing("table", call.name(0)))
+}
+
+fn describe(table: &Table) -> Value {
+    let fields = table.layout.columns().filter(|column| column.data != Data::ServerKey).map(|column| {
+        let name = column.data.name();
+        let period = name.ends_with("_rate").then_some(column.period);
+        json!({ "field": name, "type": period.map_or("counter", |_| "rate"), "period": period })
+    });
+    let (spec, fields) = (&table.spec, Value::from_iter(fields));
+    json!({ "name": spec.name, "type": spec.key.name(), "size": spec.size, "used": table.used(), "fields": fields })
+}
+
+async fn all(call: &Call) -> Result {
+    Ok(Value::from_iter(call.plan().tables.all().iter().map(|table| describe(table))).into())
+}
+
+async fn one(call: &Call) -> Result {
+    Ok(describe(&*find(call)?).into())
+}
+
+fn describe_entry(table: &Table, entry: &Arc<Entry>) -> Value {
+    let mut key = String::new();
+    write_key(table.spec.key, &entry.key, &mut key);
+    let id = format!("{:#x}", Arc::as_ptr(entry).addr());
+    let mut value =
+        json!({ "id": id, "key": key, "use": entry.trackers() > 0, "exp": table.left(entry).unwrap_or(0) });
+    for column in table.layout.columns().filter(|column| column.data != Data::ServerKey) {
+        for index in 0..column.count {
+            // The elements of an array have the names that `show table` gives them.
+            let mut name = column.data.name().to_owned();
+            if column.data.is_array() {
+                name.insert_str("gpc".len(), &index.to_string());
+            }
+            value[name] = json!(column.cell(index).map(|cell| table.value(entry, cell)));
+        }
+    }
+    value
+}
+
+/// A condition such as `data.gpc0 gt 5`.
+struct Filter(Cell, fn(Ordering) -> bool, u64);
+
+fn parse_filter(table: &Table, text: &str) -> Option<Filter> {
+    let [name, operator, number] = Vec::from_iter(text.split_whitespace())[..] else { return None };
+    let holds = match operator {
+        "eq" => Ordering::is_eq,
+        "ne" => Ordering::is_ne,
+        "le" => Ordering::is_le,
+        "lt" => Ordering::is_lt,
+        "ge" => Ordering::is_ge,
+        "gt" => Ordering::is_gt,
+        _ => return None,
+    };
+    Some(Filter(
+        table.layout.cell(Data::of(name.trim_start_matches("data."))?, 0)?,
+        holds,
+        number.parse().ok()?,
+    ))
+}
+
+async fn entries(call: &Call) -> Result {
+    let table = find(call)?;
+    let filters: Option<Vec<Filter>> =
+        text(&call.query, "filter").split_terminator(',').map(|text| parse_filter(&table, text)).collect();
+    let filters = filters.ok_or_else(|| {
+        Error::invalid("A filter compares stored data with a number, as in 'data.gpc0 gt 5'.")
+    })?;
+    let mut found = Vec::new();
+    match text(&call.query, "key") {
+        "" => table.each(|entry| found.push(Arc::clone(entry))),
+        key => found.extend(parse_key(&table.spec, key).and_then(|key| table.find(&key))),
+    }
+    found.retain(|entry| {
+        filters.iter().all(|Filter(cell, holds, number)| holds(table.value(entry, *cell).cmp(number)))
+    });
+    found.sort_unstable_by(|one, other| one.key.cmp(&other.key));
+    let number = |name: &str| call.query[name].as_u64().map(|number| number as usize);
+    list(
+        found
+            .into_iter()
+            .skip(number("offset").unwrap_or(0))
+            .take(number("count").unwrap_or(usize::MAX))
+            .map(|entry| describe_entry(&table, &entry)),
+    )
+    .await
+}
+
+async fn set(call: &Call) -> Result {
+    let (table, mut data) = (find(call)?, Vec::new());
+    for (name, value) in call.json["data_type"]
+        .as_object()
+        .into_iter()
+        .flatten()
+        .filter(|(name, value)| Data::of(name).is_some() && !value.is_null())
+    {
+        data.extend(match value.is_object() {
+            true => {
+                [format!("data.{name}[{}]", value["idx"].as_u64().unwrap_or(0)), value["value"].to_string()]
+            }
+            false => [format!("data.{name}"), value.to_string()],
+        });
+    }
+    let words: Vec<&str> = ["set", "table", &table.spec.name, "key", text(&call.json, "key")]
+        .into_iter()
+        .chain(data.iter().map(String::as_str))
+        .collect();
+    call.run(&words).await?;
+    empty()
+}

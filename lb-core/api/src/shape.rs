@@ -1,0 +1,126 @@
+//! Descriptions of JSON values, which both validate input and become the schemas of the OpenAPI document.
+
+use serde_json::{Map, Value, json};
+
+/// Members of an object, grouped by shape. Spaces separate the names, and `!` marks a required one.
+pub(crate) type Fields = &'static [(&'static str, Shape)];
+
+#[derive(Clone, Copy)]
+pub(crate) enum Shape {
+    Any,
+    Text,
+    /// Text without control characters.
+    Line,
+    /// A non-empty `Line` without spaces.
+    Word,
+    /// A section's or server's name, a host name or an IP address.
+    Name,
+    Integer,
+    /// An integer from zero to this maximum.
+    UpTo(u64),
+    Flag,
+    /// One of these words.
+    Choice(&'static str),
+    List(&'static Shape),
+    Object(Fields),
+}
+
+/// Lists the name and shape of each member, and whether it is required.
+pub(crate) fn members(fields: Fields) -> impl Iterator<Item = (&'static str, Shape, bool)> + Send {
+    let mut all = Vec::new();
+    for (names, shape) in fields {
+        all.extend(
+            names.split_whitespace().map(|name| (name.trim_end_matches('!'), *shape, name.ends_with('!'))),
+        );
+    }
+    all.into_iter()
+}
+
+impl Shape {
+    /// Returns the JSON Schema. Input may have no unknown members, and null stands for an absent one.
+    pub(crate) fn schema(self, is_input: bool) -> Value {
+        match self {
+            Self::Any => json!({}),
+            Self::Line if is_input => json!({ "type": "string", "pattern": r"^[^\x00-\x1f\x7f]*$" }),
+            Self::Word if is_input => json!({ "type": "string", "pattern": r"^[^\x00-\x20\x7f]+$" }),
+            Self::Name if is_input => json!({ "type": "string", "pattern": "^[A-Za-z0-9_.:-]+$" }),
+            Self::Text | Self::Line | Self::Word | Self::Name => json!({ "type": "string" }),
+            Self::UpTo(max) if is_input => json!({ "type": "integer", "minimum": 0, "maximum": max }),
+            Self::Integer | Self::UpTo(_) => json!({ "type": "integer", "format": "int64" }),
+            Self::Flag => json!({ "type": "boolean" }),
+            Self::Choice(words) => json!({ "type": "string", "enum": Vec::from_iter(words.split(' ')) }),
+            Self::List(item) => json!({ "type": "array", "items": item.schema(is_input) }),
+            Self::Object(fields) => {
+                let (mut properties, mut required) = (Map::new(), Vec::new());
+                for (name, shape, is_required) in members(fields) {
+                    let schema = shape.schema(is_input);
+                    properties.insert(
+                        name.into(),
+                        if is_input && !is_required {
+                            json!({ "anyOf": [schema, { "type": "null" }] })
+                        } else {
+                            schema
+                        },
+                    );
+                    required.extend(is_required.then_some(name));
+                }
+                json!({ "type": "object", "properties": properties, "required": required, "additionalProperties": !is_input })
+            }
+        }
+    }
+
+    pub(crate) fn validate(self, name: &str, value: &Value) -> Result<(), String> {
+        let is_valid = match (self, value) {
+            (Self::Any, _) | (Self::Text, Value::String(_)) | (Self::Flag, Value::Bool(_)) => true,
+            (Self::Line, Value::String(text)) => !text.contains(|c: char| c.is_ascii_control()),
+            (Self::Word, Value::String(text)) => {
+                !text.is_empty() && !text.contains(|c: char| c == ' ' || c.is_ascii_control())
+            }
+            (Self::Name, Value::String(text)) => {
+                !text.is_empty() && text.chars().all(|c| c.is_ascii_alphanumeric() || "_.:-".contains(c))
+            }
+            (Self::Choice(words), Value::String(text)) => words.split(' ').any(|word| word == text),
+            (Self::Integer, _) => value.is_i64(),
+            (Self::UpTo(max), _) => value.as_u64().is_some_and(|number| number <= max),
+            (Self::List(shape), Value::Array(items)) => {
+                return items.iter().try_for_each(|item| shape.validate(name, item));
+            }
+            (Self::Object(fields), Value::Object(given)) => {
+                if let Some(key) = given.keys().find(|key| members(fields).all(|(known, ..)| known != *key)) {
+                    return Err(format!("'{key}' is unknown in '{name}'."));
+                }
+                return members(fields)
+                    .filter(|(key, _, is_required)| *is_required || !value[key].is_null())
+                    .try_for_each(|(key, shape, _)| shape.validate(key, &value[key]));
+            }
+            _ => false,
+        };
+        if is_valid { Ok(()) } else { Err(format!("'{name}' must be {}.", self.describe())) }
+    }
+
+    fn describe(self) -> String {
+        match self {
+            Self::Any | Self::Text => "a string",
+            Self::Line => "a string without control characters",
+            Self::Word => "one word",
+            Self::Name => "a string of letters, digits, '_', '.', ':' and '-'",
+            Self::Integer => "an integer",
+            Self::UpTo(max) => return format!("an integer from 0 to {max}"),
+            Self::Flag => "true or false",
+            Self::Choice(words) => return format!("one of {}", words.replace(' ', ", ")),
+            Self::List(_) => "an array",
+            Self::Object(_) => "an object",
+        }
+        .into()
+    }
+
+    /// Converts the text of a query parameter to the type that this shape expects, if possible.
+    pub(crate) fn parse(self, text: &str) -> Value {
+        match self {
+            Self::Integer | Self::UpTo(_) => text.parse::<i64>().ok().map(Value::from),
+            Self::Flag => text.to_ascii_lowercase().parse::<bool>().ok().map(Value::from),
+            _ => None,
+        }
+        .unwrap_or_else(|| text.into())
+    }
+}
