@@ -10,7 +10,7 @@ pub use crate::compat::files_config_file::*;
 use crate::messages::config::Digest;
 use lb_core::admin::deploy::{Bundle, Files};
 use std::fs::{self};
-use std::io::{self, Read};
+use std::io;
 use std::path::{Path, PathBuf};
 
 /// Name of the backup file in the data directory.
