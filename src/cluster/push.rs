@@ -29,6 +29,7 @@ if one fails to load it, if servers go down, or if clearly more requests fail. I
     --force                also replace files that were edited locally since the last push
     --files, --no-files    whether to send the maps, lists, error pages and certificates below the
                            configuration's directory (default: only with 'shared-config restricted')
+    --prune                delete the files of earlier pushes that FILE does not use
     --socket PATH|IP:PORT  a runtime socket with 'level admin cluster-write' (default: the first in FILE)
     -f INSTALLED           take the socket from this configuration instead
 
@@ -56,6 +57,7 @@ struct PushArgs {
     /// The file or the version.
     operand: String,
     carries_files: Option<bool>,
+prunes: bool,
 }
 
 impl PushArgs {
@@ -83,7 +85,8 @@ impl PushArgs {
                     read.options += &format!(" {} {value}", word.trim_start_matches('-'));
                 }
                 "--files" | "--no-files" => read.carries_files = Some(word == "--files"),
-                "--force" => read.options += " force",
+                "--prune" => (read.prunes, read.carries_files) = (true, Some(true)),
+"--force" => read.options += " force",
                 word if word.starts_with('-') || !read.operand.is_empty() => {
                     return Err(format!("unexpected argument '{word}'.\n{usage}"));
                 }
@@ -197,8 +200,13 @@ fn with_files(text: String, args: &PushArgs, node: Result<Stored, String>) -> Re
         Err(why) if args.carries_files == Some(true) => return Err(why),
         _ => return Ok(text),
     };
-    let (bundle, outside) =
+    let (mut bundle, outside) =
         files::collect(text.into_bytes(), Tree::new(args.operand.as_ref()).directory(), &node);
+if args.prunes { files::prune(&mut bundle, &node); }
+for name in files::omit_installed(&mut bundle, &node) {
+// A write error on stderr cannot be reported anywhere.
+_ = writeln!(io::stderr(), "{name} is not sent, because it is large; each node uses its own copy.");
+}
     for path in outside {
         // A write error on stderr cannot be reported anywhere.
         _ = writeln!(
@@ -210,7 +218,7 @@ fn with_files(text: String, args: &PushArgs, node: Result<Stored, String>) -> Re
     }
     let text = String::from_utf8(bundle.encode()).ok().filter(|text| text.len() <= MAX_TEXT);
     text.ok_or_else(|| {
-        format!("With its files in base64, {} exceeds {MAX_TEXT} bytes; use --no-files.", args.operand)
+        format!("With its files in base64, {} exceeds {MAX_TEXT} bytes. Copy the large files to the nodes by other means.", args.operand)
     })
 }
 

@@ -21,11 +21,13 @@ const MAX_KNOWN_PATHS: usize = 100_000;
 
 /// Extensions of the files that lb reads as data.
 const DATA: &[&str] = &[
-    "acl", "cer", "crl", "crt", "crt-list", "css", "dsa", "ecdsa", "html", "http", "ico", "issuer", "json",
+    "acl", "cer", "crl", "crt", "crt-list", "css", "dsa", "ecdsa", "gif", "htm", "html", "http", "ico", "ips", "jpg", "issuer", "json",
     "key", "list", "lst", "map", "ocsp", "pem", "png", "rsa", "sctl", "svg", "txt", "xml",
 ];
-/// Extensions of files that lb reads, and that have code or further paths.
-const CODE: &[&str] = &["lua", "so", "yaml", "yml"];
+/// Subdirectories in which a data file may have any name, except with one of the [`CODE`] extensions.
+const DATA_DIRECTORIES: &[&str] = &["acls", "certs", "errors", "general", "lists", "maps", "ssl"];
+/// Extensions of files that have code or further paths.
+const CODE: &[&str] = &["cfg", "conf", "lua", "pl", "py", "sh", "so", "yaml", "yml"];
 /// Directories that other programs keep their settings in too.
 const SHARED_DIRECTORIES: &[&str] =
     &["/", "/etc", "/home", "/opt", "/root", "/srv", "/tmp", "/usr/local", "/usr/local/etc", "/var"];
@@ -74,6 +76,11 @@ pub(crate) fn used_files(tree: &Tree) -> Vec<String> {
     known().iter().filter_map(|(path, _)| tree.name_of(path).filter(|_| path.is_file())).collect()
 }
 
+/// Returns the files in `tree` that a configuration writes at run time.
+pub(crate) fn written_files(tree: &Tree) -> Vec<String> {
+    known().iter().filter(|(_, writes)| *writes).filter_map(|(path, _)| tree.name_of(path)).collect()
+}
+
 pub(crate) fn is_system_file(path: &Path) -> bool {
     SYSTEM_FILES.iter().any(|known| path.starts_with(known))
         && path.components().all(|part| part != Component::ParentDir)
@@ -86,6 +93,11 @@ pub(crate) struct Protected(Vec<PathBuf>);
 impl Protected {
     /// `sources` are the `-f` arguments.
     pub(crate) fn new(sources: &[PathBuf], config: &Config) -> Self {
+Self::relative_to(Path::new(""), sources, config)
+}
+
+/// Like [`Self::new`], for a process whose working directory is `directory`.
+pub(crate) fn relative_to(directory: &Path, sources: &[PathBuf], config: &Config) -> Self {
         let mut paths = sources.to_vec();
         if let Some(cluster) = &config.cluster {
             paths.push(cluster.data_dir.clone().into());
@@ -108,7 +120,7 @@ impl Protected {
         Self(
             paths
                 .iter()
-                .flat_map(|path| [Some(absolute(path)), path.canonicalize().ok()])
+                .map(|path| directory.join(path)).flat_map(|path| [Some(absolute(&path)), path.canonicalize().ok()])
                 .flatten()
                 .collect(),
         )
@@ -146,14 +158,20 @@ impl<'a> Policy<'a> {
             })
     }
 
+    fn has_data_name(&self, path: &Path) -> bool {
+        let name = self.tree.name_of(path).unwrap_or_default();
+        let is_in_data_directory = name.split_once('/').is_some_and(|(first, _)| DATA_DIRECTORIES.contains(&first));
+        has_extension(path, DATA) || is_in_data_directory && !has_extension(path, CODE)
+    }
+
     pub(crate) fn may_read(&self, path: &Path) -> bool {
-        let is_data = self.is_inside(path) && (has_extension(path, DATA) || !path.is_file());
+        let is_data = self.is_inside(path) && (self.has_data_name(path) || !path.is_file());
         !self.protected.contains(path)
             && (is_data || is_system_file(path) || known().contains(&(absolute(path), false)))
     }
 
     fn may_write(&self, path: &Path) -> bool {
-        let is_data = has_extension(path, DATA)
+        let is_data = self.has_data_name(path)
             || !has_extension(path, CODE) && path.is_file() && known().contains(&(absolute(path), false));
         let is_program = path.metadata().is_ok_and(|file| file.mode() & 0o111 != 0)
             || self.installed.mentions(&path.file_name().unwrap_or_default().to_string_lossy());
@@ -167,7 +185,7 @@ impl<'a> Policy<'a> {
             !(self.may_write(&path) || self.may_read(&path) && std::fs::read(&path).ok() == **content)
         });
         let refused = refused.map(|(name, _)| {
-            format!("write '{name}', which is not a data file such as NAME.map, NAME.lst or NAME.pem")
+            format!("write '{name}', which is not a regular data file such as NAME.lst, NAME.pem or maps/NAME")
         });
         Privileged::of(statements).violations(&self.installed).into_iter().chain(refused).collect()
     }
@@ -196,6 +214,6 @@ pub(crate) fn verdict(violations: Vec<String>) -> Result<(), String> {
     }
     let list: String = violations.iter().take(20).map(|text| format!("\n  - {text}")).collect();
     Err(format!(
-        "config : with 'shared-config restricted', a push may not:{list}\nMake such a change in each node's files, and reload."
+        "config : with 'shared-config restricted', a push may not:{list}\nStart from the installed file, or make such a change in each node's files and reload."
     ))
 }

@@ -253,7 +253,7 @@ async fn outcome(node: &Node, files: &Files, me: &str, trial: &Trial) -> Result<
             continue;
         }
         if register.kept.as_ref().is_some_and(is) {
-            let notes = traffic::notes(node, files, me, trial).await;
+            let notes = &register.notes;
             return Ok(format!("{DONE} {number} runs on {}.\n{notes}", list(&trial.nodes)));
         }
         let Some(undone) = register.undone.filter(|undone| undone.number == number) else {

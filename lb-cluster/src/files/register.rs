@@ -106,6 +106,9 @@ pub struct Register {
     /// Releases up to 0.3 omit this field from the revisions that they write.
     #[serde(default)]
     pub(super) history: History,
+    /// What changed in the traffic during the trial of the accepted version.
+    #[serde(default)]
+    pub(crate) notes: String,
 }
 
 impl Register {
@@ -141,6 +144,17 @@ impl Register {
         }
         if let Some(trial) = &self.trial {
             self.history.add(&trial.version, &trial.by, trial.restores);
+        }
+        self
+    }
+
+    /// Stores as many of the `notes` as fit, one per line.
+    pub(super) fn with_notes(mut self, notes: &[String]) -> Self {
+        self.notes.clear();
+        for note in notes {
+            if self.notes.len() + note.len() < MAX_REASON_LENGTH / 2 {
+                self.notes += &format!("Note: {note}\n");
+            }
         }
         self
     }

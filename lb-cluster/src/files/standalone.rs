@@ -63,7 +63,7 @@ impl Standalone {
         let tried = register.trial.map(|trial| trial.version.number);
         let undone = register.undone.map(|undone| (undone.number, undone.why));
         let pushed =
-            serde_json::json!({ "version": version, "tried": tried, "undone": undone, "runs": runs });
+            serde_json::json!({ "version": version, "tried": tried, "undone": undone, "runs": runs, "notes": register.notes });
         Ok(format!("{}\n", serde_json::json!({ "pushed": pushed })))
     }
 
@@ -127,12 +127,9 @@ impl Standalone {
                 Err(Unavailable(format!("{INTERRUPTED} as version {number}. Check 'lb cluster history'.")))
             }
             Some(Verdict::Keep) => {
-                self.save(&register.settled()).await?;
-                let mut text = format!("{DONE} {number} runs.\n");
-                text.extend(
-                    self.files.traffic_report(number).notes.iter().map(|note| format!("Note: {note}\n")),
-                );
-                Ok(text)
+let register = register.settled().with_notes(&self.files.traffic_report(number).notes);
+self.save(&register).await?;
+Ok(format!("{DONE} {number} runs.\n{}", register.notes))
             }
             Some(Verdict::Undo(why)) => {
                 let saved = self.save(&register.rolled_back(&why)).await;

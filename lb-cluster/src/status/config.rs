@@ -38,6 +38,9 @@ struct PushStatus {
     undone: Option<(u64, String)>,
     /// Version number of the pushed configuration that this node runs, or 0 if it runs its local file.
     runs: u64,
+    /// What changed in the traffic during the trial of `version`.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    notes: String,
 }
 
 impl PushStatus {
@@ -50,7 +53,7 @@ impl PushStatus {
             asked: kept.map(|version| version.asked.clone()).unwrap_or_default(),
             tried: register.trial.as_ref().map(|trial| trial.version.number),
             undone: register.undone.map(|undone| (undone.number, undone.why)),
-            runs: files.version(),
+            runs: files.version(), notes: register.notes,
         })
     }
 

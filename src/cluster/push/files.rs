@@ -4,7 +4,8 @@ use crate::cli::Options;
 use crate::load::HostWorld;
 use crate::process::bundle::real_answers;
 use crate::restricted::Protected;
-use haproxy_cfg_parser::{Source, World, parse};
+use haproxy_cfg_parser::{Source, World, parse, statements};
+use lb_cluster::files::MAX_TEXT;
 use lb_cluster::files::tree::Tree;
 use lb_core::admin::deploy::{Bundle, Files, Stored};
 use lb_core::compile;
@@ -23,6 +24,8 @@ struct Collector<'a> {
     real: HostWorld,
     node: &'a Stored,
     source: &'a Path,
+    /// The Lua scripts that must not run here, because the nodes have yet to permit them.
+    scripts: Vec<PathBuf>,
     files: RefCell<Files>,
     outside: RefCell<BTreeSet<PathBuf>>,
 }
@@ -52,7 +55,8 @@ impl World for Collector<'_> {
             Some(name) => drop(self.files.borrow_mut().insert(name, Some(content.clone()))),
             None => drop(self.outside.borrow_mut().insert(path.into())),
         }
-        Ok(content)
+let is_script = self.scripts.iter().any(|script| script.file_name() == path.file_name());
+Ok(if is_script { Vec::new() } else { content })
     }
 
     /// A certificate that was pushed earlier and has left its directory must leave it on the nodes too.
@@ -77,13 +81,19 @@ impl World for Collector<'_> {
 /// Bundles `config` with its files from the directory `source`. Also returns the paths that a push cannot carry.
 /// Errors are left to the nodes, which may have files that this machine lacks.
 pub(crate) fn collect(config: Vec<u8>, source: &Path, node: &Stored) -> (Bundle, Vec<PathBuf>) {
-    let world = Collector {
+    let mut world = Collector {
         real: HostWorld::new(&Options::default()),
         node,
         source,
+scripts: Vec::new(),
         files: RefCell::default(),
         outside: RefCell::default(),
     };
+if node.is_restricted {
+let lines = statements(&[Source::new(node.path.to_string_lossy().as_ref(), config.clone())], &world);
+let loads = lines.iter().filter(|line| line.words.first().is_some_and(|word| word.starts_with("lua-load")));
+world.scripts = loads.filter_map(|line| line.words.get(1).map(PathBuf::from)).collect();
+}
     let lines = config
         .split_inclusive(|byte| *byte == b'\n')
         .filter(|line| !STATE_KEYWORDS.iter().any(|word| line.trim_ascii().starts_with(word)));
@@ -112,21 +122,43 @@ pub(crate) fn collect(config: Vec<u8>, source: &Path, node: &Stored) -> (Bundle,
         }
     }
     let (mut files, protected) =
-        (world.files.take(), Protected::new(std::slice::from_ref(&node.path), &parsed));
-    files.retain(|name, _| !protected.contains(&node.path.with_file_name(name)));
+        (world.files.take(), Protected::relative_to(&node.working_directory, std::slice::from_ref(&node.path), &parsed));
+    files.retain(|name, _| !protected.contains(&node.path.with_file_name(name)) && !node.self_updating.contains(name));
     (
         Bundle { config, files },
         world.outside.take().into_iter().filter(|path| !crate::restricted::is_system_file(path)).collect(),
     )
 }
 
-/// Bundles `config` with the files in `tree`, which is the working directory, unless they are too large to push.
+/// Makes `bundle` fit into a push if possible, by leaving out the largest files that the node has from another
+/// source. Returns their names.
+pub(super) fn omit_installed(bundle: &mut Bundle, node: &Stored) -> Vec<String> {
+    let mut candidates: Vec<String> = bundle.files.keys().filter(|name| !node.bundle.files.contains_key(*name)).cloned().collect();
+    candidates.sort_by_key(|name| bundle.files[name].as_ref().map(Vec::len));
+    let (mut size, mut omitted) = (bundle.encode().len(), Vec::new());
+    while size > MAX_TEXT && let Some(name) = candidates.pop() {
+        if std::fs::read(node.path.with_file_name(&name)).ok() == bundle.files[&name] {
+            size -= bundle.files.remove(&name).flatten().map_or(0, |content| content.len() / 3 * 4);
+            omitted.push(name);
+        }
+    }
+    omitted
+}
+
+/// Has `bundle` delete the files of earlier pushes that it does not need.
+pub(super) fn prune(bundle: &mut Bundle, node: &Stored) {
+    for (name, content) in &node.bundle.files {
+        if content.is_some() && !node.self_updating.contains(name) {
+            bundle.files.entry(name.clone()).or_default();
+        }
+    }
+}
+
+/// Bundles `config` with the files in `tree`, which is the working directory, except those too large to push.
 pub(crate) fn in_place(tree: &Tree, config: Vec<u8>) -> Bundle {
     let node =
         Stored { path: tree.path.clone(), working_directory: tree.directory().into(), ..Stored::default() };
     let (mut bundle, _) = collect(config, tree.directory(), &node);
-    if bundle.encode().len() > lb_cluster::files::MAX_TEXT {
-        bundle.files.clear();
-    }
+omit_installed(&mut bundle, &node);
     bundle
 }

@@ -22,6 +22,8 @@ struct Pushed {
     version: Option<u64>,
     undone: Option<(u64, String)>,
     runs: u64,
+    #[serde(default)]
+    notes: String,
 }
 
 /// Waits for the verdict on the version that the node's last `response` names, whose trial takes `watch` seconds.
@@ -34,7 +36,7 @@ pub(super) fn outcome(socket: &str, response: &str, watch: u64) -> Option<PushOu
         let Some(pushed) = query(socket) else { continue };
         responded = Instant::now();
         if pushed.version == Some(number) {
-            return Some(PushOutcome::Done(format!("{DONE} {number} runs on all reachable nodes.\n")));
+            return Some(PushOutcome::Done(format!("{DONE} {number} runs on all reachable nodes.\n{}", pushed.notes)));
         }
         if let Some((_, why)) = pushed.undone.filter(|(undone, _)| *undone == number && pushed.runs != number)
         {

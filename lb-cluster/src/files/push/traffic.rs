@@ -74,12 +74,12 @@ pub(in crate::files) async fn gather_baseline(
 }
 
 /// Returns the nodes' reports of what has changed in their traffic during `trial`.
-pub(super) async fn notes(node: &Node, files: &Files, me: &str, trial: &Trial) -> String {
-    let mut text = String::new();
+pub(super) async fn notes(node: &Node, files: &Files, me: &str, trial: &Trial) -> Vec<String> {
+    let mut notes = Vec::new();
     for (name, response) in poll(node, files, me, trial, ConfigRequest::Traffic(trial.version.number)).await {
         if let ConfigResponse::Traffic(report) = response {
-            text.extend(report.notes.iter().map(|note| format!("Note: on {name}, {note}\n")));
+            notes.extend(report.notes.iter().map(|note| format!("on {name}, {note}")));
         }
     }
-    text
+    notes
 }

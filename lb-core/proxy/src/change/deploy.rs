@@ -86,6 +86,8 @@ pub struct Stored {
     pub path: std::path::PathBuf,
     pub working_directory: std::path::PathBuf,
     pub is_restricted: bool,
+    /// The files that lb itself writes, such as ACME certificates.
+    pub self_updating: Vec<String>,
     /// The contents, as far as they were requested.
     pub bundle: Bundle,
 }
