@@ -57,7 +57,7 @@ struct PushArgs {
     /// The file or the version.
     operand: String,
     carries_files: Option<bool>,
-prunes: bool,
+    prunes: bool,
 }
 
 impl PushArgs {
@@ -86,7 +86,7 @@ impl PushArgs {
                 }
                 "--files" | "--no-files" => read.carries_files = Some(word == "--files"),
                 "--prune" => (read.prunes, read.carries_files) = (true, Some(true)),
-"--force" => read.options += " force",
+                "--force" => read.options += " force",
                 word if word.starts_with('-') || !read.operand.is_empty() => {
                     return Err(format!("unexpected argument '{word}'.\n{usage}"));
                 }
@@ -202,11 +202,13 @@ fn with_files(text: String, args: &PushArgs, node: Result<Stored, String>) -> Re
     };
     let (mut bundle, outside) =
         files::collect(text.into_bytes(), Tree::new(args.operand.as_ref()).directory(), &node);
-if args.prunes { files::prune(&mut bundle, &node); }
-for name in files::omit_installed(&mut bundle, &node) {
-// A write error on stderr cannot be reported anywhere.
-_ = writeln!(io::stderr(), "{name} is not sent, because it is large; each node uses its own copy.");
-}
+    if args.prunes {
+        files::prune(&mut bundle, &node);
+    }
+    for name in files::omit_installed(&mut bundle, &node) {
+        // A write error on stderr cannot be reported anywhere.
+        _ = writeln!(io::stderr(), "{name} is not sent, because it is large; each node uses its own copy.");
+    }
     for path in outside {
         // A write error on stderr cannot be reported anywhere.
         _ = writeln!(

@@ -155,7 +155,7 @@ impl ConfigWriter {
             path: tree.path.clone(),
             working_directory: std::env::current_dir().unwrap_or_default(),
             is_restricted: self.is_restricted,
-self_updating: restricted::written_files(tree),
+            self_updating: restricted::written_files(tree),
             bundle,
         })
     }

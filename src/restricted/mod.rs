@@ -21,8 +21,9 @@ const MAX_KNOWN_PATHS: usize = 100_000;
 
 /// Extensions of the files that lb reads as data.
 const DATA: &[&str] = &[
-    "acl", "cer", "crl", "crt", "crt-list", "css", "dsa", "ecdsa", "gif", "htm", "html", "http", "ico", "ips", "jpg", "issuer", "json",
-    "key", "list", "lst", "map", "ocsp", "pem", "png", "rsa", "sctl", "svg", "txt", "xml",
+    "acl", "cer", "crl", "crt", "crt-list", "css", "dsa", "ecdsa", "gif", "htm", "html", "http", "ico",
+    "ips", "jpg", "issuer", "json", "key", "list", "lst", "map", "ocsp", "pem", "png", "rsa", "sctl", "svg",
+    "txt", "xml",
 ];
 /// Subdirectories in which a data file may have any name, except with one of the [`CODE`] extensions.
 const DATA_DIRECTORIES: &[&str] = &["acls", "certs", "errors", "general", "lists", "maps", "ssl"];
@@ -93,11 +94,11 @@ pub(crate) struct Protected(Vec<PathBuf>);
 impl Protected {
     /// `sources` are the `-f` arguments.
     pub(crate) fn new(sources: &[PathBuf], config: &Config) -> Self {
-Self::relative_to(Path::new(""), sources, config)
-}
+        Self::relative_to(Path::new(""), sources, config)
+    }
 
-/// Like [`Self::new`], for a process whose working directory is `directory`.
-pub(crate) fn relative_to(directory: &Path, sources: &[PathBuf], config: &Config) -> Self {
+    /// Like [`Self::new`], for a process whose working directory is `directory`.
+    pub(crate) fn relative_to(directory: &Path, sources: &[PathBuf], config: &Config) -> Self {
         let mut paths = sources.to_vec();
         if let Some(cluster) = &config.cluster {
             paths.push(cluster.data_dir.clone().into());
@@ -120,7 +121,8 @@ pub(crate) fn relative_to(directory: &Path, sources: &[PathBuf], config: &Config
         Self(
             paths
                 .iter()
-                .map(|path| directory.join(path)).flat_map(|path| [Some(absolute(&path)), path.canonicalize().ok()])
+                .map(|path| directory.join(path))
+                .flat_map(|path| [Some(absolute(&path)), path.canonicalize().ok()])
                 .flatten()
                 .collect(),
         )
@@ -160,7 +162,8 @@ impl<'a> Policy<'a> {
 
     fn has_data_name(&self, path: &Path) -> bool {
         let name = self.tree.name_of(path).unwrap_or_default();
-        let is_in_data_directory = name.split_once('/').is_some_and(|(first, _)| DATA_DIRECTORIES.contains(&first));
+        let is_in_data_directory =
+            name.split_once('/').is_some_and(|(first, _)| DATA_DIRECTORIES.contains(&first));
         has_extension(path, DATA) || is_in_data_directory && !has_extension(path, CODE)
     }
 
@@ -185,7 +188,9 @@ impl<'a> Policy<'a> {
             !(self.may_write(&path) || self.may_read(&path) && std::fs::read(&path).ok() == **content)
         });
         let refused = refused.map(|(name, _)| {
-            format!("write '{name}', which is not a regular data file such as NAME.lst, NAME.pem or maps/NAME")
+            format!(
+                "write '{name}', which is not a regular data file such as NAME.lst, NAME.pem or maps/NAME"
+            )
         });
         Privileged::of(statements).violations(&self.installed).into_iter().chain(refused).collect()
     }

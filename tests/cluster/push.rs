@@ -430,3 +430,42 @@ fn only_one_node_restarts_with_a_version_that_cannot_rejoin() {
     let refusals = || fleet.all_stderr().matches("cannot load configuration version 2").count();
     assert!(eventually(2 * TIMEOUT, || refusals() == 2 && restored() == 2), "{}", fleet.all_stderr());
 }
+
+#[test]
+fn failing_traffic_and_operators_roll_back_all_nodes() {
+    let fleet = Fleet::start(&[]);
+    let (leader, one) = (fleet.leader(), fleet.config("one", ""));
+    let follower = usize::from(leader == 0);
+    let two = fleet.config("two", " http-request deny if { path -f paths.lst }");
+    fs::write(fleet.dir.path().join("paths.lst"), "/private\n").unwrap();
+    fleet.push_ok(leader, &two, "--watch 1 --files");
+    let list = fleet.file(follower).with_file_name("paths.lst");
+    assert!(list.exists());
+
+    let visitors = crate::support::visitors::Visitors::start(fleet.own[follower]);
+    let (code, output) = fleet.push(leader, &fleet.config("three if FALSE", ""), "");
+    let reason = format!("on lb{}, in frontend own, ", follower + 1);
+    assert!(code == 1 && output.contains(&reason) && output.contains("had no backend"), "{output}");
+    drop(visitors);
+    fleet.assert_runs("two", &two);
+
+    let four = fleet.config("four", "");
+    thread::scope(|scope| {
+        let push = scope.spawn(|| fleet.push(leader, &four, ""));
+        fleet.assert_runs("four", &four);
+        assert_eq!(
+            fleet.cli(follower, "cluster config rollback by ann").trim(),
+            "Version 3 was rolled back."
+        );
+        assert!(push.join().unwrap().1.contains("ann requested the rollback"));
+    });
+    // The follower must fetch the content from another node.
+    fs::remove_dir_all(fleet.dir.path().join(format!("lb{}/config.history/installed", follower + 1)))
+        .unwrap();
+    let output = fleet.cli(follower, "cluster config rollback watch 1");
+    assert!(output.starts_with("Version 4 runs on"), "{output}");
+    fleet.assert_runs("one", &one);
+    assert!(!list.exists());
+    let history = fleet.cli(leader, "show cluster history");
+    assert!(history.contains(&reason) && history.contains("current (a copy of version 0)"), "{history}");
+}

@@ -5,5 +5,6 @@ mod counters;
 mod logging;
 mod operation;
 mod prometheus;
+mod pushes;
 mod runtime_commands;
 mod statistics;

@@ -26,6 +26,7 @@ use std::{env, fs};
 
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
 
+const CHANGING_CONFIGURATION: &str = "docs/changing-configuration.md";
 const GETTING_STARTED: &str = "docs/getting-started.md";
 const CLUSTER_TUTORIAL: &str = "docs/cluster-tutorial.md";
 
@@ -170,7 +171,9 @@ fn configuration_examples_are_valid() {
     let (mut checked, mut failures) = (0, Vec::new());
     for path in paths {
         let blocks = Page::read(&path).blocks;
-        let is_tutorial = path == Path::new(GETTING_STARTED) || path == Path::new(CLUSTER_TUTORIAL);
+        let is_tutorial = [CHANGING_CONFIGURATION, GETTING_STARTED, CLUSTER_TUTORIAL]
+            .map(Path::new)
+            .contains(&path.as_path());
         for (index, block) in blocks.iter().enumerate() {
             let location = format!("{}:{}", path.display(), block.line);
             if !is_tutorial && (block.has("run") || block.has("output")) {
@@ -275,6 +278,11 @@ fn create_fixture(word: &str, root: &Path, keys: &Path, files: &HashMap<&str, St
 fn write_file(path: &Path, text: &str) {
     fs::create_dir_all(path.parent().unwrap()).unwrap();
     fs::write(path, text).unwrap();
+}
+
+#[test]
+fn changing_configuration_runs() {
+    run_tutorial(CHANGING_CONFIGURATION);
 }
 
 #[test]

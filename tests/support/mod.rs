@@ -11,6 +11,7 @@ pub(crate) mod program;
 pub(crate) mod site;
 pub(crate) mod stepwise;
 mod sys;
+pub(crate) mod visitors;
 
 use std::sync::LazyLock;
 use std::time::Duration;

@@ -249,11 +249,11 @@ async fn check(node: &Node, files: &Files, candidate: &Candidate) -> CheckResult
         }
     };
     let (version, _) = standing.version();
-let mut edited = None;
-if standing.loses(digest) && !has_local_edits(files, Arc::clone(&text)).await {
-let has_files = files.fetch(Selection::Pushed).await.is_ok_and(|own| !own.bundle.files.is_empty());
-edited = Some(standing.path.clone() + if has_files { " or one of its files" } else { "" });
-}
+    let mut edited = None;
+    if standing.loses(digest) && !has_local_edits(files, Arc::clone(&text)).await {
+        let has_files = files.fetch(Selection::Pushed).await.is_ok_and(|own| !own.bundle.files.is_empty());
+        edited = Some(standing.path.clone() + if has_files { " or one of its files" } else { "" });
+    }
     match files.call_writer(Order::Check(text.to_vec())).await {
         Ok(Report::Done(said)) => CheckResult { refused: None, said, version, edited },
         Ok(_) => refused("unexpected response from the config writer".to_owned()),

@@ -62,8 +62,7 @@ impl Standalone {
         let version = register.kept.map(|version| version.number);
         let tried = register.trial.map(|trial| trial.version.number);
         let undone = register.undone.map(|undone| (undone.number, undone.why));
-        let pushed =
-            serde_json::json!({ "version": version, "tried": tried, "undone": undone, "runs": runs, "notes": register.notes });
+        let pushed = serde_json::json!({ "version": version, "tried": tried, "undone": undone, "runs": runs, "notes": register.notes });
         Ok(format!("{}\n", serde_json::json!({ "pushed": pushed })))
     }
 
@@ -127,9 +126,9 @@ impl Standalone {
                 Err(Unavailable(format!("{INTERRUPTED} as version {number}. Check 'lb cluster history'.")))
             }
             Some(Verdict::Keep) => {
-let register = register.settled().with_notes(&self.files.traffic_report(number).notes);
-self.save(&register).await?;
-Ok(format!("{DONE} {number} runs.\n{}", register.notes))
+                let register = register.settled().with_notes(&self.files.traffic_report(number).notes);
+                self.save(&register).await?;
+                Ok(format!("{DONE} {number} runs.\n{}", register.notes))
             }
             Some(Verdict::Undo(why)) => {
                 let saved = self.save(&register.rolled_back(&why)).await;

@@ -7,7 +7,9 @@ use super::{DONE, Digest, Files, INTERRUPTED, MAX_TEXT, PushRequest, follow, pus
 use crate::raft::Node;
 use crate::runtime::{now, since, sleep};
 use async_trait::async_trait;
-use lb_core::admin::deploy::{Bundle, ConfigStore, DeployError, Deployment, MAX_FILES, Revision, Selection, Stored};
+use lb_core::admin::deploy::{
+    Bundle, ConfigStore, DeployError, Deployment, MAX_FILES, Revision, Selection, Stored,
+};
 use lb_core::admin::management;
 use std::sync::{Arc, Weak};
 
@@ -31,10 +33,10 @@ impl Files {
     /// Returns the encoded result of `change`. It has the files of all earlier pushes, for a node that missed those.
     pub(super) async fn merge(&self, change: &mut Deployment) -> Result<Vec<u8>, DeployError> {
         let Bundle { config, mut files } = self.fetch(Selection::Pushed).await?.bundle;
-if files.len() + change.files.keys().filter(|name| !files.contains_key(*name)).count() > MAX_FILES {
-// The records of earlier deletions matter only to a node that has missed them.
-files.retain(|_, content| content.is_some());
-}
+        if files.len() + change.files.keys().filter(|name| !files.contains_key(*name)).count() > MAX_FILES {
+            // The records of earlier deletions matter only to a node that has missed them.
+            files.retain(|_, content| content.is_some());
+        }
         files.append(&mut change.files);
         let bundle = Bundle { config: change.config.take().unwrap_or(config), files };
         let text = management::run(async move { bundle.encode() }).await.map_err(DeployError::Unavailable)?;

@@ -53,7 +53,8 @@ impl PushStatus {
             asked: kept.map(|version| version.asked.clone()).unwrap_or_default(),
             tried: register.trial.as_ref().map(|trial| trial.version.number),
             undone: register.undone.map(|undone| (undone.number, undone.why)),
-            runs: files.version(), notes: register.notes,
+            runs: files.version(),
+            notes: register.notes,
         })
     }
 

@@ -55,8 +55,8 @@ impl World for Collector<'_> {
             Some(name) => drop(self.files.borrow_mut().insert(name, Some(content.clone()))),
             None => drop(self.outside.borrow_mut().insert(path.into())),
         }
-let is_script = self.scripts.iter().any(|script| script.file_name() == path.file_name());
-Ok(if is_script { Vec::new() } else { content })
+        let is_script = self.scripts.iter().any(|script| script.file_name() == path.file_name());
+        Ok(if is_script { Vec::new() } else { content })
     }
 
     /// A certificate that was pushed earlier and has left its directory must leave it on the nodes too.
@@ -85,15 +85,16 @@ pub(crate) fn collect(config: Vec<u8>, source: &Path, node: &Stored) -> (Bundle,
         real: HostWorld::new(&Options::default()),
         node,
         source,
-scripts: Vec::new(),
+        scripts: Vec::new(),
         files: RefCell::default(),
         outside: RefCell::default(),
     };
-if node.is_restricted {
-let lines = statements(&[Source::new(node.path.to_string_lossy().as_ref(), config.clone())], &world);
-let loads = lines.iter().filter(|line| line.words.first().is_some_and(|word| word.starts_with("lua-load")));
-world.scripts = loads.filter_map(|line| line.words.get(1).map(PathBuf::from)).collect();
-}
+    if node.is_restricted {
+        let lines = statements(&[Source::new(node.path.to_string_lossy().as_ref(), config.clone())], &world);
+        let loads =
+            lines.iter().filter(|line| line.words.first().is_some_and(|word| word.starts_with("lua-load")));
+        world.scripts = loads.filter_map(|line| line.words.get(1).map(PathBuf::from)).collect();
+    }
     let lines = config
         .split_inclusive(|byte| *byte == b'\n')
         .filter(|line| !STATE_KEYWORDS.iter().any(|word| line.trim_ascii().starts_with(word)));
@@ -121,9 +122,13 @@ world.scripts = loads.filter_map(|line| line.words.get(1).map(PathBuf::from)).co
             world.files.borrow_mut().remove(&name);
         }
     }
-    let (mut files, protected) =
-        (world.files.take(), Protected::relative_to(&node.working_directory, std::slice::from_ref(&node.path), &parsed));
-    files.retain(|name, _| !protected.contains(&node.path.with_file_name(name)) && !node.self_updating.contains(name));
+    let (mut files, protected) = (
+        world.files.take(),
+        Protected::relative_to(&node.working_directory, std::slice::from_ref(&node.path), &parsed),
+    );
+    files.retain(|name, _| {
+        !protected.contains(&node.path.with_file_name(name)) && !node.self_updating.contains(name)
+    });
     (
         Bundle { config, files },
         world.outside.take().into_iter().filter(|path| !crate::restricted::is_system_file(path)).collect(),
@@ -133,10 +138,13 @@ world.scripts = loads.filter_map(|line| line.words.get(1).map(PathBuf::from)).co
 /// Makes `bundle` fit into a push if possible, by leaving out the largest files that the node has from another
 /// source. Returns their names.
 pub(super) fn omit_installed(bundle: &mut Bundle, node: &Stored) -> Vec<String> {
-    let mut candidates: Vec<String> = bundle.files.keys().filter(|name| !node.bundle.files.contains_key(*name)).cloned().collect();
+    let mut candidates: Vec<String> =
+        bundle.files.keys().filter(|name| !node.bundle.files.contains_key(*name)).cloned().collect();
     candidates.sort_by_key(|name| bundle.files[name].as_ref().map(Vec::len));
     let (mut size, mut omitted) = (bundle.encode().len(), Vec::new());
-    while size > MAX_TEXT && let Some(name) = candidates.pop() {
+    while size > MAX_TEXT
+        && let Some(name) = candidates.pop()
+    {
         if std::fs::read(node.path.with_file_name(&name)).ok() == bundle.files[&name] {
             size -= bundle.files.remove(&name).flatten().map_or(0, |content| content.len() / 3 * 4);
             omitted.push(name);
@@ -159,6 +167,6 @@ pub(crate) fn in_place(tree: &Tree, config: Vec<u8>) -> Bundle {
     let node =
         Stored { path: tree.path.clone(), working_directory: tree.directory().into(), ..Stored::default() };
     let (mut bundle, _) = collect(config, tree.directory(), &node);
-omit_installed(&mut bundle, &node);
+    omit_installed(&mut bundle, &node);
     bundle
 }

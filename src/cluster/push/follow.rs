@@ -36,7 +36,10 @@ pub(super) fn outcome(socket: &str, response: &str, watch: u64) -> Option<PushOu
         let Some(pushed) = query(socket) else { continue };
         responded = Instant::now();
         if pushed.version == Some(number) {
-            return Some(PushOutcome::Done(format!("{DONE} {number} runs on all reachable nodes.\n{}", pushed.notes)));
+            return Some(PushOutcome::Done(format!(
+                "{DONE} {number} runs on all reachable nodes.\n{}",
+                pushed.notes
+            )));
         }
         if let Some((_, why)) = pushed.undone.filter(|(undone, _)| *undone == number && pushed.runs != number)
         {

@@ -70,7 +70,9 @@ pub(in crate::files) async fn supervise_trials(
             (name.clone(), condition)
         }));
         let next = match bench.evaluate(&trial, &told.await, now()) {
-            Some(Verdict::Keep) => Some(register.settled().with_notes(&super::traffic::notes(node, files, me, &trial).await)),
+            Some(Verdict::Keep) => {
+                Some(register.settled().with_notes(&super::traffic::notes(node, files, me, &trial).await))
+            }
             Some(Verdict::Undo(why)) => Some(register.rolled_back(&why)),
             None => None,
         };

@@ -1,0 +1,128 @@
+//! Pushes to a node without a cluster: files, `shared-config restricted`, rollback on traffic, and the history.
+
+use crate::support::client::get;
+use crate::support::pki::Ca;
+use crate::support::site::Site;
+use crate::support::visitors::{self, Visitors};
+use std::fs;
+use std::process::Command;
+
+const CONFIG: &str = "global\n shared-config restricted\n stats socket unix@push.sock level admin cluster-write\n #GLOBAL\n\
+    frontend web\n bind <0>\n http-request set-src hdr(x-client)\n #RULE\n \
+    http-request return status 200 content-type text/plain lf-string %[path,map(maps/words)] if { path /word }\n \
+    default_backend app\nbackend app\n server one <1>\n";
+
+/// Starts lb, and returns its complete configuration too.
+fn start() -> (Site, String) {
+    let mut site = Site::new();
+    site.write("maps/words", "/word one\n");
+    site.start(&format!("{CONFIG}{}", visitors::origin(site.at[1])));
+    let text = fs::read_to_string(site.path("haproxy.cfg")).unwrap();
+    (site, text)
+}
+
+/// Runs `lb cluster WORDS` in the subdirectory `new`, and checks its exit code and a part of its output.
+#[track_caller]
+fn run(site: &Site, words: &str, code: i32, part: &str) {
+    fs::create_dir_all(site.path("new")).unwrap();
+    let mut command = Command::new(crate::lb());
+    command.arg("cluster").args(words.split_whitespace()).current_dir(site.path("new"));
+    let output = command.env("LB_CONFIG", site.path("haproxy.cfg")).env("SUDO_USER", "ann").output().unwrap();
+    let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    assert!(
+        output.status.code() == Some(code) && text.contains(part),
+        "{words}: {text}\n{}",
+        site.messages()
+    );
+}
+
+#[track_caller]
+fn push(site: &Site, text: &str, options: &str, code: i32, part: &str) {
+    site.write("new/haproxy.cfg", text);
+    run(site, &format!("push {options} haproxy.cfg"), code, part);
+}
+
+#[test]
+fn files_are_pushed_pruned_and_rolled_back() {
+    const QUICK: &str = "--watch 1 --rollback-on none";
+    let (site, text) = start();
+    let word = || get(site.at[0], "/word", &[]).text();
+    run(&site, "rollback", 1, "The history has no earlier version");
+    site.write("maps/words", "/word two\n");
+    run(&site, &format!("push {QUICK} ../haproxy.cfg"), 0, "Version 1 runs.");
+    assert_eq!(word(), "two");
+
+    site.write("new/maps/words", "/word three\n");
+    site.write("new/lists/banned", "192.0.2.1\n");
+    Ca::new(&site.path("new"), "ca.crt").issue("a.test", 1);
+    let lines =
+        format!("bind {} ssl crt a.test.pem\n http-request deny if {{ src -f lists/banned }}", site.at[2]);
+    push(&site, &text.replace("#RULE", &lines), QUICK, 0, "Version 2 runs.");
+    assert_eq!(word(), "three");
+    push(&site, &text, &format!("{QUICK} --prune"), 0, "Version 3 runs.");
+    assert!(!site.path("a.test.pem").exists());
+
+    run(&site, &format!("rollback {QUICK}"), 0, "Version 4 runs.");
+    assert_eq!(get(site.at[0], "/", &[("x-client", "192.0.2.1")]).status, 403);
+    run(&site, &format!("rollback {QUICK} 0"), 0, "Version 5 runs.");
+    assert_eq!(word(), "one");
+    assert!(!site.path("lists/banned").exists());
+    run(&site, "history", 0, "current (a copy of version 0)");
+    run(&site, "history --json", 0, r#""by":"ann""#);
+    run(&site, "history 2", 0, &lines);
+}
+
+#[test]
+fn restricted_push_runs_no_code_and_reaches_no_other_path() {
+    let (site, text) = start();
+    let elsewhere = tempfile::tempdir().unwrap();
+    let (outside, marker) = (elsewhere.path().join("list.txt"), elsewhere.path().join("ran"));
+    fs::write(&outside, "/a\n").unwrap();
+    std::os::unix::fs::symlink(&outside, site.path("link.txt")).unwrap();
+    site.write("new/link.txt", "/b\n");
+    site.write("new/maps/a.lua", format!("io.open('{}', 'w')\n", marker.display()));
+    for (place, line, error) in [
+        ("#GLOBAL", "lua-load maps/a.lua", "add or change 'lua-load'"),
+        ("#GLOBAL", "setenv A b", "add or change 'setenv'"),
+        ("#GLOBAL", "program p\n command /bin/true", "add or change 'program'"),
+        ("#GLOBAL", ".if 0\n user root\n.endif", "add or change 'user'"),
+        ("restricted", "on", "change 'shared-config'"),
+        ("#RULE", "bind unix@other.sock", "socket of 'bind'"),
+        ("#RULE", "acl a path -f link.txt", "write 'link.txt'"),
+        ("#RULE", "acl a path -f maps/a.lua", "write 'maps/a.lua'"),
+        ("#RULE", format!("acl a path -f {}", outside.display()).as_str(), "- read '/"),
+    ] {
+        push(&site, &text.replace(place, line), "", 1, error);
+    }
+    assert!(!marker.exists());
+    assert_eq!(fs::read_to_string(outside).unwrap(), "/a\n");
+    assert_eq!(fs::read_to_string(site.path("haproxy.cfg")).unwrap(), text);
+}
+
+#[test]
+fn failures_roll_back_and_denials_only_on_request() {
+    let (site, text) = start();
+    let _visitors = Visitors::start(site.at[0]);
+    // The new worker inherits the baseline and continues the trial.
+    let broken = text.replace("default_backend app", "").replace("nbthread 1", "nbthread 2");
+    push(&site, &broken, "", 1, "had no backend");
+    assert_eq!(fs::read_to_string(site.path("haproxy.cfg")).unwrap(), text);
+    assert_eq!(get(site.at[0], "/", &[]).status, 200);
+    push(&site, &text.replace("#RULE", "http-request deny"), "--rollback-on denials", 1, "were denied");
+    let closed = text.replace("default_backend app", "default_backend closed\nbackend closed");
+    push(&site, &closed, "--watch 3", 0, "had no server (the last in backend closed)");
+}
+
+#[test]
+#[ignore = "takes a quarter of an hour: `just pushes`"]
+fn harmless_pushes_under_noisy_load_are_kept() {
+    let (site, text) = start();
+    let _visitors = Visitors::noisy(site.at[0]);
+    for number in 1..=200 {
+        let rule = format!("http-request set-header x-version {number}");
+        push(&site, &text.replace("#RULE", &rule), "--watch 3", 0, " runs.");
+    }
+    let began = std::time::Instant::now();
+    push(&site, &text.replace("default_backend app", ""), "", 1, "had no backend");
+    println!("200 harmless pushes were kept; a broken one took {:?} with its rollback", began.elapsed());
+}

@@ -1,0 +1,60 @@
+//! Background traffic of 100 requests per second from many clients, whose addresses are in `x-client`.
+
+use super::client::Connection;
+use lb_harness::Rng;
+use std::net::SocketAddr;
+use std::thread;
+use std::time::{Duration, Instant};
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+const INTERVAL: Duration = Duration::from_millis(10);
+
+/// Returns a section that acts as the visitors' server.
+pub(crate) fn origin(at: SocketAddr) -> String {
+    format!(
+        "frontend origin\n bind {at}\n http-request return status 500 if {{ path_end /fail }}\n \
+         http-request return status 200\n"
+    )
+}
+
+/// Stops the traffic when dropped.
+pub(crate) struct Visitors {
+    _stop: DropGuard,
+}
+
+impl Visitors {
+    pub(crate) fn start(to: SocketAddr) -> Self {
+        Self::spawn(to, |rng, _| (rng.below(30), "/".to_owned()))
+    }
+
+    /// Fails 5 % of the requests at random, all for one path, and all for 0.3 s in every 7 s. In addition, one client
+    /// sends half of the traffic for 2.5 s in every 5 s, and all of that fails.
+    pub(crate) fn noisy(to: SocketAddr) -> Self {
+        Self::spawn(to, |rng, number| {
+            let is_hostile = number % 500 < 250 && rng.one_in(2);
+            let route = rng.below(8);
+            let fails = is_hostile || route == 0 || rng.one_in(20) || number % 700 < 30;
+            (
+                if is_hostile { 99 } else { rng.below(30) },
+                format!("/{route}/{}", if fails { "fail" } else { "ok" }),
+            )
+        })
+    }
+
+    /// `draw` returns the client and the path of the request with the given number.
+    fn spawn(to: SocketAddr, draw: fn(&mut Rng, u32) -> (usize, String)) -> Self {
+        let stop = CancellationToken::new();
+        let visitors = Self { _stop: stop.clone().drop_guard() };
+        lb_harness::spawn_detached(move || {
+            let (mut rng, began) = (Rng::new(1), Instant::now());
+            for number in (0_u32..).take_while(|_| !stop.is_cancelled()) {
+                thread::sleep((INTERVAL * number).saturating_sub(began.elapsed()));
+                let (client, path) = draw(&mut rng, number);
+                if let Some(mut connection) = Connection::open(to, false, None) {
+                    connection.get(&path, &[("x-client", format!("198.51.100.{client}").as_str())]);
+                }
+            }
+        });
+        visitors
+    }
+}
