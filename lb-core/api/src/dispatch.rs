@@ -1,18 +1,23 @@
 //! Runs a request on the nodes that it names, and audits changes.
 
 use crate::call::Call;
-use crate::message::{Error, Request, Response, Result, list};
+use crate::message::{Error, JSON, Request, Response, Result};
 use crate::route::{self, Route, Scope};
 use futures_util::future::join_all;
 use lb_core::admin::Context;
 use lb_core::admin::remote::{self, ApiResponder, Query};
 use lb_core::process::{self, Severity};
 use lb_core::timeline;
-use serde_json::{Value, json};
-use std::sync::Arc;
-use tokio::sync::Semaphore;
+use serde_json::json;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 const SYSLOG_NOTICE: u8 = 5;
+/// Reads of one route that run at the same time.
+const MAX_READERS: usize = 8;
+const QUEUE_TIMEOUT: Duration = Duration::from_secs(10);
 
 inventory::submit!(ApiResponder(|context, request| Box::pin(async move {
     // The task outlives the query, so that no change stops halfway.
@@ -22,28 +27,47 @@ inventory::submit!(ApiResponder(|context, request| Box::pin(async move {
 })));
 
 pub(crate) async fn dispatch(context: Arc<Context>, route: &Route, request: Request) -> Result {
-    // Bounds the memory of the responses that are being built.
-    static READERS: Semaphore = Semaphore::const_new(4);
-    let _turn = if route.method() == "GET" && route.scope != Scope::Cluster {
-        READERS.acquire().await.ok()
-    } else {
-        None
-    };
+    let is_read = route.method() == "GET" && route.scope != Scope::Cluster;
+    let _turn = if is_read { Some(await_turn(route).await?) } else { None };
     match (request.query.get("node").cloned().as_deref(), route.scope) {
         (Some("all"), Scope::Node) => {
-            let responses = on_each(&context, |_| request.clone()).await.into_iter().map(
-                |(node, response): (String, Response)| {
-                    let body: Value = serde_json::from_slice(&response.body)
-                        .unwrap_or_else(|_| String::from_utf8_lossy(&response.body).into());
-                    json!({ "node": node, "status": response.status, "body": body })
-                },
-            );
-            Ok(list(responses).await?.status(207))
+            let responses = on_each(&context, |_| request.clone()).await;
+            Ok(combine(responses))
         }
         (None | Some("all"), _) => run_here(context, request).await,
         (Some(_), Scope::Cluster) => Err(Error::invalid("This operation cannot be limited to one node.")),
         (Some(node), _) => run_on(&context, node, request).await,
     }
+}
+
+/// Bounds the memory of the responses that are being built. Each route has its own queue, so that slow ones do not
+/// hold up a health check.
+async fn await_turn(route: &Route) -> Result<OwnedSemaphorePermit> {
+    static QUEUES: Mutex<BTreeMap<String, Arc<Semaphore>>> = Mutex::new(BTreeMap::new());
+    let queue = {
+        let mut queues = QUEUES.lock().unwrap_or_else(PoisonError::into_inner);
+        Arc::clone(queues.entry(route.path()).or_insert_with(|| Arc::new(Semaphore::new(MAX_READERS))))
+    };
+    let turn = tokio::time::timeout(QUEUE_TIMEOUT, queue.acquire_owned()).await;
+    turn.ok().and_then(Result::ok).ok_or_else(Error::busy)
+}
+
+/// Lists the nodes' responses. JSON bodies are copied, because parsing them takes many times their size.
+fn combine(responses: Vec<(String, Response)>) -> Response {
+    let mut all = vec![b'['];
+    for (node, Response { status, headers, body, .. }) in responses {
+        all.extend((all.len() > 1).then_some(b','));
+        all.extend(format!(r#"{{"node":{},"status":{},"body":"#, json!(node), json!(status)).bytes());
+        let is_json = headers.iter().any(|(name, value)| name == "content-type" && value == JSON);
+        all.extend(if is_json {
+            body
+        } else {
+            json!(String::from_utf8_lossy(&body)).to_string().into_bytes()
+        });
+        all.push(b'}');
+    }
+    all.push(b']');
+    Response::new(JSON, all).status(207)
 }
 
 /// Returns this node's name, or the host name without a cluster.

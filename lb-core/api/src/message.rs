@@ -12,6 +12,8 @@ pub(crate) const FILE: &str = "application/octet-stream";
 pub(crate) const EVENTS: &str = "text/event-stream";
 /// Maximum size of a list in a response.
 const MAX_LIST: usize = 60 << 20;
+/// Size above which only one list is built at a time.
+const LARGE_LIST: usize = 256 << 10;
 
 pub(crate) type Result<T = Response, E = Error> = std::result::Result<T, E>;
 
@@ -86,7 +88,8 @@ pub(crate) async fn list(items: impl IntoIterator<Item = Value>) -> Result {
 
 /// Serialises one item at a time, and lets other requests run in between.
 pub(crate) async fn serialize_list(items: impl Iterator<Item = impl Serialize>) -> Result {
-    let mut body = vec![b'['];
+    static LARGE_LISTS: tokio::sync::Semaphore = tokio::sync::Semaphore::const_new(1);
+    let (mut body, mut turn) = (vec![b'['], None);
     for item in items {
         body.extend((body.len() > 1).then_some(b','));
         serde_json::to_writer(&mut body, &item).map_err(|error| Error::new(500, error))?;
@@ -94,6 +97,9 @@ pub(crate) async fn serialize_list(items: impl Iterator<Item = impl Serialize>) 
             return Err(Error::invalid(
                 "The list is larger than 60 MiB; narrow the request, or use 'lb ctl'.",
             ));
+        }
+        if body.len() > LARGE_LIST && turn.is_none() {
+            turn = LARGE_LISTS.acquire().await.ok();
         }
         tokio::task::coop::consume_budget().await;
     }

@@ -32,10 +32,10 @@ const SAFETY_HEADERS: [(&str, &str); 3] = [
     ("x-content-type-options", "nosniff"),
 ];
 
-/// Authenticated requests in progress.
-static REQUESTS: Semaphore = Semaphore::const_new(256);
-/// Bytes of bodies in transit.
-static MEMORY: Semaphore = Semaphore::const_new(128 << 20);
+/// Requests in progress, by role, so that viewers cannot lock an admin out.
+static REQUESTS: [Semaphore; 3] = [const { Semaphore::const_new(128) }; 3];
+/// Bytes of bodies in transit, by role.
+static MEMORY: [Semaphore; 3] = [const { Semaphore::const_new(64 << 20) }; 3];
 
 pub(crate) struct Server {
     pub(crate) accounts: Arc<Accounts>,
@@ -50,10 +50,12 @@ pub(crate) struct Server {
 struct Shares {
     permits: Vec<SemaphorePermit<'static>>,
     bytes: usize,
+    role: usize,
 }
 
 impl Shares {
-    fn take(&mut self, pool: &'static Semaphore, amount: usize) -> Result<()> {
+    fn take(&mut self, pools: &'static [Semaphore; 3], amount: usize) -> Result<()> {
+        let pool = &pools[self.role];
         self.permits
             .push(pool.try_acquire_many(amount.try_into().unwrap_or(u32::MAX)).map_err(|_| Error::busy())?);
         Ok(())
@@ -89,6 +91,7 @@ impl Server {
         let head = session.req_header();
         access::check_origin(head)?;
         let user = access::authenticate(&self.accounts, head, self.client).await?;
+        shares.role = user.role as usize;
         shares.take(&REQUESTS, 1)?;
         let header = |name| {
             head.headers
@@ -135,7 +138,10 @@ impl Server {
             work.await?
         };
         response.body.shrink_to_fit();
-        shares.grow_to(response.body.len())?;
+        // The response to a change is about as large as its request, and a 503 would misreport the outcome.
+        if !route.is_audited {
+            shares.grow_to(response.body.len())?;
+        }
         Ok(response)
     }
 
