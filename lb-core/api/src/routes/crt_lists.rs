@@ -8,6 +8,7 @@ use crate::message::{Error, Response, Result, empty, list};
 use crate::route::{Route, Scope, change, read};
 use crate::shape::Shape::{Flag, Integer, Line, List, Object, Text, Word};
 use crate::shape::{Fields, Shape};
+use lb_core::tls::Kind;
 use serde_json::{Value, json};
 
 const ENTRY: Shape = Object(&[
@@ -94,7 +95,10 @@ async fn entries(call: &Call) -> Result {
 }
 
 async fn add(call: &Call) -> Result {
-    call.run_with(&["add", "ssl", "crt-list", &find(call)?], Some(format(&call.json)?)).await?;
+    // The command would read any other name from the disk, regardless of `shared-config restricted`.
+    let (name, mut entry) = (find(call)?, call.json.clone());
+    entry["file"] = super::tls::loaded_file(call, Kind::Certificate, text(&call.json, "file"))?.into();
+    call.run_with(&["add", "ssl", "crt-list", &name], Some(format(&entry)?)).await?;
     empty()
 }
 

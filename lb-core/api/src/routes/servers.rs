@@ -9,6 +9,7 @@ use crate::shape::{Fields, Shape, members};
 use lb_core::admin::ServerRecord;
 use lb_core::proxy::Backend;
 use lb_core::server::{Operational, Server};
+use lb_core::tls::Kind;
 use serde_json::{Value, json};
 use std::sync::Arc;
 
@@ -222,7 +223,20 @@ async fn add(call: &Call) -> Result {
     let host = if host.parse::<std::net::Ipv6Addr>().is_ok() { format!("[{host}]") } else { host.into() };
     let address = host + &call.json["port"].as_u64().map(|port| format!(":{port}")).unwrap_or_default();
     call.note(&format!("{name} {address}"));
-    let options = options(&call.json);
+    // `add server` would read any other name from the disk, regardless of `shared-config restricted`.
+    let mut settings = call.json.clone();
+    for (member, kind) in [
+        ("ssl_certificate", Kind::Certificate),
+        ("ssl_cafile", Kind::Authorities),
+        ("crl_file", Kind::Revoked),
+    ] {
+        match call.json[member].as_str() {
+            Some("@system-ca") if kind == Kind::Authorities => {}
+            Some(file) => settings[member] = super::tls::loaded_file(call, kind, file)?.into(),
+            None => {}
+        }
+    }
+    let options = options(&settings);
     let words: Vec<&str> =
         ["add", "server", &server, &address].into_iter().chain(options.iter().map(String::as_str)).collect();
     call.run(&words).await?;

@@ -83,6 +83,17 @@ fn find(call: &Call, kind: Kind) -> Result<String> {
     super::resolve(&call.plan().store.names(kind), call.name(0))
 }
 
+/// Resolves a name in a request's body to a file that is already in memory.
+pub(super) fn loaded_file(call: &Call, kind: Kind, name: &str) -> Result<String> {
+    super::resolve(&call.plan().store.names(kind), name).map_err(|error| match error.status {
+        404 => Error::invalid(format!(
+            "The {} '{name}' is not loaded; upload it below runtime/ first.",
+            word(kind)
+        )),
+        _ => error,
+    })
+}
+
 fn describe(call: &Call, kind: Kind, name: &str) -> Value {
     let store = &call.plan().store;
     match kind {
