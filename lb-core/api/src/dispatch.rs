@@ -118,6 +118,9 @@ async fn run_here(context: Arc<Context>, request: Request) -> Result {
 
 fn audit(call: &Call, route: &Route, status: u16) {
     let Request { user, method, path, .. } = &call.request;
+    if call.is_local() && route.scope == Scope::Combined {
+        call.note("(this node only)");
+    }
     let describe = |path: &str| {
         let path = path.trim_start_matches(route::SERVICES).escape_debug();
         format!("API: {user}: {method} {path}{}: {status}", call.details().escape_debug())
@@ -129,9 +132,13 @@ fn audit(call: &Call, route: &Route, status: u16) {
         Severity::Notice,
         &describe(parent.map_or(path, |(parent, _)| parent)),
     );
-    let text = describe(path);
-    process::report(Severity::Notice, &text);
-    if let Some(logger) = lb_core::log::process_logger(&call.plan()) {
+    log(&call.context, &describe(path));
+}
+
+/// Writes a line to the standard error and to the `global` section's loggers.
+pub(crate) fn log(context: &Context, text: &str) {
+    process::report(Severity::Notice, text);
+    if let Some(logger) = lb_core::log::process_logger(&context.stage.plan()) {
         logger.send(SYSLOG_NOTICE, text.as_bytes());
     }
 }

@@ -119,7 +119,15 @@ impl Server {
             body: Vec::new(),
             user,
         };
-        let (route, _) = route::find(&request.method, &request.path, request.user.role)?;
+        let (route, _) =
+            route::find(&request.method, &request.path, request.user.role).inspect_err(|error| {
+                // Not in the timeline, where a viewer's attempts could displace real changes.
+                if error.status == 403 && request.method != "GET" {
+                    let Request { user, method, path, .. } = &request;
+                    let path = path.trim_start_matches(route::SERVICES).escape_debug();
+                    dispatch::log(&self.context, &format!("API: {user}: {method} {path}: 403"));
+                }
+            })?;
         if !matches!(route.input, Body::None) {
             request.body = timeout(IO_TIMEOUT, read_body(session, shares))
                 .await
