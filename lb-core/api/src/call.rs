@@ -118,8 +118,9 @@ impl Call {
             ..Invocation::new(words, Level::Admin)
         };
         command.run(&self.context).await.map_err(|message| {
-            let is_undecided =
-                ["Not committed", "Commit status unknown"].iter().any(|start| message.starts_with(start));
+            let is_undecided = ["Not committed", "not committed", "Commit status unknown"]
+                .iter()
+                .any(|start| message.starts_with(start));
             Error::new(if is_undecided { 503 } else { 400 }, message)
         })
     }

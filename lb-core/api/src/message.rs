@@ -109,7 +109,7 @@ pub(crate) async fn serialize_list(items: impl Iterator<Item = impl Serialize>) 
 
 pub(crate) struct Error {
     pub(crate) status: u16,
-    message: String,
+    pub(crate) message: String,
     /// The methods of the path, for a 405.
     pub(crate) allowed: String,
 }

@@ -118,6 +118,7 @@ impl Shape {
     pub(crate) fn parse(self, text: &str) -> Value {
         match self {
             Self::Integer | Self::UpTo(_) => text.parse::<i64>().ok().map(Value::from),
+            Self::Flag if matches!(text, "0" | "1") => Some(Value::Bool(text == "1")),
             Self::Flag => text.to_ascii_lowercase().parse::<bool>().ok().map(Value::from),
             _ => None,
         }

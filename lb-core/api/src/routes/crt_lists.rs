@@ -4,9 +4,9 @@ use super::configuration::RELOAD;
 use super::storage::{Area, edit};
 use crate::access::Role::Admin;
 use crate::call::{Call, text};
-use crate::message::{Error, Response, Result, empty, list};
+use crate::message::{Error, Result, empty, list};
 use crate::route::{Route, Scope, change, read};
-use crate::shape::Shape::{Flag, Integer, Line, List, Object, Text, Word};
+use crate::shape::Shape::{Integer, Line, List, Object, Text, Word};
 use crate::shape::{Fields, Shape};
 use lb_core::tls::Kind;
 use serde_json::{Value, json};
@@ -35,18 +35,18 @@ pub(super) const ROUTES: &[Route] = &[
     })
     .role(Admin)
     .returns(List(&ENTRY)),
-    change("POST storage/ssl_crt_lists/{name}/entries", &[202, 201], "Append a line", |call| {
+    change("POST storage/ssl_crt_lists/{name}/entries", &[201], "Append a line", |call| {
         Box::pin(add_stored(call))
     })
     .scope(Scope::Cluster)
     .query(RELOAD)
     .takes(ENTRY)
     .returns(ENTRY),
-    change("DELETE storage/ssl_crt_lists/{name}/entries", &[202, 204], "Delete a line", |call| {
+    change("DELETE storage/ssl_crt_lists/{name}/entries", &[204], "Delete a line", |call| {
         Box::pin(delete_stored(call))
     })
     .scope(Scope::Cluster)
-    .query(&[("certificate!", Word), ("line_number!", Integer), ("force_reload", Flag)]),
+    .query(&[("certificate!", Word), ("line_number! version", Integer)]),
 ];
 
 fn parse(number: usize, line: &str) -> Option<Value> {
@@ -123,7 +123,8 @@ async fn add_stored(call: &Call) -> Result {
         content.extend(content.last().is_some_and(|last| *last != b'\n').then_some(b'\n'));
         Ok(Some([&content, line.as_bytes(), b"\n"].concat()))
     };
-    Ok(edit(call, Area::CrtLists, append).await?.respond(call, 201, call.json.clone().into()))
+    edit(call, Area::CrtLists, append).await?;
+    Ok(call.json.clone().into())
 }
 
 async fn delete_stored(call: &Call) -> Result {
@@ -138,5 +139,6 @@ async fn delete_stored(call: &Call) -> Result {
         lines.remove(index.ok_or_else(|| Error::missing("line", text(&call.query, "certificate")))?);
         Ok(Some(lines.concat()))
     };
-    Ok(edit(call, Area::CrtLists, remove).await?.respond(call, 204, Response::default()))
+    edit(call, Area::CrtLists, remove).await?;
+    empty()
 }

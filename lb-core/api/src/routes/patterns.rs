@@ -173,7 +173,17 @@ impl Kind {
         let content: String = contents(&self.find(call)?)
             .map(|entry| format!("{} {}\n", entry.key, entry.value.unwrap_or_default()))
             .collect();
-        deploy_file(call, file, Some(content.into()), stored.version).await.map(drop)
+        let written = if content.lines().any(|line| line.starts_with('#')) {
+            Err(Error::invalid("A key starts with '#', which would make its line a comment."))
+        } else {
+            deploy_file(call, file, Some(content.into()), stored.version).await.map(drop)
+        };
+        written.map_err(|error| {
+            Error::new(
+                error.status,
+                format!("The map has changed in memory, but its file has not: {}", error.message),
+            )
+        })
     }
 }
 
@@ -212,13 +222,15 @@ async fn entry(call: &Call, kind: Kind) -> Result {
     Ok(kind.describe(&kind.entry(call, call.name(1))?.1).into())
 }
 
+/// Refuses an empty pattern, which as a prefix or substring would match every request.
+fn check_pattern(pattern: &str) -> Result<()> {
+    if pattern.trim().is_empty() { Err(Error::invalid("The pattern is empty.")) } else { Ok(()) }
+}
+
 async fn add(call: &Call, kind: Kind) -> Result {
     let both = [text(&call.json, "key"), text(&call.json, "value")];
     let words = &both[usize::from(kind == Acl)..];
-    // An empty prefix or substring would match every request.
-    if words[0].trim().is_empty() {
-        return Err(Error::invalid("The pattern is empty."));
-    }
+    check_pattern(words[0])?;
     if kind.find(call)?.versions().has(words[0]) {
         return Err(Error::exists(words[0]));
     }
@@ -265,6 +277,9 @@ async fn clear_map(call: &Call) -> Result {
 
 async fn replace_acl(call: &Call) -> Result {
     let name = Acl.find(call)?.name();
+    for entry in call.json.as_array().into_iter().flatten() {
+        check_pattern(text(entry, "value"))?;
+    }
     // Only the command's result identifies this client's version, because others may prepare one too.
     let version: String = "@"
         .chars()

@@ -20,6 +20,7 @@ pub(super) const ROUTES: &[Route] = &[
         .returns(List(&STORED)),
     change("POST storage/general", &[201], "Store a new file", |call| Box::pin(create(call, General)))
         .scope(Scope::Cluster)
+        .query(RELOAD)
         .input(Body::Upload)
         .returns(STORED),
     read("GET storage/general/{name}", "Download a file", |call| Box::pin(download(call, General)))
@@ -34,10 +35,12 @@ pub(super) const ROUTES: &[Route] = &[
     change("DELETE storage/general/{name}", &[204], "Delete an unused file", |call| {
         Box::pin(delete(call, General))
     })
-    .scope(Scope::Cluster),
+    .scope(Scope::Cluster)
+    .query(RELOAD),
     read("GET storage/maps", "List the stored maps", |call| Box::pin(all(call, Maps))).returns(List(&STORED)),
     change("POST storage/maps", &[201], "Store a new map", |call| Box::pin(create(call, Maps)))
         .scope(Scope::Cluster)
+        .query(RELOAD)
         .input(Body::Upload)
         .returns(STORED),
     read("GET storage/maps/{name}", "Download a map", |call| Box::pin(download(call, Maps)))
@@ -48,7 +51,8 @@ pub(super) const ROUTES: &[Route] = &[
         .query(RELOAD)
         .input(Body::Raw(TEXT)),
     change("DELETE storage/maps/{name}", &[204], "Delete an unused map", |call| Box::pin(delete(call, Maps)))
-        .scope(Scope::Cluster),
+        .scope(Scope::Cluster)
+        .query(RELOAD),
     read("GET storage/ssl_certificates", "List the stored certificates", |call| {
         Box::pin(all(call, Certificates))
     })
@@ -57,6 +61,7 @@ pub(super) const ROUTES: &[Route] = &[
         Box::pin(create(call, Certificates))
     })
     .scope(Scope::Cluster)
+    .query(RELOAD)
     .input(Body::Upload)
     .returns(CERTIFICATE),
     read("GET storage/ssl_certificates/{name}", "Describe a stored certificate", |call| {
@@ -70,16 +75,18 @@ pub(super) const ROUTES: &[Route] = &[
     .query(RELOAD)
     .input(Body::Raw(TEXT))
     .returns(CERTIFICATE),
-    change("DELETE storage/ssl_certificates/{name}", &[204], "Delete an unused certificate", |call| {
+    change("DELETE storage/ssl_certificates/{name}", &[202, 204], "Delete an unused certificate", |call| {
         Box::pin(delete(call, Certificates))
     })
-    .scope(Scope::Cluster),
+    .scope(Scope::Cluster)
+    .query(RELOAD),
     read("GET storage/ssl_crt_lists", "List the stored crt-lists", |call| Box::pin(all(call, CrtLists)))
         .returns(List(&STORED)),
-    change("POST storage/ssl_crt_lists", &[201], "Store a new crt-list", |call| {
+    change("POST storage/ssl_crt_lists", &[202, 201], "Store a new crt-list", |call| {
         Box::pin(create(call, CrtLists))
     })
     .scope(Scope::Cluster)
+    .query(RELOAD)
     .input(Body::Upload)
     .returns(STORED),
     read("GET storage/ssl_crt_lists/{name}", "Download a crt-list", |call| {
@@ -94,10 +101,11 @@ pub(super) const ROUTES: &[Route] = &[
     .query(RELOAD)
     .input(Body::Raw(TEXT))
     .returns(STORED),
-    change("DELETE storage/ssl_crt_lists/{name}", &[204], "Delete an unused crt-list", |call| {
+    change("DELETE storage/ssl_crt_lists/{name}", &[202, 204], "Delete an unused crt-list", |call| {
         Box::pin(delete(call, CrtLists))
     })
-    .scope(Scope::Cluster),
+    .scope(Scope::Cluster)
+    .query(RELOAD),
 ];
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -204,8 +212,9 @@ async fn create(call: &Call, area: Area) -> Result {
     if stored.bundle.files.contains_key(&file) {
         return Err(Error::exists(call.name(0)));
     }
-    deploy_file(call, &file, area.content(call)?, stored.version).await?;
-    Ok(area.describe(&stored, &file, &call.request.body).into())
+    let deployed = deploy_file(call, &file, area.content(call)?, stored.version).await?;
+    let response = Response::from(area.describe(&stored, &file, &call.request.body));
+    Ok(if area == CrtLists { deployed.respond(call, 201, response) } else { response })
 }
 
 async fn replace(call: &Call, area: Area) -> Result {
@@ -221,6 +230,14 @@ async fn replace(call: &Call, area: Area) -> Result {
 }
 
 async fn delete(call: &Call, area: Area) -> Result {
-    edit(call, area, |_| Ok(None)).await?;
-    empty()
+    area.file(call)?;
+    let deployed = edit(call, area, |_| Ok(None)).await.map_err(|error| match error.status {
+        // The configuration does not load without the file.
+        400 => Error::new(409, error.message),
+        _ => error,
+    })?;
+    match area {
+        General | Maps => empty(),
+        Certificates | CrtLists => Ok(deployed.respond(call, 204, Response::default())),
+    }
 }

@@ -70,7 +70,11 @@ async fn one(call: &Call) -> Result {
 
 fn describe_entry(table: &Table, entry: &Arc<Entry>) -> Value {
     let mut key = String::new();
-    write_key(table.spec.key, &entry.key, &mut key);
+    match str::from_utf8(&entry.key) {
+        // Without the escapes of `show table`, a client can send the key back.
+        Ok(text) if table.spec.key.name() == "string" => key.push_str(text),
+        _ => write_key(table.spec.key, &entry.key, &mut key),
+    }
     let id = format!("{:#x}", Arc::as_ptr(entry).addr());
     let mut value =
         json!({ "id": id, "key": key, "use": entry.trackers() > 0, "exp": table.left(entry).unwrap_or(0) });

@@ -61,7 +61,7 @@ pub(super) const ROUTES: &[Route] = &[
     .returns(CERTIFICATE),
     read(
         "GET runtime/ssl_ca_files/{name}/entries/{index}",
-        "Show a certificate of a CA file, counting from 0",
+        "Show a certificate of a CA file, counting from 1",
         |call| Box::pin(authority(call)),
     )
     .returns(CERTIFICATE),
@@ -94,16 +94,21 @@ pub(super) fn loaded_file(call: &Call, kind: Kind, name: &str) -> Result<String>
     })
 }
 
+fn usage(call: &Call, kind: Kind, name: &str) -> &'static str {
+    if call.plan().store.is_used(kind, name) { "Used" } else { "Unused" }
+}
+
 fn describe(call: &Call, kind: Kind, name: &str) -> Value {
     let store = &call.plan().store;
     match kind {
         Certificate => {
             let mut value = x509::certificate(name, &store.certificates_of(kind, name));
-            value["status"] = if store.is_used(kind, name) { "Used" } else { "Unused" }.into();
+            value["status"] = usage(call, kind, name).into();
             value
         }
         Authorities => {
-            json!({ "file": name, "storage_name": name, "count": store.certificates_of(kind, name).len().to_string() })
+            let count = format!("{} certificate(s)", store.certificates_of(kind, name).len());
+            json!({ "file": name, "storage_name": name, "count": count })
         }
         Revoked => json!({ "file": name, "storage_name": name }),
     }
@@ -119,7 +124,14 @@ async fn one(call: &Call, kind: Kind) -> Result {
 
 async fn crls(call: &Call) -> Result {
     let name = find(call, Revoked)?;
-    let all = call.plan().store.map_crls(&name, |list| x509::crl(&name, list));
+    let status = usage(call, Revoked, &name);
+    let all = call.plan().store.map_crls(&name, |list, version, algorithm| {
+        let mut value = x509::crl(&name, list);
+        value["status"] = status.into();
+        value["version"] = version.to_string().into();
+        value["signature_algorithm"] = algorithm.into();
+        value
+    });
     let wanted = (1..)
         .zip(all)
         .filter(|(index, _)| call.query["index"].as_i64().is_none_or(|wanted| wanted == *index));
@@ -133,7 +145,7 @@ async fn authority(call: &Call) -> Result {
         .name(1)
         .parse()
         .ok()
-        .and_then(|index: usize| all.get(index..=index))
+        .and_then(|index: usize| all.get(index.checked_sub(1)?..index))
         .ok_or_else(|| Error::missing("entry", call.name(1)))?;
     Ok(x509::certificate(&name, found).into())
 }

@@ -18,7 +18,7 @@ pub(super) const CERTIFICATE: Shape = Object(&[
     ("size", Integer),
 ]);
 pub(super) const CRL: Shape = Object(&[
-    ("issuer last_update next_update status storage_name", Text),
+    ("issuer last_update next_update signature_algorithm status storage_name version", Text),
     ("revoked_certificates", List(&Object(&[("revocation_date serial_number", Text)]))),
 ]);
 
@@ -36,11 +36,8 @@ fn name(name: &X509NameRef) -> String {
 
 fn time(time: &Asn1TimeRef) -> Option<String> {
     let since = Asn1Time::from_unix(0).ok()?.diff(time).ok()?;
-    Some(
-        jiff::Timestamp::from_second(i64::from(since.days) * 86_400 + i64::from(since.secs))
-            .ok()?
-            .to_string(),
-    )
+    let time = jiff::Timestamp::from_second(i64::from(since.days) * 86_400 + i64::from(since.secs)).ok()?;
+    Some(format!("{time:.3}"))
 }
 
 fn date(at: &Asn1TimeRef) -> Option<String> {

@@ -1,6 +1,7 @@
 //! The public contents of the store as values, for the HTTP API.
 
 use super::{Kind, Store};
+use openssl::nid::Nid;
 use openssl::x509::{X509, X509Crl};
 
 #[doc(hidden)]
@@ -28,7 +29,12 @@ impl Store {
         parts.into_iter().flat_map(|parts| parts.certificate.iter().chain(&parts.chain)).cloned().collect()
     }
 
-    pub fn map_crls<T>(&self, name: &str, read: impl Fn(&X509Crl) -> T) -> Vec<T> {
+    /// Calls `read` with each list in a CRL file, its version and its signature algorithm.
+    pub fn map_crls<T>(&self, name: &str, read: impl Fn(&X509Crl, i64, &str) -> T) -> Vec<T> {
+        let read = |list: &X509Crl| {
+            let (version, algorithm) = crate::sys::crl_version_and_signature_nid(list);
+            read(list, version + 1, Nid::from_raw(algorithm).long_name().unwrap_or_default())
+        };
         self.files().crls.get(name).map(|lists| lists.iter().map(read).collect()).unwrap_or_default()
     }
 
