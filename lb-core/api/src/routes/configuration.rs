@@ -3,22 +3,28 @@
 //! The Data Plane API counts versions from 1 and lb from 0, so the numbers below `/v3` are one higher.
 
 use crate::access::Role::Admin;
-use crate::call::Call;
+use crate::call::{Call, text};
 use crate::message::{Error, Response, Result, TEXT};
 use crate::route::{Body, Route, Scope, change, read};
-use crate::shape::Fields;
-use crate::shape::Shape::{Flag, Integer, UpTo};
-use lb_core::admin::deploy::{Deployment, Selection, Stored};
+use crate::shape::Shape::{Choice, Flag, Integer, UpTo};
+use crate::shape::{Fields, Shape};
+use lb_core::admin::deploy::{DeployError, Deployment, Selection};
 use serde_json::json;
 use tokio::sync::{Mutex, MutexGuard};
 
-/// lb reloads after every change, so these flags only select the status.
-pub(super) const RELOAD: Fields = &[("force_reload skip_reload", Flag), ("version", Integer)];
+const ROLLBACK_ON: (&str, Shape) = ("rollback_on", Choice("failures denials none"));
+const WATCH: (&str, Shape) = ("watch", UpTo(600));
+const PERCENT_UP: (&str, Shape) = ("min_up", UpTo(100));
+pub(super) const TRIAL: Fields = &[("force", Flag), WATCH, PERCENT_UP, ROLLBACK_ON];
+/// lb reloads after every change, so the two flags only select the status.
+pub(super) const RELOAD: Fields =
+    &[("force_reload skip_reload", Flag), ("version", Integer), WATCH, PERCENT_UP, ROLLBACK_ON];
 const DEPLOY: Fields = &[
     ("force_reload skip_reload skip_version only_validate force", Flag),
     ("version", Integer),
-    ("watch", UpTo(600)),
-    ("min_up", UpTo(100)),
+    WATCH,
+    PERCENT_UP,
+    ROLLBACK_ON,
 ];
 /// Shorter than for `lb cluster push`, because HTTP clients time out.
 const WATCH_SECONDS: u64 = 3;
@@ -44,18 +50,22 @@ pub(super) async fn lock_files() -> MutexGuard<'static, ()> {
     FILES.lock().await
 }
 
-/// The state after a change.
-pub(super) struct Deployed(pub(super) Stored);
+/// The version that a change has created.
+pub(super) struct Deployed(u64);
 
 impl Deployed {
     /// Completes a response with the status `immediate`, or with 202 and the ID of the finished reload.
     pub(super) fn respond(&self, call: &Call, immediate: u16, response: Response) -> Response {
-        let response = response.header("configuration-version", self.0.version + 1);
+        let response = response.header("configuration-version", self.0 + 1);
         if call.flag("force_reload") || call.flag("skip_reload") {
             return response.status(immediate);
         }
-        response.status(202).header("reload-id", reload_id(jiff::Timestamp::now(), self.0.version))
+        accepted(response, self.0)
     }
+}
+
+pub(super) fn accepted(response: Response, version: u64) -> Response {
+    response.status(202).header("reload-id", reload_id(jiff::Timestamp::now(), version))
 }
 
 pub(super) fn reload_id(at: jiff::Timestamp, version: u64) -> String {
@@ -67,10 +77,37 @@ fn base(call: &Call) -> Option<u64> {
     call.query["version"].as_i64().map(|version| version.cast_unsigned().wrapping_sub(1))
 }
 
-async fn deploy(call: &Call, change: Deployment) -> Result<Deployed> {
-    let store = call.store()?;
-    store.deploy(Deployment { by: call.request.user.to_string(), ..change }).await?;
-    Ok(Deployed(store.read(Selection::None).await?))
+/// Returns a change without contents, with the request's author and options.
+pub(super) fn options(call: &Call) -> Deployment {
+    options_or(call, WATCH_SECONDS, MIN_UP)
+}
+
+fn options_or(call: &Call, watch: u64, min_up: u64) -> Deployment {
+    Deployment {
+        watch: call.query["watch"].as_u64().unwrap_or(watch),
+        min_up: call.query["min_up"].as_u64().unwrap_or(min_up) as u8,
+        rollback_on: text(&call.query, "rollback_on").parse().ok(),
+        force: call.flag("force"),
+        by: call.request.user.to_string(),
+        ..Deployment::default()
+    }
+}
+
+fn number_after(marker: &str, report: &str) -> Option<u64> {
+    report.split_once(marker)?.1.split(|c: char| !c.is_ascii_digit()).next()?.parse().ok()
+}
+
+/// Returns the version whose trial goes on in a new worker, if that is what `error` reports.
+pub(super) fn continuing(error: &DeployError) -> Option<u64> {
+    let DeployError::Unavailable(report) = error else { return None };
+    number_after("continues as version ", report)
+}
+
+/// Takes the version from the store's report, because a later read could return another writer's.
+fn deployed(call: &Call, report: &str) -> Result<Deployed> {
+    let version = number_after("Version ", report).ok_or_else(|| Error::new(500, report))?;
+    call.note(&format!("version {version}"));
+    Ok(Deployed(version))
 }
 
 /// Writes or deletes one file, unless anything has changed since `version`.
@@ -80,16 +117,13 @@ pub(super) async fn deploy_file(
     content: Option<Vec<u8>>,
     version: u64,
 ) -> Result<Deployed> {
-    deploy(
-        call,
-        Deployment {
-            files: [(file.into(), content)].into(),
-            base: base(call).or(Some(version)),
-            watch: 1,
-            ..Deployment::default()
-        },
-    )
-    .await
+    let change = Deployment {
+        files: [(file.into(), content)].into(),
+        base: base(call).or(Some(version)),
+        ..options_or(call, 1, 0)
+    };
+    let report = call.store()?.deploy(change).await?;
+    deployed(call, &report)
 }
 
 async fn version(call: &Call) -> Result {
@@ -105,13 +139,14 @@ async fn download(call: &Call) -> Result {
 }
 
 async fn push(call: &Call) -> Result {
+    // `curl -d` removes the line ends, which can turn a whole file into one comment.
+    if !call.request.body.contains(&b'\n') {
+        return Err(Error::invalid("invalid configuration: no newline character found"));
+    }
     let change = Deployment {
         config: Some(call.request.body.clone()),
         base: base(call).filter(|_| !call.flag("skip_version")),
-        watch: call.query["watch"].as_u64().unwrap_or(WATCH_SECONDS),
-        min_up: call.query["min_up"].as_u64().unwrap_or(MIN_UP) as u8,
-        force: call.flag("force"),
-        ..Deployment::default()
+        ..options(call)
     };
     let response = Response::new(TEXT, call.request.body.clone());
     if call.flag("only_validate") {
@@ -125,5 +160,9 @@ async fn push(call: &Call) -> Result {
         ));
     }
     let _files = lock_files().await;
-    Ok(deploy(call, change).await?.respond(call, 201, response))
+    let result = call.store()?.deploy(change).await;
+    if let Some(version) = result.as_ref().err().and_then(continuing) {
+        return Ok(accepted(response, version));
+    }
+    Ok(deployed(call, &result?)?.respond(call, 201, response))
 }

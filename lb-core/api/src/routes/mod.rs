@@ -12,6 +12,7 @@ mod statistics;
 mod storage;
 mod tables;
 mod tls;
+mod versions;
 mod x509;
 
 use crate::route::Route;
@@ -30,6 +31,7 @@ pub(crate) fn all() -> impl Iterator<Item = &'static Route> {
         storage::ROUTES,
         tables::ROUTES,
         tls::ROUTES,
+        versions::ROUTES,
     ]
     .into_iter()
     .flatten()

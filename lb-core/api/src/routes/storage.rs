@@ -174,15 +174,16 @@ impl Area {
     }
 }
 
-/// Replaces an existing file with the result of `change`, or deletes it.
+/// Replaces an existing file with the result of `change`, or deletes it. Also returns the earlier state.
 pub(super) async fn edit(
     call: &Call,
     area: Area,
     change: impl FnOnce(Vec<u8>) -> Result<Option<Vec<u8>>>,
-) -> Result<Deployed> {
+) -> Result<(Stored, Deployed)> {
     let _files = lock_files().await;
     let (stored, content) = area.read(call).await?;
-    deploy_file(call, &area.file(call)?, change(content)?, stored.version).await
+    let deployed = deploy_file(call, &area.file(call)?, change(content)?, stored.version).await?;
+    Ok((stored, deployed))
 }
 
 async fn all(call: &Call, area: Area) -> Result {
@@ -218,20 +219,18 @@ async fn create(call: &Call, area: Area) -> Result {
 }
 
 async fn replace(call: &Call, area: Area) -> Result {
-    let deployed = edit(call, area, |_| area.content(call)).await?;
+    let (stored, deployed) = edit(call, area, |_| area.content(call)).await?;
     Ok(match area {
         General | Maps => deployed.respond(call, 204, Response::default()),
-        Certificates | CrtLists => deployed.respond(
-            call,
-            200,
-            area.describe(&deployed.0, &area.file(call)?, &call.request.body).into(),
-        ),
+        Certificates | CrtLists => {
+            deployed.respond(call, 200, area.describe(&stored, &area.file(call)?, &call.request.body).into())
+        }
     })
 }
 
 async fn delete(call: &Call, area: Area) -> Result {
     area.file(call)?;
-    let deployed = edit(call, area, |_| Ok(None)).await.map_err(|error| match error.status {
+    let (_, deployed) = edit(call, area, |_| Ok(None)).await.map_err(|error| match error.status {
         // The configuration does not load without the file.
         400 => Error::new(409, error.message),
         _ => error,
