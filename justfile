@@ -176,6 +176,10 @@ reloads *ARGUMENTS:
 random-reloads COUNT="5000" SEED=`date +%s`:
     LB_SEED={{SEED}} LB_RELOAD_SEEDS={{COUNT}} {{optimised}} --test suites -- --nocapture reloads::random::
 
+# Fuzz the HTTP API with schemathesis (needs tests/support/counterparts).
+api-fuzz:
+    {{optimised}} --test suites -- --ignored management::api::clients::
+
 # Check that none of 200 harmless pushes under noisy load is rolled back, and time a rollback (15 minutes).
 pushes:
     {{optimised}} --test suites -- --ignored --nocapture management::pushes::

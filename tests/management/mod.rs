@@ -1,5 +1,6 @@
 //! Runtime API, statistics, metrics and logs.
 
+mod api;
 mod controllers;
 mod counters;
 mod logging;

@@ -6,6 +6,7 @@ use crate::message::{Error, Result, empty, list};
 use crate::route::{Route, Scope, change, read};
 use crate::shape::Shape;
 use crate::shape::Shape::{Flag, Integer, Line, List, Object, Text, UpTo};
+use haproxy_cfg_parser::model::KeyType;
 use lb_core::table::{Cell, Data, Entry, Table, parse_key, write_key};
 use serde_json::{Value, json};
 use std::cmp::Ordering;
@@ -72,7 +73,7 @@ fn describe_entry(table: &Table, entry: &Arc<Entry>) -> Value {
     let mut key = String::new();
     match str::from_utf8(&entry.key) {
         // Without the escapes of `show table`, a client can send the key back.
-        Ok(text) if table.spec.key.name() == "string" => key.push_str(text),
+        Ok(text) if matches!(table.spec.key, KeyType::String) => key.push_str(text),
         _ => write_key(table.spec.key, &entry.key, &mut key),
     }
     let id = format!("{:#x}", Arc::as_ptr(entry).addr());

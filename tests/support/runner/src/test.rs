@@ -20,6 +20,7 @@ const START_FIRST: &[&str] = &[
 
 /// Name prefixes of the tests that compute for many seconds.
 const CPU_BOUND: &[&str] = &[
+    "management::api::clients::",
     "conformance::conversations::sites::random",
     "haproxy_cfg_parser::suites::messages::haproxy",
     "lb_cluster::health::tests::simulation::",
@@ -54,7 +55,7 @@ const TIMING_SENSITIVE: &[&str] = &[
 
 /// Name prefixes of the tests in which lb must renew leases on time. These are timing-sensitive unless its Raft
 /// threads get real-time priority.
-const LEASE_BOUND: &[&str] = &["cluster::", "project::demo::", "vip::"];
+const LEASE_BOUND: &[&str] = &["cluster::", "management::api::cluster::", "project::demo::", "vip::"];
 
 /// Name prefixes of the tests that run alone, because they count preemptions, which other tests also cause.
 const EXCLUSIVE: &[&str] = &["lb::process::reload::tests::yielding_work_progresses"];

@@ -1,0 +1,88 @@
+//! Three nodes that share one file.
+
+use super::{Client, SERVERS, USERS, mapped, race};
+use crate::support::site::Site;
+use crate::support::{TIMEOUT, wait_until};
+use serde_json::{Value, json};
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpStream;
+use std::time::Instant;
+
+fn start() -> [Site; 3] {
+    let mut sites = [(); 3].map(|()| Site::new());
+    let [a, b, c] = sites.each_ref().map(|site| site.at[2]);
+    let server = sites[0].at[3];
+    let config = format!(
+        r#"{USERS}
+frontend api
+    bind "$API"
+    http-request use-service api
+frontend app
+    bind "$APP"
+    http-request return hdr x-value %[path,map(maps/app.map)]
+backend app_pool
+    server one {server}
+cluster edge
+    node a {a}
+    node b {b}
+    node c {c}
+    data-dir "$PLACE/data"
+    secret-file "$PLACE/secret"
+    election-timeout 2s 4s
+    shared-config restricted"#
+    );
+    for (site, name) in sites.iter_mut().zip(["a", "b", "c"]) {
+        site.write("secret", "shared by these three alone");
+        site.write("maps/app.map", "/ old\n");
+        let ([api, app, ..], place) =
+            (site.at.map(|at| at.to_string()), site.directory().display().to_string());
+        site.start_with(&config, |launch| {
+            launch.arg("-L").arg(name).env("API", &api).env("APP", &app).env("PLACE", &place)
+        });
+    }
+    for site in &sites {
+        wait_until("the cluster", || Client::new(site, "viewer").get("/lb/v1/cluster")["state"] == "ok");
+    }
+    sites
+}
+
+/// Returns the part at `pointer` of each node's description of the server.
+fn per_node(client: &Client, pointer: &str) -> Value {
+    let response = client.expect(207, &format!("GET {SERVERS}/one?node=all"), "");
+    let all: Vec<Value> = serde_json::from_slice(&response.body).unwrap();
+    all.iter().map(|one| (one["node"].as_str().unwrap(), json!(one.pointer(pointer)))).collect()
+}
+
+#[test]
+fn any_node_serves_the_whole_cluster_and_names_a_dead_one() {
+    let sites = start();
+    let [a, b, c] = sites.each_ref().map(|site| Client::new(site, "admin"));
+    let mut stream = TcpStream::connect(c.address).unwrap();
+    stream.set_read_timeout(Some(TIMEOUT)).unwrap();
+    write!(stream, "GET /lb/v1/events/stream?after=0 HTTP/1.0\r\nauthorization: {}\r\n\r\n", c.authorization)
+        .unwrap();
+
+    a.expect(200, &format!("PUT {SERVERS}/one"), r#"{"weight":5}"#);
+    wait_until("the shared weight", || per_node(&c, "/body/weight") == json!({ "a": 5, "b": 5, "c": 5 }));
+    wait_until("the local weight", || {
+        a.send(&format!("PUT {SERVERS}/one?node=b"), &[], r#"{"weight":9}"#);
+        per_node(&c, "/body/weight") == json!({ "a": 5, "b": 9, "c": 5 })
+    });
+    a.expect(404, "GET /v3/info?node=d", "");
+    let began = Instant::now();
+    let mut lines =
+        BufReader::new(stream).lines().map(Result::unwrap).take_while(|_| began.elapsed() < TIMEOUT);
+    assert!(lines.any(|line| line.contains(r#""node":"b""#) && line.contains("API: admin at ")));
+
+    let winner = race(&[&a, &b]);
+    assert_eq!(c.get(&format!("reloads/{}", winner.header("reload-id").unwrap()))["status"], "succeeded");
+    c.expect(202, "PUT storage/maps/app.map", "/ new\n");
+    assert_eq!(sites.each_ref().map(|site| mapped(site, "/")), ["new"; 3]);
+    let totals = || a.get("stats/native?node=all&type=frontend&name=app");
+    wait_until("the sum", || totals()["stats"][0]["stats"]["req_tot"] == 3);
+
+    let [_first, _second, third] = sites;
+    drop(third);
+    wait_until("the dead node", || per_node(&a, "/status") == json!({ "a": 200, "b": 200, "c": 503 }));
+    assert!(totals()["error"].as_str().unwrap().contains("no answer from c"));
+}

@@ -1,0 +1,56 @@
+//! Pushes, storage and versions on a single node.
+
+use super::{Client, QUICK, mapped, race, start};
+use crate::support::wait_until;
+
+#[test]
+fn stored_files_are_restricted_and_roll_back() {
+    let (site, _) = start();
+    let admin = Client::new(&site, "admin");
+    for name in ["../a.map", ".a.map", "a.lua"] {
+        admin.upload(400, "POST storage/general", name, "a b\n");
+    }
+    admin.expect(400, "GET storage/maps/..%2Fhaproxy.cfg", "");
+    admin.upload(409, "POST storage/maps", "app.map", "");
+    admin.expect(409, "DELETE storage/maps/app.map", "");
+    let text = admin.configuration();
+    let refusal =
+        admin.expect(400, "POST configuration/raw?version=1", &format!("{text}program p\n command true\n"));
+    assert!(refusal.text().contains("restricted"), "{}", refusal.text());
+    admin.expect(400, "POST configuration/raw", &text);
+
+    admin.expect(202, "PUT storage/maps/app.map?version=1", "/ new\n");
+    admin.expect(409, "PUT storage/maps/app.map?version=1", "/ stale\n");
+    assert_eq!(mapped(&site, "/"), "new");
+    admin.expect(201, "POST runtime/maps/app/entries?force_sync=true", r#"{"key":"/a","value":"b"}"#);
+    assert_eq!(std::fs::read_to_string(site.path("maps/app.map")).unwrap(), "/ new\n/a b\n");
+    assert_eq!(admin.get("/lb/v1/versions/1")["configuration"], text);
+    admin.expect(404, "POST /lb/v1/versions/9/rollback", "");
+    admin.expect(200, &format!("POST /lb/v1/versions/0/rollback?{QUICK}"), "");
+    assert_eq!(mapped(&site, "/"), "SECRET");
+    assert_eq!(admin.get("/lb/v1/versions")[0]["restores"], 0);
+}
+
+#[test]
+fn pushes_conflict_can_be_cancelled_and_outlive_the_worker() {
+    let (site, _) = start();
+    let admin = Client::new(&site, "admin");
+    let winner = race(&[&admin; 3]);
+    assert_eq!(winner.header("configuration-version"), Some("2"));
+
+    let text = winner.text();
+    let line = "POST configuration/raw?version=2&watch=80&rollback_on=none";
+    std::thread::scope(|scope| {
+        scope.spawn(|| admin.expect(400, line, &format!("{text}backend new\n")));
+        wait_until("the trial", || admin.send("GET configuration/backends/new", &[], "").status == 200);
+        assert_eq!(admin.get("reloads")[0]["status"], "in_progress");
+        admin.expect(200, "POST /lb/v1/rollback", "");
+    });
+    assert_eq!(admin.get("reloads")[0]["status"], "failed");
+
+    let line = format!("POST configuration/raw?version=2&{QUICK}");
+    let response = admin.expect(202, &line, &text.replace("nbthread 1", "nbthread 2"));
+    let poll = format!("GET reloads/{}", response.header("reload-id").unwrap());
+    wait_until("the new worker's verdict", || admin.send(&poll, &[], "").text().contains("succeeded"));
+    assert_eq!(admin.get("runtime/info")["info"]["nbthread"], 2);
+}
