@@ -63,6 +63,10 @@ fn tls_files_come_from_uploads_and_never_from_the_disk() {
         admin.expect(status, &format!("POST {SERVERS}"), &server.to_string());
         admin.expect(status, add_line, &json!({ "file": file }).to_string());
     }
+    for (status, sni) in [(400, "str(a),map(new.test.pem)"), (201, "req.hdr(host),field(1,:),lower")] {
+        let server = json!({ "name": "three", "address": "127.0.0.1", "ssl": "enabled", "verify": "none", "sni": sni });
+        admin.expect(status, &format!("POST {SERVERS}"), &server.to_string());
+    }
     admin.expect(400, "DELETE runtime/ssl_certs/uploaded.pem", "");
     admin.upload(200, "PUT runtime/ssl_certs/app.pem", "any", &pem);
     assert!(site.cli("show ssl cert ssl/app.pem").contains("/CN=new.test"));

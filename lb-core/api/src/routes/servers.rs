@@ -214,7 +214,25 @@ fn options(server: &Value) -> Vec<String> {
     words
 }
 
+/// Refuses converters such as `map`, which would read a file regardless of `shared-config restricted`.
+fn check_sni(expression: &str) -> Result<()> {
+    const CONVERTERS: [&str; 4] = ["field", "host_only", "lower", "word"];
+    // A comma also separates arguments, as in `field(1,:)`.
+    let is_allowed = |part: &str| {
+        let (name, rest) = part.split_once('(').unwrap_or((part, ""));
+        let arguments = if CONVERTERS.contains(&name) { rest } else { part };
+        !arguments.contains(char::is_alphabetic)
+    };
+    if expression.split(',').skip(1).all(is_allowed)
+        && expression.split(',').all(|part| part.matches('(').count() <= 1)
+    {
+        return Ok(());
+    }
+    Err(Error::invalid(format!("'sni' may only use these converters: {}.", CONVERTERS.join(", "))))
+}
+
 async fn add(call: &Call) -> Result {
+    check_sni(text(&call.json, "sni"))?;
     let (name, host) = (text(&call.json, "name"), text(&call.json, "address"));
     let server = format!("{}/{name}", backend(call, call.name(0))?.name);
     if find(call, name).is_ok() {
