@@ -54,3 +54,23 @@ fn pushes_conflict_can_be_cancelled_and_outlive_the_worker() {
     wait_until("the new worker's verdict", || admin.send(&poll, &[], "").text().contains("succeeded"));
     assert_eq!(admin.get("runtime/info")["info"]["nbthread"], 2);
 }
+
+#[test]
+fn saving_a_map_loses_no_concurrent_change() {
+    let (site, _) = start();
+    let (admin, mut count) = (Client::new(&site, "admin"), 2);
+    std::thread::scope(|scope| {
+        let saving = scope.spawn(|| {
+            admin.expect(201, "POST runtime/maps/app/entries?force_sync=true", r#"{"key":"/a","value":"b"}"#)
+        });
+        while !saving.is_finished() && count < 100 {
+            admin.expect(
+                201,
+                "POST runtime/maps/app/entries",
+                &format!(r#"{{"key":"/{count}","value":"b"}}"#),
+            );
+            count += 1;
+        }
+    });
+    assert_eq!(admin.get("runtime/maps/app/entries").as_array().unwrap().len(), count);
+}

@@ -11,6 +11,7 @@ use Kind::{Acl, Map as MapFile};
 use lb_core::acl::{Entry, Reference};
 use lb_core::admin::deploy::Selection;
 use serde_json::{Value, json};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 const LIST: Shape = Object(&[("id! description file storage_name", Text), ("size", Integer)]);
@@ -170,8 +171,11 @@ impl Kind {
             .and_then(|directory| path.strip_prefix(directory).ok()?.to_str())
             .ok_or_else(|| Error::invalid("force_sync needs a file below the configuration's directory."))?;
         call.run_with(&words, payload).await?;
-        let content: String = contents(&self.find(call)?)
-            .map(|entry| format!("{} {}\n", entry.key, entry.value.unwrap_or_default()))
+        let list = self.find(call)?;
+        let saved: Vec<Entry> = contents(&list).collect();
+        let content: String = saved
+            .iter()
+            .map(|entry| format!("{} {}\n", entry.key, entry.value.as_deref().unwrap_or_default()))
             .collect();
         let written = if content.lines().any(|line| line.starts_with('#')) {
             Err(Error::invalid("A key starts with '#', which would make its line a comment."))
@@ -183,8 +187,37 @@ impl Kind {
                 error.status,
                 format!("The map has changed in memory, but its file has not: {}", error.message),
             )
-        })
+        })?;
+        repeat_late_changes(call, &name, values(saved), values(contents(&list))).await
     }
+}
+
+type Values = BTreeMap<String, String>;
+
+/// Returns the first value of each key, which is the one that a lookup finds.
+fn values(entries: impl IntoIterator<Item = Entry>) -> Values {
+    let mut all = Values::new();
+    for entry in entries {
+        all.entry(entry.key.to_string())
+            .or_insert_with(|| entry.value.as_deref().unwrap_or_default().to_owned());
+    }
+    all
+}
+
+/// Repeats the changes that other clients made between the `saved` state of a map and its `last` one before the reload,
+/// which has replaced it with the file. A key that has changed again since then is left alone.
+async fn repeat_late_changes(call: &Call, name: &str, saved: Values, last: Values) -> Result<()> {
+    let current = values(contents(&MapFile.find(call)?));
+    let mut keys: BTreeSet<&String> = saved.keys().chain(last.keys()).collect();
+    keys.retain(|key| last.get(*key) != saved.get(*key) && current.get(*key) == saved.get(*key));
+    for key in keys {
+        let verb = if saved.contains_key(key) { "set" } else { "add" };
+        match last.get(key) {
+            Some(value) => call.run(&[verb, "map", name, key, value]).await?,
+            None => call.run(&["del", "map", name, key]).await?,
+        };
+    }
+    Ok(())
 }
 
 fn contents(list: &Arc<Reference>) -> Box<dyn Iterator<Item = Entry> + Send> {
