@@ -33,6 +33,7 @@ fn proxy_aiops_lists_and_drains_servers() {
     );
     client("server state app_pool one drain");
     assert_eq!(site.stat("app_pool", "one", "status"), "DRAIN");
+    assert!(client("services upstreams").contains(r#""status": "drain""#));
 }
 
 fn fuzz(options: &str) {

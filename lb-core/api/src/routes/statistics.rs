@@ -64,7 +64,9 @@ pub(super) fn convert(value: &stats::Value, shape: Shape) -> Option<Value> {
 fn plain_status(status: &str) -> &str {
     match status.split([' ', '(']).next().unwrap_or_default() {
         "UP" | "OPEN" | "FULL" => "UP",
-        "DRAIN" | "NOLB" => "NOLB",
+        // The specification lacks this one, but clients such as proxy-aiops expect it.
+        "DRAIN" => "DRAIN",
+        "NOLB" => "NOLB",
         "MAINT" | "PAUSED" => "MAINT",
         "no" => status,
         _ => "DOWN",
