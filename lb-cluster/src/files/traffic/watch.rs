@@ -68,12 +68,16 @@ pub(super) struct Watch {
     classes: &'static [Class],
     required_batches: u32,
     began: Instant,
+    /// Time of the last call of [`Self::add`], relative to `began`.
+    last_added: Duration,
 }
 
 /// One frontend's traffic since the change.
 #[derive(Default)]
 struct Progress {
     batch: Vec<Sample>,
+    /// Start of the traffic, relative to that of the watch. It is late on a node that takes over a VIP.
+    began: Duration,
     /// Start of the batch, relative to that of the watch.
     batch_began: Duration,
     /// Number of consecutive batches with a regression.
@@ -99,7 +103,15 @@ impl Watch {
             RollbackOn::Denials => &[Class::Failure, Class::Denial],
         };
         let required_batches = if seconds < 2 { 2 } else { 3 };
-        Self { baseline, orphaned, frontends: BTreeMap::new(), classes, required_batches, began: now }
+        Self {
+            baseline,
+            orphaned,
+            frontends: BTreeMap::new(),
+            classes,
+            required_batches,
+            began: now,
+            last_added: Duration::ZERO,
+        }
     }
 
     fn before(&self, frontend: &str) -> &[Sample] {
@@ -113,8 +125,13 @@ impl Watch {
     /// Adds the latest samples. Returns the reason if the change must be rolled back.
     pub(super) fn add(&mut self, samples: Samples, now: Instant) -> Option<String> {
         let time = now.saturating_duration_since(self.began);
+        let previous = std::mem::replace(&mut self.last_added, time);
         for (name, samples) in samples {
-            let mut progress = self.frontends.remove(&name).unwrap_or_default();
+            let mut progress = self.frontends.remove(&name).unwrap_or_else(|| Progress {
+                began: previous,
+                batch_began: previous,
+                ..Progress::default()
+            });
             for (mut sample, backend) in samples {
                 let had_servers = backend.as_ref().is_some_and(|name| self.baseline.backends.contains(name));
                 if sample.outcome == Outcome::EmptyBackend && had_servers {
@@ -147,7 +164,9 @@ impl Watch {
                 }
                 let before = Share::of(self.before(name), |sample| sample.outcome == outcome);
                 let after = Share { errors, total };
-                if before.errors == 0 || after.bound(-2.0) > before.bound(2.0) {
+                // A short baseline often lacks the occasional server error.
+                let is_new = before.errors == 0 && outcome != Outcome::ServerError;
+                if is_new || after.bound(-2.0) > before.bound(2.0) {
                     notes.push(progress.describe(name, "", outcome, before, after));
                 }
             }
@@ -161,7 +180,7 @@ impl Progress {
     fn judge(&mut self, before: &[Sample], classes: &[Class], time: Duration) -> Option<Regression> {
         self.batch.drain(..self.batch.len().saturating_sub(MAX_SAMPLES));
         let age = time.saturating_sub(self.batch_began);
-        if age < (time / 6).clamp(MIN_BATCH_TIME, MAX_BATCH_TIME / 2) {
+        if age < (time.saturating_sub(self.began) / 6).clamp(MIN_BATCH_TIME, MAX_BATCH_TIME / 2) {
             return None;
         }
         let found = classes.iter().find_map(|class| find_regression(before, &self.batch, *class));
