@@ -7,6 +7,9 @@ use std::time::Duration;
 /// Settings for lb's modules.
 #[derive(Clone, Debug, Default)]
 pub struct ModuleSettings {
+    /// Whether the configuration is compiled for `lb explain` and similar commands, which have no private keys.
+    #[doc(hidden)]
+    pub is_rehearsal: bool,
     /// The `filter bwlim-in` and `filter bwlim-out` lines of all proxies.
     pub bandwidth: Vec<BandwidthFilter>,
     /// Optional features of each `cache` section, in the same order as `Config::caches`.

@@ -203,3 +203,5 @@ pub mod tcp {
     pub use crate::base::peeked::Peeked;
     pub use crate::serve::tcp::*;
 }
+
+pub use crate::{model::recorder, serve::trace};

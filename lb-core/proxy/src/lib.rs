@@ -27,6 +27,6 @@ pub use api::{
 };
 #[doc(hidden)]
 pub use api::{
-    arrival, auth, datagram, discover, handle, http_client, lease, mail, outcomes, plan, privileged, task,
-    timeline,
+    arrival, auth, datagram, discover, handle, http_client, lease, mail, outcomes, plan, privileged,
+    recorder, task, timeline, trace,
 };

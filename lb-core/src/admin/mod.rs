@@ -14,6 +14,8 @@ pub mod management;
 pub mod remote;
 mod session;
 mod suggest;
+#[doc(hidden)]
+pub mod tap;
 
 #[doc(hidden)]
 pub use crate::compat::admin::*;

@@ -19,6 +19,7 @@ pub enum Query {
     Statistics,
     /// Answered by the [`ApiResponder`].
     Api(Vec<u8>),
+    Tap(super::tap::Read),
 }
 
 /// Handles the requests that the HTTP API of another node forwards.
@@ -56,6 +57,7 @@ async fn answer(context: Arc<Context>, query: Query) -> Result<Vec<u8>, String> 
             context.authority.catch_up(std::time::Instant::now() + super::COMMIT_TIMEOUT).await?;
             encode(&command.run(&context).await)
         }
+        Query::Tap(read) => encode(&read.run(&context.stage.plan())?),
         Query::Statistics => encode(&Counts::read(&context.stage.plan())),
         Query::Api(request) => {
             inventory::iter::<ApiResponder>().next().ok_or("it has no HTTP API")?.0(context, request).await

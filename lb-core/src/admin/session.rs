@@ -346,6 +346,20 @@ impl<'a> Session<'a> {
                 Ok(text) => self.message(6, &text, out),
                 Err(text) => self.message(3, &text, out),
             },
+            Outcome::Stream(later) => match later.await {
+                Ok(mut texts) => loop {
+                    match tokio::time::timeout(Duration::from_secs(1), texts.recv()).await {
+                        Ok(Some(text)) => {
+                            out.push_str(&text);
+                            self.send(out, stream).await?;
+                        }
+                        Ok(None) => break,
+                        // On a Unix socket, an empty write fails once the client has left.
+                        Err(_) => _ = tokio::time::timeout(self.timeout, stream.write(&[])).await??,
+                    }
+                },
+                Err(text) => self.message(3, &text, out),
+            },
             Outcome::Watch(watch) => {
                 self.watch = Some(watch);
                 return Ok(true);

@@ -31,6 +31,7 @@ mod protocols;
 mod provenance;
 #[doc(hidden)]
 pub mod quic;
+mod rehearsal;
 mod session_info;
 mod settings;
 mod store;

@@ -47,6 +47,8 @@ impl CompanionFile {
 #[derive(Clone, Default)]
 #[doc(hidden)]
 pub struct CertificateDraft {
+    /// Whether a rehearsal has read the certificate, so that the key need not match.
+    pub(crate) has_stand_in_key: bool,
     pub(crate) certificate: Option<X509>,
     /// Intermediate certificates sent with the leaf.
     pub(crate) chain: Vec<X509>,
@@ -197,7 +199,7 @@ impl CertificateDraft {
         let (Some(certificate), Some(key)) = (self.certificate.clone(), self.key.clone()) else {
             return Err(format!("No Private Key found in '{name}.key'."));
         };
-        if !certificate.public_key().is_ok_and(|public| public.public_eq(&key)) {
+        if !self.has_stand_in_key && !certificate.public_key().is_ok_and(|public| public.public_eq(&key)) {
             return Err(format!("inconsistencies between private key and certificate loaded '{name}'."));
         }
         let (ocsp_id, mut response, mut remark) = (OnceLock::new(), None, None);
@@ -285,6 +287,9 @@ impl CertifiedKey {
 /// # Errors
 /// Returns HAProxy's error message if a file is missing or invalid.
 pub(crate) fn read(file: &str, defaults: &Defaults, world: &dyn World) -> Result<CertificateDraft, String> {
+    if defaults.is_rehearsal && companion::expand_bundle(file, defaults, world) == [file] {
+        return crate::rehearsal::read(file, world);
+    }
     let text = world.read(Path::new(file)).map_err(|error| {
         format!("unable to stat SSL certificate from file '{file}' : {}.", reason(&error))
     })?;
@@ -338,6 +343,9 @@ pub(crate) fn read_named(
     defaults: &Defaults,
     world: &dyn World,
 ) -> Result<CertificateDraft, String> {
+    if defaults.is_rehearsal {
+        return crate::rehearsal::read(file, world);
+    }
     let text = world.read(Path::new(file)).map_err(|_| format!("cannot open the file '{file}'."))?;
     let mut draft = CertificateDraft::read_cached(&text, file)?;
     draft.files.certificate = Some(file.to_owned());

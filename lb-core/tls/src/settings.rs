@@ -162,6 +162,7 @@ impl Settings {
 #[derive(Clone, Debug, Default)]
 #[doc(hidden)]
 pub struct Defaults {
+    pub(crate) is_rehearsal: bool,
     /// `ocsp-update.httpproxy`: the HTTP proxy through which OCSP responses are fetched.
     #[doc(hidden)]
     pub ocsp_proxy: Option<String>,

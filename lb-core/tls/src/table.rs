@@ -261,6 +261,10 @@ fn validate_settings(
 }
 
 impl CertificateChoice {
+    pub(crate) fn needs_client_certificate(&self) -> bool {
+        self.settings.verify == Some(Verify::Required)
+    }
+
     /// Checks that the TLS library can serve the signed certificate timestamps (SCTs) of these certificates.
     /// AWS-LC can serve SCTs only from a context that has a single certificate.
     fn validate(&self) -> Result<(), EndpointError> {

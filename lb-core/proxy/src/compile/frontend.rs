@@ -94,6 +94,13 @@ pub(super) fn frontend(
         switch_selector: Selector::new(switching.iter().map(|rule| rule.condition.as_ref())),
         switching,
         backends: OnceLock::new(),
+        switch_places: proxy
+            .use_backend
+            .iter()
+            .map(|rule| &rule.place)
+            .chain(proxy.default_backend.iter().map(|(_, place)| place))
+            .cloned()
+            .collect(),
         default_backend: OnceLock::new(),
         log: logging(proxy, context),
         replies: Arc::new(Replies::compile(proxy, context)),

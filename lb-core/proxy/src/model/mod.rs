@@ -24,3 +24,6 @@ pub mod rule;
 pub mod sample;
 pub mod server;
 pub mod service;
+
+#[doc(hidden)]
+pub mod recorder;

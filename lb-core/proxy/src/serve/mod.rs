@@ -8,3 +8,6 @@ pub mod http;
 #[doc(hidden)]
 pub mod outcomes;
 pub mod tcp;
+
+#[doc(hidden)]
+pub mod trace;

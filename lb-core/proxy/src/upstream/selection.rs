@@ -166,6 +166,17 @@ pub(crate) async fn connect_to_server<W: Waiter>(
             backend.stats.counters.mine().reuse.inc();
             return Ok((upstream(waiter.exchange(), &server, io, true, in_use, slot), 0));
         }
+        if waiter.exchange().is_rehearsal() {
+            let exchange = waiter.exchange();
+            let io = exchange
+                .recorder
+                .as_ref()
+                .and_then(|recorder| recorder.connect(exchange))
+                .ok_or(NoConnection::Failed)?;
+            exchange.times.connected = Some(now);
+            let io = waiter.wrap_connection(backend, &server, io);
+            return Ok((upstream(waiter.exchange(), &server, io, false, in_use, slot), 0));
+        }
         if server.connects_itself() {
             // A reverse HTTP server opens its own connections to lb, so lb cannot open one. None of the
             // existing connections is idle, so the attempt fails.

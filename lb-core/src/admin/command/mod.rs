@@ -20,6 +20,7 @@ mod session;
 pub(super) mod show;
 mod shutdown;
 mod table;
+mod tap;
 mod unsupported;
 mod variable;
 mod wait;
@@ -150,6 +151,8 @@ pub(super) enum Outcome {
     DeferredInfo(Deferred),
     /// A subscription that streams a ring's messages until the client sends input.
     Watch(RingSubscription),
+    /// Output that is sent as it arrives.
+    Stream(Deferred<tokio::sync::mpsc::Receiver<String>>),
     /// An action on the session itself.
     Session(Action),
 }
@@ -303,6 +306,7 @@ pub(super) static COMMANDS: &[Command] = &[
     frontend::SHUTDOWN,
     shutdown::SESSION,
     shutdown::SERVER,
+    tap::TAP,
     publish::UNPUBLISH,
     certificate::UPDATE_OCSP_RESPONSE,
     session::USER,

@@ -95,6 +95,8 @@ impl Session<'_> {
         }
         let deadline = Instant::now() + COMMIT_TIMEOUT;
         let shared = !local && self.context.authority.is_shared();
+        // Other nodes' traffic needs the same right as their keys.
+        let shared = shared && (self.cluster_write || command.words != ["tap"]);
         let stale = if shared && command::is_shared(words) {
             self.context.authority.catch_up(deadline).await.err()
         } else {

@@ -157,7 +157,8 @@ impl Store {
     pub fn new(config: &Config, world: &dyn World) -> (Self, Vec<(Option<Place>, String)>) {
         crate::parsed::start_load();
         crate::policy::load();
-        let defaults = Defaults::of(config);
+        let mut defaults = Defaults::of(config);
+        defaults.is_rehearsal = config.modules.is_rehearsal;
         let generated = Arc::new(Cache::new(defaults.generated_cache_size));
         let mut store = Self { defaults, generated, ..Self::default() };
         let mut wrong = Vec::new();

@@ -5,6 +5,7 @@ use super::test::Acl;
 use crate::base::sample::Place;
 use crate::model::exchange::Exchange;
 use crate::model::plan::Context;
+use crate::model::recorder::{Recorder, Step};
 use haproxy_cfg_parser::model;
 use std::sync::Arc;
 
@@ -15,6 +16,8 @@ pub struct Condition {
     result_on_match: bool,
     /// Alternatives (OR), each a list of terms that must all match (AND).
     any_of: Box<[Box<[Term]>]>,
+    /// `None` for the condition of an implicit rule, which is not recorded.
+    place: Option<model::Place>,
 }
 
 /// An optionally negated ACL. A named ACL matches if any of its `acl` lines does.
@@ -22,6 +25,8 @@ pub struct Condition {
 struct Term {
     negated: bool,
     any_of: Box<[Arc<Acl>]>,
+    /// Empty for an anonymous ACL.
+    name: Box<str>,
 }
 
 impl Condition {
@@ -39,25 +44,80 @@ impl Condition {
             }
             any_of.push(all.into_boxed_slice());
         }
-        Some(Self { result_on_match: !condition.unless, any_of: any_of.into() })
+        Some(Self {
+            result_on_match: !condition.unless,
+            any_of: any_of.into(),
+            place: Some(condition.place.clone()),
+        })
     }
 
     /// Returns a condition that requires the `terms` up to the first one with side effects.
     fn of_leading_pure(terms: &[Term]) -> Option<Self> {
         let terms: Box<[Term]> = terms.iter().take_while(|term| term.is_pure()).cloned().collect();
-        (!terms.is_empty()).then(|| Self { result_on_match: true, any_of: Box::new([terms]) })
+        (!terms.is_empty()).then(|| Self { result_on_match: true, any_of: Box::new([terms]), place: None })
     }
 
     /// Returns a copy of the condition, unless evaluating it has side effects.
     pub(crate) fn pure_copy(&self) -> Option<Self> {
         let is_pure = self.any_of.iter().flatten().all(Term::is_pure);
-        is_pure.then(|| Self { result_on_match: self.result_on_match, any_of: self.any_of.clone() })
+        is_pure.then(|| Self {
+            result_on_match: self.result_on_match,
+            any_of: self.any_of.clone(),
+            place: None,
+        })
     }
 
     /// Returns whether the condition is true, so that its rule applies.
     #[inline]
     pub fn holds(&self, exchange: &Exchange) -> bool {
-        self.any_of.iter().any(|terms| terms.iter().all(|term| term.holds(exchange))) == self.result_on_match
+        match &exchange.recorder {
+            None => self.holds_unrecorded(exchange),
+            Some(recorder) => {
+                self.record(recorder, exchange, |test| {
+                    if self.decide(test) { Outcome::Holds } else { Outcome::Fails }
+                }) == Outcome::Holds
+            }
+        }
+    }
+
+    pub(crate) fn holds_unrecorded(&self, exchange: &Exchange) -> bool {
+        self.decide(|_, acl| acl.holds(exchange))
+    }
+
+    #[inline]
+    fn decide(&self, mut test: impl FnMut(&Term, &Acl) -> bool) -> bool {
+        let mut holds = |term: &Term| term.any_of.iter().any(|acl| test(term, acl)) != term.negated;
+        self.any_of.iter().any(|terms| terms.iter().all(&mut holds)) == self.result_on_match
+    }
+
+    /// Calls `evaluate` with a test of ACLs that records them.
+    #[cold]
+    #[inline(never)]
+    fn record(
+        &self,
+        recorder: &Recorder,
+        exchange: &Exchange,
+        evaluate: impl FnOnce(&mut dyn FnMut(&Term, &Acl) -> bool) -> Outcome,
+    ) -> Outcome {
+        let (mut acls, mut path) = (Vec::new(), 1_u64);
+        let outcome = evaluate(&mut |term, acl| {
+            let step = recorder.is_detailed.then(|| acl.record(&term.name, exchange));
+            let matched = step.as_ref().map_or_else(|| acl.holds(exchange), |step| step.matched);
+            acls.extend(step);
+            path = path.rotate_left(1) ^ u64::from(matched);
+            matched
+        });
+        if let Some(place) = self.place.clone() {
+            recorder.push(Step {
+                place,
+                rule: String::new(),
+                matched: outcome == Outcome::Holds,
+                acls,
+                changes: Vec::new(),
+                path,
+            });
+        }
+        outcome
     }
 }
 
@@ -105,10 +165,17 @@ impl Condition {
     /// Evaluates the condition like [`Self::holds`], but stays undecided if the result depends on
     /// data that may still arrive.
     pub fn test(&self, exchange: &Exchange) -> Outcome {
-        let all = |terms: &[Term]| {
+        match &exchange.recorder {
+            None => self.decide_partial(exchange, |_, acl| acl.holds(exchange)),
+            Some(recorder) => self.record(recorder, exchange, |test| self.decide_partial(exchange, test)),
+        }
+    }
+
+    fn decide_partial(&self, exchange: &Exchange, mut test: impl FnMut(&Term, &Acl) -> bool) -> Outcome {
+        let mut all = |terms: &[Term]| {
             let mut least = Outcome::Holds;
             for term in terms {
-                least = least.min(term.test(exchange));
+                least = least.min(term.test(exchange, &mut test));
                 if least == Outcome::Fails {
                     break;
                 }
@@ -131,10 +198,10 @@ impl Term {
         !self.any_of.iter().any(|test| test.has_side_effects())
     }
 
-    fn test(&self, exchange: &Exchange) -> Outcome {
+    fn test(&self, exchange: &Exchange, test: &mut impl FnMut(&Term, &Acl) -> bool) -> Outcome {
         let mut best = Outcome::Fails;
         for acl in &self.any_of {
-            let holds = acl.holds(exchange);
+            let holds = test(self, acl);
             let open = exchange.take_unsettled();
             best = best.max(match (holds, open) {
                 (true, _) => Outcome::Holds,
@@ -158,12 +225,8 @@ impl Term {
             model::Test::Anonymous(test) => vec![Arc::new(Acl::compile(test, context, place)?)],
             model::Test::Named(name) => compile_named_acl(name, condition, context, place)?,
         };
-        Some(Self { negated: term.negated, any_of: any_of.into() })
-    }
-
-    #[inline]
-    fn holds(&self, exchange: &Exchange) -> bool {
-        self.any_of.iter().any(|acl| acl.holds(exchange)) != self.negated
+        let name = if let model::Test::Named(name) = &term.test { name.as_str() } else { "" };
+        Some(Self { name: name.into(), negated: term.negated, any_of: any_of.into() })
     }
 }
 

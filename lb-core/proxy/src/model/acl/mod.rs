@@ -6,7 +6,7 @@
 
 mod condition;
 pub(crate) mod file;
-mod predefined;
+pub(crate) mod predefined;
 pub mod selector;
 mod test;
 #[cfg(test)]

@@ -33,7 +33,7 @@ const PREDEFINED_ACLS: &[PredefinedAcl] = &[
 ];
 
 /// Returns the definition of the predefined ACL with this name.
-pub(super) fn acl(name: &str, place: &Place) -> Option<AclTest> {
+pub fn acl(name: &str, place: &Place) -> Option<AclTest> {
     let (_, fetch, argument, matcher, patterns) =
         *PREDEFINED_ACLS.iter().find(|(known, ..)| *known == name)?;
     let args = argument.into_iter().map(|text| Arg::Str(text.to_owned())).collect();

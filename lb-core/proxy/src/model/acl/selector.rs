@@ -135,7 +135,7 @@ pub fn next(
     walk: &mut Walk,
     exchange: &Exchange,
 ) -> Option<usize> {
-    match selector {
+    match selector.filter(|_| exchange.may_skip_rules()) {
         None => (from < length).then_some(from),
         Some(selector) => selector.next(from, walk, exchange),
     }

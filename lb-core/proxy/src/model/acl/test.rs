@@ -7,6 +7,7 @@ use crate::base::pattern::{AclView, Matcher, Reference, matcher};
 use crate::base::sample::{Place, Sample, Type};
 use crate::model::exchange::Exchange;
 use crate::model::plan::Context;
+use crate::model::recorder::AclStep;
 use crate::model::sample::Expr;
 use haproxy_cfg_parser::model::AclTest;
 use haproxy_cfg_parser::raw::list;
@@ -120,10 +121,27 @@ impl Acl {
     /// Returns whether any value of the sample matches a pattern.
     #[inline]
     pub fn holds(&self, exchange: &Exchange) -> bool {
+        self.evaluate(exchange, &mut |_| {})
+    }
+
+    /// Evaluates the ACL, and keeps the values that it tested.
+    pub(super) fn record(&self, name: &str, exchange: &Exchange) -> AclStep {
+        let mut step = AclStep {
+            name: name.into(),
+            expression: self.expr.text().into(),
+            values: Vec::new(),
+            matched: false,
+        };
+        step.matched = self.evaluate(exchange, &mut |sample| step.add(sample));
+        step
+    }
+
+    #[inline]
+    fn evaluate(&self, exchange: &Exchange, see: &mut impl FnMut(&Sample<'_>)) -> bool {
         match &self.patterns {
-            Patterns::Fixed(matcher) => self.matches(matcher, exchange),
-            Patterns::Listed(view) => self.matches(&view.patterns(), exchange),
-            Patterns::MixedCase(earlier, later) => self.matches_either(earlier, later, exchange),
+            Patterns::Fixed(matcher) => self.matches(matcher, exchange, see),
+            Patterns::Listed(view) => self.matches(&view.patterns(), exchange, see),
+            Patterns::MixedCase(earlier, later) => self.matches_either(earlier, later, exchange, see),
         }
     }
 
@@ -156,18 +174,40 @@ impl Acl {
     }
 
     #[cold]
-    fn matches_either(&self, one: &AclView, other: &AclView, exchange: &Exchange) -> bool {
-        [one, other].iter().any(|view| self.matches(&view.patterns(), exchange))
+    fn matches_either(
+        &self,
+        one: &AclView,
+        other: &AclView,
+        exchange: &Exchange,
+        see: &mut impl FnMut(&Sample<'_>),
+    ) -> bool {
+        [one, other].iter().any(|view| self.matches(&view.patterns(), exchange, see))
     }
 
     #[inline]
-    fn matches(&self, matcher: &Matcher, exchange: &Exchange) -> bool {
+    fn matches(&self, matcher: &Matcher, exchange: &Exchange, see: &mut impl FnMut(&Sample<'_>)) -> bool {
         match matcher {
-            Matcher::Found => self.expr.any(exchange, &mut |_| true).unwrap_or(false),
-            Matcher::Group(_) => {
-                self.expr.groups(exchange).iter().any(|group| matcher.matches(Sample::str(group.as_bytes())))
-            }
-            matcher => self.expr.any(exchange, &mut |sample| matcher.matches(sample)).unwrap_or(false),
+            Matcher::Found => self
+                .expr
+                .any(exchange, &mut |sample| {
+                    see(&sample);
+                    true
+                })
+                .unwrap_or(false),
+            Matcher::Group(_) => self
+                .expr
+                .groups(exchange)
+                .iter()
+                .map(|group| Sample::str(group.as_bytes()))
+                .inspect(see)
+                .any(|group| matcher.matches(group)),
+            matcher => self
+                .expr
+                .any(exchange, &mut |sample| {
+                    see(&sample);
+                    matcher.matches(sample)
+                })
+                .unwrap_or(false),
         }
     }
 }

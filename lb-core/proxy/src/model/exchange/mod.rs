@@ -392,6 +392,8 @@ pub struct Exchange {
     /// Data that scripts keep for this exchange. Unlike a filter state, a sample fetch can set it.
     #[doc(hidden)]
     pub script_data: OnceLock<Box<dyn std::any::Any + Send + Sync>>,
+    #[doc(hidden)]
+    pub recorder: Option<Arc<crate::model::recorder::Recorder>>,
 }
 
 /// Buffers of a finished [`Exchange`], kept for reuse by the next one. The large fields are boxed so that
@@ -472,6 +474,7 @@ impl Exchange {
             number: 0,
             stand_in: AtomicU32::new(0),
             script_data: OnceLock::new(),
+            recorder: None,
         }
     }
 

@@ -96,6 +96,9 @@ pub struct Frontend {
     /// Lookup index over the `use_backend` conditions, used to skip rules that cannot match. Only built for
     /// long rule lists.
     pub switch_selector: Option<Box<Selector>>,
+    /// The lines of `switching`, followed by that of `default_backend`.
+    #[doc(hidden)]
+    pub switch_places: Box<[model::Place]>,
     /// All backends by name, for dynamic `use_backend` rules. Set once the whole configuration is compiled.
     pub backends: OnceLock<Arc<Backends>>,
     /// The `default_backend`, or a `listen` section's own backend. Set once the whole configuration is

@@ -19,13 +19,20 @@ impl Frontend {
 
     /// Returns the backend of the first matching `use_backend` rule, or else the default backend.
     pub fn switch(&self, exchange: &Exchange) -> Option<Arc<Backend>> {
+        let reach = |position: usize| {
+            if let Some(recorder) = &exchange.recorder {
+                self.switch_places.get(position).inspect(|place| recorder.reach(place));
+            }
+        };
         let (selector, mut walk) = (self.switch_selector.as_deref(), Walk::default());
         let mut next = 0;
         while let Some(position) = selector::next(selector, next, self.switching.len(), &mut walk, exchange) {
             next = position + 1;
             let Some(switch) = self.switching.get(position) else { break };
-            if switch.condition.as_ref().is_some_and(|condition| !condition.holds(exchange)) {
-                continue;
+            match &switch.condition {
+                Some(condition) if !condition.holds(exchange) => continue,
+                Some(_) => {}
+                None => reach(position),
             }
             match &switch.target {
                 SwitchTarget::Fixed(backend, _) => match backend.get() {
@@ -45,6 +52,7 @@ impl Frontend {
                 }
             }
         }
+        reach(self.switching.len());
         self.default_backend.get().filter(|backend| self.may_select(backend, exchange)).cloned()
     }
 }

@@ -8,6 +8,7 @@ use crate::model::acl::selector::{self, Walk};
 use crate::model::acl::{Condition, Outcome, Selector};
 use crate::model::exchange::{Cause, Exchange, Phase};
 use crate::model::plan::Context;
+use crate::model::recorder::StandIns;
 use crate::model::service::Choice;
 use haproxy_cfg_parser::model::{self, ProxyKind};
 use std::fmt;
@@ -177,7 +178,23 @@ struct Rule {
     /// configuration uses neither. That spares each request an update of a reference count that all threads
     /// share.
     place: Option<model::Place>,
+    /// The line for a recorder, if there is no condition to report it.
+    unconditional: Option<model::Place>,
 }
+
+impl Rule {
+    /// Runs the action, and reports it to the exchange's recorder, if any.
+    fn run_recorded(&self, exchange: &mut Exchange) -> Verdict {
+        let Some(recorder) = exchange.recorder.clone().filter(|_| self.name != HASH_PASSWORD) else {
+            return self.action.run(exchange);
+        };
+        self.unconditional.iter().for_each(|place| recorder.reach(place));
+        recorder.watch(exchange, |exchange| self.action.run(exchange))
+    }
+}
+
+/// Name of the implicit rules that wait for a password hash.
+const HASH_PASSWORD: &str = "hash-password";
 
 impl fmt::Debug for Rule {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -236,6 +253,22 @@ impl Ruleset {
     /// which to resume.
     #[inline]
     pub fn resume(&self, next: &mut usize, exchange: &mut Exchange) -> Verdict {
+        match exchange.recorder {
+            None => self.walk(next, exchange, Condition::holds_unrecorded, |rule, exchange| {
+                rule.action.run(exchange)
+            }),
+            Some(_) => self.walk(next, exchange, Condition::holds, Rule::run_recorded),
+        }
+    }
+
+    #[inline(never)]
+    fn walk(
+        &self,
+        next: &mut usize,
+        exchange: &mut Exchange,
+        holds: impl Fn(&Condition, &Exchange) -> bool,
+        run: impl Fn(&Rule, &mut Exchange) -> Verdict,
+    ) -> Verdict {
         exchange.lenient &= *next > 0;
         let mut walk = Walk::default();
         while let Some(place) =
@@ -243,8 +276,8 @@ impl Ruleset {
         {
             let Some(rule) = self.rules.get(place) else { break };
             *next = place + 1;
-            if rule.condition.as_ref().is_none_or(|condition| condition.holds(exchange)) {
-                match rule.action.run(exchange) {
+            if rule.condition.as_ref().is_none_or(|condition| holds(condition, exchange)) {
+                match run(rule, exchange) {
                     Verdict::Continue if rule.preserves_samples => {}
                     Verdict::Continue => walk.forget(),
                     wait @ Verdict::Wait(_) => return wait,
@@ -268,13 +301,23 @@ impl Ruleset {
     /// [`Verdict::Wait`], `first` is advanced past its rule, so that the next call does not repeat the
     /// action.
     pub(crate) fn inspect_from(&self, first: &mut usize, exchange: &mut Exchange) -> Option<Verdict> {
+        let recorded = exchange.recorder.as_ref().map_or(0, |recorder| recorder.lock().steps.len());
+        let verdict = self.inspect_once(first, exchange);
+        // An undecided pass is repeated with more data.
+        if let (None, Some(recorder)) = (&verdict, &exchange.recorder) {
+            recorder.lock().steps.truncate(recorded);
+        }
+        verdict
+    }
+
+    fn inspect_once(&self, first: &mut usize, exchange: &mut Exchange) -> Option<Verdict> {
         for (index, rule) in self.rules.iter().enumerate().skip(*first) {
             match rule.condition.as_ref().map_or(Outcome::Holds, |condition| condition.test(exchange)) {
                 Outcome::Holds => {}
                 Outcome::Fails => continue,
                 Outcome::Open => return None,
             }
-            let verdict = rule.action.run(exchange);
+            let verdict = rule.run_recorded(exchange);
             // `capture` and `track-sc` rules wait for more data if their sample is incomplete. Other
             // actions use whatever data has arrived.
             if exchange.take_unsettled() && (rule.name == "capture" || rule.name.starts_with("track-sc")) {
@@ -305,7 +348,8 @@ fn take_hash_rules(kind: Kind, context: &mut Context<'_>) -> Vec<Rule> {
         // In a content rule, a part of a condition could wait for data that the whole condition does not need.
         condition: rule.condition.filter(|_| kind == Kind::HttpRequest),
         action: Box::new(rule.action),
-        name: "hash-password",
+        name: HASH_PASSWORD,
+        unconditional: None,
         preserves_samples: true,
         place: None,
     });
@@ -326,11 +370,18 @@ fn compile(rule: &model::Rule, kind: Kind, context: &mut Context<'_>) -> Option<
     context.here = rule.place.clone();
     let first = context.hash_rules.pending.len();
     let mut build = action::ActionBuilder { args: &rule.action.args, kind, place, context };
-    match (row.build)(&mut build) {
+    match (StandIns::of(build.context.config).action)(rule, kind, &mut || (row.build)(&mut build)) {
         Ok(action) => {
             context.hash_rules.restrict(first, || condition.as_ref()?.pure_copy());
             let place = context.reports_rules().then(|| rule.place.clone());
-            Some(Rule { condition, action, name, preserves_samples: action::preserves_samples(name), place })
+            Some(Rule {
+                unconditional: condition.is_none().then(|| rule.place.clone()),
+                condition,
+                action,
+                name,
+                preserves_samples: action::preserves_samples(name),
+                place,
+            })
         }
         Err(action::Error::Reported) => None,
         Err(action::Error::Text(reason)) => {

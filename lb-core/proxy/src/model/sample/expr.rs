@@ -6,6 +6,7 @@ use super::fetch::Fetch;
 use crate::base::sample::{Needs, Place, Sample, Type};
 use crate::model::exchange::Exchange;
 use crate::model::plan::Context;
+use crate::model::recorder::StandIns;
 use haproxy_cfg_parser::model;
 use std::fmt;
 
@@ -72,7 +73,9 @@ impl Expr {
             );
         }
         let args = fetch::Args { list: &expr.fetch.args, place };
-        let built = (row.build)(&args, context);
+        let stand_ins = StandIns::of(context.config);
+        let built =
+            (stand_ins.fetch)(&expr.fetch, &expr.place, row.output, &mut || (row.build)(&args, context));
         let fetch = match built {
             Ok(fetch) if met && reads_http(row.needs, place, context) => {
                 context.reads_http = true;
@@ -98,7 +101,7 @@ impl Expr {
                 return None;
             }
             let args = fetch::Args { list: &call.args, place };
-            match (row.build)(&args, context) {
+            match (stand_ins.converter)(call, &expr.place, &mut || (row.build)(&args, context)) {
                 Ok(converter) => converters.push(Step { input: row.input, converter }),
                 Err(reason) => {
                     context.error(&expr.place, format!("invalid args in converter '{name}' : {reason}."));

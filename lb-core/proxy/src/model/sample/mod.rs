@@ -14,10 +14,10 @@ mod vars;
 pub(crate) use conditions::Conditions;
 pub use expr::Expr;
 pub use fetch::HeaderAddress;
-pub(crate) use vars::stage_process_variables;
 #[doc(hidden)]
 pub use vars::{RuntimeName, VarError};
 pub use vars::{VarKey, Vars};
+pub(crate) use vars::{clear_process_variables, stage_process_variables};
 
 use haproxy_cfg_parser::model::Class;
 

@@ -8,6 +8,7 @@ use crate::model::exchange::{Cause, Exchange, Phase, Times};
 use crate::model::proxy::{Frontend, ProxyCounters};
 use crate::model::rule::{Ruleset, Verdict};
 use crate::serve::outcomes::{Outcome, record_refusal};
+use crate::serve::trace;
 use lb_wire::process;
 use lb_wire::proxy_protocol::{self, Kind, Refusal};
 use lb_wire::thread::Counter;
@@ -34,7 +35,8 @@ async fn run_admission(mut arrival: Box<Arrival>) -> Option<Box<Arrival>> {
         return None;
     }
     let endpoint = arrival.session.as_ref().and_then(|session| session.listener.tls.clone());
-    if let Some(endpoint) = endpoint {
+    // A rehearsal supplies the results of the PROXY header and the handshake.
+    if let Some(endpoint) = endpoint.filter(|_| !trace::is_rehearsing()) {
         arrival = Box::new(wrap_in_tls(*arrival, &endpoint)?);
         if let Err(failure) = handshake(&mut arrival, &frontend).await {
             if !failure.is_silent() {
@@ -64,7 +66,7 @@ async fn admit_connection(arrival: &mut Arrival, frontend: &Arc<Frontend>) -> bo
         arrival.io.reset_on_close();
         return false;
     }
-    for kind in expected_headers(arrival).into_iter().flatten() {
+    for kind in expected_headers(arrival).into_iter().flatten().filter(|_| !trace::is_rehearsing()) {
         if let Err(refusal) = read_header(kind, arrival, frontend).await {
             if let Some(session) = &mut arrival.session {
                 session.fault = Some(refusal.fault(kind));
@@ -151,7 +153,7 @@ fn run_rules(
         return true;
     }
     let verdict = with_exchange(arrival, frontend, |exchange| {
-        let verdict = rules.run(exchange);
+        let verdict = trace::admit(rules, exchange);
         if let Some(place) = exchange.last_rule.take() {
             exchange.session.last_rule = Some(place);
         }
@@ -182,6 +184,9 @@ fn log(arrival: &mut Arrival, frontend: &Arc<Frontend>, reason: &str) {
     with_exchange(arrival, frontend, |exchange| {
         (exchange.termination.cause, exchange.termination.phase) = (Cause::Proxy, Phase::Request);
         crate::model::log::refused(exchange, reason, Instant::now());
+        if exchange.session.fault.is_some() {
+            trace::reject(exchange, reason);
+        }
     });
 }
 

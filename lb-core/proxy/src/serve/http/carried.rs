@@ -12,6 +12,7 @@ use crate::model::proxy::{Frontend, InitialAction, Listener, ProxyCounters, Prox
 use crate::model::rule::{Ruleset, Verdict};
 use crate::serve::arrival::{Counted, count_handshake};
 use crate::serve::outcomes::{self, record_refusal};
+use crate::serve::trace;
 use haproxy_cfg_parser::model::Timeouts;
 use lb_tls::{Failure, quic};
 use lb_wire::http::carrier::Carrier;
@@ -97,10 +98,13 @@ impl Candidate {
     fn log(&mut self, reason: &str) {
         (self.0.termination.cause, self.0.termination.phase) = (Cause::Proxy, Phase::Request);
         crate::model::log::refused(&self.0, reason, Instant::now());
+        if self.0.session.fault.is_some() {
+            trace::reject(&mut self.0, reason);
+        }
     }
 
     fn run(&mut self, rules: &Ruleset, refused: fn(&ProxyCounters) -> &Counter) -> Result<(), Refusal> {
-        let verdict = rules.run(&mut self.0);
+        let verdict = trace::admit(rules, &mut self.0);
         let Exchange { session, frontend, last_rule, .. } = &mut self.0;
         session.last_rule = last_rule.take().or(session.last_rule.take());
         // No PROXY header can precede the handshake, so a rule that demands one refuses the client.

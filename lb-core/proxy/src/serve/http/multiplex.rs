@@ -13,6 +13,7 @@ use crate::model::log;
 use crate::model::plan::Plan;
 use crate::model::plan::current::{self, on_plan};
 use crate::model::proxy::{Listener, ProxyStats};
+use crate::serve::trace;
 use haproxy_cfg_parser::model::Timeouts;
 use lb_wire::http::h2::{IdlePing, Liveness, Shared};
 use lb_wire::http::{Link, h1};
@@ -86,6 +87,7 @@ pub(super) fn log_malformed(session: &mut Session) {
     // HTTP sample fetches in the log format then return no value.
     exchange.peeked = Some(Box::new(Peeked::new(Buffer::none())));
     log::emit(&exchange, Instant::now(), &mut Vec::new());
+    trace::reject(&mut exchange, trace::reason::MALFORMED_STREAM);
 }
 
 /// Serves HTTP/2 streams until the connection closes or, for a connection to a VIP, this node's lease on

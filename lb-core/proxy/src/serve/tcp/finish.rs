@@ -3,6 +3,7 @@
 use super::session::Stream;
 use crate::model::exchange::{Cause, Phase};
 use crate::model::proxy::{Frontend, ProxyCounters};
+use crate::serve::trace;
 use std::time::Instant;
 
 impl Stream {
@@ -66,5 +67,6 @@ impl Stream {
         if !self.logged && !silent {
             self.log(now);
         }
+        trace::end(&mut self.exchange);
     }
 }

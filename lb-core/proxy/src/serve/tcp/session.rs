@@ -12,6 +12,7 @@ use crate::model::plan::current::on_plan;
 use crate::model::proxy::{Backend, Frontend, InBackend};
 use crate::serve::arrival::{Arrival, admit_boxed};
 use crate::serve::http::client::{Client, InheritedState};
+use crate::serve::trace;
 use haproxy_cfg_parser::model::{Mode, Options, OtelEvent as Event};
 use lb_wire::net::{Buffer, Deadline, Io};
 use lb_wire::sessions::{Entry, KillWatch, Stage};
@@ -130,6 +131,7 @@ impl Stream {
     /// Serves the TCP session. Returns `true` if it must be upgraded to HTTP. The session then continues, so
     /// no log line is written and its filters stay active.
     async fn serve(&mut self) -> bool {
+        trace::begin(&mut self.exchange);
         let routed = self.route().await;
         self.restore_forwarded();
         match routed {
@@ -233,6 +235,10 @@ impl Stream {
         };
         self.exchange.fire_server_connected();
         self.log_early();
+        // A tap cannot wait for the end of a session.
+        if !self.exchange.is_rehearsal() {
+            trace::end(&mut self.exchange);
+        }
         crate::serve::outcomes::record(&self.exchange);
         self.entry.enter(Stage::Data);
         let Some(peeked) = &mut self.exchange.peeked else { return };

@@ -6,7 +6,7 @@
 mod process;
 mod undeclared;
 
-pub(crate) use process::stage as stage_process_variables;
+pub(crate) use process::{clear as clear_process_variables, stage as stage_process_variables};
 pub use undeclared::{RuntimeName, VarError};
 
 mod parent;

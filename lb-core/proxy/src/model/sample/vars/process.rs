@@ -73,3 +73,7 @@ pub(super) fn keys() -> Vec<VarKey> {
 pub(super) fn undeclared_name(key: VarKey) -> Option<String> {
     read().undeclared.name(key)
 }
+
+pub(crate) fn clear() {
+    keys().into_iter().for_each(|key| set(key, None));
+}

@@ -4,6 +4,7 @@ use super::{Run, Stop};
 use crate::base::table::Event;
 use crate::model::exchange::{Cause, Phase};
 use crate::model::proxy::ProxyCounters;
+use crate::serve::trace;
 use lb_wire::clock;
 use std::time::Instant;
 
@@ -140,5 +141,6 @@ impl Run<'_> {
             return;
         }
         crate::model::log::emit(&self.exchange, now, &mut self.work.out);
+        trace::end(&mut self.exchange);
     }
 }

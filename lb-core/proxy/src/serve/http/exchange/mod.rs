@@ -27,6 +27,7 @@ use crate::model::exchange::{Cause, Exchange, Meter, Parts, Phase, Session, Time
 use crate::model::filter::Checkpoint;
 use crate::model::proxy::{Frontend, InBackend, Listener};
 use crate::model::server::Server;
+use crate::serve::trace;
 use crate::upstream::connection::Upstream;
 use crate::upstream::persistence::Found;
 use haproxy_cfg_parser::model::KeepAlive;
@@ -288,6 +289,7 @@ impl Run<'_> {
             entry.set_request_line(self.exchange.request.original_line());
         }
         self.entry = Some(entry);
+        trace::begin(&mut self.exchange);
         let mut target = self.route().await.map_or_else(|target| target, Target::Backend);
         if self.exchange.has_checkpoints() && !matches!(target, Target::Stop(_)) {
             target = Box::pin(self.request_checkpoint(Checkpoint::RequestHead)).await.err().unwrap_or(target);

@@ -4,6 +4,7 @@ use crate::base::http::captured::Capture;
 use crate::model::exchange::{Cause, Phase};
 use crate::serve::http::exchange::buffering::scan_body;
 use crate::serve::http::exchange::{Run, Wake};
+use crate::serve::trace;
 use lb_wire::clock;
 use lb_wire::http::End;
 use lb_wire::http::h1::{Body, Connection, Lenience, Parsed, add_key, parse_request_with};
@@ -166,6 +167,9 @@ impl Run<'_> {
                 {
                     request.clear();
                     self.capture_invalid_request(0);
+                    trace::refuse(&mut self.exchange, || {
+                        "The chunked encoding of the body is invalid.".into()
+                    });
                     return Err(Failure::Refused(400));
                 }
                 Ok(true)
@@ -176,6 +180,7 @@ impl Run<'_> {
                 // An HTTP/2 preface only gets here if the listener does not allow that protocol.
                 let is_preface =
                     self.exchange.session.requests == 1 && filled.starts_with(lb_wire::http::h2::PREFACE);
+                trace::refuse(&mut self.exchange, || trace::reason::invalid_head(filled, status, at));
                 self.capture_invalid_request(at);
                 Err(Failure::Refused(if is_preface { 405 } else { status }))
             }
@@ -216,6 +221,9 @@ impl Run<'_> {
         // `option http-ignore-probes`, the same applies to a new connection, which a browser may open
         // speculatively.
         let probe = silent && (!first || ignore_probes);
+        if !probe && self.exchange.recorder.is_none() {
+            trace::begin(&mut self.exchange);
+        }
         match failure {
             _ if probe => {}
             Failure::Disconnected => {

@@ -1,0 +1,204 @@
+//! Records the evaluation of an exchange's rules, for `lb explain`, `lb test`, `lb diff` and the tap.
+
+use crate::base::sample::{Sample, Type};
+use crate::model::exchange::Exchange;
+use crate::model::rule::Kind;
+use crate::model::rule::action::BuildResult;
+use crate::model::sample::{converter, fetch};
+use haproxy_cfg_parser::model::{self, Call, Config, Place};
+use lb_wire::net::Io;
+use serde::Serialize;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+/// Values that are kept per ACL.
+const MAX_VALUES: usize = 8;
+
+/// One evaluated line of the configuration.
+#[derive(Clone, Debug, Default, Serialize)]
+pub struct Step {
+    #[serde(serialize_with = "as_text")]
+    pub place: Place,
+    /// The text of the line, which the reader of the trace fills in.
+    pub rule: String,
+    pub matched: bool,
+    pub acls: Vec<AclStep>,
+    /// Lines that the action removed from the head (`- `) or added (`+ `).
+    pub changes: Vec<String>,
+    /// The results of the ACLs, one bit each.
+    #[serde(skip)]
+    pub path: u64,
+}
+
+#[derive(Clone, Debug, Serialize)]
+pub struct AclStep {
+    /// Empty for an anonymous ACL.
+    pub name: String,
+    pub expression: String,
+    pub values: Vec<String>,
+    pub matched: bool,
+}
+
+fn as_text<S: serde::Serializer>(place: &Place, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_str(place)
+}
+
+#[derive(Debug, Default)]
+pub struct Recording {
+    pub steps: Vec<Step>,
+    pub omitted_steps: usize,
+    /// The request head as it arrived.
+    pub request: Vec<String>,
+    /// The request head that a rehearsal's server received.
+    pub forwarded: Vec<String>,
+    /// The connection that a rehearsal uses instead of a server's.
+    pub server: Option<Io>,
+    /// The cause of a refusal.
+    pub reason: Option<String>,
+    /// Each tap that may want the exchange, with one bit for each alternative of its condition that can still hold.
+    pub(crate) taps: Option<Vec<(u64, u64)>>,
+}
+
+#[derive(Debug, Default)]
+pub struct Recorder {
+    pub max_steps: usize,
+    /// Whether to keep the ACLs' values and the rewrites.
+    pub is_detailed: bool,
+    /// Whether to evaluate even the rules that an index would skip.
+    pub is_exhaustive: bool,
+    pub is_rehearsal: bool,
+    pub recording: Mutex<Recording>,
+}
+
+impl Recorder {
+    pub fn lock(&self) -> MutexGuard<'_, Recording> {
+        self.recording.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn push(&self, step: Step) {
+        let mut recording = self.lock();
+        if recording.steps.len() < self.max_steps {
+            recording.steps.push(step);
+        } else {
+            recording.omitted_steps += 1;
+        }
+    }
+
+    /// Records a line without a condition.
+    #[cold]
+    pub(crate) fn reach(&self, place: &Place) {
+        self.push(Step { place: place.clone(), matched: true, ..Step::default() });
+    }
+
+    /// Runs the action of the last step, and records what it changes.
+    pub(crate) fn watch<T>(&self, exchange: &mut Exchange, action: impl FnOnce(&mut Exchange) -> T) -> T {
+        if !self.is_detailed || self.lock().omitted_steps > 0 {
+            return action(exchange);
+        }
+        let head = if exchange.response.status == 0 { request_head } else { response_head };
+        let (count, before, result, after) =
+            (self.lock().steps.len(), head(exchange), action(exchange), head(exchange));
+        if let Some(step) = self.lock().steps.get_mut(count.wrapping_sub(1)) {
+            step.changes = changed_lines(&before, &after);
+        }
+        result
+    }
+
+    #[cold]
+    pub(crate) fn connect(&self, exchange: &Exchange) -> Option<Io> {
+        let mut recording = self.lock();
+        recording.forwarded = request_head(exchange);
+        recording.server.take()
+    }
+}
+
+impl AclStep {
+    pub(crate) fn add(&mut self, sample: &Sample<'_>) {
+        if self.values.len() < MAX_VALUES {
+            self.values.push(sample_text(sample));
+        }
+    }
+}
+
+pub fn sample_text(sample: &Sample<'_>) -> String {
+    let mut bytes = Vec::new();
+    sample.write_text(&mut bytes);
+    printable(&bytes)
+}
+
+/// Escapes all but printable ASCII, so that a client cannot control the terminal of the reader.
+pub fn printable(bytes: &[u8]) -> String {
+    let mut text = String::with_capacity(bytes.len());
+    for &byte in bytes {
+        match byte {
+            b' '..=b'~' => text.push(byte.into()),
+            _ => text.extend(byte.escape_ascii().map(char::from)),
+        }
+    }
+    text
+}
+
+/// Lists the lines that only one side has, whatever their order.
+pub fn changed_lines(before: &[String], after: &[String]) -> Vec<String> {
+    let (mut added, mut changes) = (Vec::from_iter(after), Vec::new());
+    for line in before {
+        match added.iter().position(|other| *other == line) {
+            Some(index) => _ = added.remove(index),
+            None => changes.push(format!("- {line}")),
+        }
+    }
+    changes.extend(added.iter().map(|line| format!("+ {line}")));
+    changes
+}
+
+fn head<'a>(start: String, headers: impl Iterator<Item = (&'a [u8], &'a [u8])>) -> Vec<String> {
+    [start]
+        .into_iter()
+        .chain(headers.map(|(name, value)| printable(&[name, b": ", value].concat())))
+        .collect()
+}
+
+pub(crate) fn request_head(exchange: &Exchange) -> Vec<String> {
+    let request = &exchange.request;
+    if exchange.has_no_request() || request.target().is_empty() {
+        return Vec::new();
+    }
+    head(printable(&[request.method_text(), b" ", request.target()].concat()), request.headers.iter())
+}
+
+fn response_head(exchange: &Exchange) -> Vec<String> {
+    head(format!("status {}", exchange.response.status), exchange.response.headers.iter())
+}
+
+/// Replacements for the keywords that need a running process, in a configuration that is compiled for a rehearsal.
+/// The last argument builds the real implementation.
+pub struct StandIns {
+    pub fetch: fn(&Call, &Place, Type, &mut dyn FnMut() -> fetch::Built) -> fetch::Built,
+    pub converter: fn(&Call, &Place, &mut dyn FnMut() -> converter::Built) -> converter::Built,
+    pub action: fn(&model::Rule, Kind, &mut dyn FnMut() -> BuildResult) -> BuildResult,
+}
+
+inventory::collect!(StandIns);
+
+impl StandIns {
+    pub(crate) fn of(config: &Config) -> &'static Self {
+        const NONE: &StandIns = &StandIns {
+            fetch: |_, _, _, real| real(),
+            converter: |_, _, real| real(),
+            action: |_, _, real| real(),
+        };
+        inventory::iter::<Self>().next().filter(|_| config.modules.is_rehearsal).unwrap_or(NONE)
+    }
+}
+
+impl Exchange {
+    #[inline]
+    pub(crate) fn is_rehearsal(&self) -> bool {
+        self.recorder.as_ref().is_some_and(|recorder| recorder.is_rehearsal)
+    }
+
+    /// Returns whether an index may skip the rules that cannot match.
+    #[inline]
+    pub(crate) fn may_skip_rules(&self) -> bool {
+        self.recorder.as_ref().is_none_or(|recorder| !recorder.is_exhaustive)
+    }
+}

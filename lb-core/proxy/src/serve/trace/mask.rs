@@ -1,0 +1,147 @@
+//! Removes credentials and cookies from the trace of a real request.
+//!
+//! A value is secret if its name suggests so, or if a rule computed it from a source that may hold a secret. Copies of
+//! such values are masked wherever else they appear.
+
+use super::Trace;
+use crate::model::recorder::Step;
+
+const MASK: &str = "***";
+const SECRET_NAMES: &[&str] = &[
+    "assertion",
+    "auth",
+    "bearer",
+    "cook",
+    "credential",
+    "csrf",
+    "hmac",
+    "jwt",
+    "key",
+    "otp",
+    "pass",
+    "pwd",
+    "saml",
+    "secret",
+    "sess",
+    "sig",
+    "ticket",
+    "token",
+    "websocket-protocol",
+    "xsrf",
+];
+/// Short names, which count only as whole words.
+const SECRET_WORDS: &[&str] = &["code", "pin", "pw", "sid"];
+/// Fetches and converters whose value can contain any part of a message.
+const OPAQUE_SOURCES: &[&str] =
+    &["add_item(", "body", "capture.", "concat(", "hdrs", "lua", "payload", "var("];
+/// Fetches whose value has a query, in which a converter can hide the names.
+const QUERY_SOURCES: &[&str] = &["baseq", "location", "pathq", "query", "referer", "url"];
+/// Shorter secrets would mask unrelated text.
+const MIN_COPY: usize = 6;
+const MAX_SECRETS: usize = 128;
+const MAX_TEXT: usize = 512;
+
+fn is_secret_name(name: &str) -> bool {
+    let name = percent_encoding::percent_decode_str(name).decode_utf8_lossy().to_lowercase();
+    SECRET_NAMES.iter().any(|part| name.contains(part))
+        || name.split(|c: char| !c.is_alphanumeric()).any(|word| SECRET_WORDS.contains(&word))
+}
+
+pub(super) fn is_secret_expression(text: &str) -> bool {
+    let text = text.to_lowercase();
+    let has = |parts: &[&str]| parts.iter().any(|part| text.contains(part));
+    // Without a name, these return every header or parameter.
+    let is_unnamed = ["hdr", "urlp", "url_param"].iter().any(|name| text.contains(name))
+        && (!text.contains('(') || text.contains("()") || text.contains("(,"));
+    is_secret_name(&text) || is_unnamed || has(OPAQUE_SOURCES) || text.contains(',') && has(QUERY_SOURCES)
+}
+
+#[derive(Default)]
+struct Masker {
+    secrets: Vec<String>,
+    /// The headers that rules have filled with secrets.
+    headers: Vec<String>,
+}
+
+impl Masker {
+    fn hide(&mut self, value: &str) -> &'static str {
+        let parts = value.split([' ', ';', ',', '=']).filter(|part| part.len() >= MIN_COPY);
+        self.secrets.extend(parts.take(MAX_SECRETS - self.secrets.len()).map(str::to_owned));
+        MASK
+    }
+
+    /// Masks secret parameters, and the user information of a URL.
+    fn url(&mut self, text: &str) -> String {
+        let mut masked = String::new();
+        for piece in text.split_inclusive(['?', '&', ';', '#']) {
+            let (pair, end) = piece.split_at(piece.trim_end_matches(['?', '&', ';', '#']).len());
+            let is_secret = |(name, value): &(&str, &str)| {
+                is_secret_name(name) || value.contains(['=', '%']) && is_secret_name(value)
+            };
+            match pair.split_once('=').filter(is_secret) {
+                Some((name, value)) => masked.extend([name, "=", self.hide(value), end]),
+                None => masked += piece,
+            }
+        }
+        let user = text.split_once("://").and_then(|(_, rest)| rest.split('/').next()?.rsplit_once('@'));
+        user.map_or(masked.clone(), |(user, _)| {
+            masked.replacen(&format!("//{user}@"), &format!("//{}@", self.hide(user)), 1)
+        })
+    }
+
+    fn is_tainted(&self, text: &str) -> bool {
+        self.headers.iter().any(|name| text.to_lowercase().contains(name))
+    }
+
+    fn line(&mut self, line: &str, is_secret: bool) -> String {
+        match line.split_once(": ") {
+            Some((name, value)) if is_secret || is_secret_name(name) || self.is_tainted(name) => {
+                format!("{name}: {}", self.hide(value))
+            }
+            Some((name, value)) => format!("{name}: {}", self.url(value)),
+            None if is_secret => self.hide(line).into(),
+            None => self.url(line),
+        }
+    }
+
+    fn step(&mut self, step: &mut Step, sources: &[String]) {
+        for acl in &mut step.acls {
+            let is_secret = is_secret_expression(&acl.expression) || self.is_tainted(&acl.expression);
+            acl.values
+                .iter_mut()
+                .for_each(|value| *value = if is_secret { MASK.into() } else { self.url(value) });
+        }
+        let reads_secret = sources.iter().any(|text| is_secret_expression(text) || self.is_tainted(text));
+        for change in &mut step.changes {
+            let (sign, line) = change.split_at(2);
+            self.headers
+                .extend(line.split_once(": ").filter(|_| reads_secret).map(|(name, _)| name.to_lowercase()));
+            *change = sign.to_owned() + &self.line(line, reads_secret && sign == "+ ");
+        }
+    }
+}
+
+/// Masks and shortens all values. `sources` returns the expressions that a step's action reads.
+pub(super) fn mask<'a>(trace: &mut Trace, sources: impl Fn(&Step) -> &'a [String]) {
+    let mut masker = Masker::default();
+    trace.request.iter_mut().for_each(|line| *line = masker.line(line, false));
+    for step in &mut trace.steps {
+        let sources = sources(step);
+        masker.step(step, sources);
+    }
+    let values = trace
+        .steps
+        .iter_mut()
+        .flat_map(|step| step.acls.iter_mut().flat_map(|acl| &mut acl.values).chain(&mut step.changes));
+    for text in values.chain(&mut trace.request) {
+        for secret in &masker.secrets {
+            if text.contains(secret) {
+                *text = text.replace(secret, MASK);
+            }
+        }
+        // The recorder's texts are ASCII.
+        if text.len() > MAX_TEXT {
+            text.replace_range(MAX_TEXT.., "...");
+        }
+    }
+}

@@ -1,0 +1,106 @@
+//! Attaches a recorder to the exchanges that a tap or a rehearsal wants, and delivers their traces.
+
+mod lines;
+mod mask;
+pub(crate) mod reason;
+mod report;
+pub mod tap;
+
+pub use crate::model::acl::predefined::acl as predefined_acl;
+pub use lines::{RuleLine, rule_lines};
+pub use report::Trace;
+
+use crate::model::exchange::{Cause, Exchange, Phase};
+use crate::model::plan::Plan;
+use crate::model::recorder::{Recorder, request_head};
+use crate::model::rule::{Ruleset, Verdict};
+use std::cell::RefCell;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+
+/// Number of running taps and rehearsals.
+static OBSERVERS: AtomicUsize = AtomicUsize::new(0);
+
+thread_local! {
+    static REHEARSAL: RefCell<Option<(Arc<Recorder>, Option<Trace>)>> = const { RefCell::new(None) };
+}
+
+/// Returns the trace of the first exchange that `serve` runs on this thread. Resets the process's variables, and must
+/// therefore not be called in a process that carries traffic.
+pub fn rehearse(plan: &Plan, recorder: Recorder, serve: impl FnOnce()) -> Option<Trace> {
+    plan.tuning.install();
+    crate::model::sample::clear_process_variables();
+    plan.variables.set(&plan.checks);
+    REHEARSAL.set(Some((Arc::new(Recorder { is_rehearsal: true, ..recorder }), None)));
+    OBSERVERS.fetch_add(1, Relaxed);
+    serve();
+    OBSERVERS.fetch_sub(1, Relaxed);
+    REHEARSAL.take()?.1
+}
+
+pub(crate) fn is_rehearsing() -> bool {
+    OBSERVERS.load(Relaxed) > 0 && REHEARSAL.with_borrow(Option::is_some)
+}
+
+#[inline]
+pub(crate) fn begin(exchange: &mut Exchange) {
+    if OBSERVERS.load(Relaxed) > 0 {
+        attach(exchange);
+    }
+}
+
+#[cold]
+fn attach(exchange: &mut Exchange) {
+    let rehearsal =
+        REHEARSAL.with_borrow(|rehearsal| rehearsal.as_ref().map(|(recorder, _)| Arc::clone(recorder)));
+    exchange.recorder = rehearsal
+        .or_else(|| tap::recorder(exchange))
+        .inspect(|recorder| recorder.lock().request = request_head(exchange));
+}
+
+#[inline]
+pub(crate) fn end(exchange: &mut Exchange) {
+    if exchange.recorder.is_some() {
+        deliver(exchange);
+    }
+}
+
+#[cold]
+fn deliver(exchange: &mut Exchange) {
+    let Some(recorder) = exchange.recorder.take() else { return };
+    let recording = std::mem::take(&mut *recorder.lock());
+    REHEARSAL.with_borrow_mut(|rehearsal| match rehearsal {
+        Some((_, trace)) => _ = trace.get_or_insert_with(|| Trace::new(recording, exchange)),
+        None => tap::offer(recording, exchange),
+    });
+}
+
+/// Starts the trace of a request that reaches no rule.
+#[cold]
+pub(crate) fn refuse(exchange: &mut Exchange, reason: impl FnOnce() -> String) {
+    if exchange.recorder.is_none() {
+        begin(exchange);
+    }
+    if let Some(recorder) = &exchange.recorder {
+        recorder.lock().reason = Some(reason());
+    }
+}
+
+/// Delivers the trace of a connection or stream that gets no response.
+#[cold]
+pub(crate) fn reject(exchange: &mut Exchange, reason: &str) {
+    refuse(exchange, || reason.into());
+    (exchange.termination.cause, exchange.termination.phase) = (Cause::Proxy, Phase::Request);
+    end(exchange);
+}
+
+/// Runs connection or session rules.
+pub(crate) fn admit(rules: &Ruleset, exchange: &mut Exchange) -> Verdict {
+    begin(exchange);
+    let verdict = rules.run(exchange);
+    if exchange.recorder.is_some() && !matches!(verdict, Verdict::Continue | Verdict::Accept) {
+        reject(exchange, "A rule rejected the connection.");
+    }
+    exchange.recorder = None;
+    verdict
+}

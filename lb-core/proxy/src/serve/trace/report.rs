@@ -1,0 +1,102 @@
+//! The trace of a finished exchange, and its text.
+
+use crate::model::exchange::Exchange;
+use crate::model::recorder::{Recording, Step};
+use serde::Serialize;
+use std::fmt;
+use std::net::SocketAddr;
+
+#[derive(Clone, Debug, Default, Serialize)]
+pub struct Trace {
+    pub client: Option<SocketAddr>,
+    pub frontend: String,
+    pub listener: String,
+    /// The head as it arrived, without the version.
+    pub request: Vec<String>,
+    pub steps: Vec<Step>,
+    pub omitted_steps: usize,
+    pub backend: Option<String>,
+    pub server: Option<String>,
+    pub service: Option<String>,
+    /// The head that the server receives. Only a rehearsal has it.
+    pub forwarded: Vec<String>,
+    pub status: Option<u16>,
+    /// The four characters that logs show.
+    pub termination: String,
+    pub reason: String,
+}
+
+impl Trace {
+    pub(super) fn new(recording: Recording, exchange: &Exchange) -> Self {
+        let end = exchange.termination;
+        Self {
+            client: exchange.session.src,
+            frontend: exchange.frontend.name.clone(),
+            listener: exchange.session.listener.address.clone(),
+            request: recording.request,
+            steps: recording.steps,
+            omitted_steps: recording.omitted_steps,
+            backend: exchange.backend.as_ref().map(|backend| backend.name.clone()),
+            server: exchange.server.as_ref().map(|server| server.name.clone()),
+            service: exchange.service.map(|name| name.trim_matches(['<', '>']).to_lowercase()),
+            forwarded: recording.forwarded,
+            status: Some(exchange.response.status).filter(|status| *status != 0),
+            termination: [end.cause as u8, end.phase as u8, end.request_cookie, end.response_cookie]
+                .into_iter()
+                .map(char::from)
+                .collect(),
+            reason: recording.reason.unwrap_or_else(|| super::reason::termination(exchange)),
+        }
+    }
+
+    /// Describes where the request went, in a few words.
+    pub fn summary(&self) -> String {
+        let status = self.status.map(|status| status.to_string());
+        let parts = [
+            ("backend", &self.backend),
+            ("server", &self.server),
+            ("service", &self.service),
+            ("status", &status),
+        ];
+        let mut words: Vec<String> =
+            parts.iter().filter_map(|(name, value)| Some(format!("{name} {}", value.as_ref()?))).collect();
+        words.extend(self.is_rejected().then(|| "rejected".into()));
+        words.join(", ")
+    }
+
+    /// Returns whether the connection closes without a response.
+    pub fn is_rejected(&self) -> bool {
+        self.status.is_none()
+            && self.service.is_none()
+            && (self.server.is_none() || self.termination.starts_with('P'))
+    }
+}
+
+impl fmt::Display for Trace {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if !self.frontend.is_empty() {
+            let client = self.client.map_or("a Unix socket".into(), |address| address.ip().to_string());
+            writeln!(f, "From {client} to frontend {} at {}", self.frontend, self.listener)?;
+        }
+        self.request.iter().try_for_each(|line| writeln!(f, "  > {line}"))?;
+        for step in &self.steps {
+            writeln!(f, "{} {}  {}", if step.matched { "match" } else { "skip " }, step.place, step.rule)?;
+            for acl in &step.acls {
+                let name = if acl.name.is_empty() { String::new() } else { format!("{}: ", acl.name) };
+                let values = if acl.values.is_empty() {
+                    "has no value".into()
+                } else {
+                    format!("= \"{}\"", acl.values.join("\", \""))
+                };
+                writeln!(f, "        {name}{} {values} -> {}", acl.expression, acl.matched)?;
+            }
+            step.changes.iter().try_for_each(|line| writeln!(f, "        {line}"))?;
+        }
+        if self.omitted_steps > 0 {
+            writeln!(f, "... and {} more rules", self.omitted_steps)?;
+        }
+        let code =
+            if self.termination.is_empty() { String::new() } else { format!(" ({})", self.termination) };
+        writeln!(f, "Result: {}{code}. {}", self.summary(), self.reason)
+    }
+}

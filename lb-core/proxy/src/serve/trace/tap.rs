@@ -1,0 +1,263 @@
+//! This node's taps, which collect the traces of real requests until a reader takes them.
+//!
+//! Terms about the request are evaluated before any rule rewrites it, so that most exchanges need no recorder. The other
+//! terms are evaluated at the end.
+
+use super::{OBSERVERS, Trace, mask, rule_lines};
+use crate::base::pattern::lookup_key::has_side_effects;
+use crate::base::sample::Place as Stage;
+use crate::model::acl::Condition;
+use crate::model::exchange::Exchange;
+use crate::model::plan::{Context, Plan};
+use crate::model::recorder::{Recorder, Recording};
+use crate::model::sample::fetch;
+use arc_swap::ArcSwap;
+use haproxy_cfg_parser::model::{self, Place, Statement, Test};
+use haproxy_cfg_parser::{Diagnostic, Severity, Source, World};
+use std::collections::HashMap;
+use std::io::{self, ErrorKind::PermissionDenied};
+use std::path::Path;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+const MAX_TAPS: usize = 4;
+const MAX_STEPS: usize = 256;
+/// Traces that wait for the reader. Further ones are dropped.
+const MAX_WAITING: usize = 100;
+/// A tap ends when its reader has been away for this long.
+const IDLE_TIME: Duration = Duration::from_secs(3);
+
+static TAPS: LazyLock<ArcSwap<Vec<Arc<Tap>>>> = LazyLock::new(Default::default);
+
+struct Tap {
+    id: u64,
+    generation: u64,
+    any_of: Vec<Alternative>,
+    /// The name of each rule, and the expressions that its action reads.
+    rules: HashMap<Place, (String, Vec<String>)>,
+    queue: Mutex<Queue>,
+}
+
+#[derive(Default)]
+struct Alternative {
+    early: Vec<Condition>,
+    late: Vec<Condition>,
+}
+
+struct Queue {
+    traces: Vec<Trace>,
+    room: usize,
+    read_at: Instant,
+}
+
+/// Starts or continues the tap `id`, and takes its masked traces. It then collects up to `wanted`; zero ends it.
+///
+/// # Errors
+/// Fails if the condition is invalid, or if too many taps are running.
+pub fn read(plan: &Plan, id: u64, condition: &[String], wanted: usize) -> Result<Vec<Trace>, String> {
+    let known = TAPS.load().iter().find(|tap| tap.id == id).cloned();
+    let mut traces = Vec::new();
+    if let Some(tap) = &known {
+        traces = std::mem::replace(&mut *tap.queue(), Queue::new(wanted)).traces;
+        traces.iter_mut().for_each(|trace| tap.complete(trace));
+    }
+    if wanted == 0 || known.is_none_or(|tap| tap.generation != plan.generation) {
+        TAPS.rcu(|taps| Vec::from_iter(taps.iter().filter(|tap| tap.id != id && tap.is_read()).cloned()));
+        if wanted > 0 {
+            if TAPS.load().len() >= MAX_TAPS {
+                return Err(format!("{MAX_TAPS} taps are running already."));
+            }
+            let tap = Arc::new(Tap::new(plan, id, condition, wanted)?);
+            TAPS.rcu(|taps| Vec::from_iter(taps.iter().chain([&tap]).cloned()));
+        }
+    }
+    Ok(traces)
+}
+
+impl Queue {
+    fn new(wanted: usize) -> Self {
+        Self { traces: Vec::new(), room: wanted.min(MAX_WAITING), read_at: Instant::now() }
+    }
+}
+
+impl Tap {
+    fn new(plan: &Plan, id: u64, condition: &[String], wanted: usize) -> Result<Self, String> {
+        let any_of =
+            if condition.is_empty() { vec![Alternative::default()] } else { compile(plan, condition)? };
+        let rules = rule_lines(&plan.config)
+            .into_iter()
+            .map(|line| {
+                let sources = line
+                    .expressions
+                    .iter()
+                    .map(|expr| expr.text.clone())
+                    .chain([line.subject.into()])
+                    .collect();
+                (line.place.clone(), (format!("{} {}", line.keyword, line.subject).trim().into(), sources))
+            })
+            .collect();
+        OBSERVERS.fetch_add(1, Relaxed);
+        Ok(Self { id, generation: plan.generation, any_of, rules, queue: Queue::new(wanted).into() })
+    }
+
+    fn queue(&self) -> MutexGuard<'_, Queue> {
+        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn is_read(&self) -> bool {
+        self.queue().read_at.elapsed() < IDLE_TIME
+    }
+
+    fn complete(&self, trace: &mut Trace) {
+        for step in &mut trace.steps {
+            step.rule = self.rules.get(&step.place).map(|(name, _)| name.clone()).unwrap_or_default();
+        }
+        mask::mask(trace, |step| self.rules.get(&step.place).map_or(&[], |(_, sources)| sources));
+    }
+}
+
+impl Drop for Tap {
+    fn drop(&mut self) {
+        OBSERVERS.fetch_sub(1, Relaxed);
+    }
+}
+
+/// Returns the taps that have room, each with the alternatives whose early terms hold.
+fn candidates(exchange: &Exchange) -> Vec<(u64, u64)> {
+    let alternatives = |tap: &Tap| {
+        (0..)
+            .zip(&tap.any_of)
+            .map(|(bit, one)| u64::from(one.early.iter().all(|term| term.holds(exchange))) << bit)
+            .sum()
+    };
+    TAPS.load()
+        .iter()
+        .filter(|tap| tap.queue().room > 0)
+        .map(|tap| (tap.id, alternatives(tap)))
+        .filter(|(_, bits)| *bits != 0)
+        .collect()
+}
+
+pub(super) fn recorder(exchange: &Exchange) -> Option<Arc<Recorder>> {
+    if !TAPS.load().iter().all(|tap| tap.is_read()) {
+        TAPS.rcu(|taps| Vec::from_iter(taps.iter().filter(|tap| tap.is_read()).cloned()));
+    }
+    // A TCP session has not sent anything yet.
+    let taps = (!exchange.has_no_request()).then(|| candidates(exchange));
+    let recorder = |taps| Recorder {
+        max_steps: MAX_STEPS,
+        is_detailed: true,
+        recording: Recording { taps, ..Recording::default() }.into(),
+        ..Recorder::default()
+    };
+    taps.as_ref().is_none_or(|taps| !taps.is_empty()).then(|| Arc::new(recorder(taps)))
+}
+
+pub(super) fn offer(mut recording: Recording, exchange: &Exchange) {
+    let (candidates, trace) =
+        (recording.taps.take().unwrap_or_else(|| candidates(exchange)), Trace::new(recording, exchange));
+    // Around a reload, a tap may have another plan's lines, and could not mask this trace.
+    let plan = crate::model::plan::current::plan()
+        .filter(|plan| plan.frontends.iter().any(|known| Arc::ptr_eq(known, &exchange.frontend)));
+    for tap in
+        TAPS.load().iter().filter(|tap| plan.as_ref().is_some_and(|plan| plan.generation == tap.generation))
+    {
+        let Some((_, bits)) = candidates.iter().find(|(id, _)| *id == tap.id) else { continue };
+        if (0..)
+            .zip(&tap.any_of)
+            .any(|(bit, one)| bits >> bit & 1 == 1 && one.late.iter().all(|term| term.holds(exchange)))
+        {
+            let mut queue = tap.queue();
+            if queue.room > 0 {
+                queue.room -= 1;
+                queue.traces.push(trace.clone());
+            }
+        }
+    }
+}
+
+/// A host without files or variables.
+struct Empty;
+
+impl World for Empty {
+    fn env(&self) -> Vec<(String, String)> {
+        Vec::new()
+    }
+
+    fn feature(&self, _: &str) -> bool {
+        false
+    }
+
+    fn version(&self) -> String {
+        String::new()
+    }
+
+    fn read(&self, _: &Path) -> io::Result<Vec<u8>> {
+        Err(PermissionDenied.into())
+    }
+
+    fn list_dir(&self, _: &Path) -> io::Result<Vec<String>> {
+        Err(PermissionDenied.into())
+    }
+
+    fn is_dir(&self, _: &Path) -> bool {
+        false
+    }
+}
+
+fn first_error(diagnostics: &[Diagnostic]) -> String {
+    let message =
+        diagnostics.iter().find(|one| one.severity == Severity::Alert).map_or("", |one| &one.message);
+    format!("Invalid condition: {}", message.split_once("condition : ").map_or(message, |(_, rest)| rest))
+}
+
+fn compile(plan: &Plan, words: &[String]) -> Result<Vec<Alternative>, String> {
+    let line =
+        Statement { place: Place::default(), words: words.to_vec(), is_active: true, is_header: false }
+            .text();
+    let (config, diagnostics) = haproxy_cfg_parser::parse(
+        &[Source::new("tap", format!("listen tap\n mode http\n http-request allow if {line}\n"))],
+        &Empty,
+    );
+    let parsed = config.proxies.first().and_then(|proxy| proxy.http_request.first()?.condition.as_ref());
+    let parsed =
+        parsed.filter(|parsed| parsed.any_of.len() <= 64).ok_or_else(|| first_error(&diagnostics))?;
+    let mut context = Context {
+        read: Some(&Empty),
+        tables: Arc::clone(&plan.tables),
+        directory: Arc::clone(&plan.directory),
+        ..Context::new(&plan.config, config.proxies.first())
+    };
+    let mut any_of = Vec::new();
+    for terms in &parsed.any_of {
+        let mut alternative = Alternative::default();
+        for mut term in terms.iter().cloned() {
+            let (mut stage, mut is_late) = (Stage::HttpRequestFrontend, false);
+            if let Test::Anonymous(test) = &mut term.test {
+                let name = test.expr.fetch.name;
+                if has_side_effects(&test.expr) || matches!(name, "http_auth" | "http_auth_group") {
+                    return Err(format!(
+                        "A tap cannot use '{}', which changes state or waits.",
+                        test.expr.text
+                    ));
+                }
+                test.no_resolve = true;
+                let is_available =
+                    |stage: &Stage| fetch::row(name).is_some_and(|row| row.needs.met_at(*stage));
+                stage = [stage, Stage::Log].into_iter().find(is_available).unwrap_or(Stage::HttpResponse);
+                is_late = stage != Stage::HttpRequestFrontend
+                    || ["var", "sc", "txn.", "res.", "bytes_"].iter().any(|start| name.starts_with(start));
+            }
+            let compiled = Condition::compile(
+                &model::Condition { any_of: vec![vec![term]], ..parsed.clone() },
+                &mut context,
+                stage,
+            )
+            .ok_or_else(|| first_error(&context.diagnostics))?;
+            if is_late { &mut alternative.late } else { &mut alternative.early }.push(compiled);
+        }
+        any_of.push(alternative);
+    }
+    Ok(any_of)
+}

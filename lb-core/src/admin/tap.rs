@@ -1,0 +1,139 @@
+//! Streams the traces of real requests from all nodes, by polling each node's tap.
+
+use super::peers::Peers;
+use super::remote::{self, Query};
+use super::{ActivePlan, Context, management};
+use crate::plan::Plan;
+use futures_util::future::join_all;
+use lb_proxy::trace::{Trace, tap};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use std::hash::{BuildHasher, RandomState};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::time::Duration;
+use tokio::sync::mpsc;
+use tokio::time::Instant;
+
+pub const MAX_COUNT: u64 = 1000;
+pub const MAX_SECONDS: u64 = 600;
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+pub struct Options {
+    pub condition: Vec<String>,
+    pub count: u64,
+    pub time: Duration,
+    pub is_json: bool,
+    pub is_local: bool,
+}
+
+impl Default for Options {
+    fn default() -> Self {
+        Self {
+            condition: Vec::new(),
+            count: 10,
+            time: Duration::from_secs(30),
+            is_json: false,
+            is_local: false,
+        }
+    }
+}
+
+/// One poll of a node's tap.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Read {
+    id: u64,
+    node: String,
+    condition: Vec<String>,
+    wanted: usize,
+    is_json: bool,
+}
+
+impl Read {
+    pub(super) fn run(&self, plan: &Plan) -> Result<Vec<String>, String> {
+        let (node, at) = (&self.node, format!("{:.0}", jiff::Timestamp::now()));
+        let render = |trace: &Trace| match self.is_json {
+            true => format!("{}\n", json!({ "node": node, "at": at, "trace": trace })),
+            false => format!("--- {at} on {node}\n{trace}"),
+        };
+        Ok(tap::read(plan, self.id, &self.condition, self.wanted)?.iter().map(render).collect())
+    }
+
+    fn note(&self, text: &str) -> String {
+        if self.is_json {
+            format!("{}\n", json!({ "node": self.node, "note": text }))
+        } else {
+            format!("# {}: {text}\n", self.node)
+        }
+    }
+}
+
+struct Stream {
+    stage: Arc<ActivePlan>,
+    output: mpsc::Sender<String>,
+    remaining: AtomicUsize,
+    end: Instant,
+}
+
+/// Starts a tap, which ends after its count or time, or when the receiver is dropped.
+pub fn start(context: &Context, options: Options) -> super::command::Deferred<mpsc::Receiver<String>> {
+    let (stage, peers) = (Arc::clone(&context.stage), context.authority.peers());
+    let started = management::run(async move {
+        let Options { condition, count, time, is_json, is_local } = options;
+        if !(1..=MAX_COUNT).contains(&count) || time > Duration::from_secs(MAX_SECONDS) {
+            return Err(format!("A tap shows 1 to {MAX_COUNT} requests, for at most {MAX_SECONDS} s."));
+        }
+        let nodes = peers.as_ref().map(|peers| peers.nodes()).unwrap_or_default();
+        let node = nodes
+            .iter()
+            .find(|node| node.is_local)
+            .map_or_else(crate::process::hostname, |node| node.name.clone());
+        let read =
+            Read { id: RandomState::new().hash_one(0), node, condition, wanted: count as usize, is_json };
+        read.run(&stage.plan())?;
+        let (output, receiver) = mpsc::channel(1);
+        let stream = Stream { stage, output, remaining: read.wanted.into(), end: Instant::now() + time };
+        tokio::spawn(async move {
+            let mut readers = vec![stream.follow(read.clone(), None)];
+            for node in nodes.into_iter().filter(|node| !(is_local || node.is_local || node.is_witness)) {
+                readers.push(stream.follow(Read { node: node.name, ..read.clone() }, peers.as_ref()));
+            }
+            join_all(readers).await;
+        });
+        Ok(receiver)
+    });
+    Box::pin(async { started.await? })
+}
+
+impl Stream {
+    async fn follow(&self, mut read: Read, peers: Option<&Arc<dyn Peers>>) {
+        let mut was_answering = None;
+        loop {
+            let is_over = Instant::now() >= self.end
+                || self.output.is_closed()
+                || crate::process::live().stopping.load(Relaxed);
+            read.wanted = if is_over { 0 } else { self.remaining.load(Relaxed) };
+            let result = match peers {
+                Some(peers) => remote::query(peers, &read.node, &Query::Tap(read.clone()))
+                    .await
+                    .map_err(|why| format!("no answer: {why}")),
+                None => read.run(&self.stage.plan()),
+            };
+            if was_answering.replace(result.is_ok()) != Some(result.is_ok()) {
+                _ = self
+                    .output
+                    .send(read.note(result.as_ref().err().map_or("listening", String::as_str)))
+                    .await;
+            }
+            for trace in result.unwrap_or_default() {
+                if self.remaining.fetch_update(Relaxed, Relaxed, |count| count.checked_sub(1)).is_ok() {
+                    _ = self.output.send(trace).await;
+                }
+            }
+            if read.wanted == 0 {
+                return;
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+}

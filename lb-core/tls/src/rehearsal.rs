@@ -1,0 +1,53 @@
+//! Certificate selection without private keys or a handshake, for `lb explain`.
+
+use crate::account::{KeyType, placeholder_certificate};
+use crate::pair::CertificateDraft;
+use crate::{Endpoint, SessionInfo};
+use haproxy_cfg_parser::World;
+use std::sync::LazyLock;
+
+/// Reads a certificate, and gives it a key that signs nothing. An unreadable file becomes a placeholder.
+pub(crate) fn read(file: &str, world: &dyn World) -> Result<CertificateDraft, String> {
+    static PLACEHOLDER: LazyLock<Result<CertificateDraft, String>> = LazyLock::new(|| {
+        CertificateDraft::read(placeholder_certificate(&KeyType::Curve("P-256".into()))?.as_bytes(), "")
+    });
+    let placeholder = PLACEHOLDER.clone()?;
+    let Ok(text) = world.read(file.as_ref()) else { return Ok(placeholder) };
+    let mut draft = CertificateDraft::read(&text, file)?;
+    draft.files.certificate = Some(file.into());
+    Ok(CertificateDraft { has_stand_in_key: true, key: draft.key.or(placeholder.key), ..draft })
+}
+
+/// What a handshake would negotiate.
+#[doc(hidden)]
+pub struct Rehearsed {
+    pub certificate: String,
+    pub needs_client_certificate: bool,
+    pub session: SessionInfo,
+}
+
+#[doc(hidden)]
+impl Endpoint {
+    /// Selects the certificate for a server name. Returns `None` if `strict-sni` refuses it.
+    pub fn rehearse(&self, name: Option<&str>) -> Option<Rehearsed> {
+        let choice = self.table().choose(name)?;
+        let pair = choice.pairs().first()?;
+        let mut session = SessionInfo::of(&*self.session().ok()?, None);
+        (session.version, session.server_name, session.own) =
+            ("TLSv1.3", name.map(str::to_owned), Some(pair.certificate.clone()));
+        Some(Rehearsed {
+            certificate: pair.name.to_string(),
+            needs_client_certificate: choice.needs_client_certificate(),
+            session,
+        })
+    }
+
+    /// Lists the certificates' files, each with its host names unless it could not be read.
+    pub fn served_names(&self) -> Vec<(String, Option<Vec<String>>)> {
+        let describe = |served: &crate::table::ServedCertificate| {
+            let is_known = served.pair.parts.has_stand_in_key || !served.names.is_empty();
+            (served.name.to_string(), is_known.then(|| served.all_names().to_vec()))
+        };
+        self.table().certificates.iter().map(|served| describe(served)).collect()
+    }
+}
