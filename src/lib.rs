@@ -17,6 +17,7 @@ mod modernise;
 mod objects;
 mod passphrase;
 mod process;
+mod rehearse;
 mod report;
 mod restricted;
 mod sys;
@@ -40,7 +41,14 @@ lb_core::register!(lb_api::MODULE);
 /// Takes the remaining arguments and returns the exit code.
 type Subcommand = fn(&[String]) -> u8;
 
-const SUBCOMMANDS: &[(&str, Subcommand)] = &[("cluster", cluster::command::run), ("ctl", client::ctl::run)];
+const SUBCOMMANDS: &[(&str, Subcommand)] = &[
+    ("cluster", cluster::command::run),
+    ("ctl", client::ctl::run),
+    ("diff", rehearse::diff),
+    ("explain", rehearse::explain),
+    ("test", rehearse::test),
+    (rehearse::job::COMMAND, rehearse::job::run),
+];
 
 /// Runs lb with the arguments of this process, and returns its exit code. Must be called before any thread is
 /// started, because lb may fork.

@@ -117,7 +117,7 @@ pub(crate) fn load(options: &Options, messages: &Messages, saved: &[SavedFile]) 
 
 /// Performs the one-time setup: changes the working directory and sets the predefined environment
 /// variables.
-fn prepare(options: &Options) -> Result<(), Failure> {
+pub(crate) fn prepare(options: &Options) -> Result<(), Failure> {
     if let Some(directory) = &options.directory {
         std::env::set_current_dir(directory).map_err(|error| {
             Failure::Fatal(format!(

@@ -76,9 +76,18 @@ impl Target {
 
     /// Runs a command and returns its output.
     pub(crate) fn query(&self, line: &str, limit: Duration) -> Result<String, String> {
+        self.query_with(line, None, limit)
+    }
+
+    pub(crate) fn query_with(
+        &self,
+        line: &str,
+        payload: Option<&str>,
+        limit: Duration,
+    ) -> Result<String, String> {
         let ((socket, address), mut output) = (self.connect()?, Vec::new());
         let result =
-            socket.set_read_timeout(Some(limit)).and_then(|()| execute(&socket, line, None, &mut output));
+            socket.set_read_timeout(Some(limit)).and_then(|()| execute(&socket, line, payload, &mut output));
         result.map_err(|error| format!("{address}: no answer: {}.", reason(&error)))??;
         Ok(String::from_utf8_lossy(&output).into_owned())
     }

@@ -22,6 +22,7 @@ Usage: lb cluster push [OPTIONS] FILE
 
 Validates FILE on all nodes, replaces their configuration files with it and reloads them. All nodes roll back
 if one fails to load it, if servers go down, or if clearly more requests fail. It also works without a cluster.
+    --dry-run              only validate FILE on this node, and show 'lb diff' against the running configuration
     --watch SECONDS        the length of the trial (default: 60)
     --min-up PERCENT       the share of each backend's servers that must stay up (default: 50)
     --rollback-on WHAT     'failures' (default); 'denials', which adds refused requests and handshakes;
@@ -58,6 +59,7 @@ struct PushArgs {
     operand: String,
     carries_files: Option<bool>,
     prunes: bool,
+    is_dry_run: bool,
 }
 
 impl PushArgs {
@@ -86,6 +88,7 @@ impl PushArgs {
                 }
                 "--files" | "--no-files" => read.carries_files = Some(word == "--files"),
                 "--prune" => (read.prunes, read.carries_files) = (true, Some(true)),
+                "--dry-run" if usage == USAGE => read.is_dry_run = true,
                 "--force" => read.options += " force",
                 word if word.starts_with('-') || !read.operand.is_empty() => {
                     return Err(format!("unexpected argument '{word}'.\n{usage}"));
@@ -120,6 +123,15 @@ pub(super) fn run(words: &[String]) -> Fallible<u8> {
         args.options += &signature();
     }
     let text = with_files(text, &args, node)?;
+    if args.is_dry_run {
+        crate::show(
+            &args
+                .target
+                .query_with("cluster config push dry-run", Some(&text), QUERY_TIMEOUT)
+                .map_err(explain)?,
+        );
+        return Ok(0);
+    }
     finish(submit(&args.target, &request(&args.options, &text), args.watch))
 }
 

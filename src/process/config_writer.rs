@@ -4,6 +4,7 @@
 use super::master_cli::ReloadOutcome;
 use crate::cli::Options;
 use crate::load::HostWorld;
+use crate::rehearse::job::{self, Job};
 use crate::restricted::{self, Protected};
 use haproxy_cfg_parser::model::Config;
 use haproxy_cfg_parser::setting::SharedConfig;
@@ -11,6 +12,7 @@ use lb_cluster::files::Digest;
 use lb_cluster::files::config_file::ConfigFile;
 use lb_cluster::files::tree::Tree;
 use lb_cluster::files::writer::{self, Order, Report};
+use lb_core::admin::deploy::Bundle;
 use lb_core::admin::deploy::{STORAGE, Selection, Stored};
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
@@ -27,6 +29,9 @@ pub(crate) struct ConfigWriter {
     is_in_cluster: bool,
     /// The last text that has passed validation, which need not be validated again to install it.
     checked: Option<Digest>,
+    /// The `-f` arguments.
+    sources: Vec<std::path::PathBuf>,
+    rehearsal: Option<job::Running>,
 }
 
 /// Checks and reloads the configuration on behalf of the config writer.
@@ -59,6 +64,8 @@ impl ConfigWriter {
             is_restricted: access == SharedConfig::Restricted,
             is_in_cluster: config.cluster.is_some(),
             checked: None,
+            sources: options.files.clone(),
+            rehearsal: None,
         };
         writer.loaded();
         Ok(Some((ours, writer)))
@@ -105,6 +112,27 @@ impl ConfigWriter {
             }
             Order::Archived(digest) => {
                 self.file()?.archive().get(&digest).map(Report::Text).ok_or_else(|| "no such version".into())
+            }
+            Order::Rehearse(task, proposed) => {
+                if let Some(text) = &proposed {
+                    self.file()?;
+                    host.check(text.clone())?;
+                }
+                let (running, proposed) = (
+                    self.file.as_ref().and_then(ConfigFile::running_with_files),
+                    proposed.as_deref().map(Bundle::decode).transpose()?,
+                );
+                let job = Job { files: self.sources.clone(), running, proposed, task };
+                self.rehearsal =
+                    Some(job.start().map_err(|error| format!("Cannot start a rehearsal: {error}."))?);
+                Ok(Report::Done(String::new()))
+            }
+            Order::RehearsalResult => {
+                let Some(result) = self.rehearsal.as_mut().ok_or("no rehearsal is running")?.poll() else {
+                    return Ok(Report::Done(String::new()));
+                };
+                self.rehearsal = None;
+                result.map(Report::Text)
             }
             Order::Originals => Ok(Report::Text(self.file()?.archive().originals())),
             Order::LoadState => Ok(Report::Text(self.file()?.load_state())),

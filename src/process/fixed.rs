@@ -167,6 +167,18 @@ fn clauses(settings: impl IntoIterator<Item = (&'static str, bool)>) -> Vec<Stri
     changed.map(|(name, _)| format!("'{name}' has changed")).collect()
 }
 
+/// Returns what it takes to go from one configuration to another, as far as the files show it.
+pub(crate) fn needed_reload(old: &Config, new: &Config) -> lb_rehearsal::Reload {
+    let fixed = FixedSettings::new(old, 1);
+    let of_cluster =
+        if fixed.is_incompatible_with_peers(new) { fixed.cluster_changes(new) } else { Vec::new() };
+    let kinds =
+        [("restart", [of_cluster, fixed.layout_changes(new)].concat()), ("new worker", fixed.changes(new))];
+    let (kind, reasons) =
+        kinds.into_iter().find(|(_, reasons)| !reasons.is_empty()).unwrap_or(("in place", Vec::new()));
+    lb_rehearsal::Reload { kind, reasons }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

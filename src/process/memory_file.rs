@@ -7,13 +7,13 @@ use std::os::fd::OwnedFd;
 
 const MAX_BYTES: u64 = 16 << 30;
 
-pub(super) fn create(content: &[u8]) -> io::Result<OwnedFd> {
+pub(crate) fn create(content: &[u8]) -> io::Result<OwnedFd> {
     let mut file = File::from(memfd_create(c"lb-reload", MFdFlags::MFD_CLOEXEC)?);
     file.write_all(content)?;
     Ok(file.into())
 }
 
-pub(super) fn read(fd: OwnedFd) -> io::Result<Vec<u8>> {
+pub(crate) fn read(fd: OwnedFd) -> io::Result<Vec<u8>> {
     let (mut file, mut content) = (File::from(fd), Vec::new());
     file.rewind()?;
     file.take(MAX_BYTES).read_to_end(&mut content)?;

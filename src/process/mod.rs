@@ -27,10 +27,10 @@ mod invocation;
 mod launch;
 pub(crate) mod limits;
 mod master_cli;
-mod memory_file;
+pub(crate) mod memory_file;
 mod monitor;
 mod notify;
-mod overlay;
+pub(crate) mod overlay;
 mod pidfile;
 mod postponed_stop;
 mod predecessors;
@@ -45,6 +45,8 @@ mod successor;
 mod supervisor;
 mod vacate;
 mod worker;
+
+pub(crate) use fixed::needed_reload;
 
 use crate::cli::Options;
 use crate::cluster::Membership;

@@ -12,13 +12,13 @@ use std::io;
 use std::net::IpAddr;
 use std::path::Path;
 
-pub(super) struct Overlay<'a> {
-    pub(super) real: &'a HostWorld,
-    pub(super) tree: &'a Tree,
-    pub(super) files: &'a Files,
-    pub(super) policy: Option<&'a Policy<'a>>,
+pub(crate) struct Overlay<'a> {
+    pub(crate) real: &'a HostWorld,
+    pub(crate) tree: &'a Tree,
+    pub(crate) files: &'a Files,
+    pub(crate) policy: Option<&'a Policy<'a>>,
     /// The reads that the policy has refused. Some files are optional, so a refusal alone may cause no error.
-    pub(super) refused: RefCell<BTreeSet<String>>,
+    pub(crate) refused: RefCell<BTreeSet<String>>,
 }
 
 impl Overlay<'_> {

@@ -17,7 +17,7 @@ pub(crate) fn all(store: Store) -> Vec<Command> {
         command(
             &store,
             &["cluster", "config", "push"],
-            "cluster config push [min-up <percent>] [watch <seconds>] [rollback-on <what>] [by <name>] [force] <payload>",
+            "cluster config push [dry-run] [min-up <percent>] [watch <seconds>] [rollback-on <what>] [by <name>] [force] <payload>",
             "load a configuration file on all nodes, and roll back if it fails",
             push,
         ),
@@ -78,7 +78,14 @@ async fn push(store: Store, mut args: Vec<String>) -> CommandResult {
         return Err("The file is not valid UTF-8.".to_owned());
     }
     let Bundle { config, files } = Bundle::decode(text.as_bytes())?;
-    let change = Deployment { config: Some(config), files, ..options(&args)? };
+    let is_dry_run = args.first().is_some_and(|word| word == "dry-run");
+    let change = Deployment { config: Some(config), files, ..options(&args[usize::from(is_dry_run)..])? };
+    if is_dry_run {
+        let report =
+            store.rehearse(r#"{"diff":{}}"#.into(), Some(change)).await.map_err(|error| error.to_string())?;
+        let report: serde_json::Value = serde_json::from_slice(&report).map_err(|error| error.to_string())?;
+        return Ok(report["text"].as_str().unwrap_or_default().into());
+    }
     store.deploy(change).await.map_err(|error| error.to_string())
 }
 

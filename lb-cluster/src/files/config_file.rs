@@ -68,6 +68,13 @@ impl ConfigFile {
         self.running.clone()
     }
 
+    /// Returns the running configuration, including the files that were not pushed.
+    #[doc(hidden)]
+    pub fn running_with_files(&self) -> Option<Bundle> {
+        let Bundle { config, files } = Bundle::decode(self.running.as_ref()?).ok()?;
+        Some(Bundle { config, files: self.unpushed.files.clone().into_iter().chain(files).collect() })
+    }
+
     #[doc(hidden)]
     pub fn archive(&self) -> Archive {
         Archive::new(&self.data_dir)

@@ -188,6 +188,10 @@ impl Standalone {
 
 #[async_trait]
 impl ConfigStore for Standalone {
+    async fn rehearse(&self, task: String, change: Option<Deployment>) -> Result<Vec<u8>, DeployError> {
+        self.files.rehearse(task, change).await
+    }
+
     async fn read(&self, selection: Selection) -> Result<Stored, DeployError> {
         self.files.read(selection).await
     }

@@ -163,6 +163,31 @@ pub(super) fn check_base(change: &Deployment, current: u64) -> Result<(), Deploy
 
 #[async_trait]
 impl ConfigStore for Files {
+    async fn rehearse(&self, task: String, change: Option<Deployment>) -> Result<Vec<u8>, DeployError> {
+        // The privileged process runs one rehearsal at a time.
+        static TURN: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+        let _turn = TURN.lock().await;
+        let mut proposed = None;
+        if let Some(mut change) = change {
+            self.require_writable()?;
+            proposed = Some(self.merge(&mut change).await?);
+        }
+        if task.len() + proposed.as_ref().map_or(0, Vec::len) > MAX_TEXT + 1024 {
+            return Err(DeployError::Rejected(
+                "The task and the configuration exceed 4 MiB together.".into(),
+            ));
+        }
+        self.perform(Order::Rehearse(task, proposed)).await?;
+        loop {
+            sleep(push::POLL_INTERVAL / 4).await;
+            if let Report::Text(report) =
+                self.call_writer(Order::RehearsalResult).await.map_err(DeployError::Rejected)?
+            {
+                return Ok(report);
+            }
+        }
+    }
+
     async fn read(&self, selection: Selection) -> Result<Stored, DeployError> {
         self.fetch(selection).await
     }

@@ -52,6 +52,12 @@ pub enum Order {
     LoadState,
     #[doc(hidden)]
     SaveState(Vec<u8>),
+    /// Starts a rehearsal with this task, and optionally with a proposed configuration.
+    #[doc(hidden)]
+    Rehearse(String, Option<Vec<u8>>),
+    /// Answered with `Text` once the rehearsal has ended.
+    #[doc(hidden)]
+    RehearsalResult,
 }
 
 /// Response from the config writer.

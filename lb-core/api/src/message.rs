@@ -55,7 +55,7 @@ impl Response {
 }
 
 /// Removes the members that are null, which the Data Plane API omits.
-fn prune(value: &mut Value) {
+pub(crate) fn prune(value: &mut Value) {
     match value {
         Value::Object(members) => members.retain(|_, member| {
             prune(member);

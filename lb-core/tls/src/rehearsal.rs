@@ -30,7 +30,20 @@ pub struct Rehearsed {
 impl Endpoint {
     /// Selects the certificate for a server name. Returns `None` if `strict-sni` refuses it.
     pub fn rehearse(&self, name: Option<&str>) -> Option<Rehearsed> {
-        let choice = self.table().choose(name)?;
+        self.negotiate(&*self.table().choose(name)?, name)
+    }
+
+    /// Supposes that the first unreadable certificate has the server name.
+    pub fn rehearse_unreadable(&self, name: Option<&str>) -> Option<Rehearsed> {
+        let table = self.table();
+        let placeholder = table
+            .certificates
+            .iter()
+            .find(|served| !served.pair.parts.has_stand_in_key && served.names.is_empty())?;
+        self.negotiate(&*table.choose(Some(placeholder.pair.names.first()?))?, name)
+    }
+
+    fn negotiate(&self, choice: &crate::table::CertificateChoice, name: Option<&str>) -> Option<Rehearsed> {
         let pair = choice.pairs().first()?;
         let mut session = SessionInfo::of(&*self.session().ok()?, None);
         (session.version, session.server_name, session.own) =

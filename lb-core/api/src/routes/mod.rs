@@ -6,6 +6,7 @@ mod crt_lists;
 mod events;
 mod patterns;
 mod process;
+mod rehearsal;
 mod sections;
 mod servers;
 mod statistics;
@@ -25,6 +26,7 @@ pub(crate) fn all() -> impl Iterator<Item = &'static Route> {
         events::ROUTES,
         patterns::ROUTES,
         process::ROUTES,
+        rehearsal::ROUTES,
         sections::ROUTES,
         servers::ROUTES,
         statistics::ROUTES,

@@ -197,6 +197,10 @@ pub enum DeployError {
 
 #[async_trait]
 pub trait ConfigStore: Send + Sync {
+    /// Runs `lb explain`, `lb test` or `lb diff` on the running configuration, or on the result of `change`. The task and
+    /// the report are JSON.
+    async fn rehearse(&self, task: String, change: Option<Deployment>) -> Result<Vec<u8>, DeployError>;
+
     async fn read(&self, selection: Selection) -> Result<Stored, DeployError>;
 
     /// Validates a change on this node, and returns the warnings.

@@ -1,0 +1,202 @@
+//! Changes to one part of a request.
+
+use crate::request::{Request, Url, value_of};
+use crate::stand_in::{is_live_fetch, key};
+use haproxy_cfg_parser::model::{Arg, Call};
+
+pub(super) const HOST: &str = "host.example";
+
+#[derive(Clone, PartialEq, Eq)]
+pub(super) enum Field {
+    Method,
+    Path,
+    Target,
+    /// The host followed by the path.
+    Base,
+    Query,
+    Parameter(String),
+    Host,
+    Header(String),
+    HeaderCount(String),
+    Cookie(String),
+    Body,
+    BodyParameter(String),
+    BodyLength,
+    Source,
+    Destination,
+    ServerName,
+    Status,
+    ResponseHeader(String),
+    /// Live state, by its name for `--assume`.
+    Assumed(String),
+}
+
+#[derive(Clone, PartialEq, Eq)]
+pub(super) enum Value {
+    Absent,
+    Whole(String),
+    /// An addition to a path, which may already satisfy another ACL. Other fields are replaced.
+    Prefix(String),
+    Suffix(String),
+}
+
+pub(super) type Edit = (Field, Value);
+
+pub(super) fn first_argument(call: &Call) -> String {
+    if let Some(Arg::Str(text)) = call.args.first() { text.clone() } else { String::new() }
+}
+
+impl Field {
+    pub(super) fn of(fetch: &Call) -> Option<Self> {
+        let name = first_argument(fetch);
+        Some(match fetch.name.trim_start_matches("req.").trim_start_matches("req_") {
+            "method" | "capture.req.method" => Self::Method,
+            "path" => Self::Path,
+            "pathq" | "url" | "capture.req.uri" => Self::Target,
+            "base" | "baseq" => Self::Base,
+            "query" => Self::Query,
+            "urlp" | "url_param" | "urlp_val" => Self::Parameter(name),
+            "hdr" | "fhdr" | "hdr_ip" if name.eq_ignore_ascii_case("host") => Self::Host,
+            "hdr_val" if name.eq_ignore_ascii_case("content-length") => Self::BodyLength,
+            "hdr" | "fhdr" | "hdr_val" | "hdr_ip" => Self::Header(name),
+            "hdr_cnt" | "fhdr_cnt" => Self::HeaderCount(name),
+            "cook" | "cookie" | "cook_val" | "cook_cnt" => Self::Cookie(name),
+            "body" | "payload" => Self::Body,
+            "body_param" => Self::BodyParameter(name),
+            "body_len" | "body_size" | "len" => Self::BodyLength,
+            "src" | "fc_src" => Self::Source,
+            "dst" | "fc_dst" => Self::Destination,
+            "ssl_sni" | "ssl_fc_sni" => Self::ServerName,
+            "status" => Self::Status,
+            "res.hdr" | "res.fhdr" | "res.hdr_val" | "res.hdr_cnt" | "shdr" => Self::ResponseHeader(name),
+            _ if is_live_fetch(fetch.name) => Self::Assumed(key(fetch)),
+            _ => return None,
+        })
+    }
+
+    /// Returns a value that is unlikely to match any of `patterns`.
+    pub(super) fn other_than(&self, patterns: &[String]) -> Value {
+        let choices: &[&str] = match self {
+            Self::Method => &["GET", "POST", "PUT", "DELETE", "PATCH", "TRACE"],
+            Self::Path | Self::Target => &["/", "/other"],
+            Self::Status => &["200", "404", "500"],
+            _ => &[],
+        };
+        choices
+            .iter()
+            .find(|choice| patterns.iter().all(|pattern| pattern != *choice))
+            .map_or(Value::Absent, |choice| Value::Whole((*choice).into()))
+    }
+}
+
+fn set_header(headers: &mut Vec<String>, name: &str, value: Option<&str>) {
+    headers.retain(|line| value_of(line, name).is_none());
+    headers.extend(value.filter(|value| !value.is_empty()).map(|value| format!("{name}: {value}")));
+}
+
+fn set_pair(list: &str, separator: &str, name: &str, value: Option<&str>) -> String {
+    let others = list
+        .split(separator)
+        .filter(|pair| !pair.is_empty() && pair.split('=').next() != Some(name))
+        .map(str::to_owned);
+    Vec::from_iter(others.chain(value.map(|value| format!("{name}={value}")))).join(separator)
+}
+
+fn is_host_name(text: &str) -> bool {
+    text.starts_with(|c: char| c.is_ascii_alphabetic())
+        && text.chars().all(|c| c.is_ascii_alphanumeric() || "-._".contains(c))
+}
+
+fn set_host(request: &mut Request, url: &mut Url, host: Option<&str>) {
+    url.host = host.filter(|host| is_host_name(host)).unwrap_or(HOST).into();
+    set_header(&mut request.headers, "Host", host.filter(|host| *host != url.authority()));
+}
+
+/// Returns `None` if no valid request can have the value.
+pub(super) fn apply(request: &mut Request, (field, value): &Edit) -> Option<()> {
+    const MAX_BODY: usize = 4096;
+    let mut url = Url::parse(&request.url).ok()?;
+    let (mut path, mut query) = url
+        .target
+        .split_once('?')
+        .map_or((url.target.clone(), String::new()), |(path, query)| (path.into(), query.into()));
+    let text = match value {
+        Value::Absent => None,
+        Value::Whole(text) | Value::Prefix(text) | Value::Suffix(text) => {
+            Some(Some(text.as_str()).filter(|text| !text.contains(char::is_control))?)
+        }
+    };
+    let plain = text.unwrap_or_default();
+    match field {
+        Field::Source => request.source = text.map(str::parse).transpose().ok()?,
+        Field::Destination => request.destination = request.destination.or(plain.parse().ok()),
+        Field::Assumed(name) => {
+            _ = match text {
+                Some(text) => request.assume.insert(name.clone(), text.into()),
+                None => request.assume.remove(name),
+            }
+        }
+        Field::ServerName if !url.is_tls() => {}
+        Field::ServerName if url.host == HOST && is_host_name(plain) => {
+            (url.host, request.sni) = (plain.into(), None)
+        }
+        Field::ServerName => request.sni = Some(text.unwrap_or(HOST).into()).filter(|name| *name != url.host),
+        Field::Body => request.body = text.map(str::to_owned),
+        Field::BodyLength => {
+            request.body = plain
+                .parse()
+                .ok()
+                .filter(|length| (1..=MAX_BODY).contains(length))
+                .map(|length| "x".repeat(length))
+        }
+        _ if !url.is_http() => {}
+        Field::Method => request.method = text.map(str::to_uppercase).filter(|method| method != "GET"),
+        Field::Path | Field::Target => {
+            path = match value {
+                Value::Prefix(_) if path.starts_with(plain) => path,
+                Value::Prefix(_) if path != "/" && !plain.starts_with(&path) => {
+                    plain.trim_end_matches('/').to_owned() + &path
+                }
+                Value::Suffix(_) if plain.starts_with('/') => path.trim_end_matches('/').to_owned() + plain,
+                Value::Suffix(_) => path + plain,
+                _ => plain.into(),
+            }
+        }
+        Field::Base => {
+            let (host, rest) = plain.split_once('/').unwrap_or((plain, ""));
+            set_host(request, &mut url, Some(host).filter(|host| !host.is_empty()));
+            path = rest.into();
+        }
+        Field::Query => query = plain.into(),
+        Field::Parameter(name) => query = set_pair(&query, "&", name, text),
+        Field::Host => set_host(request, &mut url, text),
+        Field::Header(name) => set_header(&mut request.headers, name, text),
+        Field::HeaderCount(name) => {
+            set_header(&mut request.headers, name, None);
+            request.headers.extend(vec![format!("{name}: 0"); plain.parse().unwrap_or(0).min(20)]);
+        }
+        Field::Cookie(name) => {
+            let cookies = set_pair(
+                request.headers.iter().find_map(|line| value_of(line, "cookie")).unwrap_or_default(),
+                "; ",
+                name,
+                text,
+            );
+            set_header(&mut request.headers, "Cookie", Some(&cookies));
+        }
+        Field::BodyParameter(name) => request.body = text.map(|text| format!("{name}={text}")),
+        Field::Status => {
+            request.response.status = plain.parse().ok().filter(|status| (201..600).contains(status))
+        }
+        Field::ResponseHeader(name) => set_header(&mut request.response.headers, name, text),
+    }
+    url.target = format!(
+        "/{}{}{query}",
+        path.strip_prefix('/').unwrap_or(&path),
+        if query.is_empty() { "" } else { "?" }
+    )
+    .replace(' ', "%20")
+    .replace('#', "%23");
+    request.url = url.to_string();
+    Some(())
+}

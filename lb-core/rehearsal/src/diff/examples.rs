@@ -1,0 +1,200 @@
+//! Runs a request on both configurations, and keeps one example of each kind of difference.
+
+use crate::explanation::Explanation;
+use crate::simulate::Detail;
+use crate::{Request, Subject};
+use haproxy_cfg_parser::fingerprint::fingerprint;
+use lb_proxy::recorder::{changed_lines, printable};
+use serde::Serialize;
+use std::collections::HashMap;
+use std::fmt;
+
+const MAX_BODY: usize = 60;
+/// Differences that the text shows per example.
+const MAX_LINES: usize = 10;
+
+#[derive(Serialize)]
+pub(super) struct Example {
+    request: Request,
+    /// The arguments of `lb explain`.
+    arguments: String,
+    old: String,
+    new: String,
+    differences: Vec<String>,
+    assumptions: Vec<String>,
+    /// The number of requests that differ in the same way.
+    count: usize,
+}
+
+pub(super) struct Examples<'a> {
+    pub(super) sides: [&'a Subject; 2],
+    pub(super) found: Vec<Example>,
+    pub(super) tried: usize,
+    pub(super) differing: usize,
+    kinds: HashMap<u64, usize>,
+    limit: usize,
+}
+
+/// Returns the status, and where the request goes. The backend of a refused request makes no difference.
+fn destination(result: &Explanation) -> String {
+    let trace = &result.trace;
+    let target = trace.service.as_ref().map(|name| format!("service {name}")).or(trace
+        .server
+        .as_ref()
+        .and(trace.backend.as_ref())
+        .map(|name| format!("backend {name}")));
+    match (trace.status, target) {
+        _ if trace.is_rejected() => "rejected".into(),
+        (Some(status), Some(target)) => format!("{status} from {target}"),
+        (Some(status), None) => format!(
+            "{status} from lb{}",
+            if trace.termination.starts_with("PT") { ", after a tarpit" } else { "" }
+        ),
+        (None, target) => target.unwrap_or_default(),
+    }
+}
+
+/// Lists everything else that the client or the server can notice.
+fn details(result: &Explanation) -> Vec<String> {
+    let body = Some(result.response_body.as_bytes()).filter(|body| !body.is_empty());
+    let body = body.map(|body| {
+        body.get(..MAX_BODY).map_or_else(
+            || printable(body),
+            |start| format!("{}... ({:08x})", printable(start), fingerprint(&body) as u32),
+        )
+    });
+    let parts = [
+        ("certificate", result.certificate.as_slice()),
+        ("server", &result.servers),
+        ("request", &result.trace.forwarded),
+        ("response", &result.response_headers),
+        ("body", body.as_slice()),
+    ];
+    parts.iter().flat_map(|(kind, lines)| lines.iter().map(move |line| format!("{kind} {line}"))).collect()
+}
+
+/// Returns the subject of a changed detail, such as `request host`.
+fn topic(change: &str) -> &str {
+    let text = &change[2..];
+    text.split_once(": ")
+        .filter(|_| text.starts_with("re"))
+        .or(text.split_once(' '))
+        .map_or(text, |(start, _)| start)
+}
+
+impl<'a> Examples<'a> {
+    pub(super) fn new(sides: [&'a Subject; 2], limit: usize) -> Self {
+        Self { sides, found: Vec::new(), tried: 0, differing: 0, kinds: HashMap::new(), limit }
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.found.len() >= self.limit
+    }
+
+    fn run(&self, request: &Request, detail: Detail) -> Option<[Explanation; 2]> {
+        Some([self.sides[0].run(request, detail).ok()?, self.sides[1].run(request, detail).ok()?])
+    }
+
+    /// Compares a request that occurs `count` times. Returns both results, and whether their destinations differ.
+    pub(super) fn compare(
+        &mut self,
+        request: &Request,
+        count: usize,
+        detail: Detail,
+    ) -> Option<([Explanation; 2], bool)> {
+        let results = self.run(request, detail)?;
+        self.tried += count;
+        let destinations = results.each_ref().map(destination);
+        let is_rerouted = destinations[0] != destinations[1];
+        let differences = if is_rerouted { Vec::new() } else { self.stable_differences(request, &results)? };
+        if is_rerouted || !differences.is_empty() {
+            self.differing += count;
+            self.keep(request, count, &results, differences);
+        }
+        Some((results, is_rerouted))
+    }
+
+    /// Omits the details that differ between two runs of one configuration, such as times and request IDs.
+    fn stable_differences(&self, request: &Request, results: &[Explanation; 2]) -> Option<Vec<String>> {
+        let first = results.each_ref().map(details);
+        let mut differences = changed_lines(&first[0], &first[1]);
+        if !differences.is_empty() {
+            let second = self.run(request, Detail::Matches)?.each_ref().map(details);
+            let volatile = [0, 1].map(|side| changed_lines(&first[side], &second[side])).concat();
+            let all = differences.clone();
+            let is_paired = |change: &str| {
+                all.iter().any(|other| topic(other) == topic(change) && other[..1] != change[..1])
+            };
+            differences.retain(|change| {
+                !is_paired(change) || volatile.iter().all(|other| topic(other) != topic(change))
+            });
+        }
+        Some(differences)
+    }
+
+    fn keep(
+        &mut self,
+        request: &Request,
+        count: usize,
+        results: &[Explanation; 2],
+        differences: Vec<String>,
+    ) {
+        // The first rule that matches on one side only is the likely cause.
+        let causes = [0, 1].map(|side| {
+            let matched = |side: usize| results[side].trace.steps.iter().filter(|step| step.matched);
+            matched(side).find(|step| matched(1 - side).all(|other| other.rule != step.rule))
+        });
+        let [old, new] = [0, 1].map(|side| {
+            let trace = &results[side].trace;
+            let cause = causes[side].map(|step| format!("  ({}  {})", step.place, step.rule));
+            destination(&results[side])
+                + &cause.or(trace.server.is_none().then(|| format!(". {}", trace.reason))).unwrap_or_default()
+        });
+        let topics = Vec::from_iter(differences.iter().map(|change| topic(change)));
+        let kind = fingerprint(&(
+            topics.is_empty().then_some((&old, &new)),
+            causes.map(|step| step.map(|step| &step.rule)),
+            &topics,
+            topics.contains(&"server").then_some(&old),
+        ));
+        if let Some(index) = self.kinds.get(&kind) {
+            self.found[*index].count += count;
+        } else if !self.is_full() {
+            let assumptions = results[1]
+                .assumptions
+                .iter()
+                .filter(|one| !one.is_about_servers())
+                .map(ToString::to_string)
+                .collect();
+            self.kinds.insert(kind, self.found.len());
+            self.found.push(Example {
+                request: request.clone(),
+                arguments: request.arguments(),
+                old,
+                new,
+                differences,
+                assumptions,
+                count,
+            });
+        }
+    }
+}
+
+impl fmt::Display for Examples<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let introduction = self.found.first().map_or("", |_| " Examples, as arguments for 'lb explain':");
+        writeln!(f, "{} of {} requests differ.{introduction}", self.differing, self.tried)?;
+        for Example { arguments, old, new, differences, assumptions, count, .. } in &self.found {
+            let similar = if *count > 1 { format!("  # and {} similar", count - 1) } else { String::new() };
+            writeln!(
+                f,
+                "\n  {}{similar}\n    old: {old}\n    new: {new}",
+                arguments.replace(char::is_control, "?")
+            )?;
+            differences.iter().take(MAX_LINES).try_for_each(|line| writeln!(f, "    {line}"))?;
+            differences.get(MAX_LINES).iter().try_for_each(|_| writeln!(f, "    ..."))?;
+            assumptions.iter().try_for_each(|line| writeln!(f, "    assumed: {line}"))?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,340 @@
+//! Derives, from a rule's ACLs and maps, the edits that may change whether it matches.
+//!
+//! These are only suggestions. The search runs each on the real rules.
+
+use super::edit::{Edit, Field, Value, first_argument};
+use super::settings::Changes;
+use super::values::{around, numbers};
+use crate::Subject;
+use crate::request::basic;
+use crate::stand_in::{is_live_converter, key};
+use haproxy_cfg_parser::model::{AclTest, ActionArg, Arg, Call, Expr, Place, Proxy, Term, Test};
+use lb_core::sample::converter::{self, Output};
+use lb_core::sample::{Type, fetch};
+use lb_proxy::trace::{RuleLine, predefined_acl, rule_lines};
+use std::borrow::Cow;
+use std::collections::{HashMap, HashSet};
+
+/// Patterns or keys that are tried of one ACL or map.
+const MAX_PATTERNS: usize = 16;
+const MAX_VARIANTS: usize = 400;
+/// Variables that are followed to their source.
+const MAX_DEPTH: usize = 3;
+
+pub(super) struct Goals<'a> {
+    subject: &'a Subject,
+    changes: &'a Changes,
+    side: usize,
+    pub(super) lines: Vec<RuleLine<'a>>,
+    /// The lines of each ACL, by its section and name.
+    acls: HashMap<(&'a Place, &'a str), Vec<&'a AclTest>>,
+    /// The first expression of a rule that sets each variable.
+    variables: HashMap<String, Option<&'a Expr>>,
+}
+
+/// The edits that may satisfy a term's ACL, and those that together may fail it.
+#[derive(Default)]
+struct Options {
+    hits: Vec<Edit>,
+    miss: Vec<Edit>,
+}
+
+fn map_of(expr: &Expr) -> Option<&Call> {
+    expr.converters.iter().find(|call| call.name.starts_with("map"))
+}
+
+fn matcher(test: &AclTest) -> &'static str {
+    let converted = test.expr.converters.iter().rev().find_map(|call| {
+        if let Output::Is(kind) = converter::row(call.name)?.output { Some(kind) } else { None }
+    });
+    test.matcher.unwrap_or(match converted.or(fetch::row(test.expr.fetch.name).map(|row| row.output)) {
+        Some(Type::Bool) => "bool",
+        Some(Type::Int) => "int",
+        Some(Type::Ip) => "ip",
+        Some(Type::Bin) => "bin",
+        _ => "str",
+    })
+}
+
+fn login(user: &str, password: &str) -> Edit {
+    (Field::Header("Authorization".into()), Value::Whole(basic(&format!("{user}:{password}"))))
+}
+
+impl<'a> Goals<'a> {
+    pub(super) fn new(subject: &'a Subject, changes: &'a Changes, side: usize) -> Self {
+        let mut goals = Self {
+            subject,
+            changes,
+            side,
+            lines: rule_lines(&subject.config),
+            acls: HashMap::new(),
+            variables: HashMap::new(),
+        };
+        for proxy in &subject.config.proxies {
+            proxy
+                .acls
+                .iter()
+                .for_each(|acl| goals.acls.entry((&proxy.place, &acl.name)).or_default().push(&acl.test));
+        }
+        for line in goals.lines.iter().filter(|line| line.subject.starts_with("set-var")) {
+            if let Some(ActionArg::Var(name)) = line.args.first() {
+                goals
+                    .variables
+                    .entry(key(&Call { name: "var", args: vec![Arg::Var(name.clone())] }))
+                    .or_insert(line.expressions.first().copied());
+            }
+        }
+        goals
+    }
+
+    fn tests(&self, line: &RuleLine<'a>, term: &'a Term) -> Vec<Cow<'a, AclTest>> {
+        match &term.test {
+            Test::Anonymous(test) => vec![Cow::Borrowed(test)],
+            Test::Named(name) => match self.acls.get(&(&line.proxy.place, name.as_str())) {
+                Some(tests) => tests.iter().copied().map(Cow::Borrowed).collect(),
+                None => Vec::from_iter(predefined_acl(name, line.place).map(Cow::Owned)),
+            },
+        }
+    }
+
+    /// Returns whether the rule, one of its ACLs or files, or the backend that it selects has changed.
+    pub(super) fn is_affected(&self, line: &RuleLine<'a>) -> bool {
+        let (places, names) = (&self.changes.places[self.side], &self.changes.names);
+        let reads_changed = |expr: &Expr| {
+            expr.converters.iter().chain([&expr.fetch]).any(|call| names.contains(&first_argument(call)))
+        };
+        let mut tests = line
+            .condition
+            .iter()
+            .flat_map(|condition| condition.any_of.iter().flatten())
+            .flat_map(|term| self.tests(line, term));
+        places.contains(line.place)
+            || line.keyword == "use_backend" && (names.contains(line.subject) || !line.expressions.is_empty())
+            || line.expressions.iter().copied().any(reads_changed)
+            || tests.any(|test| {
+                places.contains(&test.expr.place)
+                    || reads_changed(&test.expr)
+                    || test.files.iter().any(|(name, _)| names.contains(name))
+            })
+    }
+
+    /// Finds the part of a request that `expr` reads, and the first map that it passes through.
+    fn origin<'e>(&'e self, mut expr: &'e Expr) -> Option<(Field, Option<&'e Call>)> {
+        let mut map = None;
+        for _ in 0..MAX_DEPTH {
+            if let Some(call) = expr.converters.iter().rfind(|call| is_live_converter(call.name)) {
+                return Some((Field::Assumed(key(call)), None));
+            }
+            map = map_of(expr).or(map);
+            if expr.fetch.name != "var" {
+                return Some((Field::of(&expr.fetch)?, map));
+            }
+            let name = key(&expr.fetch);
+            let has_foreign_source = name.starts_with("var(proc.")
+                || self.subject.has_opaque_filters
+                || !self.subject.config.modules.lua.is_empty();
+            let Some(source) = self.variables.get(&name) else {
+                return has_foreign_source.then_some((Field::Assumed(name), map));
+            };
+            expr = (*source)?;
+        }
+        None
+    }
+
+    /// Returns values for the keys that have changed or lead to a change, and for one key of each other result.
+    fn keys(&self, map: &Call) -> Vec<Value> {
+        let (file, matcher) = (first_argument(map), map.name.split('_').nth(1).unwrap_or("str"));
+        let Some(list) = self.subject.plan.references.iter().find(|list| list.file.as_ref() == Some(&file))
+        else {
+            return Vec::new();
+        };
+        let (versions, Changes { words, names, .. }, mut seen) =
+            (list.versions(), self.changes, HashSet::new());
+        let changed = versions.entries().filter(|entry| {
+            words.contains(&*entry.key)
+                || entry.value.as_deref().is_some_and(|value| names.contains(value) || words.contains(value))
+        });
+        let others = versions.entries().filter(|entry| seen.insert(entry.value.clone()));
+        changed
+            .take(MAX_PATTERNS)
+            .chain(others.take(MAX_PATTERNS))
+            .flat_map(|entry| around(matcher, &entry.key).into_iter().take(2))
+            .collect()
+    }
+
+    fn add_options(&self, test: &AclTest, is_thorough: bool, options: &mut Options) {
+        if matches!(test.expr.fetch.name, "http_auth" | "http_auth_group") {
+            let users = self
+                .subject
+                .config
+                .userlists
+                .iter()
+                .filter(|list| list.name == first_argument(&test.expr.fetch))
+                .flat_map(|list| &list.users);
+            let logins: Vec<Edit> = users
+                .clone()
+                .filter(|user| user.insecure)
+                .take(MAX_PATTERNS)
+                .map(|user| login(&user.name, &user.password))
+                .collect();
+            let hashed = (logins.is_empty() && users.count() > 0)
+                .then(|| (Field::Assumed(key(&test.expr.fetch)), Value::Whole("1".into())));
+            options
+                .miss
+                .extend(logins.first().or(hashed.as_ref()).map(|(field, _)| (field.clone(), Value::Absent)));
+            return options.hits.extend(logins.into_iter().chain(hashed));
+        }
+        let Some((field, map)) = self.origin(&test.expr) else { return };
+        let values: Vec<Value> = match (map, matcher(test)) {
+            (Some(map), _) => self.keys(map),
+            (_, "bool" | "found") => vec![Value::Whole("1".into()), Value::Whole("0".into())],
+            (_, "int") => {
+                numbers(&test.patterns).iter().map(|number| Value::Whole(number.to_string())).collect()
+            }
+            (_, "len") => numbers(&test.patterns)
+                .iter()
+                .map(|length| Value::Whole("x".repeat(*length.min(&8192) as usize)))
+                .collect(),
+            (_, matcher) => {
+                let all = || test.patterns.iter().chain(test.files.iter().flat_map(|(_, patterns)| patterns));
+                let (patterns, values) = if is_thorough { (MAX_PATTERNS, usize::MAX) } else { (2, 2) };
+                let changed = all()
+                    .take_while(|_| is_thorough)
+                    .filter(|pattern| self.changes.words.contains(*pattern))
+                    .take(MAX_PATTERNS);
+                changed
+                    .chain(all().take(patterns))
+                    .flat_map(|pattern| around(matcher, pattern).into_iter().take(values))
+                    .collect()
+            }
+        };
+        options.miss.push((field.clone(), field.other_than(&test.patterns)));
+        options.hits.extend(values.into_iter().map(|value| (field.clone(), value)));
+    }
+
+    /// Varies one term at a time, while the others of its alternative hold.
+    fn of_alternative(&self, line: &RuleLine<'a>, terms: &'a [Term], is_thorough: bool) -> Vec<Vec<Edit>> {
+        let options: Vec<Options> = terms
+            .iter()
+            .map(|term| {
+                let (mut options, mut tests) = (Options::default(), self.tests(line, term));
+                tests.sort_by_key(|test| !self.changes.places[self.side].contains(&test.expr.place));
+                tests
+                    .iter()
+                    .take(MAX_PATTERNS)
+                    .for_each(|test| self.add_options(test, is_thorough, &mut options));
+                options
+            })
+            .collect();
+        let mut variants = Vec::new();
+        for (varied, own) in options.iter().enumerate() {
+            let others = |is_negated| {
+                (0..terms.len())
+                    .filter(move |index| *index != varied && terms[*index].negated == is_negated)
+                    .map(|index| &options[index])
+            };
+            let misses: Vec<Edit> = others(true).flat_map(|other| other.miss.clone()).collect();
+            let hits: Vec<Edit> = others(false).filter_map(|other| other.hits.first().cloned()).collect();
+            for hit in own.hits.chunks(1) {
+                variants.extend([[&hits, hit].concat(), [&misses, &hits, hit].concat()]);
+            }
+            variants.extend([[&misses[..], &own.miss, &hits].concat(), own.miss.clone(), hits]);
+        }
+        variants
+    }
+
+    /// Lists the edits that make the rule's action or target vary.
+    fn of_action(&self, line: &RuleLine<'a>) -> Vec<Edit> {
+        let mut edits = Vec::new();
+        for (field, map) in line.expressions.iter().filter_map(|expr| self.origin(expr)) {
+            let values = match map {
+                Some(map) => self.keys(map),
+                None if line.keyword == "use_backend" => {
+                    let (start, end) = (
+                        line.subject.split('%').next().unwrap_or_default(),
+                        line.subject.rsplit(']').next().unwrap_or_default(),
+                    );
+                    let mut names =
+                        Vec::from_iter(self.subject.config.proxies.iter().map(|proxy| &proxy.name));
+                    names.sort_by_key(|name| !self.changes.names.contains(*name));
+                    names
+                        .iter()
+                        .filter_map(|name| {
+                            Some(Value::Whole(name.strip_prefix(start)?.strip_suffix(end)?.into()))
+                        })
+                        .take(MAX_PATTERNS)
+                        .collect()
+                }
+                None => vec![Value::Suffix("x".into())],
+            };
+            edits.extend(
+                values
+                    .into_iter()
+                    .filter(|_| !matches!(field, Field::Assumed(_) | Field::Method))
+                    .map(|value| (field.clone(), value)),
+            );
+        }
+        let field = match (line.subject, line.args.first()) {
+            ("replace-path" | "replace-pathq" | "replace-uri", _) => Field::Target,
+            (action, Some(ActionArg::Str(name)))
+                if action.ends_with("-header") || action == "replace-value" =>
+            {
+                if line.keyword == "http-request" {
+                    Field::Header(name.clone())
+                } else {
+                    Field::ResponseHeader(name.clone())
+                }
+            }
+            _ => return edits,
+        };
+        let pattern = line
+            .args
+            .iter()
+            .find_map(|arg| if let ActionArg::Regex(text) = arg { Some(text.as_str()) } else { None });
+        edits.extend(
+            around("reg", pattern.unwrap_or("x")).into_iter().take(2).map(|value| (field.clone(), value)),
+        );
+        edits
+    }
+
+    pub(super) fn of_rule(&self, line: &RuleLine<'a>, is_thorough: bool) -> Vec<Vec<Edit>> {
+        let alternatives = line.condition.iter().flat_map(|condition| &condition.any_of);
+        let mut variants: Vec<_> =
+            alternatives.flat_map(|terms| self.of_alternative(line, terms, is_thorough)).collect();
+        variants.dedup();
+        variants.truncate(MAX_VARIANTS);
+        variants.extend(self.of_action(line).into_iter().map(|edit| vec![edit]));
+        variants
+    }
+
+    /// Lists the edits for what a section does without rules: its own pages, persistence and backup servers.
+    pub(super) fn of_section(proxy: &Proxy) -> Vec<Vec<Edit>> {
+        let target = |uri: &str| (Field::Target, Value::Whole(uri.into()));
+        let mut variants = Vec::from_iter(proxy.monitor_uri.as_deref().map(|uri| vec![target(uri)]));
+        if let Some(page) = &proxy.stats {
+            let uri = target(page.uri.as_deref().unwrap_or("/haproxy?stats"));
+            variants.push(vec![uri.clone()]);
+            variants
+                .extend(page.auth.iter().map(|(user, password)| vec![uri.clone(), login(user, password)]));
+        }
+        if let Some(cookie) = &proxy.cookie {
+            let values = proxy.servers.iter().filter_map(|server| server.cookie.clone()).take(MAX_PATTERNS);
+            variants
+                .extend(values.map(|value| vec![(Field::Cookie(cookie.name.clone()), Value::Whole(value))]));
+        }
+        if proxy.servers.len() <= MAX_PATTERNS && proxy.servers.iter().any(|server| server.backup) {
+            let active = proxy.servers.iter().filter(|server| !server.backup);
+            variants.push(
+                active
+                    .map(|server| {
+                        (
+                            Field::Assumed(format!("srv_is_up({}/{})", proxy.name, server.name)),
+                            Value::Whole("0".into()),
+                        )
+                    })
+                    .collect(),
+            );
+        }
+        variants
+    }
+}

@@ -1,0 +1,82 @@
+//! `lb diff`: the settings that differ, and requests whose outcomes differ.
+
+mod access_log;
+mod edit;
+mod examples;
+mod goals;
+mod search;
+mod settings;
+mod values;
+
+use crate::{Report, Subject};
+use examples::Examples;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+/// Lines that the text shows of each section or file.
+const MAX_LINES: usize = 40;
+
+#[derive(Deserialize)]
+#[serde(default)]
+pub struct Comparison {
+    /// An access log, whose requests replace the derived ones.
+    pub log: Option<String>,
+    pub examples: usize,
+}
+
+impl Default for Comparison {
+    fn default() -> Self {
+        Self { log: None, examples: 10 }
+    }
+}
+
+/// What it takes to apply the new configuration.
+#[derive(Serialize)]
+pub struct Reload {
+    pub kind: &'static str,
+    pub reasons: Vec<String>,
+}
+
+/// # Errors
+/// Fails if the log has no request.
+pub fn diff(sides: [&Subject; 2], reload: &Reload, options: &Comparison) -> Result<Report, String> {
+    let (changes, mut examples) = (settings::compare(sides), Examples::new(sides, options.examples));
+    let has_findings = !changes.parts.is_empty();
+    let (mut is_complete, mut skipped) = (true, 0);
+    match &options.log {
+        Some(log) => skipped = access_log::replay(log, &mut examples)?,
+        None if has_findings => is_complete = search::search(&changes, &mut examples),
+        None => {}
+    }
+    let mut text = String::new();
+    for part in &changes.parts {
+        text += &format!("{} ({})\n", part.name, part.change);
+        text.extend(part.lines.iter().take(MAX_LINES).map(|line| format!("  {line}\n")));
+        text.extend(
+            part.lines
+                .get(MAX_LINES)
+                .map(|_| format!("  ... and {} more lines\n", part.lines.len() - MAX_LINES)),
+        );
+    }
+    if has_findings {
+        let reasons = reload.reasons.first().map(|_| format!(", because {}", reload.reasons.join(" and ")));
+        text += &format!("\nReload: {}{}.\n\n{examples}", reload.kind, reasons.unwrap_or_default());
+    } else {
+        text += "No difference in effect.\n";
+    }
+    text.extend(
+        (!is_complete).then_some("The search stopped at its limit; other requests may differ too.\n"),
+    );
+    text.extend((skipped > 0).then(|| format!("{skipped} lines of the log were not understood.\n")));
+    let json = json!({
+        "differs": has_findings,
+        "changes": changes.parts,
+        "reload": reload,
+        "examples": examples.found,
+        "tried": examples.tried,
+        "differing": examples.differing,
+        "is_complete": is_complete,
+        "skipped_lines": skipped,
+    });
+    Ok(Report { has_findings, text, json })
+}

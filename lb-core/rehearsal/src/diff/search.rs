@@ -1,0 +1,234 @@
+//! A coverage-guided search for requests whose outcomes differ.
+//!
+//! It starts with a plain request to each listener. A request that takes a new path through the rules is varied for
+//! each rule that it has reached: first for the changed rules, then for those that matched and may hide others. The
+//! limits count work and not time, so that the result is repeatable.
+
+use super::edit::{self, Edit, Field, HOST, Value};
+use super::examples::Examples;
+use super::goals::Goals;
+use super::settings::Changes;
+use crate::explanation::Explanation;
+use crate::request::{Request, Url};
+use crate::simulate::{Detail, bound_ip};
+use crate::subject::Subject;
+use haproxy_cfg_parser::model::{Mode, Place, Proxy};
+use lb_core::compile::BindSpec;
+use std::collections::{HashMap, HashSet, VecDeque};
+use std::rc::Rc;
+
+const MAX_REQUESTS: usize = 5000;
+/// Evaluations of rules, over all requests.
+const MAX_STEPS: usize = 2_000_000;
+/// Requests per listener that are varied for one result of a changed rule, and of another rule.
+const MAX_CHANGED_VISITS: u8 = 12;
+const MAX_VISITS: u8 = 1;
+/// Ports that are tried of one address range, and server names of one listener.
+const MAX_PORTS: usize = 2;
+const MAX_NAMES: usize = 16;
+
+#[derive(Clone, Copy)]
+enum Goal<'a> {
+    Rule { side: usize, index: usize },
+    Section(&'a Proxy),
+    Certificates(&'a BindSpec),
+}
+
+struct Task<'a> {
+    /// The number of the plain request from which `parent` derives.
+    seed: usize,
+    parent: Rc<Request>,
+    goal: Goal<'a>,
+}
+
+struct Search<'a, 'e> {
+    examples: &'e mut Examples<'a>,
+    goals: [Goals<'a>; 2],
+    /// The index of each rule in `goals`, and whether a change affects it.
+    rules: [HashMap<&'a Place, (usize, bool)>; 2],
+    /// The tasks, most urgent first.
+    queues: [VecDeque<Task<'a>>; 3],
+    /// Counts by seed, side, rule and the results of its ACLs.
+    visits: HashMap<(usize, usize, usize, u64), u8>,
+    sections: HashSet<(usize, usize, &'a Place)>,
+    tried: HashSet<Rc<Request>>,
+    steps: usize,
+}
+
+/// Returns the plain requests that reach a listener.
+pub(super) fn plain_requests(subject: &Subject, bind: &BindSpec) -> Vec<Request> {
+    let is_http = subject.frontend(&bind.proxy).is_some_and(|proxy| proxy.mode == Mode::Http);
+    let schemes: &[&str] = match (bind.options.ssl, is_http) {
+        (true, true) => &["https"],
+        (true, false) => &["https", "tls"],
+        (false, true) => &["http"],
+        (false, false) => &["tcp", "tls", "http"],
+    };
+    let port = Some(bind.listener.port).filter(|port| *port != 0);
+    let request = |&scheme| Request {
+        url: Url { scheme, user: None, host: HOST.into(), port: port.unwrap_or(80), target: "/".into() }
+            .to_string(),
+        destination: bound_ip(bind),
+        frontend: port.is_none().then(|| bind.proxy.clone()),
+        ..Request::default()
+    };
+    schemes.iter().map(request).collect()
+}
+
+/// Returns whether the search has run out of ideas, and not into a limit.
+pub(super) fn search<'a>(changes: &'a Changes, examples: &mut Examples<'a>) -> bool {
+    let sides = examples.sides;
+    let goals = [0, 1].map(|side| Goals::new(sides[side], changes, side));
+    let rules = goals.each_ref().map(|goals| {
+        goals
+            .lines
+            .iter()
+            .enumerate()
+            .map(|(index, line)| (line.place, (index, goals.is_affected(line))))
+            .collect()
+    });
+    let mut search = Search {
+        examples,
+        goals,
+        rules,
+        queues: Default::default(),
+        visits: HashMap::new(),
+        sections: HashSet::new(),
+        tried: HashSet::new(),
+        steps: 0,
+    };
+    for (side, subject) in sides.into_iter().enumerate() {
+        let binds = Vec::from_iter(subject.listeners());
+        let ranges =
+            binds.chunk_by(|one, next| (&one.place, &one.address_text) == (&next.place, &next.address_text));
+        for bind in ranges.flat_map(|range| range.iter().take(MAX_PORTS - 1).chain(range.last())) {
+            for mut request in plain_requests(subject, bind) {
+                // A wildcard that is narrowed to one address no longer serves the others.
+                if request.destination.is_none()
+                    && sides[1 - side]
+                        .listeners()
+                        .any(|other| other.listener.port == bind.listener.port && bound_ip(other).is_some())
+                {
+                    request.destination = Some(crate::simulate::LISTENER);
+                }
+                let seed = search.tried.len();
+                search.queues[1].push_back(Task {
+                    seed,
+                    parent: request.clone().into(),
+                    goal: Goal::Certificates(bind),
+                });
+                search.visit(seed, request, false);
+            }
+        }
+    }
+    while !search.is_over() {
+        let Some((urgency, task)) = search
+            .queues
+            .iter_mut()
+            .enumerate()
+            .find_map(|(urgency, queue)| Some((urgency, queue.pop_front()?)))
+        else {
+            return true;
+        };
+        for edits in search.variants(task.goal, urgency == 0, changes) {
+            let mut request = Request::clone(&task.parent);
+            if edits.iter().try_for_each(|one| edit::apply(&mut request, one)).is_some() {
+                search.visit(task.seed, request, urgency == 0);
+            }
+        }
+    }
+    false
+}
+
+impl<'a> Search<'a, '_> {
+    fn is_over(&self) -> bool {
+        self.examples.is_full() || self.tried.len() >= MAX_REQUESTS || self.steps >= MAX_STEPS
+    }
+
+    fn variants(&self, goal: Goal<'a>, is_thorough: bool, changes: &Changes) -> Vec<Vec<Edit>> {
+        match goal {
+            Goal::Rule { side, index } => {
+                self.goals[side].of_rule(&self.goals[side].lines[index], is_thorough)
+            }
+            Goal::Section(proxy) => Goals::of_section(proxy),
+            Goal::Certificates(bind) => {
+                let mut served =
+                    bind.listener.tls.as_ref().map(|endpoint| endpoint.served_names()).unwrap_or_default();
+                served.sort_by_key(|(file, _)| !changes.names.contains(file));
+                let names =
+                    served.into_iter().flat_map(|(_, names)| names.unwrap_or_default()).take(MAX_NAMES);
+                let names = names.map(|name| (Field::ServerName, Value::Whole(name.replace('*', "x"))));
+                names
+                    .flat_map(|name| {
+                        [
+                            vec![name.clone()],
+                            vec![name, (Field::Assumed("ssl_c_used".into()), Value::Whole("1".into()))],
+                        ]
+                    })
+                    .collect()
+            }
+        }
+    }
+
+    /// Tries a request. `is_aimed` is set if it was derived from a changed rule.
+    fn visit(&mut self, seed: usize, request: Request, is_aimed: bool) {
+        let request = Rc::new(request);
+        if self.is_over() || !self.tried.insert(Rc::clone(&request)) {
+            return;
+        }
+        let Some((results, is_rerouted)) = self.examples.compare(&request, 1, Detail::Rules) else { return };
+        for (side, result) in results.iter().enumerate() {
+            self.steps += result.trace.steps.len();
+            self.expand(seed, &request, side, result, is_aimed && !is_rerouted);
+        }
+    }
+
+    /// Queues variations of a request that has taken a new path. If it has reached a change without an effect
+    /// (`is_masked`), any other rule may reveal one.
+    fn expand(
+        &mut self,
+        seed: usize,
+        request: &Rc<Request>,
+        side: usize,
+        result: &Explanation,
+        is_masked: bool,
+    ) {
+        let (subject, trace) = (self.examples.sides[side], &result.trace);
+        let task = |goal| Task { seed, parent: Rc::clone(request), goal };
+        let mut is_new = false;
+        for proxy in subject
+            .frontend(&trace.frontend)
+            .into_iter()
+            .chain(trace.backend.as_deref().and_then(|name| subject.backend(name)))
+        {
+            if self.sections.insert((seed, side, &proxy.place)) {
+                self.queues[1].push_back(task(Goal::Section(proxy)));
+                is_new = true;
+            }
+        }
+        let steps = Vec::from_iter(
+            trace.steps.iter().filter_map(|step| Some((step, *self.rules[side].get(&step.place)?))),
+        );
+        if !is_new
+            && steps
+                .iter()
+                .all(|(step, (index, _))| self.visits.contains_key(&(seed, side, *index, step.path)))
+        {
+            return;
+        }
+        for (step, (index, is_affected)) in steps {
+            let visits = self.visits.entry((seed, side, index, step.path)).or_default();
+            if *visits < if is_affected || is_masked { MAX_CHANGED_VISITS } else { MAX_VISITS } {
+                *visits += 1;
+                self.queues[if is_affected {
+                    0
+                } else if step.matched {
+                    1
+                } else {
+                    2
+                }]
+                .push_back(task(Goal::Rule { side, index }));
+            }
+        }
+    }
+}

@@ -1,0 +1,120 @@
+//! Values at and around a pattern. The first of each list is meant to match.
+
+use super::edit::Value::{self, Prefix, Suffix, Whole};
+use regex_syntax::hir::{Class, Hir, HirKind};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+
+/// Texts per regular expression.
+const MAX_TEXTS: usize = 24;
+const MAX_LENGTH: usize = 2048;
+
+pub(super) fn around(matcher: &str, pattern: &str) -> Vec<Value> {
+    let (same, longer, later) = (pattern.to_owned(), format!("{pattern}x"), format!("x{pattern}"));
+    let other_case =
+        if pattern.contains(char::is_lowercase) { pattern.to_uppercase() } else { pattern.to_lowercase() };
+    match matcher {
+        "ip" => addresses(pattern).unwrap_or_default().into_iter().map(|ip| Whole(ip.to_string())).collect(),
+        "reg" | "regm" => {
+            let parsed = regex_syntax::ParserBuilder::new().unicode(false).utf8(false).build().parse(pattern);
+            let texts = parsed.map(|hir| texts(&hir)).unwrap_or_default();
+            let variants = texts.first().map(|first| {
+                [Suffix(first.clone()), Whole(format!("{first}x")), Whole(first.to_uppercase())]
+            });
+            texts.into_iter().map(Whole).chain(variants.into_iter().flatten()).collect()
+        }
+        "bin" => Vec::from_iter(
+            lb_core::sample::unhex(pattern.as_bytes())
+                .and_then(|bytes| String::from_utf8(bytes).ok())
+                .map(Whole),
+        ),
+        "beg" => vec![Prefix(same.clone()), Whole(same), Whole(longer), Whole(other_case)],
+        "end" | "sub" | "dir" | "dom" => {
+            let first = if pattern.starts_with('.') { later.clone() } else { same.clone() };
+            vec![
+                Suffix(first),
+                Whole(same),
+                Whole(later),
+                Whole(longer),
+                Whole(format!("x.{pattern}")),
+                Whole(format!("{pattern}/x")),
+                Whole(other_case),
+            ]
+        }
+        _ => vec![Whole(same), Whole(longer), Whole(other_case)],
+    }
+}
+
+/// Returns the bounds in patterns such as `gt 5` and `1:9`, with their neighbours.
+pub(super) fn numbers(patterns: &[String]) -> Vec<i64> {
+    let (mut all, mut offsets) = (Vec::new(), [0, 1, -1]);
+    for word in patterns.iter().flat_map(|pattern| pattern.split([' ', ':'])) {
+        match (word, word.parse::<i64>()) {
+            ("gt", _) => offsets = [1, 0, -1],
+            ("lt", _) => offsets = [-1, 0, 1],
+            (_, number) => all
+                .extend(number.iter().flat_map(|number| offsets.map(|offset| number.saturating_add(offset)))),
+        }
+    }
+    all.retain(|number| *number >= 0);
+    all
+}
+
+/// Returns an address at each end of a network.
+fn addresses(pattern: &str) -> Option<Vec<IpAddr>> {
+    let Some((address, mask)) = pattern.split_once('/') else { return Some(vec![pattern.parse().ok()?]) };
+    let (address, prefix): (IpAddr, u32) = (
+        address.parse().ok()?,
+        mask.parse().ok().or_else(|| Some(mask.parse::<Ipv4Addr>().ok()?.to_bits().count_ones()))?,
+    );
+    let (bits, prefix) = match address {
+        IpAddr::V4(ip) => (ip.to_ipv6_mapped().to_bits(), prefix.saturating_add(96)),
+        IpAddr::V6(ip) => (ip.to_bits(), prefix),
+    };
+    let hosts = u128::MAX.checked_shr(prefix).unwrap_or(0);
+    Some([hosts & 1, hosts & !1].map(|host| Ipv6Addr::from_bits(bits & !hosts | host).to_canonical()).into())
+}
+
+/// Returns texts that match, such that each alternative occurs in one.
+fn texts(hir: &Hir) -> Vec<String> {
+    let mut all = match hir.kind() {
+        HirKind::Empty | HirKind::Look(_) => vec![String::new()],
+        HirKind::Literal(literal) => vec![String::from_utf8_lossy(&literal.0).into()],
+        HirKind::Class(class) => {
+            let contains = |byte: &u8| match class {
+                Class::Bytes(class) => class.iter().any(|range| (range.start()..=range.end()).contains(byte)),
+                Class::Unicode(class) => {
+                    class.iter().any(|range| (range.start()..=range.end()).contains(&char::from(*byte)))
+                }
+            };
+            b"x1"
+                .iter()
+                .copied()
+                .chain((b' '..=b'z').rev())
+                .filter(contains)
+                .take(2)
+                .map(|byte| char::from(byte).into())
+                .collect()
+        }
+        HirKind::Capture(capture) => texts(&capture.sub),
+        HirKind::Repetition(repetition) => {
+            let repeated = texts(&repetition.sub)
+                .into_iter()
+                .map(|text| text.repeat((repetition.min as usize).clamp(1, MAX_LENGTH)));
+            repeated.chain((repetition.min == 0).then(String::new)).collect()
+        }
+        HirKind::Alternation(parts) => parts.iter().flat_map(texts).collect(),
+        HirKind::Concat(parts) => {
+            let parts: Vec<Vec<String>> = parts.iter().map(texts).collect();
+            let join = |index: usize| {
+                parts
+                    .iter()
+                    .map(|texts| texts.get(index).or(texts.first()).map(String::as_str))
+                    .collect::<Option<String>>()
+            };
+            (0..parts.iter().map(Vec::len).max().unwrap_or(0)).filter_map(join).collect()
+        }
+    };
+    all.retain(|text| text.len() <= MAX_LENGTH);
+    all.truncate(MAX_TEXTS);
+    all
+}

@@ -1,0 +1,84 @@
+//! Removes the parts of a configuration that would log, connect, wait or run scripts.
+
+use haproxy_cfg_parser::model::{Balance, Config, HttpReuse, Mode, Proxy, ServerLine};
+use haproxy_cfg_parser::{Source, SystemWorld};
+use std::sync::Arc;
+
+/// Filters that only transform messages.
+const PURE_FILTERS: &[&str] = &["comp-req", "comp-res", "compression", "grpc-web"];
+/// Filters that never change where a request goes.
+const NEUTRAL_FILTERS: &[&str] = &["bwlim-in", "bwlim-out", "cache", "fcgi-app", "opentelemetry", "trace"];
+/// Algorithms that select by the request or by a fixed order.
+const PREDICTABLE: &[&str] = &["first", "hash", "hdr", "rdp-cookie", "source", "uri", "url_param"];
+
+/// Returns whether a filter is not run, although it can set variables or respond.
+pub(crate) fn is_opaque_filter(name: &str) -> bool {
+    !PURE_FILTERS.contains(&name) && !NEUTRAL_FILTERS.contains(&name)
+}
+
+pub(crate) fn algorithm(proxy: &Proxy) -> &'static str {
+    proxy.balance.as_ref().map_or("roundrobin", |balance| balance.algorithm)
+}
+
+pub(crate) fn isolate(mut config: Config) -> Config {
+    config.modules.is_rehearsal = true;
+    config.modules.lua.clear();
+    config.global.logs.clear();
+    config.global.stats_sockets.clear();
+    (config.global.stats_file, config.cluster, config.cluster_options) = Default::default();
+    config.log_forwards.clear();
+    config.proxies.iter_mut().for_each(isolate_proxy);
+    config
+}
+
+fn isolate_proxy(proxy: &mut Proxy) {
+    proxy.logs.clear();
+    proxy.otel.clear();
+    (proxy.load_server_state, proxy.source, proxy.email_alert, proxy.checks) = Default::default();
+    proxy.others.retain(|(keyword, ..)| {
+        !matches!(*keyword, "use-fcgi-app" | "filter-sequence")
+            && keyword.strip_prefix("filter ").is_none_or(|name| PURE_FILTERS.contains(&name))
+    });
+    for bind in &mut proxy.binds {
+        bind.options.others.retain(|(name, _)| !matches!(*name, "namespace" | "proto" | "tls-ticket-keys"));
+    }
+    // The client closes its sending side, which ends every wait for more data at once.
+    proxy.options.abortonclose = Some(false);
+    proxy.options.logasap = false;
+    (proxy.retries, proxy.http_reuse) = (Some(0), Some(HttpReuse::Never));
+    if !std::mem::take(&mut proxy.discover).is_empty() {
+        proxy.servers.extend(discovered_server());
+    }
+    proxy.servers.iter_mut().for_each(|server| isolate_server(Arc::make_mut(server)));
+    if proxy.kind.is_backend()
+        && !matches!(proxy.mode, Mode::Other(_))
+        && !PREDICTABLE.contains(&algorithm(proxy))
+    {
+        proxy.balance =
+            Some(Balance { algorithm: "first", args: Vec::new(), expr: None, place: proxy.place.clone() });
+        proxy.servers.sort_by(|one, other| one.name.cmp(&other.name));
+    }
+}
+
+fn discovered_server() -> Option<Arc<ServerLine>> {
+    haproxy_cfg_parser::parse(
+        &[Source::new("discover", "backend b\n server discovered 127.0.0.1:80\n")],
+        &SystemWorld::default(),
+    )
+    .0
+    .proxies
+    .pop()?
+    .servers
+    .pop()
+}
+
+/// Leaves a healthy server that speaks cleartext HTTP/1.
+fn isolate_server(server: &mut ServerLine) {
+    if server.resolve.resolvers.is_some()
+        && let Some(resolved) = discovered_server()
+    {
+        server.address = resolved.address.clone();
+    }
+    (server.check, server.resolve, server.init_addr, server.source, server.others) = Default::default();
+    (server.ssl, server.may_use_ssl, server.sni, server.slowstart) = Default::default();
+}

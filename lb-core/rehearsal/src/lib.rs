@@ -1,0 +1,33 @@
+//! Runs requests through a configuration offline, for `lb explain`, `lb test` and `lb diff`.
+//!
+//! A rehearsal uses the real compiler and the real connection loops, between two in-process socket pairs. `isolate`
+//! removes what would reach the network, and `stand_in` replaces what needs a running process. It shares static state
+//! with the engine, so it needs a process of its own.
+#![doc(hidden)]
+
+mod cases;
+mod diff;
+mod explanation;
+mod files;
+mod isolate;
+mod request;
+mod simulate;
+mod stand_in;
+mod subject;
+
+pub use cases::test;
+pub use diff::{Comparison, Reload, diff};
+pub use explanation::explain;
+pub use request::Request;
+pub use subject::Subject;
+
+/// The result of a command, for people and for programs.
+#[derive(serde::Serialize)]
+pub struct Report {
+    /// Whether a case has failed, or the configurations differ.
+    #[serde(skip)]
+    pub has_findings: bool,
+    pub text: String,
+    #[serde(flatten)]
+    pub json: serde_json::Value,
+}

@@ -1,0 +1,232 @@
+//! A supposed request, with the circumstances under which it arrives.
+
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::fmt;
+use std::net::IpAddr;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Request {
+    /// With the scheme `http`, `https`, `tcp` or `tls`.
+    pub url: String,
+    pub method: Option<String>,
+    /// Lines such as `Accept: */*`. As with curl, `Host:` removes that header.
+    pub headers: Vec<String>,
+    pub body: Option<String>,
+    pub source: Option<IpAddr>,
+    pub destination: Option<IpAddr>,
+    pub frontend: Option<String>,
+    /// Replaces the URL's host in the TLS handshake. Empty for none.
+    pub sni: Option<String>,
+    pub response: Response,
+    /// Values of the fetches, converters and actions that depend on live state.
+    #[serde(deserialize_with = "texts")]
+    pub assume: BTreeMap<String, String>,
+}
+
+/// What the server is supposed to send.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Response {
+    pub status: Option<u16>,
+    pub headers: Vec<String>,
+    pub body: String,
+}
+
+/// Accepts numbers and booleans as text.
+fn texts<'de, D: serde::Deserializer<'de>>(input: D) -> Result<BTreeMap<String, String>, D::Error> {
+    let values = BTreeMap::<String, serde_json::Value>::deserialize(input)?;
+    Ok(values
+        .into_iter()
+        .map(|(name, value)| (name, value.as_str().map_or_else(|| value.to_string(), str::to_owned)))
+        .collect())
+}
+
+/// The parts of a URL, as written: normalising the path would hide what the rules see.
+#[derive(Clone)]
+pub(crate) struct Url {
+    pub(crate) scheme: &'static str,
+    pub(crate) user: Option<String>,
+    pub(crate) host: String,
+    pub(crate) port: u16,
+    pub(crate) target: String,
+}
+
+impl Url {
+    pub(crate) fn parse(text: &str) -> Result<Self, String> {
+        let read = || {
+            let (scheme, rest) = text
+                .split_once("://")
+                .filter(|(start, _)| !start.contains(['/', '?']))
+                .unwrap_or(("http", text));
+            let scheme = ["http", "https", "tcp", "tls"]
+                .into_iter()
+                .find(|known| scheme.eq_ignore_ascii_case(known))?;
+            let rest = rest.split('#').next()?;
+            let (authority, target) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
+            let (user, authority) = authority
+                .rsplit_once('@')
+                .map_or((None, authority), |(user, rest)| (Some(user.into()), rest));
+            let (host, port) = match authority.rsplit_once(':').filter(|_| !authority.ends_with(']')) {
+                Some((host, port)) => (host, port.parse().ok()?),
+                None => (authority, default_port(scheme)?),
+            };
+            let target = format!("/{}", target.strip_prefix('/').unwrap_or(target));
+            (!host.is_empty()).then(|| Self { scheme, user, host: host.into(), port, target })
+        };
+        read().ok_or_else(|| {
+            format!(
+                "'{}' is not a URL such as https://example.com/path or tcp://example.com:5432.",
+                text.escape_debug()
+            )
+        })
+    }
+
+    pub(crate) fn is_tls(&self) -> bool {
+        matches!(self.scheme, "https" | "tls")
+    }
+
+    pub(crate) fn is_http(&self) -> bool {
+        self.scheme.starts_with("http")
+    }
+
+    pub(crate) fn ip(&self) -> Option<IpAddr> {
+        self.host.trim_matches(['[', ']']).parse().ok()
+    }
+
+    pub(crate) fn authority(&self) -> String {
+        if default_port(self.scheme) == Some(self.port) {
+            self.host.clone()
+        } else {
+            format!("{}:{}", self.host, self.port)
+        }
+    }
+}
+
+fn default_port(scheme: &str) -> Option<u16> {
+    match scheme {
+        "http" => Some(80),
+        "https" | "tls" => Some(443),
+        _ => None,
+    }
+}
+
+impl fmt::Display for Url {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}://{}{}", self.scheme, self.authority(), if self.is_http() { &self.target } else { "" })
+    }
+}
+
+/// Returns the value of `line` if it is the header `name`.
+pub(crate) fn value_of<'a>(line: &'a str, name: &str) -> Option<&'a str> {
+    line.split_once(':').filter(|(own, _)| own.eq_ignore_ascii_case(name)).map(|(_, value)| value.trim())
+}
+
+pub(crate) fn basic(credentials: &str) -> String {
+    format!("Basic {}", base64::Engine::encode(&base64::prelude::BASE64_STANDARD, credentials))
+}
+
+/// Writes a message, with those of `defaults` that `headers` lacks.
+fn message(
+    start: &str,
+    defaults: &[(&str, Option<String>)],
+    headers: &[String],
+    body: Option<&str>,
+) -> Vec<u8> {
+    let find = |name| headers.iter().find_map(|line| value_of(line, name));
+    let is_chunked = find("transfer-encoding").is_some_and(|value| value.eq_ignore_ascii_case("chunked"));
+    let length = ("content-length", body.filter(|_| !is_chunked).map(|body| body.len().to_string()));
+    let mut text = format!("{start}\r\n");
+    for (name, value) in defaults.iter().chain([&length]).filter(|(name, _)| find(name).is_none()) {
+        text.extend(value.iter().map(|value| format!("{name}: {value}\r\n")));
+    }
+    for line in headers {
+        match line.split_once(':') {
+            Some((_, value)) if value.trim().is_empty() => {}
+            None if line.ends_with(';') => text.extend([line.trim_end_matches(';'), ":\r\n"]),
+            _ => text.extend([line, "\r\n"]),
+        }
+    }
+    match (body.unwrap_or_default(), is_chunked) {
+        (body, false) => format!("{text}\r\n{body}"),
+        ("", true) => format!("{text}\r\n0\r\n\r\n"),
+        (body, true) => format!("{text}\r\n{:x}\r\n{body}\r\n0\r\n\r\n", body.len()),
+    }
+    .into_bytes()
+}
+
+impl Request {
+    pub(crate) fn server_name<'a>(&'a self, url: &'a Url) -> Option<&'a str> {
+        self.sni
+            .as_deref()
+            .or(url.ip().is_none().then_some(&url.host))
+            .filter(|name| (1..256).contains(&name.len()))
+    }
+
+    /// Returns what the client sends, inside any TLS session.
+    pub(crate) fn bytes(&self, url: &Url) -> Vec<u8> {
+        let body = self.body.as_deref();
+        if !url.is_http() {
+            return body.unwrap_or_default().into();
+        }
+        let method = self.method.as_deref().unwrap_or(body.map_or("GET", |_| "POST"));
+        let defaults = [
+            ("host", Some(url.authority())),
+            ("authorization", url.user.as_deref().map(basic)),
+            ("content-type", body.map(|_| "application/x-www-form-urlencoded".into())),
+        ];
+        message(&format!("{method} {} HTTP/1.1", url.target), &defaults, &self.headers, body)
+    }
+
+    /// Returns the arguments of `lb explain` for this request, quoted for a shell.
+    pub(crate) fn arguments(&self) -> String {
+        let quote = |word: &str| match !word.is_empty()
+            && word.chars().all(|c| c.is_ascii_alphanumeric() || "%+,-./:=@_".contains(c))
+        {
+            true => word.to_owned(),
+            false => format!("'{}'", word.replace('\'', r"'\''")),
+        };
+        let options: [(&str, Vec<String>); 10] = [
+            ("--frontend", Vec::from_iter(self.frontend.clone())),
+            ("--dst", Vec::from_iter(self.destination.map(|ip| ip.to_string()))),
+            ("--src", Vec::from_iter(self.source.map(|ip| ip.to_string()))),
+            ("--sni", Vec::from_iter(self.sni.clone())),
+            ("-X", Vec::from_iter(self.method.clone())),
+            ("-H", self.headers.clone()),
+            ("-d", Vec::from_iter(self.body.clone())),
+            ("--status", Vec::from_iter(self.response.status.map(|status| status.to_string()))),
+            ("--response-header", self.response.headers.clone()),
+            ("--assume", self.assume.iter().map(|(name, value)| format!("{name}={value}")).collect()),
+        ];
+        let options: String = options
+            .iter()
+            .flat_map(|(flag, values)| values.iter().map(move |value| format!("{flag} {} ", quote(value))))
+            .collect();
+        options + &quote(&self.url)
+    }
+}
+
+impl Response {
+    pub(crate) fn bytes(&self) -> Vec<u8> {
+        let status = self.status.unwrap_or(200);
+        message(
+            &format!("HTTP/1.1 {status} OK"),
+            &[],
+            &self.headers,
+            (!matches!(status, ..200 | 204 | 304)).then_some(&self.body),
+        )
+    }
+}
+
+/// Builds the ClientHello of a TLS 1.3 client (RFC 8446 4.1.2), for a listener that passes TLS through.
+pub(crate) fn client_hello(name: Option<&str>, is_http: bool) -> Vec<u8> {
+    let sized = |tag: &[u8], content: &[u8]| [tag, &(content.len() as u16).to_be_bytes(), content].concat();
+    let server_name = name.map(|name| sized(&[0, 0], &sized(&[], &sized(&[0], name.as_bytes()))));
+    let alpn = is_http.then(|| sized(&[0, 16], &sized(&[], b"\x08http/1.1")));
+    let (groups, versions) = (sized(&[0, 10], &[0, 4, 0, 29, 0, 23]), sized(&[0, 43], &[2, 3, 4]));
+    let extensions = [server_name.unwrap_or_default(), alpn.unwrap_or_default(), groups, versions].concat();
+    // The version, the random value, no session ID, one cipher suite and no compression.
+    let start = [&[3, 3][..], &[0; 32], &[0], &[0, 2, 0x13, 1], &[1, 0]].concat();
+    sized(&[22, 3, 1], &sized(&[1, 0], &sized(&start, &extensions)))
+}

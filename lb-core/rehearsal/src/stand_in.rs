@@ -1,0 +1,333 @@
+//! Stand-ins for the fetches, converters, actions and services that depend on a running process.
+//!
+//! Each takes the value that the user has supplied. Otherwise it behaves as in an idle, newly started process, and
+//! records that assumption.
+
+use haproxy_cfg_parser::model::{ActionArg, Arg, Call, Place, Rule};
+use lb_core::exchange::Exchange;
+use lb_core::module::{self, Module};
+use lb_core::proxy::Page;
+use lb_core::rule::action::{BuildResult, act};
+use lb_core::rule::{Kind, Message, Reply, Verdict};
+use lb_core::sample::converter;
+use lb_core::sample::fetch::{self, Fetch};
+use lb_core::sample::{Sample, Type};
+use lb_core::service::{Answer, BuiltInServices, Choice, Service};
+use lb_proxy::recorder::{StandIns, sample_text};
+use serde::Serialize;
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Prefixes of the fetches whose values a request does not determine.
+#[rustfmt::skip]
+const LIVE_FETCHES: &[&str] = &[
+    "accept_date", "act_conn", "avg_queue", "bc", "be_conn", "be_sess_rate", "connslots", "date", "dst_conn",
+    "dst_is_local", "env", "fc.", "fc_", "fe_conn", "fe_req_rate", "fe_sess_rate", "hostname", "http_first_req",
+    "nbsrv", "pid", "queue", "rand", "req.ssl_alpn", "req.ssl_c", "req.ssl_k", "req.ssl_si", "req.ssl_st",
+    "req.ssl_su", "req.timer", "req.ver", "req_ver", "request_date", "res.timer", "sc_", "sc0_", "sc1_", "sc2_",
+    "src_", "srv_conn", "srv_is_up", "srv_queue", "srv_sess", "srv_uweight", "srv_weight", "ssl_bc", "ssl_c_",
+    "ssl_fc_", "ssl_s_", "stopping", "table_", "thread", "txn.id32", "txn.timer", "unique-id", "uptime", "uuid",
+];
+const DETERMINED_FETCHES: &[&str] =
+    &["be_connect_timeout", "fc_dst", "fc_dst_port", "fc_src", "ssl_fc_has_sni", "ssl_fc_sni"];
+const LIVE_CONVERTERS: &[&str] = &["in_table", "nbsrv", "srv_is_up", "srv_queue", "table_"];
+/// Modules whose keywords only compute.
+const PURE_MODULES: &[&str] = &["binary", "compression", "diagnostics", "quic"];
+/// Actions without an effect on this request's outcome.
+const SKIPPED_ACTIONS: &[&str] = &[
+    "attach-srv",
+    "cache-store",
+    "do-log",
+    "mirror",
+    "otel-group",
+    "pause",
+    "set-bandwidth-limit",
+    "set-retries",
+];
+const LIST_ACTIONS: &[&str] = &["add-acl", "del-acl", "del-map", "set-map"];
+
+inventory::submit!(StandIns { fetch, converter, action });
+
+/// Something that the result depends on, and that the request does not determine.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub(crate) struct Assumption {
+    /// The name under which the user can supply a value, if any.
+    pub(crate) name: Option<String>,
+    pub(crate) place: String,
+    pub(crate) text: String,
+}
+
+impl Assumption {
+    /// Returns whether this is one of the assumptions that every forwarded request has.
+    pub(crate) fn is_about_servers(&self) -> bool {
+        self.text.starts_with("'balance ")
+            || self.name.as_ref().is_some_and(|name| name.starts_with("srv_is_up("))
+    }
+}
+
+/// The circumstances of the request that this thread is rehearsing.
+#[derive(Default)]
+pub(crate) struct Scene {
+    /// The user's values, each with whether it was read.
+    pub(crate) supplied: BTreeMap<String, (String, bool)>,
+    pub(crate) assumptions: Vec<Assumption>,
+    /// Whether a script, an agent or a lookup may have set variables.
+    pub(crate) has_foreign_variables: bool,
+    pub(crate) service: Option<String>,
+}
+
+thread_local! {
+    pub(crate) static SCENE: RefCell<Scene> = RefCell::default();
+}
+
+pub(crate) fn assume(name: Option<&str>, place: &Place, text: impl Into<String>) {
+    const MAX_ASSUMPTIONS: usize = 100;
+    let new = Assumption { name: name.map(str::to_owned), place: place.to_string(), text: text.into() };
+    SCENE.with_borrow_mut(|Scene { assumptions, .. }| {
+        if assumptions.len() < MAX_ASSUMPTIONS
+            && assumptions.iter().all(|known| (&known.name, &known.text) != (&new.name, &new.text))
+        {
+            assumptions.push(new);
+        }
+    });
+}
+
+/// Returns the value for `key`, which the user may have given without the arguments.
+pub(crate) fn supplied(key: &str) -> Option<String> {
+    SCENE.with_borrow_mut(|Scene { supplied, .. }| {
+        let name =
+            if supplied.is_empty() || supplied.contains_key(key) { key } else { key.split('(').next()? };
+        let (value, is_read) = supplied.get_mut(name)?;
+        *is_read = true;
+        Some(value.clone())
+    })
+}
+
+fn sample(text: String, output: Type) -> Option<Sample<'static>> {
+    match (text.as_str(), output) {
+        ("", _) => None,
+        ("true" | "false", Type::Bool | Type::Int) => Sample::Bool(text == "true").cast(output),
+        (_, Type::Any) if text.parse::<i64>().is_ok_and(|number| number.to_string() == text) => {
+            text.parse().ok().map(Sample::Int)
+        }
+        _ => Sample::owned(text.into_bytes()).cast(output),
+    }
+}
+
+/// Returns the name under which the user supplies the result of a call.
+pub(crate) fn key(call: &Call) -> String {
+    let mut args: Vec<String> = call
+        .args
+        .iter()
+        .filter_map(|arg| {
+            Some(match arg {
+                Arg::Str(text) | Arg::Regex(text, _) => text.clone(),
+                Arg::Int(number) => number.to_string(),
+                Arg::Time(number) | Arg::Size(number) => number.to_string(),
+                Arg::Ip(ip) | Arg::Mask(ip) => ip.to_string(),
+                Arg::Var(name) => format!("{:?}.", name.scope).to_lowercase() + &name.name,
+                Arg::Absent => return None,
+            })
+        })
+        .collect();
+    args.truncate(if call.name == "var" { 1 } else { usize::MAX });
+    let name = if call.name == "lua" && !args.is_empty() { args.remove(0) } else { call.name.into() };
+    if args.is_empty() { name } else { format!("{name}({})", args.join(",")) }
+}
+
+fn is_of_module(has: impl Fn(&Module) -> bool) -> bool {
+    module::all().iter().any(|module| !PURE_MODULES.contains(&module.name) && has(module))
+}
+
+fn is_foreign_fetch(name: &str) -> bool {
+    is_of_module(|module| module.fetches.iter().any(|row| row.name == name))
+}
+
+fn is_foreign_converter(name: &str) -> bool {
+    is_of_module(|module| module.converters.iter().any(|row| row.name == name))
+}
+
+pub(crate) fn is_live_fetch(name: &str) -> bool {
+    LIVE_FETCHES.iter().any(|start| name.starts_with(start)) && !DETERMINED_FETCHES.contains(&name)
+        || is_foreign_fetch(name)
+}
+
+pub(crate) fn is_live_converter(name: &str) -> bool {
+    LIVE_CONVERTERS.iter().any(|start| name.starts_with(start)) || is_foreign_converter(name)
+}
+
+fn assume_value(key: &str, place: &Place, value: Option<&Sample<'_>>) {
+    assume(
+        Some(key),
+        place,
+        value.map_or("has no value".into(), |value| format!("is {}", sample_text(value))),
+    );
+}
+
+struct StandInFetch {
+    key: String,
+    place: Place,
+    output: Type,
+    is_live: bool,
+    real: Box<dyn Fetch>,
+}
+
+impl StandInFetch {
+    fn is_unknown(&self) -> bool {
+        self.is_live || self.key.starts_with("var(") && SCENE.with_borrow(|scene| scene.has_foreign_variables)
+    }
+}
+
+impl Fetch for StandInFetch {
+    fn eval<'a>(&'a self, exchange: &'a Exchange) -> Option<Sample<'a>> {
+        if let Some(text) = supplied(&self.key) {
+            return sample(text, self.output);
+        }
+        let value = self.real.eval(exchange);
+        if self.is_unknown() {
+            assume_value(&self.key, &self.place, value.as_ref());
+        }
+        value
+    }
+
+    fn any(&self, exchange: &Exchange, test: &mut dyn FnMut(Sample<'_>) -> bool) -> Option<bool> {
+        if self.is_unknown() || supplied(&self.key).is_some() {
+            self.eval(exchange).map(test)
+        } else {
+            self.real.any(exchange, test)
+        }
+    }
+
+    fn groups<'a>(&'a self, exchange: &Exchange) -> &'a [String] {
+        self.real.groups(exchange)
+    }
+}
+
+fn fetch(call: &Call, place: &Place, output: Type, real: &mut dyn FnMut() -> fetch::Built) -> fetch::Built {
+    let real = match call.name {
+        "rand" => fetch::with((), |(), _| Some(Sample::Int(0))),
+        "uuid" => fetch::with((), |(), _| Some(Sample::str(b"00000000-0000-4000-8000-000000000000"))),
+        // The real ones open a socket.
+        "src_is_local" | "fc_src_is_local" => {
+            fetch::with((), |(), exchange| Some(Sample::Bool(exchange.src()?.ip().is_loopback())))
+        }
+        "dst_is_local" | "fc_dst_is_local" => fetch::with((), |(), _| Some(Sample::Bool(true))),
+        "res.cache_hit" => real(),
+        name if is_foreign_fetch(name) => fetch::with((), |(), _| None),
+        _ => real(),
+    }?;
+    let key = key(call);
+    Ok(Box::new(StandInFetch {
+        is_live: is_live_fetch(call.name) || key.starts_with("var(proc."),
+        key,
+        place: place.clone(),
+        output,
+        real,
+    }))
+}
+
+fn converter(call: &Call, place: &Place, real: &mut dyn FnMut() -> converter::Built) -> converter::Built {
+    if call.name == "debug" {
+        return converter::with((), |(), input, _| Some(input));
+    }
+    let real = if is_foreign_converter(call.name) { converter::with((), |(), _, _| None) } else { real() }?;
+    converter::with(
+        (key(call), place.clone(), is_live_converter(call.name), real),
+        |(key, place, is_live, real), input, exchange| {
+            if let Some(text) = supplied(key) {
+                return sample(text, Type::Any);
+            }
+            let value = real.apply(input, exchange);
+            if *is_live {
+                assume_value(key, place, value.as_ref());
+            }
+            value
+        },
+    )
+}
+
+fn action(rule: &Rule, kind: Kind, real: &mut dyn FnMut() -> BuildResult) -> BuildResult {
+    let (name, place) = (rule.action.name, rule.place.clone());
+    let first =
+        if let Some(ActionArg::Str(word)) = rule.action.args.first() { word.clone() } else { String::new() };
+    match name {
+        _ if SKIPPED_ACTIONS.contains(&name) => act((), |(), _| Verdict::Continue),
+        _ if LIST_ACTIONS.contains(&name) => act(place, move |place, _| {
+            assume(None, place, format!("the change that '{name}' makes does not affect this request"));
+            Verdict::Continue
+        }),
+        "tarpit" => act(real()?, |real, exchange| {
+            exchange.limits.tarpit = Some(Duration::ZERO);
+            real.run(exchange)
+        }),
+        "use-service" => act((first, place), move |(service, place), _| {
+            assume(None, place, format!("the service '{service}' succeeds; it is not run"));
+            SCENE.with_borrow_mut(|scene| scene.service = Some(service.clone()));
+            if kind == Kind::HttpRequest {
+                Verdict::Service(Choice::Own(Arc::new(StandInService { is_page: false })))
+            } else {
+                Verdict::Close
+            }
+        }),
+        "lua" => opaque_action(first, place, kind),
+        _ if name == "do-resolve"
+            || is_of_module(|module| module.actions.iter().any(|row| row.name == name)) =>
+        {
+            opaque_action(name.into(), place, kind)
+        }
+        _ => real(),
+    }
+}
+
+/// Continues, or responds with the status that the user has supplied.
+fn opaque_action(name: String, place: Place, kind: Kind) -> BuildResult {
+    act((name, place), move |(name, place), _| {
+        SCENE.with_borrow_mut(|scene| scene.has_foreign_variables |= name != "cache-use");
+        match supplied(name).and_then(|text| text.parse().ok()).filter(|status| (200..600).contains(status)) {
+            Some(status) => {
+                return Verdict::Reply(Reply::local(Arc::new(Message::new(status).body("")), kind));
+            }
+            None if supplied(name).as_deref() == Some("continue") => {}
+            None => assume(
+                Some(name),
+                place,
+                "lets the message continue unchanged (values: 'continue', or a status)",
+            ),
+        }
+        Verdict::Continue
+    })
+}
+
+pub(crate) struct StandInService {
+    pub(crate) is_page: bool,
+}
+
+impl Service for StandInService {
+    fn name(&self) -> &'static str {
+        if self.is_page { Page::NAME } else { "service" }
+    }
+
+    fn is_ruled(&self) -> bool {
+        !self.is_page
+    }
+
+    fn reads_body(&self, _: &Exchange) -> bool {
+        false
+    }
+
+    fn answer(self: Arc<Self>, _: &Exchange, _: Option<&[u8]>) -> Answer {
+        Answer::Message(Message::new(200).body(""))
+    }
+}
+
+impl BuiltInServices for StandInService {
+    fn page(&self, _: &Arc<Page>) -> Arc<dyn Service> {
+        Arc::new(Self { is_page: true })
+    }
+
+    fn exporter(&self) -> Arc<dyn Service> {
+        Arc::new(Self { is_page: false })
+    }
+}
