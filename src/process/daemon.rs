@@ -29,11 +29,11 @@ impl Starter {
     }
 }
 
-/// Forks the daemon. In the parent, returns once the daemon is ready or has exited.
+/// Forks the daemon. In the parent, calls `release`, and returns once the daemon is ready or has exited.
 ///
 /// # Errors
 /// Fails if `open`, `socketpair`, `fork` or `setsid` fails.
-pub(crate) fn detach() -> io::Result<Side> {
+pub(crate) fn detach(release: impl FnOnce()) -> io::Result<Side> {
     let null = File::options().read(true).write(true).open("/dev/null")?;
     let (ours, theirs) = Channel::pair()?;
     match sys::fork()? {
@@ -44,6 +44,7 @@ pub(crate) fn detach() -> io::Result<Side> {
         }
         ForkResult::Parent { child } => {
             drop(theirs);
+            release();
             Ok(Side::Parent(match ours.await_ready() {
                 true => 0,
                 false => match waitpid(child, None) {

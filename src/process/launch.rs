@@ -36,7 +36,7 @@ impl Startup {
     /// Starts lb, forking first for daemon or master-worker mode. Each resulting process returns from this
     /// function with its own exit code.
     pub(super) fn launch(
-        self,
+        mut self,
         role: Role,
         options: &Arc<Options>,
         messages: &Arc<Messages>,
@@ -45,7 +45,9 @@ impl Startup {
         signals::block_all();
         let mut starter = Starter::default();
         if self.layout.background {
-            match daemon::detach().map_err(|error| cannot("fork", &error))? {
+            // While the parent has the helpers' sockets open, a monitor whose worker has failed cannot exit.
+            let release = || drop(std::mem::take(&mut self.helpers));
+            match daemon::detach(release).map_err(|error| cannot("fork", &error))? {
                 Side::Parent(code) => return Ok(code),
                 Side::Daemon(waiting) => starter = waiting,
             }
