@@ -95,7 +95,9 @@ impl Management {
 #[async_trait]
 impl Peers for Management {
     fn nodes(&self) -> Vec<Node> {
-        let (me, nodes) = (&self.observer.about.me, self.observer.report().nodes);
+        let report = self.observer.report();
+        let is_isolated = !report.quorum && !report.addresses.iter().any(|address| address.holds);
+        let (me, nodes) = (&self.observer.about.me, report.nodes);
         let seats = self.observer.view().map(|view| view.status.seats).unwrap_or_default();
         let members = || seats.iter().map(|seat| &seat.member).chain(&self.observer.about.listed);
         let is_witness =
@@ -105,7 +107,7 @@ impl Peers for Management {
             .map(|node| Node {
                 is_local: node.name == me.name,
                 is_witness: is_witness(&node.name),
-                is_reachable: node.reachable != Some(false),
+                may_serve: is_isolated || node.reachable != Some(false),
                 name: node.name,
             })
             .collect()

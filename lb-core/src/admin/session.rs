@@ -183,7 +183,7 @@ impl<'a> Session<'a> {
                     return follow(stream, watch).await.map(|()| End::Over);
                 }
                 // Only interactive sessions accept more than one line.
-                if end || self.mode == Mode::Once {
+                if end || self.mode == Mode::Once || self.reports_status {
                     return close_session(stream, !buffer.is_empty()).await;
                 }
             }
@@ -242,6 +242,8 @@ impl<'a> Session<'a> {
     /// reading. Only extension commands that modify cluster state may be larger than that, and only if the
     /// client is authorised to run them.
     fn oversize_error(&self, buffer: &[u8]) -> Option<String> {
+        let reports_status = buffer.starts_with(REPORT_STATUS.as_bytes());
+        let mark = |text: String| if reports_status { format!("\0{text}\0") } else { text };
         let first = memchr::memchr(b'\n', buffer).and_then(|end| buffer.get(..end));
         let text = String::from_utf8_lossy(first.unwrap_or_default());
         let said = line::payload(text.trim_end_matches('\r')).map_or("", |(said, _)| said);
@@ -252,13 +254,13 @@ impl<'a> Session<'a> {
             {
                 return None;
             }
-            None => return Some(TOO_BIG.to_owned()),
+            None => return Some(mark(TOO_BIG.to_owned())),
             Some(command) if command.level > self.level => DENIED.to_owned(),
             Some(_) if !self.cluster_write => NEEDS_CLUSTER_WRITE.to_owned(),
             Some(_) if buffer.len() < LONGEST_PAYLOAD => return None,
             Some(_) => format!("The command and its payload are longer than {LONGEST_PAYLOAD} bytes."),
         };
-        Some(text + "\n")
+        Some(mark(text + "\n"))
     }
 
     /// Runs all commands of a line and sends their output. Returns true if the session ends.
@@ -280,6 +282,7 @@ impl<'a> Session<'a> {
             // The payload belongs to the last command, which precedes the `<<` marker.
             let payload = payload.filter(|_| index == last);
             if self.execute(&words, payload, &mut out, stream).await? {
+                out.extend((self.reports_status && self.watch.is_none()).then_some('\0'));
                 return self.send(&mut out, stream).await.map(|()| true);
             }
             if out.len() >= PIECE {

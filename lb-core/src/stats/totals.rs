@@ -15,6 +15,7 @@ fn combination(column: &Column) -> Option<Combine> {
         ["agent_", "agg_", "check_", "chk", "downtime", "srid", "uweight", "weight"];
     match column.tags.0 {
         _ if SHARED_STATE.iter().any(|prefix| column.name.starts_with(prefix)) => None,
+        _ if column.name == "lastsess" => Some(u64::min),
         [b'M', b'C' | b'G' | b'R', _] => Some(u64::saturating_add),
         [b'M', b'M' | b'a', _] => Some(u64::max),
         _ => None,
@@ -44,6 +45,8 @@ impl Counts {
             let number = |(index, column): (u16, &&Column)| match column.read(row) {
                 Value::U32(number @ 1..) => Some((index, number.into())),
                 Value::U64(number @ 1..) => Some((index, number)),
+                // An age, which is -1 for "never".
+                Value::S32(age @ 0..) => Some((index, age.unsigned_abs().into())),
                 _ => None,
             };
             (key(row), (0..).zip(&columns).filter_map(number).collect())
@@ -83,6 +86,10 @@ impl Totals {
                 match &mut values[*index] {
                     Value::U32(own) => *own = combine((*own).into(), *number).try_into().unwrap_or(u32::MAX),
                     Value::U64(own) => *own = combine(*own, *number),
+                    Value::S32(own) => {
+                        let age = u64::try_from(*own).map_or(*number, |own| combine(own, *number));
+                        *own = age.try_into().unwrap_or(i32::MAX);
+                    }
                     _ => {}
                 }
             }

@@ -12,8 +12,8 @@ pub struct Node {
     pub name: String,
     pub is_local: bool,
     pub is_witness: bool,
-    /// Whether the node has answered recent heartbeats.
-    pub is_reachable: bool,
+    /// Whether the node has answered recent heartbeats, or could hold the VIPs behind a partition.
+    pub may_serve: bool,
 }
 
 #[derive(Clone, Debug, thiserror::Error)]

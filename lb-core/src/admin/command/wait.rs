@@ -121,7 +121,7 @@ async fn wait_on(
             Ok(_) => return Ok(String::new()),
             Err(why) => why,
         };
-        let is_up = peers.nodes().iter().any(|known| known.name == node && known.is_reachable);
+        let is_up = peers.nodes().iter().any(|known| known.name == node && known.may_serve);
         let note = remote::no_answer(node, &why);
         if !is_up || matches!(why, QueryError::Unsupported) {
             return Ok(format!("\n# {note}"));

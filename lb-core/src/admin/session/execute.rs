@@ -95,7 +95,9 @@ impl Session<'_> {
         }
         let deadline = Instant::now() + COMMIT_TIMEOUT;
         let shared = !local && self.context.authority.is_shared();
-        let stale = if shared && command::is_shared(words) {
+        // A node that is missing from `@sum` may be the leader, and has already delayed the response.
+        let is_partial = self.totals.as_ref().is_some_and(|totals| !totals.missing.is_empty());
+        let stale = if shared && command::is_shared(words) && !is_partial {
             self.context.authority.catch_up(deadline).await.err()
         } else {
             None

@@ -29,6 +29,12 @@ impl Session<'_> {
                 self.message(3, "'@sum' applies only to 'show stat' for proxies.", out);
                 return Ok(false);
             }
+            (Some("sum"), Some(peers))
+                if peers.nodes().iter().any(|node| node.is_local && node.is_witness) =>
+            {
+                self.message(3, "A witness has no proxies; run '@sum' on another node.", out);
+                return Ok(false);
+            }
             (Some("sum"), _) => {
                 (words, self.totals) = (rest, Some(Arc::new(remote::totals(self.context).await)))
             }
