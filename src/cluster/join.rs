@@ -56,7 +56,9 @@ pub(super) fn invite(words: &[String]) -> Fallible<u8> {
         }
     }
     let name = name.filter(|name| !name.is_empty() && !name.contains('\n')).ok_or(INVITE_USAGE)?;
-    let token = target.query(&format!("cluster invite {}{options}", escape(&name)), INVITE_TIMEOUT)?;
+    let token = target
+        .query(&format!("cluster invite {}{options}", escape(&name)), INVITE_TIMEOUT)
+        .map_err(super::status::explain)?;
     crate::show(&if stdout().is_terminal() {
         format!("Run this on {name}:\n\n    lb cluster join {token}")
     } else {

@@ -123,12 +123,31 @@ fn launch(tree: &Tree, data_dir: &str) -> io::Result<String> {
         run(Command::new("systemctl").args(["enable", "--now", unit]))?;
         return Ok(format!("Started and enabled {unit}."));
     }
+    // A single process cannot become a node by a reload, so a new one takes over, with the same arguments.
+    if let Some(pid) = roots.last() {
+        let line = fs::read_to_string(format!("/proc/{pid}/cmdline"))?;
+        run(Command::new(std::env::current_exe()?)
+            .args(lasting_arguments(&line))
+            .args(["-W", "-D", "-sf"])
+            .args(roots.iter().map(i32::to_string))
+            .current_dir(format!("/proc/{pid}/cwd"))
+            .stdin(Stdio::null()))?;
+        return Ok(format!("Started lb in the background, in place of PID {pid}."));
+    }
     let pidfile = tree.directory().join(data_dir).join("lb.pid");
-    // A single process cannot become a node by a reload, so a new one takes over from it.
-    let takeover =
-        roots.first().map(|_| "-sf".to_owned()).into_iter().chain(roots.iter().map(i32::to_string));
-    run(program(tree).args(["-W", "-D", "-p"]).arg(&pidfile).args(takeover))?;
+    run(program(tree).args(["-W", "-D", "-p"]).arg(&pidfile))?;
     Ok(format!("Started lb in the background; its PID is in {}.", pidfile.display()))
+}
+
+/// Returns the arguments in a `/proc/PID/cmdline`, without the foreground flags and the PIDs of former processes.
+fn lasting_arguments(line: &str) -> impl Iterator<Item = &str> {
+    let mut is_kept = true;
+    line.split_terminator('\0').skip(1).filter(move |word| {
+        if word.starts_with('-') {
+            is_kept = !matches!(*word, "-d" | "-db" | "-sf" | "-st");
+        }
+        is_kept
+    })
 }
 
 fn systemd_unit() -> Option<&'static str> {
@@ -141,13 +160,17 @@ fn systemd_unit() -> Option<&'static str> {
 /// Lists the processes of this program that run `file`, each with its parent.
 fn processes(file: &Path) -> Vec<(i32, i32)> {
     let identity = |path: &Path| path.metadata().ok().map(|file| (file.dev(), file.ino()));
+    // After an upgrade, the master still runs the binary that was replaced.
+    let replaced = format!("{} (deleted)", std::env::current_exe().unwrap_or_default().display());
     let inspect = |entry: fs::DirEntry| {
         let (pid, directory): (i32, _) = (entry.file_name().to_str()?.parse().ok()?, entry.path());
         let is_same =
             |name: &str| identity(&directory.join(name)) == identity(&Path::new("/proc/self").join(name));
+        let is_replaced =
+            || fs::read_link(directory.join("exe")).is_ok_and(|path| path == Path::new(&replaced));
         let line = fs::read_to_string(directory.join("cmdline"))
             .ok()
-            .filter(|_| is_same("exe") && is_same("ns/net"))?;
+            .filter(|_| (is_same("exe") || is_replaced()) && is_same("ns/net"))?;
         let options =
             crate::cli::parse(line.split_terminator('\0').skip(1).map(str::to_owned).collect::<Vec<_>>());
         let first = options

@@ -18,14 +18,17 @@ Exit code: 0 all is well; 1 warning; 2 a VIP is down or there is no quorum; 3 no
 const TIMEOUT: Duration = Duration::from_secs(10);
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 
+/// Rewords the error of a `cluster` command that a single lb does not have.
+pub(super) fn explain(why: String) -> String {
+    if why.starts_with("Unknown command") {
+        "This lb is not in a cluster; see 'lb cluster init'.".into()
+    } else {
+        why
+    }
+}
+
 pub(super) fn read(target: &Target) -> Result<Overview, String> {
-    let text = target.query("show cluster status json", TIMEOUT).map_err(|why| {
-        if why.starts_with("Unknown command") {
-            "This lb is not in a cluster; see 'lb cluster init'.".into()
-        } else {
-            why
-        }
-    })?;
+    let text = target.query("show cluster status json", TIMEOUT).map_err(explain)?;
     serde_json::from_str(&text).map_err(|error| format!("Unexpected answer: {error}"))
 }
 

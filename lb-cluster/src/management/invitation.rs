@@ -1,7 +1,7 @@
 //! The inviting node's three steps: it issues a token, redeems it, and admits the new node once that runs.
 
 use super::Management;
-use crate::runtime::{now, wall_millis};
+use crate::runtime::{now, sleep, wall_millis};
 use crate::state::{Decision, Member};
 use crate::status::membership::{self, replaces_lost_peer};
 use crate::transport::join::{Application, Token, Welcome, is_node_name};
@@ -14,6 +14,9 @@ const DEFAULT_SECONDS: u64 = 3600;
 const MAX_SECONDS: u64 = 7 * 86_400;
 const MAX_NODES: usize = 15;
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
+/// Time for an election to end, or for the failure of the replaced node to be detected.
+const VACANCY_TIMEOUT: Duration = Duration::from_secs(3);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 impl Management {
     /// Runs `cluster invite`.
@@ -45,7 +48,7 @@ impl Management {
                 _ => return Err(format!("Unknown option '{word}'.")),
             }
         }
-        self.check_vacancy(&Member { name: name.into(), witness, ..pins.me.member.clone() })?;
+        self.await_vacancy(&Member { name: name.into(), witness, ..pins.me.member.clone() }).await?;
         let mut secret = Secret::default();
         getrandom::fill(&mut secret).map_err(|error| error.to_string())?;
         let invitation = Invitation {
@@ -62,6 +65,14 @@ impl Management {
         Ok(Token { name: name.into(), inviter: pins.me.clone(), secret }.encode() + "\n")
     }
 
+    async fn await_vacancy(&self, member: &Member) -> Result<(), String> {
+        let deadline = now() + VACANCY_TIMEOUT;
+        while self.check_vacancy(member).is_err() && now() < deadline {
+            sleep(POLL_INTERVAL).await;
+        }
+        self.check_vacancy(member)
+    }
+
     /// Checks that `member` can be added, and would replace no running node.
     fn check_vacancy(&self, member: &Member) -> Result<(), String> {
         let (report, name) = (self.observer.report(), &member.name);
@@ -73,6 +84,10 @@ impl Management {
                 Err(format!("A cluster has at most {MAX_NODES} nodes."))
             }
             _ if report.quorum || replaces_lost_peer(&report, member) => Ok(()),
+            _ if report.pair.is_some_and(|pair| pair.alone) => {
+                Err("This node serves alone. Start its peer, or invite a machine under the peer's name."
+                    .into())
+            }
             _ => {
                 Err("The cluster has no quorum. Start its nodes, or run 'cluster recover' if they are lost."
                     .into())
@@ -87,7 +102,7 @@ impl Management {
         let pins = self.pins()?;
         // Try it on a copy, so that a failure of the next steps does not use up the token.
         let member = pins.trust().clone().redeem(&secret, address, key, wall_millis())?;
-        self.check_vacancy(&member)?;
+        self.await_vacancy(&member).await?;
         if self.observer.files.register().trial.is_some() {
             return Err("a pushed configuration is on trial; try again when that has ended".into());
         }

@@ -51,9 +51,10 @@ pub(super) fn recover(observer: &Observer, args: &[String]) -> Result<ResponseFu
         observer
             .events
             .record(Severity::Warning, format!("recovered by an operator: {name} is the only member."));
-        Ok(format!(
-            "{name} is now the only member of the cluster. To add a node, start it with an empty data-dir and run \
-             'cluster add-node' here.\n"
-        ))
+        let remedy = match observer.about.identity.pins() {
+            Some(_) => "run 'lb cluster invite NAME'",
+            None => "start it with an empty data-dir and run 'cluster add-node'",
+        };
+        Ok(format!("{name} is now the only member of the cluster. To add a node, {remedy} here.\n"))
     }))
 }

@@ -8,6 +8,9 @@ use tokio::sync::oneshot;
 
 /// Handles `cluster add-node NAME IP:PORT [witness]`.
 pub(super) fn add(observer: &Observer, args: &[String]) -> Result<ResponseFuture, String> {
+    if observer.about.identity.pins().is_some() {
+        return Err("This cluster has 'membership invited'; use 'lb cluster invite'.".to_owned());
+    }
     let words: Vec<_> = args.iter().map(String::as_str).collect();
     let (name, address, witness) = match words[..] {
         [name, address] => (name, address, false),

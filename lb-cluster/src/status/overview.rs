@@ -141,23 +141,27 @@ impl Overview {
             .into_iter()
             .map(|text| Problem { severity: State::Warning, text });
         overview.problems = critical.chain(warnings).collect();
+        // The members reject a removed node, which therefore cannot judge them.
+        if report.removed {
+            let text = format!(
+                "{} was removed from the cluster. To rejoin, it needs an empty data-dir.",
+                report.node
+            );
+            overview.problems = vec![Problem { severity: State::Critical, text }];
+            overview.nodes.retain(|node| node.name == report.node);
+        }
         overview.state = overview.problems.first().map_or(State::Ok, |problem| problem.severity);
         overview
     }
 
     fn outages(&self, report: &Report) -> Vec<String> {
         let idle = names(self.vips.iter().filter(|vip| vip.holder.is_none()).map(|vip| vip.address));
-        let quorum = match () {
-            () if report.removed => Some(format!(
-                "{} was removed from the cluster. To rejoin, it needs an empty data-dir.",
+        let quorum = (!report.quorum && !report.pair.is_some_and(|pair| pair.alone)).then(|| {
+            format!(
+                "{} has no quorum. Start the other nodes, check the firewall, and check that it was not replaced.",
                 self.node
-            )),
-            () if report.quorum || report.pair.is_some_and(|pair| pair.alone) => None,
-            () => Some(format!(
-                "{} has no quorum. Start the other nodes, and check the firewall between them.",
-                self.node
-            )),
-        };
+            )
+        });
         idle.map(|vips| format!("No reachable node holds {vips}.")).into_iter().chain(quorum).collect()
     }
 

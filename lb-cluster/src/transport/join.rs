@@ -20,6 +20,8 @@ use tokio_openssl::SslStream;
 pub(super) const TERMS: &[u8] = b"join";
 const TOKEN_PREFIX: &str = "lbjoin1-";
 const TIMEOUT: Duration = Duration::from_secs(20);
+const HANDSHAKE_ATTEMPTS: usize = 4;
+const RETRY_INTERVAL: Duration = Duration::from_millis(400);
 const MAX_WELCOME: usize = 8 << 20;
 
 #[derive(Serialize, Deserialize)]
@@ -99,12 +101,22 @@ pub fn redeem(token: &Token, address: SocketAddr) -> Result<(Enrollment, Stored)
     Ok((Enrollment { me: member, inviter: Some(token.inviter.member.clone()), directory, ..draft }, stored))
 }
 
+/// Connects to the inviting node. Retries, because that node limits the handshakes per second.
+async fn connect(token: &Token, draft: &Enrollment) -> Result<SslStream<tokio::net::TcpStream>, Error> {
+    let identity = Identity::pinned(draft)?;
+    for _ in 0..HANDSHAKE_ATTEMPTS {
+        let tcp = dial(draft.me.address.ip(), token.inviter.member.address).await?;
+        let mut stream = SslStream::new(identity.session()?, tcp)?;
+        if Pin::new(&mut stream).connect().await.is_ok() {
+            return Ok(stream);
+        }
+        tokio::time::sleep(RETRY_INTERVAL).await;
+    }
+    Err(Error::Refused("it has no open invitation for this address; the token is used or expired".into()))
+}
+
 async fn apply(token: &Token, draft: &Enrollment) -> Result<Welcome, Error> {
-    let tcp = dial(draft.me.address.ip(), token.inviter.member.address).await?;
-    let mut stream = SslStream::new(Identity::pinned(draft)?.session()?, tcp)?;
-    Pin::new(&mut stream).connect().await.map_err(|_| {
-        Error::Refused("it has no open invitation for this address; the token is used or expired".into())
-    })?;
+    let stream = connect(token, draft).await?;
     if peer_key(stream.ssl()) != Some(token.inviter.key) {
         return Err(Error::Refused("its key does not match the token".into()));
     }

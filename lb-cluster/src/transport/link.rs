@@ -233,7 +233,8 @@ async fn handshake(caller: Caller, peer: Member, tcp: TcpStream) -> Result<(Stre
     send_hello(&mut stream, &hello).await?;
     let theirs = receive_hello(&mut stream).await?;
     if theirs.name != peer.name || !caller.identity.verify_peer_name(stream.get_ref().ssl(), &theirs.name) {
-        return Err(Error::WrongPeer { called: peer.name, answered: theirs.name });
+        let detail = if theirs.name == peer.name { " without that node's key" } else { "" };
+        return Err(Error::WrongPeer { called: peer.name, answered: theirs.name + detail });
     }
     if !theirs.agrees_with(&hello.terms) {
         return Err(Error::OtherTerms);

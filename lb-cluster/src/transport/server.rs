@@ -21,6 +21,8 @@ use tokio_openssl::SslStream;
 const MAX_CONNECTIONS_PER_SOURCE: usize = 32;
 /// Limit on the handshakes of non-members, which run on the thread that renews the lease.
 const MAX_GUESTS_PER_SECOND: usize = 10;
+/// One address's share of that limit. A removed node that still runs reconnects all the time.
+const MAX_GUESTS_PER_SOURCE: usize = 2;
 /// Time after which an idle connection is closed.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -110,8 +112,8 @@ struct Server<H> {
     front: Arc<ServiceEntry<H>>,
     registry: ServiceRegistry<H>,
     sources: Mutex<HashMap<IpAddr, usize>>,
-    /// Start of the current second, and the connections from other addresses that were admitted in it.
-    guests: Mutex<(Option<std::time::Instant>, usize)>,
+    /// Start of the current second, and the source of each non-member's connection that was admitted in it.
+    guests: Mutex<(Option<std::time::Instant>, Vec<IpAddr>)>,
 }
 
 /// Accepts peers and serves their requests until the future is dropped.
@@ -190,12 +192,14 @@ impl<H: Handler> Server<H> {
         {
             return false;
         }
-        let (start, count) = &mut *self.guests.lock().unwrap_or_else(PoisonError::into_inner);
+        let (start, sources) = &mut *self.guests.lock().unwrap_or_else(PoisonError::into_inner);
         if start.is_none_or(|start| start.elapsed() >= Duration::from_secs(1)) {
-            (*start, *count) = (Some(std::time::Instant::now()), 0);
+            (*start, *sources) = (Some(std::time::Instant::now()), Vec::new());
         }
-        *count += 1;
-        *count <= MAX_GUESTS_PER_SECOND
+        let is_admitted = sources.len() < MAX_GUESTS_PER_SECOND
+            && sources.iter().filter(|known| **known == source).count() < MAX_GUESTS_PER_SOURCE;
+        sources.extend(is_admitted.then_some(source));
+        is_admitted
     }
 
     /// Checks the source address and the connection limit before any byte is read.
