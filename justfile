@@ -194,6 +194,10 @@ rest:
 latency:
     {{campaign}} cluster::replication::latency::
 
+# Measure `lb ctl @sum show stat` with 10,000 servers on three nodes, and the delay from a frozen node.
+cluster-queries:
+    {{campaign}} cluster::invited::query_times
+
 # Check a cluster-wide limit of LIMIT requests per second on three nodes under maximum load.
 limits LIMIT="1000":
     LB_LIMIT={{LIMIT}} {{campaign}} cluster::replication::tables::a_rate_holds

@@ -12,6 +12,7 @@ mod eligibility;
 mod failover;
 mod fixture;
 mod health;
+mod invited;
 mod latency;
 pub(crate) mod layout;
 mod maintenance;

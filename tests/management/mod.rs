@@ -3,6 +3,7 @@
 mod api;
 mod controllers;
 mod counters;
+mod ctl;
 mod logging;
 mod operation;
 mod prometheus;

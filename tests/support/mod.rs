@@ -4,6 +4,7 @@
 
 pub(crate) mod client;
 pub(crate) mod compare;
+pub(crate) mod machine;
 pub(crate) mod message;
 pub(crate) mod origin;
 pub(crate) mod pki;

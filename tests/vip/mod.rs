@@ -16,6 +16,7 @@ mod fixture;
 mod flap;
 mod freezer;
 mod group_settings;
+mod invited;
 mod links;
 mod load;
 mod margin;

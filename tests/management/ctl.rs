@@ -1,0 +1,39 @@
+//! `lb ctl` without a cluster.
+
+use crate::support::machine::Machine;
+use lb_harness::loopback;
+
+#[test]
+fn the_exit_code_reports_the_outcome() {
+    let front = loopback::free_port().unwrap();
+    let machine = Machine::new("single", front.ip(), None);
+    machine.expect("lb ctl show info", 2, "Name the configuration with -f");
+    machine.configure(&format!(
+        "listen web\n bind {front}\n http-request set-header a %[path,map(virt@a)]\n server a 127.0.0.1:9\n\
+         global\n stats socket unix@user.sock level user\n stats socket unix@admin.sock level admin\n"
+    ));
+    machine.expect("lb ctl show info", 2, "Is lb running");
+    machine.start();
+    for (line, code, part) in [
+        ("cd /; lb ctl set weight web/a 5", 0, ""),
+        ("lb ctl --socket user.sock set weight web/a 6", 1, "Permission denied"),
+        ("lb ctl 'set weight web/b 7; set weight web/a 7'", 1, "No such server"),
+        ("lb ctl @all get weight web/a", 0, "5 (initial 1)"),
+        ("lb ctl @sum show stat", 0, "\nweb,a,"),
+        ("lb ctl shwo info", 1, "Unknown command"),
+        ("lb ctl help", 0, "show stat"),
+        ("lb ctl set server web/a addr 127.0.0.2", 0, "IP changed"),
+        ("lb ctl set server web/a addr nonsense", 1, "Invalid addr"),
+        ("lb ctl 'show version; quit'", 0, ""),
+        ("lb ctl 'prompt; show version'", 0, ""),
+        ("lb ctl add map virt@a /one 'x; y'", 0, ""),
+        ("echo /two z | lb ctl --payload - add map virt@a", 0, ""),
+        ("lb ctl show map virt@a", 0, "/one x; y\n"),
+        ("lb ctl show map virt@a", 0, "/two z\n"),
+        ("seq 9000 | lb ctl --payload - add map virt@a", 1, "too big"),
+        ("lb cluster status", 3, "not in a cluster"),
+        ("lb cluster invite lb2", 1, "not in a cluster"),
+    ] {
+        machine.expect(line, code, part);
+    }
+}
