@@ -7,6 +7,10 @@ use futures_util::future::join_all;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// Limit on the delay that a dead leader adds to a [`Query::Read`].
+const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(700);
 
 /// Encoded with postcard, so later versions may only append variants.
 #[derive(Clone, Serialize, Deserialize)]
@@ -19,6 +23,8 @@ pub enum Query {
     Statistics,
     /// Answered by the [`ApiResponder`].
     Api(Vec<u8>),
+    /// A command that changes nothing, and so waits only briefly for the committed changes.
+    Read(Invocation),
 }
 
 /// Handles the requests that the HTTP API of another node forwards.
@@ -53,8 +59,19 @@ async fn answer(context: Arc<Context>, query: Query) -> Result<Vec<u8>, String> 
     match query {
         Query::Command(command) => encode(&command.run(&context).await),
         Query::CommandWhenCurrent(command) => {
-            context.authority.catch_up(std::time::Instant::now() + super::COMMIT_TIMEOUT).await?;
+            context.authority.catch_up(Instant::now() + super::COMMIT_TIMEOUT).await?;
             encode(&command.run(&context).await)
+        }
+        Query::Read(mut command) => {
+            let mut warning = String::new();
+            if super::command::is_shared(&command.words)
+                && let Err(why) = context.authority.catch_up(Instant::now() + CATCH_UP_TIMEOUT).await
+                && super::command::warns_if_stale(&command.words)
+            {
+                warning = format!("# this output may be stale: {why}\n");
+            }
+            command.words.insert(0, "@local".into());
+            encode(&command.run(&context).await.map(|text| text + &warning))
         }
         Query::Statistics => encode(&Counts::read(&context.stage.plan())),
         Query::Api(request) => {

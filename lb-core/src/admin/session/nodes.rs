@@ -66,7 +66,8 @@ impl Session<'_> {
             .first()
             .filter(|word| !word.starts_with('@'))
             .ok_or_else(|| format!("'@{target}' expects a command."))?;
-        if !self.cluster_write && !matches!(verb.as_str(), "show" | "get") {
+        let is_read = matches!(verb.as_str(), "show" | "get");
+        if !self.cluster_write && !is_read {
             return Err(NEEDS_CLUSTER_WRITE.into());
         }
         let is_cluster_command = self.context.extension.command(words).is_some_and(|command| command.writes);
@@ -80,13 +81,13 @@ impl Session<'_> {
             is_experimental: self.experimental,
             by: self.by.clone(),
         };
+        let query: fn(Invocation) -> Query = if is_read { Query::Read } else { Query::Command };
         if target != "all" {
             if !peers.nodes().iter().any(|node| node.name == target) {
                 return Err(format!("The cluster has no node '{target}'."));
             }
-            command.words.splice(..0, (!is_cluster_command).then(|| LOCAL_PREFIX.to_owned()));
-            let answer =
-                remote::query::<Result<String, String>>(peers, target, &Query::Command(command)).await;
+            command.words.splice(..0, (!is_cluster_command && !is_read).then(|| LOCAL_PREFIX.to_owned()));
+            let answer = remote::query::<Result<String, String>>(peers, target, &query(command)).await;
             *out += &answer.map_err(|why| remote::no_answer(target, &why))??;
             return Ok(());
         }
@@ -94,12 +95,8 @@ impl Session<'_> {
             return Err("Run 'cluster' commands on one node only.".into());
         }
         let mut failures = String::new();
-        for (name, answer) in remote::query_all::<Result<String, String>>(
-            peers,
-            |node| !node.is_witness,
-            &Query::Command(command),
-        )
-        .await
+        for (name, answer) in
+            remote::query_all::<Result<String, String>>(peers, |node| !node.is_witness, &query(command)).await
         {
             match answer {
                 Ok(Ok(text)) => *out += &format!("# node {name}\n{text}"),
