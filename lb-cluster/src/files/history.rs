@@ -86,11 +86,15 @@ impl History {
         }
     }
 
-    /// Returns the entry of `version`, or else that of the last accepted version before the current one.
+    /// Returns the entry of `version`, or else that of the last accepted version that differs from the current one.
     pub(super) fn find(&self, version: Option<u64>) -> Result<&Entry, DeployError> {
+        let current = self.0.iter().find(|entry| entry.revision.state == RevisionState::Current);
         let found = self.0.iter().rfind(|entry| match version {
             Some(number) => entry.revision.version == number,
-            None => entry.revision.state == RevisionState::Replaced,
+            None => {
+                entry.revision.state == RevisionState::Replaced
+                    && current.is_none_or(|current| current.digest != entry.digest)
+            }
         });
         found.ok_or_else(|| {
             let what = version.map_or("earlier version".to_owned(), |number| format!("version {number}"));

@@ -241,7 +241,8 @@ pub(super) mod tests {
     fn history_is_bounded_and_survives_an_older_leader() {
         let (mut state, mut register) = (State::default(), Register::default());
         for number in 1..=60 {
-            let tried = register.tried(Trial { by: "ann".into(), ..trial(version(number, "a")) });
+            let tried =
+                register.tried(Trial { by: "ann".into(), ..trial(version(number, &number.to_string())) });
             let ended = if number <= 30 { tried.settled() } else { tried.rolled_back(&"x".repeat(9000)) };
             state.apply(2 * number - 1, &tried.decision());
             state.apply(2 * number, &Register { history: History::default(), ..ended.clone() }.decision());

@@ -14,6 +14,8 @@ const RESTART_TIMEOUT: Duration = Duration::from_secs(10);
 /// The relevant part of `show cluster config json`.
 #[derive(Deserialize)]
 struct Status {
+    /// Absent without a cluster.
+    node: Option<String>,
     pushed: Pushed,
 }
 
@@ -33,26 +35,27 @@ pub(super) fn outcome(socket: &str, response: &str, watch: u64) -> Option<PushOu
     let deadline = responded + Duration::from_secs(watch) + TRIAL_EXTRA_TIME;
     while Instant::now() < deadline.min(responded + RESTART_TIMEOUT) {
         std::thread::sleep(POLL_INTERVAL);
-        let Some(pushed) = query(socket) else { continue };
+        let Some(Status { node, pushed }) = query(socket) else { continue };
         responded = Instant::now();
+        let (place, remark) = match node {
+            Some(_) => {
+                (" on all reachable nodes", "The nodes return to their previous configuration in turn.\n")
+            }
+            None => ("", ""),
+        };
         if pushed.version == Some(number) {
-            return Some(PushOutcome::Done(format!(
-                "{DONE} {number} runs on all reachable nodes.\n{}",
-                pushed.notes
-            )));
+            return Some(PushOutcome::Done(format!("{DONE} {number} runs{place}.\n{}", pushed.notes)));
         }
         if let Some((_, why)) = pushed.undone.filter(|(undone, _)| *undone == number && pushed.runs != number)
         {
-            return Some(PushOutcome::Refused(format!(
-                "Rolled back version {number}: {why}\nThe nodes return to their previous configuration in turn.\n"
-            )));
+            return Some(PushOutcome::Refused(format!("Rolled back version {number}: {why}\n{remark}")));
         }
     }
     None
 }
 
-fn query(socket: &str) -> Option<Pushed> {
+fn query(socket: &str) -> Option<Status> {
     let mut stream = connect(socket).ok()?;
     stream.write_all(b"show cluster config json\n").ok()?;
-    serde_json::from_reader(std::io::BufReader::new(stream)).ok().map(|status: Status| status.pushed)
+    serde_json::from_reader(std::io::BufReader::new(stream)).ok()
 }
