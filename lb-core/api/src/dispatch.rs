@@ -10,6 +10,7 @@ use lb_core::process::{self, Severity};
 use lb_core::timeline;
 use serde_json::json;
 use std::collections::BTreeMap;
+use std::hash::{BuildHasher, RandomState};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -17,6 +18,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 const SYSLOG_NOTICE: u8 = 5;
 /// Reads of one route that run at the same time.
 const MAX_READERS: usize = 8;
+const MAX_ATTEMPTS: u32 = 8;
+const MAX_BACKOFF_MILLIS: u64 = 4000;
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(10);
 
 inventory::submit!(ApiResponder(|context, request| Box::pin(async move {
@@ -108,12 +111,27 @@ async fn run_on(context: &Arc<Context>, node: &str, mut request: Request) -> Res
 async fn run_here(context: Arc<Context>, request: Request) -> Result {
     let (route, names) = route::find(&request.method, &request.path, request.user.role)?;
     let call = Call::new(context, route, names, request).await?;
-    let mut response = (route.run)(&call).await.unwrap_or_else(Response::from);
+    let mut response = run_handler(&call, route).await.unwrap_or_else(Response::from);
     let status = *response.status.get_or_insert(route.statuses[0]);
     if route.is_audited {
         audit(&call, route, status);
     }
     Ok(response)
+}
+
+/// Repeats a change to one stored file that collides with another node's push, unless the client has named a version.
+async fn run_handler(call: &Call, route: &Route) -> Result {
+    let may_retry = route.path().contains("/storage/") && call.query["version"].is_null();
+    let attempts = if may_retry { MAX_ATTEMPTS } else { 1 };
+    for attempt in 1..attempts {
+        match (route.run)(call).await {
+            Err(error) if error.is_contested => call.details().clear(),
+            result => return result,
+        }
+        let delay = RandomState::new().hash_one(attempt) % MAX_BACKOFF_MILLIS;
+        tokio::time::sleep(Duration::from_millis(delay)).await;
+    }
+    (route.run)(call).await
 }
 
 fn audit(call: &Call, route: &Route, status: u16) {

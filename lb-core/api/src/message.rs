@@ -112,11 +112,13 @@ pub(crate) struct Error {
     pub(crate) message: String,
     /// The methods of the path, for a 405.
     pub(crate) allowed: String,
+    /// Whether another push was in the way, so that nothing has changed.
+    pub(crate) is_contested: bool,
 }
 
 impl Error {
     pub(crate) fn new(status: u16, message: impl ToString) -> Self {
-        Self { status, message: message.to_string(), allowed: String::new() }
+        Self { status, message: message.to_string(), allowed: String::new(), is_contested: false }
     }
 
     pub(crate) fn invalid(message: impl ToString) -> Self {
@@ -144,12 +146,12 @@ impl From<DeployError> for Error {
             DeployError::Conflict(_) => 409,
             DeployError::Unavailable(_) => 503,
         };
-        Self::new(status, error)
+        Self { is_contested: status == 409, ..Self::new(status, error) }
     }
 }
 
 impl From<Error> for Response {
-    fn from(Error { status, message, allowed }: Error) -> Self {
+    fn from(Error { status, message, allowed, .. }: Error) -> Self {
         let response = Self::from(json!({ "code": status, "message": message.trim_end() })).status(status);
         match status {
             401 => response.header("www-authenticate", "Basic realm=\"lb\", charset=\"UTF-8\""),
