@@ -8,8 +8,9 @@ use crate::message::{Error, Response, Result, TEXT};
 use crate::route::{Body, Route, Scope, change, read};
 use crate::shape::Shape::{Choice, Flag, Integer, UpTo};
 use crate::shape::{Fields, Shape};
-use lb_core::admin::deploy::{DeployError, Deployment, Selection};
+use lb_core::admin::deploy::{DeployError, Deployment, RevisionState, Selection};
 use serde_json::json;
+use std::time::{Duration, Instant};
 use tokio::sync::{Mutex, MutexGuard};
 
 const ROLLBACK_ON: (&str, Shape) = ("rollback_on", Choice("failures denials none"));
@@ -29,6 +30,10 @@ const DEPLOY: Fields = &[
 /// Shorter than for `lb cluster push`, because HTTP clients time out.
 const WATCH_SECONDS: u64 = 3;
 const MIN_UP: u64 = 50;
+/// Start of the author of a push that saves a running map.
+const MAP_SYNC: &str = "force_sync by ";
+const MAP_SYNC_TIMEOUT: Duration = Duration::from_secs(30);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(super) const ROUTES: &[Route] = &[
     read("GET configuration/version", "Show the configuration's version", |call| Box::pin(version(call)))
@@ -48,6 +53,27 @@ pub(super) const ROUTES: &[Route] = &[
 pub(super) async fn lock_files() -> MutexGuard<'static, ()> {
     static FILES: Mutex<()> = Mutex::const_new(());
     FILES.lock().await
+}
+
+/// Waits while the cluster installs a saved map. The nodes load it at different times, and each would discard a change
+/// that is based on the earlier file.
+pub(super) async fn await_map_sync(call: &Call) -> Result<()> {
+    let authority = &call.context.authority;
+    let Some(store) = authority.config_store().filter(|_| authority.is_shared() && !call.is_local()) else {
+        return Ok(());
+    };
+    let began = Instant::now();
+    while began.elapsed() < MAP_SYNC_TIMEOUT {
+        let history = store.history().await.unwrap_or_default();
+        if history
+            .first()
+            .is_none_or(|last| last.state != RevisionState::OnTrial || !last.by.starts_with(MAP_SYNC))
+        {
+            return Ok(());
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    Err(Error::new(503, "Nothing was changed: a map is still being saved."))
 }
 
 /// The version that a change has created.
@@ -120,6 +146,7 @@ pub(super) async fn deploy_file(
     let change = Deployment {
         files: [(file.into(), content)].into(),
         base: base(call).or(Some(version)),
+        by: format!("{}{}", if call.flag("force_sync") { MAP_SYNC } else { "" }, call.request.user),
         ..options_or(call, 1, 0)
     };
     let report = call.store()?.deploy(change).await?;

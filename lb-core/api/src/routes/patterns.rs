@@ -1,6 +1,6 @@
 //! Maps and ACL lists at run time.
 
-use super::configuration::{deploy_file, lock_files};
+use super::configuration::{await_map_sync, deploy_file, lock_files};
 use crate::access::Role::{Admin, Operator};
 use crate::call::{Call, text};
 use crate::message::{Error, Result, empty, list};
@@ -151,6 +151,7 @@ impl Kind {
 
     /// Runs a command on the list. With `force_sync`, also writes the resulting entries to the list's file.
     async fn edit(self, call: &Call, verb: &str, arguments: &[&str], payload: Option<String>) -> Result<()> {
+        await_map_sync(call).await?;
         let name = self.find(call)?.name();
         let words = [&[verb, self.word(), &name], arguments].concat();
         if !call.flag("force_sync") {
