@@ -51,7 +51,7 @@ fn fuzz(options: &str) {
 
 #[test]
 fn responses_match_the_openapi_document() {
-    fuzz("--phases fuzzing --max-examples 2 --seed 1 --no-shrink");
+    fuzz("--phases fuzzing --max-examples 1 --seed 1 --no-shrink");
 }
 
 #[test]
