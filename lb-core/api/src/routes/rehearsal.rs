@@ -1,15 +1,14 @@
 //! `lb explain`, `lb test`, `lb diff` and the tap. They show rules and traffic, so only admins may use them.
 
-use crate::access::Role::{Admin, Operator};
+use crate::access::Role::Admin;
 use crate::call::{Call, text};
-use crate::message::{EVENTS, Error, FILE, JSON, Response, Result, TEXT, empty, list};
-use crate::route::{Body, Route, Scope, change, read};
-use crate::shape::Shape::{Any, Choice, Flag, Integer, Line, List, Name, Object, Text, UpTo, Word};
-use crate::shape::{Fields, Shape, members};
+use crate::message::{EVENTS, Error, Response, Result};
+use crate::route::{Route, Scope, change, read};
+use crate::shape::Shape;
+use crate::shape::Shape::{Any, Flag, Integer, Line, List, Object, Text, UpTo};
 use lb_core::admin::deploy::Deployment;
 use lb_core::admin::tap::{self, MAX_COUNT, MAX_SECONDS};
-use serde_json::{Map, Value, json};
-use std::sync::Arc;
+use serde_json::{Value, json};
 use std::time::Duration;
 
 const REQUEST: Shape = Object(&[
