@@ -1,32 +1,53 @@
-//! Takes requests from an access log, in HAProxy's HTTP format or the Common Log Format.
+//! Takes requests from an access log, in HAProxy's HTTP, HTTPS or TCP format or the Common Log Format.
 
-use super::edit::{self, Field, Value};
+use super::edit::{self, Field, HOST, Value};
 use super::examples::Examples;
 use super::search::plain_requests;
 use crate::request::{Request, Url};
 use crate::simulate::Detail;
 use crate::subject::Subject;
+use haproxy_cfg_parser::model::{ActionArg, Mode, Proxy};
 use std::collections::HashMap;
 use std::net::IpAddr;
 
-/// Compares the log's requests, the most frequent first. Returns the number of lines without one.
-pub(super) fn replay(log: &str, examples: &mut Examples<'_>) -> Result<usize, String> {
-    let (mut counts, mut skipped) = (HashMap::new(), 0);
+/// Counts of the lines that give no request, or an incomplete one.
+#[derive(Default)]
+pub(super) struct Gaps {
+    pub(super) skipped: usize,
+    pub(super) without_host: usize,
+}
+
+/// The first listener of a frontend, with or without TLS.
+struct Entrance {
+    requests: Vec<Request>,
+    /// The part of a request that each capture slot holds.
+    captures: Vec<Option<Field>>,
+}
+
+/// Compares the log's requests, the most frequent first.
+pub(super) fn replay(log: &str, examples: &mut Examples<'_>) -> Result<Gaps, String> {
+    let (mut counts, mut gaps, entrances) = (HashMap::new(), Gaps::default(), entrances(examples.sides[0]));
     for (number, line) in log.lines().filter(|line| !line.trim().is_empty()).enumerate() {
-        match parse(line, examples.sides[0]) {
+        match parse(line, &entrances) {
             Some(request) => counts.entry(request).or_insert((0, number)).0 += 1,
-            None => skipped += 1,
+            None => gaps.skipped += 1,
         }
     }
     let mut requests = Vec::from_iter(counts);
     requests.sort_by_key(|(_, (count, number))| (std::cmp::Reverse(*count), *number));
     for (request, (count, _)) in &requests {
-        skipped += examples.compare(request, *count, Detail::Matches).map_or(*count, |_| 0);
+        if request.url.starts_with("http")
+            && request.url.contains(HOST)
+            && !request.headers.iter().any(|line| line.starts_with("Host:"))
+        {
+            gaps.without_host += *count;
+        }
+        gaps.skipped += examples.compare(request, *count, Detail::Matches).map_or(*count, |_| 0);
     }
     requests
         .first()
-        .map(|_| skipped)
-        .ok_or_else(|| "The log has no line of 'option httplog' or the Common Log Format.".into())
+        .map(|_| gaps)
+        .ok_or_else(|| "The log has no line for a frontend of the old configuration. It needs the format of 'option httplog', 'httpslog' or 'tcplog', or the Common Log Format.".into())
 }
 
 /// Decodes the `#XX` with which HAProxy escapes a character.
@@ -45,56 +66,81 @@ fn unescape(text: &str) -> String {
     String::from_utf8_lossy(&bytes).into()
 }
 
-fn parse(line: &str, subject: &Subject) -> Option<Request> {
-    let (before, quoted) = line.split_once(" \"")?;
-    let (mut words, after) = quoted.split_once('"').map(|(request, after)| (request.split(' '), after))?;
-    let (method, target) = (words.next()?, unescape(words.next()?));
-    let (start, rest) = before.split_once(" [")?;
-    let client = start.rsplit(' ').find_map(|word| {
-        word.rsplit_once(':')
-            .filter(|_| start.ends_with(word))
-            .map_or(word, |(ip, _)| ip)
-            .parse::<IpAddr>()
-            .ok()
-    });
+/// Indexes the listeners by their names in a log, where a tilde marks TLS. The empty name is for lines without one.
+fn entrances(subject: &Subject) -> HashMap<String, Entrance> {
+    let mut all = HashMap::new();
+    for bind in subject.listeners() {
+        let Some(proxy) = subject.frontend(&bind.proxy) else { continue };
+        let name = format!("{}{}", bind.proxy, if bind.options.ssl { "~" } else { "" });
+        let is_site = proxy.mode == Mode::Http
+            && (proxy.stats.is_none()
+                || proxy.default_backend.is_some()
+                || !proxy.servers.is_empty()
+                || !proxy.use_backend.is_empty());
+        for name in [name].into_iter().chain(is_site.then(String::new)) {
+            all.entry(name).or_insert_with(|| Entrance {
+                requests: plain_requests(subject, bind),
+                captures: captures(proxy),
+            });
+        }
+    }
+    all
+}
 
-    // The frontend follows the date, or is quoted after the request. A tilde marks TLS.
-    let names = Vec::from_iter(
-        rest.split_once("] ")
-            .and_then(|(_, rest)| rest.split(' ').next())
-            .into_iter()
-            .chain(after.split('"').nth(5)),
-    );
-    let is_named = |proxy: &str, is_tls: bool| {
-        names.iter().any(|name| name.trim_end_matches('~') == proxy && name.ends_with('~') == is_tls)
-    };
-    let (bind, mut request) = subject
-        .listeners()
-        .filter(|bind| names.is_empty() || is_named(&bind.proxy, bind.options.ssl))
-        .find_map(|bind| {
-            Some((
-                bind,
-                plain_requests(subject, bind).into_iter().find(|request| request.url.starts_with("http"))?,
-            ))
-        })?;
-    request.source = client;
-
-    let mut edits = vec![(Field::Method, method.to_owned())];
-    let captures = before
-        .split_once('{')
-        .and_then(|(_, rest)| rest.split_once('}'))
-        .map_or("", |(captures, _)| captures);
-    for (slot, value) in subject
-        .frontend(&bind.proxy)?
-        .request_slots
+fn captures(proxy: &Proxy) -> Vec<Option<Field>> {
+    let mut fields =
+        Vec::from_iter(proxy.request_slots.iter().map(|slot| slot.name.as_deref().map(Field::header)));
+    for rule in proxy
+        .http_request
         .iter()
-        .zip(captures.split('|'))
-        .filter(|(_, value)| !value.is_empty())
+        .chain(&proxy.tcp_request_content)
+        .filter(|rule| rule.action.name == "capture")
     {
-        let field = |name: &String| {
-            if name.eq_ignore_ascii_case("host") { Field::Host } else { Field::Header(name.clone()) }
-        };
-        edits.extend(slot.name.as_ref().map(|name| (field(name), unescape(value))));
+        if let [ActionArg::Expr(expr), .., ActionArg::Keyed(_, Some(slot))] = &rule.action.args[..]
+            && let ActionArg::Int(slot) = **slot
+            && let Some(field) = fields.get_mut(slot as usize)
+            && expr.converters.iter().all(|call| call.name == "lower")
+        {
+            *field = Field::of(&expr.fetch);
+        }
+    }
+    fields
+}
+
+fn parse(line: &str, entrances: &HashMap<String, Entrance>) -> Option<Request> {
+    let (before, quoted) = line.split_once(" \"").unwrap_or((line, ""));
+    let (before, captured) = before.split_once(" {").unwrap_or((before, ""));
+    let (start, rest) = before.rsplit_once(" [")?;
+    let (name, quoted) = (
+        rest.split_once("] ").and_then(|(_, rest)| rest.split(' ').next()),
+        Vec::from_iter(quoted.split('"')),
+    );
+    // In the Common Log Format, the client has no port, and only HAProxy adds the frontend, backend and server.
+    let (client, frontend) = match name {
+        Some(name) => (start.rsplit(' ').next()?.rsplit_once(':')?.0, name),
+        None => (start.rsplit(' ').nth(2)?, quoted.get(10).and(quoted.get(6)).copied().unwrap_or_default()),
+    };
+    let entrance = entrances.get(frontend)?;
+    let is_http = quoted.len() > 1;
+    let mut request =
+        entrance.requests.iter().find(|request| request.url.starts_with("http") == is_http)?.clone();
+    request.source = client.parse::<IpAddr>().ok().map(|ip| ip.to_canonical());
+    if !is_http {
+        return Some(request);
+    }
+
+    let mut words = quoted[0].split(' ');
+    let (method, target) = (words.next()?, unescape(words.next()?));
+    let mut edits = vec![(Field::Method, method.to_owned())];
+    if name.is_none() {
+        for (index, header) in [(2, "Referer"), (4, "User-Agent")] {
+            edits.extend(quoted.get(index).map(|value| (Field::header(header), (*value).to_owned())));
+        }
+    } else if let Some((server_name, _)) = quoted[1].rsplit(' ').next()?.split_once("/TLS") {
+        edits.push((Field::ServerName, server_name.into()));
+    }
+    for (field, value) in entrance.captures.iter().zip(captured.split('}').next()?.split('|')) {
+        edits.extend(field.clone().map(|field| (field, unescape(value))));
     }
     if target.starts_with('/') {
         edits.push((Field::Target, target));
@@ -102,6 +148,7 @@ fn parse(line: &str, subject: &Subject) -> Option<Request> {
         let url = Url::parse(&target).ok().filter(|_| target.contains("://"))?;
         edits.extend([(Field::Host, url.authority()), (Field::Target, url.target)]);
     }
+    edits.retain(|(_, text)| !matches!(text.as_str(), "" | "-"));
     edits
         .into_iter()
         .try_for_each(|(field, text)| edit::apply(&mut request, &(field, Value::Whole(text))))?;

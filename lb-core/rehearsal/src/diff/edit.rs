@@ -47,6 +47,10 @@ pub(super) fn first_argument(call: &Call) -> String {
 }
 
 impl Field {
+    pub(super) fn header(name: &str) -> Self {
+        if name.eq_ignore_ascii_case("host") { Self::Host } else { Self::Header(name.into()) }
+    }
+
     pub(super) fn of(fetch: &Call) -> Option<Self> {
         let name = first_argument(fetch);
         Some(match fetch.name.trim_start_matches("req.").trim_start_matches("req_") {
@@ -108,7 +112,8 @@ fn is_host_name(text: &str) -> bool {
 }
 
 fn set_host(request: &mut Request, url: &mut Url, host: Option<&str>) {
-    url.host = host.filter(|host| is_host_name(host)).unwrap_or(HOST).into();
+    url.host =
+        host.and_then(|host| host.split(':').next()).filter(|host| is_host_name(host)).unwrap_or(HOST).into();
     set_header(&mut request.headers, "Host", host.filter(|host| *host != url.authority()));
 }
 
@@ -152,6 +157,9 @@ pub(super) fn apply(request: &mut Request, (field, value): &Edit) -> Option<()> 
         _ if !url.is_http() => {}
         Field::Method => request.method = text.map(str::to_uppercase).filter(|method| method != "GET"),
         Field::Path | Field::Target => {
+            if plain.contains('?') {
+                query.clear();
+            }
             path = match value {
                 Value::Prefix(_) if path.starts_with(plain) => path,
                 Value::Prefix(_) if path != "/" && !plain.starts_with(&path) => {

@@ -6,7 +6,7 @@ use crate::{Request, Subject};
 use haproxy_cfg_parser::fingerprint::fingerprint;
 use lb_proxy::recorder::{changed_lines, printable};
 use serde::Serialize;
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::fmt;
 
 const MAX_BODY: usize = 60;
@@ -88,7 +88,7 @@ impl<'a> Examples<'a> {
     }
 
     pub(super) fn is_full(&self) -> bool {
-        self.found.len() >= self.limit
+        self.found.len() >= self.limit && self.differing > 0
     }
 
     fn run(&self, request: &Request, detail: Detail) -> Option<[Explanation; 2]> {
@@ -142,7 +142,8 @@ impl<'a> Examples<'a> {
         // The first rule that matches on one side only is the likely cause.
         let causes = [0, 1].map(|side| {
             let matched = |side: usize| results[side].trace.steps.iter().filter(|step| step.matched);
-            matched(side).find(|step| matched(1 - side).all(|other| other.rule != step.rule))
+            let others: HashSet<&String> = matched(1 - side).map(|step| &step.rule).collect();
+            matched(side).find(|step| !others.contains(&step.rule))
         });
         let [old, new] = [0, 1].map(|side| {
             let trace = &results[side].trace;

@@ -13,6 +13,7 @@ use lb_core::sample::converter::{self, Output};
 use lb_core::sample::{Type, fetch};
 use lb_proxy::trace::{RuleLine, predefined_acl, rule_lines};
 use std::borrow::Cow;
+use std::cell::Cell;
 use std::collections::{HashMap, HashSet};
 
 /// Patterns or keys that are tried of one ACL or map.
@@ -26,10 +27,14 @@ pub(super) struct Goals<'a> {
     changes: &'a Changes,
     side: usize,
     pub(super) lines: Vec<RuleLine<'a>>,
-    /// The lines of each ACL, by its section and name.
+    /// The lines of each ACL, by its section and name. The changed ones come first.
     acls: HashMap<(&'a Place, &'a str), Vec<&'a AclTest>>,
     /// The first expression of a rule that sets each variable.
     variables: HashMap<String, Option<&'a Expr>>,
+    /// The named ACLs with a changed line or file.
+    changed_acls: HashSet<(&'a Place, &'a str)>,
+    /// The number of map entries and patterns that were scanned.
+    pub(super) scanned: Cell<usize>,
 }
 
 /// The edits that may satisfy a term's ACL, and those that together may fail it.
@@ -69,12 +74,17 @@ impl<'a> Goals<'a> {
             lines: rule_lines(&subject.config),
             acls: HashMap::new(),
             variables: HashMap::new(),
+            changed_acls: HashSet::new(),
+            scanned: Cell::new(0),
         };
         for proxy in &subject.config.proxies {
-            proxy
-                .acls
-                .iter()
-                .for_each(|acl| goals.acls.entry((&proxy.place, &acl.name)).or_default().push(&acl.test));
+            let mut acls = Vec::from_iter(proxy.acls.iter().map(|acl| (acl, goals.has_changed(&acl.test))));
+            acls.sort_by_key(|(_, has_changed)| !has_changed);
+            for (acl, has_changed) in acls {
+                let id = (&proxy.place, acl.name.as_str());
+                goals.acls.entry(id).or_default().push(&acl.test);
+                goals.changed_acls.extend(has_changed.then_some(id));
+            }
         }
         for line in goals.lines.iter().filter(|line| line.subject.starts_with("set-var")) {
             if let Some(ActionArg::Var(name)) = line.args.first() {
@@ -91,31 +101,41 @@ impl<'a> Goals<'a> {
         match &term.test {
             Test::Anonymous(test) => vec![Cow::Borrowed(test)],
             Test::Named(name) => match self.acls.get(&(&line.proxy.place, name.as_str())) {
-                Some(tests) => tests.iter().copied().map(Cow::Borrowed).collect(),
+                Some(tests) => tests.iter().take(MAX_PATTERNS).copied().map(Cow::Borrowed).collect(),
                 None => Vec::from_iter(predefined_acl(name, line.place).map(Cow::Owned)),
             },
         }
     }
 
+    /// Returns whether `expr` reads a changed map, user list or table.
+    fn reads_changed(&self, expr: &Expr) -> bool {
+        expr.converters
+            .iter()
+            .chain([&expr.fetch])
+            .any(|call| self.changes.names.contains(&first_argument(call)))
+    }
+
+    fn has_changed(&self, test: &AclTest) -> bool {
+        self.changes.places[self.side].contains(&test.expr.place)
+            || self.reads_changed(&test.expr)
+            || test.files.iter().any(|(name, _)| self.changes.names.contains(name))
+    }
+
     /// Returns whether the rule, one of its ACLs or files, or the backend that it selects has changed.
     pub(super) fn is_affected(&self, line: &RuleLine<'a>) -> bool {
-        let (places, names) = (&self.changes.places[self.side], &self.changes.names);
-        let reads_changed = |expr: &Expr| {
-            expr.converters.iter().chain([&expr.fetch]).any(|call| names.contains(&first_argument(call)))
-        };
-        let mut tests = line
-            .condition
-            .iter()
-            .flat_map(|condition| condition.any_of.iter().flatten())
-            .flat_map(|term| self.tests(line, term));
-        places.contains(line.place)
-            || line.keyword == "use_backend" && (names.contains(line.subject) || !line.expressions.is_empty())
-            || line.expressions.iter().copied().any(reads_changed)
-            || tests.any(|test| {
-                places.contains(&test.expr.place)
-                    || reads_changed(&test.expr)
-                    || test.files.iter().any(|(name, _)| names.contains(name))
+        let mut terms = line.condition.iter().flat_map(|condition| condition.any_of.iter().flatten());
+        self.changes.places[self.side].contains(line.place)
+            || line.keyword == "use_backend"
+                && (self.changes.names.contains(line.subject) || !line.expressions.is_empty())
+            || line.expressions.iter().any(|expr| self.reads_changed(expr))
+            || terms.any(|term| match &term.test {
+                Test::Anonymous(test) => self.has_changed(test),
+                Test::Named(name) => self.changed_acls.contains(&(&line.proxy.place, name.as_str())),
             })
+    }
+
+    fn count_scan(&self) {
+        self.scanned.set(self.scanned.get() + 1);
     }
 
     /// Finds the part of a request that `expr` reads, and the first map that it passes through.
@@ -141,8 +161,9 @@ impl<'a> Goals<'a> {
         None
     }
 
-    /// Returns values for the keys that have changed or lead to a change, and for one key of each other result.
-    fn keys(&self, map: &Call) -> Vec<Value> {
+    /// Returns values for a key with a `wanted` result, for the keys that have changed or lead to a change, and for
+    /// one key of each other result.
+    fn keys(&self, map: &Call, wanted: &[String]) -> Vec<Value> {
         let (file, matcher) = (first_argument(map), map.name.split('_').nth(1).unwrap_or("str"));
         let Some(list) = self.subject.plan.references.iter().find(|list| list.file.as_ref() == Some(&file))
         else {
@@ -150,13 +171,17 @@ impl<'a> Goals<'a> {
         };
         let (versions, Changes { words, names, .. }, mut seen) =
             (list.versions(), self.changes, HashSet::new());
-        let changed = versions.entries().filter(|entry| {
+        let matching = versions
+            .entries()
+            .find(|entry| wanted.iter().any(|value| entry.value.as_deref() == Some(value.as_str())));
+        let changed = versions.entries().inspect(|_| self.count_scan()).filter(|entry| {
             words.contains(&*entry.key)
                 || entry.value.as_deref().is_some_and(|value| names.contains(value) || words.contains(value))
         });
         let others = versions.entries().filter(|entry| seen.insert(entry.value.clone()));
-        changed
-            .take(MAX_PATTERNS)
+        matching
+            .into_iter()
+            .chain(changed.take(MAX_PATTERNS))
             .chain(others.take(MAX_PATTERNS))
             .flat_map(|entry| around(matcher, &entry.key).into_iter().take(2))
             .collect()
@@ -186,7 +211,7 @@ impl<'a> Goals<'a> {
         }
         let Some((field, map)) = self.origin(&test.expr) else { return };
         let values: Vec<Value> = match (map, matcher(test)) {
-            (Some(map), _) => self.keys(map),
+            (Some(map), _) => self.keys(map, &test.patterns),
             (_, "bool" | "found") => vec![Value::Whole("1".into()), Value::Whole("0".into())],
             (_, "int") => {
                 numbers(&test.patterns).iter().map(|number| Value::Whole(number.to_string())).collect()
@@ -200,6 +225,7 @@ impl<'a> Goals<'a> {
                 let (patterns, values) = if is_thorough { (MAX_PATTERNS, usize::MAX) } else { (2, 2) };
                 let changed = all()
                     .take_while(|_| is_thorough)
+                    .inspect(|_| self.count_scan())
                     .filter(|pattern| self.changes.words.contains(*pattern))
                     .take(MAX_PATTERNS);
                 changed
@@ -217,17 +243,18 @@ impl<'a> Goals<'a> {
         let options: Vec<Options> = terms
             .iter()
             .map(|term| {
-                let (mut options, mut tests) = (Options::default(), self.tests(line, term));
-                tests.sort_by_key(|test| !self.changes.places[self.side].contains(&test.expr.place));
-                tests
+                let mut options = Options::default();
+                self.tests(line, term)
                     .iter()
-                    .take(MAX_PATTERNS)
                     .for_each(|test| self.add_options(test, is_thorough, &mut options));
                 options
             })
             .collect();
         let mut variants = Vec::new();
         for (varied, own) in options.iter().enumerate() {
+            if variants.len() >= MAX_VARIANTS {
+                break;
+            }
             let others = |is_negated| {
                 (0..terms.len())
                     .filter(move |index| *index != varied && terms[*index].negated == is_negated)
@@ -248,7 +275,7 @@ impl<'a> Goals<'a> {
         let mut edits = Vec::new();
         for (field, map) in line.expressions.iter().filter_map(|expr| self.origin(expr)) {
             let values = match map {
-                Some(map) => self.keys(map),
+                Some(map) => self.keys(map, &[]),
                 None if line.keyword == "use_backend" => {
                     let (start, end) = (
                         line.subject.split('%').next().unwrap_or_default(),
@@ -280,7 +307,7 @@ impl<'a> Goals<'a> {
                 if action.ends_with("-header") || action == "replace-value" =>
             {
                 if line.keyword == "http-request" {
-                    Field::Header(name.clone())
+                    Field::header(name)
                 } else {
                     Field::ResponseHeader(name.clone())
                 }

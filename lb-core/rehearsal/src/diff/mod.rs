@@ -12,6 +12,7 @@ use crate::{Report, Subject};
 use examples::Examples;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
+use std::collections::BTreeSet;
 
 /// Lines that the text shows of each section or file.
 const MAX_LINES: usize = 40;
@@ -41,13 +42,15 @@ pub struct Reload {
 /// Fails if the log has no request.
 pub fn diff(sides: [&Subject; 2], reload: &Reload, options: &Comparison) -> Result<Report, String> {
     let (changes, mut examples) = (settings::compare(sides), Examples::new(sides, options.examples));
+    let unread = BTreeSet::from_iter(sides.into_iter().flat_map(settings::unread_files));
     let has_findings = !changes.parts.is_empty();
-    let (mut is_complete, mut skipped) = (true, 0);
+    let (mut is_complete, mut gaps) = (true, access_log::Gaps::default());
     match &options.log {
-        Some(log) => skipped = access_log::replay(log, &mut examples)?,
+        Some(log) => gaps = access_log::replay(log, &mut examples)?,
         None if has_findings => is_complete = search::search(&changes, &mut examples),
         None => {}
     }
+    let access_log::Gaps { skipped, without_host } = gaps;
     let mut text = String::new();
     for part in &changes.parts {
         text += &format!("{} ({})\n", part.name, part.change);
@@ -61,9 +64,18 @@ pub fn diff(sides: [&Subject; 2], reload: &Reload, options: &Comparison) -> Resu
     if has_findings {
         let reasons = reload.reasons.first().map(|_| format!(", because {}", reload.reasons.join(" and ")));
         text += &format!("\nReload: {}{}.\n\n{examples}", reload.kind, reasons.unwrap_or_default());
-    } else {
+    } else if unread.is_empty() {
         text += "No difference in effect.\n";
+    } else {
+        text += "No difference in what was compared.\n";
     }
+    text.extend(
+        unread
+            .iter()
+            .take(MAX_LINES)
+            .map(|name| format!("Not compared: the contents of '{}'.\n", name.escape_debug())),
+    );
+    text.extend((has_findings && without_host > 0).then(|| format!("{without_host} requests of the log have no host, so {} was assumed; add 'capture request header Host len 64'.\n", edit::HOST)));
     text.extend(
         (!is_complete).then_some("The search stopped at its limit; other requests may differ too.\n"),
     );
@@ -77,6 +89,7 @@ pub fn diff(sides: [&Subject; 2], reload: &Reload, options: &Comparison) -> Resu
         "differing": examples.differing,
         "is_complete": is_complete,
         "skipped_lines": skipped,
+        "unread_files": unread,
     });
     Ok(Report { has_findings, text, json })
 }

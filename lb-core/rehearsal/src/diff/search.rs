@@ -18,8 +18,10 @@ use std::collections::{HashMap, HashSet, VecDeque};
 use std::rc::Rc;
 
 const MAX_REQUESTS: usize = 5000;
-/// Evaluations of rules, over all requests.
+/// Evaluated rules and scanned patterns, over all requests.
 const MAX_STEPS: usize = 2_000_000;
+/// The steps that building a request counts as. Many rules can suggest the same request, which is run only once.
+const VARIANT_STEPS: usize = 10;
 /// Requests per listener that are varied for one result of a changed rule, and of another rule.
 const MAX_CHANGED_VISITS: u8 = 12;
 const MAX_VISITS: u8 = 1;
@@ -131,11 +133,13 @@ pub(super) fn search<'a>(changes: &'a Changes, examples: &mut Examples<'a>) -> b
             return true;
         };
         for edits in search.variants(task.goal, urgency == 0, changes) {
+            search.steps += VARIANT_STEPS;
             let mut request = Request::clone(&task.parent);
             if edits.iter().try_for_each(|one| edit::apply(&mut request, one)).is_some() {
                 search.visit(task.seed, request, urgency == 0);
             }
         }
+        search.steps += search.goals.iter().map(|goals| goals.scanned.take()).sum::<usize>();
     }
     false
 }

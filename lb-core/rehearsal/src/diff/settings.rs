@@ -2,10 +2,11 @@
 
 use crate::Subject;
 use haproxy_cfg_parser::fingerprint::fingerprint;
-use haproxy_cfg_parser::model::{Place, Statement};
+use haproxy_cfg_parser::model::{Config, Place, Proxy, Statement};
 use serde::Serialize;
 use similar::{Algorithm, DiffTag, capture_diff_slices_deadline};
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 /// After this time, a list of changed lines is no longer the shortest possible.
@@ -34,6 +35,18 @@ const REPLACED: &[&str] = &[
     "timeout",
 ];
 
+/// Keywords before the name of a file that a rehearsal can do without.
+const OPTIONAL_FILES: &[&str] = &[
+    "ca-file",
+    "ca-sign-file",
+    "ca-verify-file",
+    "crl-file",
+    "crt",
+    "lua-prepend-path",
+    "secret-file",
+    "tls-ticket-keys",
+];
+
 #[derive(Serialize)]
 pub(super) struct Part {
     pub(super) name: String,
@@ -50,16 +63,21 @@ pub(super) struct Changes {
     pub(super) names: HashSet<String>,
     /// The patterns and keys that are most likely to show a difference.
     pub(super) words: HashSet<String>,
+    /// Whether a proxy with unchanged lines was parsed differently, because of a file or another section.
+    has_indirect_change: bool,
 }
 
 #[derive(Default)]
 struct Section<'a> {
+    /// The lines that apply. A proxy's are sorted by setting.
     lines: Vec<&'a Statement>,
+    /// All inherited and own lines, in their order.
+    written: Vec<&'a Statement>,
     /// The hash of a proxy as parsed, which ignores spelling and the defaults that do not apply.
     fingerprint: Option<u64>,
 }
 
-/// Returns the name of a line's setting. Order matters only among lines of the same name.
+/// Returns the name of a line's setting. Order rarely matters among lines of different names.
 fn setting(line: &Statement) -> (&str, &str) {
     let mut words =
         line.words.iter().map(String::as_str).skip_while(|word| matches!(*word, "no" | "default"));
@@ -71,10 +89,18 @@ fn setting(line: &Statement) -> (&str, &str) {
     }
 }
 
+/// Hashes a proxy without the order of its ACLs.
+fn hash_proxy(config: &Config, proxy: &Proxy) -> u64 {
+    let mut proxy = proxy.clone();
+    proxy.acls.sort_by(|one, other| one.name.cmp(&other.name));
+    let preserves_names = config.modules.preserving_proxies.contains(&proxy.place);
+    fingerprint(&(&proxy, preserves_names, config.default_servers.get(&proxy.name)))
+}
+
 fn sections(subject: &Subject) -> BTreeMap<(&str, &str), Section<'_>> {
     let proxies: HashMap<&Place, _> =
         subject.config.proxies.iter().map(|proxy| (&proxy.place, proxy)).collect();
-    let (mut all, mut defaults) = (BTreeMap::<_, Section<'_>>::new(), Vec::<(&str, Vec<&Statement>)>::new());
+    let (mut all, mut defaults) = (BTreeMap::<_, Section<'_>>::new(), Vec::<(&str, Section<'_>)>::new());
     for (header, own) in subject.statements.chunk_by(|_, next| !next.is_header).filter_map(<[_]>::split_first)
     {
         let (words, from) = match &header.words[..] {
@@ -88,19 +114,25 @@ fn sections(subject: &Subject) -> BTreeMap<(&str, &str), Section<'_>> {
             own.iter().map(setting).filter(|(first, _)| REPLACED.contains(first)).collect();
         let inherited = parent
             .iter()
-            .flat_map(|(_, lines)| lines)
+            .flat_map(|(_, section)| &section.lines)
             .copied()
             .filter(|line| !replaced.contains(&setting(line)));
         let lines: Vec<&Statement> =
             inherited.chain((words.len() > 2).then_some(header)).chain(own).collect();
+        let written: Vec<&Statement> =
+            parent.iter().flat_map(|(_, section)| &section.written).copied().chain(own).collect();
         if kind == "defaults" {
-            defaults.push((name, lines));
+            defaults.push((name, Section { lines, written, fingerprint: None }));
             continue;
         }
         let section = all.entry((kind, name)).or_default();
         section.lines.extend(lines);
-        section.lines.sort_by_cached_key(|line| setting(line));
-        section.fingerprint = proxy.map(fingerprint);
+        section.written.extend(written);
+        if let Some(proxy) = proxy {
+            section.lines.sort_by_cached_key(|line| setting(line));
+            section.fingerprint =
+                Some(fingerprint(&(section.fingerprint, hash_proxy(&subject.config, proxy))));
+        }
     }
     all
 }
@@ -117,6 +149,48 @@ fn align<T: Ord + std::hash::Hash>([old, new]: &[Vec<T>; 2]) -> Vec<(usize, usiz
         .collect()
 }
 
+fn align_lines(sides: [&[&Statement]; 2]) -> Vec<(usize, usize)> {
+    align(&sides.map(|lines| Vec::from_iter(lines.iter().map(|line| &line.words))))
+}
+
+/// Removes the directory of `default-path`, which differs between two copies of a configuration.
+fn local_name<'a>(subject: &Subject, file: &'a str) -> &'a str {
+    let base = subject.config.global.default_paths.first();
+    base.and_then(|(_, base)| Path::new(file).strip_prefix(base).ok()?.to_str()).unwrap_or(file)
+}
+
+/// The contents of the files with one local name.
+type Contents<'a> = BTreeSet<&'a [u8]>;
+
+fn files(subject: &Subject) -> BTreeMap<&str, Contents<'_>> {
+    let mut all = BTreeMap::<_, Contents<'_>>::new();
+    for (name, content) in &subject.files {
+        all.entry(local_name(subject, name)).or_default().insert(content.as_slice());
+    }
+    all
+}
+
+/// Lists the files that the configuration names, and whose contents are unknown.
+pub(super) fn unread_files(subject: &Subject) -> Vec<&str> {
+    let mut read: HashSet<&str> = HashSet::new();
+    for name in subject.files.keys() {
+        // A line may name the file's directory, and may omit a base directory.
+        for path in Path::new(name).ancestors().take(2).filter_map(Path::to_str) {
+            read.insert(path);
+            read.extend(path.match_indices('/').map(|(at, _)| &path[at + 1..]));
+        }
+    }
+    let pairs = subject.statements.iter().flat_map(|line| line.words.windows(2));
+    let names = pairs.filter(|pair| OPTIONAL_FILES.contains(&pair[0].as_str())).map(|pair| pair[1].as_str());
+    names.filter(|name| !name.starts_with('@') && !read.contains(name.trim_end_matches('/'))).collect()
+}
+
+/// Lists the proxies in their order, if a rule reads the IDs that follow from it.
+fn numbered_proxies(subject: &Subject) -> Vec<&String> {
+    let is_read = subject.config.uses.first(|word| matches!(word.name, "be_id" | "fe_id")).is_some();
+    subject.config.proxies.iter().filter(|_| is_read).map(|proxy| &proxy.name).collect()
+}
+
 impl Changes {
     fn add(&mut self, kind: &str, name: &str, exists: [bool; 2], lines: Vec<(usize, String)>) {
         let change = match exists {
@@ -128,16 +202,25 @@ impl Changes {
             .into_iter()
             .map(|(side, text)| format!("{} {}", ["-", "+"][side], text.replace(char::is_control, "?")))
             .collect();
-        self.names.insert(name.into());
+        self.names.extend((!name.is_empty()).then(|| name.to_owned()));
         self.parts.push(Part { name: format!("{kind} {name}").trim_end().into(), change, lines });
     }
 
     fn compare_section(&mut self, (kind, name): (&str, &str), sides: [Option<&Section<'_>>; 2]) {
-        let lines = sides.map(|section| section.map_or(&[][..], |section| &section.lines));
-        let changed = align(&lines.map(|lines| lines.iter().map(|line| &line.words).collect()));
-        if let [Some(old), Some(new)] = sides
-            && (changed.is_empty() || old.fingerprint.is_some() && old.fingerprint == new.fingerprint)
-        {
+        let hashes = sides.map(|section| section.and_then(|section| section.fingerprint));
+        let mut lines = sides.map(|section| section.map_or(&[][..], |section| &section.lines));
+        let mut changed = align_lines(lines);
+        if changed.is_empty() && hashes[0] != hashes[1] {
+            // Some settings override others, or extend an inherited value.
+            lines = sides.map(|section| section.map_or(&[][..], |section| &section.written));
+            changed = align_lines(lines);
+            self.has_indirect_change |= changed.is_empty();
+        }
+        // The parser stores the settings of filters outside the proxy.
+        let is_respelled = hashes[0].is_some()
+            && hashes[0] == hashes[1]
+            && changed.iter().all(|&(side, index)| setting(lines[side][index]).0 != "filter");
+        if sides.iter().all(Option::is_some) && (changed.is_empty() || is_respelled) {
             return;
         }
         let mut words = [HashSet::new(), HashSet::new()];
@@ -155,13 +238,17 @@ impl Changes {
     }
 
     /// Shows the entries of maps and lists. Other files may hold keys, so they are only named.
-    fn compare_file(&mut self, name: &str, sides: [&Subject; 2]) {
-        let contents = sides.map(|subject| subject.files.get(name));
+    fn compare_file(&mut self, name: &str, sides: [&Subject; 2], contents: [Option<&Contents<'_>>; 2]) {
         if contents[0] == contents[1] {
             return;
         }
-        let lists = sides
-            .map(|subject| subject.plan.references.iter().find(|list| list.file.as_deref() == Some(name)));
+        let lists = sides.map(|subject| {
+            subject
+                .plan
+                .references
+                .iter()
+                .find(|list| list.file.as_deref().is_some_and(|file| local_name(subject, file) == name))
+        });
         let entries = lists.map(|list| {
             list.map_or_else(Vec::new, |list| {
                 list.versions().entries().map(|entry| (entry.key.clone(), entry.value.clone())).collect()
@@ -176,7 +263,10 @@ impl Changes {
                 format!("{key} {}", value.as_deref().unwrap_or_default()).trim_end().to_owned(),
             ));
         }
-        if !lines.is_empty() || lists.iter().any(Option::is_none) {
+        if !lines.is_empty()
+            || lists.iter().any(Option::is_none)
+            || contents.iter().flatten().any(|all| all.len() > 1)
+        {
             self.add("file", name, contents.map(|content| content.is_some()), lines);
         }
     }
@@ -187,8 +277,14 @@ pub(super) fn compare(sides: [&Subject; 2]) -> Changes {
     for key in BTreeSet::from_iter(sections.iter().flat_map(BTreeMap::keys)) {
         changes.compare_section(*key, sections.each_ref().map(|all| all.get(key)));
     }
-    for name in BTreeSet::from_iter(sides.iter().flat_map(|subject| subject.files.keys())) {
-        changes.compare_file(name, sides);
+    let files = sides.map(files);
+    for name in BTreeSet::from_iter(files.iter().flat_map(BTreeMap::keys)) {
+        changes.compare_file(name, sides, files.each_ref().map(|all| all.get(name)));
+    }
+    if changes.parts.is_empty()
+        && (changes.has_indirect_change || numbered_proxies(sides[0]) != numbered_proxies(sides[1]))
+    {
+        changes.add("order of the sections", "", [true; 2], Vec::new());
     }
     changes
 }
