@@ -232,3 +232,8 @@ systemd:
 image:
     cargo build -p lb --release --locked --bin lb
     tests/project/image
+
+# The files are CORPUS/cases/NAME/haproxy.cfg.
+# Check `lb diff` on 200 mutations of real configurations, and time it on 10,000 rules (needs root).
+diff CORPUS:
+    LB_CORPUS={{absolute_path(CORPUS)}} {{measured}} management::diff::

@@ -4,6 +4,7 @@ mod api;
 mod controllers;
 mod counters;
 mod ctl;
+mod diff;
 mod logging;
 mod operation;
 mod prometheus;
