@@ -139,7 +139,12 @@ fn parse(line: &str, entrances: &HashMap<String, Entrance>) -> Option<Request> {
     } else if let Some((server_name, _)) = quoted[1].rsplit(' ').next()?.split_once("/TLS") {
         edits.push((Field::ServerName, server_name.into()));
     }
-    for (field, value) in entrance.captures.iter().zip(captured.split('}').next()?.split('|')) {
+    let values = match name {
+        Some(_) => Vec::from_iter(captured.split('}').next()?.split('|')),
+        // The quoted captures follow the server and two cookies.
+        None => Vec::from_iter(quoted.iter().copied().skip(16).step_by(2)),
+    };
+    for (field, value) in entrance.captures.iter().zip(values) {
         edits.extend(field.clone().map(|field| (field, unescape(value))));
     }
     if target.starts_with('/') {
