@@ -110,7 +110,7 @@ impl Call {
     pub(crate) async fn run_with(&self, words: &[&str], payload: Option<String>) -> Result<String> {
         let words =
             self.is_local().then_some("@local").iter().chain(words).map(|word| (*word).to_owned()).collect();
-        let by = Requester { socket: "the HTTP API".into(), peer: self.request.user.to_string() };
+        let by = Requester { socket: lb_core::admin::HTTP_API.into(), peer: self.request.user.to_string() };
         let command = Invocation {
             payload,
             by,

@@ -6,7 +6,9 @@
 
 mod access;
 mod call;
+mod console;
 mod dispatch;
+mod history;
 mod message;
 mod openapi;
 mod route;
@@ -30,6 +32,7 @@ pub static MODULE: Module = Module {
         name: "api",
         build: |context| Ok(Arc::new(Api(Arc::new(access::compile(context)?)))),
     }],
+    task: Some(history::TASK),
     ..Module::EMPTY
 };
 

@@ -2,7 +2,7 @@
 
 use crate::message::{Error, Request, Response, Result};
 use crate::route::Body;
-use crate::{access, dispatch, route};
+use crate::{access, console, dispatch, route};
 use async_trait::async_trait;
 use bytes::Bytes;
 use lb_core::admin::Context;
@@ -89,10 +89,16 @@ impl HttpServerApp for Server {
 impl Server {
     async fn respond(&self, session: &mut ServerSession, shares: &mut Shares) -> Result {
         let head = session.req_header();
-        access::check_origin(head)?;
+        let is_read = head.method == "GET" || head.method == "HEAD";
+        if !(is_read && console::is_entrance(head.uri.path())) {
+            access::check_origin(head)?;
+        }
         let user = access::authenticate(&self.accounts, head, self.client).await?;
         shares.role = user.role as usize;
         shares.take(&REQUESTS, 1)?;
+        if let Some(file) = console::file(head.uri.path()).filter(|_| is_read) {
+            return Ok(file);
+        }
         let header = |name| {
             head.headers
                 .get(name)

@@ -70,6 +70,10 @@ pub struct Context {
     pub extension: Arc<Extension>,
 }
 
+/// The [`Requester::socket`] of the HTTP API.
+#[doc(hidden)]
+pub const HTTP_API: &str = "the HTTP API";
+
 impl Context {
     /// Returns the maximum length of a command line under the active configuration.
     fn max_line(&self) -> usize {

@@ -138,6 +138,7 @@ impl Driver {
     fn on_acquired(&mut self, lease: LeaseTerm) {
         self.unrecorded_release = None;
         self.config.counts.acquired.inc();
+        self.note_takeover();
         let text = format!("this node holds {}, term {}.", self.config.addresses, lease.term);
         self.config.events.record(Severity::Notice, text);
         self.notify(true, lease.term);

@@ -6,6 +6,8 @@ use crate::raft::{Role, Status};
 use crate::runtime::{now, since};
 use crate::state::NodeId;
 use lb_core::process::Severity;
+use lb_core::timeline;
+use std::time::Duration;
 use std::time::Instant;
 
 /// Number of election timeouts without a quorum after which the loss is logged.
@@ -15,6 +17,9 @@ const QUORUM_LOSS_TIMEOUTS: u32 = 4;
 /// repeating log messages.
 #[derive(Default)]
 pub(super) struct ReportedState {
+    /// The last other leader, and the time of its last message.
+    predecessor: Option<(NodeId, Instant)>,
+    takeover: Option<Takeover>,
     leader: Option<(NodeId, u64)>,
     /// Explanation that was logged for the current loss of quorum, if any.
     outage: Option<&'static str>,
@@ -25,7 +30,50 @@ pub(super) struct ReportedState {
     pub(super) abandoned: Option<Instant>,
 }
 
+/// A move of the VIPs to this node, whose cause is not known yet.
+struct Takeover {
+    from: NodeId,
+    at: Instant,
+    gap: Duration,
+    was_released: bool,
+}
+
 impl Driver {
+    pub(super) fn note_takeover(&mut self) {
+        self.reported.takeover = self.reported.predecessor.take().map(|(from, heard)| Takeover {
+            from,
+            at: now(),
+            gap: since(self.node.last_leader_contact().map_or(heard, |last| last.max(heard))),
+            was_released: self.node.holder().is_none(),
+        });
+    }
+
+    /// Adds a move to the timeline, once the previous holder has had time to answer the new leader.
+    fn report_takeover(&mut self, status: &Status) {
+        let reported = &mut self.reported;
+        reported.predecessor = status
+            .leader
+            .filter(|leader| *leader != status.node)
+            .zip(self.node.last_leader_contact())
+            .or(reported.predecessor);
+        let Some(Takeover { from, gap, was_released, .. }) =
+            reported.takeover.take_if(|takeover| since(takeover.at) >= self.config.election / 2)
+        else {
+            return;
+        };
+        let (old, new, addresses, millis) =
+            (status.name(from), status.name(status.node), &self.config.addresses, gap.as_millis());
+        let is_answering = status.acked.get(&from).is_some_and(|acked| since(*acked) < self.config.election);
+        let (severity, title, cause) = match gap < self.config.election && (was_released || is_answering) {
+            true => (Severity::Notice, "Handover", "stepped down"),
+            false => (Severity::Warning, "Failover", "stopped answering"),
+        };
+        let text = format!(
+            "{title}: {addresses} moved from {old} to {new} within {millis} ms, because {old} {cause}."
+        );
+        timeline::record(timeline::Kind::Cluster, severity, &text);
+    }
+
     /// Returns whether this node is in contact with a quorum. A leader must have been acknowledged by a
     /// quorum within the election timeout; any other node must have received a message from the leader
     /// within that time.
@@ -38,6 +86,7 @@ impl Driver {
     /// Logs a new leader, a restored quorum or a prolonged loss of quorum. Does nothing in the driver of an
     /// additional VIP group.
     pub(super) fn report(&mut self, status: &Status, quorum: bool) {
+        self.report_takeover(status);
         let (reported, config) = (&mut self.reported, &self.config);
         if config.parent.is_some() {
             return;

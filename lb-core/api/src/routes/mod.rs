@@ -13,6 +13,7 @@ mod statistics;
 mod storage;
 mod tables;
 mod tls;
+mod traffic;
 mod versions;
 mod x509;
 
@@ -33,6 +34,7 @@ pub(crate) fn all() -> impl Iterator<Item = &'static Route> {
         storage::ROUTES,
         tables::ROUTES,
         tls::ROUTES,
+        traffic::ROUTES,
         versions::ROUTES,
     ]
     .into_iter()

@@ -36,6 +36,11 @@ pub(super) const ROUTES: &[Route] = &[
     })
     .role(Admin)
     .returns(CONTENT),
+    read("GET /lb/v1/versions/{version}/diff", "Show what a version changed, as a unified diff", |call| {
+        Box::pin(differences(call))
+    })
+    .role(Admin)
+    .returns(Object(&[("base!", Integer), ("text!", Text)])),
     change("POST /lb/v1/versions/{version}/rollback", &[200, 202], "Return to a version", |call| {
         Box::pin(restore(call))
     })
@@ -134,4 +139,40 @@ async fn rollback(call: &Call, version: Option<u64>) -> Result {
     }
     let report = result?;
     Ok(json!({ "message": report.trim_end() }).into())
+}
+
+async fn differences(call: &Call) -> Result {
+    let (version, store) = (find(call, "version", call.name(0)).await?.version, call.store()?);
+    let earlier = history(call)
+        .await?
+        .into_iter()
+        .filter(|other| other.version < version && other.state != RevisionState::RolledBack);
+    let base = earlier
+        .map(|other| other.version)
+        .max()
+        .ok_or_else(|| Error::new(404, "The history has no earlier version."))?;
+    let (old, new) = (store.content(base).await?, store.content(version).await?);
+    let mut text = unified("configuration", &old.config, &new.config);
+    for (name, content) in new.files.iter().filter(|(name, content)| old.files.get(*name) != Some(content)) {
+        // Other files may hold private keys.
+        let is_list = [".acl", ".list", ".lst", ".map"].iter().any(|end| name.ends_with(end));
+        text += &match (old.files.get(name), content) {
+            (Some(Some(old)), Some(new)) if is_list => unified(name, old, new),
+            (_, Some(_)) => format!("Wrote {name}\n"),
+            (_, None) => format!("Deleted {name}\n"),
+        };
+    }
+    Ok(json!({ "base": base, "text": text }).into())
+}
+
+fn unified(name: &str, old: &[u8], new: &[u8]) -> String {
+    /// After this time, the diff is no longer the shortest possible.
+    const TIME_LIMIT: std::time::Duration = std::time::Duration::from_millis(100);
+    let [old, new] = [old, new].map(String::from_utf8_lossy);
+    similar::TextDiff::configure()
+        .timeout(TIME_LIMIT)
+        .diff_lines(&old, &new)
+        .unified_diff()
+        .header(name, name)
+        .to_string()
 }

@@ -188,6 +188,7 @@ impl Session<'_> {
                 return Outcome::Error(text);
             }
         }
+        self.record_in_timeline(command, words);
         if let Some(statistics) = renamed {
             statistics.restore(&self.context.stage.plan());
         }
@@ -247,6 +248,24 @@ impl Session<'_> {
         match (command.run)(args.chain(payload.map(str::to_owned)).collect()).await {
             Ok(text) => out.push_str(&text),
             Err(text) => self.message(3, &text, out),
+        }
+    }
+}
+
+impl Session<'_> {
+    /// Records who has changed a server or a section. Changes of entries are too frequent, and may hold secrets.
+    fn record_in_timeline(&self, command: &Command, words: &[String]) {
+        let is_notable = matches!(
+            command.words,
+            [.., "agent" | "backend" | "frontend" | "health" | "server" | "weight"] | ["commit", "ssl", _]
+        );
+        // The HTTP API records its requests itself.
+        if is_notable && self.by.socket != crate::admin::HTTP_API {
+            let shown = Vec::from_iter(
+                words.iter().take(5).map(String::as_str).take_while(|word| *word != "agent-send"),
+            );
+            let text = format!("Socket: {}: {}", self.by.peer, shown.join(" ").escape_debug());
+            crate::timeline::record(crate::timeline::Kind::Audit, crate::process::Severity::Notice, &text);
         }
     }
 }

@@ -1,0 +1,122 @@
+// Calls to the HTTP API, and the polling of the resources that the current view reads.
+
+import { redraw } from "./dom.js";
+
+export const RUNTIME = "v3/services/haproxy/runtime";
+// A connection to a dead holder may stay silent, so a poll gives up and opens another.
+const POLL_TIMEOUT = 5000;
+const ACTION_TIMEOUT = 90_000;
+// `fetch` refuses a URL with a password, which the page's own may have.
+const BASE = new URL("..", location.origin + location.pathname);
+
+/** @param {string} method @param {string} path @param {unknown} [body] @param {AbortSignal} [signal] */
+export async function send(method, path, body, signal = AbortSignal.timeout(ACTION_TIMEOUT)) {
+  const response = await fetch(new URL(path, BASE), { method, signal, body: JSON.stringify(body) }).catch(() => {
+    throw new Error("lb does not answer.");
+  });
+  if (response.ok) return response;
+  const { message } = await response.json().catch(() => ({}));
+  throw new Error(message ?? `lb answers with ${response.status}.`, { cause: response.status });
+}
+
+/** @param {string} path */
+export const get = async (path) => (await send("GET", path, undefined, AbortSignal.timeout(POLL_TIMEOUT))).json();
+
+/** @param {unknown} error */
+export const describe = (error) => (error instanceof Error ? error.message : String(error));
+
+/** The resources that the last drawing has read. @type {Set<Resource<unknown>>} */
+export const active = new Set();
+
+/** @template T */
+export class Resource {
+  /** @type {T | undefined} */
+  value;
+  error = "";
+  loadedAt = 0;
+  dueAt = 0;
+  isLoading = false;
+
+  /** @param {() => Promise<T>} load @param {number} interval Milliseconds. */
+  constructor(load, interval = 2000) {
+    this.load = load;
+    this.interval = interval;
+  }
+
+  /** Returns the last value, and reloads it when that is due. */
+  read() {
+    active.add(this);
+    if (!this.isLoading && performance.now() >= this.dueAt) void this.#reload();
+    return this.value;
+  }
+
+  expire() {
+    this.dueAt = 0;
+    redraw();
+  }
+
+  get isStale() {
+    return this.error !== "" || (this.loadedAt > 0 && Date.now() - this.loadedAt > this.interval + POLL_TIMEOUT / 2);
+  }
+
+  async #reload() {
+    this.isLoading = true;
+    this.dueAt = performance.now() + this.interval - 100;
+    try {
+      this.value = await this.load();
+      this.error = "";
+      this.loadedAt = Date.now();
+    } catch (error) {
+      this.error = describe(error);
+      // Each poll with a wrong password would count as a failed login.
+      const isLoggedOut = error instanceof Error && error.cause === 401;
+      this.dueAt = isLoggedOut ? Infinity : performance.now() + 500;
+      if (isLoggedOut) this.error = "Reload the page to log in again.";
+    }
+    this.isLoading = false;
+    redraw();
+  }
+}
+
+/** @type {Resource<User>} */
+export const user = new Resource(() => get("lb/v1/whoami"));
+/** Null without a cluster. @type {Resource<Cluster | null>} */
+export const cluster = new Resource(() =>
+  get("lb/v1/cluster").catch((error) => (error.cause === 404 ? null : Promise.reject(error))),
+);
+/** @type {Resource<Version[]>} */
+export const versions = new Resource(() => get("lb/v1/versions"));
+/** @type {Resource<Certificate[]>} */
+export const certificates = new Resource(async () => (await send("GET", `${RUNTIME}/ssl_certs`)).json(), 60_000);
+
+/** @param {Role} role */
+export function hasRole(role) {
+  const roles = ["viewer", "operator", "admin"];
+  return roles.indexOf(user.read()?.role ?? "") >= roles.indexOf(role);
+}
+
+/**
+ * Returns the nodes that have answered, starting with the one that serves the console.
+ * @template T @param {PerNode<T>} all
+ */
+export function answered(all) {
+  const rank = (/** @type {{node: string}} */ { node }) => Number(node !== user.value?.node);
+  return all.filter(({ status }) => status === 200).toSorted((one, other) => rank(one) - rank(other));
+}
+
+/** The progress or result of the last action. @type {{level: Level, text: string}} */
+export const outcome = { level: "idle", text: "" };
+
+/** Makes a change and shows its result. @param {string} title @param {Parameters<typeof send>} request */
+export async function act(title, ...request) {
+  Object.assign(outcome, { level: "idle", text: `${title}…` });
+  redraw();
+  try {
+    const { message } = await (await send(...request)).json().catch(() => ({}));
+    Object.assign(outcome, { level: "ok", text: `${title}: ${message ?? "done."}` });
+  } catch (error) {
+    const doubt = error instanceof Error && error.cause ? "" : " The change may still have been made.";
+    Object.assign(outcome, { level: "critical", text: `${title}: ${describe(error)}${doubt}` });
+  }
+  active.forEach((resource) => resource.expire());
+}

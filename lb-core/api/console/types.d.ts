@@ -1,0 +1,82 @@
+// The responses of the HTTP API, as far as the console reads them.
+
+type Role = "viewer" | "operator" | "admin";
+type Level = "ok" | "warning" | "critical" | "idle";
+type PerNode<T> = { node: string; status: number; body: T }[];
+
+interface User { user: string; role: Role; node: string }
+interface Problem { severity: Level; text: string; link?: string }
+
+interface ClusterNode {
+  name: string;
+  address: string;
+  role: string;
+  is_up: boolean;
+  maintenance: boolean;
+  report?: { version: string; config_version: number; is_healthy: boolean };
+}
+
+interface Cluster {
+  cluster: string;
+  problems: Problem[];
+  nodes: ClusterNode[];
+  vips: { address: string; holder?: string }[];
+}
+
+interface Server {
+  backend: string;
+  name: string;
+  address: string;
+  state: "up" | "down" | "drain" | "maint";
+  weight: number;
+  rate: number;
+  sessions: number;
+  check?: string;
+}
+
+interface Frontend { name: string; addresses: string[]; backends: string[]; has_computed_backends: boolean; rate: number }
+interface Backend { name: string; rate: number; usable: number; down: number; total: number; servers: Server[] }
+interface Topology { frontends: Frontend[]; backends: Backend[]; omitted: number; servers: number; usable: number }
+interface Sample { time: number; requests: number; errors: number; latency: number[] }
+interface Traffic { interval: number; latency_bounds_us: number[]; samples: Sample[] }
+interface TimelineEvent { id: number; node: string; kind: string; severity: string; text: string }
+interface Certificate { file: string; domains?: string; subject?: string; not_after?: string; status: string }
+
+interface Version {
+  version: number;
+  at?: string;
+  by: string;
+  node: string;
+  state: "on-trial" | "current" | "replaced" | "rolled-back";
+  reason?: string;
+  restores?: number;
+}
+
+interface Step {
+  place: string;
+  rule: string;
+  matched: boolean;
+  acls: { name: string; expression: string; values: string[]; matched: boolean }[];
+  changes: string[];
+}
+
+interface Trace {
+  client?: string;
+  frontend: string;
+  request: string[];
+  steps: Step[];
+  omitted_steps: number;
+  backend?: string;
+  server?: string;
+  service?: string;
+  status?: number;
+  termination: string;
+  reason: string;
+  certificate?: string;
+  forwarded: string[];
+  response_headers?: string[];
+  assumptions?: { name?: string; place: string; text: string }[];
+  unused?: string[];
+}
+
+interface TapMessage { node: string; at?: string; note?: string; trace?: Trace }

@@ -1,0 +1,137 @@
+//! This node's traffic over the last 15 minutes, in a fixed amount of memory.
+
+use haproxy_cfg_parser::model::{ActionArg, Mode, Rule};
+use lb_core::compile::Plan;
+use lb_core::module::{Host, Task, TaskSpec};
+use lb_core::proxy::latency::{BUCKETS, Latency};
+use serde::Serialize;
+use std::collections::{HashMap, VecDeque};
+use std::rc::Rc;
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, UNIX_EPOCH};
+
+pub(crate) const INTERVAL_SECONDS: u64 = 2;
+const MAX_SAMPLES: usize = 450;
+/// Index of the wait for a server's response among the latency histograms.
+const RESPONSE_STAGE: usize = 2;
+const SERVER_ERRORS: usize = 4;
+
+static SAMPLES: Mutex<VecDeque<Sample>> = Mutex::new(VecDeque::new());
+
+pub(crate) const TASK: TaskSpec =
+    TaskSpec { is_needed, start: |host| Box::new(Sampler { host, task: None }) };
+
+/// The counts of one interval.
+#[derive(Clone, Copy, Default, Serialize)]
+pub(crate) struct Sample {
+    /// The end of the interval, in Unix seconds.
+    time: u64,
+    requests: u64,
+    errors: u64,
+    latency: [u64; BUCKETS],
+}
+
+pub(crate) fn after(time: u64) -> Vec<Sample> {
+    SAMPLES
+        .lock()
+        .unwrap_or_else(PoisonError::into_inner)
+        .iter()
+        .filter(|sample| sample.time > time)
+        .copied()
+        .collect()
+}
+
+fn serves_api(rule: &Rule) -> bool {
+    rule.action.name == "use-service"
+        && matches!(rule.action.args.first(), Some(ActionArg::Str(name)) if name == "api")
+}
+
+fn is_needed(plan: &Plan) -> bool {
+    plan.config.proxies.iter().flat_map(|proxy| &proxy.http_request).any(serves_api)
+}
+
+struct Sampler {
+    host: Rc<dyn Host>,
+    task: Option<tokio::task::JoinHandle<()>>,
+}
+
+impl Task for Sampler {
+    fn update(&mut self, plan: &Plan) {
+        if is_needed(plan) {
+            self.task.get_or_insert_with(|| tokio::task::spawn_local(run(Rc::clone(&self.host))));
+        } else if let Some(task) = self.task.take() {
+            task.abort();
+        }
+    }
+}
+
+/// The counters of each frontend (`true`) and backend. A sum would fall when a reload removes a section.
+type Totals = HashMap<(bool, String), Sample>;
+
+fn totals(plan: &Plan) -> Totals {
+    let mut all = Totals::new();
+    for frontend in &plan.frontends {
+        let counters = &frontend.stats.counters;
+        let requests = counters
+            .sum(|own| if frontend.mode == Mode::Http { own.req_tot.get() } else { own.sess_tot.get() });
+        all.insert(
+            (true, frontend.name.clone()),
+            Sample {
+                requests,
+                errors: counters.sum(|own| own.hrsp[SERVER_ERRORS].get()),
+                ..Sample::default()
+            },
+        );
+    }
+    for backend in plan.backends.snapshot().iter() {
+        let (counters, mut sample) = (&backend.stats.counters, Sample::default());
+        match backend.mode {
+            Mode::Http => {
+                sample.latency =
+                    Latency::total(counters.iter().filter_map(|own| own.latency.get()), RESPONSE_STAGE).0
+            }
+            _ => sample.errors = counters.sum(|own| own.econ.get()),
+        }
+        all.insert((false, backend.name.clone()), sample);
+    }
+    // The console's own requests are not traffic.
+    for proxy in
+        plan.config.proxies.iter().filter(|proxy| {
+            proxy.http_request.iter().any(|rule| serves_api(rule) && rule.condition.is_none())
+        })
+    {
+        all.remove(&(proxy.kind.is_frontend(), proxy.name.clone()));
+    }
+    all
+}
+
+fn increase(before: &Totals, now: &Totals, time: u64) -> Sample {
+    let mut sum = Sample { time, ..Sample::default() };
+    for (before, now) in now.iter().filter_map(|(key, now)| Some((before.get(key)?, now))) {
+        sum.requests += now.requests.saturating_sub(before.requests);
+        sum.errors += now.errors.saturating_sub(before.errors);
+        (0..BUCKETS)
+            .for_each(|index| sum.latency[index] += now.latency[index].saturating_sub(before.latency[index]));
+    }
+    sum
+}
+
+async fn run(host: Rc<dyn Host>) {
+    let (mut before, mut previous) = (Totals::new(), 0);
+    loop {
+        // All nodes sample at the same times of day, so that their samples can be added.
+        let clock = UNIX_EPOCH.elapsed().unwrap_or_default();
+        let time = (clock.as_secs() + 1).next_multiple_of(INTERVAL_SECONDS);
+        tokio::time::sleep(Duration::from_secs(time).saturating_sub(clock)).await;
+        let (now, mut samples) =
+            (totals(&host.plan()), SAMPLES.lock().unwrap_or_else(PoisonError::into_inner));
+        // After a pause or a change of the clock, the length of the interval is unknown.
+        if time == previous + INTERVAL_SECONDS {
+            samples.retain(|sample| {
+                sample.time < time && time - sample.time < MAX_SAMPLES as u64 * INTERVAL_SECONDS
+            });
+            samples.push_back(increase(&before, &now, time));
+        }
+        (before, previous) = (now, time);
+    }
+}
