@@ -2,6 +2,7 @@
 //!
 //! These live here instead of in `lb-harness` so that the harness does not depend on OpenSSL.
 
+pub(crate) mod browser;
 pub(crate) mod client;
 pub(crate) mod compare;
 pub(crate) mod machine;

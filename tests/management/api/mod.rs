@@ -3,6 +3,7 @@
 mod access;
 mod clients;
 mod cluster;
+mod console;
 mod files;
 mod runtime;
 

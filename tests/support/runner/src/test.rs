@@ -44,6 +44,7 @@ const TIMING_SENSITIVE: &[&str] = &[
     "lb_cluster::raft::tests::node::three_nodes",
     "reloads::process::load::",
     "reloads::no_request_fails",
+    "management::api::console::operators",
     "project::demo::browser::",
     "project::demo::stopped_tier",
     "vip::pair::survivor_serves_alone",
@@ -55,7 +56,8 @@ const TIMING_SENSITIVE: &[&str] = &[
 
 /// Name prefixes of the tests in which lb must renew leases on time. These are timing-sensitive unless its Raft
 /// threads get real-time priority.
-const LEASE_BOUND: &[&str] = &["cluster::", "management::api::cluster::", "project::demo::", "vip::"];
+const LEASE_BOUND: &[&str] =
+    &["cluster::", "management::api::cluster::", "management::api::console::", "project::demo::", "vip::"];
 
 /// Name prefixes of the tests that run alone, because they count preemptions, which other tests also cause.
 const EXCLUSIVE: &[&str] = &["lb::process::reload::tests::yielding_work_progresses"];

@@ -1,0 +1,275 @@
+//! The web console in Chromium. With `LB_SCREENSHOTS=DIRECTORY`, the first test saves a picture of every view.
+
+use super::{Client, USERS, certificate};
+use crate::support::browser::Browser;
+use crate::support::origin::Origin;
+use crate::support::pki::Ca;
+use crate::support::site::Site;
+use crate::support::{TIMEOUT, wait_until};
+use lb_harness::loopback::Network;
+use lb_harness::{eventually, http_request};
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use serde_json::{Value, json};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+const NODES: [&str; 3] = ["lb1", "lb2", "lb3"];
+const VIEWS: [&str; 7] = ["map", "timeline", "servers", "certificates", "requests", "changes", "overview"];
+/// WebDriver's code for the key.
+const ENTER: &str = "\u{e007}";
+
+struct Console(Browser);
+
+impl Console {
+    fn open(&self, address: SocketAddr, user: &str) {
+        self.0.command("POST", "/url", &json!({"url": format!("http://{user}:SECRET@{address}/console/")}));
+        self.shows("#user", &format!("({user})"));
+    }
+
+    fn go(&self, view: &str) {
+        self.0.type_into(&format!("nav a[href='#{view}']"), ENTER);
+        self.shows(&format!("nav a[href='#{view}'][aria-current]"), "");
+        wait_until(view, || !self.0.texts("main").concat().contains("Loading…"));
+    }
+
+    #[track_caller]
+    fn shows(&self, selector: &str, text: &str) {
+        let is_shown = || self.0.texts(selector).iter().any(|shown| shown.contains(text));
+        assert!(
+            eventually(TIMEOUT * 2, is_shown),
+            "no '{text}' in {selector}: {:?} {}",
+            self.0.texts("body"),
+            self.log()
+        );
+    }
+
+    /// Presses a button with the keyboard.
+    #[track_caller]
+    fn press(&self, label: &str) {
+        let selector = format!("button[aria-label='{label}']");
+        self.shows(&selector, "");
+        self.0.evaluate("void (window.confirm = () => true)");
+        self.0.type_into(&selector, ENTER);
+    }
+
+    fn log(&self) -> Value {
+        self.0.command("POST", "/se/log", &json!({"type": "browser"}))
+    }
+
+    /// Visits every view at the widths of a phone and a desktop.
+    fn tour(&self, situation: &str) {
+        for (width, height) in [(390, 1100), (1280, 800)] {
+            let size = json!({"width": width, "height": height, "deviceScaleFactor": 1, "mobile": false});
+            self.0.command(
+                "POST",
+                "/goog/cdp/execute",
+                &json!({"cmd": "Emulation.setDeviceMetricsOverride", "params": size}),
+            );
+            for view in VIEWS {
+                self.go(view);
+                assert_eq!(
+                    self.0.evaluate("document.documentElement.scrollWidth <= innerWidth"),
+                    true,
+                    "{view} at {width}"
+                );
+                self.picture(&format!("{situation}-{width}-{view}"));
+            }
+        }
+    }
+
+    fn picture(&self, name: &str) {
+        if let Ok(directory) = std::env::var("LB_SCREENSHOTS") {
+            std::thread::sleep(Duration::from_millis(1500));
+            self.0.save_screenshot(format!("{directory}/{name}.png"));
+        }
+    }
+}
+
+/// Starts three nodes. The VIP has the site on port 8080, and the console on the three ports from 8081, because a
+/// browser keeps one login per port.
+fn start(vip: std::net::IpAddr, origin: SocketAddr) -> [Site; 3] {
+    let mut sites = [(); 3].map(|()| Site::new());
+    let [a, b, c] = sites.each_ref().map(|site| site.at[2]);
+    let pem = certificate(&Ca::new(sites[0].directory(), "ca.pem"), "shop.example");
+    let config = format!(
+        r#"{USERS}
+frontend admin
+    bind "$API",{vip}:8081-8083
+    http-request use-service api
+frontend shop
+    bind {vip}:8080
+    bind {vip}:8443 ssl crt shop.pem
+    acl is_private path_beg /private
+    http-request set-header x-site shop
+    http-request deny if is_private
+    use_backend orders if {{ path_beg /orders }}
+    default_backend pages
+backend pages
+    server web1 {origin} check inter 5s
+    server web2 {origin} check inter 5s
+backend orders
+    server app1 {origin} check inter 5s
+    server app2 {origin}
+cluster edge
+    node lb1 {a}
+    node lb2 {b}
+    node lb3 {c}
+    virtual-ip {vip} bind-only
+    data-dir "$PLACE/data"
+    secret-file "$PLACE/secret"
+    election-timeout 1s 2s
+    shared-config restricted"#
+    );
+    for (site, name) in sites.iter_mut().zip(NODES) {
+        site.write("secret", "shared by these three alone");
+        site.write("shop.pem", &pem);
+        let (api, place) = (site.at[0].to_string(), site.directory().display().to_string());
+        site.start_with(&config, |launch| launch.arg("-L").arg(name).env("API", &api).env("PLACE", &place));
+    }
+    wait_until("the cluster", || Client::new(&sites[0], "viewer").get("/lb/v1/cluster")["state"] == "ok");
+    sites
+}
+
+/// Sends requests until the result is dropped.
+fn send_traffic(address: SocketAddr) -> Arc<()> {
+    let guard = Arc::new(());
+    let running = Arc::downgrade(&guard);
+    std::thread::spawn(move || {
+        for line in
+            ["GET /", "GET /orders", "GET /about"].iter().cycle().take_while(|_| running.strong_count() > 0)
+        {
+            _ = http_request(address, line, &[], "");
+            std::thread::sleep(Duration::from_millis(50));
+        }
+    });
+    guard
+}
+
+fn crash(site: &Site) {
+    let pid = Client::new(site, "viewer").get("runtime/info")["info"]["pid"].as_i64().unwrap();
+    kill(Pid::from_raw(pid as i32), Signal::SIGKILL).unwrap();
+}
+
+fn trace_requests(console: &Console, shop: SocketAddr) {
+    console.go("requests");
+    console.0.type_into("[name=url]", &format!("http://{shop}/private/<b>x{ENTER}"));
+    console.shows("div.trace h3", "403 from lb");
+    console.shows("div.trace", "\"/private/<b>x\"");
+    console.0.type_into("[name=condition]", &format!("{{ status 403 }}{ENTER}"));
+    console.shows("main", "Listening");
+    http_request(shop, "GET /private", &["Cookie: id=SECRET", "X-Note: <img src=x>"], "").unwrap();
+    console.shows("details", "x-note: <img src=x>");
+    assert!(console.0.find("main img").is_empty() && !console.0.texts("main")[0].contains("SECRET"));
+}
+
+fn push_and_roll_back(console: &Console, admin: &Client) {
+    let before = admin.configuration();
+    admin.expect(
+        202,
+        &format!("POST configuration/raw?skip_version=true&{}", super::QUICK),
+        &before.replace("x-site shop", "x-site store"),
+    );
+    console.go("changes");
+    console.press("Differences of version 1");
+    console.shows("ins", "x-site store");
+    console.press("Roll back to this version 0");
+    console.shows("aside .ok", "Version 2");
+    assert_eq!(admin.configuration(), before);
+}
+
+#[test]
+fn operators_drain_a_server_and_watch_a_failover() {
+    let Some(console) = Browser::start().map(Console) else { return };
+    let (vip, origin) =
+        (Network::reserve().unwrap().host(100), Origin::start(|_| b"HTTP/1.1 204 No Content\r\n\r\n".into()));
+    let (sites, at) = (start(vip, origin.address), |port| SocketAddr::new(vip, port));
+    let (admin, _traffic) = (Client::new(&sites[0], "admin"), send_traffic(at(8080)));
+
+    console.open(at(8081), "viewer");
+    console.shows(".verdict", "3 of 3 nodes and 4 of 4 servers");
+    wait_until("traffic in the chart", || {
+        console.0.texts(".chart b")[0].parse().is_ok_and(|rate: f64| rate > 0.0)
+    });
+    console.go("servers");
+    console.shows("td", "lb3: Layer4 check passed");
+    assert!(console.0.find("main button").is_empty());
+
+    console.open(at(8082), "operator");
+    console.go("servers");
+    console.0.type_into("[type=search]", "web2");
+    wait_until("the search", || console.0.find("tbody tr").len() == 1);
+    console.press("Drain pages/web2");
+    console.shows("td .badge", "Draining");
+    assert_eq!(console.0.evaluate("document.activeElement.textContent"), "Drain");
+    sites.iter().for_each(|site| wait_until("the drain", || site.stat("pages", "web2", "status") == "DRAIN"));
+    console.go("requests");
+    console.shows("main", "need the role admin");
+
+    console.open(at(8083), "admin");
+    trace_requests(&console, at(8080));
+    push_and_roll_back(&console, &admin);
+    console.tour("healthy");
+
+    console.go("timeline");
+    console.shows(".events", "servers/web2 state drain");
+    let holder = admin.get("/lb/v1/cluster")["vips"][0]["holder"].take();
+    let index = NODES.iter().position(|name| holder == *name).unwrap();
+    crash(&sites[index]);
+    console.shows(".events", &format!("Failover: {vip} moved from {}", NODES[index]));
+    sites[(index + 1) % 3].cli("@local set server orders/app2 health down");
+    sites[(index + 2) % 3].cli("@local set server orders/app2 health down");
+    console.shows(".events", "set server orders/app2 health down");
+    console.go("overview");
+    console.shows(".verdict", "does not answer");
+    console.shows(".verdict", "orders has 1 of 2 servers down");
+    console.picture("failover");
+    console.press("Theme: auto");
+    console.press("Theme: light");
+    console.tour("failure");
+
+    drop(sites);
+    console.shows("#stale", "Stale data from");
+    console.shows(".verdict", "State unknown");
+    console.picture("stale");
+    let log = console.log();
+    assert!(log.as_array().unwrap().iter().all(|entry| entry["source"] == "network"), "{log}");
+}
+
+#[test]
+fn files_need_a_login_and_are_small() {
+    let (site, _ca) = super::start();
+    let (viewer, mut size) = (Client::new(&site, "viewer"), 0);
+    let page = viewer.send("GET /console/", &[("sec-fetch-site", "cross-site")], "");
+    assert!(page.header("content-security-policy").unwrap().contains("script-src 'self';"));
+    for name in
+        page.text().split('"').filter(|word| [".js", ".css", ".svg"].iter().any(|end| word.ends_with(end)))
+    {
+        let line = format!("GET /console/{name}");
+        size += viewer.expect(200, &line, "").body.len();
+        assert_eq!(viewer.send(&line, &[("sec-fetch-site", "cross-site")], "").status, 403);
+        assert_eq!(http_request(site.at[0], &line, &[], "").unwrap().status, 401);
+    }
+    println!("{size} bytes");
+    assert!((10_000..300_000).contains(&size));
+    viewer.expect(404, "GET /console/../Cargo.toml", "");
+}
+
+#[test]
+#[ignore = "a measurement"]
+fn first_view_with_10000_servers() {
+    let Some(console) = Browser::start().map(Console) else { return };
+    let backends: String =
+        (0..1000).map(|index| format!("backend b{index}\n server-template s 10 <1>\n")).collect();
+    let site =
+        Site::running(&format!("{USERS}frontend api\n bind <0>\n http-request use-service api\n{backends}"));
+    for _ in 0..5 {
+        console.0.command("POST", "/url", &json!({"url": "about:blank"}));
+        let began = Instant::now();
+        console.open(site.at[0], "viewer");
+        console.shows(".verdict", "10,000 of 10,000 servers");
+        println!("first view after {:?}", began.elapsed());
+    }
+    console.tour("large");
+}
