@@ -430,6 +430,7 @@ const DEFAULT_ENABLED: [&str; 6] = ["EPOLL", "POLL", "SPLICE", "FAST-FORWARD", "
 pub(crate) struct HostWorld {
     system: SystemWorld,
     disabled: Vec<&'static str>,
+    environment: Option<Vec<(String, String)>>,
 }
 
 impl HostWorld {
@@ -439,13 +440,22 @@ impl HostWorld {
         let features = version::features().map(str::to_owned).collect();
         let system =
             SystemWorld { features, version: version::COMPATIBLE.to_owned(), ..SystemWorld::default() };
-        Self { system, disabled: options.disabled.clone() }
+        Self { system, disabled: options.disabled.clone(), environment: None }
+    }
+
+    /// Replaces the environment with that of a running lb, given as the output of `show env`.
+    pub(crate) fn with_environment(self, listing: &str) -> Self {
+        let variables = listing.lines().filter_map(|line| line.split_once('='));
+        Self {
+            environment: Some(variables.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()),
+            ..self
+        }
     }
 }
 
 impl World for HostWorld {
     fn env(&self) -> Vec<(String, String)> {
-        ENVIRONMENT.get().cloned().unwrap_or_else(|| self.system.env())
+        self.environment.as_ref().or(ENVIRONMENT.get()).cloned().unwrap_or_else(|| self.system.env())
     }
 
     fn feature(&self, name: &str) -> bool {

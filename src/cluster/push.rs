@@ -6,7 +6,7 @@ mod follow;
 pub(super) mod history;
 
 use crate::client::{self, Fallible, Target};
-use crate::load::reason;
+use crate::load::{HostWorld, reason};
 use lb_cluster::files::tree::Tree;
 use lb_cluster::files::{DONE, INTERRUPTED, MAX_TEXT, WATCH};
 use lb_core::admin::deploy::{RollbackOn, Stored};
@@ -200,8 +200,11 @@ fn with_files(text: String, args: &PushArgs, node: Result<Stored, String>) -> Re
         Err(why) if args.carries_files == Some(true) => return Err(why),
         _ => return Ok(text),
     };
+    // Paths and `bind` lines may depend on variables that only the node's process has.
+    let world =
+        HostWorld::new(&Default::default()).with_environment(&args.target.query("show env", QUERY_TIMEOUT)?);
     let (mut bundle, outside) =
-        files::collect(text.into_bytes(), Tree::new(args.operand.as_ref()).directory(), &node);
+        files::collect(text.into_bytes(), Tree::new(args.operand.as_ref()).directory(), &node, world);
     if args.prunes {
         files::prune(&mut bundle, &node);
     }

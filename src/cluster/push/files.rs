@@ -80,9 +80,14 @@ impl World for Collector<'_> {
 
 /// Bundles `config` with its files from the directory `source`. Also returns the paths that a push cannot carry.
 /// Errors are left to the nodes, which may have files that this machine lacks.
-pub(crate) fn collect(config: Vec<u8>, source: &Path, node: &Stored) -> (Bundle, Vec<PathBuf>) {
+pub(crate) fn collect(
+    config: Vec<u8>,
+    source: &Path,
+    node: &Stored,
+    real: HostWorld,
+) -> (Bundle, Vec<PathBuf>) {
     let mut world = Collector {
-        real: HostWorld::new(&Options::default()),
+        real,
         node,
         source,
         scripts: Vec::new(),
@@ -166,7 +171,7 @@ pub(super) fn prune(bundle: &mut Bundle, node: &Stored) {
 pub(crate) fn in_place(tree: &Tree, config: Vec<u8>) -> Bundle {
     let node =
         Stored { path: tree.path.clone(), working_directory: tree.directory().into(), ..Stored::default() };
-    let (mut bundle, _) = collect(config, tree.directory(), &node);
+    let (mut bundle, _) = collect(config, tree.directory(), &node, HostWorld::new(&Options::default()));
     omit_installed(&mut bundle, &node);
     bundle
 }
