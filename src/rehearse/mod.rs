@@ -18,6 +18,7 @@ Shows what a configuration does with a request, rule by rule. The scheme is http
     -f FILE                   the configuration (default: $LB_CONFIG, or /etc/haproxy/haproxy.cfg)
     -X METHOD, -H HEADER      as for curl
     -d DATA|@FILE             the body, or the first bytes of a TCP session
+    --data-binary @FILE       the same, with the line ends that -d removes from a file
     --src IP, --dst IP        the addresses of the connection (default source: 192.0.2.1)
     --frontend NAME           use this frontend, whatever the URL's port
     --sni NAME                the server name, if it is not the URL's host
@@ -135,9 +136,13 @@ pub(crate) fn explain(words: &[String]) -> u8 {
             match name {
                 "-X" | "--request" => request.method = Some(value()?),
                 "-H" | "--header" => request.headers.push(value()?),
-                "-d" | "--data" => {
+                "-d" | "--data" | "--data-binary" => {
                     let data = value()?;
-                    let data = data.strip_prefix('@').map_or(Ok(data.clone()), read)?;
+                    let data = match data.strip_prefix('@') {
+                        Some(file) if name == "--data-binary" => read(file)?,
+                        Some(file) => read(file)?.replace(['\r', '\n'], ""),
+                        None => data,
+                    };
                     request.body =
                         Some(request.body.take().map(|first| first + "&").unwrap_or_default() + &data);
                 }

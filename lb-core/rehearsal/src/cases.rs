@@ -127,7 +127,7 @@ pub fn test(subject: &Subject, text: &str) -> Result<Report, String> {
             if expect == Expectation::default() {
                 return Err("'expect' is empty".to_owned());
             }
-            let result = subject.run(&request, Detail::Matches)?;
+            let result = subject.run_checked(&request, Detail::Matches)?;
             reached
                 .extend(result.trace.steps.iter().filter(|step| step.matched).map(|step| step.place.clone()));
             let assumptions = result

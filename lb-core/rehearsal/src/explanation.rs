@@ -23,12 +23,15 @@ pub(crate) struct Explanation {
     pub(crate) assumptions: Vec<Assumption>,
     /// The supplied values that nothing has read.
     pub(crate) unused: Vec<String>,
+    /// The error about a supplied value of the wrong type.
+    #[serde(skip)]
+    pub(crate) error: Option<String>,
 }
 
 /// # Errors
 /// Fails if the URL is invalid.
 pub fn explain(subject: &Subject, request: &Request) -> Result<Report, String> {
-    let explanation = subject.run(request, Detail::Values)?;
+    let explanation = subject.run_checked(request, Detail::Values)?;
     Ok(Report { has_findings: false, text: explanation.to_string(), json: serde_json::json!(explanation) })
 }
 
@@ -37,17 +40,43 @@ impl Explanation {
     pub(crate) fn complete(&mut self, trace: Trace, output: &[u8]) {
         self.trace = trace;
         let Some(status) = self.trace.status.take() else { return };
-        let output = String::from_utf8_lossy(output);
-        let mut rest = &*output;
-        while let Some((head, body)) = rest.split_once("\r\n\r\n") {
-            if status == 101 || !head.starts_with("HTTP/1.1 1") {
-                self.trace.status = head.split_whitespace().nth(1).and_then(|code| code.parse().ok());
-                self.response_headers = head.lines().skip(1).map(|line| printable(line.as_bytes())).collect();
-                return self.response_body = body.into();
+        let mut rest = output;
+        while let Some((head, body)) = split(rest, b"\r\n\r\n") {
+            if status == 101 || !head.starts_with(b"HTTP/1.1 1") {
+                self.trace.status = head.get(9..12).and_then(|code| printable(code).parse().ok());
+                self.response_headers = header_lines(head);
+                let is_chunked = self
+                    .response_headers
+                    .iter()
+                    .any(|line| line.eq_ignore_ascii_case("transfer-encoding: chunked"));
+                let body = if is_chunked { unchunked(body) } else { body.to_vec() };
+                return self.response_body = String::from_utf8_lossy(&body).into_owned();
             }
             rest = body;
         }
     }
+}
+
+fn split<'a>(bytes: &'a [u8], separator: &[u8]) -> Option<(&'a [u8], &'a [u8])> {
+    let position = bytes.windows(separator.len()).position(|window| window == separator)?;
+    Some((&bytes[..position], &bytes[position + separator.len()..]))
+}
+
+pub(crate) fn header_lines(message: &[u8]) -> Vec<String> {
+    let lines = message.split(|byte| *byte == b'\n').skip(1).map(<[u8]>::trim_ascii_end);
+    lines.take_while(|line| !line.is_empty()).map(printable).collect()
+}
+
+fn unchunked(mut body: &[u8]) -> Vec<u8> {
+    let mut content = Vec::new();
+    while let Some((size, rest)) = split(body.trim_ascii_start(), b"\r\n")
+        && let Ok(size @ 1..) = usize::from_str_radix(&printable(size), 16)
+        && let Some((chunk, rest)) = rest.split_at_checked(size)
+    {
+        content.extend_from_slice(chunk);
+        body = rest;
+    }
+    content
 }
 
 impl fmt::Display for Assumption {

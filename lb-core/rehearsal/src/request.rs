@@ -187,7 +187,7 @@ impl Request {
             true => word.to_owned(),
             false => format!("'{}'", word.replace('\'', r"'\''")),
         };
-        let options: [(&str, Vec<String>); 10] = [
+        let options: [(&str, Vec<String>); 11] = [
             ("--frontend", Vec::from_iter(self.frontend.clone())),
             ("--dst", Vec::from_iter(self.destination.map(|ip| ip.to_string()))),
             ("--src", Vec::from_iter(self.source.map(|ip| ip.to_string()))),
@@ -197,6 +197,10 @@ impl Request {
             ("-d", Vec::from_iter(self.body.clone())),
             ("--status", Vec::from_iter(self.response.status.map(|status| status.to_string()))),
             ("--response-header", self.response.headers.clone()),
+            (
+                "--response-body",
+                Vec::from_iter(Some(self.response.body.clone()).filter(|body| !body.is_empty())),
+            ),
             ("--assume", self.assume.iter().map(|(name, value)| format!("{name}={value}")).collect()),
         ];
         let options: String = options

@@ -1,6 +1,6 @@
 //! Passes one request through the real connection loops.
 
-use crate::explanation::Explanation;
+use crate::explanation::{Explanation, header_lines};
 use crate::isolate::{algorithm, is_opaque_filter};
 use crate::request::{Request, Url, client_hello};
 use crate::stand_in::{SCENE, Scene, StandInService, assume, supplied};
@@ -46,11 +46,8 @@ pub(crate) fn bound_ip(bind: &BindSpec) -> Option<IpAddr> {
 }
 
 /// Sends `output`, closes the sending side, and returns all input. lb may close first, so errors only end the call.
-async fn converse(mut stream: UnixStream, output: &[u8], reads_first: bool) -> Vec<u8> {
+async fn converse(mut stream: UnixStream, output: &[u8]) -> Vec<u8> {
     let mut input = Vec::new();
-    if reads_first {
-        _ = stream.read_buf(&mut input).await;
-    }
     let (mut reader, mut writer) = stream.split();
     _ = tokio::join!(
         async { (writer.write_all(output).await, writer.shutdown().await) },
@@ -92,10 +89,20 @@ impl Subject {
         }
         let scene = SCENE.take();
         result.trace.service = scene.service.or(result.trace.service);
+        result.error = scene.error;
         result.assumptions = scene.assumptions;
         result.unused =
             scene.supplied.into_iter().filter(|(_, (_, is_read))| !is_read).map(|(name, _)| name).collect();
         Ok(result)
+    }
+
+    /// Runs a request that the user wrote. A misspelt frontend or value is an error, so that no case passes by it.
+    pub(crate) fn run_checked(&self, request: &Request, detail: Detail) -> Result<Explanation, String> {
+        if let Some(name) = request.frontend.as_ref().filter(|name| self.frontend(name).is_none()) {
+            return Err(format!("There is no frontend '{name}'."));
+        }
+        let mut result = self.run(request, detail)?;
+        result.error.take().map_or(Ok(result), Err)
     }
 
     fn listener(&self, request: &Request, url: &Url) -> Result<&BindSpec, String> {
@@ -164,7 +171,7 @@ impl Subject {
         let speaks_http = url.is_http() && !is_opaque || frontend.mode == Mode::Http;
         let response =
             if speaks_http { request.response.bytes() } else { request.response.body.clone().into() };
-        let ((client, accepted), (server, connected)) = (UnixStream::pair()?, UnixStream::pair()?);
+        let ((client, accepted), (mut server, connected)) = (UnixStream::pair()?, UnixStream::pair()?);
 
         let port = Some(bind.listener.port).filter(|port| *port != 0).unwrap_or(url.port);
         let source = SocketAddr::new(request.source.unwrap_or(CLIENT), CLIENT_PORT);
@@ -181,7 +188,17 @@ impl Subject {
         recorder.lock().server = Some(Io::Unix(connected));
         lb_core::service::attach(Box::new(StandInService { is_page: false }));
 
-        let server = tokio::spawn(async move { converse(server, &response, speaks_http).await });
+        let (sender, head) = std::sync::mpsc::channel();
+        let server = tokio::spawn(async move {
+            let mut head = Vec::with_capacity(4096);
+            while speaks_http && server.read_buf(&mut head).await.is_ok_and(|count| count > 0) {
+                if head.windows(4).any(|end| end == b"\r\n\r\n") {
+                    _ = sender.send(head);
+                    break;
+                }
+            }
+            converse(server, &response).await
+        });
         let proxy = async {
             // The first data arrives before any rule runs.
             _ = accepted.readable().await;
@@ -200,12 +217,19 @@ impl Subject {
         };
         let mut output = Vec::new();
         let exchange = tokio::time::timeout(TIME_LIMIT, async {
-            output = tokio::join!(converse(client, &input, false), proxy).0;
+            output = tokio::join!(converse(client, &input), proxy).0;
             while self.plan.connections.current() > 0 {
                 tokio::task::yield_now().await;
             }
         });
-        let trace = trace::rehearse(&self.plan, recorder, || _ = self.runtime.block_on(exchange));
+        let mut trace = trace::rehearse(&self.plan, recorder, || _ = self.runtime.block_on(exchange));
+        // The head can change after the connection is made, as with `http-send-name-header`.
+        if let Some(trace) = trace.as_mut().filter(|trace| !trace.forwarded.is_empty())
+            && let Ok(head) = head.try_recv()
+        {
+            trace.forwarded.truncate(1);
+            trace.forwarded.extend(header_lines(&head));
+        }
         server.abort();
         if self.plan.connections.current() > 0 {
             return Err(io::ErrorKind::TimedOut.into());

@@ -76,6 +76,8 @@ pub(crate) struct Scene {
     /// Whether a script, an agent or a lookup may have set variables.
     pub(crate) has_foreign_variables: bool,
     pub(crate) service: Option<String>,
+    /// The error about a supplied value of the wrong type.
+    pub(crate) error: Option<String>,
 }
 
 thread_local! {
@@ -183,7 +185,14 @@ impl StandInFetch {
 impl Fetch for StandInFetch {
     fn eval<'a>(&'a self, exchange: &'a Exchange) -> Option<Sample<'a>> {
         if let Some(text) = supplied(&self.key) {
-            return sample(text, self.output);
+            let is_number = text.parse::<i64>().is_ok() || matches!(text.as_str(), "true" | "false");
+            let value = sample(text.clone(), self.output)
+                .filter(|_| is_number || !matches!(self.output, Type::Bool | Type::Int));
+            if value.is_none() && !text.is_empty() {
+                let error = format!("'{text}' is not a possible value of {}.", self.key);
+                SCENE.with_borrow_mut(|scene| scene.error = Some(error));
+            }
+            return value;
         }
         let value = self.real.eval(exchange);
         if self.is_unknown() {
@@ -290,6 +299,9 @@ fn opaque_action(name: String, place: Place, kind: Kind) -> BuildResult {
                 return Verdict::Reply(Reply::local(Arc::new(Message::new(status).body("")), kind));
             }
             None if supplied(name).as_deref() == Some("continue") => {}
+            None if supplied(name).is_some() => SCENE.with_borrow_mut(|scene| {
+                scene.error = Some(format!("The value of {name} must be 'continue' or a status."));
+            }),
             None => assume(
                 Some(name),
                 place,
