@@ -55,10 +55,13 @@ const SITE: &[(&str, Host, u16)] = &[
     ("APP1", Node(1), 8091),
     ("APP2", Node(1), 8092),
     ("DB1", Node(1), 8433),
+    // The control page, which the demo serves itself.
+    ("CONTROL", Node(1), 8400),
 ];
-/// Additional addresses for the three-node cluster: the statistics page on the VIP, the admin pages
-/// of nodes 2 and 3, and the peer links.
+/// Additional addresses for the three-node cluster: the console and the statistics page on the VIP, the
+/// admin pages of nodes 2 and 3, and the peer links.
 const CLUSTER: &[(&str, Host, u16)] = &[
+    ("CONSOLE", Balancer, 8405),
     ("STATS", Balancer, 8404),
     ("ADMIN2", Node(2), 8404),
     ("ADMIN3", Node(3), 8404),

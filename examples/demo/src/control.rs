@@ -1,8 +1,6 @@
 //! The running demo's control socket. The `--stop` and `--kill` commands connect to it to end one of the
 //! demo's processes.
 
-use crate::tier::Tier;
-use nix::sys::signal::Signal;
 use std::error::Error;
 use std::fs;
 use std::io::{self, Read as _, Write as _};
@@ -39,9 +37,8 @@ impl Control {
         Ok(Self(listener))
     }
 
-    /// Handles all pending requests and returns the events to show to the user.
-    pub fn handle_requests(&self, tiers: &mut [Tier]) -> Vec<String> {
-        let mut events = Vec::new();
+    /// Passes each pending request to `execute`, and sends back the result.
+    pub fn handle_requests(&self, mut execute: impl FnMut(&str) -> Result<String, String>) {
         while let Ok((mut stream, _)) = self.0.accept() {
             let mut request = String::new();
             let _ = stream.set_nonblocking(false);
@@ -50,35 +47,15 @@ impl Control {
             if io::Read::by_ref(&mut stream).take(MAX_REQUEST_BYTES).read_to_string(&mut request).is_err() {
                 continue;
             }
-            let answer = execute(&request, tiers);
-            let reply = answer.clone().unwrap_or_else(|why| format!("{FAILED}{why}"));
+            let reply = execute(request.trim()).unwrap_or_else(|why| format!("{FAILED}{why}"));
             let _ = stream.write_all(reply.as_bytes()); // the client may have disconnected
-            events.extend(answer);
         }
-        events
     }
 }
 
 impl Drop for Control {
     fn drop(&mut self) {
         let _ = fs::remove_file(SOCKET);
-    }
-}
-
-fn execute(request: &str, tiers: &mut [Tier]) -> Result<String, String> {
-    let (word, name) = request.trim().split_once(' ').unwrap_or_default();
-    let signal = match word {
-        "kill" => Signal::SIGKILL,
-        "stop" => Signal::SIGTERM,
-        _ => return Err(format!("unknown request \"{request}\"")),
-    };
-    let names = || tiers.iter().map(|tier| tier.name).collect::<Vec<_>>().join(", ");
-    match tiers.iter().find(|tier| tier.name == name) {
-        None => Err(format!("unknown tier \"{name}\"; expected one of {}", names())),
-        Some(tier) => match tier.signal(signal) {
-            Ok(()) => Ok(format!("sent {signal} to {name}")),
-            Err(error) => Err(format!("cannot signal {name}: {error}")),
-        },
     }
 }
 

@@ -10,15 +10,30 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum number of bytes read from a response.
 const MAX_RESPONSE_BYTES: u64 = 1 << 20;
 
-/// Returns whether a GET request for `path` returns 200.
-pub fn returns_200(address: SocketAddr, path: &str) -> bool {
+/// `User-Agent` of the demo's requests, by which the configuration keeps them out of the access log.
+pub const USER_AGENT: &str = "lb-demo";
+
+/// Sends a GET request for `path` on a new connection.
+///
+/// # Errors
+/// Returns a short description of any outcome other than status 200.
+pub fn get(address: SocketAddr, path: &str) -> Result<(), String> {
     let ask = || -> io::Result<String> {
         let mut stream = TcpStream::connect_timeout(&address, TIMEOUT)?;
         stream.set_read_timeout(Some(TIMEOUT))?;
-        write!(stream, "GET {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n")?;
+        let headers = format!("Host: {address}\r\nUser-Agent: {USER_AGENT}\r\nConnection: close\r\n");
+        stream.write_all(format!("GET {path} HTTP/1.1\r\n{headers}\r\n").as_bytes())?;
         read(stream)
     };
-    ask().is_ok_and(|answer| answer.starts_with("HTTP/1.1 200 "))
+    let response = ask().map_err(|error| match error.kind() {
+        io::ErrorKind::WouldBlock => "timed out".to_owned(),
+        kind => kind.to_string(),
+    })?;
+    match response.strip_prefix("HTTP/1.1 ").and_then(|rest| rest.get(..3)) {
+        Some("200") => Ok(()),
+        Some(status) => Err(format!("status {status}")),
+        None => Err("no response".to_owned()),
+    }
 }
 
 /// Sends a runtime API command and returns the response.

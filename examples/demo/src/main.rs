@@ -2,19 +2,23 @@
 //! without privileges. Shows their live status and stops everything on Ctrl-C.
 //!
 //! A process that exits is restarted after a few seconds, so that the user can watch the site stay
-//! up in the meantime.
+//! up in the meantime. The control page (`page`) ends processes and shows the effect on two clients (`traffic`).
 
 mod address;
 mod backup;
 mod control;
 mod http;
 mod options;
+mod page;
+mod push;
 mod show;
+mod supervisor;
 mod sys;
 mod tier;
+mod traffic;
 
 use options::{Command, Options};
-use show::View;
+use show::{Links, View};
 use std::error::Error;
 use std::fs;
 use std::io::{IsTerminal as _, Write as _};
@@ -23,9 +27,12 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::RecvTimeoutError;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
+use supervisor::Supervisor;
 use tier::Tier;
+use traffic::Traffic;
 
 /// Maximum time for the whole stack to become healthy.
 const START_TIMEOUT: Duration = Duration::from_secs(30);
@@ -33,6 +40,8 @@ const START_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Directory of the CA that signs the site's certificate.
 const CA_DIR: &str = "tls";
+/// File with the password of the console's user.
+const CONSOLE_PASSWORD_FILE: &str = "console-password";
 /// Interval between updates of the live status line.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -84,6 +93,8 @@ fn run(options: &Options) -> Result<(), Box<dyn Error>> {
     fs::write("addresses", file)?;
     environment.push(("VIRTUAL", options.network.virtual_address().to_string()));
     environment.push(("DB_PASSWORD", secret("password")?));
+    environment.push(("DEMO_CLIENT", http::USER_AGENT.to_owned()));
+    environment.push(("CONSOLE_PASSWORD", secret(CONSOLE_PASSWORD_FILE)?));
     environment.push(("CERTIFICATE", certificate(&addresses)?));
     if options.postgres {
         environment.push((tier::SUPERUSER, secret("admin-password")?));
@@ -120,16 +131,27 @@ fn serve(
 ) -> Result<(), Box<dyn Error>> {
     let address =
         |name: &str| addresses.iter().find(|(known, _)| *known == name).map(|(_, address)| *address);
-    let (Some(site), Some(https), Some(admin), Some(database)) =
-        (address("SITE"), address("HTTPS"), address("STATS").or(address("ADMIN")), address("DB"))
-    else {
-        return Err("the address table has no SITE, HTTPS, ADMIN or DB".into());
+    let (Some(site), Some(https), Some(admin), Some(database), Some(page)) = (
+        address("SITE"),
+        address("HTTPS"),
+        address("STATS").or(address("ADMIN")),
+        address("DB"),
+        address("CONTROL"),
+    ) else {
+        return Err("the address table has no SITE, HTTPS, ADMIN, DB or CONTROL".into());
     };
+    let (token, password) = (secret("control-token")?, secret(CONSOLE_PASSWORD_FILE)?);
+    let links = Links {
+        site: format!("http://{site}/"),
+        control: format!("http://{page}/{token}/"),
+        console: address("CONSOLE").map(|address| format!("http://demo:{password}@{address}/console/")),
+    };
+    let calls = page::serve(page, &token).map_err(|error| format!("control page on {page}: {error}"))?;
     for tier in tiers.iter_mut() {
         tier.start()?;
     }
     let begin = Instant::now();
-    while !http::returns_200(site, "/") || !http::returns_200(site, "/api/notes") {
+    while http::get(site, "/").is_err() || http::get(site, "/api/notes").is_err() {
         for tier in tiers.iter_mut() {
             if let Some(how) = tier.try_wait() {
                 let output = tier.log_tail();
@@ -149,63 +171,42 @@ fn serve(
         }
         sleep(POLL_INTERVAL);
     }
-    let mut holder = holder(options);
-    print!("{}", show::table(options, holder.as_deref(), [site, https, admin, database], begin.elapsed()));
+    let mut supervisor = Supervisor::new(options, tiers, Traffic::start(site, options.rate)?);
+    print!(
+        "{}",
+        show::table(options, &links, supervisor.holder(), [site, https, admin, database], begin.elapsed())
+    );
     std::io::stdout().flush()?;
 
     let live = std::io::stdout().is_terminal();
     let mut view = View::default();
     let mut next = Instant::now();
     while !stop.load(Ordering::Relaxed) {
-        for event in control.handle_requests(tiers) {
-            show::event(live, &event);
-        }
-        for tier in tiers.iter_mut() {
-            if let Some(how) = tier.try_wait() {
-                show::event(
-                    live,
-                    &format!(
-                        "{} exited ({how}); restarting in {} s",
-                        tier.name,
-                        options.restart_after.as_secs()
-                    ),
-                );
-                tier.restart_at = Some(Instant::now() + options.restart_after);
-            }
-            if tier.restart_at.is_some_and(|time| time <= Instant::now()) {
-                tier.start()?;
-                show::event(live, &format!("{} restarted", tier.name));
-            }
-        }
+        control.handle_requests(|command| supervisor.execute(command));
+        supervisor.poll()?;
         if next <= Instant::now() {
             next = Instant::now() + REFRESH_INTERVAL;
-            let now = self::holder(options);
-            if let Some(name) = now.as_ref().filter(|_| now != holder) {
-                show::event(live, &format!("{name} holds VIP {} now", options.network.virtual_address()));
-            }
-            holder = now.or(holder);
+            supervisor.update_holder();
             if live {
                 let balancer =
-                    holder.as_deref().or(tier::balancers(options).first().copied()).unwrap_or_default();
+                    supervisor.holder().or(tier::balancers(options).first().copied()).unwrap_or_default();
                 let statistics = http::command(&tier::socket_of(balancer), "show stat").unwrap_or_default();
                 print!("\r\x1b[K{balancer}: {}", view.line(&statistics, REFRESH_INTERVAL));
                 std::io::stdout().flush()?;
             }
         }
-        sleep(POLL_INTERVAL);
+        match calls.recv_timeout(POLL_INTERVAL) {
+            Ok(page::Call { command, reply }) => {
+                let result = command.map(|command| supervisor.execute(&command)).transpose();
+                // The browser may have disconnected.
+                let _ = reply.send(result.map(|_| supervisor.report(&links).to_string()));
+            }
+            Err(RecvTimeoutError::Timeout) => {}
+            Err(RecvTimeoutError::Disconnected) => return Err("the control page's server has stopped".into()),
+        }
     }
     show::event(live, "stopping");
     Ok(())
-}
-
-/// Returns the VIP holder, as reported by the load balancers' `show cluster`.
-fn holder(options: &Options) -> Option<String> {
-    let show_cluster = |name: &&str| http::command(&tier::socket_of(name), "show cluster").ok();
-    let parse_holder = |answer: String| {
-        let line = answer.lines().find_map(|line| line.strip_prefix("holder: "))?;
-        (line != "none").then(|| line.to_owned())
-    };
-    tier::balancers(options).iter().filter_map(show_cluster).find_map(parse_holder)
 }
 
 /// Creates a CA for this run and issues the site's certificate. Returns the certificate's path.

@@ -14,6 +14,7 @@ usage: run [OPTION...]          build and run db1, app1, app2, web1, web2, lb1, 
   --postgres                    run PostgreSQL (must be installed) as a primary and a standby: db1 and db2
   --network ADDRESS             loopback /24 network, to run several demos at once (127.0.0.0)
   --restart-after SECONDS       delay before restarting a tier that has exited (5)
+  --rate NUMBER                 requests per second from each of the demo's two clients; 0 for none (10)
        run --kill NAME          kill a tier of the running demo (SIGKILL)
        run --stop NAME          stop a tier gracefully (SIGTERM)
        run --backup FILE        back up the running demo's database to FILE
@@ -49,6 +50,11 @@ pub struct Options {
     pub network: Network,
     /// Delay before a tier that has exited is restarted.
     pub restart_after: Duration,
+    /// Requests per second from each of the demo's clients.
+    pub rate: u16,
+    /// Whether the nodes run private copies of the configuration, which a push may replace. A user's own file runs in
+    /// place, because it may refer to files beside it.
+    pub accepts_pushes: bool,
 }
 
 /// Parses the command line. Returns `None` if help was requested.
@@ -67,13 +73,22 @@ pub fn parse() -> Result<Option<Options>, lexopt::Error> {
         postgres: false,
         network: Network::default(),
         restart_after: Duration::from_secs(5),
+        rate: 10,
+        accepts_pushes: true,
     };
     let mut arguments = lexopt::Parser::from_env();
     while let Some(argument) = arguments.next()? {
         match argument {
             Long("data") => options.data = arguments.value()?.into(),
-            Long("proxy") => options.proxy = Some(arguments.value()?.into()),
-            Long("configuration") => options.configuration = arguments.value()?.into(),
+            Long("proxy") => {
+                options.proxy = Some(arguments.value()?.into());
+                options.accepts_pushes = false;
+            }
+            Long("configuration") => {
+                options.configuration = arguments.value()?.into();
+                options.accepts_pushes = false;
+            }
+            Long("rate") => options.rate = arguments.value()?.parse()?,
             Long("restart-after") => {
                 options.restart_after = Duration::from_secs(arguments.value()?.parse()?);
             }

@@ -5,15 +5,28 @@ use std::fmt::Write as _;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+/// The URLs to open in a browser.
+#[derive(Debug)]
+pub struct Links {
+    pub site: String,
+    /// The control page, with its token.
+    pub control: String,
+    /// lb's console, with its user and password. `None` with `--proxy`.
+    pub console: Option<String>,
+}
+
 /// Formats the startup summary of URLs and commands to try.
 pub fn table(
     options: &Options,
+    links: &Links,
     holder: Option<&str>,
     [site, https, admin, database]: [SocketAddr; 4],
     took: Duration,
 ) -> String {
     let data = options.data.display();
     let databases = if options.postgres { "db1, db2" } else { "db1" };
+    let control = &links.control;
+    let console = links.console.as_ref().map_or_else(String::new, |url| format!("  console        {url}\n"));
     let leads = holder.map_or_else(String::new, |name| {
         format!(
             "  VIP holder     {name} holds {}; to trigger a failover: ./examples/run --kill {name}\n",
@@ -24,7 +37,8 @@ pub fn table(
         "\
 all is up after {:.1} s
 
-  site           http://{site}/
+  control page   {control}
+{console}  site           http://{site}/
   HTTPS          curl --cacert {data}/tls/ca.pem https://{https}/      (http://{site}/https redirects there)
   statistics     http://{admin}/stats
   metrics        http://{admin}/metrics

@@ -1,7 +1,7 @@
 //! The demo's child processes: their command lines and lifecycle.
 
 use crate::options::Options;
-use crate::sys;
+use crate::{push, sys};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use std::error::Error;
@@ -19,7 +19,7 @@ const EXIT_TIMEOUT: Duration = Duration::from_secs(8);
 const LOG_TAIL_LINES: usize = 10;
 
 /// Names of the load balancers in cluster mode.
-const NODES: [&str; 3] = ["lb1", "lb2", "lb3"];
+pub const NODES: [&str; 3] = ["lb1", "lb2", "lb3"];
 /// Name of the single load balancer started with `--proxy`.
 const SINGLE_PROXY: &str = "lb";
 
@@ -34,6 +34,8 @@ pub struct Tier {
     pub name: &'static str,
     /// Time of the scheduled restart, if the process has exited.
     pub restart_at: Option<Instant>,
+    /// Whether the process stays down after it exits, until the user starts it.
+    pub is_halted: bool,
     program: PathBuf,
     arguments: Vec<String>,
     environment: Vec<(String, String)>,
@@ -68,6 +70,7 @@ pub fn all(
         Ok(Tier {
             name,
             restart_at: None,
+            is_halted: false,
             program: program.to_owned(),
             arguments: arguments.iter().map(|&argument| argument.to_owned()).collect(),
             environment: environment
@@ -122,8 +125,13 @@ pub fn all(
         return Ok(tiers);
     }
     for (name, admin) in NODES.into_iter().zip(["ADMIN", "ADMIN2", "ADMIN3"]) {
-        let arguments = ["-db", "-L", name, "-f", &configuration, "-f", &cluster];
-        let node = tier(name, &folder.join("lb"), &arguments)?.with_env("NODE", name);
+        let copy =
+            options.accepts_pushes.then(|| push::install(Path::new(&configuration), name)).transpose()?;
+        let arguments = ["-db", "-L", name, "-f", copy.as_deref().unwrap_or(&configuration), "-f", &cluster];
+        let mut node = tier(name, &folder.join("lb"), &arguments)?.with_env("NODE", name);
+        if copy.is_some() {
+            node = node.with_env("PRIVATE_COPY", "1");
+        }
         tiers.push(node.with_env("ADMIN", &value(admin)).with_env("SOCKET", &socket(name)));
     }
     Ok(tiers)
@@ -153,9 +161,13 @@ impl Tier {
     /// Starts the process, appending its output to `<name>.log`.
     ///
     /// # Errors
-    /// Fails if the log cannot be opened or the process cannot be spawned.
+    /// Fails if the process is running or cannot be spawned, or if the log cannot be opened.
     pub fn start(&mut self) -> io::Result<()> {
+        if self.child.is_some() {
+            return Err(io::Error::other("already running"));
+        }
         self.restart_at = None;
+        self.is_halted = false;
         let log = File::options().create(true).append(true).open(self.log())?;
         let mut command = Command::new(&self.program);
         command
@@ -173,6 +185,16 @@ impl Tier {
         self.child =
             Some(child.map_err(|error| io::Error::new(error.kind(), format!("{program}: {error}")))?);
         Ok(())
+    }
+
+    /// Returns the state that the control page shows.
+    pub fn state(&self) -> &'static str {
+        match (&self.child, self.restart_at) {
+            (Some(_), _) if self.is_halted => "stopping",
+            (Some(_), _) => "running",
+            (None, Some(_)) => "restarting",
+            (None, None) => "stopped",
+        }
     }
 
     /// Reaps the process if it has exited. Returns the exit status only once.

@@ -1,0 +1,154 @@
+//! Clients that send a steady trickle of requests to the site, and record the outcomes.
+
+use crate::http;
+use serde_json::{Value, json};
+use std::collections::VecDeque;
+use std::io;
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::thread;
+use std::time::{Duration, Instant};
+
+/// Name and path of each client. A page needs only a web server, whereas the API needs every tier.
+const CLIENTS: [(&str, &str); 2] = [("Pages", "/"), ("API", "/api/notes?limit=5")];
+/// Number of seconds for which the outcomes are kept.
+const HISTORY_SECONDS: usize = 60;
+
+/// Handle to the clients, which stop when it is dropped.
+#[derive(Debug)]
+pub struct Traffic(Vec<Arc<Mutex<Record>>>);
+
+impl Traffic {
+    /// Starts the clients, unless `rate` is 0. Each sends up to `rate` requests per second, one at a time.
+    ///
+    /// # Errors
+    /// Fails if a thread cannot be spawned.
+    pub fn start(site: SocketAddr, rate: u16) -> io::Result<Self> {
+        let mut records = Vec::new();
+        let Some(interval) = Duration::from_secs(1).checked_div(rate.into()) else {
+            return Ok(Self(records));
+        };
+        for (_, path) in CLIENTS {
+            let record = Arc::new(Mutex::new(Record::new(Instant::now())));
+            let weak = Arc::downgrade(&record);
+            records.push(record);
+            thread::Builder::new().name("client".into()).spawn(move || {
+                while let Some(record) = weak.upgrade() {
+                    let begin = Instant::now();
+                    let outcome = http::get(site, path);
+                    lock(&record).add(Instant::now(), outcome);
+                    thread::sleep(interval.saturating_sub(begin.elapsed()));
+                }
+            })?;
+        }
+        Ok(Self(records))
+    }
+
+    /// Discards everything that the clients have recorded.
+    pub fn reset(&self) {
+        for record in &self.0 {
+            *lock(record) = Record::new(Instant::now());
+        }
+    }
+
+    /// Returns each client's figures, for the control page.
+    pub fn report(&self) -> Vec<Value> {
+        let clients = CLIENTS.iter().zip(&self.0);
+        clients.map(|((name, _), record)| lock(record).report(name, Instant::now())).collect()
+    }
+}
+
+fn lock(record: &Mutex<Record>) -> MutexGuard<'_, Record> {
+    record.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// The outcomes of one client's requests.
+#[derive(Debug)]
+struct Record {
+    requests: u64,
+    failures: u64,
+    /// Cause of the latest request's failure, or `None` if it succeeded.
+    error: Option<String>,
+    last_success: Instant,
+    /// Longest time between two successful responses.
+    longest_gap: Duration,
+    /// Successes and failures in each completed second, oldest first.
+    history: VecDeque<(u32, u32)>,
+    /// Successes and failures since `second_start`.
+    current: (u32, u32),
+    second_start: Instant,
+}
+
+impl Record {
+    fn new(now: Instant) -> Self {
+        Self {
+            requests: 0,
+            failures: 0,
+            error: None,
+            last_success: now,
+            longest_gap: Duration::ZERO,
+            history: vec![(0, 0); HISTORY_SECONDS].into(),
+            current: (0, 0),
+            second_start: now,
+        }
+    }
+
+    fn add(&mut self, now: Instant, outcome: Result<(), String>) {
+        self.advance(now);
+        self.requests += 1;
+        self.error = outcome.err();
+        if self.error.is_some() {
+            self.failures += 1;
+            self.current.1 += 1;
+        } else {
+            self.last_success = now;
+            self.current.0 += 1;
+        }
+    }
+
+    /// Accounts for the time up to `now`, so that a gap counts while it lasts.
+    fn advance(&mut self, now: Instant) {
+        self.longest_gap = self.longest_gap.max(now.duration_since(self.last_success));
+        let seconds = now.duration_since(self.second_start).as_secs();
+        self.second_start += Duration::from_secs(seconds);
+        for _ in (0..seconds).take(HISTORY_SECONDS + 1) {
+            self.history.pop_front();
+            self.history.push_back(std::mem::take(&mut self.current));
+        }
+    }
+
+    fn report(&mut self, name: &str, now: Instant) -> Value {
+        self.advance(now);
+        json!({
+            "name": name,
+            "requests": self.requests,
+            "failures": self.failures,
+            "error": self.error,
+            "longest_gap": self.longest_gap.as_secs_f64(),
+            "history": self.history,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn gap_spans_failures_and_history_is_bounded() {
+        let start = Instant::now();
+        let at = |milliseconds| start + Duration::from_millis(milliseconds);
+        let mut record = Record::new(start);
+        record.add(at(500), Ok(()));
+        record.add(at(1200), Err("status 503".into()));
+        assert_eq!(record.report("", at(2000))["longest_gap"], 1.5);
+        record.add(at(3000), Ok(()));
+        assert_eq!(record.report("", at(4000))["longest_gap"], 2.5);
+        assert_eq!((record.requests, record.failures, record.error.as_deref()), (3, 1, None));
+        assert!(record.history.make_contiguous().ends_with(&[(1, 0), (0, 1), (0, 0), (1, 0)]));
+
+        record.add(at(4100), Ok(()));
+        record.advance(at(3_600_000));
+        assert_eq!(record.history, [(0, 0); HISTORY_SECONDS]);
+    }
+}
