@@ -5,6 +5,7 @@ mod controllers;
 mod counters;
 mod ctl;
 mod logging;
+mod monitoring;
 mod operation;
 mod prometheus;
 mod pushes;

@@ -1,0 +1,152 @@
+//! Checks the traffic alerts and dashboard in `examples/monitoring` on a real Prometheus that scrapes lb.
+
+use lb_harness::{Launch, Proxy, Script, Server, debian, eventually, framing, http_request, loopback};
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+use std::fs;
+use std::net::SocketAddr;
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+use tempfile::TempDir;
+
+const ALERTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/examples/monitoring/traffic-alerts.yml");
+const ALERT_TESTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/examples/monitoring/traffic-alerts.test.yml");
+const DASHBOARD: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/examples/monitoring/traffic-dashboard.json");
+const RUNBOOK: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/metrics-and-logs.md");
+const TIMEOUT: Duration = Duration::from_secs(60);
+/// Values that Grafana substitutes before it sends a query.
+const VARIABLES: [(&str, &str); 5] = [
+    ("$__rate_interval", "5m"),
+    ("$job", "lb"),
+    ("$instance", ".*"),
+    ("$frontend", "site"),
+    ("$backend", "app"),
+];
+
+#[test]
+fn traffic_alerts_are_documented_and_pass_their_unit_tests() {
+    let names = |file: &str| -> BTreeSet<String> {
+        let text = fs::read_to_string(file).unwrap();
+        let words = text.split(|c: char| !c.is_ascii_alphanumeric());
+        words.filter(|word| word.starts_with("LbTraffic")).map(str::to_owned).collect()
+    };
+    assert_eq!(names(ALERTS), names(ALERT_TESTS));
+    assert_eq!(names(ALERTS), names(RUNBOOK));
+    let Some(promtool) = debian::PROMTOOL.require() else { return };
+    let output = Command::new(promtool).args(["test", "rules", ALERT_TESTS]).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+}
+
+#[test]
+fn every_traffic_query_returns_data_on_a_real_prometheus() {
+    let Some(program) = debian::PROMETHEUS.require() else { return };
+    let server = Server::start(Script::answer(b"HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\nok")).unwrap();
+    let (site, closed) = (loopback::free_port().unwrap(), loopback::free_port().unwrap());
+    let config = format!(
+        "defaults\n mode http\n timeout client 30s\n timeout connect 30s\n timeout server 30s\n retries 0\n\
+         frontend site\n bind {site}\n http-request use-service prometheus-exporter if {{ path /metrics }}\n\
+         use_backend gone if {{ path /gone }}\n default_backend app\n\
+         backend app\n http-reuse never\n server s1 {live}\n server s2 {live} disabled\n\
+         backend gone\n server s1 {closed} check\n",
+        live = server.addr(),
+    );
+    let _lb = Launch::new(crate::lb()).config(&config).listening_on(site).start().unwrap();
+    let prometheus = Prometheus::start(&program, site);
+    // Rates need a sample from before the traffic.
+    prometheus.wait_for("haproxy_process_build_info");
+    for (request, status) in [("GET /", 200), ("GET /gone", 503)].repeat(30) {
+        assert_eq!(http_request(site, request, &[], "").unwrap().status, status);
+    }
+
+    let dashboard = fs::read_to_string(DASHBOARD).unwrap();
+    let dashboard = VARIABLES.iter().fold(dashboard, |text, (name, value)| text.replace(*name, value));
+    let dashboard: Value = serde_json::from_str(&dashboard).unwrap();
+    for panel in list(&dashboard["panels"]).iter().filter(|panel| panel["type"] != "row") {
+        for target in list(&panel["targets"]) {
+            let series = prometheus.wait_for(text(&target["expr"]));
+            for placeholder in text(&target["legendFormat"]).split("{{").skip(1) {
+                let (label, _) = placeholder.split_once("}}").unwrap();
+                assert!(series[0][label].is_string(), "{target}: {series:?}");
+            }
+        }
+    }
+    for variable in list(&dashboard["templating"]["list"]).iter().filter(|item| item["type"] == "query") {
+        let arguments = text(&variable["query"]).strip_prefix("label_values(").unwrap();
+        let (selector, label) = arguments.trim_end_matches(')').rsplit_once(", ").unwrap();
+        assert!(prometheus.wait_for(selector)[0][label].is_string(), "{variable}");
+    }
+
+    let rules = prometheus.get("rules").unwrap();
+    for rule in list(&rules["groups"][0]["rules"]) {
+        let query = text(&rule["query"]);
+        // With `bool`, a comparison keeps all series, so only a wrong metric, label or join yields none.
+        prometheus.wait_for(&query.replace(" > ", " > bool ").replace(" == ", " == bool "));
+        let proxy = match text(&rule["name"]) {
+            "LbTrafficBackendDown" | "LbTrafficServerDown" | "LbTrafficConnectionErrors" => "gone",
+            "LbTrafficHighErrorRate" => "site",
+            _ => continue,
+        };
+        let series = prometheus.wait_for(query);
+        assert!(series.len() == 1 && series[0]["proxy"] == proxy, "{query}: {series:?}");
+    }
+}
+
+fn list(value: &Value) -> &[Value] {
+    value.as_array().unwrap()
+}
+
+fn text(value: &Value) -> &str {
+    value.as_str().unwrap()
+}
+
+struct Prometheus {
+    address: SocketAddr,
+    process: Proxy,
+    _directory: TempDir,
+}
+
+impl Prometheus {
+    fn start(program: &Path, target: SocketAddr) -> Self {
+        let (directory, address) = (tempfile::tempdir().unwrap(), loopback::free_port().unwrap());
+        let file = directory.path().join("prometheus.yml");
+        // JSON is valid YAML.
+        let config = json!({
+            "global": {"scrape_interval": "1s"},
+            "rule_files": [ALERTS],
+            "scrape_configs": [{"job_name": "lb", "static_configs": [{"targets": [target.to_string()]}]}],
+        });
+        fs::write(&file, config.to_string()).unwrap();
+        let launch = Launch::server(program)
+            .arg(format!("--config.file={}", file.display()))
+            .arg(format!("--storage.tsdb.path={}", directory.path().join("data").display()))
+            .arg(format!("--web.listen-address={address}"));
+        Self { address, process: launch.start().unwrap(), _directory: directory }
+    }
+
+    /// Returns the data of an API response, or `None` while Prometheus is starting.
+    fn get(&self, path: &str) -> Option<Value> {
+        let response = http_request(self.address, &format!("GET /api/v1/{path}"), &[], "").ok()?;
+        assert!(matches!(response.status, 200 | 503), "{}", response.text());
+        let body = framing::unchunked(&response.body).unwrap_or(response.body);
+        serde_json::from_slice::<Value>(&body).ok()?.get("data").cloned()
+    }
+
+    /// Waits until `query` returns series with finite values, and returns their labels.
+    fn wait_for(&self, query: &str) -> Vec<Value> {
+        let encoded: String = query.bytes().map(|byte| format!("%{byte:02x}")).collect();
+        let is_finite = |series: &&Value| text(&series["value"][1]).parse().is_ok_and(f64::is_finite);
+        let mut labels: Vec<Value> = Vec::new();
+        let has_data = eventually(TIMEOUT, || {
+            let Some(data) = self.get(&format!("query?query={encoded}")) else { return false };
+            labels = list(&data["result"])
+                .iter()
+                .filter(is_finite)
+                .map(|series| series["metric"].clone())
+                .collect();
+            !labels.is_empty()
+        });
+        assert!(has_data, "no data for {query}\n{}", self.process.stderr());
+        labels
+    }
+}
