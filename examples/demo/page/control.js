@@ -1,4 +1,5 @@
 // The demo's control page: polls the demo's state and sends the buttons' commands.
+/// <reference lib="es2022" />
 
 /**
  * @typedef {object} Client

@@ -172,3 +172,36 @@ fn stats_page_fits_a_laptop_and_shows_status_on_a_phone() {
         ask(beside)
     );
 }
+
+#[test]
+fn control_page_fits_a_phone_and_its_buttons_move_the_vip() {
+    let Some(browser) = Browser::start() else { return };
+    let Some(mut demo) = Demo::start_with(&proxy(), &["--rate", "10", "--restart-after", "600"]) else {
+        return;
+    };
+    browser.command("POST", "/window/rect", &json!({"width": 390, "height": 900}));
+    browser.command("POST", "/url", &json!({"url": demo.url("control page")}));
+    let wait_for = |selector: &str, condition: &dyn Fn(&str) -> bool| {
+        let mut found = None;
+        let is_found = eventually(TIMEOUT, || {
+            found = browser.texts(selector).into_iter().find(|text| condition(text));
+            found.is_some()
+        });
+        assert!(is_found, "{selector}: {:?}", browser.texts("body"));
+        found.unwrap()
+    };
+    let holder = "#lb li:has(.vip:not([hidden])) b";
+    let first = wait_for(holder, &|_| true);
+    browser.click(&format!("[aria-label='Crash {first}']"));
+    wait_for(holder, &|name| name != first);
+    wait_for("#Pages .failures", &|count| count != "0");
+    wait_for("#Pages .state", &|state| state == "served");
+    browser.click(&format!("[aria-label='Start {first}']"));
+    wait_for(&format!("#process-{first} .state"), &|state| state == "running");
+
+    let script = "return [document.documentElement.scrollWidth <= innerWidth, document.links[0].href]";
+    let found = browser.command("POST", "/execute/sync", &json!({"script": script, "args": []}));
+    assert_eq!(found, json!([true, demo.url("console")]));
+    assert!(demo.stop());
+    wait_for("#problem", &|text| text.contains("not responding"));
+}

@@ -61,6 +61,8 @@ impl Demo {
         fs::set_permissions(data.path(), fs::Permissions::from_mode(0o711)).unwrap();
         let mut launch = Launch::server(&executable).arg("--restart-after").arg("1");
         launch = launch.arg("--network").arg(Network::reserve().unwrap().host(0).to_string());
+        // The demo's own traffic would disturb the tests' counts. `options` can override this.
+        launch = launch.arg("--rate").arg("0");
         // The demo starts three lb nodes by default, so `--proxy` is needed only to run a different
         // program.
         if proxy != Path::new(env!("CARGO_BIN_EXE_lb")) {
@@ -83,6 +85,18 @@ impl Demo {
 
     pub fn address(&self, name: &str) -> SocketAddr {
         self.addresses[name]
+    }
+
+    /// Returns the URL that the demo printed after `label`, such as `console`.
+    pub fn url(&self, label: &str) -> String {
+        let mut url = None;
+        let is_printed = eventually(TIMEOUT, || {
+            let output = self.program.stdout();
+            url = output.lines().find_map(|line| Some(line.trim().strip_prefix(label)?.trim().to_owned()));
+            url.is_some()
+        });
+        assert!(is_printed, "{}", self.output());
+        url.unwrap()
     }
 
     /// Sends an HTTPS request from a client that trusts the demo's CA, and returns the response.

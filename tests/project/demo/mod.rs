@@ -3,6 +3,7 @@
 //! HAProxy on the same configuration.
 
 mod browser;
+mod control_page;
 mod fixture;
 mod load;
 mod notes;

@@ -1,0 +1,105 @@
+//! The HTTP interface of the demo's control page.
+
+use crate::project::demo::fixture::{Demo, TIMEOUT, proxy};
+use base64::Engine as _;
+use lb_harness::{eventually, http_request};
+use serde_json::Value;
+use std::fs;
+use std::net::SocketAddr;
+
+#[test]
+fn control_page_shows_a_rollback_and_survives_all_nodes() {
+    let source = concat!(env!("CARGO_MANIFEST_DIR"), "/examples/haproxy.cfg");
+    let modified = || fs::metadata(source).unwrap().modified().unwrap();
+    let before = modified();
+    let Some(demo) = Demo::start_with(&proxy(), &["--rate", "20"]) else { return };
+    let address = demo.address("CONTROL");
+    let path = demo.url("control page").replace(&format!("http://{address}"), "");
+    let page = Page { address, path };
+    assert_refuses_strangers(&page);
+    assert_console_accepts_the_printed_password(&demo);
+
+    page.wait_for(is_served);
+    assert!(eventually(TIMEOUT, || page.post("push", &[]) == 200));
+    let state = page.wait_for(|state| state["push"]["is_running"] == false);
+    assert!(state["push"]["outcome"].as_str().unwrap().starts_with("Rolled back version 1"), "{state}");
+    assert_ne!(state["clients"][0]["failures"], 0);
+    assert_eq!(modified(), before);
+    page.wait_for(is_served);
+
+    let nodes = ["lb1", "lb2", "lb3"];
+    for node in nodes {
+        assert_eq!(page.post(&format!("halt/{node}"), &[]), 200);
+    }
+    page.wait_for(|state| count(state, "stopped") == 3 && state["clients"][0]["error"].is_string());
+    // A crashed process restarts by itself, while those that were stopped before it stay down.
+    assert_eq!(page.post("kill/web1", &[]), 200);
+    let state = page.wait_for(|state| state["events"].to_string().contains("web1 restarted"));
+    assert_eq!(count(&state, "stopped"), 3);
+    for command in ["push", "kill/lb1", "start/web1", "start/nobody", "nonsense"] {
+        assert_eq!(page.post(command, &[]), 409, "{command}");
+    }
+    for node in nodes {
+        assert_eq!(page.post(&format!("start/{node}"), &[]), 200);
+    }
+    page.wait_for(|state| is_served(state) && state["holder"].is_string());
+}
+
+fn assert_refuses_strangers(page: &Page) {
+    assert!(page.address.ip().is_loopback());
+    for request in ["GET /", "GET /wrong/state", "POST /wrong/do/halt/web2"] {
+        assert_eq!(http_request(page.address, request, &[], "").unwrap().status, 404, "{request}");
+    }
+    for header in ["Origin: http://other.example", "Origin: null", "Sec-Fetch-Site: same-site"] {
+        assert_eq!(page.post("halt/web2", &[header, "Sec-Fetch-Dest: document"]), 403, "{header}");
+    }
+    assert_eq!(page.post("reset", &[&format!("Origin: http://{}", page.address)]), 200);
+    page.wait_for(|state| count(state, "running") == 8);
+}
+
+fn assert_console_accepts_the_printed_password(demo: &Demo) {
+    let (url, address) = (demo.url("console"), demo.address("CONSOLE"));
+    let (credentials, rest) = url.strip_prefix("http://").unwrap().split_once('@').unwrap();
+    assert_eq!((rest, address.ip()), (&*format!("{address}/console/"), demo.address("SITE").ip()));
+    let login =
+        format!("Authorization: Basic {}", base64::engine::general_purpose::STANDARD.encode(credentials));
+    for (header, status) in [(login.as_str(), 200), ("Accept: */*", 401)] {
+        let whoami = || http_request(address, "GET /lb/v1/whoami", &[header], "");
+        assert!(eventually(TIMEOUT, || whoami().is_ok_and(|response| response.status == status)), "{header}");
+    }
+}
+
+fn is_served(state: &Value) -> bool {
+    state["clients"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .all(|client| client["requests"] != 0 && client["error"].is_null())
+}
+
+fn count(state: &Value, wanted: &str) -> usize {
+    state["processes"].as_array().unwrap().iter().filter(|process| process["state"] == wanted).count()
+}
+
+struct Page {
+    address: SocketAddr,
+    path: String,
+}
+
+impl Page {
+    fn post(&self, command: &str, headers: &[&str]) -> u16 {
+        http_request(self.address, &format!("POST {}do/{command}", self.path), headers, "").unwrap().status
+    }
+
+    #[track_caller]
+    fn wait_for(&self, condition: impl Fn(&Value) -> bool) -> Value {
+        let mut state = Value::Null;
+        let is_met = eventually(TIMEOUT, || {
+            let response = http_request(self.address, &format!("GET {}state", self.path), &[], "").unwrap();
+            state = serde_json::from_slice(&response.body).unwrap();
+            condition(&state)
+        });
+        assert!(is_met, "{state}");
+        state
+    }
+}
