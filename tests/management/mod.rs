@@ -6,6 +6,7 @@ mod counters;
 mod ctl;
 mod diff;
 mod logging;
+mod monitoring;
 mod operation;
 mod prometheus;
 mod pushes;
