@@ -141,7 +141,10 @@ def send(lines, request):
             with contextlib.suppress(ssl.SSLWantReadError):
                 context.wrap_bio(ssl.MemoryBIO(), hello, server_hostname=name).do_handshake()
             data = hello.read()
-        stream.sendall(data or b"\0")
+        if data or scheme != "tcp":
+            stream.sendall(data or b"\0")
+        else:
+            stream.shutdown(socket.SHUT_WR)
         while b"\r\n\r\n" not in received and (more := stream.recv(65536)):
             received += more
     return received.decode("latin1").split("\r\n\r\n")[0].splitlines()
