@@ -146,7 +146,9 @@ pub(super) fn search<'a>(changes: &'a Changes, examples: &mut Examples<'a>) -> b
 
 impl<'a> Search<'a, '_> {
     fn is_over(&self) -> bool {
-        self.examples.is_full() || self.tried.len() >= MAX_REQUESTS || self.steps >= MAX_STEPS
+        // Further examples are worth less time than the first.
+        let max_steps = if self.examples.differing > 0 { MAX_STEPS / 2 } else { MAX_STEPS };
+        self.examples.is_full() || self.tried.len() >= MAX_REQUESTS || self.steps >= max_steps
     }
 
     fn variants(&self, goal: Goal<'a>, is_thorough: bool, changes: &Changes) -> Vec<Vec<Edit>> {
