@@ -92,7 +92,7 @@ fn changes_are_shown_with_requests() {
     let changes: &[(&str, &str, &[&str])] = &[
         ("30s", "5s", &["frontend web (changed)", "+ timeout client 5s", "Reload: in place"]),
         ("global", "global\n nbthread 3", &["Reload: new worker"]),
-        ("10.0.0.0/8", "192.0.2.0/24", &["frontend web (changed)", "- request x-forwarded-for"]),
+        ("10.0.0.0/8", "192.0.2.0/24", &["backend app (changed)", "- request x-forwarded-for"]),
         (
             "errorloc 503 /one\n    errorloc303 503 /two",
             "errorloc303 503 /two\n errorloc 503 /one",

@@ -6,7 +6,7 @@ A mutation counts if running proxies (PROXY, by default LB) give a probe another
 The probes combine the words of the file and are independent of `lb diff`. Each request that `lb diff` shows
 is sent to both proxies too. Process settings and health checks are removed, and a mock replaces the servers.
 """
-import collections, contextlib, ipaddress, itertools, json, os, pathlib, random, re, shutil
+import collections, contextlib, functools, ipaddress, itertools, json, os, pathlib, random, re, shutil
 import socket, socketserver, ssl, subprocess, sys, tempfile, threading, time
 
 MOCK_PORT = 65001
@@ -109,6 +109,14 @@ def probes(old, new, index):
             yield {**mix, "url": url, "destination": address}
 
 
+@functools.cache
+def client_certificate(name):
+    file = f"../_pki/{name.encode().hex()}.crt"
+    words = "openssl req -x509 -key ../_pki/key -CA ../_pki/s0.pem -out".split()
+    subprocess.run([*words, file, "-subj", "/CN=" + name], check=True, capture_output=True)
+    return file
+
+
 def send(lines, request):
     """Returns the lines of the response, or none if the connection is refused or closed."""
     scheme, authority, target = re.match(r"(\w+)://([^/]+)(.*)", request["url"]).groups()
@@ -129,7 +137,7 @@ def send(lines, request):
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
     assumed, Mock.response, received = request.get("assume", {}), request.get("response", {}), b""
     if assumed.get("ssl_c_used") == "1":
-        context.load_cert_chain("../_pki/s0.pem")
+        context.load_cert_chain(client_certificate(assumed.get("ssl_c_s_dn(cn)", "client")), "../_pki/key")
     with contextlib.suppress(OSError), contextlib.ExitStack() as stack:
         stream = stack.enter_context(socket.create_connection((address, port), 2, (source, 0)))
         if "accept-proxy" in bind:
@@ -253,6 +261,8 @@ def measure(lb, corpus, count=200, seed=1, proxy=None):
         done = subprocess.run([lb, "diff", "--json", "old.cfg", "new.cfg"], env={}, capture_output=True)
         examples = json.loads(done.stdout or "{}").get("examples", [])
         total.update(valid=1, counted=bool(witness), found=bool(witness and examples), shown=len(examples))
+        if witness and total["counted"] % 25 == 0:
+            print(dict(total), flush=True)
         if witness and not examples:
             note("missed" if done.returncode else "wrongly equal", done.stderr or witness)
         for example in examples:
