@@ -100,6 +100,7 @@ impl Management {
         Application { secret, address, key }: Application,
     ) -> Result<Welcome, String> {
         let pins = self.pins()?;
+        self.follow_log(pins).await;
         // Try it on a copy, so that a failure of the next steps does not use up the token.
         let member = pins.trust().clone().redeem(&secret, address, key, wall_millis())?;
         self.await_vacancy(&member).await?;
@@ -114,7 +115,12 @@ impl Management {
         self.observer
             .events
             .record(Severity::Notice, format!("{} at {address} has used its token.", member.name));
-        Ok(Welcome { member, directory: pins.trust().directory.clone(), stored })
+        // If this node has just joined, its directory may lack it. The new node must trust it to request admission.
+        let mut directory = pins.trust().directory.clone();
+        directory.members = pins.listed();
+        directory.keys.retain(|known| known.member.name != pins.me.member.name);
+        directory.keys.push(pins.me.clone());
+        Ok(Welcome { member, directory, stored })
     }
 
     /// Pins the key of a node that has used its token, and makes it a voter. The node repeats its request until this
@@ -129,11 +135,14 @@ impl Management {
         if replaces_lost_peer(&self.observer.report(), &node.member) {
             add().await?;
         }
-        if !self.observer.replica.look(|state, _| state.keys().contains(&node)) {
-            self.node()?
-                .commit(Decision::pin(&node), now() + COMMIT_TIMEOUT)
-                .await
-                .map_err(|error| error.reason())?;
+        // The first node may not have pinned its own key yet, and the log's keys replace those of the welcome.
+        for pinned in pins.inviter.is_none().then_some(&pins.me).into_iter().chain([&node]) {
+            if !self.observer.replica.look(|state, _| state.keys().contains(pinned)) {
+                self.node()?
+                    .commit(Decision::pin(pinned), now() + COMMIT_TIMEOUT)
+                    .await
+                    .map_err(|error| error.reason())?;
+            }
         }
         add().await?;
         // The key must stay trusted without a gap.
