@@ -75,7 +75,7 @@ fn a_dead_machine_is_replaced_and_all_nodes_restart() {
     wait_until("the first node", is_served);
     second.join(&first);
     third.join(&second);
-    third.wait_for("lb ctl set var proc.kept 'int(7)'", 0, "");
+    third.wait_for("lb ctl 'experimental-mode on; set var proc.kept int(7)'", 0, "");
 
     first.crash();
     wait_until("a failover", is_served);
@@ -153,7 +153,7 @@ fn query_times() {
                 began.elapsed()
             });
             times.sort();
-            println!("{situation}: {line}: median {:.0?}, maximum {:.0?}", times[2], times[4]);
+            println!("{situation}: {line}: median {:.2?}, maximum {:.2?}", times[2], times[4]);
         }
     };
     measure("all nodes up");
