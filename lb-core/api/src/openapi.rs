@@ -1,6 +1,6 @@
 //! The OpenAPI document, generated from the routes.
 
-use crate::message::JSON;
+use crate::message::{EVENTS, JSON};
 use crate::route::{Body, Route, Scope};
 use crate::shape::Shape::{Any, Integer, List, Name, Object, Text};
 use crate::shape::{Shape, members};
@@ -56,6 +56,8 @@ fn content(body: Body, is_input: bool) -> Option<Value> {
     let (media_type, schema) = match body {
         Body::None => return None,
         Body::Json(shape) => (JSON, shape.schema(is_input)),
+        // Tools apply this schema to each event.
+        Body::Raw(EVENTS) => (EVENTS, Object(&[("data id", Text)]).schema(false)),
         Body::Raw(media_type) => (media_type, Text.schema(false)),
         Body::Upload => {
             let properties = json!({ "file_upload": { "type": "string", "format": "binary" } });
