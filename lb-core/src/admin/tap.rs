@@ -109,9 +109,8 @@ impl Stream {
     async fn follow(&self, mut read: Read, peers: Option<&Arc<dyn Peers>>) {
         let mut was_answering = None;
         loop {
-            let is_over = Instant::now() >= self.end
-                || self.output.is_closed()
-                || crate::process::live().stopping.load(Relaxed);
+            let is_stopping = crate::process::live().stopping.load(Relaxed);
+            let is_over = Instant::now() >= self.end || self.output.is_closed() || is_stopping;
             read.wanted = if is_over { 0 } else { self.remaining.load(Relaxed) };
             let result = match peers {
                 Some(peers) => remote::query(peers, &read.node, &Query::Tap(read.clone()))
@@ -125,10 +124,18 @@ impl Stream {
                     .send(read.note(result.as_ref().err().map_or("listening", String::as_str)))
                     .await;
             }
-            for trace in result.unwrap_or_default() {
+            let traces = result.unwrap_or_default();
+            let was_full = traces.len() >= tap::MAX_WAITING;
+            for trace in traces {
                 if self.remaining.fetch_update(Relaxed, Relaxed, |count| count.checked_sub(1)).is_ok() {
                     _ = self.output.send(trace).await;
                 }
+            }
+            if was_full && self.remaining.load(Relaxed) > 0 {
+                _ = self.output.send(read.note("too many requests match; some are left out")).await;
+            }
+            if is_stopping && peers.is_none() {
+                _ = self.output.send(read.note("the tap ends, because this process is stopping")).await;
             }
             if read.wanted == 0 {
                 return;

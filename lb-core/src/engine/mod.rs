@@ -241,6 +241,7 @@ impl Engine {
             slot.lock().unwrap_or_else(PoisonError::into_inner).extend(set);
         }
         let previous = shared.stage.replace(&plan, |previous, plan| {
+            lb_proxy::trace::tap::reload(previous, plan);
             compile::prepare(previous, plan, &|plan| shared.admin.authority.prepare(plan));
         });
         listen::hand_over(&previous, &plan);

@@ -67,6 +67,10 @@ impl Stream {
         if !self.logged && !silent {
             self.log(now);
         }
+        // A tap has received the session when it was connected, but not the error that ended it.
+        if self.exchange.termination.cause != Cause::Normal && self.exchange.recorder.is_none() {
+            trace::begin(&mut self.exchange);
+        }
         trace::end(&mut self.exchange);
     }
 }

@@ -89,7 +89,7 @@ pub(crate) fn refuse(exchange: &mut Exchange, reason: impl FnOnce() -> String) {
 /// Delivers the trace of a connection or stream that gets no response.
 #[cold]
 pub(crate) fn reject(exchange: &mut Exchange, reason: &str) {
-    refuse(exchange, || reason.into());
+    refuse(exchange, || reason::rejection(reason));
     (exchange.termination.cause, exchange.termination.phase) = (Cause::Proxy, Phase::Request);
     end(exchange);
 }

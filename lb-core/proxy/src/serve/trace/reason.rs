@@ -58,6 +58,36 @@ pub(super) fn termination(exchange: &Exchange) -> String {
     format!("{event}{time}.")
 }
 
+/// Adds the usual cause to a message of OpenSSL that names none.
+pub(super) fn rejection(message: &str) -> String {
+    if message.contains("callback failed") {
+        format!("{message}. No certificate matches the server name; see 'strict-sni'.")
+    } else {
+        message.into()
+    }
+}
+
+/// Describes a head whose lines are each valid, but do not fit together.
+fn inconsistent_head(head: &[u8]) -> String {
+    let head = String::from_utf8_lossy(head).to_ascii_lowercase();
+    let head = head.trim_start().split("\r\n\r\n").next().unwrap_or_default();
+    let is_path = head.split(' ').nth(1).is_some_and(|target| target.starts_with('/'));
+    let causes = [
+        (!is_path || head.starts_with("connect "), "its target does not fit the method or the Host header"),
+        (
+            head.contains("\ntransfer-encoding:"),
+            "Transfer-Encoding does not fit its version or its other headers",
+        ),
+        (head.contains("\nupgrade:"), "its WebSocket handshake lacks a valid Sec-WebSocket-Key"),
+    ];
+    let causes: Vec<&str> =
+        causes.into_iter().filter_map(|(applies, cause)| applies.then_some(cause)).collect();
+    if causes.is_empty() {
+        return "The request line or the Host header is invalid.".into();
+    }
+    format!("The request is invalid: {}.", causes.join(", or "))
+}
+
 /// Describes the error that the HTTP/1 parser found at `position`. Quotes no value, which could be a credential.
 pub(crate) fn invalid_head(head: &[u8], status: u16, position: usize) -> String {
     let before = head.get(..position).unwrap_or(head).trim_ascii_start();
@@ -67,20 +97,37 @@ pub(crate) fn invalid_head(head: &[u8], status: u16, position: usize) -> String 
     );
     let (shown, is_plain) = (printable(&[byte]), byte.is_ascii_alphanumeric());
     let name = line.iter().position(|byte| *byte == b':').map(|end| printable(&line[..end.min(64)]));
+    let is_line_end = matches!(byte, b'\r' | b'\n');
     match name {
-        _ if head.starts_with(b"\x16\x03") => "The client speaks TLS, but the 'bind' line has no 'ssl'.".into(),
-        _ if head.starts_with(b"PROXY ") || head.starts_with(b"\r\n\r\n\0") => "The client sent a PROXY header, but the 'bind' line has no 'accept-proxy'.".into(),
-        _ if head.starts_with(b"PRI * ") => "The client speaks HTTP/2, which this listener does not allow.".into(),
+        _ if head.starts_with(b"\x16\x03") => {
+            "The client speaks TLS, but the 'bind' line has no 'ssl'.".into()
+        }
+        _ if head.starts_with(b"PROXY ") || head.starts_with(b"\r\n\r\n\0") => {
+            "The client sent a PROXY header, but the 'bind' line has no 'accept-proxy'.".into()
+        }
+        _ if head.starts_with(b"PRI * ") => {
+            "The client speaks HTTP/2, which this listener does not allow.".into()
+        }
         _ if status == 413 => "An HTTP/1.0 request with this method may not have a body.".into(),
         _ if status == 422 => "Transfer-Encoding has a coding other than 'chunked'.".into(),
-        _ if before.is_empty() && is_plain => "The target is invalid or differs from Host, or Transfer-Encoding or Upgrade does not fit the request.".into(),
+        _ if before.is_empty() && is_plain => inconsistent_head(head),
+        _ if line.len() == before.len() && is_line_end => {
+            "The request line is not 'METHOD TARGET HTTP/1.x'. A space in the target must be sent as %20."
+                .into()
+        }
         _ if line.len() == before.len() => {
-            let part = ["method", "target", "version"][line.iter().filter(|byte| **byte == b' ').count().min(2)];
+            let part =
+                ["method", "target", "version"][line.iter().filter(|byte| **byte == b' ').count().min(2)];
             format!("The request line has '{shown}' in its {part}, at byte {position}.")
         }
-        Some(name) if byte.is_ascii_control() => format!("The header '{name}' has the character '{shown}', at byte {position}."),
+        Some(name) if byte.is_ascii_control() => {
+            format!("The header '{name}' has the character '{shown}', at byte {position}.")
+        }
         Some(name) => format!("The header '{name}' has an invalid value, or contradicts another header."),
-        None if line.is_empty() && is_plain => format!("The header at byte {position} exceeds tune.http.maxhdr, or its name is too long."),
+        None if line.is_empty() && is_plain => {
+            format!("The header at byte {position} exceeds tune.http.maxhdr, or its name is too long.")
+        }
+        None if is_line_end => format!("The header line that ends at byte {position} has no colon."),
         None => format!("A header's name has '{shown}' before the colon, at byte {position}."),
     }
 }

@@ -9,6 +9,7 @@ use crate::base::sample::Place as Stage;
 use crate::model::acl::Condition;
 use crate::model::exchange::Exchange;
 use crate::model::plan::{Context, Plan};
+use crate::model::proxy::Frontend;
 use crate::model::recorder::{Recorder, Recording};
 use crate::model::sample::fetch;
 use arc_swap::ArcSwap;
@@ -18,25 +19,31 @@ use std::collections::HashMap;
 use std::io::{self, ErrorKind::PermissionDenied};
 use std::path::Path;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
 const MAX_TAPS: usize = 4;
 const MAX_STEPS: usize = 256;
 /// Traces that wait for the reader. Further ones are dropped.
-const MAX_WAITING: usize = 100;
+pub const MAX_WAITING: usize = 100;
 /// A tap ends when its reader has been away for this long.
 const IDLE_TIME: Duration = Duration::from_secs(3);
 
 static TAPS: LazyLock<ArcSwap<Vec<Arc<Tap>>>> = LazyLock::new(Default::default);
 
+/// The name of each rule, and the expressions that its action reads.
+type Rules = HashMap<Place, (String, Vec<String>)>;
+
+/// A tap's part for one plan. After a reload, two parts share the ID and the queue.
 struct Tap {
     id: u64,
     generation: u64,
+    /// The plan's frontends, sorted by address. They identify the exchanges that `rules` can mask.
+    frontends: Vec<Weak<Frontend>>,
+    condition: Vec<String>,
     any_of: Vec<Alternative>,
-    /// The name of each rule, and the expressions that its action reads.
-    rules: HashMap<Place, (String, Vec<String>)>,
-    queue: Mutex<Queue>,
+    rules: Arc<Rules>,
+    queue: Arc<Mutex<Queue>>,
 }
 
 #[derive(Default)]
@@ -46,7 +53,7 @@ struct Alternative {
 }
 
 struct Queue {
-    traces: Vec<Trace>,
+    traces: Vec<(Trace, Arc<Rules>)>,
     room: usize,
     read_at: Instant,
 }
@@ -56,23 +63,46 @@ struct Queue {
 /// # Errors
 /// Fails if the condition is invalid, or if too many taps are running.
 pub fn read(plan: &Plan, id: u64, condition: &[String], wanted: usize) -> Result<Vec<Trace>, String> {
-    let known = TAPS.load().iter().find(|tap| tap.id == id).cloned();
-    let mut traces = Vec::new();
-    if let Some(tap) = &known {
-        traces = std::mem::replace(&mut *tap.queue(), Queue::new(wanted)).traces;
-        traces.iter_mut().for_each(|trace| tap.complete(trace));
-    }
-    if wanted == 0 || known.is_none_or(|tap| tap.generation != plan.generation) {
+    let known = TAPS.load().iter().rfind(|tap| tap.id == id).cloned();
+    let queue = known.as_ref().map(|tap| std::mem::replace(&mut *tap.queue(), Queue::new(wanted)));
+    if wanted == 0 || known.is_none_or(|tap| tap.generation < plan.generation) {
         TAPS.rcu(|taps| Vec::from_iter(taps.iter().filter(|tap| tap.id != id && tap.is_read()).cloned()));
         if wanted > 0 {
-            if TAPS.load().len() >= MAX_TAPS {
+            if TAPS.load().iter().filter(|tap| tap.generation == plan.generation).count() >= MAX_TAPS {
                 return Err(format!("{MAX_TAPS} taps are running already."));
             }
-            let tap = Arc::new(Tap::new(plan, id, condition, wanted)?);
-            TAPS.rcu(|taps| Vec::from_iter(taps.iter().chain([&tap]).cloned()));
+            add(Tap::new(plan, id, condition, Arc::new(Mutex::new(Queue::new(wanted))))?);
         }
     }
-    Ok(traces)
+    Ok(queue
+        .into_iter()
+        .flat_map(|queue| queue.traces)
+        .map(|(trace, rules)| complete(trace, &rules))
+        .collect())
+}
+
+/// Extends the taps to `plan` before it replaces `previous`, so that they miss no request.
+pub fn reload(previous: &Plan, plan: &Plan) {
+    TAPS.rcu(|taps| Vec::from_iter(taps.iter().filter(|tap| tap.generation == previous.generation).cloned()));
+    for tap in TAPS.load_full().iter() {
+        // The next read reports a condition that has become invalid.
+        if let Ok(part) = Tap::new(plan, tap.id, &tap.condition, Arc::clone(&tap.queue)) {
+            add(part);
+        }
+    }
+}
+
+fn add(tap: Tap) {
+    let tap = Arc::new(tap);
+    TAPS.rcu(|taps| Vec::from_iter(taps.iter().chain([&tap]).cloned()));
+}
+
+fn complete(mut trace: Trace, rules: &Rules) -> Trace {
+    for step in &mut trace.steps {
+        step.rule = rules.get(&step.place).map(|(name, _)| name.clone()).unwrap_or_default();
+    }
+    mask::mask(&mut trace, |step| rules.get(&step.place).map_or(&[], |(_, sources)| sources));
+    trace
 }
 
 impl Queue {
@@ -82,10 +112,10 @@ impl Queue {
 }
 
 impl Tap {
-    fn new(plan: &Plan, id: u64, condition: &[String], wanted: usize) -> Result<Self, String> {
+    fn new(plan: &Plan, id: u64, condition: &[String], queue: Arc<Mutex<Queue>>) -> Result<Self, String> {
         let any_of =
             if condition.is_empty() { vec![Alternative::default()] } else { compile(plan, condition)? };
-        let rules = rule_lines(&plan.config)
+        let rules: Rules = rule_lines(&plan.config)
             .into_iter()
             .map(|line| {
                 let sources = line
@@ -97,8 +127,18 @@ impl Tap {
                 (line.place.clone(), (format!("{} {}", line.keyword, line.subject).trim().into(), sources))
             })
             .collect();
+        let mut frontends: Vec<Weak<Frontend>> = plan.frontends.iter().map(Arc::downgrade).collect();
+        frontends.sort_by_key(Weak::as_ptr);
         OBSERVERS.fetch_add(1, Relaxed);
-        Ok(Self { id, generation: plan.generation, any_of, rules, queue: Queue::new(wanted).into() })
+        Ok(Self {
+            id,
+            generation: plan.generation,
+            frontends,
+            condition: condition.to_vec(),
+            any_of,
+            rules: Arc::new(rules),
+            queue,
+        })
     }
 
     fn queue(&self) -> MutexGuard<'_, Queue> {
@@ -109,11 +149,8 @@ impl Tap {
         self.queue().read_at.elapsed() < IDLE_TIME
     }
 
-    fn complete(&self, trace: &mut Trace) {
-        for step in &mut trace.steps {
-            step.rule = self.rules.get(&step.place).map(|(name, _)| name.clone()).unwrap_or_default();
-        }
-        mask::mask(trace, |step| self.rules.get(&step.place).map_or(&[], |(_, sources)| sources));
+    fn covers(&self, exchange: &Exchange) -> bool {
+        self.frontends.binary_search_by_key(&Arc::as_ptr(&exchange.frontend), Weak::as_ptr).is_ok()
     }
 }
 
@@ -133,7 +170,7 @@ fn candidates(exchange: &Exchange) -> Vec<(u64, u64)> {
     };
     TAPS.load()
         .iter()
-        .filter(|tap| tap.queue().room > 0)
+        .filter(|tap| tap.covers(exchange) && tap.queue().room > 0)
         .map(|tap| (tap.id, alternatives(tap)))
         .filter(|(_, bits)| *bits != 0)
         .collect()
@@ -157,12 +194,7 @@ pub(super) fn recorder(exchange: &Exchange) -> Option<Arc<Recorder>> {
 pub(super) fn offer(mut recording: Recording, exchange: &Exchange) {
     let (candidates, trace) =
         (recording.taps.take().unwrap_or_else(|| candidates(exchange)), Trace::new(recording, exchange));
-    // Around a reload, a tap may have another plan's lines, and could not mask this trace.
-    let plan = crate::model::plan::current::plan()
-        .filter(|plan| plan.frontends.iter().any(|known| Arc::ptr_eq(known, &exchange.frontend)));
-    for tap in
-        TAPS.load().iter().filter(|tap| plan.as_ref().is_some_and(|plan| plan.generation == tap.generation))
-    {
+    for tap in TAPS.load().iter().filter(|tap| tap.covers(exchange)) {
         let Some((_, bits)) = candidates.iter().find(|(id, _)| *id == tap.id) else { continue };
         if (0..)
             .zip(&tap.any_of)
@@ -171,7 +203,7 @@ pub(super) fn offer(mut recording: Recording, exchange: &Exchange) {
             let mut queue = tap.queue();
             if queue.room > 0 {
                 queue.room -= 1;
-                queue.traces.push(trace.clone());
+                queue.traces.push((trace.clone(), Arc::clone(&tap.rules)));
             }
         }
     }
