@@ -3,7 +3,7 @@
 use crate::explanation::{Explanation, header_lines};
 use crate::isolate::{algorithm, is_opaque_filter};
 use crate::request::{Request, Url, client_hello};
-use crate::stand_in::{SCENE, Scene, StandInService, assume, supplied};
+use crate::stand_in::{SCENE, Scene, StandInService, assume, assume_aliases, supplied};
 use crate::subject::Subject;
 use haproxy_cfg_parser::model::{Address, Host, Mode};
 use lb_core::admin::{Change, ServerState};
@@ -42,6 +42,29 @@ pub(crate) fn bound_ip(bind: &BindSpec) -> Option<IpAddr> {
         Some(ip).filter(|ip| !ip.is_unspecified())
     } else {
         None
+    }
+}
+
+fn is_ipv6(bind: &BindSpec) -> bool {
+    matches!(bind.address, Address::Inet { host: Host::AnyV6 | Host::Ip(IpAddr::V6(_)), .. })
+}
+
+/// Returns whether an IPv6 listener also accepts IPv4, with the default of `net.ipv6.bindv6only`.
+fn is_dual_stack(bind: &BindSpec) -> bool {
+    is_ipv6(bind) && bound_ip(bind).is_none() && !bind.options.v6only
+}
+
+fn accepts_family(bind: &BindSpec, ip: IpAddr) -> bool {
+    is_dual_stack(bind) || is_ipv6(bind) == ip.is_ipv6()
+}
+
+/// Returns an address as the listener's socket reports it.
+fn as_accepted(bind: &BindSpec, ip: IpAddr, port: u16) -> SocketAddr {
+    match ip {
+        IpAddr::V4(ip) if is_dual_stack(bind) && !bind.options.accept_proxy => {
+            (ip.to_ipv6_mapped(), port).into()
+        }
+        _ => (ip, port).into(),
     }
 }
 
@@ -86,6 +109,9 @@ impl Subject {
         }
         for step in result.trace.steps.iter_mut().filter(|step| step.matched || detail == Detail::Values) {
             step.rule = self.line(&step.place);
+            if step.matched {
+                assume_aliases(&step.rule, &step.place);
+            }
         }
         let scene = SCENE.take();
         result.trace.service = scene.service.or(result.trace.service);
@@ -107,8 +133,10 @@ impl Subject {
 
     fn listener(&self, request: &Request, url: &Url) -> Result<&BindSpec, String> {
         let wanted = request.destination.or(url.ip());
+        let client = wanted.or(request.source).unwrap_or(CLIENT);
         let is_reached = |bind: &BindSpec| {
             bind.listener.port == url.port
+                && wanted.is_none_or(|ip| accepts_family(bind, ip))
                 && wanted.zip(bound_ip(bind)).is_none_or(|(wanted, own)| wanted == own)
         };
         let mut found: Vec<&BindSpec> = self
@@ -119,7 +147,9 @@ impl Subject {
             (
                 !is_reached(bind),
                 bind.options.is_quic(),
+                !accepts_family(bind, client),
                 bound_ip(bind) != wanted,
+                is_ipv6(bind) != client.is_ipv6(),
                 bind.options.ssl != url.is_tls(),
             )
         });
@@ -140,6 +170,22 @@ impl Subject {
                 format!(
                     "the client connects to {} and not to {}; give the destination or the frontend",
                     first.proxy, other.proxy
+                ),
+            );
+        }
+        if let Some(other) = found.iter().find(|other| {
+            (other.listener.port, bound_ip(other), is_ipv6(other))
+                == (first.listener.port, bound_ip(first), is_ipv6(first))
+                && other.listener.port != 0
+                && !other.options.is_quic()
+                && other.options.ssl != first.options.ssl
+        }) {
+            assume(
+                None,
+                &first.place,
+                format!(
+                    "the client connects to this listener, although {} has the same address",
+                    other.place
                 ),
             );
         }
@@ -174,9 +220,9 @@ impl Subject {
         let ((client, accepted), (mut server, connected)) = (UnixStream::pair()?, UnixStream::pair()?);
 
         let port = Some(bind.listener.port).filter(|port| *port != 0).unwrap_or(url.port);
-        let source = SocketAddr::new(request.source.unwrap_or(CLIENT), CLIENT_PORT);
+        let source = as_accepted(bind, request.source.unwrap_or(CLIENT), CLIENT_PORT);
         let destination =
-            SocketAddr::new(request.destination.or(bound_ip(bind)).or(url.ip()).unwrap_or(LISTENER), port);
+            as_accepted(bind, request.destination.or(bound_ip(bind)).or(url.ip()).unwrap_or(LISTENER), port);
         let spawn =
             if frontend.mode == Mode::Http { lb_core::http::client::spawn } else { lb_core::tcp::spawn };
         let recorder = Recorder {
@@ -286,6 +332,17 @@ impl Subject {
                     place,
                     format!("'{}' changes nothing; the {name} filter is not run", self.line(place)),
                 );
+            }
+            if let Some((format, place)) =
+                proxy.unique_id_format.as_ref().filter(|_| proxy.unique_id_header.is_some())
+            {
+                assume_aliases(&format.text, place);
+            }
+            if proxy.stats.is_some()
+                && trace.service.as_deref() == Some("stats")
+                && matches!(trace.status, Some(200 | 303))
+            {
+                assume(None, &proxy.place, "the statistics page succeeds; it is not run");
             }
             if proxy.mode == Mode::Tcp
                 && proxy.tcp_inspect_delay.is_none()

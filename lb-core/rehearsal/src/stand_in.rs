@@ -33,6 +33,12 @@ const LIVE_FETCHES: &[&str] = &[
 const DETERMINED_FETCHES: &[&str] =
     &["be_connect_timeout", "fc_dst", "fc_dst_port", "fc_src", "ssl_fc_has_sni", "ssl_fc_sni"];
 const LIVE_CONVERTERS: &[&str] = &["in_table", "nbsrv", "srv_is_up", "srv_queue", "table_"];
+/// Log-format aliases for times, counters and identities, apart from the timers, which start with `T`.
+#[rustfmt::skip]
+const LIVE_ALIASES: &[&str] = &[
+    "H", "ID", "ac", "bc", "bi", "bp", "bq", "cp", "fc", "lc", "ms", "pid", "rt", "sc", "si", "sp", "sq", "sslc", "sslv",
+    "t", "tr", "trg", "trl",
+];
 /// Modules whose keywords only compute.
 const PURE_MODULES: &[&str] = &["binary", "compression", "diagnostics", "quic"];
 /// Actions without an effect on this request's outcome.
@@ -94,6 +100,18 @@ pub(crate) fn assume(name: Option<&str>, place: &Place, text: impl Into<String>)
             assumptions.push(new);
         }
     });
+}
+
+/// Records the log-format aliases in `text` whose values a request does not determine.
+pub(crate) fn assume_aliases(text: &str, place: &Place) {
+    for item in text.split('%').skip(1) {
+        let item =
+            item.strip_prefix('{').and_then(|rest| rest.split_once('}')).map_or(item, |(_, rest)| rest);
+        let name = item.split(|c: char| !c.is_ascii_alphanumeric()).next().unwrap_or_default();
+        if name.starts_with('T') || LIVE_ALIASES.contains(&name) {
+            assume(None, place, format!("%{name} has an example value"));
+        }
+    }
 }
 
 /// Returns the value for `key`, which the user may have given without the arguments.
@@ -329,8 +347,9 @@ impl Service for StandInService {
         false
     }
 
-    fn answer(self: Arc<Self>, _: &Exchange, _: Option<&[u8]>) -> Answer {
-        Answer::Message(Message::new(200).body(""))
+    fn answer(self: Arc<Self>, exchange: &Exchange, _: Option<&[u8]>) -> Answer {
+        let is_form = self.is_page && exchange.request.method_text() == b"POST";
+        Answer::Message(Message::new(if is_form { 303 } else { 200 }).body(""))
     }
 }
 
