@@ -31,6 +31,8 @@ pub(crate) struct ConfigWriter {
     checked: Option<Digest>,
     /// The `-f` arguments.
     sources: Vec<std::path::PathBuf>,
+    /// The running text of the first source, for rehearsals where there is no `file`.
+    running: Option<Vec<u8>>,
     rehearsal: Option<job::Running>,
 }
 
@@ -65,6 +67,7 @@ impl ConfigWriter {
             is_in_cluster: config.cluster.is_some(),
             checked: None,
             sources: options.files.clone(),
+            running: None,
             rehearsal: None,
         };
         writer.loaded();
@@ -80,6 +83,9 @@ impl ConfigWriter {
             names.retain(|name| !self.protected.contains(&self.tree.directory().join(name)));
             file.loaded();
             file.loaded_files(names);
+        } else {
+            self.running =
+                self.sources.first().filter(|path| path.is_file()).and_then(|path| std::fs::read(path).ok());
         }
     }
 
@@ -87,6 +93,8 @@ impl ConfigWriter {
     pub(super) fn runs(&mut self, text: Vec<u8>) {
         if let Some(file) = &mut self.file {
             file.set_running(text);
+        } else {
+            self.running = Some(text);
         }
     }
 
@@ -119,7 +127,9 @@ impl ConfigWriter {
                     host.check(text.clone())?;
                 }
                 let (running, proposed) = (
-                    self.file.as_ref().and_then(ConfigFile::running_with_files),
+                    self.file.as_ref().and_then(ConfigFile::running_with_files).or_else(|| {
+                        Some(Bundle { config: self.running.clone()?, files: Default::default() })
+                    }),
                     proposed.as_deref().map(Bundle::decode).transpose()?,
                 );
                 let job = Job { files: self.sources.clone(), running, proposed, task };
