@@ -28,6 +28,8 @@ const ROOT: &str = env!("CARGO_MANIFEST_DIR");
 
 const CHANGING_CONFIGURATION: &str = "docs/changing-configuration.md";
 const GETTING_STARTED: &str = "docs/getting-started.md";
+const TESTING_CONFIGURATION: &str = "docs/testing-configuration.md";
+const TROUBLESHOOTING: &str = "docs/troubleshooting.md";
 const CLUSTER_TUTORIAL: &str = "docs/cluster-tutorial.md";
 
 /// Programs that a tutorial may use besides lb. Each has a Debian package of the same name.
@@ -171,9 +173,15 @@ fn configuration_examples_are_valid() {
     let (mut checked, mut failures) = (0, Vec::new());
     for path in paths {
         let blocks = Page::read(&path).blocks;
-        let is_tutorial = [CHANGING_CONFIGURATION, GETTING_STARTED, CLUSTER_TUTORIAL]
-            .map(Path::new)
-            .contains(&path.as_path());
+        let is_tutorial = [
+            CHANGING_CONFIGURATION,
+            GETTING_STARTED,
+            CLUSTER_TUTORIAL,
+            TESTING_CONFIGURATION,
+            TROUBLESHOOTING,
+        ]
+        .map(Path::new)
+        .contains(&path.as_path());
         for (index, block) in blocks.iter().enumerate() {
             let location = format!("{}:{}", path.display(), block.line);
             if !is_tutorial && (block.has("run") || block.has("output")) {
@@ -288,6 +296,16 @@ fn changing_configuration_runs() {
 #[test]
 fn getting_started_runs() {
     run_tutorial(GETTING_STARTED);
+}
+
+#[test]
+fn testing_configuration_runs() {
+    run_tutorial(TESTING_CONFIGURATION);
+}
+
+#[test]
+fn troubleshooting_runs() {
+    run_tutorial(TROUBLESHOOTING);
 }
 
 #[test]
