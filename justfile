@@ -180,6 +180,12 @@ random-reloads COUNT="5000" SEED=`date +%s`:
 api-fuzz:
     {{optimised}} --test suites -- --ignored management::api::clients::
 
+# Compare `lb explain` with a running lb on CORPUS/cases/*/haproxy.cfg and COUNT random configurations (needs root).
+explain CORPUS COUNT="10000" SEED="0":
+    cargo build -p lb --release
+    unshare --net tests/management/rehearsal/agreement target/release/lb corpus {{CORPUS}}
+    tests/management/rehearsal/agreement target/release/lb random {{COUNT}} {{SEED}}
+
 # Check that none of 200 harmless pushes under noisy load is rolled back, and time a rollback (15 minutes).
 pushes:
     {{optimised}} --test suites -- --ignored --nocapture management::pushes::

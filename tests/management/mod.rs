@@ -10,5 +10,6 @@ mod monitoring;
 mod operation;
 mod prometheus;
 mod pushes;
+mod rehearsal;
 mod runtime_commands;
 mod statistics;

@@ -1,6 +1,7 @@
 //! Three nodes that share one file.
 
 use super::{Client, SERVERS, USERS, mapped, race};
+use crate::management::rehearsal::tap::Tap;
 use crate::support::site::Site;
 use crate::support::{TIMEOUT, wait_until};
 use serde_json::{Value, json};
@@ -85,4 +86,17 @@ fn any_node_serves_the_whole_cluster_and_names_a_dead_one() {
     drop(third);
     wait_until("the dead node", || per_node(&a, "/status") == json!({ "a": 200, "b": 200, "c": 503 }));
     assert!(totals()["error"].as_str().unwrap().contains("no answer from c"));
+}
+
+#[test]
+fn a_tap_covers_all_nodes_and_names_a_dead_one() {
+    let [a, b, c] = start();
+    let mut tap = Tap::start(&a, "if { path /tapped }");
+    drop(c);
+    tap.wait_for("# c: no answer");
+    for (site, name) in [(&a, "a"), (&b, "b")] {
+        tap.wait_for(&format!("# {name}: listening"));
+        crate::support::client::get(site.at[1], "/tapped", &[]);
+        tap.wait_for(&format!(" on {name}\n"));
+    }
 }

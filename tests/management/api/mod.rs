@@ -5,6 +5,7 @@ mod clients;
 mod cluster;
 mod console;
 mod files;
+mod rehearsal;
 mod runtime;
 
 use crate::support::client::Connection;

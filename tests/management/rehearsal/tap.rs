@@ -1,0 +1,99 @@
+//! The runtime command `tap`.
+
+use crate::support::TIMEOUT;
+use crate::support::client::{Connection, get};
+use crate::support::site::Site;
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::{TcpListener, TcpStream};
+use std::os::unix::net::UnixStream;
+
+const PROXIES: &str = "global\n stats socket unix@operator.sock level operator
+frontend web
+    bind <0>
+    http-request set-header x-copy %[req.cook(id),hex]
+    http-request set-path /rewritten
+    http-request deny if { req.cook(id) -m found }
+listen raw
+    mode tcp
+    bind <1>
+    timeout server 100ms
+    server silent <2>";
+
+pub(crate) struct Tap {
+    output: BufReader<UnixStream>,
+    text: String,
+}
+
+impl Tap {
+    pub(crate) fn start(site: &Site, arguments: &str) -> Self {
+        let mut stream = UnixStream::connect(site.path("admin.sock")).unwrap();
+        stream.set_read_timeout(Some(TIMEOUT)).unwrap();
+        stream.write_all(format!("tap for 10m {arguments}\n").as_bytes()).unwrap();
+        let mut tap = Self { output: BufReader::new(stream), text: String::new() };
+        tap.wait_for("listening");
+        tap
+    }
+
+    #[track_caller]
+    pub(crate) fn wait_for(&mut self, part: &str) {
+        while !self.text.contains(part) {
+            let count = self.output.read_line(&mut self.text).unwrap_or(0);
+            assert!(count > 0, "`{part}` is not in:\n{}", self.text);
+        }
+    }
+
+    fn finish(mut self) -> String {
+        self.output.read_to_string(&mut self.text).unwrap();
+        self.text
+    }
+}
+
+#[test]
+fn a_tap_masks_matching_requests_across_reloads() {
+    let site = Site::threaded(PROXIES);
+    let tap = Tap::start(&site, "count 2 if { path /wanted } { status 403 }");
+    let headers = [("cookie", "id=SECRET"), ("authorization", "Bearer SECRET"), ("x-text", "a\tb")];
+    for is_http2 in [false, true] {
+        get(site.at[0], "/other", &headers);
+        get(site.at[0], "/wanted?other", &[]);
+        site.reload(&format!("{}{PROXIES}", if is_http2 { "\n" } else { "" }));
+        Connection::open(site.at[0], is_http2, None).unwrap().get("/wanted?token=SECRET", &headers).unwrap();
+    }
+    let text = tap.finish();
+    for part in ["> cookie: ***", "+ x-copy: ***", "a\\tb", "http-request deny", "status 403 (PR--)"] {
+        assert_eq!(text.matches(part).count(), 2, "{part}: {text}");
+    }
+    assert!(!text.contains("SECRET") && !text.contains("other"), "{text}");
+}
+
+#[test]
+fn a_tap_gives_reasons_and_is_restricted() {
+    let site = Site::running(PROXIES);
+    let mut tap = Tap::start(&site, "");
+    let _server = TcpListener::bind(site.at[2]).unwrap();
+    for (listener, request, reason) in [
+        (0, "GET /\x1b HTTP/1.1", "'\\x1b' in its target"),
+        (0, "GET / HTTP/1.1\r\nname", "has no colon"),
+        (0, "GET / HTTP/1.1\r\ncontent-length: x", "'content-length' has an invalid value"),
+        (0, "GET http://a/ HTTP/1.1\r\nhost: b", "the Host header"),
+        (1, "hello", "server silent (sD--)"),
+    ] {
+        let mut client = TcpStream::connect(site.at[listener]).unwrap();
+        client.write_all(format!("{request}\r\n\r\n").as_bytes()).unwrap();
+        tap.wait_for(reason);
+    }
+    for (line, part) in [
+        ("tap for 1ms", "listening"),
+        ("tap count 1001", "1 to 1000"),
+        ("tap for 1h", "at most 600 s"),
+        ("tap if { path -f haproxy.cfg }", "Invalid condition"),
+        ("tap if { sc_inc_gpc0(0) 1 }", "changes state"),
+    ] {
+        assert!(site.cli(line).contains(part), "{line}");
+    }
+    assert!(
+        lb_harness::command(&site.path("operator.sock"), "tap", TIMEOUT)
+            .unwrap()
+            .contains("Permission denied")
+    );
+}
