@@ -171,7 +171,7 @@ fn execute(
         [0] => Ok(Ok(())),
         [0, message @ .., 0] => Ok(Err(String::from_utf8_lossy(message).into_owned())),
         _ => sent.and(Err(io::Error::other(
-            "the connection closed without a status, which needs a stats socket of lb 0.4 or later",
+            "the connection closed without a status: lb has stopped, or this is no stats socket of lb 0.4 or later",
         ))),
     }
 }

@@ -94,6 +94,11 @@ pub fn start(context: &Context, options: Options) -> super::command::Deferred<mp
         let (output, receiver) = mpsc::channel(1);
         let stream = Stream { stage, output, remaining: read.wanted.into(), end: Instant::now() + time };
         tokio::spawn(async move {
+            if is_local && nodes.len() > 1 {
+                let note =
+                    "this node only; a tap on all nodes needs a socket with 'cluster-write', and no '@local'";
+                _ = stream.output.send(read.note(note)).await;
+            }
             let mut readers = vec![stream.follow(read.clone(), None)];
             for node in nodes.into_iter().filter(|node| !(is_local || node.is_local || node.is_witness)) {
                 readers.push(stream.follow(Read { node: node.name, ..read.clone() }, peers.as_ref()));

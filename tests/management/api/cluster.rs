@@ -15,6 +15,8 @@ fn start() -> [Site; 3] {
     let server = sites[0].at[3];
     let config = format!(
         r#"{USERS}
+global
+    stats socket unix@cluster.sock level admin cluster-write
 frontend api
     bind "$API"
     http-request use-service api
@@ -91,7 +93,8 @@ fn any_node_serves_the_whole_cluster_and_names_a_dead_one() {
 #[test]
 fn a_tap_covers_all_nodes_and_names_a_dead_one() {
     let [a, b, c] = start();
-    let mut tap = Tap::start(&a, "if { path /tapped }");
+    assert!(a.cli("tap for 1ms").contains("this node only"));
+    let mut tap = Tap::start(&a.path("cluster.sock"), "if { path /tapped }");
     drop(c);
     tap.wait_for("# c: no answer");
     for (site, name) in [(&a, "a"), (&b, "b")] {

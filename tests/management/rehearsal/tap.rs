@@ -6,6 +6,7 @@ use crate::support::site::Site;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::os::unix::net::UnixStream;
+use std::path::Path;
 
 const PROXIES: &str = "global\n stats socket unix@operator.sock level operator
 frontend web
@@ -25,8 +26,8 @@ pub(crate) struct Tap {
 }
 
 impl Tap {
-    pub(crate) fn start(site: &Site, arguments: &str) -> Self {
-        let mut stream = UnixStream::connect(site.path("admin.sock")).unwrap();
+    pub(crate) fn start(socket: &Path, arguments: &str) -> Self {
+        let mut stream = UnixStream::connect(socket).unwrap();
         stream.set_read_timeout(Some(TIMEOUT)).unwrap();
         stream.write_all(format!("tap for 10m {arguments}\n").as_bytes()).unwrap();
         let mut tap = Self { output: BufReader::new(stream), text: String::new() };
@@ -51,7 +52,7 @@ impl Tap {
 #[test]
 fn a_tap_masks_matching_requests_across_reloads() {
     let site = Site::threaded(PROXIES);
-    let tap = Tap::start(&site, "count 2 if { path /wanted } { status 403 }");
+    let tap = Tap::start(&site.path("admin.sock"), "count 2 if { path /wanted } { status 403 }");
     let headers = [("cookie", "id=SECRET"), ("authorization", "Bearer SECRET"), ("x-text", "a\tb")];
     for is_http2 in [false, true] {
         get(site.at[0], "/other", &headers);
@@ -69,7 +70,7 @@ fn a_tap_masks_matching_requests_across_reloads() {
 #[test]
 fn a_tap_gives_reasons_and_is_restricted() {
     let site = Site::running(PROXIES);
-    let mut tap = Tap::start(&site, "");
+    let mut tap = Tap::start(&site.path("admin.sock"), "");
     let _server = TcpListener::bind(site.at[2]).unwrap();
     for (listener, request, reason) in [
         (0, "GET /\x1b HTTP/1.1", "'\\x1b' in its target"),
