@@ -7,6 +7,26 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
 
+thread_local! {
+    /// The host names in address patterns, with the addresses that stand for them.
+    pub(crate) static PATTERN_HOSTS: RefCell<BTreeMap<String, IpAddr>> = RefCell::default();
+}
+
+/// Gives a host name a fixed address in the range for benchmarks (RFC 2544).
+pub(crate) fn resolve_pattern(name: &str) -> Option<IpAddr> {
+    if name == "localhost" {
+        return Some(Ipv4Addr::LOCALHOST.into());
+    }
+    if !name.contains(char::is_alphabetic) || name.contains([':', '/', ' ']) {
+        return None;
+    }
+    let [high, low] =
+        name.bytes().fold(0_u16, |hash, byte| hash.wrapping_mul(31) ^ u16::from(byte)).to_be_bytes();
+    let address = IpAddr::from([198, 18, high, low]);
+    PATTERN_HOSTS.with_borrow_mut(|hosts| hosts.insert(name.into(), address));
+    Some(address)
+}
+
 pub(crate) struct Offline<'a> {
     pub(crate) real: &'a dyn World,
     pub(crate) read: RefCell<BTreeMap<String, Vec<u8>>>,

@@ -50,7 +50,9 @@ fn isolate_proxy(proxy: &mut Proxy) {
         proxy.servers.extend(discovered_server());
     }
     proxy.servers.iter_mut().for_each(|server| isolate_server(Arc::make_mut(server)));
+    // In a backend without servers, an algorithm would disable `dispatch` and `option transparent`.
     if proxy.kind.is_backend()
+        && !proxy.servers.is_empty()
         && !matches!(proxy.mode, Mode::Other(_))
         && !PREDICTABLE.contains(&algorithm(proxy))
     {

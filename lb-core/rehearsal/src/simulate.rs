@@ -321,6 +321,7 @@ impl Subject {
 
     /// Records the filters that were not run, and the servers that could have been selected.
     fn note_live_state(&self, result: &mut Explanation) {
+        self.unresolved.iter().for_each(|(place, text)| assume(None, place, text));
         let trace = &result.trace;
         let section = trace.backend.as_deref().and_then(|name| self.backend(name));
         for proxy in self.frontend(&trace.frontend).into_iter().chain(section) {

@@ -1,6 +1,6 @@
 //! A configuration that is loaded for rehearsals.
 
-use crate::files::Offline;
+use crate::files::{Offline, PATTERN_HOSTS, resolve_pattern};
 use crate::isolate::{is_opaque_filter, isolate};
 use haproxy_cfg_parser::model::{Mode, Place, Proxy, Statement};
 use haproxy_cfg_parser::{Config, Diagnostic, Severity, Source, World};
@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 /// Keywords whose files only `lb diff` reads, to compare them.
 const UNUSED_FILES: &[&str] = &["ca-file", "crl-file", "lua-load", "lua-load-per-thread"];
+const MAX_UNRESOLVED: usize = 20;
 
 pub struct Subject {
     /// The configuration as written.
@@ -17,6 +18,8 @@ pub struct Subject {
     pub(crate) plan: Arc<Plan>,
     pub(crate) statements: Vec<Statement>,
     pub(crate) files: BTreeMap<String, Vec<u8>>,
+    /// The assumptions about host names in address patterns.
+    pub(crate) unresolved: Vec<(Place, String)>,
     pub(crate) has_opaque_filters: bool,
     pub(crate) runtime: tokio::runtime::Runtime,
     lines: HashMap<Place, usize>,
@@ -34,6 +37,7 @@ impl Subject {
     /// # Errors
     /// Returns all errors in the configuration.
     pub fn load(sources: &[Source], world: &dyn World) -> Result<Self, String> {
+        _ = lb_proxy::trace::OFFLINE_RESOLVER.set(resolve_pattern);
         let world = Offline { real: world, read: Default::default() };
         let (config, diagnostics) = haproxy_cfg_parser::parse(sources, &world);
         Some(alerts(&diagnostics)).filter(|text| !text.is_empty()).map_or(Ok(()), Err)?;
@@ -53,7 +57,20 @@ impl Subject {
                 _ = world.read(pair[1].as_ref());
             }
         }
+        let unresolved = PATTERN_HOSTS
+            .take()
+            .into_iter()
+            .take(MAX_UNRESOLVED)
+            .filter_map(|(name, address)| {
+                let line = statements.iter().find(|line| line.words.contains(&name)).or(statements.first())?;
+                Some((
+                    line.place.clone(),
+                    format!("the pattern '{name}' stands for {address}; it is not resolved"),
+                ))
+            })
+            .collect();
         Ok(Self {
+            unresolved,
             has_opaque_filters: config
                 .proxies
                 .iter()

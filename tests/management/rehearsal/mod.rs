@@ -34,6 +34,10 @@ listen passthrough
     tcp-request inspect-delay 1h
     tcp-request content reject unless { req.ssl_sni a.test }
     server tls 127.0.0.1:9
+listen direct
+    bind :83
+    http-request deny if { src office.invalid }
+    dispatch 127.0.0.1:9
 global
     lua-load check.lua
 ";
@@ -74,6 +78,8 @@ fn explain_reports_outcomes_and_assumptions() {
         ("'a.test/a b'", 0, "must be sent as %20"),
         ("a.test -H upgrade:websocket -H connection:upgrade", 0, "Sec-WebSocket-Key"),
         ("a.test --frontend wbe", 2, "no frontend 'wbe'"),
+        ("a.test:83", 0, "server dispatch, status 200"),
+        ("a.test:83", 0, "'office.invalid' stands for 198.18."),
         ("tls://a.test:8443", 0, "server tls"),
         ("tcp://a.test:8443", 0, "Result: rejected"),
     ] {

@@ -2,6 +2,7 @@
 
 use super::ranges::Ranges;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, ToSocketAddrs};
+use std::sync::OnceLock;
 
 /// Set of IPv4 and IPv6 networks, stored as address ranges.
 #[derive(Clone, Debug)]
@@ -126,7 +127,13 @@ fn ipv4(text: &str) -> Option<Ipv4Addr> {
     (u64::from(*last) < 1 << remaining_bits).then(|| Ipv4Addr::from(high | last))
 }
 
+/// Replaces DNS for the host names in patterns, in a process that only runs rehearsals.
+pub static OFFLINE_RESOLVER: OnceLock<fn(&str) -> Option<IpAddr>> = OnceLock::new();
+
 fn resolve_host(name: &str) -> Result<Vec<IpAddr>, String> {
+    if let Some(resolve) = OFFLINE_RESOLVER.get() {
+        return resolve(name).map(|address| vec![address]).ok_or_else(|| not_an_address(name));
+    }
     let found = (name, 0).to_socket_addrs().map_err(|_| not_an_address(name))?;
     Ok(found.map(|address| address.ip()).collect())
 }

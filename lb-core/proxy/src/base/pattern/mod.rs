@@ -13,6 +13,8 @@ pub(crate) mod versions;
 pub(crate) mod view;
 mod words;
 
+#[doc(hidden)]
+pub use cidr::OFFLINE_RESOLVER;
 pub(crate) use cidr::embedded_ipv4;
 pub use map::Map;
 pub use matcher::Matcher;

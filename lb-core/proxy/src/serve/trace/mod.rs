@@ -6,6 +6,7 @@ pub(crate) mod reason;
 mod report;
 pub mod tap;
 
+pub use crate::base::pattern::OFFLINE_RESOLVER;
 pub use crate::model::acl::predefined::acl as predefined_acl;
 pub use lines::{RuleLine, rule_lines};
 pub use report::Trace;
