@@ -75,7 +75,7 @@ fn repair() -> &'static str {
     for node in tier::NODES.iter().cycle().take(MAX_REPAIR_ATTEMPTS) {
         let result = push(node, WORKING_FILE, &["--watch", "1", "--min-up", "0"]);
         if result.is_ok_and(|output| output.status.success()) {
-            return "The demo has restored the working configuration.";
+            return "The nodes run the working configuration again.";
         }
         thread::sleep(Duration::from_secs(1));
     }
