@@ -6,6 +6,7 @@ pub(crate) mod reason;
 mod report;
 pub mod tap;
 
+pub use crate::base::pattern::OFFLINE_RESOLVER;
 pub use crate::model::acl::predefined::acl as predefined_acl;
 pub use lines::{RuleLine, rule_lines};
 pub use report::Trace;
@@ -89,7 +90,7 @@ pub(crate) fn refuse(exchange: &mut Exchange, reason: impl FnOnce() -> String) {
 /// Delivers the trace of a connection or stream that gets no response.
 #[cold]
 pub(crate) fn reject(exchange: &mut Exchange, reason: &str) {
-    refuse(exchange, || reason.into());
+    refuse(exchange, || reason::rejection(reason));
     (exchange.termination.cause, exchange.termination.phase) = (Cause::Proxy, Phase::Request);
     end(exchange);
 }
