@@ -106,6 +106,7 @@ fn changes_are_shown_with_requests() {
             "www.test api",
             &["+ www.test api", "http://www.test/v", "new: 200 from backend api"],
         ),
+        ("path_reg ^/v[12]/", "path,field(3,/) -m str v3", &["http://api.test/x/v3"]),
         ("[12]", "1", &["http://api.test/v2/"]),
         ("owner", "root", &["-X DELETE -H 'Cookie: role=owner' http://api.test/v"]),
         ("113.0/24", "113.0/25", &["--src 203.0.113.254 tcp://", "old: rejected"]),
@@ -176,6 +177,14 @@ fn dry_run_compares_with_what_runs() {
     site.write("broken.cfg", config + " bogus\n");
     run(&site, "cluster push --dry-run broken.cfg", 1, &["bogus"]);
     assert_eq!(get(site.at[0], "/word", &[]).header("x-word"), Some("one"));
+
+    let outside = tempfile::NamedTempFile::new().unwrap();
+    site.start(&format!(
+        "global\n shared-config on\n stats socket unix@push.sock level admin cluster-write
+        frontend web\n bind <0>\n http-request deny if {{ src -f {} }}",
+        outside.path().display()
+    ));
+    run(&site, "cluster push --dry-run haproxy.cfg", 0, &["Not compared: the contents of '/"]);
 }
 
 #[test]

@@ -61,6 +61,19 @@ fn matcher(test: &AclTest) -> &'static str {
     })
 }
 
+/// Moves a value to the position from which a `field` or `word` converter takes it.
+fn positioned(expr: &Expr, value: Value) -> Value {
+    let Some(call) = expr.converters.iter().find(|call| matches!(call.name, "field" | "word")) else {
+        return value;
+    };
+    let [Arg::Int(index @ 2..=32), Arg::Str(separators), ..] = &call.args[..] else { return value };
+    let (Value::Whole(text) | Value::Prefix(text) | Value::Suffix(text)) = &value else { return value };
+    let separator = separators.get(..1).unwrap_or_default();
+    // The first field of a path is empty.
+    let count = *index as usize - 1 - usize::from(call.name == "field" && separator == "/");
+    Value::Whole(format!("x{separator}").repeat(count) + text)
+}
+
 fn login(user: &str, password: &str) -> Edit {
     (Field::Header("Authorization".into()), Value::Whole(basic(&format!("{user}:{password}"))))
 }
@@ -235,7 +248,7 @@ impl<'a> Goals<'a> {
             }
         };
         options.miss.push((field.clone(), field.other_than(&test.patterns)));
-        options.hits.extend(values.into_iter().map(|value| (field.clone(), value)));
+        options.hits.extend(values.into_iter().map(|value| (field.clone(), positioned(&test.expr, value))));
     }
 
     /// Varies one term at a time, while the others of its alternative hold.

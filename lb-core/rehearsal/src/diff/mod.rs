@@ -6,13 +6,13 @@ mod examples;
 mod goals;
 mod search;
 mod settings;
+mod unknown;
 mod values;
 
 use crate::{Report, Subject};
 use examples::Examples;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use std::collections::BTreeSet;
 
 /// Lines that the text shows of each section or file.
 const MAX_LINES: usize = 40;
@@ -23,11 +23,18 @@ pub struct Comparison {
     /// An access log, whose requests replace the derived ones.
     pub log: Option<String>,
     pub examples: usize,
+    /// Whether the old configuration is that of a running lb, which is the only sender of serialised comparisons.
+    #[serde(skip, default = "always")]
+    pub is_old_running: bool,
+}
+
+fn always() -> bool {
+    true
 }
 
 impl Default for Comparison {
     fn default() -> Self {
-        Self { log: None, examples: 10 }
+        Self { log: None, examples: 10, is_old_running: false }
     }
 }
 
@@ -42,7 +49,7 @@ pub struct Reload {
 /// Fails if the log has no request.
 pub fn diff(sides: [&Subject; 2], reload: &Reload, options: &Comparison) -> Result<Report, String> {
     let (changes, mut examples) = (settings::compare(sides), Examples::new(sides, options.examples));
-    let unread = BTreeSet::from_iter(sides.into_iter().flat_map(settings::unread_files));
+    let unread = unknown::describe(sides, options.is_old_running);
     let has_findings = !changes.parts.is_empty();
     let (mut is_complete, mut gaps) = (true, access_log::Gaps::default());
     match &options.log {
@@ -69,12 +76,7 @@ pub fn diff(sides: [&Subject; 2], reload: &Reload, options: &Comparison) -> Resu
     } else {
         text += "No difference in what was compared.\n";
     }
-    text.extend(
-        unread
-            .iter()
-            .take(MAX_LINES)
-            .map(|name| format!("Not compared: the contents of '{}'.\n", name.escape_debug())),
-    );
+    text.extend(unread.iter().take(MAX_LINES).map(|what| format!("Not compared: {what}.\n")));
     text.extend((has_findings && without_host > 0).then(|| format!("{without_host} requests of the log have no host, so {} was assumed; add 'capture request header Host len 64'.\n", edit::HOST)));
     text.extend(
         (!is_complete).then_some("The search stopped at its limit; other requests may differ too.\n"),
@@ -89,7 +91,7 @@ pub fn diff(sides: [&Subject; 2], reload: &Reload, options: &Comparison) -> Resu
         "differing": examples.differing,
         "is_complete": is_complete,
         "skipped_lines": skipped,
-        "unread_files": unread,
+        "not_compared": unread,
     });
     Ok(Report { has_findings, text, json })
 }

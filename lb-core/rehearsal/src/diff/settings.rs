@@ -35,18 +35,6 @@ const REPLACED: &[&str] = &[
     "timeout",
 ];
 
-/// Keywords before the name of a file that a rehearsal can do without.
-const OPTIONAL_FILES: &[&str] = &[
-    "ca-file",
-    "ca-sign-file",
-    "ca-verify-file",
-    "crl-file",
-    "crt",
-    "lua-prepend-path",
-    "secret-file",
-    "tls-ticket-keys",
-];
-
 #[derive(Serialize)]
 pub(super) struct Part {
     pub(super) name: String,
@@ -168,21 +156,6 @@ fn files(subject: &Subject) -> BTreeMap<&str, Contents<'_>> {
         all.entry(local_name(subject, name)).or_default().insert(content.as_slice());
     }
     all
-}
-
-/// Lists the files that the configuration names, and whose contents are unknown.
-pub(super) fn unread_files(subject: &Subject) -> Vec<&str> {
-    let mut read: HashSet<&str> = HashSet::new();
-    for name in subject.files.keys() {
-        // A line may name the file's directory, and may omit a base directory.
-        for path in Path::new(name).ancestors().take(2).filter_map(Path::to_str) {
-            read.insert(path);
-            read.extend(path.match_indices('/').map(|(at, _)| &path[at + 1..]));
-        }
-    }
-    let pairs = subject.statements.iter().flat_map(|line| line.words.windows(2));
-    let names = pairs.filter(|pair| OPTIONAL_FILES.contains(&pair[0].as_str())).map(|pair| pair[1].as_str());
-    names.filter(|name| !name.starts_with('@') && !read.contains(name.trim_end_matches('/'))).collect()
 }
 
 /// Lists the proxies in their order, if a rule reads the IDs that follow from it.
