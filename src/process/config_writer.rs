@@ -238,17 +238,20 @@ fn witness_part(config: Vec<u8>) -> String {
         &[haproxy_cfg_parser::Source::new("haproxy.cfg", config)],
         &HostWorld::new(&Options::default()),
     );
-    let (mut sockets, mut cluster, mut section) = (String::new(), String::new(), "");
+    let (mut global, mut cluster, mut section) = (String::new(), String::new(), "");
     for line in lines.iter().filter(|line| line.is_active && !line.words.is_empty()) {
         section = if line.is_header { &line.words[0] } else { section };
         let text = format!("{}{}\n", if line.is_header { "" } else { "    " }, line.text());
         match section {
             "cluster" => cluster += &text,
-            "global" if line.words.iter().any(|word| word == "cluster-write") => sockets += &text,
+            "global" if line.words.iter().any(|word| word == "cluster-write") => global += &text,
+            "global" if ["chroot", "gid", "group", "uid", "user"].contains(&line.words[0].as_str()) => {
+                global += &text
+            }
             _ => {}
         }
     }
-    format!("global\n{sockets}\n{cluster}")
+    format!("global\n{global}\n{cluster}")
 }
 
 #[cfg(test)]
@@ -307,5 +310,11 @@ mod tests {
         let alone = Config::default();
         let (_, mut read_only) = ConfigWriter::create(&options, &alone).unwrap().unwrap();
         assert!(read_only.perform(Order::Install(3, b"third".to_vec()), &mut StubHost(path)).is_err());
+    }
+
+    #[test]
+    fn witness_gives_up_its_privileges_too() {
+        let part = witness_part(b"global\n user nobody\n maxconn 9\ncluster c\n membership invited\n".into());
+        assert_eq!(part, "global\n    user nobody\n\ncluster c\n    membership invited\n");
     }
 }

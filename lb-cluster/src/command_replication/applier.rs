@@ -59,6 +59,7 @@ impl Applier {
         mut stop: oneshot::Receiver<Infallible>,
     ) -> io::Result<()> {
         let runtime = Builder::new_current_thread().enable_time().build()?;
+        self.common.note_lists(&stage.plan());
         self.apply_committed(&stage);
         let work = async move {
             let mut places = self.common.replica.places();
@@ -116,6 +117,7 @@ impl Applier {
     /// Applies the stored changes that a reloaded configuration has not inherited, before it carries traffic. The
     /// applier thread remains responsible for later and for deferred changes.
     pub(super) fn prepare(common: &Arc<SharedState>, plan: &Plan) {
+        common.note_lists(plan);
         let mut applier = Self::new(Arc::clone(common));
         applier.apply_all(
             plan,
@@ -180,8 +182,9 @@ impl Applier {
     }
 
     fn edit(&mut self, plan: &Plan, list: &str, run: Vec<(Entry, bool)>) {
-        let (counted, superseded): (Vec<_>, Vec<_>) =
-            run.into_iter().partition(|(entry, is_new)| *is_new || base_matches(plan, entry));
+        let (counted, superseded): (Vec<_>, Vec<_>) = run.into_iter().partition(|(entry, is_new)| {
+            *is_new && !self.common.was_list_replaced(list, entry.base) || base_matches(plan, entry)
+        });
         if !superseded.is_empty() {
             let (current, next) = self.common.replica.look(|state, _| state.changes().numbers(list));
             admin::renumber_patterns(plan, list, current, next);

@@ -64,7 +64,8 @@ impl DriftDetector {
         } else {
             BTreeSet::new()
         };
-        if found == self.reported {
+        // The nodes load a pushed version at slightly different times.
+        if found == self.reported || common.is_push_on_trial() {
             return;
         }
         let before = std::mem::replace(&mut self.reported, found);

@@ -56,6 +56,8 @@ const APPLY_TIMEOUT: Duration = Duration::from_secs(10);
 /// changes to the running proxy.
 #[derive(Debug)]
 pub(crate) struct SharedState {
+    /// The hash of each list file, and its previous one if the last reload changed it.
+    list_hashes: Mutex<std::collections::HashMap<String, (u64, Option<u64>)>>,
     pub(crate) replica: Arc<Replica>,
     pub(crate) counts: Arc<Counts>,
     pub(crate) events: Events,
@@ -153,6 +155,7 @@ impl CommandReplicator {
     ) -> (Self, RequestQueue) {
         let (requests, asked) = mpsc::channel(REQUEST_QUEUE_CAPACITY);
         let common = Arc::new(SharedState {
+            list_hashes: Mutex::default(),
             replica,
             counts,
             events,
@@ -382,6 +385,40 @@ impl Authority for CommandReplicator {
             secrets: self.shares.secrets().map(SecretReplicator::export).unwrap_or_default(),
         };
         serde_json::to_vec(&state).unwrap_or_default()
+    }
+}
+
+impl SharedState {
+    fn is_push_on_trial(&self) -> bool {
+        self.replica.look(|state, _| crate::files::Register::read(state).trial.is_some())
+    }
+
+    /// Records the contents of the plan's list files.
+    fn note_lists(&self, plan: &Plan) {
+        let mut known = self.list_hashes.lock().unwrap_or_else(PoisonError::into_inner);
+        let lists = plan
+            .references
+            .iter()
+            .filter_map(|list| {
+                let (name, hash) = (list.file.clone()?, plan.list_hash(list));
+                let previous =
+                    known.get(&name).map(|(current, _)| *current).filter(|previous| *previous != hash);
+                Some((name, (hash, previous)))
+            })
+            .collect();
+        *known = lists;
+    }
+
+    /// Returns whether the running push has replaced the content `base` of a list on this node. The other nodes drop an
+    /// edit of that content when they load the push, so this one must not keep it.
+    fn was_list_replaced(&self, list: &str, base: u64) -> bool {
+        let previous = self
+            .list_hashes
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .get(list)
+            .and_then(|(_, previous)| *previous);
+        previous == Some(base) && self.is_push_on_trial()
     }
 }
 

@@ -53,7 +53,7 @@ function frontendBox({ name, addresses, backends, has_computed_backends }, nodes
   const targets = [...backends, ...(has_computed_backends ? ["computed names"] : [])];
   return box(`frontend-${name}`, name, rate(nodes.map((node) => named(node.frontends, name))),
     h("small", {}, addresses.join(", ")),
-    h("small", {}, targets.length > 0 ? `→ ${targets.join(", ")}` : "No backend shown"),
+    targets.length > 0 && h("small", {}, `→ ${targets.join(", ")}`),
   );
 }
 

@@ -14,6 +14,8 @@ let runningTap;
 let tapStatus = "Credentials and cookies are masked.";
 /** @type {import("./dom.js").View[]} */
 let tapped = [];
+/** The text of each field, which stays while another view is open. @type {Record<string, string>} */
+const typed = {};
 
 /** @param {Trace} trace */
 function result({ status, backend, server, service }) {
@@ -118,8 +120,9 @@ async function toggleTap(field) {
 /** @param {string} selector @param {string} title @param {string} name @param {string} placeholder */
 function input(selector, title, name, placeholder) {
   const attributes = { name, placeholder, required: name === "url", spellcheck: "false", autocapitalize: "none" };
+  const oninput = (/** @type {Event} */ { target }) => (typed[name] = /** @type {HTMLInputElement} */ (target).value);
   const [tag, width] = selector.split(".");
-  return h(`label.${width}`, {}, h("small", {}, title), h(tag, attributes));
+  return h(`label.${width}`, {}, h("small", {}, title), h(tag, { ...attributes, value: typed[name] ?? "", oninput }));
 }
 
 export function requests() {
@@ -127,8 +130,8 @@ export function requests() {
   return [
     panel("Explain a URL",
       form("form.fields", explain,
-        input("input.narrow", "Method", "method", "GET"),
         input("input.wide", "URL", "url", "https://example.com/path"),
+        input("input.narrow", "Method", "method", "GET"),
         input("input.narrow", "Source address", "source", "192.0.2.1"),
         input("textarea.half", "Headers, one per line", "headers", "Cookie: beta=1"),
         input("textarea.half", "Live values, one per line", "assume", "sc_http_req_rate=500"),

@@ -50,7 +50,7 @@ export function eventList(isWanted, limit) {
     const same = rows.find((row) => row.text === text && row.id - event.id < SAME_EVENT && !row.nodes.includes(event.node));
     if (same) same.nodes.push(event.node);
     else if (rows.length < limit) rows.push({ ...event, text, nodes: [event.node] });
-    else break;
+    else if (rows[limit - 1].id - event.id > SAME_EVENT) break;
   }
   const items = rows.map(({ id, severity, text, nodes }) =>
     h("li", { key: id },

@@ -79,7 +79,27 @@ fn any_node_serves_the_whole_cluster_and_names_a_dead_one() {
 
     let winner = race(&[&a, &b]);
     assert_eq!(c.get(&format!("reloads/{}", winner.header("reload-id").unwrap()))["status"], "succeeded");
-    c.expect(202, "PUT storage/maps/app.map", "/ new\n");
+    let entries = "runtime/maps/app.map/entries";
+    let add = || a.expect(201, &format!("POST {entries}"), r#"{"key":"/again","value":"1"}"#);
+    add();
+    std::thread::scope(|scope| {
+        let push = scope.spawn(|| c.expect(202, "PUT storage/maps/app.map", "/ new\n"));
+        for number in (0..).take_while(|_| !push.is_finished()) {
+            [&a, &b, &c][number % 3].send(
+                &format!("POST {entries}"),
+                &[],
+                &format!(r#"{{"key":"/{number}","value":"1"}}"#),
+            );
+        }
+    });
+    // The new file has discarded the entry, so adding it again is no repetition.
+    add();
+    let keys = |client: &Client| {
+        Vec::from_iter(client.get(entries).as_array().unwrap().iter().map(|entry| entry["key"].clone()))
+    };
+    wait_until("equal maps", || {
+        keys(&a).contains(&json!("/again")) && keys(&a) == keys(&b) && keys(&b) == keys(&c)
+    });
     assert_eq!(sites.each_ref().map(|site| mapped(site, "/")), ["new"; 3]);
     let totals = || a.get("stats/native?node=all&type=frontend&name=app");
     wait_until("the sum", || totals()["stats"][0]["stats"]["req_tot"] == 3);

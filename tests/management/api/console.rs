@@ -38,7 +38,7 @@ impl Console {
     fn shows(&self, selector: &str, text: &str) {
         let is_shown = || self.0.texts(selector).iter().any(|shown| shown.contains(text));
         assert!(
-            eventually(TIMEOUT * 2, is_shown),
+            eventually(TIMEOUT, is_shown),
             "no '{text}' in {selector}: {:?} {}",
             self.0.texts("body"),
             self.log()
@@ -81,6 +81,7 @@ impl Console {
 
     fn picture(&self, name: &str) {
         if let Ok(directory) = std::env::var("LB_SCREENSHOTS") {
+            self.0.evaluate("document.activeElement.blur()");
             std::thread::sleep(Duration::from_millis(1500));
             self.0.save_screenshot(format!("{directory}/{name}.png"));
         }
@@ -217,7 +218,7 @@ fn operators_drain_a_server_and_watch_a_failover() {
     let holder = admin.get("/lb/v1/cluster")["vips"][0]["holder"].take();
     let index = NODES.iter().position(|name| holder == *name).unwrap();
     crash(&sites[index]);
-    console.shows(".events", &format!("Failover: {vip} moved from {}", NODES[index]));
+    console.shows(".events", &format!("Failover: the VIPs moved from {}", NODES[index]));
     sites[(index + 1) % 3].cli("@local set server orders/app2 health down");
     sites[(index + 2) % 3].cli("@local set server orders/app2 health down");
     console.shows(".events", "set server orders/app2 health down");

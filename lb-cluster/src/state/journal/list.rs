@@ -78,16 +78,22 @@ impl Journal {
     }
 
     /// Returns whether this key and value were already added to the map or ACL. An addition no longer counts
-    /// once the key has been set, deleted or cleared.
-    fn was_added(&self, list: &str, version: u32, (key, value): &(String, Option<String>)) -> bool {
-        let added = self.edits_of(list, version, key).map_while(|(_, edit)| match edit {
-            PatternEdit::Add { entries, .. } => Some(entries),
+    /// once the key has been set, deleted or cleared, or if it was made to another content of the list's file.
+    fn was_added(
+        &self,
+        list: &str,
+        version: u32,
+        base: u64,
+        (key, value): &(String, Option<String>),
+    ) -> bool {
+        let added = self.edits_of(list, version, key).map_while(|(at, edit)| match edit {
+            PatternEdit::Add { entries, .. } if self.entries.get(&at)?.base == base => Some(entries),
             _ => None,
         });
         added.flatten().any(|(one, of)| one == key && of == value)
     }
 
-    pub(super) fn admit_edit(&self, list: &str, edit: &PatternEdit) -> Admission {
+    pub(super) fn admit_edit(&self, list: &str, edit: &PatternEdit, base: u64) -> Admission {
         let ListVersions { current, next } = self.of_list(list);
         match edit {
             PatternEdit::Prepare { version } if *version <= next => {
@@ -108,7 +114,7 @@ impl Journal {
             }
             PatternEdit::Add { version, entries } => {
                 let version = version.unwrap_or(current);
-                let is_there = |pair| self.was_added(list, version, pair);
+                let is_there = |pair| self.was_added(list, version, base, pair);
                 if entries.iter().all(is_there) { Admission::Skip } else { Admission::Keep }
             }
             _ => Admission::Keep,

@@ -119,7 +119,7 @@ impl Journal {
         let change = &proposal.change;
         let version = self.version(change);
         let related = self.index.related(change, version);
-        match self.admit(change, &related) {
+        match self.admit(change, proposal.base, &related) {
             Admission::Keep => {}
             Admission::Skip => return Outcome::Done,
             Admission::Refuse(why) => return Outcome::Refused(why),
@@ -176,13 +176,13 @@ impl Journal {
         }
     }
 
-    fn admit(&self, change: &Change, related: &[u64]) -> Admission {
+    fn admit(&self, change: &Change, base: u64, related: &[u64]) -> Admission {
         match change {
             // `clear counters` is not journalled, because a lagging or restarted node does not need to
             // replay it.
             Change::ClearCounters { .. } => Admission::Skip,
             Change::AddServer { words, .. } => self.admit_add_server(words, related),
-            Change::Patterns { list, edit } => self.admit_edit(list, edit),
+            Change::Patterns { list, edit } => self.admit_edit(list, edit, base),
             Change::Health { .. } if self.is_in_maintenance(related) => Admission::Skip,
             _ => Admission::Keep,
         }
