@@ -232,7 +232,8 @@ impl AsFd for ConfigWriter {
     }
 }
 
-/// Extracts the `cluster` section and the sockets that manage it. A witness gets none of the proxies' secrets.
+/// Extracts the `cluster` section, the sockets that manage it, and the lines that drop privileges.
+/// A witness gets none of the proxies' secrets.
 fn witness_part(config: Vec<u8>) -> String {
     let lines = haproxy_cfg_parser::statements(
         &[haproxy_cfg_parser::Source::new("haproxy.cfg", config)],

@@ -400,7 +400,12 @@ impl SharedState {
             .references
             .iter()
             .filter_map(|list| {
-                let (name, hash) = (list.file.clone()?, plan.list_hash(list));
+                let name = list.file.clone()?;
+                let hash = Change::Patterns {
+                    list: name.clone(),
+                    edit: lb_core::admin::PatternEdit::Clear { version: None },
+                }
+                .base(plan);
                 let previous =
                     known.get(&name).map(|(current, _)| *current).filter(|previous| *previous != hash);
                 Some((name, (hash, previous)))
