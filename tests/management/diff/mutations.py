@@ -10,8 +10,8 @@ import collections, contextlib, functools, ipaddress, itertools, json, os, pathl
 import socket, socketserver, ssl, subprocess, sys, tempfile, threading, time
 
 MOCK_PORT = 65001
-MAX_PROBES = 150
-MAX_PER_FILE = 10
+MAX_PROBES = 60
+MAX_PER_FILE = 15
 # Enough requests to reach every server of a backend.
 REPEATS = 60
 UNSUITABLE = re.compile(r"^(lua-load|program|external-check|filter spoe|peers|server-template|bind \S*/)", re.M)
@@ -67,7 +67,7 @@ def mutations(lines):
 
 def listeners(lines):
     """Maps each port to its address and `bind` line."""
-    found = (re.match(r"bind \S*?([\d.]{7,}|::)?:(\d+).*", line) for line in lines)
+    found = (re.match(r"bind \S*?([\d.]{7,}|::)?:(\d+).*", line) for line in lines if line.startswith("bind"))
     wildcards = {"0.0.0.0": None, "::": "::1"}
     return {int(bind[2]): (wildcards.get(bind[1], bind[1]), bind[0]) for bind in found if bind}
 
@@ -110,11 +110,14 @@ def probes(old, new, index):
 
 
 @functools.cache
-def client_certificate(name):
-    file = f"../_pki/{name.encode().hex()}.crt"
-    words = "openssl req -x509 -key ../_pki/key -CA ../_pki/s0.pem -out".split()
-    subprocess.run([*words, file, "-subj", "/CN=" + name], check=True, capture_output=True)
-    return file
+def tls_context(client_name):
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    if client_name:
+        words = "openssl req -x509 -key ../_pki/key -CA ../_pki/s0.pem -out client.crt -subj".split()
+        subprocess.run([*words, "/CN=" + client_name], check=True, capture_output=True)
+        context.load_cert_chain("client.crt", "../_pki/key")
+    return context
 
 
 def send(lines, request):
@@ -133,11 +136,8 @@ def send(lines, request):
             headers.append("host: " + request.get("host", authority))
         start = f"{request.get('method') or ('POST' if body else 'GET')} {target} HTTP/1.1"
         data = "\r\n".join([start, *headers, "", body]).encode()
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
     assumed, Mock.response, received = request.get("assume", {}), request.get("response", {}), b""
-    if assumed.get("ssl_c_used") == "1":
-        context.load_cert_chain(client_certificate(assumed.get("ssl_c_s_dn(cn)", "client")), "../_pki/key")
+    context = tls_context(assumed.get("ssl_c_used") == "1" and assumed.get("ssl_c_s_dn(cn)", "client"))
     with contextlib.suppress(OSError), contextlib.ExitStack() as stack:
         stream = stack.enter_context(socket.create_connection((address, port), 2, (source, 0)))
         if "accept-proxy" in bind:
@@ -212,7 +212,7 @@ def really_differs(proxy, sides, request):
     for count in (2, REPEATS):
         results = observe(proxy, sides, [request] * count, request["assume"])
         new, old = (set(map(route, side)) for side in results)
-        if new != old:
+        if new != old and count == REPEATS or new.isdisjoint(old):
             return True
     new, old = (collections.Counter(line for lines in side for line in set(lines)) for side in results)
     return any(line.startswith("x-mock") or new[line] + old[line] == REPEATS and not re.search(r"\d{10}|GMT", line)
@@ -253,6 +253,9 @@ def measure(lb, corpus, count=200, seed=1, proxy=None):
         except ChildProcessError:
             continue
         per_file[directory] += 1
+        total["valid"] += 1
+        if not witness:
+            continue
 
         def note(kind, detail):
             total[kind] += 1
@@ -260,10 +263,10 @@ def measure(lb, corpus, count=200, seed=1, proxy=None):
 
         done = subprocess.run([lb, "diff", "--json", "old.cfg", "new.cfg"], env={}, capture_output=True)
         examples = json.loads(done.stdout or "{}").get("examples", [])
-        total.update(valid=1, counted=bool(witness), found=bool(witness and examples), shown=len(examples))
-        if witness and total["counted"] % 25 == 0:
+        total.update(counted=1, found=bool(examples), shown=len(examples))
+        if total["counted"] % 25 == 0:
             print(dict(total), flush=True)
-        if witness and not examples:
+        if not examples:
             note("missed" if done.returncode else "wrongly equal", done.stderr or witness)
         for example in examples:
             if not really_differs(proxy, sides, example["request"]):
