@@ -8,7 +8,9 @@ use lb_harness::debian::Tool;
 use lb_harness::loopback::{self, Network};
 use std::process::Command;
 
-const PROXIES: &str = "frontend web
+const PROXIES: &str = "global
+    lua-load check.lua
+frontend web
     bind :80
     bind :443 ssl crt a.test.pem crt b.test.pem strict-sni
     bind :444 ssl crt absent.pem
@@ -38,8 +40,6 @@ listen direct
     bind :83
     http-request deny if { src office.invalid }
     dispatch 127.0.0.1:9
-global
-    lua-load check.lua
 ";
 
 /// Returns a machine that has the certificates without their keys.
@@ -58,7 +58,7 @@ fn explain_reports_outcomes_and_assumptions() {
     let machine = checkout();
     machine.run("printf 'a\\nb\\n' > body");
     for (arguments, code, part) in [
-        ("https://b.test", 0, "haproxy.cfg:11, certificate b.test.pem"),
+        ("https://b.test", 0, "haproxy.cfg:13, certificate b.test.pem"),
         ("https://c.test", 0, "rejected. No certificate matches"),
         ("https://c.test:444", 0, "'absent.pem' is unreadable"),
         ("a.test:81 --src 10.0.0.1", 0, "> x-forwarded-for: ::ffff:10.0.0.1"),
@@ -92,7 +92,7 @@ fn cases_are_independent_and_do_not_pass_by_mistake() {
     let machine = checkout();
     for (lines, code, part) in [
         ("expect.status = 200", 0, "2 passed, 0 failed"),
-        ("expect.request_headers = ['Host', 'x-time:']", 0, "haproxy.cfg:19  http-request lua.check"),
+        ("expect.request_headers = ['Host', 'x-time:']", 0, "haproxy.cfg:21  http-request lua.check"),
         ("expect.stauts = 200", 2, "unknown field"),
         ("expect.status = 200\nsuorce = '::1'", 2, "case 2: unknown field"),
         ("expect = {}", 2, "'expect' is empty"),
