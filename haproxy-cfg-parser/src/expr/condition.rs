@@ -81,5 +81,7 @@ pub(crate) fn condition(
         }
         negated = false;
     }
+    // As in HAProxy, an alternative without an ACL never matches.
+    any_of.retain(|terms| !terms.is_empty());
     Ok(Condition { unless: first == "unless", any_of, text: rest.join(" "), place: cx.place.clone() })
 }

@@ -141,7 +141,6 @@ fn optional_condition(
     let tcp = label.starts_with("tcp");
     match args.get(at) {
         "if" | "unless" => match condition(cx, position.acls, &args.rest(at), stages) {
-            Ok(condition) if condition.any_of.iter().all(Vec::is_empty) => Some(None),
             Ok(condition) => Some(Some(condition)),
             Err(reason) => {
                 let text = if tcp {

@@ -253,8 +253,9 @@ fn compile(plan: &Plan, words: &[String]) -> Result<Vec<Alternative>, String> {
         &Empty,
     );
     let parsed = config.proxies.first().and_then(|proxy| proxy.http_request.first()?.condition.as_ref());
-    let parsed =
-        parsed.filter(|parsed| parsed.any_of.len() <= 64).ok_or_else(|| first_error(&diagnostics))?;
+    let parsed = parsed
+        .filter(|parsed| (1..=64).contains(&parsed.any_of.len()))
+        .ok_or_else(|| first_error(&diagnostics))?;
     let mut context = Context {
         read: Some(&Empty),
         tables: Arc::clone(&plan.tables),
