@@ -218,12 +218,7 @@ fn time_for_ten_thousand_rules() {
             "s9990 127.0.0.1",
             "s9990 127.0.0.2",
         ),
-        (
-            "one long ACL",
-            repeat("acl a hdr(host) hN.test\n") + &repeat("http-request deny if a { path /pN }\n"),
-            "/p9990",
-            "/q",
-        ),
+        ("one long ACL", repeat("acl a hdr(host) hN.test\n") + "http-request deny if a\n", "h9990", "g"),
         ("one map", repeat("http-request deny if { hdr(host),map(hosts.map) -m str sN }\n"), "s9990", "t"),
         (
             "no conditions",

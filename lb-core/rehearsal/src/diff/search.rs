@@ -18,7 +18,7 @@ use std::collections::{HashMap, HashSet, VecDeque};
 use std::rc::Rc;
 
 const MAX_REQUESTS: usize = 5000;
-/// Evaluated rules and scanned patterns, over all requests.
+/// Evaluated ACL lines and scanned patterns, over all requests.
 const MAX_STEPS: usize = 2_000_000;
 /// The steps that building a request counts as. Many rules can suggest the same request, which is run only once.
 const VARIANT_STEPS: usize = 10;
@@ -48,6 +48,8 @@ struct Search<'a, 'e> {
     goals: [Goals<'a>; 2],
     /// The index of each rule in `goals`, and whether a change affects it.
     rules: [HashMap<&'a Place, (usize, bool)>; 2],
+    /// The steps that each rule in `goals` counts as.
+    costs: [Vec<usize>; 2],
     /// The tasks, most urgent first.
     queues: [VecDeque<Task<'a>>; 3],
     /// Counts by seed, side, rule and the results of its ACLs.
@@ -89,7 +91,9 @@ pub(super) fn search<'a>(changes: &'a Changes, examples: &mut Examples<'a>) -> b
             .map(|(index, line)| (line.place, (index, goals.is_affected(line))))
             .collect()
     });
+    let costs = goals.each_ref().map(|goals| Vec::from_iter(goals.lines.iter().map(|line| goals.cost(line))));
     let mut search = Search {
+        costs,
         examples,
         goals,
         rules,
@@ -184,7 +188,6 @@ impl<'a> Search<'a, '_> {
         }
         let Some((results, is_rerouted)) = self.examples.compare(&request, 1, Detail::Rules) else { return };
         for (side, result) in results.iter().enumerate() {
-            self.steps += result.trace.steps.len();
             self.expand(seed, &request, side, result, is_aimed && !is_rerouted);
         }
     }
@@ -215,6 +218,7 @@ impl<'a> Search<'a, '_> {
         let steps = Vec::from_iter(
             trace.steps.iter().filter_map(|step| Some((step, *self.rules[side].get(&step.place)?))),
         );
+        self.steps += steps.iter().map(|(_, (index, _))| self.costs[side][*index]).sum::<usize>();
         if !is_new
             && steps
                 .iter()
