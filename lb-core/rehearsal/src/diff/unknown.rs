@@ -16,6 +16,9 @@ const OPTIONAL_FILES: &[&str] = &[
     "tls-ticket-keys",
 ];
 
+/// Files of the host that every configuration reads.
+const SYSTEM_FILES: &[&str] = &["/etc/hosts", "/etc/resolv.conf"];
+
 /// Describes the files that may differ unnoticed.
 pub(super) fn describe(sides: [&Subject; 2], is_old_running: bool) -> BTreeSet<String> {
     let contents = |name: &str| format!("the contents of '{}'", name.escape_debug());
@@ -35,7 +38,9 @@ pub(super) fn describe(sides: [&Subject; 2], is_old_running: bool) -> BTreeSet<S
             sides[0]
                 .files
                 .keys()
-                .filter(|name| is_recorded(sides[0], name) != Some(true))
+                .filter(|name| {
+                    !SYSTEM_FILES.contains(&name.as_str()) && is_recorded(sides[0], name) != Some(true)
+                })
                 .map(|name| contents(name)),
         );
     }
