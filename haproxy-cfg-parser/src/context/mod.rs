@@ -105,6 +105,8 @@ pub(crate) struct Cx<'w> {
     diagnostics: Vec<Diagnostic>,
     /// Number of diagnostics with severity `Alert`.
     errors: usize,
+    /// The files that [`Self::check_readable`] has read.
+    readable: std::cell::RefCell<HashSet<std::path::PathBuf>>,
 }
 
 impl<'w> Cx<'w> {
@@ -121,6 +123,7 @@ impl<'w> Cx<'w> {
         env.set("HAPROXY_BRANCH", &branch);
         Self {
             world,
+            readable: Default::default(),
             env,
             config: Config::default(),
             runtime_origin: None,
@@ -394,6 +397,16 @@ impl<'w> Cx<'w> {
     /// Reads a file referenced by the configuration, relative to the `default-path` directory.
     pub(crate) fn read(&self, path: &str) -> std::io::Result<Vec<u8>> {
         self.world.read(&self.config.global.default_directory(&self.place).join(path))
+    }
+
+    /// Checks that a file can be read. It is read only once, because thousands of rules may share a map.
+    pub(crate) fn check_readable(&self, path: &str) -> std::io::Result<()> {
+        let path = self.config.global.default_directory(&self.place).join(path);
+        if !self.readable.borrow().contains(&path) {
+            self.world.read(&path)?;
+            self.readable.borrow_mut().insert(path);
+        }
+        Ok(())
     }
 
     /// Applies the last `default-path` setting: records the directory against which relative paths are

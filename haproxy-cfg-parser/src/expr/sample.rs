@@ -232,7 +232,7 @@ fn map_file(cx: &Cx<'_>, call: &Call) -> Result<(), String> {
     };
     let missing =
         |_| format!("invalid args in converter '{}' : failed to open pattern file <{file}>", call.name);
-    cx.read(path).map(drop).map_err(missing)
+    cx.check_readable(path).map_err(missing)
 }
 
 /// Returns the name of the table entry for a fetch or converter. All that Lua registers share the entry `lua`.
