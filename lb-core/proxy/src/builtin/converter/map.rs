@@ -66,7 +66,8 @@ fn build(args: &Args<'_>, context: &mut Context<'_>, matcher: &'static str, outp
     if let Some(warning) = warning {
         context.warning(&place, format!("{warning}.{ADVISORY}"));
     }
-    if reference.versions().entries().any(|entry| entry.value.is_none()) {
+    // All entries of a file have the same number of columns.
+    if reference.versions().entries().next().is_some_and(|entry| entry.value.is_none()) {
         return Err(format!(
             "the file '{file}' is already used as one column file and cannot be used by a map"
         ));
