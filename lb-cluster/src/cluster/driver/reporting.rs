@@ -17,7 +17,7 @@ const QUORUM_LOSS_TIMEOUTS: u32 = 4;
 /// repeating log messages.
 #[derive(Default)]
 pub(super) struct ReportedState {
-    /// The last other leader, and the time of its last message.
+    /// The last other holder, and the time of its last message.
     predecessor: Option<(NodeId, Instant)>,
     takeover: Option<Takeover>,
     leader: Option<(NodeId, u64)>,
@@ -43,7 +43,7 @@ impl Driver {
         self.reported.takeover = self.reported.predecessor.take().map(|(from, heard)| Takeover {
             from,
             at: now(),
-            gap: since(self.node.last_leader_contact().map_or(heard, |last| last.max(heard))),
+            gap: since(heard),
             was_released: self.node.holder().is_none(),
         });
     }
@@ -51,9 +51,12 @@ impl Driver {
     /// Adds a move to the timeline, once the previous holder has had time to answer the new leader.
     fn report_takeover(&mut self, status: &Status) {
         let reported = &mut self.reported;
+        // A witness or a node in maintenance can lead between two holders.
+        let holders =
+            [self.node.holder().map(|lease| lease.node), reported.predecessor.map(|(node, _)| node)];
         reported.predecessor = status
             .leader
-            .filter(|leader| *leader != status.node)
+            .filter(|leader| *leader != status.node && holders.contains(&Some(*leader)))
             .zip(self.node.last_leader_contact())
             .or(reported.predecessor);
         let Some(Takeover { from, gap, was_released, .. }) =
