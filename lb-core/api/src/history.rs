@@ -70,7 +70,21 @@ type Totals = HashMap<(bool, String), Sample>;
 
 fn totals(plan: &Plan) -> Totals {
     let mut all = Totals::new();
+    // The console's own requests are not traffic.
+    let api_sections = Vec::from_iter(
+        plan.config
+            .proxies
+            .iter()
+            .filter(|proxy| {
+                proxy.http_request.iter().any(|rule| serves_api(rule) && rule.condition.is_none())
+            })
+            .map(|proxy| (proxy.kind.is_frontend(), proxy.name.clone())),
+    );
     for frontend in &plan.frontends {
+        let only_backend = frontend.default_backend.get().filter(|_| frontend.switching.is_empty());
+        if only_backend.is_some_and(|backend| api_sections.contains(&(false, backend.name.clone()))) {
+            continue;
+        }
         let counters = &frontend.stats.counters;
         let requests = counters
             .sum(|own| if frontend.mode == Mode::Http { own.req_tot.get() } else { own.sess_tot.get() });
@@ -94,13 +108,8 @@ fn totals(plan: &Plan) -> Totals {
         }
         all.insert((false, backend.name.clone()), sample);
     }
-    // The console's own requests are not traffic.
-    for proxy in
-        plan.config.proxies.iter().filter(|proxy| {
-            proxy.http_request.iter().any(|rule| serves_api(rule) && rule.condition.is_none())
-        })
-    {
-        all.remove(&(proxy.kind.is_frontend(), proxy.name.clone()));
+    for section in &api_sections {
+        all.remove(section);
     }
     all
 }
