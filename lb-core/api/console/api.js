@@ -8,13 +8,21 @@ const POLL_TIMEOUT = 5000;
 const ACTION_TIMEOUT = 90_000;
 // `fetch` refuses a URL with a password, which the page's own may have.
 const BASE = new URL("..", location.origin + location.pathname);
+// Makes lb refuse an outdated password without a challenge, for which the browser would hold the request.
+const HEADERS = { "x-requested-with": "console" };
+const LOGGED_OUT = new Error("Reload the page to log in again.", { cause: 401 });
+let isLoggedOut = false;
 
 /** @param {string} method @param {string} path @param {unknown} [body] @param {AbortSignal} [signal] */
 export async function send(method, path, body, signal = AbortSignal.timeout(ACTION_TIMEOUT)) {
-  const response = await fetch(new URL(path, BASE), { method, signal, body: JSON.stringify(body) }).catch(() => {
+  // Each request with a wrong password would count as a failed login.
+  if (isLoggedOut) throw LOGGED_OUT;
+  const response = await fetch(new URL(path, BASE), { method, signal, headers: HEADERS, body: JSON.stringify(body) }).catch(() => {
     throw new Error("lb does not answer.");
   });
   if (response.ok) return response;
+  isLoggedOut ||= response.status === 401;
+  if (isLoggedOut) throw LOGGED_OUT;
   const { message } = await response.json().catch(() => ({}));
   throw new Error(message ?? `lb answers with ${response.status}.`, { cause: response.status });
 }
@@ -68,10 +76,7 @@ export class Resource {
       this.loadedAt = Date.now();
     } catch (error) {
       this.error = describe(error);
-      // Each poll with a wrong password would count as a failed login.
-      const isLoggedOut = error instanceof Error && error.cause === 401;
       this.dueAt = isLoggedOut ? Infinity : performance.now() + 500;
-      if (isLoggedOut) this.error = "Reload the page to log in again.";
     }
     this.isLoading = false;
     redraw();

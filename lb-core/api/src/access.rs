@@ -96,7 +96,10 @@ pub(crate) async fn authenticate(
     }
     let Some(groups) = accounts.verify(&name, &password).await else {
         *clear_at = Instant::now().max(*clear_at) + PENALTY;
-        return Err(Error::new(401, "Wrong user name or password."));
+        // A browser would hold the request for its login dialog, so the console would see only a timeout.
+        let has_challenge =
+            head.headers.get("x-requested-with").is_none_or(|value| value.as_bytes() != b"console");
+        return Err(Error { has_challenge, ..Error::new(401, "Wrong user name or password.") });
     };
     let role = Role::highest(groups.iter())
         .ok_or_else(|| Error::new(403, "This user is in none of the groups viewer, operator and admin."))?;

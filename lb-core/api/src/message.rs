@@ -114,11 +114,19 @@ pub(crate) struct Error {
     pub(crate) allowed: String,
     /// Whether another push was in the way, so that nothing has changed.
     pub(crate) is_contested: bool,
+    /// Whether a 401 asks for a password.
+    pub(crate) has_challenge: bool,
 }
 
 impl Error {
     pub(crate) fn new(status: u16, message: impl ToString) -> Self {
-        Self { status, message: message.to_string(), allowed: String::new(), is_contested: false }
+        Self {
+            status,
+            message: message.to_string(),
+            allowed: String::new(),
+            is_contested: false,
+            has_challenge: true,
+        }
     }
 
     pub(crate) fn invalid(message: impl ToString) -> Self {
@@ -151,10 +159,12 @@ impl From<DeployError> for Error {
 }
 
 impl From<Error> for Response {
-    fn from(Error { status, message, allowed, .. }: Error) -> Self {
+    fn from(Error { status, message, allowed, has_challenge, .. }: Error) -> Self {
         let response = Self::from(json!({ "code": status, "message": message.trim_end() })).status(status);
         match status {
-            401 => response.header("www-authenticate", "Basic realm=\"lb\", charset=\"UTF-8\""),
+            401 if has_challenge => {
+                response.header("www-authenticate", "Basic realm=\"lb\", charset=\"UTF-8\"")
+            }
             405 => response.header("allow", allowed),
             429 => response.header("retry-after", crate::access::PENALTY.as_secs()),
             _ => response,
