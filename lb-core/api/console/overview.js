@@ -35,7 +35,7 @@ function problems(state, map) {
   for (const certificate of certificates.read() ?? []) {
     const days = daysLeft(certificate);
     if (days >= EXPIRY_WARNING_DAYS || certificate.status !== "Used") continue;
-    const text = `${certificate.file} ${days < 0 ? "has expired" : `expires within ${days + 1} days`}.`;
+    const text = `${certificate.file} ${days < 0 ? "has expired" : `expires within ${days === 0 ? "a day" : `${days + 1} days`}`}.`;
     found.push({ severity: days < 0 ? "critical" : "warning", link: "#certificates", text });
   }
   return found.toSorted((one, other) => Number(other.severity === "critical") - Number(one.severity === "critical"));
@@ -47,14 +47,16 @@ function verdict() {
   const found = problems(state, map);
   const isKnown = !cluster.error && !topology.error;
   const level = isKnown ? (found[0]?.severity ?? "ok") : "idle";
-  const title = ["Everything is all right", "1 problem"][found.length] ?? `${found.length} problems`;
+  // Backends with problems come first, so the omitted ones may have more.
+  const isPartial = map.omitted > 0 && map.backends.every(({ usable, down, total }) => down > 0 || (usable === 0 && total > 0));
+  const title = ["Everything is all right", "1 problem"][found.length] ?? `${isPartial ? "At least " : ""}${found.length} problems`;
   const nodes = state ? `${state.nodes.filter((node) => node.is_up).length} of ${state.nodes.length} nodes and ` : "";
   const items = found.slice(0, MAX_PROBLEMS).map(({ severity, text, link }) =>
     h("li", {}, badge(severity, link ? h("a", { href: link }, text) : text)),
   );
   return h(`section.verdict.${level}`, {},
     h("h2", { "aria-live": "polite" }, badge(level, isKnown ? title : "State unknown")),
-    note(`${nodes}${map.usable.toLocaleString("en")} of ${map.servers.toLocaleString("en")} servers are available.`),
+    isKnown && note(`${nodes}${map.usable.toLocaleString("en")} of ${map.servers.toLocaleString("en")} servers are available.`),
     h("ul", {}, items, found.length > MAX_PROBLEMS && h("li", {}, "…and more")),
   );
 }

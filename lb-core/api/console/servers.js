@@ -38,9 +38,11 @@ function row(server, all) {
     return h("small", {}, all.length > 1 && `${node}: `, result, dissent);
   });
   const [rate, sessions] = [sum(copies.map((own) => own?.rate ?? 0)), sum(copies.map((own) => own?.sessions ?? 0))];
+  const label = `Weight of ${key}`;
+  const typed = /** @type {HTMLInputElement | null} */ (document.getElementById(`weight-${key}`))?.valueAsNumber;
   const weightForm = form("form.weight",
     (field) => change(server, `weight ${field("weight")}`, { weight: Number(field("weight")) }),
-    h("input", { name: "weight", type: "number", min: 0, max: 256, required: true, value: weight, "aria-label": `Weight of ${key}` }),
+    h("input", { id: `weight-${key}`, name: "weight", type: "number", min: 0, max: 256, required: true, value: weight, "aria-label": label }),
     h("button", { "aria-label": `Set weight of ${key}` }, "Set"),
   );
   const actions = Object.entries({ Ready: "ready", Drain: "drain", Maintenance: "maint" }).map(([title, admin_state]) =>
@@ -48,10 +50,10 @@ function row(server, all) {
   );
   const cells = [
     [h("b", {}, key), h("small", {}, address)],
-    badge(...SERVER_STATES[state]),
+    [badge(...SERVER_STATES[state]), state === "drain" && weight === 0 && h("small", {}, "Its weight is 0")],
     checks,
     [`${compact(rate)}/s`, h("small", {}, `${sessions} open`)],
-    hasRole("operator") ? weightForm : weight,
+    hasRole("operator") ? [weightForm, (typed ?? weight) !== weight && h("small", {}, `In effect: ${weight}`)] : weight,
     h("div.row", {}, actions),
   ];
   return { key, cells };
@@ -62,9 +64,11 @@ export function servers(query) {
   if (query !== search) select(query, 0);
   const all = pages.read();
   const { total = 0, servers: page = [] } = answered(all ?? [])[0]?.body ?? {};
+  if (offset > 0 && offset >= total) select(search, Math.max(0, Math.ceil(total / PAGE_SIZE) - 1) * PAGE_SIZE);
   const columns = ["Server", "State", "Last check", "Traffic", "Weight", hasRole("operator") && "Set state"];
   const turn = (/** @type {string} */ title, /** @type {number} */ to) =>
-    h("button", { disabled: to < 0 || to >= total, onclick: () => select(search, to) }, title);
+    // A `disabled` button would lose the keyboard's focus.
+    h("button", to < 0 || to >= total ? { "aria-disabled": true } : { onclick: () => select(search, to) }, title);
   const range = `${offset + 1}–${offset + page.length} of ${total.toLocaleString("en")}`;
   return [
     panel("Servers",
@@ -87,7 +91,7 @@ function certificateRow(certificate) {
 export function certificateList() {
   const all = certificates.read();
   const found = (all ?? [])
-    .filter(({ file, domains }) => `${file} ${domains}`.toLowerCase().includes(certificateSearch.toLowerCase()))
+    .filter(({ file, domains, subject }) => [file, domains, subject].join(" ").toLowerCase().includes(certificateSearch.toLowerCase()))
     .toSorted((one, other) => daysLeft(one) - daysLeft(other));
   const filter = searchBox("Search by name or file", certificateSearch, (text) => {
     certificateSearch = text;
@@ -95,5 +99,5 @@ export function certificateList() {
   });
   const list = table(["Names", "Time left", "Expiry", "File", "Use"], found.slice(0, PAGE_SIZE).map(certificateRow));
   const rest = found.length > PAGE_SIZE && note(`${found.length - PAGE_SIZE} more expire later.`);
-  return [panel("Certificates by expiry", filter, found.length > 0 ? list : note(all ? "No certificates." : "Loading…"), rest)];
+  return [panel("Certificates by expiry", filter, found.length > 0 ? list : note(all ? "No certificate matches." : "Loading…"), rest)];
 }

@@ -205,6 +205,8 @@ fn operators_drain_a_server_and_watch_a_failover() {
     console.shows("td .badge", "Draining");
     assert_eq!(console.0.evaluate("document.activeElement.textContent"), "Drain");
     sites.iter().for_each(|site| wait_until("the drain", || site.stat("pages", "web2", "status") == "DRAIN"));
+    console.0.type_into("[name=weight]", "9");
+    console.shows("td", "In effect: 1");
     console.go("requests");
     console.shows("main", "need the role admin");
 
@@ -255,6 +257,23 @@ fn files_need_a_login_and_are_small() {
     println!("{size} bytes");
     assert!((10_000..300_000).contains(&size));
     viewer.expect(404, "GET /console/../Cargo.toml", "");
+}
+
+#[test]
+fn search_for_a_backend_needs_its_whole_name() {
+    let (site, _ca) = super::start();
+    let viewer = Client::new(&site, "viewer");
+    for (search, total) in [("app_pool/", 1), ("pool/", 0), ("pool", 1), ("/one", 1)] {
+        assert_eq!(viewer.get(&format!("/lb/v1/servers?search={search}"))["total"], total, "{search}");
+    }
+}
+
+#[test]
+fn poll_of_a_removed_user_gets_no_challenge() {
+    let (site, _ca) = super::start();
+    let refusal =
+        Client::new(&site, "removed").send("GET /lb/v1/whoami", &[("x-requested-with", "console")], "");
+    assert!(refusal.status == 401 && refusal.header("www-authenticate").is_none());
 }
 
 #[test]

@@ -113,7 +113,11 @@ async fn servers(call: &Call) -> Result {
     let is_wanted = |server: &Server| {
         let line = format!("{}/{} {} state:{}", server.backend, server.name, address(server), state(server))
             .to_lowercase();
-        search.split_whitespace().all(|word| line.contains(word))
+        // `app/` names one backend, and must not find the servers of `webapp`.
+        let is_path = |word: &str| word.find('/').is_some_and(|at| at > 0) && !word.contains('@');
+        search
+            .split_whitespace()
+            .all(|word| if is_path(word) { line.starts_with(word) } else { line.contains(word) })
     };
     let mut found = Vec::new();
     for backend in call.plan().backends.snapshot().iter() {
