@@ -90,7 +90,7 @@ function chart(title, unit, series) {
   return h("section.panel.chart", {},
     h("h2", {}, title),
     h("p.figures", {}, figures),
-    h("small", {}, compact(top), unit),
+    h("small", {}, top.toLocaleString("en"), unit),
     h("svg", { viewBox: `0 0 ${span} 100`, preserveAspectRatio: "none", role: "img", "aria-label": label },
       h("path.grid", { d: [0, 50, 100].map((y) => `M0 ${y}H${span}`).join("") }),
       series.map(({ style }, index) => h(`path.${style}`, { d: line(values[index]).join("") })),

@@ -2,6 +2,7 @@
 
 import { active, cluster, outcome, user } from "./api.js";
 import { changes } from "./changes.js";
+import { traffic } from "./chart.js";
 import { h, redraw, update } from "./dom.js";
 import { map } from "./map.js";
 import { overview } from "./overview.js";
@@ -70,6 +71,8 @@ function draw() {
   const top = header(view.name);
   const content = view.draw(new URLSearchParams(`q=${query}`).get("q") ?? "");
   const warning = staleness();
+  // Every view collects the samples, which a crash of their node would lose.
+  traffic.read();
   const { level, text } = outcome;
   document.title = `${view.title} · lb`;
   update(/** @type {Element} */ (document.getElementById("console")), [

@@ -35,6 +35,7 @@ function push({ version, at, by, node, state, reason }) {
 
 /** Removes what differs between the nodes' reports of one server. @param {TimelineEvent} event */
 function wording({ kind: own, node, text }) {
+  if (own === "audit") return text.replaceAll("%3A", ":");
   if (own !== "server") return text.replace(/^this node/, () => node);
   return text.replace(/, check duration: \d+ms/, "").replace(/ \d+ sessions (active|requeued).*/, "");
 }
