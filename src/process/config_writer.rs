@@ -110,6 +110,21 @@ impl ConfigWriter {
         self.file.as_ref().ok_or_else(|| "'shared-config' is off".to_owned())
     }
 
+    /// Returns whether a push does nothing but create or delete files that the configuration does not read.
+    fn only_stores_unused_files(&self, text: &[u8]) -> Option<bool> {
+        let (old, new) = (Bundle::decode(&self.file.as_ref()?.running()?).ok()?, Bundle::decode(text).ok()?);
+        let mut changed =
+            new.files.iter().filter(|(name, content)| old.files.get(*name) != Some(content)).peekable();
+        Some(
+            old.config == new.config
+                && changed.peek().is_some()
+                && changed.all(|(name, content)| {
+                    let path = self.tree.directory().join(name);
+                    content.is_some() != path.exists() && !restricted::is_used(&path)
+                }),
+        )
+    }
+
     fn perform(&mut self, order: Order, host: &mut impl ConfigHost) -> Result<Report, String> {
         match order {
             Order::Look => self.file()?.status().map(Report::Standing),
@@ -199,8 +214,15 @@ impl ConfigWriter {
     }
 
     fn install(&mut self, number: u64, text: &[u8], host: &mut impl ConfigHost) -> Result<String, String> {
+        // Without a cluster, a reload discards the servers that were added at run time.
+        let skips_reload = !self.is_in_cluster && self.only_stores_unused_files(text) == Some(true);
         self.file()?.install(number, text)?;
-        let loaded = self.load(host);
+        let loaded = if skips_reload {
+            self.file.iter_mut().for_each(ConfigFile::loaded);
+            Ok(String::new())
+        } else {
+            self.load(host)
+        };
         let noted = if loaded.is_ok() { self.file()?.settle() } else { self.file()?.restore() };
         match (loaded, noted) {
             (Ok(warnings), Ok(())) => Ok(warnings),

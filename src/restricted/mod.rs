@@ -222,3 +222,9 @@ pub(crate) fn verdict(violations: Vec<String>) -> Result<(), String> {
         "config : with 'shared-config restricted', a push may not:{list}\nStart from the installed file, or make such a change in each node's files and reload."
     ))
 }
+
+/// Returns whether a configuration has tried to read the file, or has listed its directory.
+pub(crate) fn is_used(path: &Path) -> bool {
+    let known = known();
+    path.ancestors().take(2).any(|path| known.contains(&(absolute(path), false)))
+}

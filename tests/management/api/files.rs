@@ -74,3 +74,16 @@ fn saving_a_map_loses_no_concurrent_change() {
     });
     assert_eq!(admin.get("runtime/maps/app/entries").as_array().unwrap().len(), count);
 }
+
+#[test]
+fn storing_an_unused_file_keeps_added_servers() {
+    let (site, _ca) = super::start();
+    let admin = Client::new(&site, "admin");
+    admin.expect(
+        201,
+        &format!("POST {}", super::SERVERS),
+        r#"{"name":"two","address":"127.0.0.1","port":9}"#,
+    );
+    admin.upload(201, "POST storage/maps", "later.map", "a b\n");
+    assert_eq!(admin.get(&format!("{}/two", super::SERVERS))["port"], 9);
+}
