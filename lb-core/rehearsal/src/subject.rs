@@ -9,7 +9,8 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 /// Keywords whose files only `lb diff` reads, to compare them.
-const UNUSED_FILES: &[&str] = &["ca-file", "crl-file", "lua-load", "lua-load-per-thread"];
+const UNUSED_FILES: &[&str] =
+    &["ca-file", "crl-file", "crt", "lua-load", "lua-load-per-thread", "tls-ticket-keys"];
 const MAX_UNRESOLVED: usize = 20;
 
 pub struct Subject {

@@ -6,8 +6,25 @@ A mutation counts if running proxies (PROXY, by default LB) give a probe another
 The probes combine the words of the file and are independent of `lb diff`. Each request that `lb diff` shows
 is sent to both proxies too. Process settings and health checks are removed, and a mock replaces the servers.
 """
-import collections, contextlib, functools, ipaddress, itertools, json, os, pathlib, random, re, shutil
-import socket, socketserver, ssl, subprocess, sys, tempfile, threading, time
+import collections
+import contextlib
+import functools
+import ipaddress
+import itertools
+import json
+import os
+import pathlib
+import random
+import re
+import shutil
+import socket
+import socketserver
+import ssl
+import subprocess
+import sys
+import tempfile
+import threading
+import time
 
 MOCK_PORT = 65001
 MAX_PROBES = 60
