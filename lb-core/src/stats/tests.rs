@@ -15,6 +15,7 @@ use std::time::SystemTime;
 
 fn frontend(name: &str, id: u32, mode: model::Mode) -> Arc<Frontend> {
     Arc::new(Frontend {
+        switch_places: Box::default(),
         cases: None,
         compression: None,
         filters: Box::default(),
