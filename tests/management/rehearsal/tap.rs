@@ -81,6 +81,7 @@ fn a_tap_gives_reasons_and_is_restricted() {
     ] {
         let mut client = TcpStream::connect(site.at[listener]).unwrap();
         client.write_all(format!("{request}\r\n\r\n").as_bytes()).unwrap();
+        _ = client.shutdown(std::net::Shutdown::Write);
         tap.wait_for(reason);
     }
     for (line, part) in [
