@@ -176,6 +176,10 @@ reloads *ARGUMENTS:
 random-reloads COUNT="5000" SEED=`date +%s`:
     LB_SEED={{SEED}} LB_RELOAD_SEEDS={{COUNT}} {{optimised}} --test suites -- --nocapture reloads::random::
 
+# Time the console's first view with 10,000 servers (needs Chromium).
+console:
+    {{optimised}} --test suites -- --ignored --nocapture management::api::console::
+
 # Fuzz the HTTP API with schemathesis (needs tests/support/counterparts).
 api-fuzz:
     {{optimised}} --test suites -- --ignored management::api::clients::
