@@ -194,8 +194,11 @@ fn anycast_flows_are_spread_over_the_healthy_nodes() {
     site.assert_echoes(ANYCAST);
     let address = SocketAddr::new(ANYCAST.parse().unwrap(), 80);
     let scrape = move || lb_harness::http_request(address, "GET /metrics", &[], "").unwrap().text();
-    let metrics = World::within(&site.world.servers(), scrape).join().unwrap();
-    assert!(metrics.contains(&format!("\nlb_cluster_announces_address{{address=\"{ANYCAST}\"}} 1\n")));
+    // A node polls for its BGP session, so the router can have the route before the node reports it.
+    site.wait("the metric", || {
+        let metrics = World::within(&site.world.servers(), scrape).join().unwrap();
+        metrics.contains(&format!("\nlb_cluster_announces_address{{address=\"{ANYCAST}\"}} 1\n"))
+    });
 
     site.wait("maintenance", || site.command(1, "cluster maintenance on") == "\n");
     site.wait_for(ANYCAST, &[0, 2]);
