@@ -21,7 +21,13 @@ listen origin
     bind unix@origin
     http-request use-service prometheus-exporter if { path /metrics }
     http-request use-service count if METH_POST
+    http-request pause 1m if { path /silent }
     http-request use-service greeting
+frontend impatient
+    bind unix@impatient
+    timeout client 1s
+    http-request use-service count if METH_POST
+    http-request use-service relay
 listen pingora
     bind unix@pingora
     filter pingora-compression
@@ -109,6 +115,12 @@ fn module_keywords_work() {
         send(&directory.join("pingora"), "GET /metrics HTTP/1.0\r\nhost: a\r\naccept-encoding: gzip\r\n\r\n");
     assert!(response.contains("content-encoding: gzip") && response.contains("\r\n\r\n\x1f"), "{response}");
 
+    assert!(get("pingora", "/a<b>?c=\"`", "1.1").starts_with("HTTP/1.1 200"));
+    let stalled =
+        send(&directory.join("impatient"), "POST / HTTP/1.1\r\nhost: a\r\ncontent-length: 9\r\n\r\nx");
+    assert!(stalled.starts_with("HTTP/1.1 408"), "{stalled}");
+    assert!(get("impatient", "/silent", "1.1").starts_with("HTTP/1.1 504"));
+
     assert!(!std::fs::read_to_string(directory.join("errors")).unwrap().contains("panicked"));
 
     drop(gate);
@@ -118,5 +130,9 @@ fn module_keywords_work() {
 #[test]
 fn version_lists_the_module() {
     let version = String::from_utf8(Command::new(PROGRAM).arg("-vv").output().unwrap().stdout).unwrap();
-    assert!(version.contains("[SHOUT] shout") && version.contains("count relay greeting"), "{version}");
+    assert!(
+        version.contains("[SHOUT] shout")
+            && ["count", "relay", "greeting"].iter().all(|name| version.contains(name)),
+        "{version}"
+    );
 }

@@ -16,15 +16,23 @@ fn version(version: Version) -> http::Version {
     }
 }
 
-/// Returns the request's target without scheme and authority.
-pub(crate) fn origin_form(request: &Request) -> &[u8] {
-    Some(request.path_and_query()).filter(|path| !path.is_empty()).unwrap_or(request.target())
+/// Returns the path and query, with the characters that Pingora's parser rejects percent-encoded.
+pub(crate) fn origin_form(request: &Request) -> Vec<u8> {
+    let target = Some(request.path_and_query()).filter(|path| !path.is_empty()).unwrap_or(request.target());
+    let mut encoded = Vec::with_capacity(target.len());
+    for &byte in target {
+        match byte {
+            b'"' | b'<' | b'>' | b'`' => encoded.extend(format!("%{byte:02X}").bytes()),
+            _ => encoded.push(byte),
+        }
+    }
+    encoded
 }
 
 pub(crate) fn request(request: &Request) -> Result<RequestHeader> {
     let mut head = RequestHeader::build_no_case(
         request.method_text(),
-        origin_form(request),
+        &origin_form(request),
         Some(request.headers.len()),
     )?;
     head.set_version(if request.is_http3() { http::Version::HTTP_3 } else { version(request.version) });

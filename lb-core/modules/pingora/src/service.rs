@@ -62,74 +62,43 @@ impl<A: HttpServerApp + Send + Sync + 'static> Service for Adapter<A> {
     }
 
     fn applet(&self, exchange: &Exchange) -> Option<Box<dyn Applet>> {
-        let applet = start(Arc::clone(&self.application), exchange, &Handle::try_current().ok()?);
-        // The exchange itself applies the timeout of a selected backend.
         let frontend = &exchange.frontend;
         let own = frontend.default_backend.get().filter(|backend| backend.id == frontend.id);
-        let limit = own.and_then(|backend| exchange.server_timeout(backend)).or(exchange.client_timeout());
-        Some(match limit.filter(|_| exchange.backend.is_none()) {
-            Some(limit) => Box::new(Timed {
-                applet,
-                limit,
-                timer: Box::pin(tokio::time::sleep(limit)),
-                has_responded: false,
-            }),
-            None => applet,
-        })
+        let timeout = own.and_then(|backend| exchange.server_timeout(backend)).or(exchange.client_timeout());
+        Some(start(Arc::clone(&self.application), exchange, &Handle::try_current().ok()?, timeout))
     }
 }
 
-/// Fails an applet that neither reads nor writes for `limit`.
-struct Timed {
-    applet: Box<dyn Applet>,
-    limit: Duration,
-    timer: std::pin::Pin<Box<tokio::time::Sleep>>,
-    has_responded: bool,
-}
-
-impl Applet for Timed {
-    fn poll(&mut self, cx: &mut Context<'_>, io: &mut AppletIo, exchange: &mut Exchange) -> Poll<bool> {
-        let unread = io.input.len();
-        let polled = self.applet.poll(cx, io, exchange);
-        self.has_responded |= io.head.is_some();
-        if io.input.len() < unread || io.wants_input || io.head.is_some() || !io.output.is_empty() {
-            self.timer.set(tokio::time::sleep(self.limit));
-        }
-        if polled.is_ready() || self.timer.as_mut().poll(cx).is_pending() {
-            return polled;
-        }
-        if !self.has_responded {
-            let page = Message::clone(&lb_proxy::rule::error_reply(exchange, 504));
-            (io.output, io.head) = (page.body.to_vec(), Some(page));
-        }
-        Poll::Ready(!self.has_responded)
-    }
-}
-
-/// Passes the exchange's request to `application`, in a task of `runtime`.
+/// Passes the exchange's request to `application`, in a task of `runtime`. `timeout` becomes [`AppletIo::timeout`].
 #[doc(hidden)]
 pub fn start<A: HttpServerApp + Send + Sync + 'static>(
     application: Arc<A>,
     exchange: &Exchange,
     runtime: &Handle,
+    timeout: Option<Duration>,
 ) -> Box<dyn Applet> {
     let (runtime, digest) = (runtime.clone(), digest(exchange));
-    Box::new(Bridge::New(Some(Box::new(move |head, opened, mut ended| {
-        runtime.spawn(async move {
-            let mut parent = ServerSession::new_http1(Box::new(Cursor::new(head)));
-            let (Ok(true), Some(own)) = (parent.read_request().await, parent.digest_mut()) else { return };
-            *own = digest;
-            let (session, channels) = HttpSession::new_from_session(&parent);
-            let Some(()) = Channels::new(channels).and_then(|channels| opened.send(channels).ok()) else {
-                return;
-            };
-            let (_running, shutdown) = watch::channel(false);
-            tokio::select! {
-                _ = application.process_new_http(ServerSession::new_subrequest(session), &shutdown) => {}
-                () = async { ended.closed().await; tokio::time::sleep(GRACE_PERIOD).await } => {}
-            }
-        });
-    }))))
+    Box::new(Bridge::New(
+        timeout,
+        Some(Box::new(move |head, opened, mut ended| {
+            runtime.spawn(async move {
+                let mut parent = ServerSession::new_http1(Box::new(Cursor::new(head)));
+                let (Ok(true), Some(own)) = (parent.read_request().await, parent.digest_mut()) else {
+                    return;
+                };
+                *own = digest;
+                let (session, channels) = HttpSession::new_from_session(&parent);
+                let Some(()) = Channels::new(channels).and_then(|channels| opened.send(channels).ok()) else {
+                    return;
+                };
+                let (_running, shutdown) = watch::channel(false);
+                tokio::select! {
+                    _ = application.process_new_http(ServerSession::new_subrequest(session), &shutdown) => {}
+                    () = async { ended.closed().await; tokio::time::sleep(GRACE_PERIOD).await } => {}
+                }
+            });
+        })),
+    ))
 }
 
 /// Describes the client's connection.
@@ -149,7 +118,7 @@ fn digest(exchange: &Exchange) -> Digest {
 /// Writes the request head as HTTP/1.1, the only form from which Pingora creates a session.
 fn request_head(exchange: &Exchange) -> Vec<u8> {
     let request = &exchange.request;
-    let mut out = [request.method_text(), b" ", head::origin_form(request), b" HTTP/1.1\r\n"].concat();
+    let mut out = [request.method_text(), b" ", &head::origin_form(request), b" HTTP/1.1\r\n"].concat();
     for (name, value) in
         request.headers.iter().filter(|(name, _)| !HOP_BY_HOP.contains(name) && *name != b"content-length")
     {
@@ -170,7 +139,7 @@ type Launch = Box<dyn FnOnce(Vec<u8>, oneshot::Sender<Channels>, oneshot::Sender
 
 enum Bridge {
     /// The head is not final until the first poll, because filters may edit it.
-    New(Option<Launch>),
+    New(Option<Duration>, Option<Launch>),
     Started {
         opened: oneshot::Receiver<Channels>,
         channels: Option<Channels>,
@@ -182,7 +151,8 @@ impl Applet for Bridge {
     fn poll(&mut self, cx: &mut Context<'_>, io: &mut AppletIo, exchange: &mut Exchange) -> Poll<bool> {
         loop {
             match self {
-                Self::New(launch) => {
+                Self::New(timeout, launch) => {
+                    io.timeout = *timeout;
                     let ((open, opened), (ended, _exchange)) = (oneshot::channel(), oneshot::channel());
                     if let Some(launch) = launch.take() {
                         launch(request_head(exchange), open, ended);

@@ -53,6 +53,8 @@ pub trait Applet: Send {
 #[doc(hidden)]
 #[derive(Debug, Default)]
 pub struct AppletIo {
+    /// Maximum time without progress, if no backend is selected to supply a `timeout server`.
+    pub timeout: Option<std::time::Duration>,
     /// Received payload, which the applet removes as it reads.
     pub input: Vec<u8>,
     /// Whether no further input will arrive.

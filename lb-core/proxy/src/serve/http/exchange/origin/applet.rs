@@ -42,6 +42,10 @@ impl Running {
         self.outcome.is_some() || !self.io.output.is_empty() || (self.io.wants_input && !wanted_input)
     }
 
+    pub(crate) fn timeout(&self) -> Option<Duration> {
+        self.io.timeout
+    }
+
     /// Takes the output. Output beyond `Content-Length` fails the applet instead.
     pub(crate) fn take_output(&mut self) -> Bytes {
         let output = std::mem::take(&mut self.io.output);
@@ -218,16 +222,16 @@ impl Run<'_> {
             }
         }
         let since = upload.as_ref().map_or(started, |upload| upload.last_progress.max(started));
-        let (timeout, cause) = match upload
-            .filter(|upload| !upload.is_done() && upload.waiting == Waiting::Read)
-        {
-            Some(upload) => {
-                (exchange.client_timeout().filter(|_| !upload.is_throttled()), Cause::ClientTimeout)
-            }
-            None => {
-                (exchange.backend.as_ref().and_then(|one| exchange.server_timeout(one)), Cause::ServerTimeout)
-            }
-        };
+        let (timeout, cause) =
+            match upload.filter(|upload| !upload.is_done() && upload.waiting == Waiting::Read) {
+                Some(upload) => {
+                    (exchange.client_timeout().filter(|_| !upload.is_throttled()), Cause::ClientTimeout)
+                }
+                None => (
+                    exchange.backend.as_ref().map_or(running.timeout(), |one| exchange.server_timeout(one)),
+                    Cause::ServerTimeout,
+                ),
+            };
         client.deadline.after(since, timeout);
         if client.deadline.poll(cx) {
             return Poll::Ready(Err(if client.deadline.was_killed() { Cause::Killed } else { cause }));

@@ -70,6 +70,10 @@ impl LocalBody {
 impl Peer for LocalBody {
     const IS_LOCAL: bool = true;
 
+    fn timeout(&mut self) -> Option<std::time::Duration> {
+        self.applet()?.timeout()
+    }
+
     fn drive(&mut self, cx: &mut Context<'_>, exchange: &mut Exchange) -> bool {
         let is_drained = self.ready.is_empty();
         let Some(running) = self.applet().filter(|_| is_drained) else { return false };

@@ -57,6 +57,11 @@ pub(super) trait Peer: End {
     /// Whether the peer runs inside lb.
     const IS_LOCAL: bool;
 
+    /// Returns the time limit that applies without a backend.
+    fn timeout(&mut self) -> Option<std::time::Duration> {
+        None
+    }
+
     /// Runs a local peer until it has to wait. Returns whether a read or write that was pending can now proceed.
     #[inline]
     fn drive(&mut self, _: &mut Context<'_>, _: &mut Exchange) -> bool {

@@ -187,8 +187,10 @@ impl Run<'_> {
         let last_progress = download.last_progress.max(upload.last_progress);
         let (deadline, exchange) = (&mut self.client.deadline, &mut self.exchange);
         let client = (exchange.client_timeout(), Waiting::Write);
-        let origin =
-            (exchange.backend.as_ref().and_then(|backend| exchange.server_timeout(backend)), Waiting::Read);
+        let origin = (
+            exchange.backend.as_ref().map_or(peer.timeout(), |backend| exchange.server_timeout(backend)),
+            Waiting::Read,
+        );
         let (timeout, waiting) = match download.waiting {
             _ if *download_over => client,
             Waiting::Write => client,
