@@ -156,7 +156,7 @@ mod tests {
         };
         assert!(field("TARGET").starts_with("linux-"));
         assert!(field("Feature list").split(' ').any(|word| word == "+THREAD"));
-        assert_eq!(field("Available services"), "prometheus-exporter");
+        assert_eq!(field("Available services"), "prometheus-exporter api");
     }
 
     #[test]
