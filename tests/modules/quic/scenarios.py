@@ -151,8 +151,11 @@ def slow_link(address, size):
 
 def stalled(address):
     """Starts 400 downloads, and acknowledges nothing."""
-    clients = [Client(address) for _ in range(40)]
-    for client in clients:
+    clients = []
+    for _ in range(40):
+        # Send at once: on a busy machine, an idle client could time out while the others connect.
+        client = Client(address)
+        clients.append(client)
         for _ in range(10):
             client.open(headers(target()), True)
         while client.quic._streams[36].sender.highest_offset == 0:
