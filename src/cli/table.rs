@@ -281,6 +281,9 @@ pub(crate) fn usage(program: &str) -> String {
             text.push_str(&format!("  {left:<26} {doc}\n"));
         }
     }
-    text.push_str(&format!("   or: {program} cluster|ctl ...   (see {program} cluster --help)\n"));
+    text.push_str(&format!(
+        "   or: {program} ctl|diff|explain|test ...   (each has --help)\n   \
+         or: {program} cluster keygen|import|push|init|join|status ...   (see {program} cluster --help)\n"
+    ));
     text
 }
