@@ -8,6 +8,8 @@ pub mod datagram;
 pub mod descriptors;
 #[cfg(feature = "aws-lc")]
 pub(crate) mod early;
+#[cfg(not(feature = "aws-lc"))]
+pub(crate) mod openssl;
 
 use nix::sys::resource::{Resource, setrlimit};
 use std::io;
@@ -48,6 +50,25 @@ fn set_option(socket: &impl AsFd, level: libc::c_int, name: libc::c_int, value: 
         )
     };
     if done == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
+}
+
+/// Receives from a socket. libc's `recv` is a thread cancellation point, which costs two atomic operations.
+#[inline]
+pub(crate) fn recv(socket: &impl AsRawFd, space: &mut [u8]) -> io::Result<usize> {
+    let (fd, none) = (libc::c_long::from(socket.as_raw_fd()), 0_usize);
+    // SAFETY: the kernel writes at most `space.len()` bytes to `space`, and no address is requested.
+    let received =
+        unsafe { libc::syscall(libc::SYS_recvfrom, fd, space.as_mut_ptr(), space.len(), none, none, none) };
+    usize::try_from(received).map_err(|_| io::Error::last_os_error())
+}
+
+/// Sends on a connected socket, without `SIGPIPE`. Avoids libc's wrapper as [`recv`] does.
+#[inline]
+pub(crate) fn send(socket: &impl AsRawFd, bytes: &[u8]) -> io::Result<usize> {
+    let [fd, flags, none] = [socket.as_raw_fd(), libc::MSG_NOSIGNAL, 0].map(libc::c_long::from);
+    // SAFETY: the kernel reads at most `bytes.len()` bytes from `bytes`, and no address is passed.
+    let sent = unsafe { libc::syscall(libc::SYS_sendto, fd, bytes.as_ptr(), bytes.len(), flags, none, none) };
+    usize::try_from(sent).map_err(|_| io::Error::last_os_error())
 }
 
 /// Moves up to `length` bytes between two descriptors with `splice`, without blocking. One of them

@@ -10,7 +10,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::os::linux::net::SocketAddrExt;
 use std::task::Poll;
-use tokio::net::{TcpStream, UnixStream};
+use tokio::net::UnixStream;
 
 /// Reason why a connection attempt failed.
 #[derive(Debug)]
@@ -55,8 +55,8 @@ struct DialOptions<'a> {
     /// Whether to delay the final ACK of the TCP handshake, so that it travels with the first data. A health
     /// check that only connects can then close without waking the server.
     delay_ack: bool,
-    /// Whether to register the socket with the event loop only once an operation would block. A short health
-    /// check may never need the registration.
+    /// Whether to test for an established connection before waiting for the event loop. A short health
+    /// check may then never need to register its socket.
     lazy: bool,
 }
 
@@ -147,31 +147,20 @@ async fn connect_tcp(
         DialOptions { first: b"", .. } => Err(io::ErrorKind::WouldBlock.into()),
         DialOptions { first, .. } => socket.send(first),
     };
+    let mut stream = Lazy::dialled(socket.into());
     match sent {
-        Ok(sent) => return into_io(socket, options).map(|io| (io, sent)).map_err(classify),
-        Err(_) if at_once => return into_io(socket, options).map(|io| (io, 0)).map_err(classify),
+        Ok(sent) => return Ok((Io::Lazy(stream), sent)),
+        Err(_) if at_once => return Ok((Io::Lazy(stream), 0)),
         Err(error) if matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::NotConnected) => {}
         Err(error) => return Err(classify(error)),
     }
-    let stream = TcpStream::from_std(socket.into()).map_err(classify)?;
-    poll_fn(|cx| match stream.poll_write_ready(cx) {
+    poll_fn(|cx| match stream.poll_connected(cx) {
         Poll::Ready(done) => Poll::Ready(done.map_err(classify)),
         Poll::Pending if deadline.poll(cx) => Poll::Ready(Err(ConnectError::Timeout)),
         Poll::Pending => Poll::Pending,
     })
     .await?;
-    match stream.take_error() {
-        Ok(None) => Ok((Io::Tcp(stream), 0)),
-        Ok(Some(error)) | Err(error) => Err(classify(error)),
-    }
-}
-
-/// Wraps an established connection.
-fn into_io(socket: Socket, options: DialOptions<'_>) -> io::Result<Io> {
-    if options.lazy {
-        return Ok(Io::Lazy(Lazy::dialled(socket.into())));
-    }
-    TcpStream::from_std(socket.into()).map(Io::Tcp)
+    Ok((Io::Lazy(stream), 0))
 }
 
 /// Calls `connect` again to check whether the pending connection is established.

@@ -22,7 +22,6 @@ use tokio::time::Sleep;
 #[derive(Debug, Default)]
 pub struct Deadline {
     at: Option<Instant>,
-    armed: Option<Instant>,
     registered: bool,
     /// Detects that an operator has killed the session that uses this deadline. The deadline then fires
     /// immediately.
@@ -83,8 +82,8 @@ impl Deadline {
             return true;
         }
         let Some(at) = self.at else { return false };
-        if let (true, Some(armed), Some(sleep)) = (self.registered, self.armed, &self.sleep)
-            && armed <= at
+        if let (true, Some(sleep)) = (self.registered, &self.sleep)
+            && sleep.deadline() <= at.into()
             && !sleep.is_elapsed()
         {
             return false;
@@ -99,9 +98,8 @@ impl Deadline {
                 return self.passed == Some(at) || self.yield_to_event_loop(at, cx);
             }
             let sleep = self.sleep.get_or_insert_with(|| Box::pin(tokio::time::sleep_until(at.into())));
-            if self.armed.is_none_or(|armed| armed > at) || sleep.is_elapsed() {
+            if sleep.deadline() > at.into() || sleep.is_elapsed() {
                 sleep.as_mut().reset(at.into());
-                self.armed = Some(at);
             }
             if sleep.as_mut().poll(cx).is_pending() {
                 self.registered = true;
@@ -116,7 +114,7 @@ impl Deadline {
     /// the event loop has just done so, and this returns `true`. Otherwise the task yields once.
     fn yield_to_event_loop(&mut self, at: Instant, cx: &mut Context<'_>) -> bool {
         self.passed = Some(at);
-        if self.armed == Some(at) && self.sleep.as_ref().is_some_and(|sleep| sleep.is_elapsed()) {
+        if self.sleep.as_ref().is_some_and(|sleep| sleep.deadline() == at.into() && sleep.is_elapsed()) {
             return true;
         }
         pin!(tokio::task::yield_now()).poll(cx).is_ready()

@@ -5,12 +5,12 @@
 //! need for that wrapper's boxing, metadata and buffering.
 
 use super::{Buffer, Deadline, Lazy, Tls};
-use nix::sys::socket::{MsgFlags, recv, send};
+use nix::sys::socket::MsgFlags;
 use socket2::Socket;
 use std::future::poll_fn;
 use std::io::{self, IoSlice};
 use std::net::SocketAddr;
-use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd, RawFd};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
@@ -22,7 +22,7 @@ pub enum Io {
     /// Cleartext TCP.
     Tcp(TcpStream),
     /// Cleartext TCP that registers with the event loop only when an operation would block. Used for client
-    /// connections and health checks.
+    /// and server connections.
     Lazy(Lazy),
     /// A Unix socket.
     Unix(UnixStream),
@@ -90,31 +90,6 @@ pub(crate) async fn write_all_with(
     .await
 }
 
-/// Calls `act` to read or write up to `length` bytes. Returns `None` if the socket is not ready. This is
-/// cheaper than tokio's poll methods, which take a lock and check the cooperative scheduling budget.
-#[inline]
-fn try_direct(
-    stream: &TcpStream,
-    interest: Interest,
-    length: usize,
-    act: impl FnOnce(RawFd) -> io::Result<usize>,
-) -> Option<io::Result<usize>> {
-    let mut done = None;
-    // A short read or write means that the socket would block next time, so clear tokio's readiness flag.
-    // The event loop sets it again when the socket becomes ready.
-    let _ = stream.try_io(interest, || match act(stream.as_raw_fd()) {
-        Err(error) if matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted) => {
-            Err(error)
-        }
-        result => {
-            let is_short = result.as_ref().is_ok_and(|count| *count > 0 && *count < length);
-            done = Some(result);
-            if is_short { Err(io::ErrorKind::WouldBlock.into()) } else { Ok(()) }
-        }
-    });
-    done
-}
-
 macro_rules! each {
     ($io:expr, $stream:ident => $body:expr, $lazy:ident => $own:expr) => {
         match $io {
@@ -147,29 +122,14 @@ impl Io {
     #[inline]
     pub fn poll_read_first(&mut self, cx: &mut Context<'_>, space: &mut [u8]) -> Poll<io::Result<usize>> {
         match self {
-            Self::Tcp(stream) => {
-                let length = space.len();
-                let read = |fd| Ok(recv(fd, space, MsgFlags::empty())?);
-                if let Some(read) = try_direct(stream, Interest::READABLE, length, read) {
-                    return Poll::Ready(read);
-                }
-            }
-            Self::Lazy(lazy) => return lazy.poll_read_first(cx, space),
-            Self::Unix(_) | Self::Tls(_) => {}
+            Self::Lazy(lazy) => lazy.poll_read_first(cx, space),
+            _ => self.poll_read(cx, space),
         }
-        self.poll_read(cx, space)
     }
 
     /// Writes a prefix of `bytes` and returns its length.
     #[inline]
     pub fn poll_write(&mut self, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        if let Self::Tcp(stream) = self
-            && let Some(wrote) = try_direct(stream, Interest::WRITABLE, bytes.len(), |fd| {
-                Ok(send(fd, bytes, MsgFlags::MSG_NOSIGNAL)?)
-            })
-        {
-            return Poll::Ready(wrote);
-        }
         each!(self, stream => Pin::new(stream).poll_write(cx, bytes), lazy => lazy.poll_write(cx, bytes))
     }
 
@@ -310,8 +270,7 @@ impl Io {
         self.reset_on_close();
     }
 
-    /// Moves the connection to the calling thread's event loop. Returns `None` on failure. `Lazy`
-    /// connections are not supported and always give `None`.
+    /// Moves the connection to the calling thread's event loop. Returns `None` on failure.
     pub fn moved_here(mut self) -> Option<Self> {
         match self {
             Self::Tcp(stream) => stream.into_std().and_then(TcpStream::from_std).map(Self::Tcp).ok(),
@@ -323,11 +282,14 @@ impl Io {
     /// Re-registers the connection with the calling thread's event loop, in place.
     ///
     /// # Errors
-    /// Fails for the `Lazy` variant or if registration fails. The connection is then unchanged.
+    /// Fails if registration fails. The connection is then unchanged.
     pub fn move_here(&mut self) -> io::Result<()> {
         match self {
             Self::Tls(tls) => return tls.move_here(),
-            Self::Lazy(_) => return Err(io::ErrorKind::Unsupported.into()),
+            Self::Lazy(lazy) => {
+                lazy.deregister();
+                return Ok(());
+            }
             Self::Tcp(_) | Self::Unix(_) => {}
         }
         let socket = self.fd().try_clone_to_owned()?;
@@ -404,10 +366,10 @@ impl Io {
     /// Returns whether an idle connection is still open and has no data to read. Never blocks.
     #[inline]
     pub fn is_quiet(&mut self) -> bool {
-        let mut byte = [0_u8; 1];
-        if let Self::Tcp(stream) = self {
-            return stream.try_read(&mut byte).is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock);
+        if let Self::Lazy(lazy) = self {
+            return lazy.is_quiet();
         }
+        let mut byte = [0_u8; 1];
         let mut cx = Context::from_waker(std::task::Waker::noop());
         // Bypass tokio's cooperative scheduling budget. If it were exhausted, the read would return
         // `Pending` and a closed connection would appear idle.

@@ -3,7 +3,7 @@
 use crate::sys;
 use nix::sys::socket::MsgFlags;
 use socket2::SockRef;
-use std::io::{self, IoSlice, Read, Write};
+use std::io::{self, IoSlice};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
 use std::sync::{Arc, Weak};
@@ -25,13 +25,15 @@ pub struct Lazy {
     /// Whether the first read has been attempted. Only that read goes straight to the socket. Later reads
     /// go through tokio, which makes a busy task yield so that it cannot starve others.
     has_read: bool,
+    /// Whether the send buffer was ever full. Until then, writes skip the readiness check.
+    has_blocked: bool,
 }
 
 impl Lazy {
     /// Wraps an accepted non-blocking socket, which may already have data.
     #[inline]
     pub fn accepted(socket: TcpStream) -> Self {
-        Self { watch: None, socket: Arc::new(socket), has_read: false }
+        Self { watch: None, socket: Arc::new(socket), has_read: false, has_blocked: false }
     }
 
     /// Wraps a non-blocking socket to a server. The first read waits for the event loop, because the
@@ -79,9 +81,9 @@ impl Lazy {
         mut act: impl FnMut(&TcpStream) -> io::Result<T>,
         short: impl Fn(&T) -> bool,
     ) -> Poll<io::Result<T>> {
-        if self.watch.is_none() {
+        if !self.has_blocked {
             match act(&self.socket) {
-                Err(error) if should_retry(&error) => {}
+                Err(error) if should_retry(&error) => self.has_blocked = true,
                 done => return Poll::Ready(done),
             }
         }
@@ -102,13 +104,13 @@ impl Lazy {
     pub fn poll_read(&mut self, cx: &mut Context<'_>, space: &mut [u8]) -> Poll<io::Result<usize>> {
         if !self.has_read {
             self.has_read = true;
-            match (&*self.socket).read(space) {
+            match sys::recv(&self.socket, space) {
                 Err(error) if should_retry(&error) => {}
                 read => return Poll::Ready(read),
             }
         }
         let length = space.len();
-        self.poll_in(cx, |mut socket| socket.read(space), |&read| read > 0 && read < length)
+        self.poll_in(cx, |socket| sys::recv(socket, space), |&read| read > 0 && read < length)
     }
 
     /// Reads the first bytes of a message; see [`super::Io::poll_read_first`].
@@ -119,7 +121,7 @@ impl Lazy {
             && let Some(read) = try_direct(
                 watch,
                 Interest::READABLE,
-                &mut |mut socket: &TcpStream| socket.read(space),
+                &mut |socket: &TcpStream| sys::recv(socket, space),
                 &|&read| read > 0 && read < length,
             )
         {
@@ -131,7 +133,7 @@ impl Lazy {
     /// Writes a prefix of `bytes` and returns its length.
     #[inline]
     pub fn poll_write(&mut self, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        self.poll_out(cx, |mut socket| socket.write(bytes), |&wrote| wrote > 0 && wrote < bytes.len())
+        self.poll_out(cx, |socket| sys::send(socket, bytes), |&wrote| wrote > 0 && wrote < bytes.len())
     }
 
     /// Performs a vectored write and returns the number of bytes written.
@@ -156,6 +158,28 @@ impl Lazy {
         }
         let watch = Self::watch(&mut self.watch, &self.socket)?;
         watch.poll_read_ready(cx).map_ok(drop)
+    }
+
+    /// Polls for the result of a `connect` that is in progress.
+    pub(crate) fn poll_connected(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        ready!(Self::watch(&mut self.watch, &self.socket)?.poll_write_ready(cx))?.retain_ready();
+        Poll::Ready(self.socket.take_error()?.map_or(Ok(()), Err))
+    }
+
+    /// Returns whether the connection is open and has no data to read.
+    #[inline]
+    pub(super) fn is_quiet(&self) -> bool {
+        let probe = |socket: &Arc<TcpStream>| sys::recv(socket, &mut [0]);
+        let probed = match &self.watch {
+            Some(watch) => watch.try_io(Interest::READABLE, probe),
+            None => probe(&self.socket),
+        };
+        probed.is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock)
+    }
+
+    /// Leaves the event loop. The next thread that waits for the socket registers it with its own.
+    pub(super) fn deregister(&mut self) {
+        self.watch = None;
     }
 
     /// Copies received data without consuming it. Zero bytes means EOF.

@@ -177,9 +177,13 @@ impl Tls {
         if let Some(count) = self.copy_early(space, true) {
             return Poll::Ready(Ok(count));
         }
+        // A read that finds nothing is expensive, because the library allocates and frees its record buffer.
+        if self.drained && library::needs_input(self.ssl()) {
+            ready!(self.stream.get_mut().poll_read_ready(cx))?;
+        }
         let mut buf = ReadBuf::new(space);
         let read = Pin::new(&mut self.stream).poll_read(cx, &mut buf);
-        self.drained = read.is_pending();
+        self.drained = read.is_pending() || (!buf.filled().is_empty() && library::needs_input(self.ssl()));
         ready!(read)?;
         Poll::Ready(Ok(buf.filled().len()))
     }
