@@ -18,11 +18,12 @@ pub struct Work {
     pub parts: Option<Parts>,
 }
 
-/// Maximum number of `Work` values, including their buffers, pooled per thread.
-const MAX_POOLED_SETS: usize = 128;
+/// Maximum number of `Work` values, including their buffers, pooled per thread. With more requests in progress,
+/// waiting ones share their buffers, which then stay in the CPU's cache.
+const MAX_POOLED_SETS: usize = 16;
 
-/// Maximum number of entries in each of the `BARE` and `SPARE` pools. The limit is high because one HTTP/2
-/// client may have a hundred concurrent requests. Unused entries are freed within a second.
+/// Maximum number of entries in each of the `BARE` and `SPARE` pools. One pass of the event loop can end this many
+/// requests. Unused entries are freed within a second.
 const MAX_POOLED_PARTS: usize = 1024;
 
 /// Pool of reusable values. It tracks its minimum length since the last [`trim`], which shows how many values
@@ -82,12 +83,15 @@ pub const LARGE_BUFFER: usize = 128 * 1024;
 /// Takes a `Work` from the thread's pool, or allocates one, with buffers of `bufsize` bytes each.
 #[inline]
 pub fn take(bufsize: usize) -> Box<Work> {
-    IN_USE.set(IN_USE.get() + 1);
     match FREE.with_borrow_mut(FreeList::take) {
-        Some(work) if work.client.capacity() == bufsize => work,
+        Some(work) if work.client.capacity() == bufsize => {
+            IN_USE.set(IN_USE.get() + 1);
+            work
+        }
         _ => {
-            let (client, server) = buffers(bufsize);
-            Box::new(Work { client, server, out: Vec::with_capacity(1024), parts: None })
+            let mut work = take_bare();
+            (work.client, work.server) = buffers(bufsize);
+            work
         }
     }
 }
@@ -189,6 +193,9 @@ impl Work {
 /// Returns a `Work` and its buffers to the thread's pool.
 #[inline]
 pub fn give(mut work: Box<Work>) {
+    if IN_USE.get() > MAX_POOLED_SETS {
+        return give_bare(work);
+    }
     IN_USE.set(IN_USE.get().saturating_sub(1));
     work.client.clear();
     work.server.clear();
@@ -253,6 +260,27 @@ pub fn give_large(mut buffer: Buffer) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn waiting_exchanges_share_buffers_in_every_burst() {
+        let burst = || {
+            let wait = |_| {
+                let mut work = take(100);
+                work.release_idle_buffers(100);
+                work
+            };
+            let waiting: Vec<_> = (0..1000).map(wait).collect();
+            let reused = waiting.iter().filter(|work| work.parts.is_some()).count();
+            for mut work in waiting {
+                work.ensure_buffers(100);
+                work.parts.get_or_insert_default();
+                give(work);
+            }
+            reused
+        };
+        assert_eq!((burst(), burst()), (0, 1000));
+        assert!(SPARE.with_borrow(|spare| spare.ready.len()) <= MAX_POOLED_SETS + 1);
+    }
 
     #[test]
     fn waiting_exchange_releases_buffers_on_a_busy_thread() {
