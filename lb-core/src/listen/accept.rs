@@ -269,7 +269,7 @@ async fn accept_loop(mut listener: Arc<Listener>, acceptor: Acceptor) {
             }
             None => return,
             Some(Ok((io, source))) => {
-                let is_rated = start_session(&mut listener, io, source);
+                let is_rated = clock::step(|| start_session(&mut listener, io, source));
                 if is_rated {
                     // Yield so that the new session's task runs and is counted against the session rate
                     // limit before the next connection is accepted.
@@ -302,7 +302,11 @@ fn poll_connection(
             Poll::Pending => Poll::Ready(None),
         },
         Phase::Draining | Phase::Running => {
-            let frontend = Listener::current(listener);
+            // A guard avoids the frontend's reference count, which all threads share.
+            let mut frontend = listener.frontend.load();
+            if frontend.is_none() {
+                frontend = arc_swap::Guard::from_inner(Listener::current(listener));
+            }
             if listener.is_retired() {
                 // A reload removed this address: drain the accept queue, then close.
                 return match acceptor.poll_accept(cx) {
@@ -313,19 +317,21 @@ fn poll_connection(
             if !lease.is_valid() {
                 return Poll::Ready(None);
             }
-            let plan = current::plan();
-            if let Some(plan) = &plan {
-                ready!(plan.connections.poll_ready(cx));
+            if current::with_plan(|plan| plan.connections.poll_ready(cx)) == Some(Poll::Pending) {
+                return Poll::Pending;
             }
-            if let Some(frontend) = &frontend {
+            if let Some(frontend) = &*frontend {
                 if !frontend.gate.is_open() {
                     return Poll::Ready(None);
                 }
                 ready!(frontend.connections.poll_ready(cx));
             }
             ready!(listener.connections.poll_ready(cx));
-            if let (Some(plan), Some(frontend)) = (&plan, &frontend) {
-                ready!(poll_rates(pause, plan, frontend, listener.tls.is_some(), cx));
+            if let Some(frontend) = &*frontend
+                && current::with_plan(|plan| poll_rates(pause, plan, frontend, listener.tls.is_some(), cx))
+                    == Some(Poll::Pending)
+            {
+                return Poll::Pending;
             }
             acceptor.poll_accept(cx).map(Some)
         }

@@ -124,7 +124,7 @@ pub(crate) fn admit_with(
     // Another thread may take the selected server's last connection slot first. In that case select again, up
     // to a limit.
     for _ in 0..servers.len() + 2 {
-        let server = match direct {
+        let mut server = match direct {
             Some(server) => server.clone(),
             None => match balance.choose(servers, &hash, avoid) {
                 Choice::Server(server) => server,
@@ -132,10 +132,11 @@ pub(crate) fn admit_with(
                 Choice::Full => break,
             },
         };
-        if server.queued.load(Ordering::Relaxed) == 0
-            && let Some(slot) = Slot::take(&server)
-        {
-            return Admission::Slot(slot);
+        if server.queued.load(Ordering::Relaxed) == 0 {
+            server = match Slot::take_owned(server) {
+                Ok(slot) => return Admission::Slot(slot),
+                Err(full) => full,
+            };
         }
         if direct.is_none() && !balance.queues_on_server() {
             continue;

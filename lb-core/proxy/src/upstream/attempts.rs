@@ -3,6 +3,7 @@
 use crate::model::proxy::Backend;
 use crate::model::server::Server;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
 /// The remaining retries and the target of the next attempt.
@@ -50,9 +51,9 @@ impl Attempts {
         let counters = server.counters.mine();
         counters.sess_tot.inc();
         counters.sess_rate.add(1, now);
-        server.last_session.store(now, Relaxed);
+        advance(&server.last_session, now);
         let Some(failed) = &self.failed else {
-            backend.stats.last_session.store(now, Relaxed);
+            advance(&backend.stats.last_session, now);
             return false;
         };
         let moved = !Arc::ptr_eq(failed, server);
@@ -92,6 +93,14 @@ impl Attempts {
         };
         self.redispatch = due || !self.is_pinned && spreads();
         self.is_pinned &= !self.redispatch;
+    }
+}
+
+/// Updates a timestamp that all threads share. Its cache line is written only about once per millisecond.
+#[inline]
+fn advance(timestamp: &AtomicU64, now: u64) {
+    if timestamp.load(Relaxed) != now {
+        timestamp.store(now, Relaxed);
     }
 }
 

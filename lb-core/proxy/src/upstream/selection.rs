@@ -148,23 +148,23 @@ pub(crate) async fn connect_to_server<W: Waiter>(
     loop {
         let (wanted, avoid) = (attempts.direct(direct), attempts.avoid());
         let slot = acquire_slot(waiter, backend, wanted.as_ref(), avoid.as_deref()).await?;
-        let Some(server) = slot.server().cloned() else {
+        let Some(server) = slot.server() else {
             return Err(refuse(Refusal::NoServer, backend, None));
         };
         let now = clock::now();
-        record_attempt(waiter, backend, &server, attempts, now);
+        record_attempt(waiter, backend, server, attempts, now);
         if backend.extras.is_some() {
             attempts.is_forced = waiter.exchange().persist == Persist::Forced;
-            if waiter.is_redirected(&server) {
+            if waiter.is_redirected(server) {
                 return Err(NoConnection::Redirected);
             }
         }
-        let in_use = pool::begin(&server);
-        if let Some(io) = waiter.reuse(backend, &server) {
+        let in_use = pool::begin(server);
+        if let Some(io) = waiter.reuse(backend, server) {
             waiter.exchange().times.connected = Some(now);
             server.counters.mine().reuse.inc();
             backend.stats.counters.mine().reuse.inc();
-            return Ok((upstream(waiter.exchange(), &server, io, true, in_use, slot), 0));
+            return Ok((upstream(waiter.exchange(), io, true, in_use, slot), 0));
         }
         if waiter.exchange().is_rehearsal() {
             let exchange = waiter.exchange();
@@ -174,8 +174,8 @@ pub(crate) async fn connect_to_server<W: Waiter>(
                 .and_then(|recorder| recorder.connect(exchange))
                 .ok_or(NoConnection::Failed)?;
             exchange.times.connected = Some(now);
-            let io = waiter.wrap_connection(backend, &server, io);
-            return Ok((upstream(waiter.exchange(), &server, io, false, in_use, slot), 0));
+            let io = waiter.wrap_connection(backend, server, io);
+            return Ok((upstream(waiter.exchange(), io, false, in_use, slot), 0));
         }
         if server.connects_itself() {
             // A reverse HTTP server opens its own connections to lb, so lb cannot open one. None of the
@@ -185,13 +185,13 @@ pub(crate) async fn connect_to_server<W: Waiter>(
             return Err(NoConnection::Failed);
         }
         if server.way.has_strict_maxconn {
-            pool::close_excess(&server);
+            pool::close_excess(server);
         }
         set_stage(waiter, Stage::Connect);
         server.counters.mine().connect.inc();
         backend.stats.counters.mine().connect.inc();
         let limit = waiter.exchange().connect_timeout(backend);
-        let opening = ConnectParams::of(&server, waiter.exchange());
+        let opening = ConnectParams::of(server, waiter.exchange());
         // `connect` requires a deadline. Give it one that never expires, because `wait_watching_client` below
         // enforces the connect timeout.
         let mut never = Deadline::default();
@@ -221,10 +221,10 @@ pub(crate) async fn connect_to_server<W: Waiter>(
                 exchange.server_connection.unopened = None;
                 server.observe(Event::Connected);
                 if backend.balance.uses_latency() && backend.mode != Mode::Http {
-                    backend.balance.record_latency(&server, now, false);
+                    backend.balance.record_latency(server, now, false);
                 }
-                let io = waiter.wrap_connection(backend, &server, io);
-                return Ok((upstream(waiter.exchange(), &server, io, false, in_use, slot), sent));
+                let io = waiter.wrap_connection(backend, server, io);
+                return Ok((upstream(waiter.exchange(), io, false, in_use, slot), sent));
             }
             Err(failure) => {
                 if matches!(failure, OpenError::Session(_)) {
@@ -234,6 +234,7 @@ pub(crate) async fn connect_to_server<W: Waiter>(
                 ConnectError::from(failure)
             }
         };
+        let server = Arc::clone(server);
         drop((in_use, slot));
         server.observe(Event::NotConnected);
         backend.balance.record_latency(&server, now, true);
@@ -294,16 +295,16 @@ fn set_stage(waiter: &impl Waiter, stage: Stage) {
 /// `on-marked-down` and `on-marked-up` can shut it down.
 fn upstream<P: ServerConnection>(
     exchange: &mut Exchange,
-    server: &Arc<Server>,
     io: P,
     reused: bool,
     in_use: pool::InUse,
     slot: Slot,
 ) -> Box<Upstream<P>> {
     // `on-marked-down` must not close a connection that deliberately goes to a server that is down.
-    let is_deliberate =
-        !server.up() && exchange.backend.as_ref().is_some_and(|backend| backend.uses_down_servers(exchange));
-    let tie = if is_deliberate { None } else { io.tie(server) };
+    let is_deliberate = |server: &Server| {
+        !server.up() && exchange.backend.as_ref().is_some_and(|backend| backend.uses_down_servers(exchange))
+    };
+    let tie = slot.server().filter(|server| !is_deliberate(server)).and_then(|server| io.tie(server));
     exchange.severed = tie.as_ref().map(|tie| Arc::clone(tie.kill_status()));
     Box::new(Upstream { tie, io, in_use, slot, reused })
 }

@@ -20,11 +20,14 @@ pub(crate) struct Timers {
 
 impl Timers {
     pub(crate) fn new(times: &Times, end: Instant) -> Self {
-        let at = |moment: Option<Instant>| {
-            moment.map(|moment| {
-                i64::try_from(moment.saturating_duration_since(times.first_byte).as_millis())
-                    .unwrap_or(i64::MAX)
-            })
+        // Consecutive events often have the same cached time, which saves the subtraction.
+        let mut last = (times.first_byte, 0);
+        let mut at = |moment: Option<Instant>| {
+            let moment = moment?;
+            if moment != last.0 {
+                last = (moment, millis(moment.saturating_duration_since(times.first_byte)));
+            }
+            Some(last.1)
         };
         let between = |from: Option<i64>, to: Option<i64>| match to {
             Some(to) => to - from.unwrap_or(0),

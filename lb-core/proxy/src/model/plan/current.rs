@@ -53,7 +53,14 @@ pub(crate) fn has_ended(generation: u64) -> bool {
 /// releases this thread's cached reference to the old configuration.
 #[doc(hidden)]
 pub fn plan() -> Option<Arc<Plan>> {
-    PLAN.with_borrow_mut(|plan| plan.as_mut().map(|plan| Arc::clone(plan.load())))
+    with_plan(Arc::clone)
+}
+
+/// Calls `read` with the active plan, without writing to its reference count. `read` must not call into this module.
+#[doc(hidden)]
+#[inline]
+pub fn with_plan<T>(read: impl FnOnce(&Arc<Plan>) -> T) -> Option<T> {
+    PLAN.with_borrow_mut(|plan| plan.as_mut().map(|plan| read(plan.load())))
 }
 
 /// Replaces `plan` with the active configuration. Returns true if that is a different one.

@@ -20,17 +20,26 @@ impl Slot {
     /// Takes one of the server's `maxconn` slots, even if other requests are queued. Returns `None` if the
     /// server is full.
     pub(crate) fn take(server: &Arc<Server>) -> Option<Self> {
+        Self::take_owned(Arc::clone(server)).ok()
+    }
+
+    /// Takes a slot without touching the reference count, which all threads share. Returns the server if it is full.
+    #[inline]
+    pub(crate) fn take_owned(server: Arc<Server>) -> Result<Self, Arc<Server>> {
         let limit = server.limit();
         let served = if limit == 0 {
             server.served.fetch_add(1, Ordering::SeqCst) + 1
         } else {
             let more = |served: u32| (served < limit).then(|| served + 1);
-            server.served.fetch_update(Ordering::SeqCst, Ordering::SeqCst, more).ok()? + 1
+            match server.served.fetch_update(Ordering::SeqCst, Ordering::SeqCst, more) {
+                Ok(served) => served + 1,
+                Err(_) => return Err(server),
+            }
         };
         if served > server.served_max.load(Ordering::Relaxed) {
             server.served_max.fetch_max(served, Ordering::Relaxed);
         }
-        Some(Self { server: Some(server.clone()) })
+        Ok(Self { server: Some(server) })
     }
 
     /// Returns the server whose `maxconn` this slot counts against.

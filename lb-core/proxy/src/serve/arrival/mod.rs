@@ -1,26 +1,25 @@
 //! Newly accepted connections: admission, connection counters and initial session state.
 
 mod admission;
+mod counted;
 mod handshake;
 
 pub use admission::admit;
 #[doc(hidden)]
 pub use admission::admit_boxed;
+pub use counted::Counted;
 
 pub(crate) use handshake::count_handshake;
 
 use crate::base::lease::LeaseTerm;
 use crate::model::exchange::Session;
 use crate::model::plan::Plan;
-use crate::model::proxy::{Frontend, Listener, ProxyStats};
+use crate::model::proxy::{Frontend, Listener};
 use lb_wire::net::{Deadline, Io};
-use lb_wire::process;
-use lb_wire::thread::Limit;
 use std::cell::Cell;
 use std::net::SocketAddr;
-use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
-use std::time::{Instant, SystemTime};
+use std::time::SystemTime;
 
 /// A newly accepted client connection.
 pub struct Arrival {
@@ -73,7 +72,7 @@ impl Arrival {
         let session = Box::new(Session {
             number: next_number(),
             socket,
-            ..Session::new(listener, ends, Instant::now(), SystemTime::now())
+            ..Session::new(listener, ends, lb_wire::clock::now(), SystemTime::now())
         });
         Self { io, deadline: Deadline::default(), session: Some(session), plan, frontend, counted, tenure }
     }
@@ -90,78 +89,5 @@ impl Arrival {
     /// Counts a new session, once the connection has passed admission.
     pub fn count_session(&self) {
         self.counted.count_session(&self.plan, self.session.as_deref());
-    }
-}
-
-/// Guard that counts a connection for the process, listener and frontend until dropped. It holds no
-/// reference to the compiled configuration, because an idle connection may outlive that configuration.
-pub struct Counted {
-    process: Arc<Limit>,
-    listener: Arc<Limit>,
-    frontend: Arc<Limit>,
-    stats: Arc<ProxyStats>,
-}
-
-impl Counted {
-    /// Returns this thread's gauge of the frontend's HTTP/1 requests in progress.
-    #[inline]
-    pub(crate) fn open_streams(&self) -> &lb_wire::thread::Counter {
-        &self.stats.counters.mine().protocols().h1_open_streams
-    }
-
-    #[inline]
-    pub(crate) fn count_session(&self, plan: &Plan, session: Option<&Session>) {
-        let counters = self.stats.counters.mine();
-        counters.sess_tot.inc();
-        let now = lb_wire::clock::millis();
-        if let Some(session) = session {
-            session.listener.count(|counters| {
-                counters.sess_tot.inc();
-                counters.sess_rate.add(1, now);
-            });
-        }
-        counters.sess_rate.add(1, now);
-        plan.session_rate.count(now);
-    }
-
-    #[inline]
-    pub(crate) fn new(plan: &Plan, listener: &Listener, frontend: &Frontend) -> Self {
-        process::live().connections.fetch_add(1, Relaxed);
-        if plan.connections.enter() == plan.connections.max() {
-            process::live().full.fetch_add(1, Relaxed);
-        }
-        listener.connections.enter();
-        if let Some(stats) = &listener.stats {
-            stats.current_max.fetch_max(listener.connections.current(), Relaxed);
-            stats.counters.mine().conn_tot.inc();
-        }
-        frontend.connections.enter();
-        let stats = &frontend.stats;
-        let now = stats.current.fetch_add(1, Relaxed) + 1;
-        stats.current_max.fetch_max(now, Relaxed);
-        let counters = stats.counters.mine();
-        counters.conn_tot.inc();
-        let now = lb_wire::clock::millis();
-        counters.conn_rate.add(1, now);
-        plan.connection_rate.count(now);
-        if listener.tls.is_some() {
-            plan.tls_rate.count(now);
-        }
-        Self {
-            process: Arc::clone(&plan.connections),
-            listener: Arc::clone(&listener.connections),
-            frontend: Arc::clone(&frontend.connections),
-            stats: Arc::clone(stats),
-        }
-    }
-}
-
-impl Drop for Counted {
-    fn drop(&mut self) {
-        process::live().connections.fetch_sub(1, Relaxed);
-        self.stats.current.fetch_sub(1, Relaxed);
-        self.frontend.leave();
-        self.listener.leave();
-        self.process.leave();
     }
 }

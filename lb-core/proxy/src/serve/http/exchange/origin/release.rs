@@ -11,6 +11,7 @@ use lb_wire::clock;
 use lb_wire::http::Link;
 use lb_wire::http::h1::Body;
 use lb_wire::http::message::Framing;
+use std::sync::Arc;
 
 impl Run<'_> {
     /// Discards a response that a local reply replaces. As in HAProxy, a server's discarded bytes are counted as
@@ -63,7 +64,7 @@ impl Run<'_> {
         }
         let Upstream { tie, io: Link::Own(io), in_use, slot, reused } = upstream else { return };
         drop(tie);
-        let Some(server) = slot.server().cloned() else { return };
+        let Some(server) = slot.server() else { return };
         // `slot` is released only after the connection is in the pool, so that `strict-maxconn` always counts it.
         if server.is_single_use() || self.exchange.server_marking.is_set() {
             return;
@@ -84,11 +85,11 @@ impl Run<'_> {
             }
             let limit =
                 self.exchange.frontend.extras.as_ref().and_then(|extras| extras.max_private_connections);
-            let connection = Private { server, io, moves: in_use.moves() };
+            let connection = Private { server: Arc::clone(server), io, moves: in_use.moves() };
             let private = self.client.private.get_or_insert_default();
             private.put(connection, self.has_connection_auth, name.unwrap_or_default(), limit);
         } else {
-            pool::release_named(&server, in_use, io, reused, clock::now(), name);
+            pool::release_named(server, in_use, io, reused, clock::now(), name);
         }
     }
 }

@@ -1,10 +1,9 @@
 //! The headers that lb adds to a forwarded request.
 
-use crate::model::proxy::ForwardFor;
+use crate::model::proxy::{Backend, ForwardFor, Frontend};
 use crate::serve::http::exchange::Run;
 use std::io::Write;
 use std::net::IpAddr;
-use std::sync::Arc;
 
 impl Run<'_> {
     /// Adds the header configured by `unique-id-header`.
@@ -17,24 +16,17 @@ impl Run<'_> {
     }
 
     /// Adds the headers for `option forwarded`, `option forwardfor` and `option originalto`.
-    pub(crate) fn add_forwarded(&mut self) {
-        let frontend = Arc::clone(self.frontend());
-        let backend = self.exchange.backend.clone();
-        let backend = backend.as_deref();
-        if let Some(forwarded) = backend.and_then(|backend| backend.forwarded.as_ref()) {
+    pub(crate) fn add_forwarded(&mut self, frontend: &Frontend, backend: &Backend) {
+        if let Some(forwarded) = &backend.forwarded {
             let mut value = Vec::with_capacity(64);
             forwarded.write(&self.exchange, &mut value);
             self.exchange.request.headers.append(b"forwarded", &value);
         }
         let src = self.exchange.src().map(|src| src.ip());
-        self.add_address(frontend.forwardfor.as_ref(), backend.and_then(|one| one.forwardfor.as_ref()), src);
-        if frontend.originalto.is_some() || backend.is_some_and(|one| one.originalto.is_some()) {
+        self.add_address(frontend.forwardfor.as_ref(), backend.forwardfor.as_ref(), src);
+        if frontend.originalto.is_some() || backend.originalto.is_some() {
             let dst = self.exchange.dst().map(|dst| dst.ip());
-            self.add_address(
-                frontend.originalto.as_ref(),
-                backend.and_then(|one| one.originalto.as_ref()),
-                dst,
-            );
+            self.add_address(frontend.originalto.as_ref(), backend.originalto.as_ref(), dst);
         }
     }
 

@@ -69,7 +69,7 @@ impl Run<'_> {
         self.request_rules(backend.rules_for(&frontend), page).await?;
         self.decide_keep_alive();
         self.add_unique_id();
-        self.add_forwarded();
+        self.add_forwarded(&frontend, &backend);
         self.enter(Stage::Forwarding);
         if self.body == RequestBody::Aborted {
             self.count_client_abort();
