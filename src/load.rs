@@ -190,7 +190,11 @@ pub(crate) fn compile(
                 .then(|| crate::process::programs::check_identities(&config).err())
                 .flatten()
         };
-    if let Some(message) = program_error {
+    // The monitor has checked these files for its worker.
+    let file_errors =
+        if lb_core::privileged::has_monitor() { Vec::new() } else { lb_core::acme::check_files(&config) };
+    for message in program_error.into_iter().chain(file_errors.iter().map(|text| format!("config : {text}")))
+    {
         diagnostics.push(Diagnostic {
             severity: Severity::Alert,
             place: None,

@@ -27,6 +27,8 @@ mod tasks;
 #[doc(hidden)]
 pub use compat::root::*;
 pub use compat::{cache, otel, proxy};
+#[doc(hidden)]
+pub use lb_acme as acme;
 pub use lb_pingora as pingora;
 pub use lb_proxy::{
     acl, balance, check, connect, exchange, filter, forwarded, http, log, module, peers, register, resolve,

@@ -48,6 +48,12 @@ fn known() -> MutexGuard<'static, BTreeSet<(PathBuf, bool)>> {
     KNOWN.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
+/// The TSIG keys and hooks of this process's configurations. They are protected even if a reload has added them.
+fn private() -> MutexGuard<'static, BTreeSet<PathBuf>> {
+    static PRIVATE: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
+    PRIVATE.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
 fn absolute(path: &Path) -> PathBuf {
     std::path::absolute(path).unwrap_or_else(|_| path.into())
 }
@@ -61,15 +67,23 @@ pub(crate) fn record_use(path: &Path, writes: bool) {
 
 /// Returns the paths that `plan` uses at run time, each with whether it is for writing.
 pub(crate) fn granted(plan: &Plan) -> impl Iterator<Item = (PathBuf, bool)> {
+    // Only `acme` sections name these files, and a restricted push cannot change those.
+    let private = lb_core::acme::private_files(&plan.config);
     lb_core::compile::grants(plan)
         .0
         .into_iter()
+        .filter(move |(operation, path)| {
+            !(matches!(operation, Operation::Read | Operation::Run) && private.contains(path))
+        })
         .map(|(operation, path)| (path.into(), operation != Operation::Read))
 }
 
 /// Records the grants of a configuration that was read from the disk.
 pub(crate) fn record_grants(plan: &Plan) {
     granted(plan).for_each(|(path, writes)| record_use(&path, writes));
+    for path in lb_core::acme::private_files(&plan.config).iter().map(Path::new) {
+        private().extend(path.canonicalize().into_iter().chain([absolute(path)]));
+    }
 }
 
 /// Returns the existing files in `tree` that a configuration has read.
@@ -100,6 +114,7 @@ impl Protected {
     /// Like [`Self::new`], for a process whose working directory is `directory`.
     pub(crate) fn relative_to(directory: &Path, sources: &[PathBuf], config: &Config) -> Self {
         let mut paths = sources.to_vec();
+        paths.extend(lb_core::acme::private_files(config).into_iter().map(PathBuf::from));
         if let Some(cluster) = &config.cluster {
             paths.push(cluster.data_dir.clone().into());
             match &cluster.trust {
@@ -132,7 +147,7 @@ impl Protected {
         [Some(absolute(path)), path.canonicalize().ok()]
             .iter()
             .flatten()
-            .any(|path| self.0.iter().any(|known| path.starts_with(known)))
+            .any(|path| private().contains(path) || self.0.iter().any(|known| path.starts_with(known)))
     }
 }
 

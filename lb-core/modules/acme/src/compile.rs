@@ -1,5 +1,6 @@
 //! Compiles `acme` sections and the `crt-store` certificates that reference them.
 
+use crate::dns::{Provider, ledger};
 use crate::{Binding, Certificate, ChallengeType, Section, lock};
 use haproxy_cfg_parser::model::{Acme, Config, Place};
 use haproxy_cfg_parser::setting;
@@ -93,6 +94,7 @@ fn section(
     context: &mut Context<'_>,
 ) -> Result<Section, String> {
     let directory = acme.directory.clone().unwrap_or_default();
+    let provider = provider(acme, &certificates, context);
     let proof = match acme.challenge {
         None | Some("http-01") => ChallengeType::Http {
             map: acme.texts.iter().rfind(|(name, _)| *name == "map").map(|(_, map)| map.clone()),
@@ -125,14 +127,35 @@ fn section(
         },
         reuses_key: acme.reuse_key == Some(true),
         profile: acme.texts.iter().rfind(|(name, _)| *name == "profile").map(|(_, profile)| profile.clone()),
-        readiness: crate::readiness::Readiness::of(acme)?,
+        readiness: crate::readiness::Readiness::of(acme, provider.is_some())?,
         is_scheduled: context.config.global.get(setting::ACME_SCHEDULER) != Some(false),
         proof,
+        provider,
         connector: connector.transpose()?,
         certificates,
         store: Arc::clone(store),
         progress: previous.map(|known| Arc::clone(&known.progress)).unwrap_or_default(),
     })
+}
+
+/// Compiles the settings with which lb creates `dns-01` records, and reports all their errors.
+fn provider(acme: &Acme, certificates: &[Certificate], context: &mut Context<'_>) -> Option<Arc<Provider>> {
+    let mut errors = Vec::new();
+    let provider = Provider::of(context.config, acme, &mut errors);
+    if provider.is_some() {
+        let domains = certificates.iter().flat_map(|certificate| &certificate.domains);
+        let addresses = domains.filter(|domain| domain.parse::<std::net::IpAddr>().is_ok());
+        errors.extend(addresses.map(|ip| format!("'challenge dns-01' cannot validate the address {ip}")));
+        if context.config.cluster.is_some() {
+            let list =
+                context.references.file(&ledger::list_name(&acme.name), &acme.place, || Ok(Vec::new()));
+            errors.extend(list.err());
+        }
+    }
+    for why in errors {
+        context.error(&acme.place, format!("acme: section '{}' : {why}.", acme.name));
+    }
+    provider.map(Arc::new)
 }
 
 /// Returns the path of the ACME account key, and the file's content if it exists. A relative path is first

@@ -5,7 +5,9 @@
 mod binding;
 mod command;
 mod compile;
+mod dns;
 mod dns_challenge;
+mod metrics;
 mod order;
 mod readiness;
 mod renewal_info;
@@ -14,6 +16,8 @@ mod schedule;
 mod storage;
 
 pub(crate) use binding::Binding;
+#[doc(hidden)]
+pub use dns::settings::{check_files, private_files};
 use dns_challenge::PendingRecords;
 use lb_proxy::compile::Plan;
 use lb_proxy::module::{Module, TaskSpec};
@@ -44,8 +48,12 @@ pub static MODULE: Module = Module {
                 "contact",
                 "curves",
                 "directory",
+                "dns-check-servers",
                 "dns-delay",
+                "dns-hook",
                 "dns-timeout",
+                "dns-update-key",
+                "dns-update-server",
                 "eab-key-id",
                 "eab-mac-alg",
                 "eab-mac-key",
@@ -62,6 +70,7 @@ pub static MODULE: Module = Module {
         Arc::new(compile::sections(context.config, &store, setup, context))
     }),
     commands: command::COMMANDS,
+    metrics: Some(metrics::collect),
     grants: Some(grant_files),
     task: Some(TaskSpec {
         is_needed: |plan| !sections(plan).is_empty(),
@@ -76,10 +85,14 @@ fn sections(plan: &Plan) -> Arc<Vec<Arc<Section>>> {
     plan.modules.get().unwrap_or_default()
 }
 
-/// Lets the unprivileged worker create account keys, replace certificates and keep retry delays.
+/// Lets the unprivileged worker create account keys, replace certificates, keep retry delays and edit DNS.
 fn grant_files(plan: &Plan, grants: &mut Grants) {
     for section in sections(plan).iter() {
         grants.0.insert((Operation::Create, section.account_path.clone()));
+        if let Some(provider) = &section.provider {
+            let path = dns::ledger::file_path(section);
+            grants.0.extend([provider.grant(), (Operation::Read, path.clone()), (Operation::Replace, path)]);
+        }
         for certificate in &section.certificates {
             let paths = std::iter::once(&certificate.path).chain(&certificate.key_path);
             grants.0.extend(paths.map(|path| (Operation::Replace, path.clone())));
@@ -95,7 +108,7 @@ pub(crate) enum ChallengeType {
     /// `http-01` (RFC 8555 8.3). The challenge responses are stored in the HAProxy map named by `map`, from
     /// which the proxy serves them.
     Http { map: Option<String> },
-    /// `dns-01` (RFC 8555 8.4). An operator or external program creates the TXT record.
+    /// `dns-01` (RFC 8555 8.4). The section's provider, an operator or an external program creates the TXT record.
     Dns {
         /// Settings passed on to the external program: `provider-name` and `acme-vars`.
         provider_settings: Vec<(&'static str, String)>,
@@ -125,6 +138,8 @@ pub(crate) struct Section {
     /// Whether certificates are renewed without `acme renew`. `acme.scheduler off` clears it.
     pub(crate) is_scheduled: bool,
     pub(crate) proof: ChallengeType,
+    /// Set if lb itself creates the records of `dns-01` challenges.
+    pub(crate) provider: Option<Arc<dns::Provider>>,
     /// TLS settings for connections to the ACME server.
     pub(crate) connector: Option<Arc<Connector>>,
     pub(crate) certificates: Vec<Certificate>,
@@ -152,11 +167,16 @@ pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
+fn is_stopping() -> bool {
+    lb_wire::process::live().stopping.load(std::sync::atomic::Ordering::Relaxed)
+}
+
 /// Renewal state of an `acme` section, which survives reloads.
 #[derive(Debug, Default)]
 pub(crate) struct Progress {
     /// The orders in progress, by certificate name.
     running: Mutex<HashMap<String, (Provenance, AbortHandle)>>,
+    counters: Mutex<metrics::Counters>,
     schedules: Mutex<HashMap<String, Schedule>>,
     /// URL of an ACME directory that returned 503, and the end of its `Retry-After` period.
     outage: Mutex<Option<(String, i64)>>,

@@ -1,7 +1,9 @@
 //! Background tasks that order certificates when they are due.
 
+use super::dns::deployment::Deployment;
+use super::dns::ledger::Ledger;
 use super::order::{Challenge, ChallengeSolver, OrderParams, order};
-use super::{Certificate, ChallengeType, Progress, Section, lock, renewal_info, storage};
+use super::{Certificate, ChallengeType, Section, is_stopping, lock, renewal_info, storage};
 use haproxy_cfg_parser::Severity;
 use lb_proxy::compile::Plan;
 use lb_proxy::module::scripted::ModuleEvent;
@@ -11,6 +13,7 @@ use lb_wire::clock::unix_seconds;
 use lb_wire::process;
 use sha2::{Digest, Sha256};
 use std::cell::{Cell, RefCell};
+use std::collections::HashMap;
 use std::rc::Rc;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -64,14 +67,20 @@ const TAKEOVER_CHECK_INTERVAL: u64 = 5;
 const MAX_POLL_DELAY: Duration = Duration::from_secs(5);
 /// Seconds until a failed write of a certificate is repeated.
 const WRITE_RETRY: u64 = 60;
+/// Interval at which an exiting process checks whether its challenge records have been removed.
+const FLUSH_INTERVAL: Duration = Duration::from_millis(10);
+/// Time after which an exiting process leaves its challenge records to the next one.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Certificate renewal tasks for the `acme` sections of the running configuration.
 pub(crate) struct Tasks {
     host: Rc<dyn Host>,
     generation: Option<u64>,
     running: Vec<JoinHandle<()>>,
-    /// Renewal state of each `acme` section in the running configuration.
-    states: Vec<Arc<Progress>>,
+    /// The `acme` sections of the running configuration.
+    sections: Vec<Arc<Section>>,
+    /// The challenge records of each section that has a provider, by its name.
+    ledgers: HashMap<String, Rc<Ledger>>,
 }
 
 impl Task for Tasks {
@@ -87,7 +96,8 @@ impl Task for Tasks {
         let (host, leader) = (Rc::clone(&self.host), Rc::clone(&self.host));
         let apply: ApplyAction = Rc::new(move |action| action.apply(&*host));
         let is_leader: IsLeader = Rc::new(move || leader.is_leader());
-        self.states = sections.iter().map(|section| Arc::clone(&section.progress)).collect();
+        self.sections.clone_from(sections);
+        self.update_ledgers();
         for section in sections {
             let is_managed = |name: &String| section.certificates.iter().any(|known| known.name == *name);
             lock(&section.progress.schedules).retain(|name, _| is_managed(name));
@@ -98,23 +108,58 @@ impl Task for Tasks {
                     if generation == 0 { STARTUP_DELAY } else { Duration::ZERO },
                     Rc::clone(&apply),
                     Rc::clone(&is_leader),
+                    self.ledgers.get(&section.name).cloned(),
                 ))
             });
             self.running.extend(tasks);
         }
     }
+
+    fn has_output(&self) -> bool {
+        self.ledgers.values().any(|ledger| !ledger.is_empty())
+    }
+
+    /// Cancels all orders and waits for the removal of their records.
+    fn flush(&mut self) -> LocalFuture {
+        self.running.drain(..).for_each(|task| task.abort());
+        self.cancel_orders(&[]);
+        let ledgers: Vec<Rc<Ledger>> = self.ledgers.values().cloned().collect();
+        Box::pin(async move {
+            let started = std::time::Instant::now();
+            while started.elapsed() < FLUSH_TIMEOUT && ledgers.iter().any(|ledger| !ledger.is_empty()) {
+                tokio::time::sleep(FLUSH_INTERVAL).await;
+            }
+        })
+    }
 }
 
 impl Tasks {
     pub(crate) fn new(host: Rc<dyn Host>) -> Self {
-        Self { host, generation: None, running: Vec::new(), states: Vec::new() }
+        Self { host, generation: None, running: Vec::new(), sections: Vec::new(), ledgers: HashMap::new() }
     }
 
-    /// On a reload, cancels the running ACME orders that the new configuration no longer requests. All
-    /// other orders continue.
+    fn update_ledgers(&mut self) {
+        let mut previous = std::mem::take(&mut self.ledgers);
+        for section in self.sections.iter().filter(|section| section.provider.is_some()) {
+            let ledger = previous
+                .remove(&section.name)
+                .unwrap_or_else(|| Ledger::start(Rc::clone(&self.host), Arc::clone(section)));
+            ledger.section.replace(Arc::clone(section));
+            self.ledgers.insert(section.name.clone(), ledger);
+        }
+        previous.values().for_each(|ledger| ledger.is_retired.set(true));
+    }
+
+    /// On a reload, cancels the running ACME orders that the new configuration no longer requests, or whose
+    /// provider has other settings. All other orders continue.
     fn cancel_orders(&self, sections: &[Arc<Section>]) {
-        for state in &self.states {
-            let section = sections.iter().find(|section| Arc::ptr_eq(&section.progress, state));
+        for old in &self.sections {
+            let state = &old.progress;
+            let section = sections.iter().find(|section| {
+                Arc::ptr_eq(&section.progress, state)
+                    && section.provider == old.provider
+                    && (old.provider.is_none() || section.readiness == old.readiness)
+            });
             lock(&state.running).retain(|name, (order, task)| {
                 let is_wanted = section.is_some_and(|section| {
                     section
@@ -146,6 +191,7 @@ async fn run_renewals(
     delay: Duration,
     apply: ApplyAction,
     is_leader: IsLeader,
+    ledger: Option<Rc<Ledger>>,
 ) {
     let mut file = File::default();
     if let Some(section) = section.upgrade() {
@@ -157,7 +203,7 @@ async fn run_renewals(
         let _ = storage::account(&section).await;
     }
     tokio::time::sleep(delay).await;
-    while let Some(section) = section.upgrade() {
+    while let Some(section) = section.upgrade().filter(|_| !is_stopping()) {
         let Some(certificate) = section.certificates.get(index) else { return };
         let (mut wakeup, mut replaced) =
             (section.progress.wakeup.subscribe(), section.store.changed.subscribe());
@@ -177,7 +223,16 @@ async fn run_renewals(
             // is no need to poll, so sleep for the maximum interval.
             true if lock(&section.progress.running).contains_key(&certificate.name) => MAX_CHECK_INTERVAL,
             true if may_order => {
-                let task = tokio::task::spawn_local(attempt(Arc::clone(&section), index, Rc::clone(&apply)));
+                let deployment = ledger
+                    .clone()
+                    .zip(section.provider.clone())
+                    .map(|(ledger, provider)| Deployment::new(ledger, provider, is_leader()));
+                let task = tokio::task::spawn_local(attempt(
+                    Arc::clone(&section),
+                    index,
+                    Rc::clone(&apply),
+                    deployment,
+                ));
                 let order = (section.configured_order(certificate), task.abort_handle());
                 lock(&section.progress.running).insert(certificate.name.clone(), order);
                 MAX_CHECK_INTERVAL
@@ -270,12 +325,17 @@ async fn order_is_waiting(section: &Section, certificate: &Certificate) {
 }
 
 /// Orders a certificate, then records and logs the result.
-async fn attempt(section: Arc<Section>, index: usize, apply: ApplyAction) {
+async fn attempt(section: Arc<Section>, index: usize, apply: ApplyAction, deployment: Option<Deployment>) {
     let Some(certificate) = section.certificates.get(index) else { return };
     let (name, wanted, retry_after) =
         (&certificate.name, section.configured_order(certificate), Cell::default());
-    let result = renew(&section, certificate, &apply, &retry_after).await;
+    let result = renew(&section, certificate, &apply, &retry_after, deployment).await;
     lock(&section.progress.running).remove(name);
+    if result.is_err() && is_stopping() {
+        // An interrupted order must not delay the next process.
+        return;
+    }
+    lock(&section.progress.counters).orders.count(result.is_ok());
     section.progress.wakeup.send_replace(());
     let (severity, text) = match result {
         Ok(()) => {
@@ -308,9 +368,11 @@ async fn renew(
     certificate: &Certificate,
     apply: &ApplyAction,
     retry_after: &Cell<Option<(u16, Duration)>>,
+    deployment: Option<Deployment>,
 ) -> Result<(), String> {
     let (name, hosts) = (certificate.name.as_str(), &certificate.domains);
     let turn = section.progress.server_lock.lock().await;
+    deployment.as_ref().map_or(Ok(()), Deployment::check_responsibility)?;
     let outage =
         lock(&section.progress.outage).clone().filter(|(directory, _)| *directory == section.directory);
     if let Some(left @ 1..) = outage.map(|(_, end)| end - unix_seconds()) {
@@ -321,6 +383,7 @@ async fn renew(
     let replaces = renewal_id(section, certificate);
     let proofs = SectionSolver {
         records: RefCell::default(),
+        deployment,
         section,
         name,
         apply,
@@ -363,6 +426,8 @@ async fn renew(
 struct SectionSolver<'a> {
     /// The domain and TXT value of each `dns-01` challenge.
     records: RefCell<Vec<(String, String)>>,
+    /// Set if lb itself creates the records.
+    deployment: Option<Deployment>,
     section: &'a Section,
     /// Name of the certificate.
     name: &'a str,
@@ -399,6 +464,9 @@ impl ChallengeSolver for SectionSolver<'_> {
                     self.section.progress.pending_records.add(self.name, &challenge.name);
                 }
                 self.records.borrow_mut().push((challenge.name.clone(), txt_record(challenge, thumbprint)));
+                if self.deployment.is_some() {
+                    return Ok(());
+                }
                 let text = announce(self.name, challenge, thumbprint, settings, needs_confirmation);
                 let event = deploy_event(self.name, challenge, thumbprint, settings);
                 (self.apply)(AcmeAction::Event(text, event)).await
@@ -410,8 +478,12 @@ impl ChallengeSolver for SectionSolver<'_> {
         // Release the lock that serialises certificate orders, so that other orders can proceed. Deploying
         // this challenge's DNS record may have to wait for an operator.
         drop(self.server_lock.take());
-        self.section.progress.pending_records.wait_all(self.name).await;
-        self.section.readiness.wait(&self.records.take()).await?;
+        if let Some(deployment) = &self.deployment {
+            deployment.run(self.section, self.name, &self.records.take()).await?;
+        } else {
+            self.section.progress.pending_records.wait_all(self.name).await;
+            self.section.readiness.wait(&self.records.take()).await?;
+        }
         let next = self.section.progress.server_lock.lock().await;
         self.server_lock.replace(Some(next));
         Ok(())

@@ -1,12 +1,17 @@
-//! File access for a worker process that has lost its privileges through `chroot` or `user`.
+//! File access and hooks for a worker process that has lost its privileges through `chroot` or `user`.
 //!
 //! The worker sends file requests over a socket pair to the monitor, lb's privileged master process. The
 //! monitor only accesses paths named in its own copy of the configuration, so a compromised worker cannot
 //! reach other files. When lb runs as a single process, it accesses the files directly.
 
 mod files;
+mod hook;
+
+#[doc(hidden)]
+pub use hook::is_challenge_record;
 
 use files::execute;
+use hook::Hook;
 use std::collections::HashSet;
 use std::fs::OpenOptions;
 use std::io::{self, Read, Write};
@@ -14,9 +19,12 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::time::Duration;
 
 /// Limit on the size of a file and of a message, in bytes.
 pub(crate) const MAX_SIZE: u64 = 4 << 20;
+/// Interval at which a running hook is polled for its exit.
+const HOOK_POLL_INTERVAL: Duration = Duration::from_millis(25);
 
 /// The worker's socket for sending file requests to the monitor, lb's privileged master process.
 static MONITOR: OnceLock<Mutex<UnixStream>> = OnceLock::new();
@@ -29,6 +37,8 @@ pub enum Operation {
     Create,
     /// Writes a file, replacing any previous one.
     Replace,
+    /// Starts a hook or, with an empty path, polls it, so that a slow hook delays no file operation.
+    Run,
 }
 
 /// The (operation, path) pairs that a configuration allows. The privileged master process performs only these
@@ -36,10 +46,22 @@ pub enum Operation {
 #[derive(Clone, Debug, Default)]
 pub struct Grants(pub HashSet<(Operation, String)>);
 
+impl Grants {
+    fn hooks(&self) -> Self {
+        Self(self.0.iter().filter(|(operation, _)| *operation == Operation::Run).cloned().collect())
+    }
+}
+
 /// Makes this worker process send its file operations over `socket` to the [`Broker`] in the privileged
 /// master process.
 pub fn connect(socket: UnixStream) {
     MONITOR.get_or_init(|| Mutex::new(socket));
+}
+
+/// Returns whether this process is a worker, which may be unable to access files itself.
+#[doc(hidden)]
+pub fn has_monitor() -> bool {
+    MONITOR.get().is_some()
 }
 
 /// Reads a file. If this process cannot read it, requests it from the privileged master process.
@@ -67,6 +89,44 @@ pub async fn write(operation: Operation, path: &str, content: Vec<u8>) -> io::Re
     tokio::task::spawn_blocking(write).await?.map(drop)
 }
 
+/// Runs the program of `dns-hook` with the space-separated `arguments`, in the monitor if there is one.
+///
+/// Hooks run one at a time. A hook that has started continues if the future is dropped.
+#[doc(hidden)]
+pub async fn run_hook(path: &str, arguments: String) -> io::Result<()> {
+    static TURN: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+    let (turn, path) = (TURN.lock().await, path.to_owned());
+    let (sender, receiver) = tokio::sync::oneshot::channel();
+    std::thread::Builder::new().name("lb-hook".into()).spawn(move || {
+        // The caller may have been cancelled.
+        let _ = sender.send(wait_for_hook(&path, arguments.as_bytes()));
+        drop(turn);
+    })?;
+    receiver.await.map_err(io::Error::other)?
+}
+
+fn wait_for_hook(path: &str, arguments: &[u8]) -> io::Result<()> {
+    let mut hook = None;
+    let mut step = |path: &str| match MONITOR.get() {
+        Some(monitor) => call(monitor, Operation::Run, path, arguments),
+        None => drive_hook(&mut hook, path, arguments),
+    };
+    step(path)?;
+    while step("")?.is_empty() {
+        std::thread::sleep(HOOK_POLL_INTERVAL);
+    }
+    Ok(())
+}
+
+/// Performs [`Operation::Run`]. The response is empty until the hook has succeeded.
+fn drive_hook(hook: &mut Option<Hook>, path: &str, arguments: &[u8]) -> io::Result<Vec<u8>> {
+    if path.is_empty() {
+        return Ok(if Hook::poll(hook)? { vec![1] } else { Vec::new() });
+    }
+    *hook = Some(Hook::start(path, arguments)?);
+    Ok(Vec::new())
+}
+
 fn call(
     monitor: &Mutex<UnixStream>,
     operation: Operation,
@@ -88,6 +148,8 @@ fn call(
 pub struct Broker {
     socket: Option<UnixStream>,
     grants: Arc<Mutex<Grants>>,
+    /// The hooks of the running configuration.
+    hooks: Mutex<Option<Grants>>,
 }
 
 impl Broker {
@@ -95,36 +157,44 @@ impl Broker {
     /// must pass to [`connect`].
     pub fn pair() -> io::Result<(Self, UnixStream)> {
         let (ours, theirs) = UnixStream::pair()?;
-        Ok((Self { socket: Some(ours), grants: Arc::default() }, theirs))
+        Ok((Self { socket: Some(ours), grants: Arc::default(), hooks: Mutex::default() }, theirs))
     }
 
     /// Adds `grants` to the file operations that the worker may request. Called before the worker switches to
     /// a new configuration that needs them.
     pub fn extend(&mut self, grants: &Grants) -> io::Result<()> {
         self.grants.lock().unwrap_or_else(PoisonError::into_inner).0.extend(grants.0.iter().cloned());
+        self.hooks.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert_with(|| grants.hooks());
         if let Some(mut socket) = self.socket.take_if(|_| !grants.0.is_empty()) {
             let grants = Arc::clone(&self.grants);
-            let serve = move || while serve(&mut socket, &grants).is_ok() {};
+            let mut hook = None;
+            let serve = move || while serve(&mut socket, &grants, &mut hook).is_ok() {};
             std::thread::Builder::new().name("lb-files".into()).spawn(serve)?;
         }
         Ok(())
     }
 
     /// Limits the worker to the file operations in `grants`, revoking all others. Called once the worker has
-    /// switched to a new configuration.
-    pub fn restrict(&self, grants: Grants) {
+    /// switched to a new configuration. The previous configuration's hooks remain until the next call, so
+    /// that they can remove their records.
+    pub fn restrict(&self, mut grants: Grants) {
+        let previous = self.hooks.lock().unwrap_or_else(PoisonError::into_inner).replace(grants.hooks());
+        grants.0.extend(previous.unwrap_or_default().0);
         *self.grants.lock().unwrap_or_else(PoisonError::into_inner) = grants;
     }
 }
 
 /// Serves one file request from the worker. Fails once the worker has closed the socket.
-fn serve(socket: &mut UnixStream, grants: &Mutex<Grants>) -> io::Result<()> {
+fn serve(socket: &mut UnixStream, grants: &Mutex<Grants>, hook: &mut Option<Hook>) -> io::Result<()> {
     let ((tag, path), (_, content)) = (receive(socket)?, receive(socket)?);
-    let operations = [Operation::Read, Operation::Create, Operation::Replace];
+    let operations = [Operation::Read, Operation::Create, Operation::Replace, Operation::Run];
     let request = operations.into_iter().find(|one| *one as u8 == tag).zip(String::from_utf8(path).ok());
-    let granted =
-        request.filter(|request| grants.lock().unwrap_or_else(PoisonError::into_inner).0.contains(request));
+    let granted = request.filter(|request| {
+        (request.0 == Operation::Run && request.1.is_empty())
+            || grants.lock().unwrap_or_else(PoisonError::into_inner).0.contains(request)
+    });
     let result = match granted {
+        Some((Operation::Run, path)) => drive_hook(hook, &path, &content),
         Some((operation, path)) => execute(operation, Path::new(&path), &content),
         None => Err(io::Error::other("the configuration does not refer to this file")),
     };
@@ -154,6 +224,24 @@ mod tests {
     use super::*;
     use std::fs;
     use std::os::unix::fs::MetadataExt;
+
+    #[test]
+    fn the_broker_only_runs_granted_hooks_with_a_challenge_record() {
+        let (mut broker, socket) = Broker::pair().unwrap();
+        let (socket, value) = (Mutex::new(socket), "a".repeat(43));
+        let runs = |path: &str, start: &str| {
+            call(&socket, Operation::Run, path, format!("{start} {value}").as_bytes()).is_ok()
+        };
+        broker.extend(&Grants([(Operation::Run, "/bin/true".to_owned())].into())).unwrap();
+        assert!(runs("/bin/true", "present a.test.") && !runs("/bin/false", "present a.test."));
+        for start in ["other a.test.", "present a;b.", "present -a.", "present ..", "present a. b"] {
+            assert!(!runs("/bin/true", start), "{start}");
+        }
+        for is_granted in [true, false] {
+            broker.restrict(Grants::default());
+            assert_eq!(runs("/bin/true", "cleanup a.test."), is_granted);
+        }
+    }
 
     #[test]
     fn the_broker_only_performs_granted_operations() {

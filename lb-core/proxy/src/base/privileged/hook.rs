@@ -1,0 +1,69 @@
+//! Runs the program of `dns-hook`, with arguments that an untrusted worker may have chosen.
+
+use nix::sys::signal::{Signal, killpg};
+use nix::unistd::Pid;
+use std::io;
+use std::os::unix::process::CommandExt;
+use std::process::{Child, Stdio};
+use std::time::{Duration, Instant};
+
+const TIMEOUT: Duration = Duration::from_secs(120);
+
+/// Returns whether `name` is an absolute DNS name and `value` a SHA-256 digest in base64url. Neither then has
+/// characters that are special to a shell.
+#[doc(hidden)]
+pub fn is_challenge_record(name: &str, value: &str) -> bool {
+    let is_word = |text: &str| {
+        !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
+    };
+    let is_label = |label: &str| is_word(label) && label.len() < 64 && !label.starts_with('-');
+    name.strip_suffix('.').is_some_and(|name| name.len() < 254 && name.split('.').all(is_label))
+        && value.len() == 43
+        && is_word(value)
+}
+
+/// A running hook. Dropping it kills its process group.
+pub(super) struct Hook {
+    child: Child,
+    started: Instant,
+}
+
+impl Hook {
+    /// Starts `path` with the space-separated `arguments`.
+    pub(super) fn start(path: &str, arguments: &[u8]) -> io::Result<Self> {
+        let words: Vec<&str> = std::str::from_utf8(arguments).unwrap_or_default().splitn(3, ' ').collect();
+        if !matches!(words[..], ["present" | "cleanup", name, value] if is_challenge_record(name, value)) {
+            return Err(io::Error::other("invalid arguments"));
+        }
+        let mut command = lb_wire::process::program(path);
+        command.args(words).stdin(Stdio::null()).stdout(Stdio::null()).process_group(0);
+        Ok(Self { child: command.spawn()?, started: Instant::now() })
+    }
+
+    /// Returns whether the hook in `slot` has succeeded. Empties the slot unless the hook is still running.
+    pub(super) fn poll(slot: &mut Option<Self>) -> io::Result<bool> {
+        let mut hook = slot.take().ok_or(io::ErrorKind::NotFound)?;
+        match hook.child.try_wait()? {
+            Some(status) if status.success() => Ok(true),
+            Some(status) => Err(io::Error::other(status.to_string())),
+            None if hook.started.elapsed() > TIMEOUT => {
+                Err(io::Error::other(format!("timed out after {}s", TIMEOUT.as_secs())))
+            }
+            None => {
+                *slot = Some(hook);
+                Ok(false)
+            }
+        }
+    }
+}
+
+impl Drop for Hook {
+    fn drop(&mut self) {
+        if matches!(self.child.try_wait(), Ok(None))
+            && killpg(Pid::from_raw(self.child.id().cast_signed()), Signal::SIGKILL).is_ok()
+        {
+            // Only reaps the process; its status is of no use.
+            let _ = self.child.wait();
+        }
+    }
+}
