@@ -15,6 +15,7 @@ lb_proxy::register!(
     lb_lua::MODULE,
     lb_mirror::MODULE,
     lb_otel::MODULE,
+    lb_outlier::MODULE,
     lb_pingora::MODULE,
     lb_quic::MODULE,
     lb_spoe::MODULE,

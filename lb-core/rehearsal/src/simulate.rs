@@ -386,6 +386,11 @@ impl Subject {
                 ),
             );
         }
+        if let Some((_, words, place)) = section.others.iter().rfind(|line| line.0 == "outlier-ejection")
+            && words.first().is_none_or(|word| word != "off")
+        {
+            assume(None, place, "no server is ejected as an outlier");
+        }
         if let Some(rule) = section.stick.first() {
             assume(None, &rule.place, "the stick table has no entry for this client");
         }

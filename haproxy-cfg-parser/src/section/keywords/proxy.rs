@@ -112,6 +112,7 @@ pub(crate) const KEYWORDS: &[Keyword<Draft>] = &[
     row("mode", BOTH, identity::mode, "Protocol of the proxy, such as `tcp` or `http`.", "mode http"),
     row("monitor fail", FE, routing::monitor_fail, "Condition under which `monitor-uri` reports failure.", "monitor fail if TRUE").not_in_defaults(),
     row("monitor-uri", FE, routing::monitor_uri, "URI at which the frontend itself responds to monitoring requests.", "monitor-uri /up"),
+    row("outlier-ejection", BE, verbatim::store_verbatim, "Takes a server out of service for a while if it fails far more requests than its peers.", "outlier-ejection base-time 30s"),
     row("persist rdp-cookie", BOTH, verbatim::store_verbatim, "Enables persistence based on the RDP cookie.", "persist rdp-cookie"),
     row("quic-initial", FE, verbatim::quic_initial, "Rule for the Initial packets of QUIC connections.", "quic-initial accept"),
     row("rate-limit sessions", FE, limit::rate_limit, "Maximum number of new sessions per second.", "rate-limit sessions 10"),

@@ -115,6 +115,7 @@ fn describe(backend: &Backend, server: &Server, record: &ServerRecord) -> Value 
     }
     .into();
     value["operational_state"] = match server.state() {
+        _ if server.is_ejected() => "down",
         Operational::Stopped => "down",
         Operational::Stopping => "stopping",
         Operational::Starting | Operational::Running => "up",

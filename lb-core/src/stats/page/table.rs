@@ -174,6 +174,7 @@ fn class(row: &Row<'_>) -> &'static str {
 fn colour(server: &Server) -> &'static str {
     match server.state() {
         _ if server.in_maintenance() => "maint",
+        _ if server.is_ejected() => "down",
         Operational::Stopped => "down",
         Operational::Starting => "going",
         Operational::Stopping => "drain",

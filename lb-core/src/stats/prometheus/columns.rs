@@ -112,6 +112,7 @@ fn server_state(server: &Server) -> &'static str {
     let bits = server.admin.load(Ordering::Relaxed);
     match server.state() {
         _ if bits & admin::MAINT != 0 => "MAINT",
+        _ if server.is_ejected() => "DOWN",
         Operational::Stopped => "DOWN",
         Operational::Stopping => "NOLB",
         Operational::Starting | Operational::Running if bits & admin::DRAIN != 0 => "DRAIN",

@@ -21,6 +21,7 @@ pub fn status_text(server: &Server) -> String {
     };
     let changing = check.as_ref().is_some_and(|last| !last.health.is_full());
     match server.state() {
+        state if state != Operational::Stopped && server.is_ejected() => "DOWN (ejected)".into(),
         Operational::Starting | Operational::Running => {
             let drain = server.admin.load(Relaxed) & admin::DRAIN != 0;
             match (drain, changing) {

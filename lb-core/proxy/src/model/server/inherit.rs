@@ -1,7 +1,7 @@
 //! Copies a server's state from its previous instance on reload, or from the server that it follows with
 //! `track`.
 
-use super::{Operational, Server, ServerSetting, admin};
+use super::{Ejection, Operational, Server, ServerSetting, admin};
 use crate::model::check::{CheckTarget, Probe, ProbeRecord};
 use crate::model::proxy::Totals;
 use haproxy_cfg_parser::fingerprint::fingerprint;
@@ -41,6 +41,8 @@ pub(crate) struct ServerRecord {
     maxconn: u32,
     check: Option<ProbeRecord>,
     agent: Option<ProbeRecord>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    ejection: Option<Ejection>,
     /// The server itself, if it runs in this process.
     #[serde(skip)]
     pub(crate) instance: Option<Arc<Server>>,
@@ -105,6 +107,7 @@ impl ServerRecord {
             maxconn: server.maxconn.load(Relaxed),
             check: server.check.as_deref().map(Probe::to_record),
             agent: server.agent.as_deref().map(Probe::to_record),
+            ejection: Some(server.ejection()).filter(|ejection| ejection.total > 0),
             instance: Some(Arc::clone(server)),
         }
     }
@@ -136,11 +139,16 @@ impl Server {
             .check
             .as_ref()
             .is_some_and(|check| !check.is_disabled && check.target == CheckTarget::default());
+        let is_same_address = previous.is_at(&self.address())
+            && (previous.ip.is_some() || configured.address == previous.configured.address);
+        if let Some(ejection) = previous.ejection {
+            let is_kept = is_same_address && !self.in_maintenance();
+            self.ejection.store(if is_kept { ejection } else { ejection.cleared() });
+        }
         let keeps_health = (heritage.has_changes || is_measured)
             && heritage.has_same_checks
             && configured.checks == previous.configured.checks
-            && previous.is_at(&self.address())
-            && (previous.ip.is_some() || configured.address == previous.configured.address)
+            && is_same_address
             && (previous.admin & admin::MAINT != 0) == self.in_maintenance();
         if was_in_maintenance && !self.in_maintenance() {
             self.resume_checks();

@@ -2,6 +2,7 @@
 
 mod address;
 pub(crate) mod cookie;
+mod ejection;
 #[doc(hidden)]
 #[allow(missing_docs)]
 pub mod events;
@@ -22,6 +23,8 @@ mod tests;
 mod transition;
 mod uid;
 
+#[doc(hidden)]
+pub use ejection::Ejection;
 pub(crate) use history::ServerSetting;
 pub(crate) use inherit::{Heritage, ServerRecord};
 pub use kill::{KillHandle, KillRegistry, KillStatus};
@@ -135,6 +138,11 @@ pub struct Server {
     pub agent: Option<Box<Probe>>,
     /// Errors observed in live traffic (`observe`).
     pub observed: Observed,
+    /// State of `outlier-ejection`.
+    ejection: ejection::EjectionCell,
+    /// Number of failed attempts that were retried. `wretr` counts some of them twice, as HAProxy does.
+    #[doc(hidden)]
+    pub retried: AtomicU64,
     /// Number of transitions to down (`chkdown`).
     pub downs: AtomicU64,
     /// Accumulated downtime in milliseconds, up to the last state change.
@@ -229,6 +237,8 @@ impl Server {
             check: Probe::of_health(&config.check).map(Box::new),
             agent: Probe::of_agent(&config.check).map(Box::new),
             observed: Observed::default(),
+            ejection: Default::default(),
+            retried: AtomicU64::new(0),
             downs: AtomicU64::new(0),
             downtime: AtomicU64::new(0),
             tracked: ArcSwapOption::empty(),

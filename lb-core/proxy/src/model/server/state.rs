@@ -90,17 +90,18 @@ impl Server {
     }
 
     /// Returns whether the server may take new requests: running, with a non-zero weight, and not
-    /// in maintenance or drain.
+    /// ejected, in maintenance or in drain.
     pub fn usable(&self) -> bool {
         matches!(self.state(), Operational::Starting | Operational::Running)
             && !self.in_maintenance()
             && !self.draining()
+            && !self.is_ejected()
     }
 
-    /// Returns whether the server may serve persistent sessions: not stopped and not in
+    /// Returns whether the server may serve persistent sessions: not stopped, ejected or in
     /// maintenance.
     pub fn up(&self) -> bool {
-        self.state() != Operational::Stopped && !self.in_maintenance()
+        self.state() != Operational::Stopped && !self.in_maintenance() && !self.is_ejected()
     }
 
     /// Sets the weight, from 0 to 256. With weight 0, only existing and persistent sessions are

@@ -147,6 +147,7 @@ impl Server {
         match (maint(from), maint(to)) {
             (false, true) => {
                 self.pause_checks();
+                self.ejection.store(self.ejection().cleared());
                 if state == Operational::Stopped {
                     self.farm.changed();
                     note(&format!("was DOWN and now enters maintenance{cause}{via}"));
@@ -233,7 +234,7 @@ impl Server {
     }
 
     /// Maps `Running` to `Starting` if the server has `slowstart`. Otherwise returns `to` unchanged.
-    fn with_slow_start(&self, to: Operational) -> Operational {
+    pub(super) fn with_slow_start(&self, to: Operational) -> Operational {
         match to {
             Operational::Running if self.config.slowstart.is_some() => Operational::Starting,
             other => other,
@@ -264,7 +265,7 @@ impl Server {
     /// A server that is up takes queued requests. A server that is down gives up its own queue to other
     /// servers, if `option redispatch` is set. A draining server keeps its queue, because persistence binds
     /// those requests to it.
-    fn update_queues(self: &Arc<Self>) -> u32 {
+    pub(super) fn update_queues(self: &Arc<Self>) -> u32 {
         self.changed.store(clock::millis(), Relaxed);
         self.farm.changed();
         let requests = if self.up() { self.farm.dispatch(self) } else { self.farm.redistribute(self) };
@@ -329,7 +330,7 @@ impl Server {
     }
 
     /// Takes the lock that serialises state changes.
-    fn lock_state(&self) -> MutexGuard<'_, ()> {
+    pub(super) fn lock_state(&self) -> MutexGuard<'_, ()> {
         self.state_lock.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

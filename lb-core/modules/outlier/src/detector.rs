@@ -1,0 +1,183 @@
+//! Samples the servers of one backend, and decides which to eject and which to return.
+
+use crate::evidence::{Counts, Evidence};
+use crate::settings::Settings;
+use haproxy_cfg_parser::Severity;
+use lb_proxy::proxy::Backend;
+use lb_proxy::server::{Operational, Server, ServerAddress};
+use lb_wire::process;
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::{Duration, Instant};
+
+const LEVEL_WARNING: u8 = 4;
+/// Minimum interval between a backend's warnings about `max-ejected`.
+const WARNING_INTERVAL: Duration = Duration::from_secs(300);
+
+/// A change to the ejection state of a server.
+pub(crate) struct Decision {
+    server: Arc<Server>,
+    is_ejected: bool,
+    streak: u32,
+    reason: String,
+}
+
+impl Decision {
+    pub(crate) fn readmit(server: &Arc<Server>, streak: u32, why: &str) -> Self {
+        Self {
+            server: Arc::clone(server),
+            is_ejected: false,
+            streak,
+            reason: format!("ejection ended ({why})"),
+        }
+    }
+
+    pub(crate) fn apply(&self) {
+        if !self.server.retired.load(Relaxed) {
+            self.server.set_ejected(self.is_ejected, self.streak, &self.reason);
+        }
+    }
+}
+
+/// The observations of one server.
+struct Watch {
+    address: ServerAddress,
+    totals: Counts,
+    evidence: Evidence,
+}
+
+/// The observations of one backend. Servers are known by name, so that a reload loses no evidence.
+#[derive(Default)]
+pub(crate) struct Detector {
+    watches: HashMap<String, Watch>,
+    warned_at: Option<Instant>,
+}
+
+impl Detector {
+    /// Reads the counters and returns the resulting changes.
+    pub(crate) fn sample(&mut self, backend: &Backend, settings: &Settings) -> Vec<Decision> {
+        let servers = backend.servers.load();
+        let mut previous = std::mem::replace(&mut self.watches, HashMap::with_capacity(servers.len()));
+        let (mut decisions, mut serving) = (Vec::new(), Vec::new());
+        for server in servers.iter() {
+            let mut watch =
+                Watch { address: server.address(), totals: totals(server), evidence: Evidence::default() };
+            let (name, known) = previous.remove_entry(&server.name).unzip();
+            match known {
+                Some(known) if known.address != watch.address => {
+                    decisions.push(Decision::readmit(server, 0, "new address"));
+                }
+                Some(known) if server.usable() => {
+                    watch.evidence = known.evidence;
+                    serving.push((server, watch.totals.minus(known.totals)));
+                }
+                _ => {}
+            }
+            self.watches.insert(name.unwrap_or_else(|| server.name.clone()), watch);
+        }
+        let outliers = self.outliers(&serving, settings);
+        let mut room = [false, true].map(|is_backup| {
+            let (ejected, limit) = ejected_and_limit(&servers, is_backup, settings);
+            limit.saturating_sub(ejected.len())
+        });
+        for (server, evidence) in outliers {
+            let room = &mut room[usize::from(server.config.backup)];
+            if *room == 0 {
+                self.warn(backend, &server, &evidence);
+                continue;
+            }
+            *room -= 1;
+            let streak = settings.streak(server.ejection()).saturating_add(1);
+            let reason = format!("ejected for {:?} ({evidence})", settings.duration(streak));
+            decisions.push(Decision { server, is_ejected: true, streak, reason });
+        }
+        decisions
+    }
+
+    /// Adds one sample to the evidence, and returns the outliers, worst first.
+    fn outliers(
+        &mut self,
+        serving: &[(&Arc<Server>, Counts)],
+        settings: &Settings,
+    ) -> Vec<(Arc<Server>, Evidence)> {
+        let all = serving.iter().fold(Counts::default(), |sum, (_, own)| sum.plus(*own));
+        let mut outliers = Vec::new();
+        for &(server, own) in serving {
+            let Some(watch) = self.watches.get_mut(&server.name) else { continue };
+            watch.evidence.record(own, all.minus(own), settings);
+            if own.failures > 0
+                && watch.evidence.is_conclusive(settings, settings.streak(server.ejection()) > 0)
+            {
+                outliers.push((Arc::clone(server), std::mem::take(&mut watch.evidence)));
+            }
+        }
+        outliers.sort_by(|one, other| other.1.rate().total_cmp(&one.1.rate()));
+        outliers
+    }
+
+    fn warn(&mut self, backend: &Backend, server: &Server, evidence: &Evidence) {
+        if self.warned_at.is_some_and(|at| at.elapsed() < WARNING_INTERVAL) {
+            return;
+        }
+        self.warned_at = Some(Instant::now());
+        let text = format!(
+            "Server {}/{} is an outlier ({evidence}), but stays in service because 'max-ejected' is reached.",
+            backend.name, server.name
+        );
+        process::report(Severity::Warning, &text);
+        if let Some(logger) = &backend.logger {
+            logger.send(LEVEL_WARNING, text.as_bytes());
+        }
+    }
+}
+
+/// Returns the ejections that are over.
+pub(crate) fn expired(backend: &Backend, settings: &Settings) -> Vec<Decision> {
+    let mut decisions = Vec::new();
+    for server in backend.servers.load().iter().filter(|server| server.is_ejected()) {
+        let ejection = server.ejection();
+        if settings.remaining(ejection).is_zero() {
+            decisions.push(Decision::readmit(server, ejection.streak, "time elapsed"));
+        }
+    }
+    decisions
+}
+
+/// Returns the ejections that exceed the limit now that fewer servers are healthy, those nearest their end first.
+pub(crate) fn excess(backend: &Backend, settings: &Settings) -> Vec<Decision> {
+    let (servers, mut decisions) = (backend.servers.load(), Vec::new());
+    for is_backup in [false, true] {
+        let (mut ejected, limit) = ejected_and_limit(&servers, is_backup, settings);
+        ejected.sort_by_cached_key(|server| settings.remaining(server.ejection()));
+        for server in ejected.iter().take(ejected.len().saturating_sub(limit)) {
+            decisions.push(Decision::readmit(server, server.ejection().streak, "too few servers left"));
+        }
+    }
+    decisions
+}
+
+/// Returns the active or backup servers that only their ejection keeps out of service, and how many there may be.
+fn ejected_and_limit<'a>(
+    servers: &'a [Arc<Server>],
+    is_backup: bool,
+    settings: &Settings,
+) -> (Vec<&'a Arc<Server>>, usize) {
+    let healthy = servers.iter().filter(|server| {
+        server.config.backup == is_backup
+            && matches!(server.state(), Operational::Starting | Operational::Running)
+            && !server.draining()
+    });
+    let limit = settings.limit(healthy.clone().count());
+    (healthy.filter(|server| server.is_ejected()).collect(), limit)
+}
+
+/// Reads a server's counters. A failed attempt that is retried is not among the errors of the statistics.
+fn totals(server: &Server) -> Counts {
+    let retried = Counts { attempts: 0, failures: server.retried.load(Relaxed) };
+    server.counters.iter().fold(retried, |sum, thread| {
+        let failed = [&thread.hrsp[4], &thread.econ, &thread.eresp];
+        let failures = failed.iter().map(|counter| counter.get()).fold(0, u64::saturating_add);
+        sum.plus(Counts { attempts: thread.sess_tot.get(), failures })
+    })
+}

@@ -1,0 +1,160 @@
+//! The `outlier-ejection` line, and the limits that follow from it.
+
+use haproxy_cfg_parser::model::{Mode, Place, Proxy};
+use haproxy_cfg_parser::parse_time;
+use lb_proxy::module::{Setup, State};
+use lb_proxy::plan::{Context, Plan};
+use lb_proxy::proxy::Backend;
+use lb_proxy::server::Ejection;
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+pub(crate) const KEYWORD: &str = "outlier-ejection";
+
+const DEFAULT_MAX_TIME: Duration = Duration::from_secs(300);
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Settings {
+    /// Percentage points by which an outlier's failure rate exceeds that of its peers.
+    pub(crate) threshold: u8,
+    pub(crate) min_failures: u64,
+    base_time: Duration,
+    max_time: Duration,
+    /// In percent.
+    max_ejected: u8,
+}
+
+impl Settings {
+    /// Parses the arguments of a line. `off` gives `None`.
+    fn parse(words: &[String]) -> Result<Option<Self>, Vec<String>> {
+        if matches!(words, [word] if word == "off") {
+            return Ok(None);
+        }
+        let mut settings = Self {
+            threshold: 10,
+            min_failures: 5,
+            base_time: Duration::from_secs(30),
+            max_time: Duration::ZERO,
+            max_ejected: 30,
+        };
+        let mut errors = Vec::new();
+        let mut words = words.iter().map(String::as_str);
+        while let Some(option) = words.next() {
+            errors.extend(settings.set(option, words.next().unwrap_or_default()).err());
+        }
+        if settings.max_time.is_zero() {
+            settings.max_time = DEFAULT_MAX_TIME.max(settings.base_time);
+        } else if settings.max_time < settings.base_time {
+            errors
+                .push(format!("'max-time' must be at least 'base-time', which is {:?}", settings.base_time));
+        }
+        if errors.is_empty() { Ok(Some(settings)) } else { Err(errors) }
+    }
+
+    fn set(&mut self, option: &str, value: &str) -> Result<(), String> {
+        let expects = |what: &str| format!("'{option}' expects {what}, not '{value}'");
+        let percent = || {
+            let number = value.strip_suffix('%').unwrap_or(value).parse::<u8>().ok();
+            number
+                .filter(|number| (1..=100).contains(number))
+                .ok_or_else(|| expects("a percentage from 1 to 100"))
+        };
+        let time = || {
+            parse_time(value)
+                .filter(|time| time.as_secs() > 0)
+                .ok_or_else(|| expects("a time from 1s to 24d"))
+        };
+        match option {
+            "threshold" => self.threshold = percent()?,
+            "max-ejected" => self.max_ejected = percent()?,
+            "base-time" => self.base_time = time()?,
+            "max-time" => self.max_time = time()?,
+            "min-failures" => {
+                let count = value.parse::<u64>().ok().filter(|count| *count > 0);
+                self.min_failures = count.ok_or_else(|| expects("a positive number"))?;
+            }
+            _ => {
+                return Err(format!(
+                    "unknown option '{option}'; use 'threshold', 'min-failures', 'base-time', 'max-time', \
+                     'max-ejected', or 'off' alone"
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the length of ejection number `streak`, counted from 1.
+    pub(crate) fn duration(&self, streak: u32) -> Duration {
+        self.base_time.saturating_mul(2_u32.saturating_pow(streak.saturating_sub(1))).min(self.max_time)
+    }
+
+    /// Returns the time until an ejected server returns.
+    pub(crate) fn remaining(&self, ejection: Ejection) -> Duration {
+        let length = if ejection.is_active { self.duration(ejection.streak) } else { Duration::ZERO };
+        length.saturating_sub(Duration::from_millis(ejection.age_millis))
+    }
+
+    /// Returns the number of ejections that still count against a server. `max-time` in service clears them.
+    pub(crate) fn streak(&self, ejection: Ejection) -> u32 {
+        let is_recent = ejection.is_active || Duration::from_millis(ejection.age_millis) < self.max_time;
+        if is_recent { ejection.streak } else { 0 }
+    }
+
+    /// Returns how many of `healthy` servers may be ejected at once: at least one, but never all.
+    pub(crate) fn limit(&self, healthy: usize) -> usize {
+        (healthy * usize::from(self.max_ejected) / 100).max(1).min(healthy.saturating_sub(1))
+    }
+
+    /// Returns the settings of the proxy's last line.
+    fn of(proxy: &Proxy) -> Option<Self> {
+        Self::parse(lines(proxy).next_back()?.0).ok()?
+    }
+}
+
+fn lines(proxy: &Proxy) -> impl DoubleEndedIterator<Item = (&[String], &Place)> {
+    proxy.others.iter().filter(|line| line.0 == KEYWORD).map(|(_, words, place)| (words.as_slice(), place))
+}
+
+/// The settings of the configuration's backends, by name.
+struct Configured(HashMap<String, Settings>);
+
+pub(crate) fn compile(context: &mut Context<'_>, _: &Setup<'_>) -> State {
+    let config = context.config;
+    // `add backend` can use a `defaults` section that no proxy of the file inherits.
+    let templates: Vec<Proxy> = config
+        .defaults
+        .iter()
+        .filter_map(|defaults| defaults.backend("template", Some(Mode::Http)).ok())
+        .collect();
+    let mut seen = HashSet::new();
+    for (words, place) in config.proxies.iter().chain(&templates).flat_map(lines) {
+        if seen.insert(place) {
+            for error in Settings::parse(words).err().unwrap_or_default() {
+                context.error(place, format!("'{KEYWORD}' : {error}."));
+            }
+        }
+    }
+    let mut backends = HashMap::new();
+    for proxy in config.proxies.iter().filter(|proxy| proxy.kind.is_backend()) {
+        let Some(settings) = Settings::of(proxy) else { continue };
+        if matches!(proxy.mode, Mode::Http | Mode::Tcp) {
+            backends.insert(proxy.name.clone(), settings);
+        } else {
+            let text =
+                format!("'{KEYWORD}' is ignored for '{}', because it needs mode http or tcp.", proxy.name);
+            context.warning(&proxy.place, text);
+        }
+    }
+    Arc::new(Configured(backends))
+}
+
+/// Lists all backends, each with its settings if it ejects outliers.
+pub(crate) fn backends(plan: &Plan) -> Vec<(Arc<Backend>, Option<Settings>)> {
+    let configured = plan.modules.get::<Configured>();
+    let settings = |backend: &Backend| match &backend.section {
+        Some(section) => Settings::of(section),
+        None => configured.as_ref()?.0.get(&backend.name).copied(),
+    };
+    plan.backends.load().iter().map(|backend| (Arc::clone(backend), settings(backend))).collect()
+}

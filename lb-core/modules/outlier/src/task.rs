@@ -1,0 +1,102 @@
+//! The task that runs the detectors and applies their decisions.
+
+use crate::detector::{self, Decision, Detector};
+use crate::evidence::SAMPLE_INTERVAL;
+use crate::settings::{self, Settings};
+use lb_proxy::module::{Host, Task};
+use lb_proxy::plan::Plan;
+use lb_proxy::proxy::Backend;
+use lb_proxy::server::Server;
+use lb_proxy::server::events::{self, Event, Observer};
+use std::cell::RefCell;
+use std::collections::HashMap;
+use std::rc::Rc;
+use std::sync::Arc;
+use tokio::sync::Notify;
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, timeout_at};
+
+/// Returns whether a backend ejects outliers, or has inherited an ejection that must now end.
+pub(crate) fn is_needed(plan: &Plan) -> bool {
+    settings::backends(plan).iter().any(|(backend, settings)| {
+        settings.is_some() || backend.servers.load().iter().any(|server| server.is_ejected())
+    })
+}
+
+pub(crate) fn start(host: Rc<dyn Host>) -> Box<dyn Task> {
+    Box::new(Ejector { host, watched: Rc::default(), running: None })
+}
+
+type Watched = RefCell<HashMap<String, (Arc<Backend>, Settings, Detector)>>;
+
+struct Ejector {
+    host: Rc<dyn Host>,
+    watched: Rc<Watched>,
+    running: Option<JoinHandle<()>>,
+}
+
+impl Task for Ejector {
+    fn update(&mut self, plan: &Plan) {
+        let mut previous = self.watched.take();
+        for (backend, settings) in settings::backends(plan) {
+            if let Some(settings) = settings {
+                detector::excess(&backend, &settings).iter().for_each(Decision::apply);
+                let detector = previous.remove(&backend.name).map(|known| known.2).unwrap_or_default();
+                self.watched.borrow_mut().insert(backend.name.clone(), (backend, settings, detector));
+            } else {
+                for server in backend.servers.load().iter().filter(|server| server.is_ejected()) {
+                    Decision::readmit(server, 0, "no longer configured").apply();
+                }
+            }
+        }
+        if self.watched.borrow().is_empty() {
+            self.running.take().iter().for_each(JoinHandle::abort);
+        } else if self.running.is_none() {
+            self.running =
+                Some(lb_proxy::task::spawn_local(run(Rc::clone(&self.host), Rc::clone(&self.watched))));
+        }
+    }
+}
+
+impl Drop for Ejector {
+    fn drop(&mut self) {
+        self.running.iter().for_each(JoinHandle::abort);
+    }
+}
+
+/// Wakes the task when a server changes state, because an ejected server may have to replace it at once.
+struct StateChanges(Notify);
+
+impl Observer for StateChanges {
+    fn on_event(&self, _: &Server, event: Event<'_>) {
+        if matches!(event, Event::State { .. } | Event::Admin { .. }) {
+            self.0.notify_one();
+        }
+    }
+}
+
+async fn run(host: Rc<dyn Host>, watched: Rc<Watched>) {
+    let changes = Arc::new(StateChanges(Notify::new()));
+    events::observe(Arc::<StateChanges>::downgrade(&changes));
+    let apply = |decisions: Vec<Decision>| {
+        if !decisions.is_empty() {
+            // A reload must not copy a server's state and then miss the change.
+            host.with_plan(&mut |_| decisions.iter().for_each(Decision::apply));
+        }
+    };
+    let mut next_sample = Instant::now();
+    loop {
+        let is_due = Instant::now() >= next_sample;
+        for (backend, settings, detector) in watched.borrow_mut().values_mut() {
+            if is_due {
+                apply(detector.sample(backend, settings));
+                apply(detector::expired(backend, settings));
+            }
+            apply(detector::excess(backend, settings));
+        }
+        if is_due {
+            next_sample = Instant::now() + SAMPLE_INTERVAL;
+        }
+        let _ = timeout_at(next_sample, changes.0.notified()).await;
+    }
+}
