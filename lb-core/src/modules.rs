@@ -12,6 +12,7 @@ lb_proxy::register!(
     lb_discovery::MODULE,
     lb_fastcgi::MODULE,
     lb_forward_auth::MODULE,
+    lb_jwt::MODULE,
     lb_lua::MODULE,
     lb_mirror::MODULE,
     lb_otel::MODULE,

@@ -127,6 +127,8 @@ pub mod rule {
     /// The interface of rule actions, and their lookup by name.
     pub mod action {
         #[doc(hidden)]
+        pub use crate::builtin::action::cache_bypass::warn_about_caches;
+        #[doc(hidden)]
         pub use crate::builtin::action::header::replace_elements;
         #[doc(hidden)]
         pub use crate::compat::rule_action::*;
@@ -140,6 +142,8 @@ pub mod sample {
     #[doc(hidden)]
     pub use crate::base::sample::unhex;
     pub use crate::base::sample::{Needs, Place, Sample, Type, parse_address, parse_int};
+    #[doc(hidden)]
+    pub use crate::builtin::converter::jwt::jwk::Jwk;
     #[doc(hidden)]
     pub use crate::builtin::fetch::random::uuid4;
     pub use crate::model::sample::*;

@@ -8,6 +8,7 @@ use crate::base::discover::{DiscoveredServer, ServerChange};
 use crate::base::pattern::{Reference, Versions};
 use crate::change::Value;
 use crate::compile::{Snapshot, Tunable, add_discovered};
+use crate::model::module;
 use crate::model::plan::{Plan, Setting, keeps_changes};
 use crate::model::proxy::{Backend, ProxyStats, Totals};
 use crate::model::sample::RuntimeName;
@@ -41,6 +42,8 @@ pub struct State {
     ticket_seeds: Option<Seeds>,
     /// The state of the `Authority`, in base64.
     authority: String,
+    /// The data of the modules, by name.
+    modules: HashMap<String, serde_json::Value>,
 }
 
 #[derive(Default, Serialize, Deserialize)]
@@ -106,6 +109,9 @@ impl State {
         self.settings = self.settings.with_counters();
         self.totals =
             statistics(plan).into_iter().map(|(name, stats)| (name, Totals::of_proxy(&stats))).collect();
+        for module in module::all() {
+            self.modules.extend(module.transfer.map(|(export, _)| (module.name.to_owned(), export(plan))));
+        }
         let mut bytes = HEADER.to_vec();
         // All keys are strings and the writer is a vector, so this cannot fail.
         let _ = serde_json::to_writer(&mut bytes, &self);
@@ -154,6 +160,11 @@ impl State {
             if let (Some(table), Ok(bytes)) = (plan.tables.get(&name), STANDARD.decode(text)) {
                 // A table with another kind of key starts empty.
                 let _ = table.import(&bytes);
+            }
+        }
+        for module in module::all() {
+            if let (Some((_, import)), Some(data)) = (module.transfer, self.modules.get(module.name)) {
+                import(plan, data);
             }
         }
         // Only a cluster rotates the seeds.

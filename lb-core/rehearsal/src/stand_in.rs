@@ -241,7 +241,7 @@ fn fetch(call: &Call, place: &Place, output: Type, real: &mut dyn FnMut() -> fet
             fetch::with((), |(), exchange| Some(Sample::Bool(exchange.src()?.ip().is_loopback())))
         }
         "dst_is_local" | "fc_dst_is_local" => fetch::with((), |(), _| Some(Sample::Bool(true))),
-        "res.cache_hit" => real(),
+        "jwt.claim" | "jwt.error" | "res.cache_hit" => real(),
         name if is_foreign_fetch(name) => fetch::with((), |(), _| None),
         _ => real(),
     }?;
@@ -298,6 +298,18 @@ fn action(rule: &Rule, kind: Kind, real: &mut dyn FnMut() -> BuildResult) -> Bui
                 Verdict::Close
             }
         }),
+        "jwt-auth" => {
+            let opaque = opaque_action(name.into(), place.clone(), kind)?;
+            act((real()?, opaque, place), move |(real, opaque, place), exchange| {
+                if supplied(name).is_some() {
+                    return opaque.run(exchange);
+                }
+                let text =
+                    "checks the token, but takes its signature as valid (values: 'continue', or a status)";
+                assume(Some(name), place, text);
+                real.run(exchange)
+            })
+        }
         "lua" => opaque_action(first, place, kind),
         _ if name == "do-resolve"
             || is_of_module(|module| module.actions.iter().any(|row| row.name == name)) =>

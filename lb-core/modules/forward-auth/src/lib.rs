@@ -2,7 +2,6 @@
 //!
 //! Only a 2xx response lets the request continue. Every failure ends it with an error.
 
-mod bypass;
 mod headers;
 mod response;
 
@@ -107,7 +106,7 @@ fn build(build: &mut ActionBuilder<'_, '_>) -> BuildResult {
         }
     }
     build.context.referred.push((rule.backend.clone(), String::new()));
-    bypass::warn_about_caches(build);
+    lb_proxy::rule::action::warn_about_caches("forward-auth", build);
     act(Arc::new(rule), run)
 }
 

@@ -3,6 +3,7 @@
 mod address;
 mod attach;
 mod auth;
+pub(crate) mod cache_bypass;
 mod capture;
 mod connection;
 mod counter;

@@ -2,6 +2,7 @@
 
 mod allowed;
 mod encrypted;
+pub(crate) mod jwk;
 mod key;
 
 use super::json_query::Query;

@@ -15,7 +15,7 @@ pub mod hash;
 mod integer;
 mod json;
 mod json_query;
-mod jwt;
+pub(crate) mod jwt;
 mod language;
 mod map;
 mod mqtt;

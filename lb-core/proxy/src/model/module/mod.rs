@@ -84,6 +84,9 @@ pub struct Module {
     /// Lets scripts report that the record of an ACME challenge is deployed.
     #[doc(hidden)]
     pub confirm_challenge: Option<scripted::ConfirmChallenge>,
+    /// Carries the module's data to the new worker of a reload.
+    #[doc(hidden)]
+    pub transfer: Option<Transfer>,
 }
 
 impl Module {
@@ -107,8 +110,13 @@ impl Module {
         scripted: None,
         statistics: None,
         confirm_challenge: None,
+        transfer: None,
     };
 }
+
+/// The functions that export a module's data and import it into a new plan, possibly in another version of lb.
+#[doc(hidden)]
+pub type Transfer = (fn(&Plan) -> serde_json::Value, fn(&Plan, &serde_json::Value));
 
 /// Compiles the protocol of one server of the context's proxy.
 #[doc(hidden)]

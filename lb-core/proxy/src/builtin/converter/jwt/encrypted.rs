@@ -238,7 +238,7 @@ fn gcm(length: usize) -> Option<Cipher> {
 }
 
 /// Decodes a base64url member of a JSON object.
-fn field(of: &Value, name: &str) -> Option<Vec<u8>> {
+pub(super) fn field(of: &Value, name: &str) -> Option<Vec<u8>> {
     BASE64_URL.decode(of.get(name)?.as_str()?).ok()
 }
 
@@ -260,7 +260,7 @@ fn decrypt_gcm(
 }
 
 /// Parses the curve and public point of an EC JSON Web Key.
-fn point(jwk: &Value) -> Option<(EcGroup, EcPoint)> {
+pub(super) fn point(jwk: &Value) -> Option<(EcGroup, EcPoint)> {
     let curve = match jwk.get("crv")?.as_str()? {
         "P-256" => Nid::X9_62_PRIME256V1,
         "P-384" => Nid::SECP384R1,

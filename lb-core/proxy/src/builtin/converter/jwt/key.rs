@@ -77,9 +77,13 @@ impl Key {
         Self { secret: bytes.to_vec(), public: None }
     }
 
+    pub(super) fn from_public(public: PKey<Public>) -> Self {
+        Self { secret: Vec::new(), public: Some(public) }
+    }
+
     /// Extracts the public key of a certificate.
     pub(super) fn of(certificate: &X509Ref) -> Option<Self> {
-        certificate.public_key().ok().map(|public| Self { secret: Vec::new(), public: Some(public) })
+        certificate.public_key().ok().map(Self::from_public)
     }
 
     /// Loads a public key from a PEM file that contains the key or a certificate.
@@ -89,7 +93,7 @@ impl Key {
             .map_err(|error| format!("unable to read the key file '{path}': {error}"))?;
         let public = PKey::public_key_from_pem(&text).or_else(|_| X509::from_pem(&text)?.public_key());
         let public = public.map_err(|_| format!("'{path}' contains no PEM public key or certificate"))?;
-        Ok(Self { secret: Vec::new(), public: Some(public) })
+        Ok(Self::from_public(public))
     }
 
     /// Creates a key from an argument that could be an HMAC secret or a file name. `text` always becomes the
@@ -127,6 +131,11 @@ impl Key {
                 Verifier::new(digest.message_digest(), key)?.verify_oneshot(&signature, signed)
             }),
         }
+    }
+
+    /// Like [`Self::verify`], for Ed25519, which HAProxy's converters do not accept.
+    pub(super) fn verify_ed25519(&self, signed: &[u8], signature: &[u8]) -> Option<bool> {
+        self.public(Id::ED25519, |key| Verifier::new_without_digest(key)?.verify_oneshot(signature, signed))
     }
 
     fn hmac(&self, digest: Digest, signed: &[u8], signature: &[u8]) -> Option<bool> {

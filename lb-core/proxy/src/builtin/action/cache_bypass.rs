@@ -1,18 +1,18 @@
-//! Warns about caches that respond before a `forward-auth` rule can run.
+//! Warns about caches that respond before an authentication rule can run.
 
+use crate::model::rule::action::ActionBuilder;
 use haproxy_cfg_parser::diagnostic::ADVISORY;
 use haproxy_cfg_parser::model::{ActionArg, FormatPart, Proxy, Rule, UseBackend};
-use lb_proxy::module::ActionBuilder;
 
 /// Reports each frontend whose cache can hold responses of the backend that the rule being compiled protects. A hit
 /// there is served before any backend is selected.
-pub(crate) fn warn_about_caches(build: &mut ActionBuilder<'_, '_>) {
+pub fn warn_about_caches(action: &'static str, build: &mut ActionBuilder<'_, '_>) {
     let Some(backend) = build.context.proxy.filter(|proxy| proxy.kind.is_backend()) else { return };
     let (config, place) = (build.context.config, build.context.here.clone());
     for frontend in config.proxies.iter().filter(|proxy| can_select(proxy, backend)) {
         let is_equivalent =
             |rule: &Rule| rule.condition.is_none() && words(&rule.action.args).eq(words(build.args));
-        if rules(&frontend.http_request, "forward-auth").any(is_equivalent) {
+        if rules(&frontend.http_request, action).any(is_equivalent) {
             continue;
         }
         for lookup in rules(&frontend.http_request, "cache-use") {
@@ -22,8 +22,8 @@ pub(crate) fn warn_about_caches(build: &mut ActionBuilder<'_, '_>) {
                 .flat_map(|proxy| rules(&proxy.http_response, "cache-store"));
             if stores.any(|store| words(&store.action.args).next() == Some(cache)) {
                 let text = format!(
-                    "'forward-auth' in backend '{}' does not run for hits of cache '{cache}' in frontend '{}' ({}), so \
-                     any client can read cached responses. Put 'forward-auth' and 'cache-use' in the same section.",
+                    "'{action}' in backend '{}' does not run for hits of cache '{cache}' in frontend '{}' ({}), so \
+                     any client can read cached responses. Put '{action}' and 'cache-use' in the same section.",
                     backend.name, frontend.name, lookup.place
                 );
                 build.context.warning(&place, text + ADVISORY);

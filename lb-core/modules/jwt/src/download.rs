@@ -1,0 +1,137 @@
+//! Downloads the keys on the control thread, with one task per URL.
+
+use crate::key_set::KeySet;
+use crate::registry::{self, Source};
+use haproxy_cfg_parser::Severity;
+use lb_proxy::http_client::Request;
+use lb_proxy::module::Task;
+use lb_proxy::plan::Plan;
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, sleep_until, timeout};
+
+const MAX_DOCUMENT_SIZE: usize = 1 << 20;
+/// Delay after a failed download, unless a request needs one sooner.
+const RETRY_DELAY: Duration = Duration::from_secs(5);
+
+#[derive(Default)]
+pub(crate) struct Downloads(Vec<(Rc<Downloader>, JoinHandle<()>)>);
+
+struct Downloader {
+    source: RefCell<Arc<Source>>,
+    /// Whether a reload has removed the URL. Only the requests of an old configuration then cause downloads.
+    is_retired: Cell<bool>,
+}
+
+impl Task for Downloads {
+    fn update(&mut self, plan: &Plan) {
+        self.0.retain(|(downloader, task)| {
+            downloader.is_retired.set(true);
+            // Each rule holds a reference, besides the downloader's source.
+            let is_used = Arc::strong_count(&downloader.source().provider) > 1;
+            if !is_used {
+                task.abort();
+            }
+            is_used
+        });
+        for source in registry::sources(plan) {
+            let running =
+                self.0.iter().find(|(known, _)| Arc::ptr_eq(&known.source().provider, &source.provider));
+            if let Some((downloader, _)) = running {
+                downloader.is_retired.set(false);
+                let previous = downloader.source.replace(Arc::clone(&source));
+                if !Arc::ptr_eq(&previous, &source) {
+                    source.provider.request_download();
+                }
+            } else {
+                let downloader =
+                    Rc::new(Downloader { source: RefCell::new(source), is_retired: Cell::new(false) });
+                let task = lb_proxy::task::spawn_local(Rc::clone(&downloader).run());
+                self.0.push((downloader, task));
+            }
+        }
+    }
+
+    /// Keeps the downloads running during a soft stop, whose last requests may need new keys.
+    fn has_output(&self) -> bool {
+        !self.0.is_empty()
+    }
+}
+
+impl Drop for Downloads {
+    fn drop(&mut self) {
+        self.0.iter().for_each(|(_, task)| task.abort());
+    }
+}
+
+impl Downloader {
+    fn source(&self) -> Arc<Source> {
+        Arc::clone(&self.source.borrow())
+    }
+
+    async fn run(self: Rc<Self>) {
+        let mut health = Health::Good;
+        loop {
+            let (source, start) = (self.source(), Instant::now());
+            source.provider.start_download();
+            let result = download(&source).await;
+            health = report_change(&source.url, health, &result);
+            source.provider.finish_download(result.ok());
+            let refresh = source.options.refresh;
+            let delay = if health == Health::Good { refresh } else { refresh.min(RETRY_DELAY) };
+            while timeout(delay, source.provider.download_requested()).await.is_err() && self.is_retired.get()
+            {
+            }
+            // A reload may shorten `min-refresh` during the wait.
+            let earliest = || start + self.source().options.min_refresh;
+            while Instant::now() < earliest() {
+                sleep_until(earliest().min(Instant::now() + Duration::from_secs(1))).await;
+            }
+        }
+    }
+}
+
+async fn download(source: &Source) -> Result<KeySet, String> {
+    let headers =
+        [("Accept", "application/jwk-set+json, application/json, */*;q=0.1"), ("Cache-Control", "no-cache")];
+    let request =
+        Request { headers: &headers, connector: source.connector.as_deref(), ..Request::get(&source.url) };
+    let limit = source.options.timeout;
+    let response = timeout(limit, request.send(MAX_DOCUMENT_SIZE)).await;
+    let response =
+        response.map_err(|_| format!("no complete response within {} ms", limit.as_millis()))??;
+    if response.status != 200 {
+        return Err(format!("status {}", response.status));
+    }
+    let document = String::from_utf8(response.body).map_err(|_| "the response is not UTF-8")?;
+    KeySet::parse(document, crate::unix_time())
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Health {
+    Good,
+    Empty,
+    Failing,
+}
+
+/// Returns the provider's health after a download, and logs it if it differs from `previous`.
+fn report_change(url: &str, previous: Health, result: &Result<KeySet, String>) -> Health {
+    let (health, text) = match result {
+        Err(reason) => (
+            Health::Failing,
+            format!("the download failed: {reason}. Any earlier keys stay in use until 'max-age'."),
+        ),
+        Ok(set) if set.keys.is_empty() => {
+            (Health::Empty, "the set has no usable signature key, so no token is accepted.".to_owned())
+        }
+        Ok(_) => (Health::Good, "the keys are available again.".to_owned()),
+    };
+    if health != previous {
+        let severity = if health == Health::Good { Severity::Notice } else { Severity::Warning };
+        lb_wire::process::report(severity, &format!("jwks '{url}': {text}"));
+    }
+    health
+}

@@ -1,0 +1,52 @@
+//! One downloaded JSON Web Key Set (RFC 7517 5).
+
+use crate::rejection::Rejection;
+use crate::token::Token;
+use lb_proxy::sample::Jwk;
+use serde_json::Value;
+use std::time::Duration;
+
+const MAX_KEYS: usize = 1000;
+/// Maximum number of keys that are tried on one token, such as one without `kid`.
+const MAX_CANDIDATES: usize = 8;
+
+pub(crate) struct KeySet {
+    pub(crate) keys: Vec<Jwk>,
+    /// The provider's response, which a new worker inherits.
+    pub(crate) document: String,
+    /// Seconds since the Unix epoch.
+    pub(crate) downloaded_at: f64,
+}
+
+impl KeySet {
+    /// Skips the keys that cannot verify signatures. A set without any is valid, because a provider may revoke all.
+    pub(crate) fn parse(document: String, downloaded_at: f64) -> Result<Self, String> {
+        let json: Value = serde_json::from_str(&document).map_err(|_| "the response is not JSON")?;
+        let Some(members) = json.get("keys").and_then(Value::as_array) else {
+            return Err("the response has no 'keys' array (the URL must be the provider's 'jwks_uri')".into());
+        };
+        if members.len() > MAX_KEYS {
+            return Err(format!("the response has more than {MAX_KEYS} keys"));
+        }
+        Ok(Self { keys: members.iter().filter_map(Jwk::parse).collect(), document, downloaded_at })
+    }
+
+    pub(crate) fn is_usable(&self, max_age: Duration, now: f64) -> bool {
+        !self.keys.is_empty() && now - self.downloaded_at <= max_age.as_secs_f64()
+    }
+
+    pub(crate) fn verify(&self, token: &Token) -> Result<(), Rejection> {
+        let candidates = self.keys.iter().filter(|key| {
+            (key.id == token.key_id || key.id.is_none() || token.key_id.is_none())
+                && key.allows(token.algorithm)
+        });
+        let mut rejection = Rejection::UnknownKey;
+        for key in candidates.take(MAX_CANDIDATES) {
+            if key.verify(token.algorithm, &token.signed, &token.signature) {
+                return Ok(());
+            }
+            rejection = Rejection::Signature;
+        }
+        Err(rejection)
+    }
+}

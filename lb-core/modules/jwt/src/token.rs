@@ -1,0 +1,115 @@
+//! Decodes a token and checks everything except its signature (RFC 7519 7.2; RFC 8725 3).
+
+use crate::rejection::Rejection;
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use serde_json::{Map, Value};
+use std::time::Duration;
+
+type Object = Map<String, Value>;
+
+/// What a rule requires of a token.
+#[derive(Default)]
+pub(crate) struct Policy {
+    pub(crate) issuers: Vec<String>,
+    pub(crate) audiences: Vec<String>,
+    pub(crate) algorithms: Vec<&'static str>,
+    pub(crate) media_type: Option<String>,
+    pub(crate) scopes: Vec<String>,
+    /// Tolerated difference between the provider's clock and this machine's.
+    pub(crate) leeway: Duration,
+}
+
+/// A token whose signature is not verified yet.
+pub(crate) struct Token {
+    pub(crate) algorithm: &'static str,
+    pub(crate) key_id: Option<String>,
+    /// The encoded header and payload, which the signature covers.
+    pub(crate) signed: Vec<u8>,
+    pub(crate) signature: Vec<u8>,
+    /// The claims as JSON.
+    pub(crate) payload: Vec<u8>,
+    /// Whether the token has all required scopes. A lack is reported only for an authentic token.
+    pub(crate) has_scopes: bool,
+}
+
+impl Policy {
+    /// Checks a token at `now`, in seconds since the Unix epoch. Header members that supply keys (`jwk`, `jku`, `x5u`,
+    /// `x5c`) are never read.
+    pub(crate) fn check(&self, text: &[u8], now: f64) -> Result<Token, Rejection> {
+        let parts: Vec<&[u8]> = text.splitn(4, |byte| *byte == b'.').collect();
+        let &[header, payload, signature] = parts.as_slice() else { return Err(Rejection::Malformed) };
+        let signed = [header, payload].join(&b'.');
+        let (header, payload, signature) = (object(&decode(header)?)?, decode(payload)?, decode(signature)?);
+        let claims = object(&payload)?;
+        let algorithm = self.check_header(&header)?;
+        self.check_claims(&claims, now)?;
+        let granted = || strings(claims.get("scope").or(claims.get("scp"))).flat_map(|list| list.split(' '));
+        let has_scopes = self.scopes.iter().all(|scope| granted().any(|one| one == scope.as_str()));
+        let key_id = string(&header, "kid").map(str::to_owned);
+        Ok(Token { algorithm, key_id, signed, signature, payload, has_scopes })
+    }
+
+    /// Returns the token's algorithm.
+    fn check_header(&self, header: &Object) -> Result<&'static str, Rejection> {
+        // No critical extension is supported (RFC 7515 4.1.11).
+        require(
+            !header.contains_key("crit") && header.get("kid").is_none_or(Value::is_string),
+            Rejection::Malformed,
+        )?;
+        let algorithm = self.algorithms.iter().copied().find(|name| string(header, "alg") == Some(*name));
+        let algorithm = algorithm.ok_or(Rejection::Algorithm)?;
+        if let Some(expected) = &self.media_type {
+            let is_expected = |name: &str| subtype(name).eq_ignore_ascii_case(subtype(expected));
+            require(string(header, "typ").is_some_and(is_expected), Rejection::Type)?;
+        }
+        Ok(algorithm)
+    }
+
+    fn check_claims(&self, claims: &Object, now: f64) -> Result<(), Rejection> {
+        let is_among = |list: &[String], value: &str| list.iter().any(|one| one == value);
+        require(string(claims, "iss").is_some_and(|name| is_among(&self.issuers, name)), Rejection::Issuer)?;
+        require(strings(claims.get("aud")).any(|name| is_among(&self.audiences, name)), Rejection::Audience)?;
+        let time =
+            |name: &str| claims.get(name).map(|value| value.as_f64().ok_or(Rejection::Malformed)).transpose();
+        let leeway = self.leeway.as_secs_f64();
+        require(time("exp")?.is_some_and(|end| now < end + leeway), Rejection::Expired)?;
+        require(time("nbf")?.is_none_or(|start| start <= now + leeway), Rejection::NotYetValid)
+    }
+}
+
+fn require(holds: bool, otherwise: Rejection) -> Result<(), Rejection> {
+    if holds { Ok(()) } else { Err(otherwise) }
+}
+
+fn decode(part: &[u8]) -> Result<Vec<u8>, Rejection> {
+    URL_SAFE_NO_PAD.decode(part).map_err(|_| Rejection::Malformed)
+}
+
+fn object(json: &[u8]) -> Result<Object, Rejection> {
+    serde_json::from_slice(json).map_err(|_| Rejection::Malformed)
+}
+
+fn string<'a>(object: &'a Object, name: &str) -> Option<&'a str> {
+    object.get(name)?.as_str()
+}
+
+fn strings(claim: Option<&Value>) -> impl Iterator<Item = &str> {
+    claim.into_iter().flat_map(elements).filter_map(Value::as_str)
+}
+
+/// Returns the elements of an array, or any other value as the only element.
+pub(crate) fn elements(value: &Value) -> &[Value] {
+    match value {
+        Value::Array(all) => all,
+        one => std::slice::from_ref(one),
+    }
+}
+
+/// Removes the prefix that `typ` may omit (RFC 7515 4.1.9).
+fn subtype(media_type: &str) -> &str {
+    match media_type.split_once('/') {
+        Some((kind, rest)) if kind.eq_ignore_ascii_case("application") => rest,
+        _ => media_type,
+    }
+}
