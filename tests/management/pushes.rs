@@ -73,6 +73,22 @@ fn files_are_pushed_pruned_and_rolled_back() {
 }
 
 #[test]
+fn push_neither_carries_nor_reads_a_tsig_key() {
+    let (site, _) = start();
+    let key = |secret: &str| format!("key k {{ algorithm hmac-sha256; secret \"{secret}\"; }};");
+    site.write("tsig.key", key("AAAA"));
+    site.write("new/tsig.key", key("BBBB"));
+    site.reload(&format!(
+        "{CONFIG}acme ca\n directory http://<2>/\n challenge dns-01\n dns-update-server <3>\n dns-update-key tsig.key"
+    ));
+    let text = fs::read_to_string(site.path("haproxy.cfg")).unwrap();
+    push(&site, &text.replace("#RULE", "maxconn 9"), "--watch 1 --rollback-on none", 0, " runs.");
+    assert_eq!(fs::read_to_string(site.path("tsig.key")).unwrap(), key("AAAA"));
+    let rule = "http-request return content-type text/plain file tsig.key";
+    push(&site, &text.replace("#RULE", rule), "", 1, "read 'tsig.key'");
+}
+
+#[test]
 fn restricted_push_runs_no_code_and_reaches_no_other_path() {
     let (site, text) = start();
     let elsewhere = tempfile::tempdir().unwrap();

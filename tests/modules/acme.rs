@@ -24,6 +24,11 @@ pub(crate) struct Pebble {
 
 impl Pebble {
     pub(crate) fn start(site: &Site) -> Option<Self> {
+        Self::resolving_with(site, None)
+    }
+
+    /// Starts a server that sends the queries of its validations to `resolver`, if one is given.
+    pub(crate) fn resolving_with(site: &Site, resolver: Option<SocketAddr>) -> Option<Self> {
         let (program, files, address) =
             (PEBBLE.require()?, tempfile::tempdir().unwrap(), loopback::free_port().unwrap());
         let (pem, dns) =
@@ -40,7 +45,7 @@ impl Pebble {
             .arg("-config")
             .arg(config)
             .arg("-dnsserver")
-            .arg(dns.address().to_string());
+            .arg(resolver.unwrap_or(dns.address()).to_string());
         Some(Self {
             process: launch.env("PEBBLE_VA_NOSLEEP", "1").listening_on(address).start().unwrap(),
             dns,

@@ -1,6 +1,7 @@
 //! The built-in modules, one suite each.
 
 pub(crate) mod acme;
+mod acme_dns;
 mod bandwidth;
 mod cache;
 mod compression;
