@@ -176,6 +176,10 @@ reloads *ARGUMENTS:
 random-reloads COUNT="5000" SEED=`date +%s`:
     LB_SEED={{SEED}} LB_RELOAD_SEEDS={{COUNT}} {{optimised}} --test suites -- --nocapture reloads::random::
 
+# Count the errors that clients see in a minute while one of five servers fails half of its requests.
+outliers:
+    tests/run --ignored --nocapture servers::outliers::
+
 # Time the console's first view with 10,000 servers (needs Chromium).
 console:
     {{optimised}} --test suites -- --ignored --nocapture management::api::console::

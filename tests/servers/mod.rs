@@ -3,6 +3,7 @@
 mod dns;
 mod ewma;
 mod health_checks;
+mod outliers;
 mod settings;
 pub(crate) mod sockets;
 mod third_party;

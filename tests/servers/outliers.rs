@@ -1,0 +1,243 @@
+//! `outlier-ejection`.
+
+use crate::cluster::fixture::Nodes;
+use crate::support::client::{Connection, get};
+use crate::support::compare::{EXPORTER, jail, metric};
+use crate::support::{message::response, origin::Origin, site::Site, wait_until};
+use std::hash::{BuildHasher, RandomState};
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+const EJECTED: &str = "DOWN (ejected)";
+
+/// Starts a server that fails only `/fail`.
+fn good() -> Origin {
+    Origin::start(|request| response(if request.target == "/fail" { 500 } else { 200 }, "", "good"))
+}
+
+/// Starts a server that passes its checks and fails every second request.
+fn flaky() -> Origin {
+    let count = AtomicU32::new(0);
+    Origin::start(move |request| {
+        let fails = request.target != "/health" && count.fetch_add(1, Relaxed).is_multiple_of(2);
+        response(if fails { 500 } else { 200 }, "", "bad")
+    })
+}
+
+/// Returns a section with the servers `g1` to `g4` and `bad`.
+fn config(lines: &str, good: &Origin, bad: impl std::fmt::Display) -> String {
+    format!(
+        "listen l\n bind <0>\n balance roundrobin\n option httpchk GET /health\n {lines}\n \
+         server-template g 4 {}\n server bad {bad}\n",
+        good.address
+    )
+}
+
+/// Sends ten requests, paced so that a loop takes little CPU time. Returns how many `flaky` answered.
+fn traffic(to: SocketAddr) -> usize {
+    sleep(Duration::from_millis(40));
+    (0..10).filter(|_| get(to, "/", &[]).text() == "bad").count()
+}
+
+#[track_caller]
+fn traffic_until(site: &Site, message: &str) {
+    wait_until(message, || {
+        traffic(site.at[0]);
+        site.messages().contains(message)
+    });
+}
+
+#[test]
+fn an_ejection_outlasts_checks_and_reloads_until_it_is_no_longer_configured() {
+    let (good, bad, mut site) = (good(), flaky(), Site::new());
+    let prefix = format!("{}{EXPORTER}", jail(&site));
+    let with = |options: &str, weight: u8| {
+        let server = format!("{} check inter 100ms fall 1000 cookie bad weight {weight}", bad.address);
+        prefix.clone()
+            + &config(
+                &format!("timeout check 20s\n cookie S insert\n outlier-ejection {options}"),
+                &good,
+                server,
+            )
+    };
+    site.start(&with("base-time 1h", 1));
+    traffic_until(&site, "Server l/bad is DOWN, ejected for 3600s (failed ");
+    for (threads, weight) in [(1, 1), (1, 2), (2, 2)] {
+        site.threads = threads;
+        site.reload(&with("base-time 1h", weight));
+        let checks = bad.requests("/health").len();
+        wait_until("passing checks", || {
+            bad.requests("/health").len() > checks + 2 && site.stat("l", "bad", "status") == EJECTED
+        });
+        assert_eq!(traffic(site.at[0]), 0);
+        assert_eq!(get(site.at[0], "/", &[("cookie", "S=bad")]).text(), "good");
+        for name in ["lb_outlier_ejected", "lb_outlier_ejections_total"] {
+            let value = |server: &str| metric(&site, &format!("{name}{{proxy=\"l\",server=\"{server}\"}}"));
+            assert_eq!([value("bad"), value("g1")], [1, 0]);
+        }
+    }
+    site.reload(&with("off", 2));
+    traffic_until(&site, "ejection ended (no longer configured)");
+    assert!(traffic(site.at[0]) > 0);
+}
+
+#[test]
+fn ejections_grow_up_to_max_time() {
+    let (good, bad) = (good(), flaky());
+    let with = |options: &str| config(&format!("outlier-ejection {options}"), &good, bad.address);
+    let site = Site::running(&with("base-time 1s"));
+    traffic_until(&site, "ejected for 1s");
+    traffic_until(&site, "ejected for 2s");
+    wait_until("the return", || site.cli("show outliers l").contains("l/bad returned 0s "));
+    site.reload(&with("base-time 100s max-time 150s"));
+    traffic_until(&site, "ejected for 150s");
+}
+
+#[test]
+fn retried_failures_count_once_and_the_server_returns_through_slow_start() {
+    let (good, bad) = (good(), flaky());
+    let lines = "retry-on 500\n option redispatch 1\n outlier-ejection base-time 1s min-failures 12";
+    let site = Site::running(&config(lines, &good, format!("{} slowstart 1h", bad.address)));
+    assert_eq!(site.stat("l", "bad", "throttle"), "");
+    traffic_until(&site, "Server l/bad is UP, ejection ended (time elapsed)");
+    assert!(site.stat("l", "bad", "throttle").parse::<u32>().unwrap() < 20);
+    let messages = site.messages();
+    let failures: usize =
+        messages.split("(failed ").nth(1).unwrap().split(' ').next().unwrap().parse().unwrap();
+    assert!((12..=bad.requests("/").len().div_ceil(2)).contains(&failures), "{messages}");
+}
+
+#[test]
+fn refused_connections_eject_in_tcp_mode_and_operators_can_end_it() {
+    let good = good();
+    let site = Site::running(&config(
+        "mode tcp\n option redispatch 1\n outlier-ejection base-time 1h",
+        &good,
+        "<1>",
+    ));
+    let moved = format!("set server l/bad addr {} port {}", good.address.ip(), good.address.port());
+    for command in ["clear outliers l/bad", "disable server l/bad; enable server l/bad", &moved] {
+        wait_until("the ejection", || traffic(site.at[0]) == 0 && site.stat("l", "bad", "status") == EJECTED);
+        site.cli(command);
+        wait_until(command, || site.cli("show outliers").contains("l/bad returned 0s 0 "));
+    }
+    assert!(site.cli("clear outliers l/none").contains("No such server"));
+}
+
+#[test]
+fn a_client_that_provokes_errors_cannot_empty_the_backend() {
+    let good = good();
+    let lines = "outlier-ejection base-time 1h\n use-server %[req.hdr(to)] if { req.hdr(to) -m found }";
+    let site = Site::running(&config(lines, &good, good.address));
+    for _ in 0..25 {
+        (0..10).for_each(|_| assert_eq!(get(site.at[0], "/fail", &[]).status, 500));
+        traffic(site.at[0]);
+    }
+    assert_eq!(site.stat("l", "BACKEND", "act"), "5", "errors on all servers make none an outlier");
+    for (server, message) in [("g1", "l/g1 is DOWN, ejected"), ("g2", "'max-ejected' is reached")] {
+        wait_until(message, || {
+            (0..3).for_each(|_| drop(get(site.at[0], "/fail", &[("to", server)])));
+            traffic(site.at[0]);
+            site.messages().contains(message)
+        });
+        assert_eq!(site.stat("l", "BACKEND", "act"), "4");
+    }
+    site.cli("disable server l/g2; set weight l/g3 0; set server l/g4 state drain");
+    assert_eq!(site.stat("l", "g1", "status"), EJECTED);
+    site.cli("set server l/bad health down");
+    wait_until("the return", || {
+        site.messages().contains("l/g1 is UP, ejection ended (too few servers left)")
+    });
+    assert_eq!(get(site.at[0], "/", &[]).status, 200);
+}
+
+#[test]
+fn added_and_discovered_servers_are_ejected() {
+    let (good, added, found, mut site) = (good(), flaky(), flaky(), Site::new());
+    site.write("servers", format!("found {}\n", found.address));
+    let config = format!(
+        " outlier-ejection base-time 1h max-ejected 50%\n{}",
+        config("discover file servers", &good, good.address)
+    );
+    site.start(&config);
+    site.cli(&format!("add server l/added {}; enable server l/added", added.address));
+    traffic_until(&site, "l/added is DOWN, ejected");
+    traffic_until(&site, "l/found is DOWN, ejected");
+    for threads in [1, 2] {
+        site.threads = threads;
+        site.reload(&config);
+        assert_eq!(site.stat("l", "found", "status"), EJECTED);
+    }
+}
+
+#[test]
+fn shared_checks_neither_end_nor_spread_an_ejection() {
+    let (good, bad, mut nodes) = (good(), flaky(), Nodes::new());
+    let front = SocketAddr::new(nodes.front.ip(), lb_harness::loopback::free_port().unwrap().port());
+    let server = format!("{} check inter 200ms fall 1000", bad.address);
+    let lines = "timeout check 20s\n outlier-ejection base-time 1h";
+    nodes.append_config(&config(lines, &good, server).replace("<0>", &front.to_string()));
+    nodes.start_all();
+    let holder = nodes.holder();
+    let is_ejected = |node| nodes.command(node, "show outliers").contains("l/bad ejected");
+    wait_until("the ejection", || traffic(front) == 0 && is_ejected(holder));
+    let (checks, follower) = (bad.requests("/health").len(), (holder + 1) % 3);
+    wait_until("passing checks", || bad.requests("/health").len() > checks + 4);
+    assert!(is_ejected(holder) && !is_ejected(follower));
+    let output = nodes.command(follower, "clear outliers l");
+    assert!(!is_ejected(holder), "{output}");
+}
+
+#[test]
+fn all_invalid_options_are_reported_once() {
+    let errors = Site::new()
+        .check(
+            " outlier-ejection threshold 0 max-ejected 101% base-time 30 min-failures\nlisten l\n bind <0>\n\
+             backend b\n outlier-ejection max-time 5s\ndefaults unused\n outlier-ejection interval 1s",
+        )
+        .unwrap_err();
+    for error in [
+        "'threshold' expects a percentage",
+        "'max-ejected' expects a percentage",
+        "'base-time' expects a time",
+        "'min-failures' expects a positive number",
+        "'max-time' must be at least 'base-time'",
+        "unknown option 'interval'",
+    ] {
+        assert_eq!(errors.matches(error).count(), 1, "{error} in {errors}");
+    }
+}
+
+#[test]
+fn explain_states_its_assumption() {
+    let site = Site::new();
+    site.configure("listen l\n bind <0>\n outlier-ejection\n server s <1>");
+    let output = std::process::Command::new(&site.program)
+        .args(["explain", "-f", "haproxy.cfg", &format!("http://{}/", site.at[0])])
+        .current_dir(site.directory())
+        .output()
+        .unwrap();
+    assert!(String::from_utf8_lossy(&output.stdout).contains("no server is ejected"), "{output:?}");
+}
+
+#[test]
+#[ignore = "takes a minute; run `just outliers`"]
+fn clients_see_under_one_percent_of_errors_over_a_minute() {
+    lb_harness::in_threads([30_u32, 100, 500], |rate| {
+        let good = good();
+        let bad = Origin::start(|_| {
+            response(if RandomState::new().hash_one(0) & 1 == 0 { 500 } else { 200 }, "", "")
+        });
+        let site = Site::running(&config("outlier-ejection", &good, bad.address));
+        let mut connection = Connection::open(site.at[0], false, None).unwrap();
+        let (start, total, mut errors) = (Instant::now(), 60 * rate, 0);
+        for number in 0..total {
+            sleep((Duration::from_secs(1) * number / rate).saturating_sub(start.elapsed()));
+            errors += u32::from(connection.get("/", &[]).unwrap().status != 200);
+        }
+        println!("{rate} requests/s: {errors} errors in {total} requests, {:.0?}", start.elapsed());
+        assert!(errors > 0 && errors * 100 < total);
+    });
+}
