@@ -22,6 +22,7 @@ lb_proxy::register!(
     lb_spoe::MODULE,
     lb_udp::MODULE,
     crate::admin::broadcast::MODULE,
+    crate::stats::tiers::MODULE,
     crate::syslog::MODULE,
 );
 

@@ -26,6 +26,7 @@ pub(crate) mod proxy;
 pub(crate) mod resolvers;
 pub(crate) mod ring;
 pub(crate) mod server;
+mod tiers;
 pub(crate) mod traces;
 pub(crate) mod udp;
 pub(crate) mod userlist;

@@ -35,6 +35,7 @@ keys! { Global;
     MWORKER_MAX_RELOADS: Number<u32> = "mworker-max-reloads",
     NO_MEMORY_TRIMMING: Flag = "no-memory-trimming",
     NO_QUIC: Flag = "no-quic",
+    NODE_ZONE: Zone = "zone",
     NOREUSEPORT: Flag = "noreuseport",
     PP2_NEVER_SEND_LOCAL: Flag = "pp2-never-send-local",
     RELOAD_STATE: Text = "reload-state",
@@ -105,8 +106,11 @@ keys! { Proxy;
     LOG_STEPS: Text = "log-steps",
     MAX_KEEP_ALIVE_QUEUE: Number<u32> = "max-keep-alive-queue",
     MAX_SESSION_SRV_CONNS: Number<usize> = "max-session-srv-conns",
+    PANIC_THRESHOLD: Percent = "panic-threshold",
     PROXY_REQUESTS: Number<u32> = "proxy-requests",
     PROXY_RESPONSES: Number<u32> = "proxy-responses",
+    SPILL_THRESHOLD: Percent = "spill-threshold",
+    SPILL_WHEN_FULL: Switch = "spill-when-full",
     USE_FCGI_APP: Text = "use-fcgi-app",
 }
 
@@ -134,6 +138,8 @@ keys! { Line;
     TCP_MD5SIG: Text = "tcp-md5sig",
     TCP_SS: Text = "tcp-ss",
     TCP_UT: Time = "tcp-ut",
+    TIER: Number<u16> = "tier",
+    ZONE: Zone = "zone",
 }
 
 #[cfg(test)]

@@ -36,6 +36,29 @@ impl Kind for Text {
     }
 }
 
+/// The name of a zone. `auto` has no value.
+pub struct Zone;
+
+impl Kind for Zone {
+    type Value<'a> = &'a str;
+
+    fn parse(text: &str) -> Option<&str> {
+        let is_plain = text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte));
+        (is_plain && (1..=63).contains(&text.len()) && text != "auto").then_some(text)
+    }
+}
+
+/// A number from 0 to 100, with an optional `%`.
+pub struct Percent;
+
+impl Kind for Percent {
+    type Value<'a> = u32;
+
+    fn parse(text: &str) -> Option<u32> {
+        text.strip_suffix('%').unwrap_or(text).parse().ok().filter(|percent| *percent <= 100)
+    }
+}
+
 /// A number with an optional suffix, such as `64k`.
 pub struct Size;
 

@@ -1,13 +1,14 @@
 //! Removes the parts of a configuration that would log, connect, wait or run scripts.
 
 use haproxy_cfg_parser::model::{Balance, Config, HttpReuse, Mode, Proxy, ServerLine};
-use haproxy_cfg_parser::{Source, SystemWorld};
+use haproxy_cfg_parser::{Source, SystemWorld, setting};
 use std::sync::Arc;
 
 /// Filters that only transform messages.
 const PURE_FILTERS: &[&str] = &["comp-req", "comp-res", "compression", "grpc-web"];
 /// Filters that never change where a request goes.
 const NEUTRAL_FILTERS: &[&str] = &["bwlim-in", "bwlim-out", "cache", "fcgi-app", "opentelemetry", "trace"];
+const TIER_OPTIONS: [&str; 2] = [setting::TIER.name, setting::ZONE.name];
 /// Algorithms that select by the request or by a fixed order.
 const PREDICTABLE: &[&str] = &["first", "hash", "hdr", "rdp-cookie", "source", "uri", "url_param"];
 
@@ -23,6 +24,10 @@ pub(crate) fn algorithm(proxy: &Proxy) -> &'static str {
 pub(crate) fn isolate(mut config: Config) -> Config {
     config.modules.is_rehearsal = true;
     config.modules.lua.clear();
+    // The node's name may come from the cluster's settings, which are removed.
+    let zone = lb_proxy::tiers::node_zone(&config);
+    config.global.lines.retain(|(keyword, _)| *keyword != setting::NODE_ZONE.name);
+    config.global.lines.extend(zone.map(|zone| (setting::NODE_ZONE.name, vec![zone])));
     config.global.logs.clear();
     config.global.stats_sockets.clear();
     (config.global.stats_file, config.cluster, config.cluster_options) = Default::default();
@@ -46,9 +51,15 @@ fn isolate_proxy(proxy: &mut Proxy) {
     proxy.options.abortonclose = Some(false);
     proxy.options.logasap = false;
     (proxy.retries, proxy.http_reuse) = (Some(0), Some(HttpReuse::Never));
-    if !std::mem::take(&mut proxy.discover).is_empty() {
-        proxy.servers.extend(discovered_server());
-    }
+    let discovered = std::mem::take(&mut proxy.discover).into_iter().filter_map(|line| {
+        let mut server = discovered_server()?;
+        for name in TIER_OPTIONS {
+            let value = line.words.iter().skip_while(|word| *word != name).nth(1);
+            Arc::make_mut(&mut server).others.extend(value.map(|value| (name, vec![value.clone()])));
+        }
+        Some(server)
+    });
+    proxy.servers.extend(discovered.min_by_key(|server| server.get(setting::TIER)));
     proxy.servers.iter_mut().for_each(|server| isolate_server(Arc::make_mut(server)));
     // In a backend without servers, an algorithm would disable `dispatch` and `option transparent`.
     if proxy.kind.is_backend()
@@ -81,6 +92,9 @@ fn isolate_server(server: &mut ServerLine) {
     {
         server.address = resolved.address.clone();
     }
-    (server.check, server.resolve, server.init_addr, server.source, server.others) = Default::default();
+    (server.check, server.resolve, server.init_addr, server.source) = Default::default();
+    server
+        .others
+        .retain(|(name, words)| TIER_OPTIONS.contains(name) && words.iter().all(|word| word != "auto"));
     (server.ssl, server.may_use_ssl, server.sni, server.slowstart) = Default::default();
 }

@@ -14,6 +14,7 @@ mod request;
 mod simulate;
 mod stand_in;
 mod subject;
+mod tiers;
 
 pub use cases::test;
 pub use diff::{Comparison, Reload, diff};

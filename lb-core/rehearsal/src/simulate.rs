@@ -6,9 +6,10 @@ use crate::request::{Request, Url, client_hello};
 use crate::stand_in::{SCENE, Scene, StandInService, assume, assume_aliases, supplied};
 use crate::subject::Subject;
 use haproxy_cfg_parser::model::{Address, Host, Mode};
-use lb_core::admin::{Change, ServerState};
+use lb_core::admin::Change;
 use lb_core::compile::BindSpec;
 use lb_core::net::Io;
+use lb_core::server::Operational;
 use lb_core::tls::SessionInfo;
 use lb_proxy::arrival::Arrival;
 use lb_proxy::recorder::Recorder;
@@ -96,12 +97,12 @@ impl Subject {
             Ok((bind, tls)) => {
                 let _runtime = self.runtime.enter();
                 let stopped = self.stopped_servers(request);
-                self.set_state(&stopped, ServerState::Maint)?;
+                self.set_state(&stopped, Operational::Stopped)?;
                 let served = self.serve(bind, tls, request, &url, detail).map(|(trace, output)| {
                     result.complete(trace, &output);
                     self.note_live_state(&mut result);
                 });
-                self.set_state(&stopped, ServerState::Ready)?;
+                self.set_state(&stopped, Operational::Running)?;
                 self.clear_tables();
                 served.map_err(|error| format!("The rehearsal failed: {error}."))?;
             }
@@ -305,9 +306,10 @@ impl Subject {
         request.assume.keys().filter_map(stopped).collect()
     }
 
-    fn set_state(&self, servers: &[(&str, &str)], state: ServerState) -> Result<(), String> {
+    fn set_state(&self, servers: &[(&str, &str)], state: Operational) -> Result<(), String> {
         servers.iter().try_for_each(|&(backend, server)| {
-            Change::State { backend: backend.into(), server: server.into(), state }.apply(&self.plan)
+            Change::Health { backend: backend.into(), server: server.into(), health: state as u8 }
+                .apply(&self.plan)
         })
     }
 
@@ -368,12 +370,19 @@ impl Subject {
         let is_fixed = is_ruled
             || trace.termination.get(2..3) == Some("V")
             || matches!(algorithm(section), "first" | "source" | "uri");
-        let possible = servers.iter().filter(|server| {
-            server.name == *name
-                || !is_fixed && server.usable() && server.config.backup == selected.config.backup
+        let layout = backend.balance.layout(&servers);
+        let possible = servers.iter().enumerate().filter(|(index, server)| {
+            let is_balanced = match &layout {
+                Some(layout) => layout.group_of(*index).is_some_and(|group| group.share > 0),
+                None => server.usable() && server.config.backup == selected.config.backup,
+            };
+            server.name == *name || !is_fixed && is_balanced
         });
+        if let Some(text) = layout.as_ref().and_then(|layout| crate::tiers::describe(layout, &servers)) {
+            assume(None, &section.place, text);
+        }
         result.servers =
-            possible.map(|server| format!("{} {}", server.name, server.config.address_text)).collect();
+            possible.map(|(_, server)| format!("{} {}", server.name, server.config.address_text)).collect();
         result.servers.sort();
         if result.servers.len() > 1 {
             assume(

@@ -13,6 +13,7 @@ mod process;
 pub mod prometheus;
 mod resolvers;
 mod row;
+pub(crate) mod tiers;
 #[doc(hidden)]
 pub mod totals;
 mod value;

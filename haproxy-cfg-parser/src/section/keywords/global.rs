@@ -3,6 +3,7 @@
 use super::{BOTH, Keyword};
 use crate::context::{Args, Cx};
 use crate::section::global::*;
+use crate::section::tiers;
 
 const fn row(
     name: &'static str,
@@ -183,4 +184,5 @@ pub(crate) const KEYWORDS: &[Keyword<()>] = &[
     row("wurfl-information-list-separator", plain::word, "Separator between WURFL property values.", "wurfl-information-list-separator ,"),
     row("wurfl-patch-file", plain::words, "Patch file for the WURFL data.", "wurfl-patch-file f"),
     row("zero-warning", process::zero_warning, "Treats warnings as errors.", "zero-warning"),
+    row("zone", tiers::node_zone, "Zone of this node, or of the listed nodes. Servers in it are preferred.", "zone east nodes lb1 lb2"),
 ];

@@ -7,6 +7,7 @@ use crate::section::bind;
 use crate::section::draft::Draft;
 use crate::section::proxy::*;
 use crate::section::server;
+use crate::section::tiers;
 
 const fn row(
     name: &'static str,
@@ -113,6 +114,7 @@ pub(crate) const KEYWORDS: &[Keyword<Draft>] = &[
     row("monitor fail", FE, routing::monitor_fail, "Condition under which `monitor-uri` reports failure.", "monitor fail if TRUE").not_in_defaults(),
     row("monitor-uri", FE, routing::monitor_uri, "URI at which the frontend itself responds to monitoring requests.", "monitor-uri /up"),
     row("outlier-ejection", BE, verbatim::store_verbatim, "Takes a server out of service for a while if it fails far more requests than its peers.", "outlier-ejection base-time 30s"),
+    row("panic-threshold", BE, tiers::threshold, "Percentage of healthy servers below which health checks are ignored.", "panic-threshold 20"),
     row("persist rdp-cookie", BOTH, verbatim::store_verbatim, "Enables persistence based on the RDP cookie.", "persist rdp-cookie"),
     row("quic-initial", FE, verbatim::quic_initial, "Rule for the Initial packets of QUIC connections.", "quic-initial accept"),
     row("rate-limit sessions", FE, limit::rate_limit, "Maximum number of new sessions per second.", "rate-limit sessions 10"),
@@ -123,6 +125,8 @@ pub(crate) const KEYWORDS: &[Keyword<Draft>] = &[
     row("server-state-file-name", BE, verbatim::state_file, "File from which this backend's server state is loaded.", "server-state-file-name f"),
     row("server-template", BE, server::template, "Declares several servers with numbered names and the same options.", "server-template s 1-3 127.0.0.1:80").strict().not_in_defaults(),
     row("source", BE, source::source, "Source address of server connections.", "source 127.0.0.1"),
+    row("spill-threshold", BE, tiers::threshold, "Percentage of healthy capacity below which a tier or zone passes traffic to the next.", "spill-threshold 70"),
+    row("spill-when-full", BE, tiers::when_full, "Whether requests go to the next tier or zone instead of a queue.", "spill-when-full on"),
     row("srvtcpka-cnt", BE, keepalive::count, "Number of unanswered TCP keep-alive probes after which a server connection is dropped.", "srvtcpka-cnt 3"),
     row("srvtcpka-idle", BE, keepalive::time, "Idle time before the first TCP keep-alive probe to a server.", "srvtcpka-idle 10s"),
     row("srvtcpka-intvl", BE, keepalive::time, "Interval between TCP keep-alive probes to a server.", "srvtcpka-intvl 10s"),

@@ -1,6 +1,7 @@
 //! Options of `server`, `server-template` and `default-server` lines (manual 5.2).
 
 use crate::section::server::{protocol, set};
+use crate::section::tiers;
 
 /// Table entry for an option of a `server` line.
 pub(crate) struct ServerOption {
@@ -152,12 +153,14 @@ pub(crate) const OPTIONS: &[ServerOption] = &[
     one("tcp-md5sig", store_verbatim, "Password for TCP MD5 signatures.", "x"),
     one("tcp-ut", set::tcp_ut, "TCP user timeout: maximum time that sent data may remain unacknowledged.", "30s"),
     flag("tfo", set::tfo, "Enables TCP Fast Open."),
+    one("tier", tiers::server_tier, "Priority tier of the server; the lowest is preferred.", "1"),
     flag("tls-tickets", store_verbatim, "Enables TLS session tickets."),
     one("track", set::track, "Follows the health state of another server.", "a/b"),
     one("verify", set::verify, "Whether the server's certificate is verified.", "none"),
     one("verifyhost", store_verbatim, "Host name that the server's certificate must match.", "a.test"),
     one("weight", set::weight, "Relative share of the load, from 0 to 256.", "10"),
     one("ws", store_verbatim, "HTTP version used for WebSocket connections.", "auto"),
+    one("zone", tiers::server_zone, "Zone of the server. Each node prefers its own.", "east"),
 ];
 
 /// Name and description of the `source` option, which has a variable number of arguments and is

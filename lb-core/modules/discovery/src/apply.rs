@@ -8,6 +8,7 @@ use lb_proxy::module::Host;
 use lb_proxy::proxy::Backend;
 use lb_proxy::server::Server;
 use lb_proxy::server::ServerState;
+use lb_proxy::tiers::Listing;
 use lb_wire::process;
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -58,15 +59,13 @@ fn apply(plan: &Plan, backend: &Backend, line: &Discovery, steps: Vec<ServerChan
             ServerChange::Restore(found) | ServerChange::Update(found) => {
                 servers.get(found.name.as_str()).is_some_and(|server| {
                     let is_updated = update(plan, server, found).is_ok();
-                    if is_updated && matches!(step, ServerChange::Restore(_)) {
+                    if is_updated && !found.listing.is_failing && matches!(step, ServerChange::Restore(_)) {
                         server.administer(ServerState::Ready);
                     }
                     is_updated
                 })
             }
-            ServerChange::Drain(name) => {
-                servers.get(name.as_str()).map(|server| server.administer(ServerState::Maint)).is_some()
-            }
+            ServerChange::Drain(name) => servers.get(name.as_str()).inspect(|server| drain(server)).is_some(),
             ServerChange::Delete(name) => match servers.get(name.as_str()).filter(|server| server.discovered)
             {
                 Some(server) => {
@@ -101,10 +100,16 @@ fn delete_idle_in_bulk(plan: &Plan, backend: &Backend, steps: &[ServerChange]) {
     }
 }
 
+fn drain(server: &Arc<Server>) {
+    let listing = Arc::unwrap_or_clone(server.listing().unwrap_or_default());
+    server.set_listing(&Listing { has_left: true, ..listing });
+}
+
 fn update(plan: &Plan, server: &Arc<Server>, found: &DiscoveredServer) -> Result<(), String> {
     let (ip, port) = (Some(found.address.ip()), Some(found.address.port()));
     Change::Address { backend: server.backend.to_string(), server: found.name.clone(), ip, port }
         .apply(plan)?;
     server.set_weight(found.weight.unwrap_or(server.config.weight));
+    server.set_listing(&found.listing);
     Ok(())
 }

@@ -1,8 +1,9 @@
 //! Consul discovery: uses blocking queries to watch the healthy instances of a service (Consul HTTP API,
 //! "List Service Instances for Service" and "Blocking Queries").
 
-use super::{DiscoveredServer, Discovery, MAX_RESPONSE, sanitise_name};
+use super::{DiscoveredServer, Discovery, Labels, MAX_RESPONSE, sanitise_name};
 use lb_proxy::http_client::{self, Request};
+use lb_proxy::tiers::Listing;
 use serde::Deserialize;
 use std::collections::{HashMap, HashSet};
 use std::net::{IpAddr, SocketAddr};
@@ -36,12 +37,29 @@ pub(super) struct Service {
 struct Instance {
     node: Node,
     service: Entry,
+    checks: Option<Vec<Check>>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Check {
+    #[serde(default)]
+    status: String,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Locality {
+    zone: Option<String>,
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct Node {
     node: String,
+    #[serde(default)]
+    meta: Labels,
+    locality: Option<Locality>,
     address: String,
 }
 
@@ -57,6 +75,9 @@ struct Entry {
     #[serde(default)]
     port: u16,
     weights: Option<Weights>,
+    #[serde(default)]
+    meta: Labels,
+    locality: Option<Locality>,
 }
 
 #[derive(Deserialize)]
@@ -66,8 +87,9 @@ struct Weights {
 }
 
 impl Service {
-    pub(super) fn new(url: &str, service: &str, token: Option<&str>) -> Self {
-        let url = format!("{url}/v1/health/service/{service}?passing");
+    pub(super) fn new(url: &str, service: &str, token: Option<&str>, has_tiers: bool) -> Self {
+        let filter = if has_tiers { "passing=false" } else { "passing" };
+        let url = format!("{url}/v1/health/service/{service}?{filter}");
         Self { url, token: token.map(str::to_owned), index: 0, hosts: HashMap::new(), complete: Vec::new() }
     }
 
@@ -146,6 +168,17 @@ impl Instance {
         if self.service.address.is_empty() { &self.node.address } else { &self.service.address }
     }
 
+    fn listing(&self) -> Listing {
+        let (service, node) = (&self.service, &self.node);
+        let zone = [(&service.meta, &service.locality), (&node.meta, &node.locality)].into_iter().find_map(
+            |(meta, locality)| {
+                meta.zone().or_else(|| locality.as_ref()?.zone.as_ref()).filter(|zone| !zone.is_empty())
+            },
+        );
+        let is_failing = self.checks.iter().flatten().any(|check| check.status != "passing");
+        Listing { is_failing, ..Listing::from_labels(service.meta.tier().or(node.meta.tier()), zone) }
+    }
+
     fn weight(&self) -> Option<u64> {
         self.service.weights.as_ref().map(|weights| weights.passing.into())
     }
@@ -173,6 +206,7 @@ fn servers(
                 name,
                 address: SocketAddr::new(ip, port),
                 weight: instance.weight().map(scale),
+                listing: instance.listing(),
             }),
         }
     }

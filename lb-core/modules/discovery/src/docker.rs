@@ -1,9 +1,10 @@
 //! Docker discovery: polls the Docker socket every two seconds for running containers with a label
 //! (Docker Engine API, "List containers").
 
-use super::{DiscoveredServer, Discovery, MAX_RESPONSE, sanitise_name};
+use super::{DiscoveredServer, Discovery, Labels, MAX_RESPONSE, sanitise_name};
 use haproxy_cfg_parser::model::Docker;
 use lb_proxy::http_client::{Request, encode_query};
+use lb_proxy::tiers::Listing;
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -26,6 +27,8 @@ struct Container {
     /// Docker's human-readable container status, for example `Up 3 minutes (unhealthy)`.
     #[serde(default)]
     status: String,
+    #[serde(default)]
+    labels: Labels,
     network_settings: Networks,
 }
 
@@ -52,7 +55,11 @@ impl Containers {
     ///
     /// # Errors
     /// Fails if a request fails or the response is unusable.
-    pub(super) async fn next(&mut self, discovery: &Discovery) -> Result<Vec<DiscoveredServer>, String> {
+    pub(super) async fn next(
+        &mut self,
+        discovery: &Discovery,
+        has_tiers: bool,
+    ) -> Result<Vec<DiscoveredServer>, String> {
         loop {
             let socket = &*self.line.socket;
             let request = Request { socket: Some(socket), ..Request::get(&self.url) };
@@ -64,7 +71,7 @@ impl Containers {
             if answer.status != 200 {
                 return Err(with_context(format!("status {}", answer.status)));
             }
-            let (discovered, warning) = read(&answer.body, &self.line).map_err(with_context)?;
+            let (discovered, warning) = read(&answer.body, &self.line, has_tiers).map_err(with_context)?;
             discovery.warn_once(warning);
             self.last = Some(discovered.clone());
             if self.last != previous {
@@ -76,11 +83,16 @@ impl Containers {
 }
 
 /// Returns the usable containers, and a warning if the choice of network is ambiguous.
-fn read(body: &[u8], line: &Docker) -> Result<(Vec<DiscoveredServer>, Option<String>), String> {
+fn read(
+    body: &[u8],
+    line: &Docker,
+    has_tiers: bool,
+) -> Result<(Vec<DiscoveredServer>, Option<String>), String> {
     let all: Vec<Container> = serde_json::from_slice(body).map_err(|error| error.to_string())?;
     let (mut discovered, mut warning) = (Vec::new(), None);
     for container in all {
-        if ["(unhealthy)", "(health: starting)"].iter().any(|health| container.status.ends_with(health)) {
+        let is_failing = container.status.ends_with("(unhealthy)");
+        if (is_failing && !has_tiers) || container.status.ends_with("(health: starting)") {
             continue;
         }
         let name = container.names.first().map_or(&*container.id, |name| name.trim_start_matches('/'));
@@ -102,6 +114,10 @@ fn read(body: &[u8], line: &Docker) -> Result<(Vec<DiscoveredServer>, Option<Str
             name: sanitise_name(name),
             address: SocketAddr::new(ip, line.port),
             weight: None,
+            listing: Listing {
+                is_failing,
+                ..Listing::from_labels(container.labels.tier(), container.labels.zone())
+            },
         });
     }
     discovered.sort_by(|one, other| one.name.cmp(&other.name));
@@ -126,7 +142,7 @@ mod tests {
             network: network.map(str::to_owned),
         };
         let addresses = |network| {
-            read(body, &line(network))
+            read(body, &line(network), false)
                 .unwrap()
                 .0
                 .iter()
@@ -137,8 +153,8 @@ mod tests {
         assert_eq!(addresses(Some("inner")), ["127.0.0.9:80"]);
         assert!(addresses(Some("absent")).is_empty());
         assert!(
-            read(body, &line(None)).unwrap().1.is_some()
-                && read(body, &line(Some("inner"))).unwrap().1.is_none()
+            read(body, &line(None), false).unwrap().1.is_some()
+                && read(body, &line(Some("inner")), false).unwrap().1.is_none()
         );
     }
 }

@@ -1,12 +1,15 @@
-//! File discovery: one `NAME IP:PORT [weight N]` line per server. The file is polled for changes.
+//! File discovery: one `NAME IP:PORT [OPTION VALUE]...` line per server. The file is polled for changes.
 
 use super::DiscoveredServer;
 use haproxy_cfg_parser::raw::list::decode;
+use haproxy_cfg_parser::setting::{Kind, Zone};
 use lb_proxy::privileged;
+use lb_proxy::tiers::Listing;
 use std::collections::HashSet;
 use std::time::Duration;
 use xxhash_rust::xxh3::xxh3_128;
 
+const SYNTAX: &str = "expected NAME IP:PORT [weight N] [tier N] [zone NAME]";
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Polling state for one server list file.
@@ -49,12 +52,27 @@ fn parse(text: &str) -> Result<Vec<DiscoveredServer>, String> {
     for (line, number) in text.lines().zip(1..) {
         let wrong = |why: &str| format!("line {number}: {why}");
         let words: Vec<_> = line.split('#').next().unwrap_or_default().split_whitespace().collect();
-        let (name, address, weight) = match *words {
+        let (name, address, options) = match words.as_slice() {
             [] => continue,
-            [name, address] => (name, address, None),
-            [name, address, "weight", weight] => (name, address, Some(weight)),
-            _ => return Err(wrong("expected NAME IP:PORT [weight N]")),
+            [name, address, options @ ..] => (*name, *address, options),
+            _ => return Err(wrong(SYNTAX)),
         };
+        let (mut weight, mut listing) = (None, Listing::default());
+        for option in options.chunks(2) {
+            match *option {
+                ["weight", text] => weight = Some(text),
+                ["tier", text] => {
+                    listing.tier =
+                        Some(text.parse().map_err(|_| wrong("the tier must be a number from 0 to 65535"))?);
+                }
+                ["zone", text] => {
+                    listing.zone =
+                        Some(Zone::parse(text).ok_or_else(|| wrong("invalid zone name"))?.to_owned());
+                }
+                _ => return Err(wrong(SYNTAX)),
+            }
+        }
+        listing.overrides = listing.tier.is_some() || listing.zone.is_some();
         let address = address.parse().map_err(|_| wrong("the address is not IP:PORT"))?;
         let weight = weight.map(|text| text.parse().ok().filter(|weight| *weight <= 256));
         if weight == Some(None) {
@@ -63,7 +81,7 @@ fn parse(text: &str) -> Result<Vec<DiscoveredServer>, String> {
         if !names.insert(name) {
             return Err(wrong("duplicate server name"));
         }
-        all.push(DiscoveredServer { name: name.to_owned(), address, weight: weight.flatten() });
+        all.push(DiscoveredServer { name: name.to_owned(), address, weight: weight.flatten(), listing });
     }
     Ok(all)
 }

@@ -1,10 +1,11 @@
 //! Kubernetes discovery: lists and then watches a service's EndpointSlices for usable endpoints
 //! (Kubernetes API concepts, "Efficient detection of changes").
 
-use super::{DiscoveredServer, Discovery, MAX_RESPONSE, sanitise_name};
+use super::{DiscoveredServer, Discovery, Labels, MAX_RESPONSE, sanitise_name};
 use haproxy_cfg_parser::model::Kubernetes;
 use lb_proxy::http_client::{Lines, Request, encode_query};
 use lb_proxy::privileged;
+use lb_proxy::tiers::Listing;
 use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -49,6 +50,7 @@ struct List {
 struct Metadata {
     name: String,
     resource_version: String,
+    labels: Labels,
     /// Token for the next page of a list.
     r#continue: String,
 }
@@ -69,6 +71,7 @@ struct Endpoint {
     #[serde(default)]
     conditions: Conditions,
     target_ref: Option<Target>,
+    zone: Option<String>,
 }
 
 #[derive(Deserialize, Default)]
@@ -131,13 +134,17 @@ impl Slices {
     ///
     /// # Errors
     /// Fails if a request fails or the response is unusable.
-    pub(super) async fn next(&mut self, discovery: &Discovery) -> Result<Vec<DiscoveredServer>, String> {
+    pub(super) async fn next(
+        &mut self,
+        discovery: &Discovery,
+        has_tiers: bool,
+    ) -> Result<Vec<DiscoveredServer>, String> {
         if let Err(why) = self.await_change(discovery).await {
             // Events may have been missed, so the next call lists again.
             (self.version, self.watch) = (None, None);
             return Err(format!("{}: {why}", self.url));
         }
-        usable_servers(self.slices.values(), self.line.port.as_deref())
+        usable_servers(self.slices.values(), self.line.port.as_deref(), has_tiers)
     }
 
     /// Updates the EndpointSlices from a full list request or from one batch of watch events.
@@ -259,6 +266,7 @@ fn headers(token: &Option<String>) -> Vec<(&'static str, &str)> {
 fn usable_servers<'a>(
     slices: impl Iterator<Item = &'a Slice>,
     port: Option<&str>,
+    has_tiers: bool,
 ) -> Result<Vec<DiscoveredServer>, String> {
     let mut all: BTreeMap<String, ((bool, bool), DiscoveredServer)> = BTreeMap::new();
     let mut port_names = BTreeSet::new();
@@ -272,7 +280,10 @@ fn usable_servers<'a>(
         port_names
             .extend(ports.clone().map(|known| sanitise_name(known.name.as_deref().unwrap_or_default())));
         let Some(port) = ports.find_map(|known| known.port) else { continue };
-        for endpoint in slice.endpoints.iter().flatten().filter(|one| one.conditions.is_usable()) {
+        let is_listed = |one: &&Endpoint| {
+            one.conditions.is_usable() || (has_tiers && one.conditions.terminating != Some(true))
+        };
+        for endpoint in slice.endpoints.iter().flatten().filter(is_listed) {
             // An endpoint's addresses are interchangeable, so use the first.
             let Some(ip) = endpoint.addresses.first().and_then(|address| address.parse::<IpAddr>().ok())
             else {
@@ -281,8 +292,17 @@ fn usable_servers<'a>(
             let name =
                 endpoint.target_ref.as_ref().map(|target| &target.name).filter(|name| !name.is_empty());
             let name = name.map_or_else(|| sanitise_name(&ip.to_string()), |name| sanitise_name(name));
-            let found =
-                DiscoveredServer { name: name.clone(), address: SocketAddr::new(ip, port), weight: None };
+            let labels = &slice.metadata.labels;
+            let listing = Listing {
+                is_failing: !endpoint.conditions.is_usable(),
+                ..Listing::from_labels(labels.tier(), labels.zone().or(endpoint.zone.as_ref()))
+            };
+            let found = DiscoveredServer {
+                name: name.clone(),
+                address: SocketAddr::new(ip, port),
+                weight: None,
+                listing,
+            };
             let rank = (endpoint.conditions.is_ready(), slice.address_type == "IPv4");
             if all.get(&name).is_none_or(|(known, _)| *known < rank) {
                 all.insert(name, (rank, found));
@@ -295,7 +315,7 @@ fn usable_servers<'a>(
     }
     let has_ready = all.values().any(|((is_ready, _), _)| *is_ready);
     let servers = all.into_values().map(|((is_ready, _), found)| DiscoveredServer {
-        weight: (has_ready && !is_ready).then_some(0),
+        weight: (has_ready && !is_ready && !found.listing.is_failing).then_some(0),
         ..found
     });
     Ok(servers.collect())
@@ -319,11 +339,11 @@ mod tests {
         )
         .unwrap();
         let all = |port| {
-            let all = usable_servers(list.items.iter(), port).unwrap();
+            let all = usable_servers(list.items.iter(), port, false).unwrap();
             all.into_iter().map(|one| format!("{} {}", one.name, one.address)).collect::<Vec<_>>()
         };
         assert_eq!(all(Some("http")), ["127.0.0.4 127.0.0.4:80", "web-a 127.0.0.2:80"]);
-        assert!(usable_servers(list.items.iter(), None).unwrap_err().contains("(admin, http)"));
+        assert!(usable_servers(list.items.iter(), None, false).unwrap_err().contains("(admin, http)"));
         assert!(all(Some("absent")).is_empty());
     }
 }

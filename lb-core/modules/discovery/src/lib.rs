@@ -16,10 +16,25 @@ use lb_proxy::compile::Plan;
 use lb_proxy::discover::{DiscoveredServer, Discovery, ServerChange};
 use lb_proxy::module::{Module, TaskSpec};
 use lb_proxy::privileged::{Grants, Operation};
+use std::collections::HashMap;
 use std::sync::Arc;
 
 /// Limit on the size of a response or of a watch event, in bytes.
 const MAX_RESPONSE: usize = 64 << 20;
+
+/// The labels or metadata of a registry's object.
+#[derive(Default, serde::Deserialize)]
+struct Labels(Option<HashMap<String, String>>);
+
+impl Labels {
+    fn tier(&self) -> Option<&String> {
+        self.0.as_ref()?.get("lb-tier")
+    }
+
+    fn zone(&self) -> Option<&String> {
+        self.0.as_ref()?.get("lb-zone")
+    }
+}
 
 /// The service discovery module.
 pub static MODULE: Module = Module {

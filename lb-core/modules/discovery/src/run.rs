@@ -8,8 +8,9 @@ use super::kubernetes::Slices;
 use super::{DiscoveredServer, Discovery, ServerChange};
 use haproxy_cfg_parser::Severity;
 use haproxy_cfg_parser::model::Directory;
-use lb_proxy::compile::Plan;
+use lb_proxy::compile::{Plan, configures_tiers};
 use lb_proxy::module::{Host, Task};
+use lb_proxy::tiers::Listing;
 use lb_wire::process;
 use std::pin::pin;
 use std::rc::Rc;
@@ -32,7 +33,8 @@ const DELETE_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// The running tasks, one for each `discover` directive in the current configuration.
 pub(crate) struct Tasks {
     apply: ApplyChanges,
-    running: Vec<(Arc<Discovery>, JoinHandle<()>)>,
+    /// Each line, whether its backend has tiers or zones, and its task.
+    running: Vec<(Arc<Discovery>, bool, JoinHandle<()>)>,
 }
 
 impl Tasks {
@@ -47,18 +49,24 @@ impl Tasks {
 impl Task for Tasks {
     /// Starts tasks for new `discover` directives and aborts those of removed ones.
     fn update(&mut self, plan: &Plan) {
-        let (lines, apply) = (&crate::lines(plan), &self.apply);
-        self.running.retain(|(known, task)| {
-            let stays = lines.iter().any(|line| Arc::ptr_eq(line, known));
+        let (mut lines, apply) = (Vec::new(), &self.apply);
+        for backend in plan.backends.load().iter().filter(|backend| !backend.discoveries.is_empty()) {
+            let has_tiers = configures_tiers(plan, backend);
+            lines.extend(backend.discoveries.iter().map(|line| (Arc::clone(line), has_tiers)));
+        }
+        self.running.retain(|(known, had_tiers, task)| {
+            let stays =
+                lines.iter().any(|(line, has_tiers)| Arc::ptr_eq(line, known) && *has_tiers == *had_tiers);
             if !stays {
                 task.abort();
             }
             stays
         });
-        for line in lines {
-            if !self.running.iter().any(|(known, _)| Arc::ptr_eq(line, known)) {
-                let task = lb_proxy::task::spawn_local(follow(Arc::clone(line), Rc::clone(apply)));
-                self.running.push((Arc::clone(line), task));
+        for (line, has_tiers) in &lines {
+            if !self.running.iter().any(|(known, ..)| Arc::ptr_eq(line, known)) {
+                let task =
+                    lb_proxy::task::spawn_local(follow(Arc::clone(line), *has_tiers, Rc::clone(apply)));
+                self.running.push((Arc::clone(line), *has_tiers, task));
             }
         }
     }
@@ -66,7 +74,7 @@ impl Task for Tasks {
 
 impl Drop for Tasks {
     fn drop(&mut self) {
-        self.running.iter().for_each(|(_, task)| task.abort());
+        self.running.iter().for_each(|(.., task)| task.abort());
     }
 }
 
@@ -79,36 +87,41 @@ enum Source {
 }
 
 impl Source {
-    fn new(line: &Discovery) -> Self {
+    fn new(line: &Discovery, has_tiers: bool) -> Self {
         match &line.line.directory {
             Directory::File(path) => Self::File(FileSource::new(path)),
             Directory::Consul { url, service, token } => {
-                Self::Consul(Service::new(url, service, token.as_deref()))
+                Self::Consul(Service::new(url, service, token.as_deref(), has_tiers))
             }
             Directory::Docker(docker) => Self::Docker(Containers::new(docker)),
             Directory::Kubernetes(service) => Self::Kubernetes(Box::new(Slices::new(service))),
         }
     }
 
-    async fn next(&mut self, line: &Discovery) -> Result<Vec<DiscoveredServer>, String> {
+    async fn next(&mut self, line: &Discovery, has_tiers: bool) -> Result<Vec<DiscoveredServer>, String> {
         match self {
             Self::File(file) => file.next().await,
             Self::Consul(service) => service.next(line).await,
-            Self::Docker(containers) => containers.next(line).await,
-            Self::Kubernetes(slices) => slices.next(line).await,
+            Self::Docker(containers) => containers.next(line, has_tiers).await,
+            Self::Kubernetes(slices) => slices.next(line, has_tiers).await,
         }
     }
 }
 
-async fn follow(line: Arc<Discovery>, apply: ApplyChanges) {
-    let mut source = Source::new(&line);
+/// Keeps the servers of `line` up to date. With `has_tiers`, the source also lists its unhealthy instances, which
+/// count as lost capacity.
+async fn follow(line: Arc<Discovery>, has_tiers: bool, apply: ApplyChanges) {
+    let mut source = Source::new(&line, has_tiers);
     let report = |severity, text: &str| {
         process::report(severity, &format!("backend '{}': discover: {text}", line.backend))
     };
     let (mut pause, mut is_failing, mut is_full) = (RETRY_DELAY.0, false, false);
     loop {
-        match next_update(&mut source, &line, &apply).await {
-            Ok(discovered) => {
+        match next_update(&mut source, &line, has_tiers, &apply).await {
+            Ok(mut discovered) => {
+                for found in discovered.iter_mut().filter(|found| !has_tiers && !found.listing.overrides) {
+                    found.listing = Listing::default();
+                }
                 if is_failing {
                     report(Severity::Notice, "the discovery source is available again.");
                 }
@@ -143,9 +156,10 @@ async fn follow(line: Arc<Discovery>, apply: ApplyChanges) {
 async fn next_update(
     source: &mut Source,
     line: &Arc<Discovery>,
+    has_tiers: bool,
     apply: &ApplyChanges,
 ) -> Result<Vec<DiscoveredServer>, String> {
-    let mut next = pin!(source.next(line));
+    let mut next = pin!(source.next(line, has_tiers));
     loop {
         tokio::select! {
             answer = &mut next => return answer,

@@ -2,6 +2,7 @@
 //! which ones to add, update or remove. A separate module queries the discovery source, such as Kubernetes,
 //! and applies these changes.
 
+use super::tiers::Listing;
 use arc_swap::ArcSwapOption;
 use haproxy_cfg_parser::{Severity, model};
 use lb_tls::Connector;
@@ -20,6 +21,9 @@ pub struct DiscoveredServer {
     pub address: SocketAddr,
     /// The server's weight; `None` uses that of the `discover` directive.
     pub weight: Option<u32>,
+    /// The server's tier, zone and health according to the source.
+    #[serde(default)]
+    pub listing: Listing,
 }
 
 /// Status of a discovered server in its backend.
@@ -43,7 +47,7 @@ pub enum ServerChange {
     Add(DiscoveredServer),
     /// Restore a server that was draining.
     Restore(DiscoveredServer),
-    /// Change a server's address or weight.
+    /// Change a server's address, weight or listing.
     Update(DiscoveredServer),
     /// Stop sending new traffic to a server.
     Drain(String),
@@ -121,9 +125,11 @@ impl Discovery {
         let discovered: BTreeMap<&str, &DiscoveredServer> =
             discovered.iter().map(|found| (&*found.name, found)).collect();
         // Servers with weight 0 come last. They must not displace others under `max`, nor lose their weight before
-        // their successors are in service.
+        // their successors are in service. The same holds for failing servers and worse tiers.
         let mut discovered = Vec::from_iter(discovered);
-        discovered.sort_by_key(|(_, found)| found.weight == Some(0));
+        discovered.sort_by_key(|(_, found)| {
+            (found.listing.is_failing, found.weight == Some(0), found.listing.tier)
+        });
         discovered.truncate(self.line.max);
         let names: HashSet<&str> = discovered.iter().map(|(name, _)| *name).collect();
         let mut steps = Vec::new();
@@ -220,6 +226,7 @@ mod tests {
             name: name.into(),
             address: SocketAddr::from(([127, 0, 0, 1], port)),
             weight: None,
+            listing: Listing::default(),
         }
     }
 

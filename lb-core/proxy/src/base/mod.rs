@@ -19,4 +19,6 @@ pub mod table;
 #[doc(hidden)]
 pub mod task;
 #[doc(hidden)]
+pub mod tiers;
+#[doc(hidden)]
 pub mod timeline;

@@ -8,6 +8,7 @@ use super::transport::{pool_name, tlvs, transport_options};
 use super::{Options, check, condition, registry};
 use crate::base::http::compression::Compression;
 use crate::base::sample::Place;
+use crate::base::tiers::Policy;
 use crate::model::acl::Selector;
 use crate::model::balance::{Balance, KeyFn, key_of, log_key_of};
 use crate::model::connect::TransportOptions;
@@ -62,7 +63,8 @@ pub(super) fn backend(
     let servers = servers(proxy, previous, &farm, options, context);
     let watches = check::watches(proxy, &servers, context);
     let expr = hash_key(proxy, context);
-    let balance = match Balance::new(proxy, &servers, expr) {
+    super::tiers::check(proxy, context);
+    let balance = match Balance::with_policy(proxy, &servers, expr, Policy::of(proxy, Some(context.config))) {
         Ok(balance) => balance,
         Err(message) => {
             let place = proxy.balance.as_ref().map_or(&proxy.place, |line| &line.place).clone();

@@ -5,6 +5,7 @@ use super::tls::connector;
 use super::transport::{pool_name, tlvs, transport_options};
 use super::{check, registry, supported};
 use crate::base::discover::{DiscoveredServer, Discovery, ServerChange};
+use crate::base::tiers::is_tiered;
 use crate::model::check::CheckSpec;
 use crate::model::connect::TransportOptions;
 use crate::model::plan::{Context, Plan, guid, keeps_changes};
@@ -114,6 +115,9 @@ fn build_server(
         return Err(DUPLICATE_NAME.into());
     }
     let mut line = parse_server_line(&plan.config, backend, name, words)?;
+    if !discovered {
+        super::tiers::check_undiscovered(&line)?;
+    }
     let in_file = || plan.config.proxies.iter().find(|one| one.kind.is_backend() && one.name == backend.name);
     let section = backend.section.as_deref().or_else(in_file).ok_or("No such backend.")?;
     if line.source.is_none() {
@@ -230,6 +234,9 @@ pub fn add_discovered(
         {
             pending.server.weight.store(weight.min(256), Relaxed);
         }
+        if !pending.server.history.has_inherited(ServerSetting::State) {
+            pending.server.init_listing(&found.listing);
+        }
         added.push(Arc::clone(&pending.server));
         pending_servers.push(pending);
         Ok(())
@@ -248,6 +255,16 @@ pub fn add_discovered(
 /// Returns the `server` line arguments for a server discovered at `address`.
 fn words(line: &Discovery, address: SocketAddr) -> Vec<String> {
     std::iter::once(address.to_string()).chain(line.line.words.iter().cloned()).collect()
+}
+
+/// Returns whether a server or a `discover` line of `backend` has a `tier` or `zone` option.
+#[doc(hidden)]
+pub fn configures_tiers(plan: &Plan, backend: &Backend) -> bool {
+    backend.servers.load().iter().any(|server| is_tiered(&server.config))
+        || backend.discoveries.iter().any(|line| {
+            let words = words(line, SocketAddr::from(([127, 0, 0, 1], 1)));
+            parse_server_line(&plan.config, backend, "discovered", &words).is_ok_and(|line| is_tiered(&line))
+        })
 }
 
 /// Checks that the server options on each `discover` line are valid for dynamic servers.

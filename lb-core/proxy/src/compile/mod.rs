@@ -24,6 +24,7 @@ mod sections;
 mod socket;
 mod state_file;
 mod supported;
+mod tiers;
 mod tls;
 mod transport;
 mod tuning;
@@ -37,7 +38,9 @@ pub use check::settings as check_settings;
 #[doc(hidden)]
 pub use default_path::rebase;
 #[doc(hidden)]
-pub use dynamic::{DeleteBlocker, add_discovered, delete_servers, dynamic_server_keywords, removable};
+pub use dynamic::{
+    DeleteBlocker, add_discovered, configures_tiers, delete_servers, dynamic_server_keywords, removable,
+};
 pub(crate) use dynamic::{add_server, check_server, delete_server};
 #[doc(hidden)]
 pub use dynamic_backend::backend_removable;

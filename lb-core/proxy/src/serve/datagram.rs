@@ -153,8 +153,9 @@ impl Entrance<'_> {
             counters.sess_rate.add(1, millis);
         });
         let in_backend = InBackend::new(Arc::clone(&backend));
-        let named =
-            |name: &str| backend.servers.load().iter().find(|one| one.name == name && one.up()).cloned();
+        let named = |name: &str| {
+            backend.servers.load().iter().find(|one| one.name == name && one.is_up_or_in_panic()).cloned()
+        };
         let direct = previous.and_then(named).or_else(|| backend.server_by_rules(&exchange));
         let direct = backend.sticky_server(direct, &mut exchange);
         // A datagram never waits in a queue.
@@ -202,7 +203,7 @@ impl Entrance<'_> {
             && Arc::ptr_eq(&exchange.frontend.stats, &self.frontend.stats)
             && Arc::ptr_eq(&session.counted.listener, &self.listener.connections);
         let Some(backend) = self.frontend.switch(exchange).filter(|_| is_continued) else { return Ok(false) };
-        let is_same = |server: &Arc<Server>| server.up() && server.address() == old.address();
+        let is_same = |server: &Arc<Server>| server.is_up_or_in_panic() && server.address() == old.address();
         let Some(server) = backend.servers.find(&old.name).filter(is_same) else { return Ok(false) };
         let listener = std::mem::replace(&mut exchange.session.listener, Arc::clone(self.listener));
         exchange.frontend = Arc::clone(self.frontend);
@@ -251,7 +252,9 @@ impl DatagramSession {
 
     /// Returns whether the server is still up at the address that it had when it was selected.
     pub fn has_server(&self) -> bool {
-        self.server.up() && self.server.moves() == self.server_moves && !self.server.retired.load(Relaxed)
+        self.server.is_up_or_in_panic()
+            && self.server.moves() == self.server_moves
+            && !self.server.retired.load(Relaxed)
     }
 
     /// Returns whether an operator has ended the session.

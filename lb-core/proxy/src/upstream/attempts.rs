@@ -73,8 +73,10 @@ impl Attempts {
         server.retried.fetch_add(1, Relaxed);
         self.failed = Some(server);
         self.left = self.left.saturating_sub(1);
-        let spreads =
-            || backend.balance.varies_on_retry() && backend.balance.in_use(&backend.servers.load()).0 > 1;
+        let spreads = || {
+            backend.balance.varies_on_retry()
+                && (backend.farm.is_panicking() || backend.balance.in_use(&backend.servers.load()).0 > 1)
+        };
         self.decide(retries, backend.options.redispatch.filter(|_| !self.is_forced), spreads);
     }
 

@@ -4,6 +4,7 @@
 //! spread over its addresses. As in HAProxy, records are ordered by their hash, regardless of their
 //! order in the response.
 
+use super::message::Priorities;
 use crate::resolve::{Question, Record};
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
@@ -15,6 +16,8 @@ pub(super) struct RecordCache {
     entries: Vec<(u32, Record, Instant)>,
     /// Hash of the next address to hand out; `None` means the first.
     next: Option<u32>,
+    /// The priorities of the SRV records. `update` drops those of records that are not cached.
+    pub(super) priorities: Priorities,
 }
 
 /// Maximum number of records cached per name.
@@ -34,6 +37,12 @@ impl RecordCache {
         }
         self.entries.retain(|(_, _, seen)| *seen == now || now.saturating_duration_since(*seen) < obsolete);
         self.entries.sort_by_key(|(place, ..)| *place);
+        let mut known = std::mem::take(&mut self.priorities);
+        for (_, record, _) in &self.entries {
+            if let Record::Service(service) = record {
+                self.priorities.extend(known.remove_entry(&(service.target.clone(), service.port)));
+            }
+        }
         self.next = self.next.filter(|next| self.entries.iter().any(|(place, ..)| place == next));
     }
 

@@ -2,9 +2,12 @@
 
 use super::assign::{self, Assignment, SrvSlot};
 use super::cache::RecordCache;
+use super::message::Priorities;
 use crate::proxy::Backend;
 use crate::resolve::{Service, set_hostname};
 use crate::server::{Server, ServerAddress, admin, report};
+use haproxy_cfg_parser::setting;
+use lb_proxy::tiers::{Listing, is_auto};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Instant;
@@ -146,7 +149,12 @@ fn locate(follower: &mut ResolvedServer, service: &Service, known: bool) -> Opti
 
 /// Assigns SRV records to servers, independently for each backend. Returns the target names that
 /// the caller must start or stop resolving.
-pub(super) fn assign_srv_records(followers: &mut [ResolvedServer], records: &[Service]) -> Vec<TargetChange> {
+pub(super) fn assign_srv_records(
+    followers: &mut [ResolvedServer],
+    records: &[Service],
+    priorities: &Priorities,
+) -> Vec<TargetChange> {
+    let priority = |service: &Service| priorities.get(&(service.target.clone(), service.port)).copied();
     let mut targets = Vec::new();
     let mut backends: Vec<Arc<Backend>> = Vec::new();
     for follower in followers.iter() {
@@ -158,11 +166,22 @@ pub(super) fn assign_srv_records(followers: &mut [ResolvedServer], records: &[Se
         let mut group: Vec<&mut ResolvedServer> =
             followers.iter_mut().filter(|follower| Arc::ptr_eq(&follower.backend, &backend)).collect();
         let placed: Vec<_> = group.iter().map(|follower| follower.seat.clone()).collect();
-        for step in assign::services(&placed, records) {
+        let mut records = records.to_vec();
+        if records.len() > group.len()
+            && group.iter().any(|follower| is_auto(&follower.server.config, setting::TIER))
+        {
+            // The best priorities get the servers. Among equals, a record keeps the server that it has.
+            records.sort_by_cached_key(|service| {
+                let record = Some((service.target.clone(), service.port));
+                (priority(service), !placed.iter().any(|slot| slot.record == record))
+            });
+            records.truncate(group.len());
+        }
+        for step in assign::services(&placed, &records) {
             match step {
                 Assignment::Stay(index, service) => {
                     if let Some(follower) = group.get_mut(index) {
-                        apply_srv_weight(&follower.server, &service);
+                        apply_srv_values(&follower.server, &service, priority(&service));
                         targets.extend(locate(follower, &service, true));
                     }
                 }
@@ -173,7 +192,7 @@ pub(super) fn assign_srv_records(followers: &mut [ResolvedServer], records: &[Se
                 }
                 Assignment::Take(index, service) => {
                     if let Some(follower) = group.get_mut(index) {
-                        apply_srv_weight(&follower.server, &service);
+                        apply_srv_values(&follower.server, &service, priority(&service));
                         let before = follower.server.hostname();
                         if set_hostname(&follower.server, Some(&service.target)) {
                             let before = before.as_deref().map_or("(null)", String::as_str);
@@ -206,7 +225,10 @@ pub(super) fn release_srv_record(follower: &mut ResolvedServer, cause: &str) -> 
     followed.then(|| TargetChange::End(Arc::clone(&follower.server), target))
 }
 
-fn apply_srv_weight(server: &Arc<Server>, service: &Service) {
+fn apply_srv_values(server: &Arc<Server>, service: &Service, priority: Option<u16>) {
+    if is_auto(&server.config, setting::TIER) {
+        server.set_listing(&Listing { tier: priority, ..Listing::default() });
+    }
     if !server.config.resolve.ignore_weight {
         server.set_weight(service.server_weight());
     }

@@ -3,6 +3,7 @@
 use crate::resolve::{Question, Record, Service, canonical};
 use hickory_proto::op::{Edns, Message, MessageType, OpCode, Query, ResponseCode};
 use hickory_proto::rr::{DNSClass, Name, RData, RecordType};
+use std::collections::HashMap;
 use std::net::IpAddr;
 
 /// Maximum number of additional-section addresses accepted per SRV target.
@@ -16,6 +17,9 @@ fn record_type(question: Question) -> RecordType {
     }
 }
 
+/// The priorities of SRV records, by target and port.
+pub(crate) type Priorities = HashMap<(String, u16), u16>;
+
 /// Classification of a DNS response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Reply {
@@ -25,6 +29,7 @@ pub(crate) enum Reply {
         records: Vec<Record>,
         /// Whether the records were reached through a CNAME.
         aliased: bool,
+        priorities: Priorities,
     },
     /// No record of the queried type.
     Empty,
@@ -98,6 +103,14 @@ fn records(message: &Message, name: &str, question: Question) -> Reply {
         aliased = true;
     }
     let found = message.answers.iter().filter(|record| canonical(&record.name.to_ascii()) == owner);
+    let mut priorities = Priorities::new();
+    for record in found.clone() {
+        if let RData::SRV(service) = &record.data {
+            let best =
+                priorities.entry((canonical(&service.target.to_ascii()), service.port)).or_insert(u16::MAX);
+            *best = service.priority.min(*best);
+        }
+    }
     let mut records: Vec<Record> = found.filter_map(|record| read(&record.data, question)).collect();
     for record in &mut records {
         if let Record::Service(service) = record {
@@ -105,7 +118,7 @@ fn records(message: &Message, name: &str, question: Question) -> Reply {
         }
     }
     match (records.is_empty(), aliased) {
-        (false, _) => Reply::Records { records, aliased },
+        (false, _) => Reply::Records { records, aliased, priorities },
         (true, true) => Reply::DeadAlias,
         (true, false) => Reply::Empty,
     }
@@ -162,7 +175,11 @@ mod tests {
     }
 
     fn address() -> Reply {
-        Reply::Records { records: vec![Record::Address([127, 0, 0, 9].into())], aliased: false }
+        Reply::Records {
+            records: vec![Record::Address([127, 0, 0, 9].into())],
+            aliased: false,
+            priorities: Priorities::new(),
+        }
     }
 
     #[test]
@@ -178,7 +195,9 @@ mod tests {
         let short: &[u8] = b"\xc0\x0c\0\x01\0\x01\0\0\0\x3c\0\x03\x7f\0\0";
         let circle: &[u8] = b"\xc0\x0c\0\x01\0\x01";
         let aliased = |reply| match reply {
-            Reply::Records { records, .. } => Reply::Records { records, aliased: true },
+            Reply::Records { records, .. } => {
+                Reply::Records { records, aliased: true, priorities: Priorities::new() }
+            }
             other => other,
         };
         let table: [(Vec<u8>, Reply); 22] = [

@@ -258,6 +258,9 @@ impl Task {
             _ => return count(&counters.outdated),
         }
         count_reply(server, &reply);
+        if let Reply::Records { priorities, .. } = &reply {
+            name.cache.priorities.extend(priorities.clone());
+        }
         let is_definite = matches!(reply, Reply::Nx | Reply::Empty);
         let step = name.resolution.on_response(reply, now);
         if is_definite && step == Step::Wait && name.resolution.pending_query().is_none() {
@@ -450,7 +453,7 @@ impl Task {
                 Record::Address(_) => None,
             })
             .collect();
-        let targets = follow::assign_srv_records(&mut name.followers, &services);
+        let targets = follow::assign_srv_records(&mut name.followers, &services, &name.cache.priorities);
         self.retarget(targets, now);
         0
     }

@@ -238,7 +238,11 @@ mod tests {
         Timing { tries: 2, interval: Duration::from_secs(1), retry: Duration::from_millis(300) };
 
     fn found() -> Reply {
-        Reply::Records { records: vec![Record::Address([127, 0, 0, 1].into())], aliased: false }
+        Reply::Records {
+            records: vec![Record::Address([127, 0, 0, 1].into())],
+            aliased: false,
+            priorities: Default::default(),
+        }
     }
 
     #[test]

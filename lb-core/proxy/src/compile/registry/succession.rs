@@ -169,6 +169,7 @@ fn configure(plan: &Plan) {
 /// Passes a backend's `fullconn`, redispatch and alert settings to its server pool (`farm`).
 pub(crate) fn configure_backend(backend: &Backend) {
     let redispatch = backend.options.redispatch.is_some_and(|interval| interval != 0);
+    backend.farm.set_policy(&backend.balance.policy);
     backend.farm.configure(backend.fullconn, redispatch, &backend.announcer);
 }
 

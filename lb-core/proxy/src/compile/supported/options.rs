@@ -122,6 +122,8 @@ pub(super) const SERVER: &[&str] = &[
     "tfo",
     "hash-key",
     "weight",
+    "tier",
+    "zone",
     "ws",
     "cc",
     "idle-ping",

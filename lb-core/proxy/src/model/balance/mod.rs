@@ -11,6 +11,7 @@ mod key;
 mod leastconn;
 mod random;
 mod roundrobin;
+mod spill;
 mod static_rr;
 mod sticky;
 mod table;
@@ -19,8 +20,10 @@ pub(crate) use ewma::PeakEwma;
 pub(crate) use key::log_key_of;
 pub use key::{KeyFn, key_of};
 
+use crate::base::tiers::Policy;
 use crate::model::exchange::Exchange;
 use crate::model::server::Server;
+use crate::model::server::tiers::Layout;
 use arc_swap::ArcSwap;
 use haproxy_cfg_parser::model;
 use hash::Placement;
@@ -35,8 +38,9 @@ use table::Table;
 #[derive(Debug)]
 pub struct Balance {
     algorithm: Algorithm,
-    /// Whether all backup servers are used at once instead of only the first (`option allbackups`).
-    all_backups: bool,
+    pub(crate) policy: Policy,
+    /// Position in the sequence that divides requests between tiers and zones.
+    spill_turn: AtomicU32,
     /// `hash-balance-factor`, in percent; 0 disables it.
     balance_factor: u32,
     table: ArcSwap<Table>,
@@ -78,6 +82,15 @@ impl Balance {
     /// # Errors
     /// Fails on an unsupported algorithm or an invalid argument.
     pub fn new(proxy: &model::Proxy, servers: &[Arc<Server>], expr: Option<KeyFn>) -> Result<Self, String> {
+        Self::with_policy(proxy, servers, expr, Policy::of(proxy, None))
+    }
+
+    pub(crate) fn with_policy(
+        proxy: &model::Proxy,
+        servers: &[Arc<Server>],
+        expr: Option<KeyFn>,
+        policy: Policy,
+    ) -> Result<Self, String> {
         let algorithm = match &proxy.balance {
             Some(line) => Algorithm::parse(line, proxy, expr)?,
             None if proxy.mode == model::Mode::LOG => Algorithm::RoundRobin,
@@ -92,7 +105,8 @@ impl Balance {
         };
         let balance = Self {
             algorithm,
-            all_backups: proxy.options.allbackups,
+            policy,
+            spill_turn: AtomicU32::new(0),
             balance_factor,
             table: ArcSwap::from_pointee(Table::default()),
             cursor: AtomicU32::new(0),
@@ -135,9 +149,13 @@ impl Balance {
     ) -> Choice {
         let Some(farm) = servers.first().map(|server| &server.farm) else { return Choice::Nobody };
         let mut table = self.table.load();
-        if table.changes != farm.changes() || table.expires_at.is_some_and(|until| clock::millis() >= until) {
+        let has_expired = table.expires_at.is_some_and(|until| clock::millis() >= until);
+        if table.changes != farm.changes() || table.listed != servers.len() || has_expired {
             self.rebuild_table(servers);
             table = self.table.load();
+            if has_expired {
+                farm.assign_roles();
+            }
         }
         if table.members.is_empty() {
             return Choice::Nobody;
@@ -149,20 +167,42 @@ impl Balance {
         if in_turn && farm.waiting() > 0 && !farm.is_fully_queued() {
             return Choice::Full;
         }
-        let chosen = match &self.algorithm {
-            Algorithm::RoundRobin | Algorithm::StaticRoundRobin => {
-                roundrobin::pick(&table, servers, &self.cursor, avoid)
-            }
-            Algorithm::LeastConnections => leastconn::pick(&table, servers, &self.turns, avoid),
-            Algorithm::First | Algorithm::Sticky => first::pick(&table, servers, avoid),
-            Algorithm::Ewma => ewma::pick(&table, servers, avoid),
-            Algorithm::Random { draws } => random::pick(&table, servers, *draws, avoid),
-            Algorithm::Hash { placement, .. } => match hash() {
-                Some(hash) => placement.pick(&table, servers, hash, avoid, self.balance_factor),
-                None => roundrobin::pick(&table, servers, &self.cursor, avoid),
-            },
+        let chosen = if table.groups.is_empty() {
+            self.pick_from(&table, servers, &self.cursor, hash, avoid)
+        } else {
+            self.pick_grouped(&table.groups, servers, hash(), avoid)
         };
         chosen.map_or(Choice::Full, |server| Choice::Server(server.clone()))
+    }
+
+    #[inline]
+    fn pick_from<'a>(
+        &self,
+        table: &Table,
+        servers: &'a [Arc<Server>],
+        cursor: &AtomicU32,
+        hash: impl Fn() -> Option<u32>,
+        avoid: Option<&Server>,
+    ) -> Option<&'a Arc<Server>> {
+        match &self.algorithm {
+            Algorithm::RoundRobin | Algorithm::StaticRoundRobin => {
+                roundrobin::pick(table, servers, cursor, avoid)
+            }
+            Algorithm::LeastConnections => leastconn::pick(table, servers, &self.turns, avoid),
+            Algorithm::First | Algorithm::Sticky => first::pick(table, servers, avoid),
+            Algorithm::Ewma => ewma::pick(table, servers, avoid),
+            Algorithm::Random { draws } => random::pick(table, servers, *draws, avoid),
+            Algorithm::Hash { placement, .. } => match hash() {
+                Some(hash) => placement.pick(table, servers, hash, avoid, self.balance_factor),
+                None => roundrobin::pick(table, servers, cursor, avoid),
+            },
+        }
+    }
+
+    /// Returns the current division of the traffic, if the backend has tiers, zones or a panic threshold.
+    #[doc(hidden)]
+    pub fn layout(&self, servers: &[Arc<Server>]) -> Option<Layout> {
+        Layout::of(servers, &self.policy)
     }
 
     /// Continues the rotation of `previous`, the balancer of the same servers before a reload.
@@ -236,7 +276,7 @@ impl Balance {
         };
         let active = usable(false).last().map_or(0, |(_, count)| count);
         let backup = usable(true).last().map_or(0, |(_, count)| count);
-        let (of_backups, first) = (active == 0, !self.all_backups);
+        let (of_backups, first) = (active == 0, !self.policy.all_backups);
         let weight = match (of_backups, first) {
             (false, _) => weights(&mut usable(false).map(|(server, _)| server)),
             (true, false) => weights(&mut usable(true).map(|(server, _)| server)),
@@ -252,21 +292,35 @@ impl Balance {
     }
 
     fn rebuild_table(&self, servers: &[Arc<Server>]) {
-        let mut table = Table::of(servers, self.all_backups, self.is_dynamic());
+        // Read the change counter before the servers. If a server changes meanwhile, the stored count is out
+        // of date, so the table is rebuilt again.
+        let changes = servers.first().map_or(0, |server| server.farm.changes());
+        let table = match self.layout(servers) {
+            Some(layout) => self.grouped_table(layout, servers),
+            None => {
+                let mut table = Table::of(servers, self.policy.all_backups, self.is_dynamic());
+                self.arrange(&mut table, servers, &self.cursor);
+                table
+            }
+        };
+        self.table.store(Arc::new(Table { changes, listed: servers.len(), ..table }));
+    }
+
+    /// Adds the data that the algorithm precomputes.
+    fn arrange(&self, table: &mut Table, servers: &[Arc<Server>], cursor: &AtomicU32) {
         match &self.algorithm {
             Algorithm::RoundRobin => table.slots = roundrobin::schedule(&table.weights()),
             Algorithm::StaticRoundRobin | Algorithm::Random { .. } | Algorithm::Ewma => {
-                static_rr::arrange(&mut table, servers, self)
+                static_rr::arrange(table, servers, self)
             }
-            Algorithm::First => first::arrange(&mut table, servers),
+            Algorithm::First => first::arrange(table, servers),
             Algorithm::LeastConnections => leastconn::catch_up(servers, &self.turns),
-            Algorithm::Sticky => sticky::arrange(&mut table, servers, &self.cursor),
+            Algorithm::Sticky => sticky::arrange(table, servers, cursor),
             Algorithm::Hash { placement, .. } => {
-                static_rr::arrange(&mut table, servers, self);
-                placement.arrange(&mut table, servers);
+                static_rr::arrange(table, servers, self);
+                placement.arrange(table, servers);
             }
         }
-        self.table.store(Arc::new(table));
     }
 }
 

@@ -69,7 +69,7 @@ pub(super) fn draw<'a>(
 }
 
 /// Returns a non-cryptographic random number (SplitMix64, seeded per thread).
-fn next_random() -> u64 {
+pub(super) fn next_random() -> u64 {
     thread_local! {
         static STATE: Cell<u64> = Cell::new(RandomState::new().hash_one(0));
     }

@@ -12,6 +12,8 @@ pub(super) struct Table {
     /// Number of server state and weight changes at the time this table was built. If the backend's count
     /// differs, the table is stale.
     pub(super) changes: u64,
+    /// Length of the server list. A thread may hold a list that is older than `changes`.
+    pub(super) listed: usize,
     /// Servers in use, in configuration order: the active ones, or the backups if there are none.
     pub(super) members: Vec<Member>,
     /// Indices into the backend's servers, in selection order. Each eligible server appears in proportion to
@@ -24,6 +26,8 @@ pub(super) struct Table {
     pub(super) expires_at: Option<u64>,
     /// Consistent hashing ring: `(point, server index)` pairs, sorted by point.
     pub(super) ring: Vec<(u32, u32)>,
+    /// With tiers or zones: the tables to select from instead of this one, most preferred first.
+    pub(super) groups: Vec<super::spill::GroupTable>,
 }
 
 /// A server that is eligible for selection.
@@ -40,9 +44,6 @@ impl Table {
     /// Builds a table of the currently eligible servers. The balancing algorithm fills in `slots` or `ring`
     /// later. `dynamic` means that the algorithm supports weight changes, which slow start requires.
     pub(super) fn of(servers: &[Arc<Server>], all_backups: bool, dynamic: bool) -> Self {
-        // Read the change counter before the servers. If a server changes meanwhile, the stored count is out
-        // of date, so the table is rebuilt again.
-        let changes = servers.first().map_or(0, |server| server.farm.changes());
         let usable = |backup: bool| {
             servers.iter().zip(0u32..).filter_map(move |(server, index)| {
                 let weight = server.weight.load(Ordering::Relaxed);
@@ -54,6 +55,13 @@ impl Table {
         if members.is_empty() {
             members = usable(true).take(if all_backups { usize::MAX } else { 1 }).collect();
         }
+        let table = Self::with_members(members, servers, dynamic);
+        table.mark_rotating(servers);
+        table
+    }
+
+    /// Builds a table of `members`, which are sorted by index, and applies slow start to their weights.
+    pub(super) fn with_members(mut members: Vec<Member>, servers: &[Arc<Server>], dynamic: bool) -> Self {
         let warming = |member: &Member| servers.get(member.index as usize)?.next_weight_update_in();
         let expires_at = if dynamic { members.iter().filter_map(warming).min() } else { None };
         let scale = if expires_at.is_some() { STEPS } else { 1 };
@@ -65,11 +73,14 @@ impl Table {
             }
         }
         let expires_at = expires_at.map(|millis| clock::millis() + millis);
+        Self { members, scale, expires_at, ..Self::default() }
+    }
+
+    pub(super) fn mark_rotating(&self, servers: &[Arc<Server>]) {
         for (server, index) in servers.iter().zip(0u32..) {
-            let rotating = members.binary_search_by_key(&index, |member| member.index).is_ok();
+            let rotating = self.members.binary_search_by_key(&index, |member| member.index).is_ok();
             server.rotating.store(rotating, Ordering::Relaxed);
         }
-        Self { changes, members, scale, expires_at, ..Self::default() }
     }
 
     /// Returns `(index, weight)` pairs, with the weights divided by their greatest common divisor.

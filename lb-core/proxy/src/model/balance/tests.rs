@@ -51,6 +51,14 @@ fn leastconn_rotates_beyond_four_billion_turns() {
     assert_eq!(order, "123123123");
 }
 
+#[test]
+fn table_built_from_an_outdated_list_is_replaced() {
+    let (balance, servers) = balancer("roundrobin", &[], model::HashType::default(), &[1, 1]);
+    servers[0].farm.changed();
+    choose(&balance, &servers[..1], None).unwrap();
+    assert!((0..2).any(|_| choose(&balance, &servers, None).unwrap().name == "s2"));
+}
+
 /// The expected sequences were recorded from HAProxy 2.6.12.
 #[test]
 fn round_robin_order_matches_haproxy() {

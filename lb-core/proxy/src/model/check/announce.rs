@@ -88,6 +88,20 @@ impl Announcer {
         }
     }
 
+    /// Logs that the backend has crossed its `panic-threshold`.
+    pub(crate) fn log_panic(&self, is_panicking: bool, threshold: u32) {
+        let (level, change) = match is_panicking {
+            true => (
+                LEVEL_ALERT,
+                format!(
+                    "enters panic mode: less than {threshold}% of its servers are healthy, so all are used"
+                ),
+            ),
+            false => (LEVEL_NOTICE, "leaves panic mode".to_owned()),
+        };
+        self.emit(level, Some(level), &format!("{} {} {change}.", self.kind, self.name));
+    }
+
     /// Logs a check result if `option log-health-checks` is set.
     pub(super) fn log_check(&self, server: &Server, agent: bool, report: &Report, health: &Health) {
         if !self.log_checks {

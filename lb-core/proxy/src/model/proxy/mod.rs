@@ -263,7 +263,7 @@ impl Backend {
         let address = ServerAddress::Inet(rdp::server(value)?);
         let servers = self.servers.load();
         let server = servers.iter().find(|server| server.address() == address);
-        server.filter(|server| server.up() || self.options.persist).cloned()
+        server.filter(|server| server.is_up_or_in_panic() || self.options.persist).cloned()
     }
 }
 

@@ -139,7 +139,9 @@ impl Backend {
             let id = table.read(entry, Data::ServerId, 0)?;
             servers.iter().find(|server| u64::from(server.id) == id).cloned()
         };
-        named.or_else(by_id).filter(|server| server.usable() || self.uses_down_servers(exchange))
+        named
+            .or_else(by_id)
+            .filter(|server| server.usable() || server.is_in_panic() || self.uses_down_servers(exchange))
     }
 
     /// Returns whether the backend has a `stick store-response` rule.

@@ -76,7 +76,7 @@ impl Backend {
                     self.servers.load().iter().find(|server| server.name.as_bytes() == name).cloned()
                 }
             };
-            return server.filter(|server| server.up() || self.uses_down_servers(exchange));
+            return server.filter(|server| server.is_up_or_in_panic() || self.uses_down_servers(exchange));
         }
         None
     }

@@ -2,6 +2,7 @@
 //! `track`.
 
 use super::{Ejection, Operational, Server, ServerSetting, admin};
+use crate::base::tiers::Listing;
 use crate::model::check::{CheckTarget, Probe, ProbeRecord};
 use crate::model::proxy::Totals;
 use haproxy_cfg_parser::fingerprint::fingerprint;
@@ -34,6 +35,8 @@ pub(crate) struct ServerRecord {
     ip: Option<IpAddr>,
     port: u16,
     hostname: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    listing: Option<Listing>,
     admin: u8,
     operational: u8,
     unchanged_millis: u64,
@@ -100,6 +103,7 @@ impl ServerRecord {
             ip: address.ip(),
             port: address.port(),
             hostname: server.hostname().as_deref().cloned(),
+            listing: server.listing().as_deref().cloned(),
             admin: server.admin.load(Relaxed),
             operational: server.state() as u8,
             unchanged_millis: clock::since(&server.changed),
@@ -128,6 +132,13 @@ impl Server {
     pub(crate) fn inherit(self: &Arc<Self>, previous: &ServerRecord, heritage: Heritage) {
         previous.totals.restore_server(self);
         let (configured, was_in_maintenance) = (Configured::of(&self.config), self.in_maintenance());
+        if let Some(listing) = previous
+            .listing
+            .as_ref()
+            .filter(|_| self.discovered || (self.service().is_some() && !previous.is_dynamic))
+        {
+            self.store_listing(listing);
+        }
         if !self.discovered {
             self.inherit_address(previous, &configured, heritage);
         }

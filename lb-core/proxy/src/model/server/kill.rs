@@ -105,7 +105,7 @@ impl Server {
 
     /// Applies `on-marked-down shutdown-sessions`.
     pub(super) fn end_sessions(&self) {
-        if self.config.check.shutdown_sessions {
+        if self.config.check.shutdown_sessions && !self.is_in_panic() {
             self.shut_down_connections(Cause::Down);
         }
     }

@@ -20,6 +20,8 @@ mod state;
 pub mod testing;
 #[cfg(test)]
 mod tests;
+#[doc(hidden)]
+pub mod tiers;
 mod transition;
 mod uid;
 
@@ -132,6 +134,7 @@ pub struct Server {
     pub picked: AtomicU64,
     /// Average latency, for `balance ewma`.
     pub(crate) latency: crate::model::balance::PeakEwma,
+    tier: tiers::ServerTier,
     /// Health check state, if health checks are configured.
     pub check: Option<Box<Probe>>,
     /// Agent check state, if agent checks are configured.
@@ -194,6 +197,7 @@ impl Server {
         // `minconn` becomes the limit if it exceeds `maxconn` or `maxconn` is unset (manual 5.2
         // "minconn").
         let maxconn = config.maxconn.unwrap_or(0).max(config.minconn.unwrap_or(0));
+        farm.tiers.is_used.fetch_or(crate::base::tiers::is_tiered(&config), Ordering::Relaxed);
         let server = Self {
             name: config.name.clone(),
             backend: backend.to_owned(),
@@ -234,6 +238,7 @@ impl Server {
             rotating: AtomicBool::new(false),
             picked: AtomicU64::new(0),
             latency: Default::default(),
+            tier: Default::default(),
             check: Probe::of_health(&config.check).map(Box::new),
             agent: Probe::of_agent(&config.check).map(Box::new),
             observed: Observed::default(),

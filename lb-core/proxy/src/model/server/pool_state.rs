@@ -26,6 +26,7 @@ pub struct ServerPool {
     /// The backend's statistics, including its load and queue length.
     stats: Arc<ProxyStats>,
     queues: Mutex<Queues>,
+    pub(super) tiers: super::tiers::PoolTiers,
     /// Reporter of server state changes.
     announcer: ArcSwapOption<Announcer>,
 }
@@ -40,6 +41,7 @@ impl ServerPool {
             redispatch: AtomicBool::new(redispatch),
             stats,
             queues: Mutex::default(),
+            tiers: Default::default(),
             announcer: ArcSwapOption::empty(),
         })
     }
@@ -69,6 +71,7 @@ impl ServerPool {
     /// usable servers.
     pub fn changed(&self) {
         self.changes.fetch_add(1, Ordering::Release);
+        self.assign_roles();
     }
 
     /// Returns the number of requests in the backend's queue.
@@ -112,7 +115,7 @@ impl ServerPool {
     /// Queues a request for the first of `servers` that has capacity.
     pub(crate) fn wait_for_any(self: &Arc<Self>, servers: &[Arc<Server>], priority: Priority) -> Waiting {
         let waiting = self.enqueue(QueueId::Backend, priority);
-        let mut usable = servers.iter().filter(|server| server.usable()).peekable();
+        let mut usable = servers.iter().filter(|server| server.usable() || server.is_in_panic()).peekable();
         if usable.peek().is_none() {
             // The last usable server went down just before this request was queued, so make the queued
             // requests repeat server selection instead of waiting.
@@ -179,9 +182,7 @@ impl ServerPool {
             return 0;
         }
         let mut count = 0;
-        // A backup server takes requests from the backend's queue only while it is receiving load-balanced
-        // traffic.
-        let takes_any = server.usable() && (!server.config.backup || server.rotating.load(Ordering::Relaxed));
+        let takes_any = server.serves_backend_queue();
         let mut queues = self.lock();
         while let Some(place) = queues.first(server, takes_any) {
             let Some(slot) = Slot::take(server) else { break };

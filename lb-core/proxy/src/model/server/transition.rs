@@ -221,7 +221,10 @@ impl Server {
     }
 
     fn count_down(&self) {
-        self.downs.fetch_add(u64::from(!self.history.is_staged()), Relaxed);
+        if self.downs.fetch_add(u64::from(!self.history.is_staged()), Relaxed) == 0 && self.dynamic {
+            // Only an added server that has been in service counts as lost capacity of its tier.
+            self.farm.changed();
+        }
     }
 
     fn up_or_down(&self) -> &'static str {
@@ -268,9 +271,12 @@ impl Server {
     pub(super) fn update_queues(self: &Arc<Self>) -> u32 {
         self.changed.store(clock::millis(), Relaxed);
         self.farm.changed();
-        let requests = if self.up() { self.farm.dispatch(self) } else { self.farm.redistribute(self) };
+        let requests =
+            if self.is_up_or_in_panic() { self.farm.dispatch(self) } else { self.farm.redistribute(self) };
         match self.announcer() {
-            Some(servers) if servers.in_use() == (0, 0) => requests + self.farm.flush_backend_queue(),
+            Some(servers) if servers.in_use() == (0, 0) && !self.farm.is_panicking() => {
+                requests + self.farm.flush_backend_queue()
+            }
             _ => requests,
         }
     }

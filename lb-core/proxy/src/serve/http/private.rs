@@ -55,9 +55,9 @@ impl PrivatePool {
                 let limit = backend.extras.as_ref().and_then(|extras| extras.max_keep_alive_queue);
                 limit.is_none_or(|limit| server.has_room() || server.queued.load(Ordering::Relaxed) < limit)
             };
-            (entry.has_connection_auth || (wanted && may_queue()))
+            (entry.has_connection_auth || (wanted && !server.is_on_standby() && may_queue()))
                 && server.backend == backend.name
-                && server.usable()
+                && (server.usable() || server.is_in_panic())
                 && !server.retired.load(Ordering::Relaxed)
         });
         entry.map(|entry| Arc::clone(&entry.connection.server))

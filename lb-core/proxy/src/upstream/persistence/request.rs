@@ -96,7 +96,7 @@ fn find(own: &[u8], servers: &[Arc<Server>], found: &mut Found, decided: bool, e
         if value::of(server).is_none_or(|value| *value != *own) {
             continue;
         }
-        let up = server.up();
+        let up = server.is_up_or_in_panic();
         found.flag = if up { b'V' } else { b'D' };
         if up || even_down {
             found.server = Some(server.clone());

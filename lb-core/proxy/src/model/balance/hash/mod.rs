@@ -83,7 +83,14 @@ impl Placement {
         if self.consistent {
             return ring::pick(table, servers, hash, avoid, balance_factor, self.affinity);
         }
-        let place = hash as usize % table.slots.len().max(1);
-        servers.get(*table.slots.get(place)? as usize)
+        servers.get(owner(table, hash)? as usize)
     }
+}
+
+/// Returns the index of the server to which `table` maps `hash`, regardless of load.
+pub(super) fn owner(table: &Table, hash: u32) -> Option<u32> {
+    if table.ring.is_empty() {
+        return table.slots.get(hash as usize % table.slots.len().max(1)).copied();
+    }
+    table.ring.get(ring::nearest(&table.ring, hash)?).map(|(_, index)| *index)
 }

@@ -63,6 +63,17 @@ fn by_address(ip: IpAddr, seed: u32) -> u32 {
     }
 }
 
+/// Returns the position of the point nearest to `hash`.
+pub(super) fn nearest(ring: &[(u32, u32)], hash: u32) -> Option<usize> {
+    let after = ring.partition_point(|(point, _)| *point < hash) % ring.len().max(1);
+    let before = after.checked_sub(1).unwrap_or(ring.len().checked_sub(1)?);
+    let distance = |at: usize, from_hash: bool| {
+        ring.get(at)
+            .map(|(point, _)| if from_hash { point.wrapping_sub(hash) } else { hash.wrapping_sub(*point) })
+    };
+    Some(if distance(before, false)? <= distance(after, true)? { before } else { after })
+}
+
 /// Walks the ring from the point nearest to `hash` and returns the first server that is neither
 /// `avoid` nor overloaded.
 pub(super) fn pick<'a>(
@@ -74,13 +85,7 @@ pub(super) fn pick<'a>(
     affinity: super::Affinity,
 ) -> Option<&'a Arc<Server>> {
     let ring = &table.ring;
-    let after = ring.partition_point(|(point, _)| *point < hash) % ring.len().max(1);
-    let before = after.checked_sub(1).unwrap_or(ring.len().checked_sub(1)?);
-    let distance = |at: usize, from_hash: bool| {
-        ring.get(at)
-            .map(|(point, _)| if from_hash { point.wrapping_sub(hash) } else { hash.wrapping_sub(*point) })
-    };
-    let nearest = if distance(before, false)? <= distance(after, true)? { before } else { after };
+    let nearest = nearest(ring, hash)?;
     let bound = (balance_factor > 0).then(|| LoadBound::of(table, servers, balance_factor));
     let mut fallback = None;
     for (_, index) in ring.iter().cycle().skip(nearest).take(ring.len()) {

@@ -1,0 +1,315 @@
+//! Sorts a backend's servers into groups by tier and zone, and gives each server its role towards the queue.
+//!
+//! The balancer derives its tables from a `Layout` when a request needs them. Roles are assigned at every change
+//! instead, because queued requests must reach another tier even if no further request arrives.
+
+use super::slowstart::STEPS;
+use super::{Operational, Server, ServerPool, ServerState, admin};
+use crate::base::tiers::{Listing, Policy, WHOLE, is_tiered, shares};
+use arc_swap::ArcSwapOption;
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering::{Relaxed, SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicU8};
+use std::sync::{Arc, Mutex, PoisonError};
+
+/// The role of every server of a backend without a `Layout`.
+const UNGROUPED: u8 = 0;
+const SERVING: u8 = 1;
+/// The role of a server that takes only persistent and redispatched requests.
+const STANDBY: u8 = 2;
+/// The role of a server that takes requests whatever its health.
+const PANIC: u8 = 3;
+
+#[derive(Debug, Default)]
+pub(super) struct ServerTier {
+    listing: ArcSwapOption<Listing>,
+    role: AtomicU8,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct PoolTiers {
+    /// Whether the backend has ever had a tier, a zone or a panic threshold.
+    pub(super) is_used: AtomicBool,
+    /// The active plan's policy. The lock also serialises the assignment of roles.
+    policy: Mutex<Policy>,
+    is_panicking: AtomicBool,
+}
+
+/// The division of a backend's traffic at one moment.
+#[derive(Debug)]
+pub struct Layout {
+    /// The groups, most preferred first.
+    pub groups: Vec<Group>,
+    pub is_panicking: bool,
+}
+
+/// The servers of one tier that are either inside or outside this node's zone.
+#[derive(Debug)]
+pub struct Group {
+    pub key: GroupKey,
+    /// The usable fraction of the group's capacity, out of `WHOLE`.
+    pub health: u64,
+    /// The group's fraction of the traffic, out of `WHOLE`.
+    pub share: u64,
+    pub(crate) servers: Vec<Capacity>,
+}
+
+/// The identity of a group. The field order is the order of preference.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct GroupKey {
+    pub is_backup: bool,
+    pub tier: u16,
+    pub is_remote: bool,
+}
+
+/// A server's contribution to its group.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Capacity {
+    /// The index among the backend's servers.
+    pub(crate) index: u32,
+    /// The weight at full health; at least 1.
+    pub(crate) nominal: u32,
+    pub(crate) weight: u32,
+    /// The usable weight, in units of `1 / STEPS`.
+    pub(crate) usable: u32,
+    /// Whether only its health could keep the server from taking requests.
+    is_enabled: bool,
+    /// Whether the balancer may select the server.
+    pub(crate) is_eligible: bool,
+}
+
+impl Capacity {
+    /// Returns `None` for a spare slot or a removed server, whose absence is no loss.
+    fn of(server: &Server, index: u32, listing: &Listing) -> Option<Self> {
+        let is_new = server.dynamic && !server.discovered && server.downs.load(Relaxed) == 0;
+        let is_unresolved = server.admin.load(Relaxed) & admin::RESOLUTION_MAINT != 0;
+        let is_spare = server.in_maintenance()
+            && (server.config.disabled || is_new || is_unresolved || listing.has_left);
+        let weight = server.weight.load(Relaxed);
+        let has_listed_weight = server.discovered || server.service().is_some();
+        let nominal = if has_listed_weight { weight } else { weight.max(server.config.weight) };
+        let usable = if server.usable() { weight * server.slowstart_step() } else { 0 };
+        let is_enabled = weight > 0
+            && !server.in_maintenance()
+            && !server.draining()
+            && server.state() != Operational::Stopping;
+        (nominal > 0 && !is_spare).then_some(Self {
+            index,
+            nominal,
+            weight,
+            usable,
+            is_enabled,
+            is_eligible: usable > 0,
+        })
+    }
+}
+
+impl Group {
+    fn new(key: GroupKey, servers: Vec<Capacity>) -> Self {
+        let mut group = Self { key, health: 0, share: 0, servers };
+        group.health =
+            (group.sum(|one| one.usable) * WHOLE).div_ceil(group.sum(|one| one.nominal * STEPS).max(1));
+        group
+    }
+
+    fn sum(&self, value: impl Fn(&Capacity) -> u32) -> u64 {
+        self.servers.iter().map(|one| u64::from(value(one))).sum()
+    }
+
+    pub(crate) fn eligible(&self) -> impl Iterator<Item = &Capacity> {
+        self.servers.iter().filter(|one| one.is_eligible)
+    }
+
+    fn eligible_weight(&self) -> u64 {
+        self.eligible().map(|one| u64::from(one.weight)).sum()
+    }
+
+    /// Returns whether less than `percent` of the enabled servers are usable, or `None` if none is enabled.
+    fn is_below(&self, percent: u32) -> Option<bool> {
+        let enabled = self.sum(|one| u32::from(one.is_enabled));
+        (enabled > 0).then(|| self.sum(|one| u32::from(one.usable > 0)) * 100 < enabled * u64::from(percent))
+    }
+}
+
+impl Layout {
+    /// Returns `None` if the backend has no tiers, zones or panic threshold.
+    pub(crate) fn of(servers: &[Arc<Server>], policy: &Policy) -> Option<Self> {
+        let has_tiers = || {
+            servers.first().is_some_and(|server| server.farm.tiers.is_used.load(Relaxed))
+                && servers.iter().any(|server| server.is_tiered())
+        };
+        if policy.panic_threshold == 0 && !has_tiers() {
+            return None;
+        }
+        let mut sorted: BTreeMap<GroupKey, Vec<Capacity>> = BTreeMap::new();
+        let unlisted = Listing::default();
+        for (server, index) in servers.iter().zip(0u32..) {
+            let listing = server.listing();
+            let listing = listing.as_deref().unwrap_or(&unlisted);
+            let Some(capacity) = Capacity::of(server, index, listing) else { continue };
+            let (tier, zone) = listing.locate(&server.config);
+            let is_remote = policy.zone.is_some() && policy.zone.as_deref() != zone;
+            sorted
+                .entry(GroupKey { is_backup: server.config.backup, tier, is_remote })
+                .or_default()
+                .push(capacity);
+        }
+        Some(Self::divide(
+            sorted.into_iter().map(|(key, servers)| Group::new(key, servers)).collect(),
+            policy,
+        ))
+    }
+
+    fn divide(mut groups: Vec<Group>, policy: &Policy) -> Self {
+        let uses_backups =
+            groups.iter().find(|group| group.health > 0).is_some_and(|group| group.key.is_backup);
+        let active = groups.iter().filter(|group| !group.key.is_backup);
+        let are_all_below =
+            active.filter_map(|group| group.is_below(policy.panic_threshold)).min() == Some(true);
+        let is_panicking = are_all_below && !uses_backups;
+        let mut room = if uses_backups && !policy.all_backups { 1 } else { usize::MAX };
+        for group in &mut groups {
+            for one in &mut group.servers {
+                one.is_eligible |= is_panicking && one.is_enabled;
+                one.is_eligible &= group.key.is_backup == uses_backups && room > 0;
+                room -= usize::from(one.is_eligible);
+            }
+        }
+        let divided: Vec<u64> = if is_panicking {
+            let total = groups.iter().map(Group::eligible_weight).sum::<u64>().max(1);
+            groups.iter().map(|group| (group.eligible_weight() * WHOLE).div_ceil(total)).collect()
+        } else {
+            let healths =
+                groups.iter().map(|group| if group.eligible_weight() > 0 { group.health } else { 0 });
+            shares(healths, policy.spill_threshold)
+        };
+        groups.iter_mut().zip(divided).for_each(|(group, share)| group.share = share);
+        Self { groups, is_panicking }
+    }
+
+    /// Returns the group of the server at `index`, if the balancer may select that server.
+    pub fn group_of(&self, index: usize) -> Option<&Group> {
+        self.groups.iter().find(|group| group.eligible().any(|one| one.index as usize == index))
+    }
+}
+
+impl ServerPool {
+    /// Sets the policy, which takes effect at the next change.
+    pub(crate) fn set_policy(&self, policy: &Policy) {
+        self.tiers.policy.lock().unwrap_or_else(PoisonError::into_inner).clone_from(policy);
+        self.tiers.is_used.fetch_or(policy.panic_threshold > 0, Relaxed);
+    }
+
+    pub(crate) fn is_panicking(&self) -> bool {
+        self.tiers.is_panicking.load(Relaxed)
+    }
+
+    /// Updates the servers' roles, and offers them the queued requests.
+    pub(crate) fn assign_roles(&self) {
+        if !self.tiers.is_used.load(Relaxed) {
+            return;
+        }
+        let policy = self.tiers.policy.lock().unwrap_or_else(PoisonError::into_inner);
+        let Some(announcer) = self.announcer() else { return };
+        let Some(list) = announcer.servers.upgrade() else { return };
+        let servers = list.load();
+        let layout = Layout::of(&servers, &policy);
+        let is_panicking = layout.as_ref().is_some_and(|layout| layout.is_panicking);
+        let mut roles = vec![if layout.is_some() { STANDBY } else { UNGROUPED }; servers.len()];
+        let groups = layout.iter().flat_map(|layout| &layout.groups);
+        let open = groups.filter(|group| group.share > 0 || policy.spills_when_full);
+        let open: Vec<usize> =
+            open.flat_map(|group| group.eligible()).map(|one| one.index as usize).collect();
+        for index in &open {
+            if let Some(role) = roles.get_mut(*index) {
+                *role = if is_panicking { PANIC } else { SERVING };
+            }
+        }
+        servers.iter().zip(roles).for_each(|(server, role)| server.tier.role.store(role, SeqCst));
+        let was_panicking = self.tiers.is_panicking.swap(is_panicking, Relaxed);
+        let threshold = policy.panic_threshold;
+        // Logging to a log backend can re-enter this function.
+        drop(policy);
+        if was_panicking != is_panicking {
+            announcer.log_panic(is_panicking, threshold);
+        }
+        if was_panicking && !is_panicking {
+            for server in servers.iter().filter(|server| !server.up()) {
+                self.redistribute(server);
+            }
+            if open.is_empty() && announcer.in_use() == (0, 0) {
+                self.flush_backend_queue();
+            }
+        }
+        for server in open.iter().filter_map(|index| servers.get(*index)) {
+            self.dispatch(server);
+        }
+    }
+}
+
+#[doc(hidden)]
+impl Server {
+    /// Returns the data from DNS or service discovery, if there is any.
+    pub fn listing(&self) -> Option<Arc<Listing>> {
+        self.tier.listing.load_full()
+    }
+
+    /// Returns whether the server has been given a tier or a zone.
+    pub fn is_tiered(&self) -> bool {
+        is_tiered(&self.config) || self.listing().is_some_and(|listing| listing.overrides)
+    }
+
+    /// Applies new data from DNS or service discovery. The server is in maintenance while it is listed as failing
+    /// or has left.
+    pub fn set_listing(self: &Arc<Self>, listing: &Listing) {
+        let before = self.listing().unwrap_or_default();
+        if *before == *listing {
+            return;
+        }
+        self.store_listing(listing);
+        if listing.is_failing || listing.has_left {
+            self.administer(ServerState::Maint);
+        } else if before.is_failing || before.has_left {
+            self.administer(ServerState::Ready);
+        }
+        self.farm.changed();
+    }
+
+    /// Like `set_listing`, for a server that is not yet in its backend.
+    pub(crate) fn init_listing(&self, listing: &Listing) {
+        self.store_listing(listing);
+        if listing.is_failing {
+            self.admin.fetch_or(admin::FORCED_MAINT, Relaxed);
+            self.halt();
+        }
+    }
+
+    pub(super) fn store_listing(&self, listing: &Listing) {
+        self.farm.tiers.is_used.fetch_or(listing.overrides, Relaxed);
+        self.tier.listing.store((*listing != Listing::default()).then(|| Arc::new(listing.clone())));
+    }
+
+    /// Returns whether `panic-threshold` keeps the server in use, whatever its health.
+    pub(crate) fn is_in_panic(&self) -> bool {
+        self.tier.role.load(Relaxed) == PANIC && !self.in_maintenance()
+    }
+
+    /// Returns whether requests that are bound to this server may go to it.
+    pub fn is_up_or_in_panic(&self) -> bool {
+        self.up() || self.is_in_panic()
+    }
+
+    pub(crate) fn is_on_standby(&self) -> bool {
+        self.tier.role.load(Relaxed) == STANDBY
+    }
+
+    /// Returns whether the server takes requests from the backend's queue. A backup server or a worse tier does so
+    /// only while it receives load-balanced traffic.
+    pub(super) fn serves_backend_queue(&self) -> bool {
+        match self.tier.role.load(SeqCst) {
+            UNGROUPED => self.usable() && (!self.config.backup || self.rotating.load(Relaxed)),
+            SERVING => self.usable(),
+            _ => self.is_in_panic(),
+        }
+    }
+}
