@@ -488,6 +488,11 @@ impl World for HostWorld {
         passphrase::run(path).unwrap_or_else(|| self.system.read(path))
     }
 
+    fn open(&self, path: &Path) -> io::Result<Option<std::fs::File>> {
+        crate::restricted::record_opened(path);
+        lb_core::privileged::open(path).map(Some)
+    }
+
     fn list_dir(&self, path: &Path) -> io::Result<Vec<String>> {
         crate::restricted::record_use(path, false);
         self.system.list_dir(path)

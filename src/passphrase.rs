@@ -118,6 +118,10 @@ impl World for Decrypting<'_> {
         self.world.addresses(host)
     }
 
+    fn open(&self, path: &Path) -> io::Result<Option<std::fs::File>> {
+        self.world.open(path)
+    }
+
     fn list_dir(&self, path: &Path) -> io::Result<Vec<String>> {
         self.world.list_dir(path)
     }

@@ -62,6 +62,10 @@ impl World for Rebased<'_> {
         self.world.read(&self.base.join(path))
     }
 
+    fn open(&self, path: &Path) -> io::Result<Option<std::fs::File>> {
+        self.world.open(&self.base.join(path))
+    }
+
     fn list_dir(&self, path: &Path) -> io::Result<Vec<String>> {
         self.world.list_dir(&self.base.join(path))
     }

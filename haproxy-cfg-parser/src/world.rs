@@ -45,6 +45,12 @@ pub trait World {
     }
     /// Reads the whole content of a file.
     fn read(&self, path: &Path) -> io::Result<Vec<u8>>;
+    /// Opens a large file that each host keeps current itself, and that reloads and pushes therefore do not copy.
+    /// Returns `None` if the content is only available from [`Self::read`].
+    #[doc(hidden)]
+    fn open(&self, _path: &Path) -> io::Result<Option<std::fs::File>> {
+        Ok(None)
+    }
     /// Returns the names of a directory's entries, unsorted.
     fn list_dir(&self, path: &Path) -> io::Result<Vec<String>>;
     /// Returns true if the path is a directory.

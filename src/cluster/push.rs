@@ -225,6 +225,14 @@ fn with_files(text: String, args: &PushArgs, node: Result<Stored, String>) -> Re
         _ = writeln!(io::stderr(), "{name} is not sent, because it is large; each node uses its own copy.");
     }
     for path in outside {
+        if Tree::new(&node.path).name_of(&node.working_directory.join(&path)).is_some() {
+            _ = writeln!(
+                io::stderr(),
+                "{} is not sent, because each node updates its own copy.",
+                path.display()
+            );
+            continue;
+        }
         // A write error on stderr cannot be reported anywhere.
         _ = writeln!(
             io::stderr(),

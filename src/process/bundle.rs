@@ -155,6 +155,10 @@ impl World for Recorder {
         Ok(content)
     }
 
+    fn open(&self, path: &Path) -> io::Result<Option<std::fs::File>> {
+        self.real.open(path)
+    }
+
     fn list_dir(&self, path: &Path) -> io::Result<Vec<String>> {
         let names = self.real.list_dir(path)?;
         let text = names.iter().flat_map(|name| name.bytes().chain([0])).collect();
@@ -198,6 +202,10 @@ impl World for Replay {
             Some(Entry::File(content)) => Ok(content.clone()),
             _ => Err(io::ErrorKind::NotFound.into()),
         }
+    }
+
+    fn open(&self, path: &Path) -> io::Result<Option<std::fs::File>> {
+        self.real.open(path)
     }
 
     fn list_dir(&self, path: &Path) -> io::Result<Vec<String>> {

@@ -54,6 +54,12 @@ impl World for Overlay<'_> {
         }
     }
 
+    fn open(&self, path: &Path) -> io::Result<Option<std::fs::File>> {
+        self.permit(path)?;
+        let is_pushed = self.tree.name_of(path).is_some_and(|name| self.files.contains_key(&name));
+        if is_pushed { Ok(None) } else { self.real.open(path) }
+    }
+
     fn list_dir(&self, path: &Path) -> io::Result<Vec<String>> {
         self.permit(path)?;
         let real = self

@@ -22,8 +22,8 @@ const MAX_KNOWN_PATHS: usize = 100_000;
 /// Extensions of the files that lb reads as data.
 const DATA: &[&str] = &[
     "acl", "cer", "crl", "crt", "crt-list", "css", "dsa", "ecdsa", "gif", "htm", "html", "http", "ico",
-    "ips", "jpg", "issuer", "json", "key", "list", "lst", "map", "ocsp", "pem", "png", "rsa", "sctl", "svg",
-    "txt", "xml",
+    "ips", "jpg", "issuer", "json", "key", "list", "lst", "map", "mmdb", "ocsp", "pem", "png", "rsa", "sctl",
+    "svg", "txt", "xml",
 ];
 /// Subdirectories in which a data file may have any name, except with one of the [`CODE`] extensions.
 const DATA_DIRECTORIES: &[&str] = &["acls", "certs", "errors", "general", "lists", "maps", "ssl"];
@@ -54,6 +54,19 @@ fn private() -> MutexGuard<'static, BTreeSet<PathBuf>> {
     PRIVATE.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
+/// The databases that this process's configurations have opened. They belong to no version of the configuration.
+fn opened() -> MutexGuard<'static, BTreeSet<PathBuf>> {
+    static OPENED: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
+    OPENED.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+pub(crate) fn record_opened(path: &Path) {
+    let mut opened = opened();
+    if opened.len() < MAX_KNOWN_PATHS {
+        opened.insert(absolute(path));
+    }
+}
+
 fn absolute(path: &Path) -> PathBuf {
     std::path::absolute(path).unwrap_or_else(|_| path.into())
 }
@@ -75,6 +88,8 @@ pub(crate) fn granted(plan: &Plan) -> impl Iterator<Item = (PathBuf, bool)> {
         .filter(move |(operation, path)| {
             !(matches!(operation, Operation::Read | Operation::Run) && private.contains(path))
         })
+        // Compilation has opened these files, under the same policy.
+        .filter(|(operation, _)| *operation != Operation::Open)
         .map(|(operation, path)| (path.into(), operation != Operation::Read))
 }
 
@@ -185,7 +200,10 @@ impl<'a> Policy<'a> {
     pub(crate) fn may_read(&self, path: &Path) -> bool {
         let is_data = self.is_inside(path) && (self.has_data_name(path) || !path.is_file());
         !self.protected.contains(path)
-            && (is_data || is_system_file(path) || known().contains(&(absolute(path), false)))
+            && (is_data
+                || is_system_file(path)
+                || opened().contains(&absolute(path))
+                || known().contains(&(absolute(path), false)))
     }
 
     fn may_write(&self, path: &Path) -> bool {
@@ -242,4 +260,5 @@ pub(crate) fn verdict(violations: Vec<String>) -> Result<(), String> {
 pub(crate) fn is_used(path: &Path) -> bool {
     let known = known();
     path.ancestors().take(2).any(|path| known.contains(&(absolute(path), false)))
+        || opened().contains(&absolute(path))
 }

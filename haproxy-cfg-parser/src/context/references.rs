@@ -46,6 +46,7 @@ pub(crate) fn expression_context(keyword: &str, args: &Args<'_>) -> &'static str
         "tcp-response content" => "tcp-response content expression",
         "http-check set-var" | "tcp-check set-var" => "tcp-check expression",
         "http-error" => "http-error directive",
+        "metric" => "metric directive",
         "log-format" => "log-format string",
         "log-format-sd" => "log-format-sd string",
         "unique-id-format" => "unique-id-format string",

@@ -12,6 +12,7 @@ mod discover;
 mod error_page;
 mod expr;
 mod global;
+mod metric;
 mod module_settings;
 mod otel;
 mod peers;
@@ -40,6 +41,8 @@ pub use discover::*;
 pub use error_page::*;
 pub use expr::*;
 pub use global::*;
+#[doc(hidden)]
+pub use metric::MetricLine;
 #[doc(hidden)]
 pub use module_settings::{
     BandwidthFilter, BandwidthScope, CacheOptions, CompressionLimits, LuaScript, ModuleSettings,

@@ -27,6 +27,9 @@ pub struct ModuleSettings {
     pub refusals: Vec<(Place, super::Refusal)>,
     /// The `lua-load` and `lua-load-per-thread` lines, in order.
     pub lua: Vec<LuaScript>,
+    /// The `metric` lines of all sections, in order.
+    #[doc(hidden)]
+    pub metrics: Vec<super::MetricLine>,
 }
 
 /// A `lua-load` or `lua-load-per-thread` line.

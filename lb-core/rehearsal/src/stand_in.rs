@@ -40,7 +40,7 @@ const LIVE_ALIASES: &[&str] = &[
     "t", "tr", "trg", "trl",
 ];
 /// Modules whose keywords only compute.
-const PURE_MODULES: &[&str] = &["binary", "compression", "diagnostics", "quic"];
+const PURE_MODULES: &[&str] = &["binary", "compression", "diagnostics", "geoip", "quic"];
 /// Actions without an effect on this request's outcome.
 const SKIPPED_ACTIONS: &[&str] = &[
     "attach-srv",

@@ -59,6 +59,11 @@ impl World for Collector<'_> {
         Ok(if is_script { Vec::new() } else { content })
     }
 
+    fn open(&self, path: &Path) -> io::Result<Option<std::fs::File>> {
+        self.outside.borrow_mut().insert(path.into());
+        self.real.open(&self.locate(path))
+    }
+
     /// A certificate that was pushed earlier and has left its directory must leave it on the nodes too.
     fn list_dir(&self, path: &Path) -> io::Result<Vec<String>> {
         let names = self.real.list_dir(&self.locate(path))?;

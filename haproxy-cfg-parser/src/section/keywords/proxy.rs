@@ -110,6 +110,7 @@ pub(crate) const KEYWORDS: &[Keyword<Draft>] = &[
     row("max-keep-alive-queue", BE, verbatim::keep_alive_queue, "Server queue length at which a keep-alive client is moved to another server.", "max-keep-alive-queue 10"),
     row("max-session-srv-conns", FE, verbatim::session_connections, "Maximum number of idle server connections kept per client session.", "max-session-srv-conns 5"),
     row("maxconn", FE, limit::maxconn, "Maximum number of concurrent connections on the frontend.", "maxconn 100").hint("Maybe you want 'fullconn' instead ?"),
+    row("metric", BOTH, metric::metric, "Records each request or session in a Prometheus counter or histogram with labels.", "metric counter requests_total label status %ST"),
     row("mode", BOTH, identity::mode, "Protocol of the proxy, such as `tcp` or `http`.", "mode http"),
     row("monitor fail", FE, routing::monitor_fail, "Condition under which `monitor-uri` reports failure.", "monitor fail if TRUE").not_in_defaults(),
     row("monitor-uri", FE, routing::monitor_uri, "URI at which the frontend itself responds to monitoring requests.", "monitor-uri /up"),

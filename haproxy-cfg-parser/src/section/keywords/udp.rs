@@ -33,6 +33,7 @@ pub(crate) const SHARED_KEYWORDS: &[&str] = &[
     "log-format",
     "log-tag",
     "maxconn",
+    "metric",
     "option allbackups",
     "option dontlog-normal",
     "option log-health-checks",

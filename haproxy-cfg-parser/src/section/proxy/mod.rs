@@ -16,6 +16,7 @@ pub(crate) mod identity;
 pub(crate) mod keepalive;
 pub(crate) mod limit;
 pub(crate) mod logging;
+pub(crate) mod metric;
 pub(crate) mod option;
 pub(crate) mod order;
 pub(crate) mod otel;

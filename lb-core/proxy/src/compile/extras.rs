@@ -3,6 +3,7 @@
 use crate::base::sample::Place;
 use crate::model::acl::Condition;
 use crate::model::log::{Format, Steps, resolve};
+use crate::model::module::{self, Observer};
 use crate::model::plan::Context;
 use crate::model::proxy::{Extras, InitialAction, Persist};
 use haproxy_cfg_parser::model::{self, Mode, Proxy};
@@ -28,6 +29,7 @@ pub(super) fn of_frontend(proxy: &Proxy, context: &mut Context<'_>) -> Option<Bo
             .find(|section| proxy.mode == Mode::LOG && section.place == proxy.place)
             .map(|section| Box::new(section.clone())),
         max_private_connections: proxy.get(setting::MAX_SESSION_SRV_CONNS),
+        observers: observers(context),
         ..Extras::default()
     };
     let is_used = !extras.force_switch.is_empty()
@@ -36,6 +38,7 @@ pub(super) fn of_frontend(proxy: &Proxy, context: &mut Context<'_>) -> Option<Bo
         || extras.drops_trailers
         || extras.log_steps.is_some()
         || extras.log_forward.is_some()
+        || !extras.observers.is_empty()
         || extras.max_private_connections.is_some()
         // `log::emit` applies log profiles only if the frontend has `Extras`.
         || resolve(proxy, &context.config.global).iter().any(|target| target.profile.is_some());
@@ -68,16 +71,22 @@ pub(super) fn of_backend(proxy: &Proxy, context: &mut Context<'_>) -> Option<Box
         checks_cache: has_option(proxy, "option checkcache"),
         drops_trailers: has_option(proxy, "option http-drop-request-trailers"),
         starts_unpublished: proxy.has(setting::BE_UNPUBLISHED),
+        observers: if proxy.kind.is_frontend() { Vec::new() } else { observers(context) },
         ..Extras::default()
     };
     let is_used = !extras.persist_rules.is_empty()
         || extras.name_header.is_some()
         || extras.max_keep_alive_queue.is_some()
         || extras.checks_cache
+        || !extras.observers.is_empty()
         || extras.drops_trailers
         || extras.starts_unpublished
         || redirecting.is_some();
     is_used.then(|| Box::new(extras))
+}
+
+fn observers(context: &mut Context<'_>) -> Vec<Observer> {
+    module::all().iter().filter_map(|module| module.observer?(context)).collect()
 }
 
 fn quic_rules(proxy: &Proxy, context: &mut Context<'_>) -> Vec<(InitialAction, Option<Condition>)> {

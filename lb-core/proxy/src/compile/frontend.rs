@@ -222,7 +222,9 @@ fn logging(proxy: &model::Proxy, context: &mut Context<'_>) -> Logging {
     };
     Logging {
         logger,
-        asks_near: formats().any(|format| uses_alias(format, &["bi", "bp"]))
+        asks_near: formats()
+            .chain(config.modules.metrics.iter().flat_map(|line| line.labels.values()))
+            .any(|format| uses_alias(format, &["bi", "bp"]))
             || context.uses_fetch_prefix("bc_src"),
         asks_far: context.uses_fetch_prefix("bc_dst"),
         asks_server_kernel: context.uses_fetch_prefix("bc_rtt"),

@@ -85,7 +85,7 @@ impl Recorder {
 
     /// Records a line without a condition.
     #[cold]
-    pub(crate) fn reach(&self, place: &Place) {
+    pub fn reach(&self, place: &Place) {
         self.push(Step { place: place.clone(), matched: true, ..Step::default() });
     }
 

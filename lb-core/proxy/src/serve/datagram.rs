@@ -166,6 +166,7 @@ impl Entrance<'_> {
         let Some((server, slot)) = slot else {
             backend.stats.counters.mine().econ.inc();
             (exchange.termination.cause, exchange.termination.phase) = (Cause::Server, Phase::Connect);
+            exchange.notify_observers(now);
             crate::model::log::emit(&exchange, now, &mut Vec::new());
             return Err(Refusal::NoServer);
         };
@@ -292,6 +293,7 @@ impl DatagramSession {
         let times = exchange.times.stage_times(now);
         exchange.backend.iter().for_each(|backend| times.count(backend.stats.counters.mine()));
         times.count(self.server.counters.mine());
+        exchange.notify_observers(now);
         crate::model::log::emit(exchange, now, &mut Vec::new());
     }
 }

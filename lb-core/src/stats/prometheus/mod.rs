@@ -60,9 +60,15 @@ impl Service for Exporter {
                 .flat_map(|read| read(&source.plan)),
         );
         let added = extension::families(metrics, &source.query);
+        let is_wanted = |name: &str| source.query.wants(query::Scope::Process, &query::with_prefix(name));
+        let streamed = crate::module::all()
+            .iter()
+            .filter_map(|module| module.exposition)
+            .map(|start| start(&source.plan, &is_wanted))
+            .collect();
         Answer::Pieces(
             head,
-            Box::new(Scrape { source, families: family::all(), current: None, rows: None, added }),
+            Box::new(Scrape { source, families: family::all(), current: None, rows: None, added, streamed }),
         )
     }
 }
@@ -75,10 +81,20 @@ struct Scrape<I> {
     rows: Option<rows::Rows>,
     /// Metric families contributed from outside this crate, such as the cluster's. They are written last.
     added: Vec<MetricFamily>,
+    /// The remaining text of the modules that encode their own metrics. It is written first.
+    streamed: Vec<Box<dyn Pieces>>,
 }
 
 impl<I: Iterator<Item = Family> + Send> Pieces for Scrape<I> {
     fn next(&mut self, out: &mut String) -> bool {
+        while let Some(pieces) = self.streamed.last_mut() {
+            if !pieces.next(out) {
+                self.streamed.pop();
+            }
+            if !out.is_empty() {
+                return true;
+            }
+        }
         for _ in 0..MAX_BATCHES {
             if !self.write_batch(out) {
                 return false;

@@ -86,7 +86,7 @@ impl Query {
 }
 
 /// Adds the `haproxy_` prefix to a metric name that has no prefix.
-fn with_prefix(name: &str) -> String {
+pub(super) fn with_prefix(name: &str) -> String {
     if name.starts_with("haproxy_") || name.starts_with("lb_") {
         name.to_owned()
     } else {

@@ -14,6 +14,7 @@ fn scrape(query: &str) -> String {
 
 fn scrape_from(source: &Arc<Source>) -> String {
     let mut pieces = Scrape {
+        streamed: Vec::new(),
         source: Arc::clone(source),
         families: family::all(),
         current: None,

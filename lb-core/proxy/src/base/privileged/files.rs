@@ -20,20 +20,26 @@ pub(super) fn execute(operation: Operation, path: &Path, content: &[u8]) -> io::
         // Use `O_NONBLOCK`, because the path may be a FIFO and opening it would otherwise block the only
         // thread that serves file requests.
         Operation::Read => read(open(&directory, &name, OFlag::O_RDONLY | OFlag::O_NONBLOCK)?.into()),
-        Operation::Run => Err(io::ErrorKind::Unsupported.into()),
+        Operation::Run | Operation::Open => Err(io::ErrorKind::Unsupported.into()),
         Operation::Create | Operation::Replace => {
             write(operation, &directory, &name, content).map(|()| Vec::new())
         }
     }
 }
 
+pub(super) fn open_for_reading(path: &Path) -> io::Result<File> {
+    let (directory, name) = resolve(path)?;
+    regular(open(&directory, &name, OFlag::O_RDONLY | OFlag::O_NONBLOCK)?.into())
+}
+
+pub(super) fn regular(file: File) -> io::Result<File> {
+    if file.metadata()?.is_file() { Ok(file) } else { Err(io::Error::other("not a regular file")) }
+}
+
 /// Reads a regular file of at most [`MAX_SIZE`] bytes.
 pub(super) fn read(file: File) -> io::Result<Vec<u8>> {
     let mut content = Vec::new();
-    if !file.metadata()?.is_file() {
-        return Err(io::Error::other("not a regular file"));
-    }
-    if file.take(MAX_SIZE + 1).read_to_end(&mut content)? as u64 > MAX_SIZE {
+    if regular(file)?.take(MAX_SIZE + 1).read_to_end(&mut content)? as u64 > MAX_SIZE {
         return Err(io::Error::other(format!("the file is larger than {} MiB", MAX_SIZE >> 20)));
     }
     Ok(content)

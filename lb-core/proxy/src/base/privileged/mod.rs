@@ -4,9 +4,12 @@
 //! monitor only accesses paths named in its own copy of the configuration, so a compromised worker cannot
 //! reach other files. When lb runs as a single process, it accesses the files directly.
 
+mod descriptor;
 mod files;
 mod hook;
 
+#[doc(hidden)]
+pub use descriptor::open;
 #[doc(hidden)]
 pub use hook::is_challenge_record;
 
@@ -18,6 +21,7 @@ use std::io::{self, Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
@@ -28,6 +32,7 @@ const HOOK_POLL_INTERVAL: Duration = Duration::from_millis(25);
 
 /// The worker's socket for sending file requests to the monitor, lb's privileged master process.
 static MONITOR: OnceLock<Mutex<UnixStream>> = OnceLock::new();
+static IS_MONITOR: AtomicBool = AtomicBool::new(false);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[doc(hidden)]
@@ -39,6 +44,8 @@ pub enum Operation {
     Replace,
     /// Starts a hook or, with an empty path, polls it, so that a slow hook delays no file operation.
     Run,
+    /// Opens a file of any size for reading.
+    Open,
 }
 
 /// The (operation, path) pairs that a configuration allows. The privileged master process performs only these
@@ -62,6 +69,12 @@ pub fn connect(socket: UnixStream) {
 #[doc(hidden)]
 pub fn has_monitor() -> bool {
     MONITOR.get().is_some()
+}
+
+/// Returns whether this process serves a worker, and so compiles configurations only to validate them.
+#[doc(hidden)]
+pub fn is_monitor() -> bool {
+    IS_MONITOR.load(Relaxed)
 }
 
 /// Reads a file. If this process cannot read it, requests it from the privileged master process.
@@ -133,10 +146,13 @@ fn call(
     path: &str,
     content: &[u8],
 ) -> io::Result<Vec<u8>> {
-    let mut socket = monitor.lock().unwrap_or_else(PoisonError::into_inner);
-    send(&mut socket, operation as u8, path.as_bytes())?;
-    send(&mut socket, 0, content)?;
-    match receive(&mut socket)? {
+    request(&mut monitor.lock().unwrap_or_else(PoisonError::into_inner), operation, path, content)
+}
+
+fn request(socket: &mut UnixStream, operation: Operation, path: &str, content: &[u8]) -> io::Result<Vec<u8>> {
+    send(socket, operation as u8, path.as_bytes())?;
+    send(socket, 0, content)?;
+    match receive(socket)? {
         (0, content) => Ok(content),
         (_, reason) => Err(io::Error::other(String::from_utf8_lossy(&reason).into_owned())),
     }
@@ -163,6 +179,7 @@ impl Broker {
     /// Adds `grants` to the file operations that the worker may request. Called before the worker switches to
     /// a new configuration that needs them.
     pub fn extend(&mut self, grants: &Grants) -> io::Result<()> {
+        IS_MONITOR.store(true, Relaxed);
         self.grants.lock().unwrap_or_else(PoisonError::into_inner).0.extend(grants.0.iter().cloned());
         self.hooks.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert_with(|| grants.hooks());
         if let Some(mut socket) = self.socket.take_if(|_| !grants.0.is_empty()) {
@@ -187,13 +204,15 @@ impl Broker {
 /// Serves one file request from the worker. Fails once the worker has closed the socket.
 fn serve(socket: &mut UnixStream, grants: &Mutex<Grants>, hook: &mut Option<Hook>) -> io::Result<()> {
     let ((tag, path), (_, content)) = (receive(socket)?, receive(socket)?);
-    let operations = [Operation::Read, Operation::Create, Operation::Replace, Operation::Run];
+    let operations =
+        [Operation::Read, Operation::Create, Operation::Replace, Operation::Run, Operation::Open];
     let request = operations.into_iter().find(|one| *one as u8 == tag).zip(String::from_utf8(path).ok());
     let granted = request.filter(|request| {
         (request.0 == Operation::Run && request.1.is_empty())
             || grants.lock().unwrap_or_else(PoisonError::into_inner).0.contains(request)
     });
     let result = match granted {
+        Some((Operation::Open, path)) => return descriptor::serve(socket, Path::new(&path)),
         Some((Operation::Run, path)) => drive_hook(hook, &path, &content),
         Some((operation, path)) => execute(operation, Path::new(&path), &content),
         None => Err(io::Error::other("the configuration does not refer to this file")),
@@ -261,6 +280,7 @@ mod tests {
             (Operation::Create, "key"),
             (Operation::Replace, "key"),
             (Operation::Read, "crt"),
+            (Operation::Open, "crt"),
             (Operation::Replace, "other"),
         ] {
             call(&socket, operation, &path(name), b"second").unwrap_err();

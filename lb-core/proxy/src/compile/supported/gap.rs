@@ -162,6 +162,10 @@ impl World for Offline<'_> {
         self.0.read(path)
     }
 
+    fn open(&self, path: &Path) -> io::Result<Option<std::fs::File>> {
+        self.0.open(path)
+    }
+
     fn list_dir(&self, path: &Path) -> io::Result<Vec<String>> {
         self.0.list_dir(path)
     }

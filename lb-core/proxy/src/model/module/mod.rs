@@ -8,6 +8,7 @@
 pub(crate) mod catalogue;
 mod command;
 mod metric;
+mod observer;
 #[doc(hidden)]
 pub mod scripted;
 mod syntax;
@@ -20,6 +21,8 @@ pub use command::{CommandOutput, CommandSpec};
 #[doc(hidden)]
 pub use inventory;
 pub use metric::{Metric, Reading};
+#[doc(hidden)]
+pub use observer::Observer;
 pub use task::{Host, LocalFuture, Task, TaskSpec};
 
 use crate::base::privileged::Grants;
@@ -27,7 +30,7 @@ use crate::model::filter::Filter;
 use crate::model::plan::{Context, Plan};
 use crate::model::sample::converter::ConverterSpec;
 use crate::model::sample::fetch::FetchSpec;
-use crate::model::service::Service;
+use crate::model::service::{Pieces, Service};
 use haproxy_cfg_parser::World;
 use haproxy_cfg_parser::model::{Place, Proxy};
 use std::any::Any;
@@ -84,6 +87,12 @@ pub struct Module {
     /// Lets scripts report that the record of an ACME challenge is deployed.
     #[doc(hidden)]
     pub confirm_challenge: Option<scripted::ConfirmChallenge>,
+    /// Compiles the observer of the context's proxy, if it needs one.
+    #[doc(hidden)]
+    pub observer: Option<fn(&mut Context<'_>) -> Option<Observer>>,
+    /// Prometheus metrics that are too many to collect at once.
+    #[doc(hidden)]
+    pub exposition: Option<Exposition>,
     /// Carries the module's data to the new worker of a reload.
     #[doc(hidden)]
     pub transfer: Option<Transfer>,
@@ -110,6 +119,8 @@ impl Module {
         scripted: None,
         statistics: None,
         confirm_challenge: None,
+        observer: None,
+        exposition: None,
         transfer: None,
     };
 }
@@ -117,6 +128,10 @@ impl Module {
 /// The functions that export a module's data and import it into a new plan, possibly in another version of lb.
 #[doc(hidden)]
 pub type Transfer = (fn(&Plan) -> serde_json::Value, fn(&Plan, &serde_json::Value));
+
+/// Returns the text format of the metrics whose names pass the test.
+#[doc(hidden)]
+pub type Exposition = fn(&Plan, &dyn Fn(&str) -> bool) -> Box<dyn Pieces>;
 
 /// Compiles the protocol of one server of the context's proxy.
 #[doc(hidden)]

@@ -80,6 +80,9 @@ pub struct Context<'a> {
     pub unresolved: bool,
     /// Whether an expression in a `mode tcp` section reads the HTTP request.
     pub reads_http: bool,
+    /// Whether expressions may read both message heads, as they are when the exchange ends.
+    #[doc(hidden)]
+    pub reads_final_heads: bool,
     /// Backend and server names referenced by expressions.
     pub referred: Vec<(String, String)>,
     /// Whether any expression uses a `last_rule_*` fetch. Computed on first use.
@@ -122,6 +125,7 @@ impl<'a> Context<'a> {
             saved: Vec::new(),
             unresolved: false,
             reads_http: false,
+            reads_final_heads: false,
             referred: Vec::new(),
             reach: 0,
             tells_rules: None,

@@ -48,6 +48,8 @@ pub struct Extras {
     pub(crate) drops_trailers: bool,
     /// `be-unpublished`: switching rules skip the backend until `publish backend`.
     pub(crate) starts_unpublished: bool,
+    /// The modules' observers. Those of a `listen` section belong to its frontend.
+    pub(crate) observers: Vec<crate::model::module::Observer>,
 }
 
 /// How a request treats persistence, as decided by `force-persist` and `ignore-persist`.

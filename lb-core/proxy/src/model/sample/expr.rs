@@ -52,7 +52,9 @@ impl Expr {
             context.error(&expr.place, format!("sample fetch '{name}' has no implementation"));
             return None;
         };
-        let met = row.needs.met_at(place);
+        let met = row.needs.met_at(place)
+            || context.reads_final_heads
+                && matches!(row.needs, Needs::Request | Needs::Response | Needs::Message);
         if !met {
             let (text, needs) = (&expr.text, row.needs.describe());
             if strict {

@@ -86,7 +86,9 @@ pub(super) fn log_malformed(session: &mut Session) {
     // Setting `peeked` marks the exchange as having no valid HTTP request, as in a TCP session.
     // HTTP sample fetches in the log format then return no value.
     exchange.peeked = Some(Box::new(Peeked::new(Buffer::none())));
-    log::emit(&exchange, Instant::now(), &mut Vec::new());
+    let now = Instant::now();
+    exchange.notify_observers(now);
+    log::emit(&exchange, now, &mut Vec::new());
     trace::reject(&mut exchange, trace::reason::MALFORMED_STREAM);
 }
 

@@ -63,6 +63,7 @@ impl Stream {
         // Remove the session from the backend's count before logging, because the logged connection counts
         // exclude this session.
         self.in_backend = None;
+        exchange.notify_observers(now);
         let silent = bytes_in == 0 && exchange.frontend.options.dontlognull;
         if !self.logged && !silent {
             self.log(now);

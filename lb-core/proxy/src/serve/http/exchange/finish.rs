@@ -1,6 +1,6 @@
 //! End of an exchange: statistics and the log line.
 
-use super::{Run, Stop};
+use super::{Run, Skipped, Stop};
 use crate::base::table::Event;
 use crate::model::exchange::{Cause, Phase};
 use crate::model::proxy::ProxyCounters;
@@ -81,7 +81,7 @@ impl Run<'_> {
         // Decrement the backend's session count before logging, so that the logged connection counts
         // exclude this exchange.
         self.in_backend = None;
-        self.log_at(now);
+        self.end_at(now);
     }
 
     /// Ends an exchange that was killed, for example by `shutdown session`. Closes the connection without a
@@ -124,16 +124,24 @@ impl Run<'_> {
 
     /// Writes the log line, with the current time as the end of the exchange.
     pub(super) fn log(&mut self) {
-        self.log_at(clock::now());
+        self.end_at(clock::now());
     }
 
     /// Writes the log line before the response body is transferred (`option logasap`).
     pub(super) fn log_early(&mut self) {
         let head = self.exchange.response.head_size();
         self.exchange.bytes_out += head;
-        self.log();
+        self.log_at(clock::now());
         self.exchange.bytes_out -= head;
         self.logged = true;
+    }
+
+    fn end_at(&mut self, now: Instant) {
+        // A background copy is not a client's request.
+        if !matches!(self.skipped, Skipped::Fork(_)) {
+            self.exchange.notify_observers(now);
+        }
+        self.log_at(now);
     }
 
     fn log_at(&mut self, now: Instant) {

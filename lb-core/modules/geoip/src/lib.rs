@@ -1,0 +1,67 @@
+//! The `geoip` converter, which looks addresses up in MaxMind DB (MMDB) files.
+//!
+//! A worker has one private copy of each file, which all its threads and plans share. Mapping the file itself would
+//! expose lookups to a partial update, and would raise `SIGBUS` once the file is truncated.
+
+mod database;
+mod field;
+mod registry;
+mod source;
+mod status;
+mod sys;
+mod watch;
+
+use field::Field;
+use haproxy_cfg_parser::{SystemWorld, World, raw};
+use lb_proxy::module::{Module, TaskSpec};
+use lb_proxy::plan::{Context, Plan};
+use lb_proxy::privileged::{Grants, Operation};
+use lb_proxy::sample::converter::{self, Built, convert};
+use lb_proxy::sample::fetch::Args;
+use lb_proxy::sample::{Sample, Type};
+use registry::{Registry, sources};
+
+/// The GeoIP module.
+pub static MODULE: Module = Module {
+    name: "geoip",
+    converters: &[convert("geoip", Type::Ip, Type::Str, build)],
+    commands: &[status::SHOW, status::GET],
+    compile: Some(registry::compile),
+    metrics: Some(status::metrics),
+    grants: Some(grants),
+    task: Some(TaskSpec {
+        is_needed: |plan| !sources(plan).is_empty(),
+        start: |_| Box::<watch::Watchers>::default(),
+    }),
+    ..Module::EMPTY
+};
+
+/// Compiles `geoip(FILE,FIELD[,DEFAULT])`.
+fn build(args: &Args<'_>, context: &mut Context<'_>) -> Built {
+    let (Some(file), Some(field), None) = (args.text(0), args.text(1), args.text(3)) else {
+        return Err(
+            "expects a file, a field such as 'country.iso_code', and optionally a default value".into()
+        );
+    };
+    let field = Field::parse(field)?;
+    let default = args.text(2).map(|text| raw::bytes(text).to_vec());
+    let registry = context.modules.get::<Registry>().ok_or("only a proxy's lines can use this converter")?;
+    let place = context.here.clone();
+    let path = context.config.global.default_directory(&place).join(file).to_string_lossy().into_owned();
+    let system = SystemWorld::default();
+    let world: &dyn World = context.read.unwrap_or(&system);
+    let (source, has_field) = registry
+        .open(&path, &field, world.without_default_path().unwrap_or(world))
+        .map_err(|why| format!("cannot load '{path}': {why}"))?;
+    if !has_field {
+        context.warning(&place, format!("'geoip' : no record of '{path}' has a value at '{}'.", field.text));
+    }
+    converter::with((source, field, default), |(source, field, default), input, _| {
+        let found = source.lookup(input.to_ip()?, field);
+        found.map(Sample::owned).or_else(|| default.as_deref().map(Sample::str))
+    })
+}
+
+fn grants(plan: &Plan, grants: &mut Grants) {
+    grants.0.extend(sources(plan).iter().map(|source| (Operation::Open, source.path.clone())));
+}

@@ -1,0 +1,75 @@
+//! A configured file and the version of it that lookups use.
+
+use crate::database::{Database, Stamp};
+use crate::field::Field;
+use arc_swap::ArcSwapOption;
+use lb_wire::process::{Severity, report};
+use std::fs::File;
+use std::io;
+use std::net::IpAddr;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+/// Time for running lookups to end, so that no traffic thread has to free a replaced database.
+const RETIREMENT_DELAY: Duration = Duration::from_millis(20);
+
+#[derive(Default)]
+pub(crate) struct Source {
+    pub(crate) path: String,
+    /// Empty only in a monitor, which performs no lookups.
+    pub(crate) database: ArcSwapOption<Database>,
+    /// The reason why the file on the disk is not in use.
+    pub(crate) error: ArcSwapOption<String>,
+    pub(crate) failures: AtomicU64,
+    /// Keeps a reload and the watcher from loading a copy each.
+    loading: Mutex<()>,
+}
+
+impl Source {
+    pub(crate) fn new(path: &str, database: Option<Database>) -> Arc<Self> {
+        let database = ArcSwapOption::new(database.map(Arc::new));
+        Arc::new(Self { path: path.to_owned(), database, ..Self::default() })
+    }
+
+    pub(crate) fn lookup(&self, address: IpAddr, field: &Field) -> Option<Vec<u8>> {
+        let database = self.database.load();
+        field.read(&database.as_deref()?.record(address)?)
+    }
+
+    pub(crate) fn stamp(&self) -> Option<Stamp> {
+        self.database.load_full()?.stamp
+    }
+
+    /// Switches to the content of `file`, if it has changed. A database of another type is returned instead, because
+    /// it may lack the fields that the running rules read.
+    pub(crate) fn update(&self, file: &File) -> io::Result<Option<Database>> {
+        let _loading = self.loading.lock().unwrap_or_else(PoisonError::into_inner);
+        if self.stamp() != Some(Stamp::of(file)?) {
+            let new = Database::from_file(file)?;
+            if self.database.load_full().is_some_and(|old| old.kind() != new.kind()) {
+                return Ok(Some(new));
+            }
+            if let Some(_old) = self.database.swap(Some(Arc::new(new))) {
+                report(Severity::Notice, &format!("GeoIP database '{}' was updated.", self.path));
+                std::thread::sleep(RETIREMENT_DELAY);
+            }
+        }
+        self.error.store(None);
+        Ok(None)
+    }
+
+    /// Records a failed update, unless the previous one failed for the same reason.
+    pub(crate) fn fail(&self, error: &io::Error) {
+        let why = Arc::new(error.to_string());
+        if self.error.load_full().as_ref() != Some(&why) {
+            self.failures.fetch_add(1, Relaxed);
+            let text = format!(
+                "Cannot update GeoIP database '{}': {why}. The previous version stays in use.",
+                self.path
+            );
+            report(Severity::Warning, &text);
+            self.error.store(Some(why));
+        }
+    }
+}

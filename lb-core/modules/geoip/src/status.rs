@@ -1,0 +1,79 @@
+//! Runtime API commands and metrics.
+
+use crate::database::Database;
+use crate::registry::sources;
+use crate::source::Source;
+use haproxy_cfg_parser::model::Level;
+use lb_proxy::module::{CommandOutput, CommandSpec, Metric, Reading};
+use lb_proxy::plan::Plan;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+pub(crate) const SHOW: CommandSpec = CommandSpec {
+    words: &["show", "geoip"],
+    usage: "show geoip",
+    doc: "list the GeoIP databases and the result of their last update",
+    level: Level::Operator,
+    is_broadcast: false,
+    run: show,
+};
+
+pub(crate) const GET: CommandSpec = CommandSpec {
+    words: &["get", "geoip"],
+    usage: "get geoip <file> <address>",
+    doc: "report the record of an address in a GeoIP database",
+    level: Level::Operator,
+    is_broadcast: false,
+    run: |plan, args| get(plan, args).map_or_else(CommandOutput::Error, CommandOutput::Dump),
+};
+
+fn loaded(plan: &Plan) -> impl Iterator<Item = (Arc<Source>, Arc<Database>)> {
+    sources(plan)
+        .into_iter()
+        .filter_map(|source| source.database.load_full().map(|database| (source, database)))
+}
+
+fn show(plan: &Plan, _: &[String]) -> CommandOutput {
+    let mut out = String::new();
+    for (source, database) in loaded(plan) {
+        let status = source.error.load_full().map_or("current".to_owned(), |why| format!("stale ({why})"));
+        let (kind, built) = (database.kind(), database.metadata().build_epoch);
+        out +=
+            &format!("{} type={kind:?} built={built} size={} status={status}\n", source.path, database.size);
+    }
+    CommandOutput::Dump(out)
+}
+
+fn get(plan: &Plan, args: &[String]) -> Result<String, String> {
+    let [path, address] = args else { return Err("'get geoip' expects a file and an address.".into()) };
+    let address: IpAddr = address.parse().map_err(|_| "Invalid address.")?;
+    let (_, database) =
+        loaded(plan).find(|(source, _)| source.path == *path).ok_or("Unknown file; see 'show geoip'.")?;
+    let record = database.record(address).map_or(Ok(None), |record| record.decode::<serde_json::Value>());
+    let record = record.map_err(|error| format!("The record has no JSON form: {error}."))?;
+    Ok(format!("{:#}\n", record.ok_or("The database has no record for this address.")?))
+}
+
+pub(crate) fn metrics(plan: &Plan) -> Vec<Metric> {
+    let metric = |name: &'static str, doc: &'static str, read: fn(&Source, &Database) -> u64| {
+        let samples = loaded(plan).map(|(source, database)| {
+            (vec![("file", source.path.clone())], Reading::Number(read(&source, &database) as f64))
+        });
+        Metric { name, doc, counter: name.ends_with("_total"), samples: samples.collect() }
+    };
+    vec![
+        metric(
+            "lb_geoip_build_timestamp_seconds",
+            "Time at which the database in use was built",
+            |_, database| database.metadata().build_epoch,
+        ),
+        metric("lb_geoip_size_bytes", "Size of the database in use", |_, database| database.size as u64),
+        metric("lb_geoip_stale", "Whether the file on the disk is missing or was rejected", |source, _| {
+            source.error.load().is_some().into()
+        }),
+        metric("lb_geoip_update_failures_total", "Failed updates of the database", |source, _| {
+            source.failures.load(Relaxed)
+        }),
+    ]
+}

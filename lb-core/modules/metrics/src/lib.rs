@@ -1,0 +1,26 @@
+//! The `metric` keyword: Prometheus counters and histograms whose labels and values come from samples.
+//!
+//! Lines with the same name share a *family*, which has one *series* for each combination of label values.
+
+mod definition;
+mod export;
+mod record;
+mod registry;
+mod series;
+mod table;
+mod transfer;
+
+use lb_proxy::module::Module;
+
+/// The module for configured metrics.
+pub static MODULE: Module = Module {
+    name: "metrics",
+    keywords: &[("proxy", &["metric"])],
+    commands: &[registry::CLEAR],
+    compile: Some(registry::compile),
+    observer: Some(record::compile),
+    metrics: Some(export::usage),
+    exposition: Some(export::exposition),
+    transfer: Some((transfer::export, transfer::import)),
+    ..Module::EMPTY
+};

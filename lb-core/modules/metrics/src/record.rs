@@ -1,0 +1,117 @@
+//! Evaluates a proxy's `metric` lines for an exchange that has ended.
+
+use crate::definition::parse_number;
+use crate::registry::{Family, Registry};
+use haproxy_cfg_parser::model::{self, MetricLine};
+use lb_proxy::acl::Condition;
+use lb_proxy::exchange::Exchange;
+use lb_proxy::log::{Format, Style};
+use lb_proxy::module::Observer;
+use lb_proxy::plan::Context;
+use lb_proxy::recorder::printable;
+use lb_proxy::sample::Place;
+use std::cell::Cell;
+use std::sync::Arc;
+use std::time::Instant;
+
+/// Number of bytes at which a label's value is truncated.
+const MAX_LABEL_LENGTH: usize = 128;
+
+#[derive(Default)]
+struct Buffers {
+    rendered: Vec<u8>,
+    labels: String,
+}
+
+thread_local! {
+    static BUFFERS: Cell<Buffers> = Cell::default();
+}
+
+struct Line {
+    place: model::Place,
+    family: Arc<Family>,
+    /// The values of the labels, in the order of the family's label names.
+    labels: Vec<Format>,
+    value: Option<Format>,
+    divisor: f64,
+    condition: Option<Condition>,
+}
+
+pub(crate) fn compile(context: &mut Context<'_>) -> Option<Observer> {
+    let (config, proxy) = (context.config, context.proxy?);
+    let places = proxy.others.iter().filter(|(keyword, ..)| *keyword == "metric").map(|(.., place)| place);
+    context.reads_final_heads = true;
+    let lines: Vec<Line> = places
+        .filter_map(|place| config.modules.metrics.iter().find(|line| line.place == *place))
+        // A request would count twice if its frontend and its backend both inherited a line.
+        .filter(|line| proxy.kind.is_frontend() || !line.is_in_defaults)
+        .filter_map(|line| Line::compile(line, context))
+        .collect();
+    context.reads_final_heads = false;
+    if lines.is_empty() {
+        return None;
+    }
+    Some(Observer(Box::new(move |exchange: &Exchange, now: Instant| {
+        let mut buffers = BUFFERS.take();
+        lines.iter().for_each(|line| line.record(exchange, now, &mut buffers));
+        BUFFERS.set(buffers);
+    })))
+}
+
+impl Line {
+    /// Compiles `line`. An invalid part leaves an error in `context`, which fails the configuration.
+    fn compile(line: &MetricLine, context: &mut Context<'_>) -> Option<Self> {
+        let mut format =
+            |format: &model::LogFormat| Format::styled(format, context, Place::Log, Style::Plain);
+        let labels = line.labels.values().filter_map(&mut format).collect();
+        let value = line.value.as_ref().and_then(format);
+        let condition = line.condition.as_ref().and_then(|one| Condition::compile(one, context, Place::Log));
+        let family = Arc::clone(context.modules.get::<Registry>()?.0.get(&line.name)?);
+        let divisor = line.divisor.map_or(1.0, |divisor| divisor.get() as f64);
+        Some(Self { place: line.place.clone(), family, labels, value, divisor, condition })
+    }
+
+    fn record(&self, exchange: &Exchange, now: Instant, buffers: &mut Buffers) {
+        match (&self.condition, &exchange.recorder) {
+            (Some(condition), _) if !condition.holds(exchange) => return,
+            (None, Some(recorder)) => recorder.reach(&self.place),
+            _ => {}
+        }
+        let Buffers { rendered, labels } = buffers;
+        let value = self.value.as_ref().map_or(Some(1.0), |format| {
+            rendered.clear();
+            format.render(exchange, now, rendered);
+            parse_number(str::from_utf8(rendered).ok()?)
+        });
+        let Some(value) = value.map(|value| value / self.divisor) else { return };
+        labels.clear();
+        for (name, format) in self.family.definition.labels.iter().zip(&self.labels) {
+            rendered.clear();
+            format.render(exchange, now, rendered);
+            rendered.truncate(MAX_LABEL_LENGTH);
+            push_label(name, rendered, labels);
+        }
+        let Some(recorder) = exchange.recorder.as_ref().filter(|recorder| recorder.is_rehearsal) else {
+            return self.family.observe(labels, value);
+        };
+        if let Some(step) = recorder.lock().steps.last_mut().filter(|step| step.place == self.place) {
+            let text = format!("+ {}{{{labels}}} {value}", self.family.definition.name);
+            step.changes.push(printable(text.as_bytes()));
+        }
+    }
+}
+
+/// Appends a label in the exposition format. The result is the key of the series, so values that differ only in
+/// replaced characters share a series and are never exported twice.
+fn push_label(name: &str, value: &[u8], out: &mut String) {
+    let separator = if out.is_empty() { "" } else { "," };
+    out.extend([separator, name, "=\""]);
+    for character in String::from_utf8_lossy(value).chars() {
+        match character {
+            '"' | '\\' => out.extend(['\\', character]),
+            _ if character.is_control() => out.push(char::REPLACEMENT_CHARACTER),
+            _ => out.push(character),
+        }
+    }
+    out.push('"');
+}

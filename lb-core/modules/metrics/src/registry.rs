@@ -1,0 +1,103 @@
+//! The families of one configuration.
+
+use crate::definition::Definition;
+use crate::table::Table;
+use arc_swap::ArcSwap;
+use haproxy_cfg_parser::model::Level;
+use lb_proxy::module::{CommandOutput, CommandSpec, Setup, State};
+use lb_proxy::plan::{Context, Plan};
+use lb_wire::process::{Severity, report};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
+pub(crate) const CLEAR: CommandSpec = CommandSpec {
+    words: &["clear", "metric"],
+    usage: "clear metric <name>",
+    doc: "remove all series of a metric that the configuration declares",
+    level: Level::Admin,
+    is_broadcast: false,
+    run: clear,
+};
+
+#[derive(Default)]
+pub(crate) struct Registry(pub(crate) BTreeMap<String, Arc<Family>>);
+
+impl Registry {
+    pub(crate) fn of(plan: &Plan) -> Arc<Self> {
+        plan.modules.get().unwrap_or_default()
+    }
+}
+
+pub(crate) struct Family {
+    pub(crate) definition: Definition,
+    /// Shared with earlier plans, whose sessions are recorded when they end.
+    pub(crate) table: Arc<ArcSwap<Table>>,
+    has_reported_overflow: AtomicBool,
+}
+
+impl Family {
+    fn new(definition: Definition, threads: usize, previous: Option<&Arc<Self>>) -> Self {
+        let table = match previous.filter(|previous| previous.definition.layout() == definition.layout()) {
+            Some(previous) if previous.definition.max_series == definition.max_series => {
+                Arc::clone(&previous.table)
+            }
+            previous => {
+                let previous = previous.map(|previous| previous.table.load_full());
+                Arc::new(ArcSwap::from_pointee(Table::new(&definition, threads, previous.as_deref())))
+            }
+        };
+        Self { definition, table, has_reported_overflow: AtomicBool::new(false) }
+    }
+
+    pub(crate) fn observe(&self, labels: &str, value: f64) {
+        let table = self.table.load();
+        let series = table.get_or_create(labels).unwrap_or_else(|| {
+            self.report_overflow();
+            &table.overflow
+        });
+        series.add(self.definition.bounds.partition_point(|bound| *bound < value), 1, value);
+    }
+
+    fn report_overflow(&self) {
+        if !self.has_reported_overflow.load(Relaxed) && !self.has_reported_overflow.swap(true, Relaxed) {
+            let Definition { name, max_series, .. } = &self.definition;
+            let text = format!(
+                "Metric '{name}' has reached 'max-series {max_series}'. New label values count under overflow=\"true\"."
+            );
+            report(Severity::Warning, &text);
+        }
+    }
+}
+
+pub(crate) fn compile(context: &mut Context<'_>, setup: &Setup<'_>) -> State {
+    let (config, previous) = (context.config, setup.previous.map(Registry::of).unwrap_or_default());
+    let mut families: BTreeMap<String, Arc<Family>> = BTreeMap::new();
+    for line in &config.modules.metrics {
+        let name = &line.name;
+        let first = families.get(name).map(|family| &family.definition);
+        match Definition::of(line, first) {
+            Err(why) => context.error(&line.place, format!("metric '{name}' : {why}.")),
+            Ok(definition) if first.is_none() => {
+                let family = Family::new(definition, setup.threads, previous.0.get(name));
+                families.insert(name.clone(), Arc::new(family));
+            }
+            Ok(definition) if first == Some(&definition) => {}
+            Ok(_) => context.error(
+                &line.place,
+                format!("metric '{name}' : its first line has other label names, 'buckets', 'max-series' or 'help'."),
+            ),
+        }
+    }
+    Arc::new(Registry(families))
+}
+
+fn clear(plan: &Plan, args: &[String]) -> CommandOutput {
+    let registry = Registry::of(plan);
+    let Some(family) = registry.0.get(&args.join(" ")) else {
+        return CommandOutput::Error("'clear metric' expects the name on a 'metric' line.".into());
+    };
+    family.table.store(Arc::new(Table::new(&family.definition, plan.threads.max(1), None)));
+    family.has_reported_overflow.store(false, Relaxed);
+    CommandOutput::Dump(String::new())
+}

@@ -1,0 +1,49 @@
+//! Carries the series to a new worker, which may be another version of lb.
+
+use crate::registry::Registry;
+use crate::series::{Series, Totals};
+use lb_proxy::plan::Plan;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use std::collections::BTreeMap;
+
+/// The families by their layout.
+type Records = BTreeMap<String, FamilyRecord>;
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+struct FamilyRecord {
+    series: Vec<(String, Totals)>,
+    overflow: Totals,
+}
+
+pub(crate) fn export(plan: &Plan) -> Value {
+    let mut records = Records::new();
+    for family in Registry::of(plan).0.values() {
+        let table = family.table.load_full();
+        let series = table.series().map(|series| (series.labels.to_string(), series.totals())).collect();
+        records
+            .insert(family.definition.layout(), FamilyRecord { series, overflow: table.overflow.totals() });
+    }
+    // As text, the records need a fraction of the memory of a tree of values.
+    Value::String(serde_json::to_string(&records).unwrap_or_default())
+}
+
+pub(crate) fn import(plan: &Plan, data: &Value) {
+    let records: Records = serde_json::from_str(data.as_str().unwrap_or_default()).unwrap_or_default();
+    for family in Registry::of(plan).0.values() {
+        let Some(record) = records.get(&family.definition.layout()) else { continue };
+        let table = family.table.load_full();
+        restore(&table.overflow, &record.overflow);
+        for (labels, totals) in &record.series {
+            if let Some(series) = table.get_or_create(labels) {
+                restore(series, totals);
+            }
+        }
+    }
+}
+
+fn restore(series: &Series, totals: &Totals) {
+    series.add(0, 0, totals.sum);
+    totals.counts.iter().enumerate().for_each(|(bucket, count)| series.add(bucket, *count, 0.0));
+}
