@@ -325,6 +325,7 @@ impl<'a> Goals<'a> {
             );
         }
         let field = match (line.subject, line.args.first()) {
+            ("jwt-auth", _) => return super::tokens::passing(line.args),
             ("replace-path" | "replace-pathq" | "replace-uri", _) => Field::Target,
             (action, Some(ActionArg::Str(name)))
                 if action.ends_with("-header") || action == "replace-value" =>

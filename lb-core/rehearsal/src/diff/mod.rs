@@ -6,6 +6,7 @@ mod examples;
 mod goals;
 mod search;
 mod settings;
+mod tokens;
 mod unknown;
 mod values;
 
