@@ -2,6 +2,7 @@
 
 use crate::cluster::fixture::{Nodes, TIMEOUT};
 use crate::cluster::layout::members;
+use crate::modules::jwt::issuer::{Issuer, Key};
 use crate::modules::udp::{Client, Echo};
 use crate::modules::{fastcgi, quic as http3, spoe};
 use crate::support::client::get;
@@ -53,6 +54,23 @@ fn agents_authentication_mirroring_and_fastcgi_work_on_every_holder_under_chroot
         assert_eq!(get(front, "/page.php", &[]).status, 401);
         assert_eq!(get(front, "/page.php", &[("cookie", "a")]).text(), "php");
         wait_until("the copy", || service.requests("/page.php").len() == copies + 1);
+    });
+}
+
+#[test]
+fn every_holder_follows_the_keys_of_a_jwks_url() {
+    let (mut site, issuer) = (Nodes::new(), Issuer::start(&Key::new("old")));
+    let front = on_vip(&site);
+    site.append_config(&format!(
+        "listen guarded\n bind {front}\n {}\n http-request return status 200\n",
+        issuer.rule()
+    ));
+    on_two_holders(&mut site, |_| {
+        let key = Key::new("new");
+        let status = || get(front, "/", &[("authorization", &format!("Bearer {}", key.token()))]).status;
+        assert_eq!(status(), 401);
+        issuer.publish(&key);
+        assert_eq!(status(), 200);
     });
 }
 

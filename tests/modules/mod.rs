@@ -10,6 +10,7 @@ pub(crate) mod discovery;
 pub(crate) mod fastcgi;
 mod forward_auth;
 mod grpc_web;
+pub(crate) mod jwt;
 mod lua;
 mod mirror;
 mod otel;

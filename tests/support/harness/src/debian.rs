@@ -69,6 +69,8 @@ pub const SPOA_PYTHON: Tool = Tool { program: "spoa-python", package: COUNTERPAR
 pub const AIOQUIC_PYTHON: Tool = Tool { program: "aioquic-python", package: COUNTERPARTS };
 /// Node.js with a gRPC server and a gRPC-Web client.
 pub const GRPC_NODE: Tool = Tool { program: "grpc-node", package: COUNTERPARTS };
+/// Node.js with the OpenID provider oidc-provider.
+pub const OIDC_NODE: Tool = Tool { program: "oidc-node", package: COUNTERPARTS };
 /// A client of the Data Plane API.
 pub const PROXY_AIOPS: Tool = Tool { program: "proxy-aiops", package: COUNTERPARTS };
 /// A fuzzer for APIs with an OpenAPI document.

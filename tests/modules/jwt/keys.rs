@@ -1,0 +1,120 @@
+//! Downloads, rotations and outages.
+
+use super::issuer::{Issuer, Key, encode, patched};
+use super::{config, present};
+use crate::support::client::{Connection, Pending};
+use crate::support::{compare::metric, pki::Ca, site::Site, wait_until};
+use serde_json::json;
+
+/// Starts a request for each token, and returns when lb has received them.
+fn start_requests(site: &Site, tokens: &[String]) -> (Connection, Vec<Pending>) {
+    let mut connection = Connection::open(site.at[0], true, None).unwrap();
+    let start =
+        |token: &String| connection.start("GET", "/", &[("authorization", &format!("Bearer {token}"))]);
+    let pending = tokens.iter().map(start).collect();
+    wait_until("the requests", || site.stat("api", "FRONTEND", "req_tot") == tokens.len().to_string());
+    assert_eq!(connection.get("/", &[]).unwrap().status, 401);
+    (connection, pending)
+}
+
+fn statuses(pending: Vec<Pending>) -> Vec<u16> {
+    pending.into_iter().map(|one| one.wait().unwrap().status).collect()
+}
+
+#[test]
+fn waiting_requests_share_a_download_that_is_newer_than_their_tokens() {
+    let (old, new) = (Key::new("old"), Key::new("new"));
+    // The requests outlast a reload that removes the rule, in place and with a new worker.
+    for threads in [1, 2] {
+        let issuer = Issuer::start(&old);
+        let gate = issuer.gate.lock().unwrap();
+        let mut site = Site::running(&config(&issuer.rule()));
+        wait_until("the first download", || issuer.downloads() == 1);
+        let mut tokens = vec![Key::new("unknown").token(); 20];
+        tokens.push(new.token());
+        let (_connection, pending) = start_requests(&site, &tokens);
+        site.threads = threads;
+        site.reload(&config(""));
+        issuer.publish(&new);
+        drop(gate);
+        assert_eq!(statuses(pending), [vec![401; 20], vec![200]].concat());
+        assert_eq!(issuer.downloads(), 2);
+    }
+}
+
+#[test]
+fn the_rate_limit_delays_a_new_key_without_rejecting_it() {
+    let (old, new) = (Key::new("same"), Key::new("same"));
+    let issuer = Issuer::start(&old);
+    let site = Site::running(&config(&issuer.rule().replace("10ms", "1h refresh 1h")));
+    wait_until("the keys", || metric(&site, &format!("lb_jwks_keys{{jwks=\"{}\"}}", issuer.url())) == 1);
+    issuer.publish(&new);
+    let (_connection, pending) = start_requests(&site, &[new.token()]);
+    assert_eq!((present(&site, &old.token()).status, issuer.downloads()), (200, 1));
+    site.reload(&config(&issuer.rule()));
+    assert_eq!(statuses(pending), [200]);
+    assert_eq!(present(&site, &old.token()).status, 401);
+}
+
+#[test]
+fn a_failing_provider_leaves_the_keys_until_their_maximum_age() {
+    let (key, unknown) = (Key::new("a"), Key::new("b"));
+    let issuer = Issuer::start(&key);
+    issuer.respond(500, "");
+    let site = Site::running(&config(&issuer.rule()));
+    assert_eq!(present(&site, &key.token()).status, 503);
+    issuer.publish(&key);
+    assert_eq!(present(&site, &key.token()).status, 200);
+    let oversized = json!({"keys": [], "padding": " ".repeat(1 << 20)}).to_string();
+    for (status, body) in [(404, r#"{"keys":[]}"#), (200, "<html>"), (200, "{}"), (200, oversized.as_str())] {
+        issuer.respond(status, body);
+        assert_eq!([&unknown, &key].map(|key| present(&site, &key.token()).status), [503, 200]);
+    }
+    issuer.respond(500, "");
+    wait_until("one warning per outage", || site.messages().matches("the download failed").count() == 2);
+    site.reload(&config(&format!("{} refresh 50ms max-age 50ms", issuer.rule())));
+    wait_until("the keys to expire", || present(&site, &key.token()).status == 503);
+}
+
+#[test]
+fn periodic_downloads_revoke_keys_and_skip_unfit_ones() {
+    let key = Key::new("a");
+    let issuer = Issuer::start(&key);
+    let site = Site::running(&config(&format!("{} refresh 50ms", issuer.rule())));
+    assert_eq!(present(&site, &key.token()).status, 200);
+    let unfit = [
+        json!({"use": "enc"}),
+        json!({"key_ops": ["encrypt"]}),
+        json!({"alg": "RS256"}),
+        json!({"d": "AA"}),
+        json!({"kty": "oct", "k": "AA"}),
+        json!({"kty": "RSA", "n": encode([255_u8; 128]), "e": "AQAB"}),
+        json!({"kty": "RSA", "n": encode([255_u8; 256]), "e": "AQ"}),
+        json!({"kty": "EC", "crv": "P-256", "y": "AQ"}),
+    ]
+    .map(|changes| patched(key.jwk(), changes));
+    issuer.respond(200, &json!({"keys": unfit}).to_string());
+    wait_until("the warning", || site.messages().contains("no usable signature key"));
+    wait_until("the revocation", || present(&site, &key.token()).status == 503);
+}
+
+#[test]
+fn the_certificate_of_the_provider_is_always_verified() {
+    let (mut site, key) = (Site::new(), Key::new("a"));
+    let issuer = Issuer::start(&key);
+    let certificate = Ca::new(site.directory(), "ca.pem").issue(&site.at[2].ip().to_string(), 2);
+    Ca::new(site.directory(), "other.pem");
+    let with = |options: &str| {
+        format!(
+            "{}listen idp\n bind <2> ssl crt {}\n server s {}\n\
+             global\n httpclient.ssl.verify none\n httpclient.ssl.ca-file other.pem",
+            config(&issuer.rule().replace(&issuer.url(), &format!("https://<2>/keys {options}"))),
+            certificate.display(),
+            issuer.origin.address
+        )
+    };
+    site.start(&with(""));
+    assert_eq!(present(&site, &key.token()).status, 503);
+    site.reload(&with("ca-file ca.pem"));
+    assert_eq!(present(&site, &key.token()).status, 200);
+}

@@ -1,0 +1,84 @@
+//! The checks of a token, the responses and the claims.
+
+use super::issuer::{Issuer, Key, now};
+use super::{config, present};
+use crate::support::{client::get, compare::metric, site::Site};
+use serde_json::json;
+
+#[test]
+fn every_part_of_a_token_is_checked() {
+    let (key, stranger) = (Key::new("a"), Key::new("b"));
+    let issuer = Issuer::start(&key);
+    let site = Site::running(&config(&format!("{} type at+jwt scope read leeway 10m", issuer.rule())));
+    let (header, claims) = (|changes| key.sign(changes, json!({})), |changes| key.sign(json!({}), changes));
+    for token in [
+        header(json!({"kid": null, "typ": "application/AT+JWT"})),
+        claims(json!({"aud": ["other", "api"], "scope": null, "scp": ["read"]})),
+        claims(json!({"exp": now() as f64 - 10.5, "nbf": now() + 300})),
+    ] {
+        assert_eq!(present(&site, &token).text(), "ann", "{token}");
+    }
+    for (token, reason) in [
+        (header(json!({"alg": "none"})), "algorithm"),
+        (header(json!({"alg": "HS256"})), "algorithm"),
+        (header(json!({"alg": "Ed25519"})), "algorithm"),
+        (header(json!({"alg": "ES256"})), "unknown_key"),
+        (header(json!({"typ": "JWT"})), "type"),
+        (header(json!({"crit": ["b64"]})), "malformed"),
+        (claims(json!({"iss": "idp/"})), "issuer"),
+        (claims(json!({"iss": null})), "issuer"),
+        (claims(json!({"aud": ["apis"]})), "audience"),
+        (claims(json!({"aud": null})), "audience"),
+        (claims(json!({"exp": now() - 700})), "expired"),
+        (claims(json!({"exp": null})), "expired"),
+        (claims(json!({"exp": "9999999999"})), "malformed"),
+        (claims(json!({"nbf": now() + 3000})), "not_yet_valid"),
+        (key.token() + "==", "malformed"),
+        (key.token() + ".", "malformed"),
+        (format!("{}.", key.token().rsplit_once('.').unwrap().0), "signature"),
+        (stranger.sign(json!({"kid": "a"}), json!({"scope": null})), "signature"),
+        (stranger.sign(json!({"jwk": stranger.jwk()}), json!({})), "unknown_key"),
+    ] {
+        let reply = present(&site, &token);
+        assert_eq!((reply.status, reply.header("x-error")), (401, Some(reason)), "{token}");
+        assert!(
+            reply
+                .header("www-authenticate")
+                .unwrap()
+                .starts_with(r#"Bearer realm="api", error="invalid_token", "#)
+        );
+    }
+    let reply = present(&site, &claims(json!({"scope": "readers write"})));
+    let challenge = r#"Bearer realm="api", error="insufficient_scope", scope="read""#;
+    assert_eq!((reply.status, reply.header("www-authenticate")), (403, Some(challenge)));
+    for header in [("a", "b"), ("authorization", "Basic YTpi")] {
+        let reply = get(site.at[0], "/", &[header]);
+        assert_eq!((reply.status, reply.header("www-authenticate")), (401, Some(r#"Bearer realm="api""#)));
+    }
+    let valid = format!("bearer {}", key.token());
+    assert_eq!(get(site.at[0], "/", &[("authorization", &valid), ("authorization", "Bearer x")]).status, 400);
+    let count = |result| {
+        metric(&site, &format!("lb_jwt_requests_total{{jwks=\"{}\",result=\"{result}\"}}", issuer.url()))
+    };
+    assert_eq!(["accepted", "missing", "invalid_request", "scope"].map(count), [3, 2, 1, 1]);
+}
+
+#[test]
+fn later_rules_read_the_claims() {
+    let key = Key::new("a");
+    let issuer = Issuer::start(&key);
+    let config = config(&format!(
+        "http-request set-var(txn.token) req.cook(token)\n {} token-var txn.token\n \
+         http-request deny if {{ jwt.claim(access,roles) guest }}",
+        issuer.rule()
+    ));
+    let site = Site::running(&config);
+    let send =
+        |claims| get(site.at[0], "/", &[("cookie", &format!("token={}", key.sign(json!({}), claims)))]);
+    assert_eq!(send(json!({"access": {"roles": ["guest", "x"]}})).status, 403);
+    assert_eq!(send(json!({"access": {"roles": ["guest,x"]}, "sub": ["a", 1, true]})).text(), "a,1,true");
+    assert_eq!(send(json!({"sub": "a\r\nb"})).text(), r#""a\r\nb""#);
+    assert_eq!(present(&site, &key.token()).header("x-error"), Some("missing"));
+    site.reload(&format!("{config}global\n tune.vars.txn-max-size 4000"));
+    assert_eq!(send(json!({"sub": "a".repeat(2000)})).status, 500);
+}
