@@ -7,4 +7,5 @@ mod outliers;
 mod settings;
 pub(crate) mod sockets;
 mod third_party;
+mod tiers;
 mod transport;

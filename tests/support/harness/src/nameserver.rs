@@ -18,6 +18,8 @@ pub enum DnsReply {
     Services(Vec<(u16, u16, String)>),
     /// SRV records, plus addresses of their targets in the additional section.
     ServicesWithAddresses(Vec<(u16, u16, String)>, Vec<(String, IpAddr)>),
+    /// SRV records of weight 1, each as priority, port and target.
+    PrioritisedServices(Vec<(u16, u16, String)>),
     /// A CNAME record with this target, followed by the target's addresses.
     Cname(String, Vec<IpAddr>),
     /// NXDOMAIN.
@@ -199,6 +201,13 @@ fn answer(socket: &UdpSocket, to: SocketAddr, question: &Query, reply: DnsReply)
             let answers = services.iter().map(service).collect();
             let additional = hosts.iter().map(|(host, ip)| address(&encoded(host), *ip)).collect();
             send_all(question.id, 0x8180, &question.bytes, [answers, additional]);
+        }
+        DnsReply::PrioritisedServices(services) => {
+            let records = services.iter().map(|(priority, port, target)| {
+                let numbers = [*priority, 1, *port].map(u16::to_be_bytes).concat();
+                record(&[0xc0, 12], 33, &[numbers, encoded(target)].concat())
+            });
+            own(0x8180, records.collect());
         }
         DnsReply::Cname(name, ips) => {
             let mut records = vec![record(&[0xc0, 12], 5, &encoded(&name))];
