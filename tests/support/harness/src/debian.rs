@@ -65,6 +65,8 @@ pub const PHP_FPM: Tool = Tool { program: "php-fpm", package: COUNTERPARTS };
 pub const OAUTH2_PROXY: Tool = Tool { program: "oauth2-proxy", package: COUNTERPARTS };
 /// Python with the SPOE agent library haproxyspoa.
 pub const SPOA_PYTHON: Tool = Tool { program: "spoa-python", package: COUNTERPARTS };
+/// Python with mmdb-writer, which creates GeoIP databases.
+pub const MMDB_PYTHON: Tool = Tool { program: "mmdb-python", package: COUNTERPARTS };
 /// Python with the QUIC library aioquic.
 pub const AIOQUIC_PYTHON: Tool = Tool { program: "aioquic-python", package: COUNTERPARTS };
 /// Node.js with a gRPC server and a gRPC-Web client.

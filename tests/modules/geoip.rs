@@ -1,0 +1,127 @@
+//! The `geoip` converter, with databases from Python's mmdb-writer.
+
+use crate::support::client::get;
+use crate::support::compare::{EXPORTER, jail, metric};
+use crate::support::{site::Site, wait_until};
+use lb_harness::debian;
+use std::process::Command;
+
+const COUNTRY: &str = "frontend f\n bind <0>\n http-request return content-type text/plain lf-string %[src,geoip(geo.mmdb,country.iso_code)]\n";
+
+pub(crate) fn database(country: &str, kind: &str, padding_mib: u64) -> Option<Vec<u8>> {
+    let output = Command::new(debian::MMDB_PYTHON.require()?)
+        .args(["-c", include_str!("geoip.py"), country, kind, &padding_mib.to_string()])
+        .output()
+        .unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    Some(output.stdout)
+}
+
+fn country(site: &Site) -> String {
+    get(site.at[0], "/", &[]).text()
+}
+
+#[test]
+fn fields_of_every_type_are_found_for_both_address_families() {
+    let (Some(content), mut site) = (database("CH", "City", 0), Site::new()) else { return };
+    site.write("data/geo.mmdb", content);
+    let fields = [
+        "country.iso_code,none",
+        "country.is_in_european_union",
+        "subdivisions.0.name",
+        "subdivisions.-1.name",
+        "asn",
+        "latitude",
+    ];
+    let format = fields.map(|field| format!("%[req.hdr(ip),geoip(geo.mmdb,{field})]")).join("|");
+    site.start(&format!(
+        "global\n default-path origin data\nfrontend f\n bind <0>\n \
+         http-request deny if {{ path /closed }} {{ src,geoip(geo.mmdb,asn) 1 64496 }}\n \
+         http-request return content-type text/plain lf-string {format}\n"
+    ));
+    let values = |address: &str| get(site.at[0], "/", &[("ip", address)]).text();
+    for address in ["127.1.2.3", "::ffff:127.1.2.3", "2001:db8::1"] {
+        assert_eq!(values(address), "CH|1|Zürich|last|64496|-47.5");
+    }
+    assert_eq!([values("192.0.2.1"), values("text")], ["none|||||", "|||||"]);
+    assert_eq!(get(site.at[0], "/closed", &[]).status, 403);
+    let listing = site.cli("show geoip");
+    let record = site.cli(&format!("get geoip {} 127.0.0.1", listing.split(' ').next().unwrap()));
+    assert!(record.contains("\"asn\": 64496"), "{listing}{record}");
+}
+
+#[test]
+fn a_confined_worker_takes_valid_updates_and_survives_others() {
+    let (Some(first), mut site) = (database("CH", "City", 0), Site::new()) else { return };
+    site.write("geo.mmdb", &first);
+    let config = format!("{}{EXPORTER}{COUNTRY}", jail(&site));
+    site.start(&config);
+    let mut broken_tree = first.clone();
+    broken_tree[60..120].fill(0xff);
+    let other_type = database("FR", "Other", 0).unwrap();
+    for (content, reason) in [
+        (&first[..0], "empty"),
+        (&first[..500], "metadata"),
+        (&broken_tree[..], "pointer"),
+        (&other_type[..], "needs a reload"),
+    ] {
+        site.write("geo.mmdb", content);
+        wait_until(reason, || {
+            assert_eq!(country(&site), "CH");
+            site.cli("show geoip").contains(reason)
+        });
+    }
+    assert_eq!(metric(&site, "lb_geoip_stale{file=\"geo.mmdb\"}"), 1);
+    site.reload(&config);
+    assert_eq!(country(&site), "FR");
+    site.threads = 2;
+    site.reload(&config);
+    std::fs::remove_file(site.path("geo.mmdb")).unwrap();
+    wait_until("the warning", || site.messages().contains("'geo.mmdb': No such file"));
+    site.write("geo.mmdb", database("IT", "Other", 0).unwrap());
+    wait_until("the update", || country(&site) == "IT" && site.cli("show geoip").contains("status=current"));
+}
+
+#[test]
+fn reloads_make_no_further_copy() {
+    const SIZE_MIB: u64 = 64;
+    let (Some(content), mut site) = (database("CH", "City", SIZE_MIB), Site::new()) else { return };
+    site.write("geo.mmdb", content);
+    site.start("frontend f\n bind <0>\n");
+    let before = site.peak_memory();
+    (0..3).for_each(|_| site.reload(COUNTRY));
+    assert_eq!(country(&site), "CH");
+    let growth_mib = (site.peak_memory() - before) / 1024;
+    assert!(growth_mib < SIZE_MIB * 7 / 4, "{growth_mib} MiB");
+}
+
+#[test]
+fn mistakes_are_reported() {
+    let (Some(content), site) = (database("CH", "City", 0), Site::new()) else { return };
+    site.write("geo.mmdb", content);
+    let check = |args: &str| site.check(&COUNTRY.replace("geo.mmdb,country.iso_code", args));
+    assert!(check("geo.mmdb,country.isocode").unwrap().contains("has a value at 'country.isocode'"));
+    for (args, expected) in [
+        ("geo.mmdb", "expects a file, a field"),
+        ("geo.mmdb,a..b", "is not a field"),
+        ("missing.mmdb,a", "cannot load 'missing.mmdb': No such file"),
+        (".,a", "not a regular file"),
+        ("haproxy.cfg,a", "metadata"),
+    ] {
+        let messages = check(args).unwrap_err();
+        assert!(messages.contains(expected), "{messages}");
+    }
+}
+
+#[test]
+fn explain_shows_a_metric_by_country() {
+    let (Some(content), site) = (database("CH", "City", 0), Site::new()) else { return };
+    site.write("geo.mmdb", content);
+    site.configure("frontend f\n bind <0>\n metric counter hits_total label in %[dst,geoip(geo.mmdb,country.iso_code)]\n");
+    let output = Command::new(&site.program)
+        .args(["explain", "-f", "haproxy.cfg", &format!("http://{}/", site.at[0])])
+        .current_dir(site.directory())
+        .output()
+        .unwrap();
+    assert!(String::from_utf8_lossy(&output.stdout).contains("+ hits_total{in=\"CH\"} 1"), "{output:?}");
+}
