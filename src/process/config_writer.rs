@@ -3,7 +3,7 @@
 
 use super::master_cli::ReloadOutcome;
 use crate::cli::Options;
-use crate::load::HostWorld;
+use crate::load::{HostWorld, SavedFile};
 use crate::rehearse::job::{self, Job};
 use crate::restricted::{self, Protected};
 use haproxy_cfg_parser::model::Config;
@@ -31,8 +31,8 @@ pub(crate) struct ConfigWriter {
     checked: Option<Digest>,
     /// The `-f` arguments.
     sources: Vec<std::path::PathBuf>,
-    /// The running text of the first source, for rehearsals where there is no `file`.
-    running: Option<Vec<u8>>,
+    /// The running text of the sources, for rehearsals. It is empty if one of them cannot be read again.
+    running: Vec<SavedFile>,
     rehearsal: Option<job::Running>,
 }
 
@@ -67,7 +67,7 @@ impl ConfigWriter {
             is_in_cluster: config.cluster.is_some(),
             checked: None,
             sources: options.files.clone(),
-            running: None,
+            running: Vec::new(),
             rehearsal: None,
         };
         writer.loaded();
@@ -83,18 +83,21 @@ impl ConfigWriter {
             names.retain(|name| !self.protected.contains(&self.tree.directory().join(name)));
             file.loaded();
             file.loaded_files(names);
-        } else {
-            self.running =
-                self.sources.first().filter(|path| path.is_file()).and_then(|path| std::fs::read(path).ok());
         }
+        let is_rereadable = self.sources.iter().all(|path| path.is_file() || path.is_dir());
+        let paths =
+            Vec::from_iter(self.sources.iter().filter(|_| is_rereadable).map(|path| path.to_string_lossy()));
+        let sources = haproxy_cfg_parser::load(&paths, &haproxy_cfg_parser::SystemWorld::default());
+        self.running =
+            sources.into_iter().flatten().map(|source| (source.name.to_string(), source.bytes)).collect();
     }
 
     /// Records `text` as the running configuration, although the file has other content.
     pub(super) fn runs(&mut self, text: Vec<u8>) {
         if let Some(file) = &mut self.file {
             file.set_running(text);
-        } else {
-            self.running = Some(text);
+        } else if let Some((_, first)) = self.running.first_mut() {
+            *first = text;
         }
     }
 
@@ -142,12 +145,16 @@ impl ConfigWriter {
                     host.check(text.clone())?;
                 }
                 let (running, proposed) = (
-                    self.file.as_ref().and_then(ConfigFile::running_with_files).or_else(|| {
-                        Some(Bundle { config: self.running.clone()?, files: Default::default() })
-                    }),
+                    self.file.as_ref().and_then(ConfigFile::running_with_files),
                     proposed.as_deref().map(Bundle::decode).transpose()?,
                 );
-                let job = Job { files: self.sources.clone(), running, proposed, task };
+                let job = Job {
+                    files: self.sources.clone(),
+                    sources: self.running.clone(),
+                    running,
+                    proposed,
+                    task,
+                };
                 self.rehearsal =
                     Some(job.start().map_err(|error| format!("Cannot start a rehearsal: {error}."))?);
                 Ok(Report::Done(String::new()))

@@ -5,9 +5,10 @@
 
 use crate::cli::Options;
 use crate::client::{Fallible, fail};
-use crate::load::{self, HostWorld};
+use crate::load::{self, HostWorld, SavedFile};
 use crate::process::memory_file;
 use crate::process::overlay::Overlay;
+use haproxy_cfg_parser::Source;
 use lb_cluster::files::MAX_TEXT;
 use lb_cluster::files::tree::Tree;
 use lb_core::admin::deploy::Bundle;
@@ -29,11 +30,13 @@ const NOBODY: u32 = 65_534;
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Job {
     pub(crate) files: Vec<PathBuf>,
-    /// The running configuration, if it is known. Otherwise the files on disk stand for it.
+    /// The running text of all `files`. If it is empty, those on disk stand for it.
+    pub(crate) sources: Vec<SavedFile>,
+    /// The first of those with its maps and lists, if pushes are enabled.
     pub(crate) running: Option<Bundle>,
     /// A configuration that has passed the checks of a push.
     pub(crate) proposed: Option<Bundle>,
-    /// A `Task` in JSON.
+    /// A `Task` and the list of the worker's runtime changes, as a JSON array.
     pub(crate) task: String,
 }
 
@@ -69,13 +72,16 @@ impl Job {
         Ok(Running { child: command.spawn()?, output, errors })
     }
 
-    fn load(&self, bundle: Option<&Bundle>) -> Result<Subject, String> {
+    fn load(&self, saved: &[SavedFile], bundle: Option<&Bundle>) -> Result<Subject, String> {
         let options = Options { files: self.files.clone(), ..Options::default() };
         let (real, tree) = (
             HostWorld::new(&options),
             Tree::new(self.files.first().ok_or("There is no configuration file.")?),
         );
-        let mut sources = load::sources(&options, &real).map_err(|failure| failure.text().to_owned())?;
+        let mut sources = match saved {
+            [] => load::sources(&options, &real).map_err(|failure| failure.text().to_owned())?,
+            _ => saved.iter().map(|(name, text)| Source::new(name.as_str(), text.clone())).collect(),
+        };
         let Some((bundle, first)) = bundle.zip(sources.first_mut()) else {
             return Subject::load(&sources, &real);
         };
@@ -130,16 +136,22 @@ fn perform() -> Fallible<()> {
     let mut input = Vec::new();
     io::stdin().read_to_end(&mut input)?;
     let job: Job = decode(&input)?;
-    let running = job.load(job.running.as_ref())?;
-    let proposed = job.proposed.as_ref().map(|bundle| job.load(Some(bundle))).transpose()?;
+    let mut running = job.load(&job.sources, job.running.as_ref())?;
+    // The reload of a push reads the other `-f` files again.
+    let mut proposed = job.proposed.as_ref().map(|bundle| job.load(&[], Some(bundle))).transpose()?;
     if Uid::effective().is_root() {
         unistd::setgroups(&[])
             .and_then(|()| unistd::setgid(Gid::from_raw(NOBODY)))
             .and_then(|()| unistd::setuid(Uid::from_raw(NOBODY)))
             .map_err(|why| format!("Cannot give up root's privileges: {why}."))?;
     }
+    let (task, changes): (Task, Vec<String>) = serde_json::from_str(&job.task)?;
+    running.note_runtime_changes(&changes);
+    if let Some(proposed) = proposed.as_mut().filter(|_| !matches!(task, Task::Diff(_))) {
+        proposed.note_runtime_changes(&changes);
+    }
     let subject = proposed.as_ref().unwrap_or(&running);
-    let report = match serde_json::from_str(&job.task)? {
+    let report = match task {
         Task::Explain(request) => lb_rehearsal::explain(subject, &request),
         Task::Test(cases) => lb_rehearsal::test(subject, &cases),
         Task::Diff(options) => super::compare(&running, subject, &options),

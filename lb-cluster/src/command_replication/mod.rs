@@ -35,7 +35,7 @@ use async_trait::async_trait;
 use differences::{Differences, LocalChange};
 use lb_core::admin::deploy::ConfigStore;
 use lb_core::admin::peers::Peers;
-use lb_core::admin::{ActivePlan, Applied, Authority, Change, Requester};
+use lb_core::admin::{ActivePlan, Applied, Authority, Change, CommitError, Requester};
 use lb_core::compile::Plan;
 use lb_core::tls::FileCopy;
 use pending::PendingRequests;
@@ -219,13 +219,13 @@ impl CommandReplicator {
         change: Change,
         by: &Requester,
         deadline: Instant,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), CommitError> {
         let common = &self.common;
         if let Err(why) = change.check(plan) {
             // Validation may have failed only because the same change was already committed through another
             // node. Report success in that case.
             let holds = common.replica.look(|state, _| state.changes().holds(&change));
-            return if holds { Ok(()) } else { Err(Failure::Refused(why)) };
+            return if holds { Ok(()) } else { Err(CommitError::Refused(why)) };
         }
         let (node, life) = common.me;
         let place = common.waiting.register();
@@ -241,39 +241,17 @@ impl CommandReplicator {
         let decided =
             self.request(|answer| SessionRequest::Commit { decision, deadline, answer }).await.flatten();
         let (at, outcome) = decided.map_err(|undecided| match undecided {
-            Undecided::Not(why) => Failure::NotCommitted(why),
-            Undecided::Unknown(why) => Failure::Unknown(why),
+            Undecided::Not(why) => CommitError::NotCommitted(why),
+            Undecided::Unknown(why) => CommitError::Unknown(why),
         })?;
         // Wait for this node to apply the log entry, even if the change was rejected. If the client
         // retries, this node then validates the change against up-to-date state.
         let reached = self.wait_applied(at, deadline + APPLY_TIMEOUT).await;
         if let Outcome::Refused(why) = outcome {
-            return Err(Failure::Refused(why));
+            return Err(CommitError::Refused(why));
         }
-        reached.map_err(|_| Failure::NotYetApplied)?;
-        place.result().map_err(Failure::Refused)
-    }
-}
-
-/// Reason why a replicated command failed.
-#[derive(Debug)]
-enum Failure {
-    Refused(String),
-    NotCommitted(String),
-    Unknown(String),
-    NotYetApplied,
-}
-
-impl Failure {
-    fn text(self) -> String {
-        match self {
-            Self::Refused(why) => why,
-            Self::NotCommitted(why) => format!("Not committed: {why}. Nothing was changed."),
-            Self::Unknown(why) => {
-                format!("Commit status unknown: {why}. It is safe to repeat the command.")
-            }
-            Self::NotYetApplied => "Committed, but not yet applied on this node.".to_owned(),
-        }
+        reached.map_err(|_| CommitError::NotYetApplied)?;
+        place.result().map_err(CommitError::Refused)
     }
 }
 
@@ -286,17 +264,27 @@ impl Authority for CommandReplicator {
         by: &Requester,
         deadline: Instant,
     ) -> Applied {
+        self.commit(stage, change, by, deadline).await.map_err(|error| error.to_string())
+    }
+
+    async fn commit(
+        &self,
+        stage: &ActivePlan,
+        change: Change,
+        by: &Requester,
+        deadline: Instant,
+    ) -> Result<(), CommitError> {
         let begun = Instant::now();
         let done = self.replicate(&stage.plan(), change, by, deadline).await;
         let counts = &self.common.counts.proposals;
         counts.took.observe(begun.elapsed());
         match &done {
             Ok(()) => counts.made.inc(),
-            Err(Failure::Refused(_)) => counts.refused.inc(),
-            Err(Failure::NotCommitted(_)) => counts.uncommitted.inc(),
-            Err(Failure::Unknown(_) | Failure::NotYetApplied) => counts.unknown.inc(),
+            Err(CommitError::Refused(_)) => counts.refused.inc(),
+            Err(CommitError::NotCommitted(_)) => counts.uncommitted.inc(),
+            Err(CommitError::Unknown(_) | CommitError::NotYetApplied) => counts.unknown.inc(),
         }
-        done.map_err(Failure::text)
+        done
     }
 
     async fn catch_up(&self, deadline: Instant) -> Applied {
@@ -401,11 +389,7 @@ impl SharedState {
             .iter()
             .filter_map(|list| {
                 let name = list.file.clone()?;
-                let hash = Change::Patterns {
-                    list: name.clone(),
-                    edit: lb_core::admin::PatternEdit::Clear { version: None },
-                }
-                .base(plan);
+                let hash = plan.list_hash(list);
                 let previous =
                     known.get(&name).map(|(current, _)| *current).filter(|previous| *previous != hash);
                 Some((name, (hash, previous)))

@@ -86,7 +86,7 @@ async fn push(store: Store, mut args: Vec<String>) -> CommandResult {
         let report: serde_json::Value = serde_json::from_slice(&report).map_err(|error| error.to_string())?;
         return Ok(report["text"].as_str().unwrap_or_default().into());
     }
-    store.deploy(change).await.map_err(|error| error.to_string())
+    store.deploy(change).await.map(|accepted| accepted.report).map_err(|error| error.to_string())
 }
 
 async fn rollback(store: Store, args: Vec<String>) -> CommandResult {

@@ -17,11 +17,11 @@ use crate::runtime::{Tasks, incarnation_id, now, since, sleep, wall_millis};
 use endpoint::{send_request, voter_endpoints};
 use futures_util::future::join_all;
 use lb_core::admin::deploy::DeployError::{self, Conflict, Rejected, Unavailable};
-use lb_core::admin::deploy::{Deployment, RollbackOn};
+use lb_core::admin::deploy::{Accepted, Deployment, RollbackOn};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::{mpsc, oneshot};
-use validation::{Validation, check_objections, format_warnings, validate_on};
+use validation::{Validation, check_objections, format_warnings, validate_on_all};
 
 /// Default minimum percentage of each backend's servers that must stay up while a pushed configuration is
 /// monitored, or else it is rolled back.
@@ -56,7 +56,7 @@ const UNREACHABLE_ROLLBACK_TIMEOUT: Duration = Duration::from_secs(3);
 /// A request to push a configuration.
 pub struct PushRequest {
     pub change: Deployment,
-    pub answer: oneshot::Sender<Result<String, DeployError>>,
+    pub answer: oneshot::Sender<Result<Accepted, DeployError>>,
 }
 
 /// Executes push requests until the future is dropped.
@@ -84,7 +84,7 @@ pub(super) async fn serve(
     }
 }
 
-async fn push(node: &Node, files: &Files, me: &str, mut change: Deployment) -> Result<String, DeployError> {
+async fn push(node: &Node, files: &Files, me: &str, mut change: Deployment) -> Result<Accepted, DeployError> {
     // A follower may not have applied the outcome of the previous push yet. `start_trial` reports a failure
     // to catch up, after the nodes' objections: those name a leader whose lb version is too old.
     let _ = catch_up(node, files).await;
@@ -119,14 +119,8 @@ async fn push(node: &Node, files: &Files, me: &str, mut change: Deployment) -> R
     if endpoints.iter().all(|(name, _)| name != me) {
         return Err(Unavailable(NOT_JOINED_MESSAGE.to_owned()));
     }
-    let began = now();
     let ask = ConfigRequest::Check { push: id, digest: digest.clone(), length };
-    let validations = join_all(
-        endpoints
-            .iter_mut()
-            .map(async |(name, endpoint)| (name.clone(), validate_on(files, me, endpoint, &ask).await)),
-    );
-    let validations = validations.await;
+    let (validations, began) = validate_on_all(files, me, &mut endpoints, &ask).await;
     let version = Version { number: 0, digest, length, at: wall_millis(), asked: me.to_owned(), force };
     let trial = Trial::new(version, &change);
     let begun = start_trial(node, files, &register, trial, &validations, began).await;
@@ -136,8 +130,8 @@ async fn push(node: &Node, files: &Files, me: &str, mut change: Deployment) -> R
     join_all(withdraw).await;
     let said = format_warnings(&validations);
     match begun? {
-        PushStart::Trial(trial) => Ok(outcome(node, files, me, &trial).await? + &said),
-        PushStart::Unchanged(text) => Ok(text + &said),
+        PushStart::Trial(trial) => Ok(outcome(node, files, me, &trial).await?.with_warnings(&said)),
+        PushStart::Unchanged(accepted) => Ok(accepted.with_warnings(&said)),
     }
 }
 
@@ -153,7 +147,7 @@ enum PushStart {
     /// The configuration is valid on all reachable nodes, and its trial period has started.
     Trial(Trial),
     /// All nodes already run this configuration.
-    Unchanged(String),
+    Unchanged(Accepted),
 }
 
 /// Starts the trial period of a pushed configuration by committing it to the Raft log. Fails if
@@ -185,11 +179,8 @@ async fn start_trial(
     if let Some(kept) = register.kept.as_ref().filter(|kept| kept.digest == trial.version.digest)
         && checked.iter().all(|checked| checked.version == kept.number && checked.edited.is_none())
     {
-        return Ok(PushStart::Unchanged(format!(
-            "{DONE} {} runs on {} already.\n",
-            kept.number,
-            list(&nodes)
-        )));
+        let report = format!("{DONE} {} runs on {} already.\n", kept.number, list(&nodes));
+        return Ok(PushStart::Unchanged(Accepted { version: kept.number, report }));
     }
     trial.nodes = nodes;
     trial.version.number = register.next_number();
@@ -242,7 +233,7 @@ async fn commit(node: &Node, files: &Files, register: &Register, trial: &Trial) 
 
 /// Waits until the cluster keeps or rolls back the pushed configuration, and returns the response for the
 /// operator.
-async fn outcome(node: &Node, files: &Files, me: &str, trial: &Trial) -> Result<String, DeployError> {
+async fn outcome(node: &Node, files: &Files, me: &str, trial: &Trial) -> Result<Accepted, DeployError> {
     let number = trial.version.number;
     let deadline = now() + Duration::from_secs(trial.watch) + TRIAL_EXTRA_TIME;
     while now() < deadline {
@@ -254,7 +245,8 @@ async fn outcome(node: &Node, files: &Files, me: &str, trial: &Trial) -> Result<
         }
         if register.kept.as_ref().is_some_and(is) {
             let notes = &register.notes;
-            return Ok(format!("{DONE} {number} runs on {}.\n{notes}", list(&trial.nodes)));
+            let report = format!("{DONE} {number} runs on {}.\n{notes}", list(&trial.nodes));
+            return Ok(Accepted { version: number, report });
         }
         let Some(undone) = register.undone.filter(|undone| undone.number == number) else {
             return Err(Conflict(SUPERSEDED_MESSAGE.to_owned()));

@@ -13,7 +13,9 @@ use super::{DONE, Digest, Files, INTERRUPTED, commands, follow};
 use crate::runtime::{now, since, sleep, wall_millis};
 use async_trait::async_trait;
 use lb_core::admin::deploy::DeployError::{self, Conflict, Rejected, Unavailable};
-use lb_core::admin::deploy::{Bundle, ConfigStore, Deployment, Revision, RollbackOn, Selection, Stored};
+use lb_core::admin::deploy::{
+    Accepted, Bundle, ConfigStore, Deployment, Revision, RollbackOn, Selection, Stored,
+};
 use lb_core::admin::{ActivePlan, Applied, Authority, Change, Local, Requester, management};
 use lb_core::extension::{CommandResult, Extension};
 use lb_core::process::{self, Severity};
@@ -79,7 +81,7 @@ impl Standalone {
         self.files.perform(Order::SaveState(state.unwrap_or_default())).await.map(drop)
     }
 
-    async fn push(&self, mut change: Deployment) -> Result<String, DeployError> {
+    async fn push(&self, mut change: Deployment) -> Result<Accepted, DeployError> {
         let (files, began) = (&self.files, now());
         let (mut register, _) = self.load().await?;
         let current = files.fetch(Selection::None).await?.version;
@@ -111,11 +113,11 @@ impl Standalone {
             self.save(&register.rolled_back(&why)).await?;
             return Err(Rejected(format!("Rolled back version {number}: {why}")));
         }
-        Ok(self.conclude(&register, &trial).await? + &warnings)
+        Ok(self.conclude(&register, &trial).await?.with_warnings(&warnings))
     }
 
     /// Watches the installed version, and keeps it or rolls it back.
-    async fn conclude(&self, register: &Register, trial: &Trial) -> Result<String, DeployError> {
+    async fn conclude(&self, register: &Register, trial: &Trial) -> Result<Accepted, DeployError> {
         let number = trial.version.number;
         self.files.staging().version = number;
         self.files.watch_traffic(trial);
@@ -123,12 +125,13 @@ impl Standalone {
         self.files.end_traffic_watch();
         match verdict {
             None => {
-                Err(Unavailable(format!("{INTERRUPTED} as version {number}. Check 'lb cluster history'.")))
+                let message = format!("{INTERRUPTED} as version {number}. Check 'lb cluster history'.");
+                Err(DeployError::Continuing { version: number, message })
             }
             Some(Verdict::Keep) => {
                 let register = register.settled().with_notes(&self.files.traffic_report(number).notes);
                 self.save(&register).await?;
-                Ok(format!("{DONE} {number} runs.\n{}", register.notes))
+                Ok(Accepted { version: number, report: format!("{DONE} {number} runs.\n{}", register.notes) })
             }
             Some(Verdict::Undo(why)) => {
                 let saved = self.save(&register.rolled_back(&why)).await;
@@ -200,7 +203,7 @@ impl ConfigStore for Standalone {
         self.files.check(change).await
     }
 
-    async fn deploy(&self, change: Deployment) -> Result<String, DeployError> {
+    async fn deploy(&self, change: Deployment) -> Result<Accepted, DeployError> {
         // The short wait covers `resume` just after the start.
         let guard =
             crate::runtime::timeout(5 * POLL_INTERVAL, Arc::clone(&self.deploying).lock_owned()).await;
@@ -242,7 +245,7 @@ impl ConfigStore for Standalone {
         let running = self.files.running_version().await?.digest;
         let superseded = register.kept.as_ref().filter(|kept| kept.digest != running).map(|kept| kept.number);
         let entry = register.history.find(version.or(superseded))?;
-        self.deploy(self.files.restoring(entry, options).await?).await
+        self.deploy(self.files.restoring(entry, options).await?).await.map(|accepted| accepted.report)
     }
 }
 

@@ -8,7 +8,7 @@ use crate::raft::Node;
 use crate::runtime::{now, since, sleep};
 use async_trait::async_trait;
 use lb_core::admin::deploy::{
-    Bundle, ConfigStore, DeployError, Deployment, MAX_FILES, Revision, Selection, Stored,
+    Accepted, Bundle, ConfigStore, DeployError, Deployment, MAX_FILES, Revision, Selection, Stored,
 };
 use lb_core::admin::management;
 use std::sync::{Arc, Weak};
@@ -167,6 +167,8 @@ impl ConfigStore for Files {
         // The privileged process runs one rehearsal at a time.
         static TURN: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
         let _turn = TURN.lock().await;
+        let changes = self.0.stage.get().map(|stage| stage.plan().runtime_changes()).unwrap_or_default();
+        let task = format!("[{task},{}]", serde_json::json!(changes));
         let mut proposed = None;
         if let Some(mut change) = change {
             self.require_writable()?;
@@ -197,7 +199,7 @@ impl ConfigStore for Files {
         self.perform(Order::Check(self.merge(&mut change).await?)).await
     }
 
-    async fn deploy(&self, change: Deployment) -> Result<String, DeployError> {
+    async fn deploy(&self, change: Deployment) -> Result<Accepted, DeployError> {
         if !self.accepts_pushes() {
             return Err(DeployError::Disabled(push::PUSH_DISABLED_MESSAGE.into()));
         }
@@ -211,9 +213,11 @@ impl ConfigStore for Files {
                 trial.filter(|trial| Some(&trial.version.asked) == me).map(|trial| trial.version.number);
             let number = tried.or(undone.map(|undone| undone.number).filter(|number| *number >= first));
             let version = number.map(|number| format!(" as version {number}")).unwrap_or_default();
-            Err(DeployError::Unavailable(format!(
-                "{INTERRUPTED}{version}. Check 'show cluster config' on another node."
-            )))
+            let message = format!("{INTERRUPTED}{version}. Check 'show cluster config' on another node.");
+            Err(match number {
+                Some(version) => DeployError::Continuing { version, message },
+                None => DeployError::Unavailable(message),
+            })
         })
     }
 
@@ -237,6 +241,8 @@ impl ConfigStore for Files {
             return self.await_cancellation(number).await;
         }
         options.base = options.base.or(register.kept.as_ref().map(|kept| kept.number));
-        self.deploy(self.restoring(register.history.find(version)?, options).await?).await
+        self.deploy(self.restoring(register.history.find(version)?, options).await?)
+            .await
+            .map(|accepted| accepted.report)
     }
 }

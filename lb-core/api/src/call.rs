@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 /// Time for which a read waits for changes that were made through other nodes.
-const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(150);
+pub(crate) const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(150);
 
 pub(crate) struct Call {
     pub(crate) context: Arc<Context>,
@@ -117,12 +117,10 @@ impl Call {
             may_write_cluster: !self.is_local(),
             ..Invocation::new(words, Level::Admin)
         };
-        command.run(&self.context).await.map_err(|message| {
-            let is_undecided = ["Not committed", "not committed", "Commit status unknown"]
-                .iter()
-                .any(|start| message.starts_with(start));
-            Error::new(if is_undecided { 503 } else { 400 }, message)
-        })
+        command
+            .run(&self.context)
+            .await
+            .map_err(|error| Error::new(if error.is_unavailable { 503 } else { 400 }, error.output))
     }
 }
 

@@ -1,6 +1,6 @@
 //! Runs a request on the nodes that it names, and audits changes.
 
-use crate::call::Call;
+use crate::call::{CATCH_UP_TIMEOUT, Call};
 use crate::message::{Error, JSON, Request, Response, Result};
 use crate::route::{self, Route, Scope};
 use futures_util::future::join_all;
@@ -12,7 +12,7 @@ use serde_json::json;
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 const SYSLOG_NOTICE: u8 = 5;
@@ -37,6 +37,7 @@ pub(crate) async fn dispatch(context: Arc<Context>, route: &Route, request: Requ
             let responses = on_each(&context, |_| request.clone()).await;
             Ok(combine(responses))
         }
+        (None | Some("all"), _) if route.is_ordered => run_on_first(context, request).await,
         (None | Some("all"), _) => run_here(context, request).await,
         (Some(_), Scope::Cluster) => Err(Error::invalid("This operation cannot be limited to one node.")),
         (Some(node), _) => run_on(&context, node, request).await,
@@ -106,6 +107,32 @@ async fn run_on(context: &Arc<Context>, node: &str, mut request: Request) -> Res
         .ok_or_else(|| Error::missing("node", node))?;
     let query = Query::Api(remote::encode(&request).map_err(Error::invalid)?);
     remote::query(&peers, node, &query).await.map_err(|why| Error::new(503, remote::no_answer(node, &why)))
+}
+
+/// Runs a replicated change on the first node by name that can make it.
+async fn run_on_first(context: Arc<Context>, request: Request) -> Result {
+    /// Keeps the first node below its limit of open queries, at which it would be skipped.
+    static TURNS: Semaphore = Semaphore::const_new(16);
+    if let Some(peers) = context.authority.peers() {
+        let mut nodes = peers.nodes();
+        nodes.retain(|node| node.is_local || node.may_serve && !node.is_witness);
+        nodes.sort_by(|one, other| one.name.cmp(&other.name));
+        nodes.truncate(nodes.iter().position(|node| node.is_local).unwrap_or(0));
+        for node in nodes {
+            let _turn =
+                tokio::time::timeout(QUEUE_TIMEOUT, TURNS.acquire()).await.map_err(|_| Error::busy())?;
+            let query = Query::Api(remote::encode(&request).map_err(Error::invalid)?);
+            // A node with another configuration may lack the object.
+            if let Ok(response) = remote::query::<Response>(&peers, &node.name, &query).await
+                && response.status != Some(404)
+            {
+                // The change is committed, even if this node applies it later.
+                _ = context.authority.catch_up(Instant::now() + 10 * CATCH_UP_TIMEOUT).await;
+                return Ok(response);
+            }
+        }
+    }
+    run_here(context, request).await
 }
 
 async fn run_here(context: Arc<Context>, request: Request) -> Result {

@@ -152,7 +152,7 @@ impl From<DeployError> for Error {
             DeployError::Rejected(_) => 400,
             DeployError::Disabled(_) => 403,
             DeployError::Conflict(_) => 409,
-            DeployError::Unavailable(_) => 503,
+            DeployError::Unavailable(_) | DeployError::Continuing { .. } => 503,
         };
         Self { is_contested: status == 409, ..Self::new(status, error) }
     }

@@ -44,6 +44,8 @@ pub(crate) struct Route {
     pub(crate) statuses: &'static [u16],
     pub(crate) output: Body,
     pub(crate) is_audited: bool,
+    /// Whether one node runs the requests of the whole cluster, so that a lock in the handler orders them.
+    pub(crate) is_ordered: bool,
     pub(crate) run: Handler,
 }
 
@@ -59,6 +61,7 @@ pub(crate) const fn read(line: &'static str, summary: &'static str, run: Handler
         statuses: &[200],
         output: Body::None,
         is_audited: false,
+        is_ordered: false,
         run,
     }
 }
@@ -82,6 +85,10 @@ pub(crate) const fn change(
 impl Route {
     pub(crate) const fn role(self, role: Role) -> Self {
         Self { role, ..self }
+    }
+
+    pub(crate) const fn ordered(self) -> Self {
+        Self { is_ordered: true, ..self }
     }
 
     pub(crate) const fn scope(self, scope: Scope) -> Self {

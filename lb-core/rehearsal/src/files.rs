@@ -1,7 +1,7 @@
 //! A host without DNS, which remembers the files that a configuration reads.
 
 use haproxy_cfg_parser::World;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr};
@@ -29,6 +29,8 @@ pub(crate) fn resolve_pattern(name: &str) -> Option<IpAddr> {
 
 pub(crate) struct Offline<'a> {
     pub(crate) real: &'a dyn World,
+    /// The parser resolves the names of networks, which need stand-ins. The compiler resolves those of servers.
+    pub(crate) is_parsing: Cell<bool>,
     pub(crate) read: RefCell<BTreeMap<String, Vec<u8>>>,
 }
 
@@ -53,8 +55,9 @@ impl World for Offline<'_> {
         self.real.tls_library()
     }
 
-    fn addresses(&self, _: &str) -> io::Result<Vec<IpAddr>> {
-        Ok(vec![Ipv4Addr::LOCALHOST.into()])
+    fn addresses(&self, host: &str) -> io::Result<Vec<IpAddr>> {
+        let stand_in = self.is_parsing.get().then(|| resolve_pattern(host)).flatten();
+        Ok(vec![stand_in.unwrap_or(Ipv4Addr::LOCALHOST.into())])
     }
 
     fn read(&self, path: &Path) -> io::Result<Vec<u8>> {

@@ -34,8 +34,12 @@ pub use line::{commands, payload};
 pub use session::{ClientInfo, End, resume, serve};
 #[doc(hidden)]
 pub use {
-    change::deploy, change::peers, command::show::servers::ServerRecord, session::REPORT_STATUS,
-    session::detached::Invocation,
+    change::CommitError,
+    change::deploy,
+    change::peers,
+    command::show::servers::ServerRecord,
+    session::REPORT_STATUS,
+    session::detached::{CommandError, Invocation},
 };
 
 use crate::compile::Plan;

@@ -6,8 +6,9 @@ use crate::files::Files;
 use crate::messages::config::{CheckResult, ConfigRequest, ConfigResponse};
 use crate::runtime::{now, sleep};
 use crate::transport;
+use futures_util::future::join_all;
 use std::fmt::Write;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// Maximum time for a node to validate a configuration.
 const VALIDATION_TIMEOUT: Duration = Duration::from_secs(120);
@@ -26,13 +27,49 @@ pub(super) enum Validation {
     Unreachable(String),
 }
 
-/// Polls a node until it has validated the configuration, declined, or timed out.
-pub(super) async fn validate_on(
+/// Has all nodes validate the configuration. Also returns the time from which they all sample their traffic.
+///
+/// The first reachable node is reserved before the others. Simultaneous pushes could otherwise each reserve some of
+/// the nodes, and all fail.
+pub(super) async fn validate_on_all(
+    files: &Files,
+    me: &str,
+    endpoints: &mut [(String, Endpoint)],
+    ask: &ConfigRequest,
+) -> (Vec<(String, Validation)>, Instant) {
+    let mut all = Vec::new();
+    for (name, endpoint) in endpoints.iter_mut() {
+        match poll(files, me, endpoint, ask, Until::Reserved).await {
+            None => break,
+            Some(Validation::Busy) => return (vec![(name.clone(), Validation::Busy)], now()),
+            Some(validation) => all.push((name.clone(), validation)),
+        }
+    }
+    let (began, mut rest) = (now(), Vec::new());
+    for (name, endpoint) in endpoints.iter_mut().skip(all.len()) {
+        rest.push(
+            async move { Some((name.clone(), poll(files, me, endpoint, ask, Until::Validated).await?)) },
+        );
+    }
+    all.extend(join_all(rest).await.into_iter().flatten());
+    (all, began)
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Until {
+    Reserved,
+    Validated,
+}
+
+/// Polls a node until it has validated the configuration, declined, or timed out. With [`Until::Reserved`], returns
+/// `None` as soon as the node has begun.
+async fn poll(
     files: &Files,
     me: &str,
     endpoint: &mut Endpoint,
     ask: &ConfigRequest,
-) -> Validation {
+    until: Until,
+) -> Option<Validation> {
     let deadline = now() + VALIDATION_TIMEOUT;
     let (busy_deadline, revision) = (now() + BUSY_TIMEOUT, files.register().turn());
     // A new revision means that a concurrent push has won, so waiting longer cannot help.
@@ -40,19 +77,20 @@ pub(super) async fn validate_on(
     let mut silent = None;
     loop {
         match send_request(files, me, endpoint, ask.clone()).await {
-            Ok(ConfigResponse::Checked(checked)) => return Validation::Checked(checked),
-            Ok(ConfigResponse::Busy) if !may_be_lagging() => return Validation::Busy,
-            Ok(ConfigResponse::Closed) => return Validation::Disabled,
+            Ok(ConfigResponse::Checked(checked)) => return Some(Validation::Checked(checked)),
+            Ok(ConfigResponse::Busy) if !may_be_lagging() => return Some(Validation::Busy),
+            Ok(ConfigResponse::Closed) => return Some(Validation::Disabled),
+            Ok(ConfigResponse::Wait) if until == Until::Reserved => return None,
             Ok(_) => silent = None,
-            Err(transport::Error::Refused(_)) => return classify_refusal(endpoint).await,
+            Err(transport::Error::Refused(_)) => return Some(classify_refusal(endpoint).await),
             // Retry once: the first error may come from a stale connection.
             Err(error) if silent.replace(now()).is_some() => {
-                return Validation::Unreachable(error.to_string());
+                return Some(Validation::Unreachable(error.to_string()));
             }
             Err(_) => {}
         }
         if now() >= deadline {
-            return Validation::Unreachable("validation timed out after two minutes".to_owned());
+            return Some(Validation::Unreachable("validation timed out after two minutes".to_owned()));
         }
         sleep(POLL_INTERVAL).await;
     }

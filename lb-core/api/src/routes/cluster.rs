@@ -7,6 +7,9 @@ use crate::route::{Route, Scope, change, read};
 use crate::shape::Shape;
 use crate::shape::Shape::{Any, Choice, Flag, List, Object, Text};
 use serde_json::Value;
+use std::time::{Duration, Instant};
+
+const QUORUM_TIMEOUT: Duration = Duration::from_secs(1);
 
 const NODE: Shape = Object(&[
     ("name! address! role!", Text),
@@ -60,6 +63,7 @@ async fn maintenance(call: &Call, switch: &str) -> Result {
         .into_iter()
         .find(|node| node.name == call.name(0))
         .ok_or_else(|| Error::missing("node", call.name(0)))?;
-    call.run(&["cluster", "maintenance", switch, &node.name]).await?;
-    empty()
+    let Err(error) = call.run(&["cluster", "maintenance", switch, &node.name]).await else { return empty() };
+    let has_quorum = call.context.authority.catch_up(Instant::now() + QUORUM_TIMEOUT).await.is_ok();
+    Err(if has_quorum { error } else { Error::new(503, error.message) })
 }

@@ -119,21 +119,9 @@ fn options_or(call: &Call, watch: u64, min_up: u64) -> Deployment {
     }
 }
 
-fn number_after(marker: &str, report: &str) -> Option<u64> {
-    report.split_once(marker)?.1.split(|c: char| !c.is_ascii_digit()).next()?.parse().ok()
-}
-
-/// Returns the version whose trial goes on in a new worker, if that is what `error` reports.
-pub(super) fn continuing(error: &DeployError) -> Option<u64> {
-    let DeployError::Unavailable(report) = error else { return None };
-    number_after("continues as version ", report)
-}
-
-/// Takes the version from the store's report, because a later read could return another writer's.
-fn deployed(call: &Call, report: &str) -> Result<Deployed> {
-    let version = number_after("Version ", report).ok_or_else(|| Error::new(500, report))?;
+fn deployed(call: &Call, version: u64) -> Deployed {
     call.note(&format!("version {version}"));
-    Ok(Deployed(version))
+    Deployed(version)
 }
 
 /// Writes or deletes one file, unless anything has changed since `version`.
@@ -149,8 +137,8 @@ pub(super) async fn deploy_file(
         by: format!("{}{}", if call.flag("force_sync") { MAP_SYNC } else { "" }, call.request.user),
         ..options_or(call, 1, 0)
     };
-    let report = call.store()?.deploy(change).await?;
-    deployed(call, &report)
+    let version = call.store()?.deploy(change).await?.version;
+    Ok(deployed(call, version))
 }
 
 async fn version(call: &Call) -> Result {
@@ -188,8 +176,8 @@ async fn push(call: &Call) -> Result {
     }
     let _files = lock_files().await;
     let result = call.store()?.deploy(change).await;
-    if let Some(version) = result.as_ref().err().and_then(continuing) {
+    if let Err(DeployError::Continuing { version, .. }) = result {
         return Ok(accepted(response, version));
     }
-    Ok(deployed(call, &result?)?.respond(call, 201, response))
+    Ok(deployed(call, result?.version).respond(call, 201, response))
 }

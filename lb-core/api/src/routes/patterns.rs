@@ -12,7 +12,9 @@ use lb_core::acl::{Entry, Reference};
 use lb_core::admin::deploy::Selection;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
+use tokio::sync::{Mutex, MutexGuard};
 
 const LIST: Shape = Object(&[("id! description file storage_name", Text), ("size", Integer)]);
 const ACL_ENTRY: Shape = Object(&[("id", Text), ("value!", Line)]);
@@ -32,6 +34,7 @@ pub(super) const ROUTES: &[Route] = &[
     change("POST runtime/acls/{parent_name}/entries", &[201], "Add an entry", |call| {
         Box::pin(add(call, Acl))
     })
+    .ordered()
     .role(Operator)
     .takes(ACL_ENTRY)
     .returns(ACL_ENTRY),
@@ -66,6 +69,7 @@ pub(super) const ROUTES: &[Route] = &[
     change("POST runtime/maps/{parent_name}/entries", &[201], "Add an entry", |call| {
         Box::pin(add(call, MapFile))
     })
+    .ordered()
     .role(Operator)
     .query(SYNC)
     .takes(MAP_ENTRY)
@@ -261,10 +265,18 @@ fn check_pattern(pattern: &str) -> Result<()> {
     if pattern.trim().is_empty() { Err(Error::invalid("The pattern is empty.")) } else { Ok(()) }
 }
 
+/// Queues the additions of `key`, so that only the first finds it missing.
+async fn lock_key(key: &str) -> MutexGuard<'static, ()> {
+    static LOCKS: [Mutex<()>; 64] = [const { Mutex::const_new(()) }; 64];
+    let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one(key);
+    LOCKS[hash as usize % LOCKS.len()].lock().await
+}
+
 async fn add(call: &Call, kind: Kind) -> Result {
     let both = [text(&call.json, "key"), text(&call.json, "value")];
     let words = &both[usize::from(kind == Acl)..];
     check_pattern(words[0])?;
+    let _key = lock_key(words[0]).await;
     if kind.find(call)?.versions().has(words[0]) {
         return Err(Error::exists(words[0]));
     }

@@ -1,6 +1,6 @@
 //! The history of the configuration, which the Data Plane API's clients see as reloads.
 
-use super::configuration::{TRIAL, accepted, continuing, options, reload_id};
+use super::configuration::{TRIAL, accepted, options, reload_id};
 use crate::access::Role::Admin;
 use crate::call::Call;
 use crate::message::{Error, Response, Result};
@@ -133,7 +133,7 @@ async fn restore(call: &Call) -> Result {
 /// Bypasses the queue of writers, because the push whose trial it ends is at the head of that queue.
 async fn rollback(call: &Call, version: Option<u64>) -> Result {
     let result = call.store()?.rollback(version, options(call)).await;
-    if let Some(version) = result.as_ref().err().and_then(continuing) {
+    if let Err(DeployError::Continuing { version, .. }) = result {
         let response = Response::from(json!({ "message": format!("Version {version} is on trial.") }));
         return Ok(accepted(response, version));
     }

@@ -16,6 +16,20 @@ pub const COMMIT_TIMEOUT: Duration = Duration::from_millis(1900);
 /// The result of applying a change, with an error message on failure.
 pub type Applied = Result<(), String>;
 
+/// The reason why a change has failed.
+#[doc(hidden)]
+#[derive(Debug, thiserror::Error)]
+pub enum CommitError {
+    #[error("{0}")]
+    Refused(String),
+    #[error("Not committed: {0}. Nothing was changed.")]
+    NotCommitted(String),
+    #[error("Commit status unknown: {0}. It is safe to repeat the command.")]
+    Unknown(String),
+    #[error("Committed, but not yet applied on this node.")]
+    NotYetApplied,
+}
+
 /// Identifies the runtime API connection that requested a change.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Requester {
@@ -33,6 +47,18 @@ pub trait Authority: Send + Sync {
     /// committed by `deadline`.
     async fn propose(&self, stage: &ActivePlan, change: Change, by: &Requester, deadline: Instant)
     -> Applied;
+
+    /// Like [`Self::propose`], but distinguishes an invalid change from an unavailable cluster.
+    #[doc(hidden)]
+    async fn commit(
+        &self,
+        stage: &ActivePlan,
+        change: Change,
+        by: &Requester,
+        deadline: Instant,
+    ) -> Result<(), CommitError> {
+        self.propose(stage, change, by, deadline).await.map_err(CommitError::Refused)
+    }
 
     /// Waits until this node has applied every change that any node acknowledged before the call,
     /// so that subsequent reads are not stale.

@@ -193,6 +193,25 @@ pub enum DeployError {
     /// There is no quorum, or the outcome is unknown.
     #[error("{0}")]
     Unavailable(String),
+    /// This worker is stopping, and the trial of `version` goes on without it.
+    #[error("{message}")]
+    Continuing { version: u64, message: String },
+}
+
+/// A change that has passed its trial.
+#[derive(Clone, Debug)]
+pub struct Accepted {
+    pub version: u64,
+    /// The text for the operator.
+    pub report: String,
+}
+
+impl Accepted {
+    #[must_use]
+    pub fn with_warnings(mut self, warnings: &str) -> Self {
+        self.report += warnings;
+        self
+    }
 }
 
 #[async_trait]
@@ -206,8 +225,8 @@ pub trait ConfigStore: Send + Sync {
     /// Validates a change on this node, and returns the warnings.
     async fn check(&self, change: Deployment) -> Result<String, DeployError>;
 
-    /// Installs a change and waits for the end of its trial. Returns a report.
-    async fn deploy(&self, change: Deployment) -> Result<String, DeployError>;
+    /// Installs a change and waits for the end of its trial.
+    async fn deploy(&self, change: Deployment) -> Result<Accepted, DeployError>;
 
     /// Lists the recent versions, newest first.
     async fn history(&self) -> Result<Vec<Revision>, DeployError>;

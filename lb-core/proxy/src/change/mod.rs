@@ -10,13 +10,14 @@ mod check;
 mod clear;
 pub mod deploy;
 mod file;
+mod overrides;
 pub mod peers;
 mod replicated;
 mod setting;
 
-#[doc(hidden)]
-pub use authority::COMMIT_TIMEOUT;
 pub use authority::{ActivePlan, Applied, Authority, Local, Requester};
+#[doc(hidden)]
+pub use authority::{COMMIT_TIMEOUT, CommitError};
 pub use replicated::{added_servers, pristine_lists, renumber_patterns, settle_patterns};
 
 use crate::base::lease::FrontendState;

@@ -50,7 +50,8 @@ pub struct Reload {
 /// Fails if the log has no request.
 pub fn diff(sides: [&Subject; 2], reload: &Reload, options: &Comparison) -> Result<Report, String> {
     let (changes, mut examples) = (settings::compare(sides), Examples::new(sides, options.examples));
-    let unread = unknown::describe(sides, options.is_old_running);
+    let changed = sides[0].runtime_changes.iter().map(|setting| format!("the runtime changes to {setting}"));
+    let unread = Vec::from_iter(changed.chain(unknown::describe(sides, options.is_old_running)));
     let has_findings = !changes.parts.is_empty();
     let (mut is_complete, mut gaps) = (true, access_log::Gaps::default());
     match &options.log {
@@ -78,6 +79,9 @@ pub fn diff(sides: [&Subject; 2], reload: &Reload, options: &Comparison) -> Resu
         text += "No difference in what was compared.\n";
     }
     text.extend(unread.iter().take(MAX_LINES).map(|what| format!("Not compared: {what}.\n")));
+    text.extend(
+        unread.get(MAX_LINES).map(|_| format!("Not compared: {} more files.\n", unread.len() - MAX_LINES)),
+    );
     text.extend((has_findings && without_host > 0).then(|| format!("{without_host} requests of the log have no host, so {} was assumed; add 'capture request header Host len 64'.\n", edit::HOST)));
     text.extend(
         (!is_complete).then_some("The search stopped at its limit; other requests may differ too.\n"),

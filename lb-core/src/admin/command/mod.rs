@@ -93,6 +93,8 @@ pub(super) struct Call<'a> {
     /// Whether changes apply cluster-wide, in which case another node may already have made the
     /// same change.
     pub(super) shared: bool,
+    /// Whether the socket has `cluster-write`.
+    pub(super) may_write_cluster: bool,
     /// Generation of the configuration that was active when the client connected.
     pub(super) connected_under: u64,
     /// The arguments after the command name.
@@ -137,6 +139,8 @@ pub(super) enum Outcome {
     Warning(String),
     /// An error message.
     Error(String),
+    /// The error message of a valid change that the cluster has not confirmed.
+    Unavailable(String),
     /// A state change to apply, on this node or cluster-wide, with no output on success.
     Change(Change),
     /// A state change to apply, on this node or cluster-wide, and the message to print once it is applied.

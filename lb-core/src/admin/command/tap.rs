@@ -14,8 +14,9 @@ pub(super) const TAP: Command =
     });
 
 fn options(call: &Call<'_>) -> Option<Options> {
-    let (mut options, mut words) =
-        (Options { is_local: !call.shared, ..Options::default() }, call.args.iter());
+    // Other nodes' traffic needs the same right as their keys.
+    let is_local = !(call.shared && call.may_write_cluster);
+    let (mut options, mut words) = (Options { is_local, ..Options::default() }, call.args.iter());
     while let Some(word) = words.next() {
         match word.as_str() {
             "count" => options.count = words.next()?.parse().ok()?,

@@ -20,6 +20,13 @@ pub struct Invocation {
     pub by: Requester,
 }
 
+#[doc(hidden)]
+pub struct CommandError {
+    pub output: String,
+    /// Whether the cause is the cluster's state, and not the command.
+    pub is_unavailable: bool,
+}
+
 #[derive(Serialize, Deserialize)]
 #[serde(remote = "Level")]
 enum LevelEncoding {
@@ -46,7 +53,7 @@ impl Invocation {
     ///
     /// # Errors
     /// Returns the output of a command that has failed.
-    pub async fn run(self, context: &Context) -> Result<String, String> {
+    pub async fn run(self, context: &Context) -> Result<String, CommandError> {
         context.stage.plan().tuning.install();
         let mut session = Session::new(
             ClientInfo { level: self.level, shares: self.may_write_cluster, by: self.by },
@@ -60,17 +67,17 @@ impl Invocation {
             if session.watch.is_some() {
                 session.message(3, "Waiting for events needs the node's own socket.", &mut rest);
             }
-            session.send(&mut rest, &mut near).await.map(|()| session.has_failed)
+            session.send(&mut rest, &mut near).await.map(|()| (session.has_failed, session.was_unavailable))
         };
         let mut output = Vec::new();
-        let (has_failed, _) = tokio::join!(Box::pin(execute), async {
+        let (status, _) = tokio::join!(Box::pin(execute), async {
             far.take(MAX_ANSWER as u64 / 2).read_to_end(&mut output).await
         });
-        let has_failed = has_failed
-            .ok()
-            .filter(|_| output.len() < MAX_ANSWER / 2)
-            .ok_or("The output is too large; use the node's own socket.\n")?;
+        let Some((has_failed, is_unavailable)) = status.ok().filter(|_| output.len() < MAX_ANSWER / 2) else {
+            let output = "The output is too large; use the node's own socket.\n".to_owned();
+            return Err(CommandError { output, is_unavailable: false });
+        };
         let output = String::from_utf8_lossy(&output).into_owned();
-        if has_failed { Err(output) } else { Ok(output) }
+        if has_failed { Err(CommandError { output, is_unavailable }) } else { Ok(output) }
     }
 }

@@ -1,7 +1,7 @@
 //! Runs one runtime API command: looks it up, checks the client's privileges and applies its change.
 
 use super::{DENIED, NEEDS_CLUSTER_WRITE, Session};
-use crate::admin::change::{Applied, COMMIT_TIMEOUT, VERSION_CONFLICT};
+use crate::admin::change::{COMMIT_TIMEOUT, CommitError, VERSION_CONFLICT};
 use crate::admin::command::{self, Call, Command, Outcome};
 use crate::admin::{Change, suggest};
 use crate::compile::Plan;
@@ -26,8 +26,6 @@ struct ExecOptions<'a> {
 pub(super) const LOCAL_PREFIX: &str = "@local";
 /// The remedy for a change that cannot be replicated.
 const LOCAL_HINT: &str = "Prefix a command with '@local' to change this node only.";
-/// Start of the response to a change that the cluster has certainly not stored.
-const NOT_COMMITTED: &str = "Not committed:";
 /// Maximum number of words in a command.
 const MAX_ARGS: usize = 64;
 /// Maximum attempts of `prepare map` or `prepare acl` to allocate a new version number. An attempt can fail
@@ -95,8 +93,6 @@ impl Session<'_> {
         }
         let deadline = Instant::now() + COMMIT_TIMEOUT;
         let shared = !local && self.context.authority.is_shared();
-        // Other nodes' traffic needs the same right as their keys.
-        let shared = shared && (self.cluster_write || command.words != ["tap"]);
         // A node that is missing from `@sum` may be the leader, and has already delayed the response.
         let is_partial = self.totals.as_ref().is_some_and(|totals| !totals.missing.is_empty());
         let stale = if shared && command::is_shared(words) && !is_partial {
@@ -170,6 +166,7 @@ impl Session<'_> {
             plan: &plan,
             level: self.level,
             shared,
+            may_write_cluster: self.cluster_write,
             connected_under: self.connected_under,
             args,
             payload,
@@ -184,8 +181,13 @@ impl Session<'_> {
         };
         let renamed = command::rename::RenamedStatistics::of(&plan, &changes);
         for change in changes {
-            if let Err(text) = self.propose(&plan, change, options).await {
-                return Outcome::Error(text);
+            match self.propose(&plan, change, options).await {
+                Ok(()) => {}
+                Err(CommitError::Refused(text)) => return Outcome::Error(text),
+                Err(error @ CommitError::NotCommitted(_)) => {
+                    return Outcome::Unavailable(format!("{error} {LOCAL_HINT}"));
+                }
+                Err(error) => return Outcome::Unavailable(error.to_string()),
             }
         }
         self.record_in_timeline(command, words);
@@ -196,7 +198,12 @@ impl Session<'_> {
     }
 
     /// Applies a change, either cluster-wide or on this node only.
-    async fn propose(&self, plan: &Plan, change: Change, options: ExecOptions<'_>) -> Applied {
+    async fn propose(
+        &self,
+        plan: &Plan,
+        change: Change,
+        options: ExecOptions<'_>,
+    ) -> Result<(), CommitError> {
         let ExecOptions { shared, stale, deadline } = options;
         let stage = &self.context.stage;
         if !shared || !change.is_shared() {
@@ -204,22 +211,20 @@ impl Session<'_> {
                 Change::Tls(edit) if shared && self.cluster_write => Some(edit.clone()),
                 _ => None,
             };
-            self.context.authority.apply_locally(stage, &change)?;
+            self.context.authority.apply_locally(stage, &change).map_err(CommitError::Refused)?;
             if let Some(edit) = edit {
                 self.context.authority.spread(stage.plan().store.copies(&edit));
             }
             return Ok(());
         }
         if !self.cluster_write {
-            return Err(format!("{NEEDS_CLUSTER_WRITE} {LOCAL_HINT}"));
+            return Err(CommitError::Refused(format!("{NEEDS_CLUSTER_WRITE} {LOCAL_HINT}")));
         }
-        let result = match stale {
-            Some(why) => Err(format!("{NOT_COMMITTED} {why}. Nothing was changed.")),
-            None => self.context.authority.propose(stage, change.portable(plan)?, &self.by, deadline).await,
-        };
-        result.map_err(
-            |text| if text.starts_with(NOT_COMMITTED) { format!("{text} {LOCAL_HINT}") } else { text },
-        )
+        if let Some(why) = stale {
+            return Err(CommitError::NotCommitted(why.to_owned()));
+        }
+        let change = change.portable(plan).map_err(CommitError::Refused)?;
+        self.context.authority.commit(stage, change, &self.by, deadline).await
     }
 
     /// Runs a command added by the embedding program.

@@ -106,7 +106,8 @@ impl Plan {
 
     /// Hashes the configured patterns of `list` and, for inline ones, the proxy and the ACL's name or the rule, so
     /// that an edit never moves to another ACL with the same patterns. A cluster stores the result.
-    pub(crate) fn list_hash(&self, list: &Reference) -> u64 {
+    #[doc(hidden)]
+    pub fn list_hash(&self, list: &Reference) -> u64 {
         if list.file.is_none() && list.owner.get().is_none() {
             let mut owners = HashMap::new();
             for proxy in self.config.proxies.iter().rev() {
