@@ -2,7 +2,7 @@
 //! cannot change the nodes concurrently.
 
 use super::availability::Availability;
-use super::traffic::Baseline;
+use super::traffic::{Baseline, UsedListener};
 use crate::messages::config::{CheckResult, ConfigResponse, Digest, PushId};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -58,6 +58,8 @@ pub struct InstallResults {
     pub before: Option<Availability>,
     /// The last version that was installed, and the traffic before it.
     pub traffic: Option<(u64, Baseline)>,
+    /// The listeners that had clients before that version.
+    pub listeners: Vec<UsedListener>,
     /// Version whose trial has failed because of this node's traffic or by an operator's command, with the reason.
     pub rejected: Option<(u64, String)>,
 }

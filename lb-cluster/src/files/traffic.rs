@@ -4,14 +4,17 @@
 //! *baseline*. The samples are processed on the management thread.
 
 mod compare;
+mod listeners;
 mod watch;
 
+pub(super) use listeners::UsedListener;
 pub(super) use watch::Baseline;
 
 use super::Files;
 use super::register::Trial;
 use crate::messages::config::TrafficReport;
 use crate::runtime::{now, sleep};
+use lb_core::admin::deploy::RollbackOn;
 use lb_core::admin::management;
 use lb_core::outcomes;
 use std::sync::{MutexGuard, PoisonError};
@@ -34,6 +37,8 @@ pub(super) struct Sampler {
     has_task: bool,
     /// The last version that was watched, and what has changed under it.
     notes: (u64, Vec<String>),
+    /// The notes about the listeners that this version has removed.
+    removed: Vec<String>,
 }
 
 #[derive(Default)]
@@ -83,6 +88,7 @@ impl Files {
     pub(super) fn save_baseline(&self, number: u64, mut baseline: Baseline) {
         if let Some(stage) = self.0.stage.get() {
             let plan = stage.plan();
+            self.staging().results.listeners = listeners::used(&plan);
             let backends = plan.backends.snapshot();
             let staffed = backends.iter().filter(|backend| !backend.servers.load().is_empty());
             baseline.backends = staffed.map(|backend| backend.name.clone()).collect();
@@ -102,6 +108,11 @@ impl Files {
         }
         let frontends = stage.plan().frontends.iter().map(|frontend| frontend.name.clone()).collect();
         let watch = Watch::new(self.baseline(number), &frontends, trial.rollback_on(), trial.watch, now());
+        let removed = listeners::removed(&self.staging().results.listeners, &stage.plan());
+        if let Some(why) = removed.first().filter(|_| trial.rollback_on() == RollbackOn::Denials) {
+            self.reject(number, why);
+        }
+        self.sampler().removed = removed;
         self.sampler().notes = (number, Vec::new());
         self.enter(Phase::During(number, Some(Box::new(watch))));
     }
@@ -117,7 +128,11 @@ impl Files {
         let sampler = self.sampler();
         TrafficReport {
             samples: if let Phase::Before(baseline, _) = &sampler.phase { baseline.size() } else { 0 },
-            notes: if sampler.notes.0 == number { sampler.notes.1.clone() } else { Vec::new() },
+            notes: if sampler.notes.0 == number {
+                [&sampler.removed[..], &sampler.notes.1[..]].concat()
+            } else {
+                Vec::new()
+            },
         }
     }
 

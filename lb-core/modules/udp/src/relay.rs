@@ -166,6 +166,9 @@ impl Relay {
         };
         let session = self.sessions.get_mut(key).ok_or(Fate::SocketError)?;
         session.state.count(length, 0);
+        if !session.is_polled {
+            session.state.record_success();
+        }
         session.requests = session.requests.saturating_add(1);
         session.outstanding = session.outstanding.saturating_add(self.section.responses.unwrap_or(0));
         session.unanswered_since.get_or_insert(now);

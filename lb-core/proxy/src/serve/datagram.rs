@@ -7,6 +7,7 @@ use crate::model::exchange::{Cause, Exchange, Meter, Phase, Session, Times};
 use crate::model::proxy::{Backend, Frontend, InBackend, Listener};
 use crate::model::rule::Verdict;
 use crate::model::server::{Server, Slot};
+use crate::serve::outcomes::{Outcome, record_datagram, without_server};
 use crate::upstream::admission::{Admission, admit};
 use crate::upstream::attempts::Attempts;
 use lb_wire::connect::Route;
@@ -119,6 +120,7 @@ impl Entrance<'_> {
         }
         self.frontend.stats.counters.mine().dcon.inc();
         self.listener.count(|counters| counters.dcon.inc());
+        record_datagram(exchange, Outcome::Denied);
         Err(Refusal::Denied)
     }
 
@@ -168,6 +170,7 @@ impl Entrance<'_> {
             (exchange.termination.cause, exchange.termination.phase) = (Cause::Server, Phase::Connect);
             exchange.notify_observers(now);
             crate::model::log::emit(&exchange, now, &mut Vec::new());
+            record_datagram(&exchange, without_server(&backend));
             return Err(Refusal::NoServer);
         };
         Attempts::default().count(&backend, &server, millis);
@@ -281,7 +284,15 @@ impl DatagramSession {
             self.server.counters.mine().econ.inc();
         } else {
             self.exchange.times.response.get_or_insert(now);
+            self.record_success();
         }
+    }
+
+    /// Records a response, or a datagram that needs none, for the trial of a configuration.
+    #[doc(hidden)]
+    #[inline]
+    pub fn record_success(&self) {
+        record_datagram(&self.exchange, Outcome::Served);
     }
 
     /// Ends and logs the session.
@@ -289,6 +300,11 @@ impl DatagramSession {
         let exchange = &mut self.exchange;
         if cause != Cause::Normal {
             (exchange.termination.cause, exchange.termination.phase) = (cause, Phase::Data);
+        }
+        match cause {
+            Cause::Server | Cause::Resource => record_datagram(exchange, Outcome::ConnectFailed),
+            Cause::ServerTimeout => record_datagram(exchange, Outcome::ServerError),
+            _ => {}
         }
         let times = exchange.times.stage_times(now);
         exchange.backend.iter().for_each(|backend| times.count(backend.stats.counters.mine()));

@@ -4,11 +4,11 @@
 //! only the first few of each frontend are kept until the next [`take`].
 
 use crate::model::exchange::{Cause, Exchange, Phase, Session};
-use crate::model::proxy::{Backend, Frontend};
+use crate::model::proxy::{Backend, Frontend, Listener};
 use crate::model::server::admin;
 use lb_wire::http::HeaderId;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -47,29 +47,44 @@ pub struct Sample {
 /// Samples by frontend. Each has the name of its backend, unless it was served.
 pub type Samples = BTreeMap<String, Vec<(Sample, Option<String>)>>;
 
+struct Pending {
+    samples: Samples,
+    /// The memory addresses of the listeners that have had traffic since [`enable`].
+    listeners: BTreeSet<usize>,
+}
+
 #[repr(align(128))]
-struct Shard(Mutex<Samples>);
+struct Shard(Mutex<Pending>);
 
 impl Shard {
-    fn lock(&self) -> MutexGuard<'_, Samples> {
+    fn lock(&self) -> MutexGuard<'_, Pending> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 static IS_ENABLED: AtomicBool = AtomicBool::new(false);
-static SHARDS: [Shard; SHARD_COUNT] = [const { Shard(Mutex::new(Samples::new())) }; SHARD_COUNT];
+static SHARDS: [Shard; SHARD_COUNT] =
+    [const { Shard(Mutex::new(Pending { samples: Samples::new(), listeners: BTreeSet::new() })) };
+        SHARD_COUNT];
 
 /// Starts or stops sampling, and discards the pending samples.
 pub fn enable(is_enabled: bool) {
     IS_ENABLED.store(is_enabled, Relaxed);
     take();
+    SHARDS.iter().for_each(|shard| shard.lock().listeners.clear());
+}
+
+/// Returns a test of whether a listener has open connections, or has had traffic since [`enable`].
+pub fn listener_usage() -> impl Fn(&Listener) -> bool {
+    let used: BTreeSet<usize> = SHARDS.iter().flat_map(|shard| shard.lock().listeners.clone()).collect();
+    move |listener| listener.connections.current() > 0 || used.contains(&std::ptr::from_ref(listener).addr())
 }
 
 /// Removes and returns the pending samples.
 pub fn take() -> Samples {
     let mut all = Samples::new();
     for shard in &SHARDS {
-        let pending = std::mem::take(&mut *shard.lock());
+        let pending = std::mem::take(&mut shard.lock().samples);
         for (frontend, samples) in pending {
             all.entry(frontend).or_default().extend(samples);
         }
@@ -89,14 +104,25 @@ pub(crate) fn record(exchange: &Exchange) {
 pub(crate) fn record_refusal(frontend: &Frontend, session: Option<&Session>, outcome: Outcome) {
     if IS_ENABLED.load(Relaxed) {
         let client = hash_client(session.and_then(|session| session.src));
-        store(frontend, || Some((Sample { client, route: 0, outcome }, None)));
+        store(frontend, None, || Some((Sample { client, route: 0, outcome }, None)));
+    }
+}
+
+/// Records what has become of a datagram. All count as one client's, because their source addresses can be forged.
+#[inline]
+pub(crate) fn record_datagram(exchange: &Exchange, outcome: Outcome) {
+    if IS_ENABLED.load(Relaxed) {
+        store(&exchange.frontend, Some(&*exchange.session.listener), || {
+            let backend = exchange.backend.as_ref().filter(|_| outcome != Outcome::Served);
+            Some((Sample { client: 0, route: 0, outcome }, backend.map(|backend| backend.name.clone())))
+        });
     }
 }
 
 #[cold]
 #[inline(never)]
 fn record_exchange(exchange: &Exchange) {
-    store(&exchange.frontend, || {
+    store(&exchange.frontend, Some(&*exchange.session.listener), || {
         let outcome = classify(exchange)?;
         let sample = Sample { client: hash_client(exchange.src()), route: hash_route(exchange), outcome };
         let backend = exchange.backend.as_ref().filter(|_| outcome != Outcome::Served);
@@ -104,12 +130,17 @@ fn record_exchange(exchange: &Exchange) {
     });
 }
 
-fn store(frontend: &Frontend, sample: impl FnOnce() -> Option<(Sample, Option<String>)>) {
+fn store(
+    frontend: &Frontend,
+    listener: Option<&Listener>,
+    sample: impl FnOnce() -> Option<(Sample, Option<String>)>,
+) {
     let mut shard = SHARDS[lb_wire::thread::index() % SHARD_COUNT].lock();
-    match shard.get_mut(&frontend.name) {
+    shard.listeners.extend(listener.map(|listener| std::ptr::from_ref(listener).addr()));
+    match shard.samples.get_mut(&frontend.name) {
         Some(pending) if pending.len() >= MAX_PENDING => {}
         Some(pending) => pending.extend(sample()),
-        None => drop(shard.insert(frontend.name.clone(), Vec::from_iter(sample()))),
+        None => drop(shard.samples.insert(frontend.name.clone(), Vec::from_iter(sample()))),
     }
 }
 
@@ -142,7 +173,7 @@ fn classify(exchange: &Exchange) -> Option<Outcome> {
     })
 }
 
-fn without_server(backend: &Backend) -> Outcome {
+pub(crate) fn without_server(backend: &Backend) -> Outcome {
     const OUT_OF_SERVICE: u8 =
         admin::FORCED_MAINT | admin::INHERITED_MAINT | admin::FORCED_DRAIN | admin::INHERITED_DRAIN;
     let servers = backend.servers.load();
