@@ -11,8 +11,8 @@ pub(crate) struct Acls(HashMap<String, KnownAcl>);
 pub(crate) struct KnownAcl {
     /// Bit mask of the processing stages in which at least one of the ACL's fetches is available.
     pub(crate) reach: u32,
-    /// For each `acl` line with this name: its fetch, and a bit mask of the processing stages in which that
-    /// fetch is available.
+    /// Each distinct bit mask of the stages in which a line with this name is available, with the fetch of the
+    /// first such line.
     pub(crate) fetches: Vec<(String, u32)>,
 }
 
@@ -21,7 +21,9 @@ impl Acls {
     pub(crate) fn add(&mut self, name: &str, fetch: &str, reach: u32) {
         let known = self.0.entry(name.to_owned()).or_default();
         known.reach |= reach;
-        known.fetches.push((fetch.to_owned(), reach));
+        if known.fetches.iter().all(|(_, other)| *other != reach) {
+            known.fetches.push((fetch.to_owned(), reach));
+        }
     }
 
     pub(crate) fn get(&self, name: &str) -> Option<&KnownAcl> {

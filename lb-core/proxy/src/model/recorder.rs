@@ -1,6 +1,7 @@
 //! Records the evaluation of an exchange's rules, for `lb explain`, `lb test`, `lb diff` and the tap.
 
 use crate::base::sample::{Sample, Type};
+use crate::model::acl::lines::Evaluation;
 use crate::model::exchange::Exchange;
 use crate::model::rule::Kind;
 use crate::model::rule::action::BuildResult;
@@ -8,6 +9,7 @@ use crate::model::sample::{converter, fetch};
 use haproxy_cfg_parser::model::{self, Call, Config, Place};
 use lb_wire::net::Io;
 use serde::Serialize;
+use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// Values that are kept per ACL.
@@ -27,6 +29,9 @@ pub struct Step {
     /// The results of the ACLs, one bit each.
     #[serde(skip)]
     pub path: u64,
+    /// The number of ACL lines that were evaluated.
+    #[serde(skip)]
+    pub cost: usize,
 }
 
 #[derive(Clone, Debug, Serialize)]
@@ -56,6 +61,8 @@ pub struct Recording {
     pub reason: Option<String>,
     /// Each tap that may want the exchange, with one bit for each alternative of its condition that can still hold.
     pub(crate) taps: Option<Vec<(u64, u64)>>,
+    /// The results of the long ACLs, by their memory address.
+    pub(crate) evaluations: BTreeMap<usize, Evaluation>,
 }
 
 #[derive(Debug, Default)]

@@ -147,16 +147,6 @@ impl<'a> Goals<'a> {
             })
     }
 
-    /// Returns the most ACL lines that one evaluation of the rule tests, and at least 1.
-    pub(super) fn cost(&self, line: &RuleLine<'a>) -> usize {
-        let terms = line.condition.iter().flat_map(|condition| condition.any_of.iter().flatten());
-        let lines = terms.map(|term| match &term.test {
-            Test::Anonymous(_) => 1,
-            Test::Named(name) => self.acls.get(&(&line.proxy.place, name.as_str())).map_or(1, Vec::len),
-        });
-        lines.sum::<usize>().max(1)
-    }
-
     fn count_scan(&self) {
         self.scanned.set(self.scanned.get() + 1);
     }

@@ -48,8 +48,6 @@ struct Search<'a, 'e> {
     goals: [Goals<'a>; 2],
     /// The index of each rule in `goals`, and whether a change affects it.
     rules: [HashMap<&'a Place, (usize, bool)>; 2],
-    /// The steps that each rule in `goals` counts as.
-    costs: [Vec<usize>; 2],
     /// The tasks, most urgent first.
     queues: [VecDeque<Task<'a>>; 3],
     /// Counts by seed, side, rule and the results of its ACLs.
@@ -91,9 +89,7 @@ pub(super) fn search<'a>(changes: &'a Changes, examples: &mut Examples<'a>) -> b
             .map(|(index, line)| (line.place, (index, goals.is_affected(line))))
             .collect()
     });
-    let costs = goals.each_ref().map(|goals| Vec::from_iter(goals.lines.iter().map(|line| goals.cost(line))));
     let mut search = Search {
-        costs,
         examples,
         goals,
         rules,
@@ -218,7 +214,7 @@ impl<'a> Search<'a, '_> {
         let steps = Vec::from_iter(
             trace.steps.iter().filter_map(|step| Some((step, *self.rules[side].get(&step.place)?))),
         );
-        self.steps += steps.iter().map(|(_, (index, _))| self.costs[side][*index]).sum::<usize>();
+        self.steps += steps.iter().map(|(step, _)| step.cost.max(1)).sum::<usize>();
         if !is_new
             && steps
                 .iter()

@@ -1,5 +1,6 @@
 //! Rule conditions, introduced by `if` or `unless`.
 
+use super::lines::Lines;
 use super::predefined;
 use super::test::Acl;
 use crate::base::sample::Place;
@@ -24,7 +25,9 @@ pub struct Condition {
 #[derive(Clone, Debug)]
 struct Term {
     negated: bool,
-    any_of: Box<[Arc<Acl>]>,
+    /// The lines to evaluate: all of `lines`, except in a rehearsal.
+    any_of: Arc<[Arc<Acl>]>,
+    lines: Arc<Lines>,
     /// Empty for an anonymous ACL.
     name: Box<str>,
 }
@@ -73,8 +76,8 @@ impl Condition {
         match &exchange.recorder {
             None => self.holds_unrecorded(exchange),
             Some(recorder) => {
-                self.record(recorder, exchange, |test| {
-                    if self.decide(test) { Outcome::Holds } else { Outcome::Fails }
+                self.record(recorder, exchange, |condition, test| {
+                    if condition.decide(test) { Outcome::Holds } else { Outcome::Fails }
                 }) == Outcome::Holds
             }
         }
@@ -90,17 +93,27 @@ impl Condition {
         self.any_of.iter().any(|terms| terms.iter().all(&mut holds)) == self.result_on_match
     }
 
-    /// Calls `evaluate` with a test of ACLs that records them.
+    /// Calls `evaluate` with this condition or an equivalent one, and a test of ACLs that records them.
     #[cold]
     #[inline(never)]
     fn record(
         &self,
         recorder: &Recorder,
         exchange: &Exchange,
-        evaluate: impl FnOnce(&mut dyn FnMut(&Term, &Acl) -> bool) -> Outcome,
+        evaluate: impl FnOnce(&Self, &mut dyn FnMut(&Term, &Acl) -> bool) -> Outcome,
     ) -> Outcome {
-        let (mut acls, mut path) = (Vec::new(), 1_u64);
-        let outcome = evaluate(&mut |term, acl| {
+        let (mut acls, mut path, mut cost) = (Vec::new(), 1_u64, 0_usize);
+        let has_long_acl =
+            recorder.is_rehearsal && self.any_of.iter().flatten().any(|term| term.lines.inputs.is_some());
+        let shortened = has_long_acl.then(|| {
+            let mut any_of = self.any_of.clone();
+            for term in any_of.iter_mut().flatten().take_while(|term| term.is_pure()) {
+                term.any_of = term.lines.deciding(recorder, exchange, &mut cost);
+            }
+            Self { result_on_match: self.result_on_match, any_of, place: None }
+        });
+        let outcome = evaluate(shortened.as_ref().unwrap_or(self), &mut |term, acl| {
+            cost += 1;
             let step = recorder.is_detailed.then(|| acl.record(&term.name, exchange));
             let matched = step.as_ref().map_or_else(|| acl.holds(exchange), |step| step.matched);
             acls.extend(step);
@@ -115,6 +128,7 @@ impl Condition {
                 acls,
                 changes: Vec::new(),
                 path,
+                cost,
             });
         }
         outcome
@@ -128,13 +142,12 @@ impl Condition {
     ///
     /// An ACL is not eligible if an earlier ACL in the same AND group has side effects. Skipping the
     /// condition would lose those effects.
-    pub(super) fn required_acls(&self) -> Option<Vec<&Arc<Acl>>> {
+    pub(super) fn required_acls(&self) -> Option<Vec<&Lines>> {
         let mut tests = Vec::new();
         for terms in self.any_of.iter().filter(|_| self.result_on_match) {
             let pure_terms = terms.iter().take_while(|term| term.is_pure());
-            let is_indexable =
-                |term: &&Term| !term.negated && term.any_of.iter().all(|test| test.lookup_key().is_some());
-            tests.extend(pure_terms.into_iter().find(is_indexable)?.any_of.iter());
+            let is_indexable = |term: &&Term| !term.negated && term.lines.is_indexable;
+            tests.push(&*pure_terms.into_iter().find(is_indexable)?.lines);
         }
         (!tests.is_empty()).then_some(tests)
     }
@@ -167,7 +180,9 @@ impl Condition {
     pub fn test(&self, exchange: &Exchange) -> Outcome {
         match &exchange.recorder {
             None => self.decide_partial(exchange, |_, acl| acl.holds(exchange)),
-            Some(recorder) => self.record(recorder, exchange, |test| self.decide_partial(exchange, test)),
+            Some(recorder) => {
+                self.record(recorder, exchange, |condition, test| condition.decide_partial(exchange, test))
+            }
         }
     }
 
@@ -195,12 +210,12 @@ impl Condition {
 
 impl Term {
     fn is_pure(&self) -> bool {
-        !self.any_of.iter().any(|test| test.has_side_effects())
+        self.lines.is_pure
     }
 
     fn test(&self, exchange: &Exchange, test: &mut impl FnMut(&Term, &Acl) -> bool) -> Outcome {
         let mut best = Outcome::Fails;
-        for acl in &self.any_of {
+        for acl in self.any_of.iter() {
             let holds = test(self, acl);
             let open = exchange.take_unsettled();
             best = best.max(match (holds, open) {
@@ -221,12 +236,12 @@ impl Term {
         context: &mut Context<'_>,
         place: Place,
     ) -> Option<Self> {
-        let any_of = match &term.test {
-            model::Test::Anonymous(test) => vec![Arc::new(Acl::compile(test, context, place)?)],
+        let lines = match &term.test {
+            model::Test::Anonymous(test) => Lines::of(&[Arc::new(Acl::compile(test, context, place)?)]),
             model::Test::Named(name) => compile_named_acl(name, condition, context, place)?,
         };
         let name = if let model::Test::Named(name) = &term.test { name.as_str() } else { "" };
-        Some(Self { name: name.into(), negated: term.negated, any_of: any_of.into() })
+        Some(Self { name: name.into(), negated: term.negated, any_of: Arc::clone(&lines.all), lines })
     }
 }
 
@@ -238,10 +253,10 @@ fn compile_named_acl(
     condition: &model::Condition,
     context: &mut Context<'_>,
     place: Place,
-) -> Option<Vec<Arc<Acl>>> {
+) -> Option<Arc<Lines>> {
     if let Some(known) = context.compiled_acls.get(&(name.to_owned(), place)) {
         context.hash_rules.repeat_acl(name);
-        return Some(known.clone());
+        return Some(Lines::of(known));
     }
     let first = context.hash_rules.pending.len();
     let compiled: Vec<Arc<Acl>> = match context.acls.get(name).cloned() {
@@ -263,5 +278,5 @@ fn compile_named_acl(
     };
     context.hash_rules.assign_to_acl(first, name);
     context.compiled_acls.insert((name.to_owned(), place), compiled.clone());
-    Some(compiled)
+    Some(Lines::of(&compiled))
 }

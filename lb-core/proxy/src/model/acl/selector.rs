@@ -5,6 +5,7 @@
 //! evaluated.
 
 use super::condition::Condition;
+use super::lines::Lines;
 use super::test::Acl;
 use crate::base::pattern::Reference;
 use crate::base::pattern::index::Index;
@@ -32,13 +33,40 @@ pub struct Selector {
 /// ACLs that differ only in their patterns.
 struct Group {
     key: LookupKey,
-    /// The ACLs that share this index, each with the position of its condition in the rule list.
-    tests: Vec<(u32, Arc<Acl>)>,
-    /// Combined index of the patterns of all these ACLs. A match identifies the rule that the pattern belongs
+    /// The ACLs that share this index.
+    tests: Vec<Member>,
+    /// Combined index of the patterns of all these ACLs. A match identifies the ACL that the pattern belongs
     /// to. `None` if any pattern cannot be indexed.
     index: ArcSwapOption<Index<()>>,
     /// Held while the index is rebuilt.
     write_lock: Mutex<()>,
+}
+
+/// Those lines of one ACL that have a group's key.
+struct Member {
+    lines: Vec<Arc<Acl>>,
+    /// Positions of the rules that require the ACL.
+    rules: Arc<[u32]>,
+}
+
+/// Lists each ACL once, with the positions of the rules that require it.
+fn uses<'a>(required: &[Option<Vec<&'a Lines>>]) -> Vec<(&'a Lines, Vec<u32>)> {
+    let mut known = HashMap::new();
+    let mut all: Vec<(&Lines, Vec<u32>)> = Vec::new();
+    for (position, acls) in (0..).zip(required) {
+        for &acl in acls.iter().flatten() {
+            let index = *known.entry(std::ptr::from_ref(acl)).or_insert(all.len());
+            match all.get_mut(index) {
+                Some((_, rules)) => rules.push(position),
+                None => all.push((acl, vec![position])),
+            }
+        }
+    }
+    all
+}
+
+fn keyed_lines(acl: &Lines) -> impl Iterator<Item = (&LookupKey, &Arc<Acl>)> {
+    acl.all.iter().filter_map(|line| Some((line.lookup_key()?, line)))
 }
 
 /// Caches the prefilter's result during one pass over a rule list.
@@ -69,27 +97,33 @@ impl Selector {
     /// Builds a prefilter for a rule list. `conditions` yields each rule's condition, in rule order. Returns
     /// `None` if the prefilter would save no work.
     pub fn new<'a>(conditions: impl Iterator<Item = Option<&'a Condition>>) -> Option<Box<Self>> {
-        let tests: Vec<Option<Vec<&Arc<Acl>>>> =
+        let mut tests: Vec<Option<Vec<&Lines>>> =
             conditions.map(|condition| condition.and_then(Condition::required_acls)).collect();
         if tests.len() < MIN_GROUP_SIZE {
             return None;
         }
         let mut counts: HashMap<&LookupKey, usize> = HashMap::new();
-        for question in tests.iter().flatten().flatten().filter_map(|test| test.lookup_key()) {
-            *counts.entry(question).or_default() += 1;
+        let all = uses(&tests);
+        for (acl, rules) in &all {
+            keyed_lines(acl).for_each(|(key, _)| *counts.entry(key).or_default() += rules.len());
         }
         counts.retain(|_, count| *count >= MIN_GROUP_SIZE);
-        let mut groups: HashMap<&LookupKey, Vec<(u32, Arc<Acl>)>> = HashMap::new();
-        let mut others = Vec::new();
-        for (position, tests) in (0..).zip(&tests) {
-            let known = |test: &&Arc<Acl>| test.lookup_key().is_some_and(|asked| counts.contains_key(asked));
-            match tests.as_ref().filter(|tests| tests.iter().all(known)) {
-                None => others.push(position),
-                Some(tests) => tests.iter().for_each(|test| {
-                    if let Some(question) = test.lookup_key() {
-                        groups.entry(question).or_default().push((position, Arc::clone(test)));
-                    }
-                }),
+        for (acl, rules) in &all {
+            if !keyed_lines(acl).all(|(key, _)| counts.contains_key(key)) {
+                rules.iter().for_each(|position| tests[*position as usize] = None);
+            }
+        }
+        let others: Vec<u32> =
+            (0..).zip(&tests).filter(|(_, acls)| acls.is_none()).map(|(position, _)| position).collect();
+        let mut groups: HashMap<&LookupKey, Vec<Member>> = HashMap::new();
+        for (acl, rules) in uses(&tests) {
+            let rules: Arc<[u32]> = rules.into();
+            for (key, line) in keyed_lines(acl) {
+                let members = groups.entry(key).or_default();
+                match members.last_mut().filter(|member| Arc::ptr_eq(&member.rules, &rules)) {
+                    Some(member) => member.lines.push(Arc::clone(line)),
+                    None => members.push(Member { lines: vec![Arc::clone(line)], rules: Arc::clone(&rules) }),
+                }
             }
         }
         if groups.is_empty() {
@@ -142,11 +176,11 @@ pub fn next(
 }
 
 impl Group {
-    fn new(key: LookupKey, tests: Vec<(u32, Arc<Acl>)>) -> Arc<Self> {
+    fn new(key: LookupKey, tests: Vec<Member>) -> Arc<Self> {
         let group = Self { key, tests, index: ArcSwapOption::empty(), write_lock: Mutex::new(()) };
         group.index.store(group.build_index());
         let group = Arc::new(group);
-        for list in group.tests.iter().flat_map(|(_, test)| test.lists()) {
+        for list in group.tests.iter().flat_map(|member| &member.lines).flat_map(|line| line.lists()) {
             // The runtime API can modify any ACL's patterns, even those written inline. Subscribe to each
             // pattern list, so that the group's combined index stays up to date.
             list.attach(&group, false);
@@ -157,16 +191,16 @@ impl Group {
     fn build_index(&self) -> Option<Arc<Index<()>>> {
         let mut index = Index::new(self.key.matcher, self.key.ignore_case)?;
         let mut count = 0_u32;
-        for (position, test) in &self.tests {
-            for list in test.lists() {
+        for (position, member) in (0_u64..).zip(&self.tests) {
+            for list in member.lines.iter().flat_map(|line| line.lists()) {
                 for entry in list.versions().entries() {
                     if entry.key.trim_matches(['/', '?', '.', ':']).is_empty() && self.key.trims_delimiters()
                     {
                         return None;
                     }
-                    // Encode the rule's position in the high 32 bits of the pattern's ID, so that a match
-                    // identifies its rule. The counter in the low 32 bits makes the ID unique.
-                    index.put(&entry.key, u64::from(*position) << 32 | u64::from(count), ()).ok()?;
+                    // Encode the ACL's position in the high 32 bits of the pattern's ID, so that a match
+                    // identifies its ACL. The counter in the low 32 bits makes the ID unique.
+                    index.put(&entry.key, position << 32 | u64::from(count), ()).ok()?;
                     count += 1;
                 }
             }
@@ -175,11 +209,13 @@ impl Group {
     }
 
     fn find(&self, exchange: &Exchange, found: &mut SmallVec<[u32; 16]>) {
-        let Some((_, first)) = self.tests.first() else { return };
+        let Some(first) = self.tests.first().and_then(|member| member.lines.first()) else { return };
         match &*self.index.load() {
-            None => found.extend(self.tests.iter().map(|(position, _)| *position)),
+            None => self.tests.iter().for_each(|member| found.extend_from_slice(&member.rules)),
             Some(index) => first.for_each_sample(exchange, &mut |sample| {
-                index.for_each_match(&sample, &mut |at| found.push((at >> 32) as u32));
+                index.for_each_match(&sample, &mut |at| {
+                    self.tests[(at >> 32) as usize].rules.iter().for_each(|position| found.push(*position))
+                });
             }),
         }
     }

@@ -1,6 +1,7 @@
 //! A single ACL: a sample expression matched against patterns.
 
 use super::file;
+use super::lines::Lines;
 use crate::base::pattern::lookup_key::{self, LookupKey};
 use crate::base::pattern::view::MAX_SMALL_SET;
 use crate::base::pattern::{AclView, Matcher, Reference, matcher};
@@ -11,7 +12,7 @@ use crate::model::recorder::AclStep;
 use crate::model::sample::Expr;
 use haproxy_cfg_parser::model::AclTest;
 use haproxy_cfg_parser::raw::list;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock, Weak};
 
 /// A compiled `acl` line or anonymous `{ ... }`.
 #[derive(Debug)]
@@ -23,6 +24,8 @@ pub struct Acl {
     lookup_key: Option<LookupKey>,
     /// Whether evaluating the expression has side effects.
     has_side_effects: bool,
+    /// The ACL that starts with this line.
+    pub(super) lines: OnceLock<Weak<Lines>>,
 }
 
 #[derive(Debug)]
@@ -103,6 +106,7 @@ impl Acl {
                     patterns,
                     lookup_key,
                     has_side_effects: lookup_key::has_side_effects(&test.expr),
+                    lines: OnceLock::new(),
                 })
             }
             Err(reason) => {
@@ -149,6 +153,10 @@ impl Acl {
     /// keys can share a single lookup in a long rule list.
     pub(super) fn lookup_key(&self) -> Option<&LookupKey> {
         self.lookup_key.as_ref()
+    }
+
+    pub(super) fn expression(&self) -> &str {
+        self.expr.text()
     }
 
     /// Returns whether the ACL has side effects, in which case its evaluation must not be skipped.
