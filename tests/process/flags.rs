@@ -297,22 +297,3 @@ fn report_flags_work_on_a_valid_config() {
     assert!(json.stdout.starts_with('{') && json.stdout.contains(r#""exit_code":0"#), "{}", json.stdout);
     assert!(!run(&sandbox, "-c -f good.cfg").stderr.contains("Balancing"));
 }
-
-#[test]
-fn check_rejects_quic_to_servers() {
-    if !needs_lb() {
-        return;
-    }
-    let sandbox = Sandbox::new();
-    sandbox.write(
-        "quic.cfg",
-        &format!(
-            "listen f\n mode http\n bind {}\n server s 127.0.0.1:443 quic-cc-algo cubic\n",
-            sandbox.front
-        ),
-    );
-    let ended = run(&sandbox, "-c -f quic.cfg");
-    assert_eq!(ended.exit, Exit::Code(1));
-    assert!(ended.stderr.contains("[quic.cfg:4] : 'server' option 'quic-cc-algo'"), "{}", ended.stderr);
-    assert!(ended.stderr.contains("  QUIC: 1 line\n"), "{}", ended.stderr);
-}

@@ -37,7 +37,8 @@ pub(super) fn ports(
     let own = check.port.is_some_and(|port| port != 0) || check.addr.as_ref().is_some_and(has_port);
     // A server named by an SRV record (`_service...`) needs no configured port, because the record supplies
     // one.
-    let service = server.address_text.starts_with('_') && server.resolve.resolvers.is_some();
+    let name = server.address_text.rsplit(['@', '+']).next().unwrap_or_default();
+    let service = name.starts_with('_') && server.resolve.resolvers.is_some();
     if !check.enabled
         || check.track.is_some()
         || own

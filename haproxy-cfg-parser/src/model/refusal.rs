@@ -58,7 +58,7 @@ refusals! {
         "use 'option spop-check' or 'http-check'";
     SocketPairListener: "Sockets", "listening on 'sockpair@'",
         "use a UNIX socket or 'fd@'";
-    ServerAddress: "Sockets", "connecting to 'fd@', 'sockpair@' or a QUIC address",
+    ServerAddress: "Sockets", "connecting to 'fd@' or 'sockpair@'",
         "use TCP or a UNIX socket";
     SourceAddress: "Sockets", "a 'source' that is not an IP address",
         "remove it";

@@ -33,6 +33,22 @@ impl BindOptions {
     }
 }
 
+impl ServerLine {
+    /// Returns whether the server's address selects QUIC.
+    #[doc(hidden)]
+    pub fn is_quic(&self) -> bool {
+        self.get(setting::DGRAM) == Some(setting::Datagrams::Quic)
+    }
+
+    /// Returns whether the default connection of a health check uses QUIC. As in HAProxy, `addr` and `port` select
+    /// TCP.
+    #[doc(hidden)]
+    pub fn is_checked_over_quic(&self) -> bool {
+        let follows_traffic = self.check.addr.is_none() && self.check.port.is_none();
+        self.is_quic() && self.get(setting::CHECK_PROTO).map_or(follows_traffic, |name| name == "quic")
+    }
+}
+
 impl Config {
     /// Returns who may replace the configuration. A `cluster` section that allows pushes overrides `global`.
     #[doc(hidden)]

@@ -36,6 +36,9 @@ pub(crate) fn address(text: &str, env: &Environment) -> Result<Address, AddressE
         "stderr" => return Ok(Address::Standard(StandardStream::Stderr)),
         _ => {}
     }
+    if let Some(rest) = text.strip_prefix("quic+") {
+        return Ok(Address::Other("quic".into(), rest.into()));
+    }
     let bare = text.strip_prefix("stream+").or_else(|| text.strip_prefix("dgram+")).unwrap_or(text);
     if bare.starts_with('/') {
         return Ok(Address::Unix(bare.into()));
@@ -64,6 +67,13 @@ pub(crate) fn address(text: &str, env: &Environment) -> Result<Address, AddressE
 /// Address prefixes for reverse HTTP and QUIC, as in `quic4@`. Such addresses are parsed as
 /// `Address::Other`.
 const OTHER_STREAM_PREFIXES: [&str; 4] = ["rhttp", "rev", "quic4", "quic6"];
+
+/// Returns the text of a QUIC address without the protocol, such as `ipv4@:443` for `quic4@:443`.
+pub(crate) fn under_quic(address: &Address) -> Option<String> {
+    let Address::Other(prefix, rest) = address else { return None };
+    let version = prefix.strip_prefix("quic")?;
+    Some(if version.is_empty() { rest.clone() } else { format!("ipv{version}@{rest}") })
+}
 
 /// Returns whether the address has a prefix that selects a stream socket, such as `tcp@`.
 pub(crate) fn is_stream(text: &str) -> bool {

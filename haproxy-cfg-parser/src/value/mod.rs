@@ -6,7 +6,7 @@ mod regex;
 mod size;
 mod time;
 
-pub(crate) use address::{address, is_datagram, is_stream, network};
+pub(crate) use address::{address, is_datagram, is_stream, network, under_quic};
 /// Returns an error unless `value`, the argument of option `name`, is a TLS version.
 pub(crate) fn check_tls_version(name: &str, value: &str) -> Result<(), String> {
     match value {

@@ -54,6 +54,8 @@ pub mod connect {
     pub use crate::upstream::opening::{ConnectParams, Header, TlsParams};
     pub use crate::upstream::proxy_header::proxy_header;
     #[doc(hidden)]
+    pub use crate::upstream::quic::dial_check;
+    #[doc(hidden)]
     pub use crate::upstream::shared;
     pub use lb_wire::connect::{ConnectError, Route, SocksFailure, dial, dial_briefly};
 

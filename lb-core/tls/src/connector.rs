@@ -275,11 +275,7 @@ impl Connector {
         early: &[u8],
         deadline: &mut Deadline,
     ) -> Result<(Io, usize), HandshakeError> {
-        // Validate the SNI, because it may come from a client. A NUL byte is invalid. A leading dot would
-        // make OpenSSL accept a certificate for any subdomain.
-        if name.is_some_and(|name| name.contains('\0') || (self.verifies && name.starts_with('.'))) {
-            return Err(Failure::Name(true).into());
-        }
+        self.check_sni(name)?;
         let session = self.session(name).and_then(|mut session| {
             protocols.map_or(Ok(()), |protocols| session.set_alpn_protos(protocols.wire()))?;
             Tls::new(session, io)
@@ -311,6 +307,23 @@ impl Connector {
         // Rejected early data was not processed, so the caller sends it again after the handshake.
         let taken = sent.filter(|_| library::early_data_accepted(tls.ssl())).unwrap_or(0);
         Ok((Io::Tls(Box::new(tls)), taken))
+    }
+
+    /// Prepares the TLS session of a QUIC connection. `name` is the SNI.
+    ///
+    /// # Errors
+    /// Fails if `name` is invalid.
+    #[doc(hidden)]
+    pub fn quic_session(&self, name: Option<&str>) -> Result<Ssl, Failure> {
+        self.check_sni(name)?;
+        self.session(name).map_err(|error| Failure::Refused(library_reason(&error)))
+    }
+
+    /// Validates an SNI, which may come from a client. A NUL byte is invalid. A leading dot would make OpenSSL accept a
+    /// certificate for any subdomain.
+    fn check_sni(&self, name: Option<&str>) -> Result<(), Failure> {
+        let is_invalid = |name: &str| name.contains('\0') || (self.verifies && name.starts_with('.'));
+        if name.is_some_and(is_invalid) { Err(Failure::Name(true)) } else { Ok(()) }
     }
 
     /// Returns whether this handshake offers the ALPN protocol that the resumed session negotiated. Early

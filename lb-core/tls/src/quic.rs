@@ -2,10 +2,10 @@
 //! its packet keys from the secrets that the handshake yields.
 
 use crate::sys::quic::{Handshake, set_session_id_context};
-use crate::{Failure, LibraryError, SessionInfo, stapling_outcome};
+use crate::{Failure, HandshakeError, LibraryError, SessionInfo, stapling_outcome};
 use openssl::error::ErrorStack;
 use openssl::ex_data::Index;
-use openssl::ssl::{Ssl, SslContext, SslContextBuilder, SslRef, SslVersion};
+use openssl::ssl::{NameType, Ssl, SslContext, SslContextBuilder, SslRef, SslVersion};
 use sha2::{Digest, Sha256};
 use std::sync::LazyLock;
 
@@ -38,13 +38,13 @@ pub enum Level {
 pub struct Transcript {
     /// Handshake messages to send.
     pub output: [Vec<u8>; 4],
-    /// The secrets of the client's packets; empty until they are known.
+    /// The secrets of the peer's packets; empty until they are known.
     pub read_secrets: [Vec<u8>; 4],
     /// The secrets of lb's packets; empty until they are known.
     pub write_secrets: [Vec<u8>; 4],
     /// The number of the cipher suite, once there is a secret.
     pub suite: u16,
-    /// The client's encoded transport parameters.
+    /// The peer's encoded transport parameters.
     pub peer_parameters: Option<Vec<u8>>,
     /// The alert with which the handshake has failed.
     pub alert: Option<u8>,
@@ -99,21 +99,38 @@ impl QuicHandshake {
         Handshake::new(session, parameters, allows_early_data).map(Self)
     }
 
+    /// Starts the handshake of a session from [`crate::Connector::quic_session`]. The transcript then has the
+    /// ClientHello, with the transport `parameters`.
+    ///
+    /// # Errors
+    /// Fails if the session's settings allow no handshake.
+    pub fn to_server(mut session: Ssl, parameters: Vec<u8>) -> Result<Self, ErrorStack> {
+        session.set_max_proto_version(Some(SslVersion::TLS1_3))?;
+        session.set_min_proto_version(Some(SslVersion::TLS1_3))?;
+        session.set_alpn_protos(b"\x02h3")?;
+        let mut handshake = Handshake::new(session, parameters, false)?;
+        handshake.advance(&[])?;
+        Ok(Self(handshake))
+    }
+
     /// Returns the messages and secrets that the handshake has produced so far.
     pub fn transcript(&mut self) -> &mut Transcript {
         self.0.transcript()
     }
 
-    /// Processes the client's handshake messages. Returns the outcome once the handshake has ended. After a failure,
+    /// Processes the peer's handshake messages. Returns the outcome once the handshake has ended. After a failure,
     /// the transcript has an alert.
     pub fn receive(&mut self, input: &[u8]) -> Option<Outcome> {
         let error = self.0.advance(input).err();
         let has_protocol = self.0.session().selected_alpn_protocol().is_some();
+        let is_server = self.0.session().is_server();
         let transcript = self.0.transcript();
         let has_secret = |level: Level| !transcript.read_secrets[level as usize].is_empty();
         let (has_hello, is_complete) = (has_secret(Level::Handshake), has_secret(Level::Application));
         let is_early = has_secret(Level::Early);
-        let lacks_protocol = error.is_none() && has_hello && !has_protocol;
+        // A server names its choice only after its ServerHello.
+        let is_negotiated = if is_server { has_hello } else { is_complete };
+        let lacks_protocol = error.is_none() && is_negotiated && !has_protocol;
         if lacks_protocol || error.is_some() {
             transcript.alert.get_or_insert(if lacks_protocol {
                 NO_APPLICATION_PROTOCOL
@@ -126,7 +143,12 @@ impl QuicHandshake {
             return None;
         }
         let (session, error) = (self.0.session(), error.map(openssl::ssl::Error::from));
-        let failure = error.as_ref().map(|error| Failure::of(error, session));
+        let failure = error.as_ref().map(|error| match is_server {
+            true => Failure::of(error, session),
+            false => {
+                HandshakeError::of(error, session, session.servername(NameType::HOST_NAME).is_some()).why
+            }
+        });
         let mut info = SessionInfo::of(session, error.as_ref().and_then(LibraryError::of));
         info.early = is_early;
         Some(Outcome {

@@ -1,17 +1,20 @@
-//! `quic4@` and `quic6@` addresses on `bind` lines.
+//! `quic4@`, `quic6@` and `quic+` addresses on `bind` lines.
 
 use crate::context::{Args, Cx};
 use crate::model::{Address, Bind};
 
-/// Turns the QUIC addresses of a line into IP addresses, and marks the line as one for QUIC. Returns `false` after
+/// Turns the QUIC addresses of a line into plain ones, and marks the line as one for QUIC. Returns `false` after
 /// reporting an error.
 pub(super) fn resolve(cx: &mut Cx<'_>, args: &Args<'_>, line: &mut Bind) -> bool {
     let mut count = 0;
     for (address, _) in &mut line.addresses {
-        let Address::Other(family, rest) = address else { continue };
-        let Some(version) = family.strip_prefix("quic") else { continue };
-        let parsed = super::addresses(cx, args, "'bind'", &format!("ipv{version}@{rest}"));
+        let Some(text) = crate::value::under_quic(address) else { continue };
+        let parsed = super::addresses(cx, args, "'bind'", &text);
         let Some((parsed, _)) = parsed.and_then(|mut list| list.pop()) else { return false };
+        if !matches!(parsed, Address::Inet { .. } | Address::Fd(_)) {
+            cx.error(args, 1, "'bind' : QUIC requires an IP address or 'fd@'.");
+            return false;
+        }
         (*address, count) = (parsed, count + 1);
     }
     if count == 0 {

@@ -240,7 +240,11 @@ fn server(
     server.name = name.into();
     server.place = cx.place.clone();
     server.address_text = address.into();
-    server.address = match value::address(address, &cx.env) {
+    let parsed = value::address(address, &cx.env);
+    let under_quic = parsed.as_ref().ok().and_then(value::under_quic);
+    // The transport belongs to the address, so `from` does not pass it on.
+    server.others.retain(|(option, _)| *option != "dgram");
+    server.address = match under_quic.as_ref().map_or(parsed, |text| value::address(text, &cx.env)) {
         Ok(Address::Inet { ports: (low, high), .. }) if low != high => {
             cx.alert_word(args, at - 1, format!("{label} port range not permitted here in '{address}'"));
             return None;
@@ -256,6 +260,14 @@ fn server(
         }
     };
     let good = options(cx, args, first_option, &label, &mut server, false);
+    if under_quic.is_some() {
+        server.others.push(("dgram", vec!["quic".to_owned()]));
+        server.no_ssl = false;
+        if !std::mem::replace(&mut server.ssl, true) && good {
+            let text = "QUIC protocol detected, enabling ssl. Use 'ssl' to shut this warning.";
+            cx.report(Severity::Warning, args.span(at - 1), format!("{label} {text}"));
+        }
+    }
     if server.check.track.is_some() && (server.check.enabled || server.check.agent.enabled) {
         cx.alert_word(args, 0, format!("{label} unable to enable checks and tracking at the same time!"));
     }

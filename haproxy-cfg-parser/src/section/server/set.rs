@@ -109,7 +109,11 @@ pub(crate) fn addr(
     name: &'static str,
     value: &str,
 ) -> OptionResult {
-    server.check.addr = Some(check_address(cx, value, name)?);
+    let under_quic = crate::value::address(value, &cx.env).ok().as_ref().and_then(crate::value::under_quic);
+    server.check.addr = Some(check_address(cx, under_quic.as_deref().unwrap_or(value), name)?);
+    if under_quic.is_some() {
+        server.others.push(("check-proto", vec!["quic".to_owned()]));
+    }
     Ok(())
 }
 

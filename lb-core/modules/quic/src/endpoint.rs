@@ -30,12 +30,12 @@ use std::time::{Duration, Instant};
 use tokio::io::unix::AsyncFd;
 
 /// Size of the largest run of datagrams that the kernel joins.
-const MAX_RECEIVE_SIZE: usize = 65_535;
+pub(crate) const MAX_RECEIVE_SIZE: usize = 65_535;
 
 const SMALL_BATCH_SIZE: usize = 6;
 
 /// The size that is requested for each of the socket's buffers, unless it is configured. All clients share them.
-const SOCKET_BUFFER: usize = 4 << 20;
+pub(crate) const SOCKET_BUFFER: usize = 4 << 20;
 
 /// Interval at which the rate limits are checked while clients are in the backlog.
 const ADMISSION_INTERVAL: Duration = Duration::from_millis(10);
@@ -44,14 +44,14 @@ const ADMISSION_INTERVAL: Duration = Duration::from_millis(10);
 const MAX_UPLOAD_DELAY: u8 = 4;
 
 /// Time to wait for room in the socket's send buffer.
-const SEND_RETRY: Duration = Duration::from_millis(1);
+pub(crate) const SEND_RETRY: Duration = Duration::from_millis(1);
 
 /// Interval at which connections are checked against VIP handovers and the progress of a soft stop.
 const REVIEW_INTERVAL: Duration = Duration::from_millis(20);
 
 thread_local! {
-    /// The receive buffers, which all QUIC listeners of a thread share.
-    static BATCH: RefCell<Batch> = RefCell::default();
+    /// The receive buffers, which all QUIC sockets of a thread share.
+    pub(crate) static BATCH: RefCell<Batch> = RefCell::default();
 }
 
 struct Entry {

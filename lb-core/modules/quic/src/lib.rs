@@ -1,4 +1,4 @@
-//! HTTP/3 for clients: `bind quic4@` and `bind quic6@`.
+//! HTTP/3 for clients (`bind quic4@`) and, in `upstream`, to servers.
 //!
 //! quinn-proto implements QUIC without I/O, lb-tls performs the handshake, and lb-wire has the HTTP/3 codec. One task
 //! per listener and traffic thread owns a socket and drives its connections. Each request runs in a task of its own,
@@ -17,6 +17,7 @@ mod send_buffer;
 mod settings;
 #[doc(hidden)]
 pub mod succession;
+mod upstream;
 
 use haproxy_cfg_parser::model::Mode;
 use lb_proxy::module::Module;
@@ -28,6 +29,8 @@ pub static MODULE: Module = Module {
     name: "quic",
     keywords: &[
         ("global", settings::KEYWORDS),
+        ("global", upstream::settings::KEYWORDS),
+        ("server", &["quic-cc-algo"]),
         ("proxy", &["quic-initial"]),
         ("bind", &["quic-cc-algo", "quic-force-retry"]),
     ],
@@ -39,5 +42,6 @@ pub static MODULE: Module = Module {
     compile: Some(settings::check),
     metrics: Some(report::metrics),
     datagrams: Some((Mode::Http, endpoint::spawn)),
+    dialer: Some(upstream::build),
     ..Module::EMPTY
 };

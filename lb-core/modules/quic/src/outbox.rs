@@ -32,6 +32,11 @@ impl Outbox {
         self.queued.is_empty()
     }
 
+    /// Frees the unused buffers.
+    pub(crate) fn shrink(&mut self) {
+        self.spare.clear();
+    }
+
     pub(crate) fn max_segments(&self, uses_gso: bool) -> usize {
         if uses_gso && !self.lacks_gso { MAX_SEGMENTS } else { 1 }
     }

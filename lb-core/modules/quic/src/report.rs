@@ -4,6 +4,8 @@ use crate::routing::{Message, all_sockets};
 use haproxy_cfg_parser::model::Level;
 use lb_proxy::module::{CommandOutput, CommandSpec, Metric, Reading};
 use lb_proxy::plan::Plan;
+use std::fmt::Write as _;
+use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use tokio::sync::oneshot;
 
@@ -80,6 +82,10 @@ impl Drop for HalfOpen {
 }
 
 pub(crate) fn metrics(plan: &Plan) -> Vec<Metric> {
+    listener_metrics(plan).into_iter().chain(crate::upstream::report::metrics(plan)).collect()
+}
+
+fn listener_metrics(plan: &Plan) -> Vec<Metric> {
     if !plan.binds.iter().any(|spec| spec.options.is_quic()) {
         return Vec::new();
     }
@@ -122,5 +128,25 @@ async fn list() -> Result<String, String> {
             text += &lines.await.unwrap_or_default();
         }
     }
+    crate::upstream::report::list(&mut text);
     Ok(text)
+}
+
+/// Appends a connection's line for `show quic`. `owner` is its frontend or its server.
+pub(crate) fn describe(
+    quic: &quinn_proto::Connection,
+    (thread, owner): (usize, &str),
+    local: SocketAddr,
+    (total, active): (u64, usize),
+    out: &mut String,
+) {
+    let state = match () {
+        () if quic.is_closed() => "CLOSE",
+        () if quic.is_handshaking() => "HDSHK",
+        () => "ESTAB",
+    };
+    let (thread, remote, path) = (thread + 1, quic.remote_address(), quic.stats().path);
+    let (rtt, cwnd, mtu) = (path.rtt.as_micros(), path.cwnd, path.current_mtu);
+    let _ = write!(out, "\n{thread} {owner} {state} {local} {remote} {total} {active} {rtt} {cwnd} {mtu}");
+    let _ = write!(out, " {} {}", path.sent_packets, path.lost_packets);
 }

@@ -37,7 +37,7 @@ pub(crate) const KEYWORDS: &[&str] = &[
     setting::CLUSTER_SECRET.name, setting::NO_QUIC.name, setting::QUIC_LISTEN.name,
 ];
 
-const SEND_WINDOWS: RangeInclusive<u64> = 10 << 10..=4 << 30;
+pub(crate) const SEND_WINDOWS: RangeInclusive<u64> = 10 << 10..=4 << 30;
 
 /// Receive window per allowed stream, from which the connection's is derived if only the data ratio is set.
 const WINDOW_PER_STREAM: u64 = 16_384;
@@ -51,8 +51,8 @@ const UNUSED_CREDIT: u32 = 16 << 10;
 /// Maximum amount of early data that is stored before a client has been admitted.
 const EARLY_WINDOW: u32 = 32 << 10;
 
-/// Number of unidirectional streams that a client may have open. HTTP/3 needs three.
-const MAX_UNI_STREAMS: u32 = 8;
+/// Number of unidirectional streams that a peer may have open. HTTP/3 needs three.
+pub(crate) const MAX_UNI_STREAMS: u32 = 8;
 
 /// The `bind` options that need a TCP connection.
 const TCP_OPTIONS: [Key<setting::Line, setting::Flag>; 4] =
@@ -82,7 +82,7 @@ pub(crate) struct Limits {
     pub(crate) glitches: u64,
 }
 
-/// The limits on unread request data, in bytes.
+/// The limits on unread data, in bytes.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct ReceiveWindows {
     pub(crate) connection: u32,
@@ -92,7 +92,7 @@ pub(crate) struct ReceiveWindows {
 impl ReceiveWindows {
     /// Takes the configured `size` and `ratio`, each 0 if it is not set. By default, one upload can proceed while all
     /// other streams are unread.
-    fn new(streams: u64, size: u64, ratio: u64) -> Self {
+    pub(crate) fn new(streams: u64, size: u64, ratio: u64) -> Self {
         if size == 0 && ratio == 0 {
             let single = Self { connection: STREAM_WINDOW, stream: STREAM_WINDOW };
             let unread = single.unread_stream().saturating_mul(streams as u32);
@@ -115,7 +115,7 @@ impl ReceiveWindows {
 }
 
 /// Reads the first of `keys` that is set, as a number within `range`.
-fn read<'a, K: setting::Kind>(
+pub(crate) fn read<'a, K: setting::Kind>(
     global: &'a Global,
     keys: &[Key<Global, K>],
     convert: fn(K::Value<'a>) -> u64,
@@ -183,7 +183,9 @@ impl Settings {
 }
 
 /// Parses `ALGORITHM[(WINDOW)]`.
-fn congestion_control(text: &str) -> Result<(Arc<dyn ControllerFactory + Send + Sync>, Option<u64>), String> {
+pub(crate) fn congestion_control(
+    text: &str,
+) -> Result<(Arc<dyn ControllerFactory + Send + Sync>, Option<u64>), String> {
     let (name, window) = text.strip_suffix(')').and_then(|text| text.split_once('(')).unwrap_or((text, ""));
     let controller: Arc<dyn ControllerFactory + Send + Sync> = match name {
         "cubic" => Arc::new(CubicConfig::default()),
@@ -218,7 +220,7 @@ fn problem(proxy: &Proxy, line: &Bind, global: &Global) -> Option<String> {
     Some(text.to_owned())
 }
 
-/// Reports the errors of all QUIC listeners.
+/// Reports the errors of all QUIC listeners, and unused options of servers.
 pub(crate) fn check(context: &mut Context<'_>, _: &Setup<'_>) -> State {
     let (config, global) = (context.config, &context.config.global);
     let proxies = config.proxies.iter().filter(|proxy| !proxy.disabled && !global.disables_quic());
@@ -232,5 +234,6 @@ pub(crate) fn check(context: &mut Context<'_>, _: &Setup<'_>) -> State {
             context.found(Severity::Notice, &line.place, text);
         }
     }
+    crate::upstream::settings::report_unused_options(context);
     Arc::new(())
 }

@@ -210,7 +210,7 @@ pub(super) fn check_address_families(config: &model::Config) -> Vec<Diagnostic> 
                 &wrong
             }
             Address::Other(family, _) => match family.as_str() {
-                "quic4" | "quic6" => "only HTTP frontends can listen on QUIC",
+                "quic" | "quic4" | "quic6" => "only HTTP frontends can listen on QUIC",
                 _ => "lb cannot listen on this protocol",
             },
             Address::Sockpair(_) => {
@@ -287,7 +287,9 @@ struct BindContext<'a> {
 fn line_specs(line: &model::Bind, side: BindContext<'_>, ids: &mut IdAllocator, specs: &mut Vec<BindSpec>) {
     let mut guids = guid::of_listeners(line).into_iter();
     for (address, text) in &line.addresses {
-        let has_one_socket = line.options.has_one_socket_per_port(address);
+        // Threads that shared an inherited socket would each get a part of a QUIC handshake.
+        let has_one_socket = line.options.has_one_socket_per_port(address)
+            || line.options.is_quic() && matches!(address, Address::Fd(_));
         for (address, port) in each_port(address) {
             let id = line.options.id.unwrap_or_else(|| ids.allocate());
             let (name, shown) = (

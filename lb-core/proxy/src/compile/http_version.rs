@@ -27,10 +27,29 @@ pub(super) fn http_version(line: &ServerLine, context: &Context<'_>) -> Result<H
     let read = |name| match option(name) {
         None | Some("none" | "spop") => Ok(None),
         _ if find_gateway(name).is_some() => Ok(None),
+        Some("quic") if line.is_quic() => Ok(None),
+        Some("quic") => Err(format!("'{name} quic' requires a server address with 'quic4@' or 'quic6@'.")),
         Some("h1") => Ok(Some(false)),
         Some("h2") => Ok(Some(true)),
         Some(other) => Err(format!("'{name}' : '{other}' : {}.", Refusal::Multiplexer)),
     };
+    let limits = http2(&context.config.global, "be");
+    if line.is_quic() {
+        let build = module::all().iter().find_map(|module| module.dialer).ok_or("this build has no QUIC.")?;
+        let dialer =
+            build(line, (limits.head, limits.headers), context).map_err(|reason| format!("{reason}."))?;
+        // As with `proto h2`, every request needs a stream.
+        return Ok(HttpVersions {
+            protocol: Some(true),
+            websockets: Some(true),
+            checks: read("check-proto")?,
+            may_share: true,
+            limits,
+            check_gateway,
+            quic: Some(dialer),
+            ..HttpVersions::default()
+        });
+    }
     let is_reversed = matches!(&line.address, Address::Other(kind, _) if kind == "rhttp");
     // Reverse HTTP always uses HTTP/2.
     let protocol = if is_reversed { Some(true) } else { read("proto")? };
@@ -48,7 +67,6 @@ pub(super) fn http_version(line: &ServerLine, context: &Context<'_>) -> Result<H
         (Some(_), Some(false)) => Some("http/1.1"),
         _ => None,
     };
-    let limits = http2(&context.config.global, "be");
     let total = line.max_reuse.and_then(|most| u32::try_from(most).ok());
     Ok(HttpVersions {
         protocol,
@@ -63,5 +81,6 @@ pub(super) fn http_version(line: &ServerLine, context: &Context<'_>) -> Result<H
         },
         gateway,
         check_gateway,
+        quic: None,
     })
 }

@@ -6,13 +6,13 @@ use crate::upstream::pool::{self, Loan};
 use haproxy_cfg_parser::model::HttpReuse;
 use haproxy_cfg_parser::setting;
 use lb_wire::http::h2::Stream;
-use lb_wire::net::Io;
+use lb_wire::net::{Io, ServerAddress};
 
 /// An established connection that a health check may use.
 pub enum Borrowed {
     /// An HTTP/1 connection, which must be returned through its [`Loan`] to be used again.
     Http1(Io, Loan),
-    /// A stream on an HTTP/2 connection, whose own task performs the I/O.
+    /// A stream on an HTTP/2 or HTTP/3 connection, whose own task performs the I/O.
     Http2(Stream),
 }
 
@@ -36,6 +36,9 @@ pub fn borrow(server: &Server, reuse: HttpReuse) -> Option<Borrowed> {
     };
     // The layout is that of `reuse_key`: no source, no destination, and the pool name.
     let key = server.way.has_dynamic_name().then(|| [&[0, 0], name().unwrap_or_default()].concat());
+    if let (Some(dialer), ServerAddress::Inet(to)) = (&server.way.speech.quic, server.address()) {
+        return dialer.lend(to, key.as_deref()).map(Stream::carried_by).map(Borrowed::Http2);
+    }
     let stream = server.offers.open(&server.address(), key.as_deref()).map(Borrowed::Http2);
     stream.or_else(|| pool::lend(server, wanted, key.as_deref()).map(|(io, loan)| Borrowed::Http1(io, loan)))
 }

@@ -7,6 +7,7 @@ use crate::upstream::attempts::Attempts;
 use crate::upstream::connection::Upstream;
 use crate::upstream::selection::{NoConnection, ServerConnection, Waiter, connect_to_server};
 use lb_wire::clock;
+use lb_wire::http::h2::Stream;
 use lb_wire::net::Io;
 use lb_wire::sessions::Entry;
 use std::sync::Arc;
@@ -21,6 +22,8 @@ pub struct Detached {
     pub exchange: Box<Exchange>,
     /// The backend to connect to.
     pub backend: Arc<Backend>,
+    /// The first stream of a new QUIC connection, which has no [`Io`].
+    pub(super) stream: Option<Stream>,
     _in_backend: InBackend,
 }
 
@@ -28,6 +31,7 @@ pub struct Detached {
 struct Unwatched<'a> {
     exchange: &'a mut Exchange,
     reuse: Reuse<'a>,
+    stream: &'a mut Option<Stream>,
 }
 
 impl Detached {
@@ -49,7 +53,7 @@ impl Detached {
         let counters = backend.stats.counters.mine();
         counters.sess_tot.inc();
         counters.sess_rate.add(1, clock::at(now));
-        Self { exchange, _in_backend: InBackend::new(Arc::clone(&backend)), backend }
+        Self { exchange, stream: None, _in_backend: InBackend::new(Arc::clone(&backend)), backend }
     }
 
     /// Selects a server and connects to it, with the backend's queueing, timeouts and retries. The result has no
@@ -58,7 +62,7 @@ impl Detached {
         let ruled = self.backend.server_by_rules(&self.exchange);
         let direct = self.backend.sticky_server(ruled, &mut self.exchange);
         let mut attempts = Attempts::new(self.backend.retries, direct.as_ref());
-        let mut waiter = Unwatched { exchange: &mut self.exchange, reuse };
+        let mut waiter = Unwatched { exchange: &mut self.exchange, reuse, stream: &mut self.stream };
         let connected =
             connect_to_server(&mut waiter, &self.backend, direct.as_ref(), &mut attempts, b"").await;
         let (upstream, _) = connected.ok()?;
@@ -117,5 +121,10 @@ impl Waiter for Unwatched<'_> {
 
     fn wrap_connection(&mut self, _: &Backend, _: &Arc<Server>, io: Io) -> Option<Io> {
         Some(io)
+    }
+
+    fn wrap_stream(&mut self, stream: Stream) -> Option<Option<Io>> {
+        *self.stream = Some(stream);
+        Some(None)
     }
 }

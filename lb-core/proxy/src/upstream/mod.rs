@@ -14,6 +14,7 @@ pub(crate) mod opening;
 pub mod persistence;
 pub mod pool;
 pub(crate) mod proxy_header;
+pub(crate) mod quic;
 pub(crate) mod selection;
 #[doc(hidden)]
 pub mod shared;

@@ -10,11 +10,12 @@ use crate::upstream::admission::{Admission, Refusal, admit};
 use crate::upstream::attempts::Attempts;
 use crate::upstream::connection::Upstream;
 use crate::upstream::opening::ConnectParams;
-use crate::upstream::pool;
+use crate::upstream::{pool, quic};
 use haproxy_cfg_parser::model::Mode;
 use lb_wire::clock;
 use lb_wire::connect::ConnectError;
 use lb_wire::http::Link;
+use lb_wire::http::h2::Stream;
 use lb_wire::net::{Deadline, Io};
 use lb_wire::sessions::{Entry, Stage};
 use std::future::{Future, pending};
@@ -83,7 +84,8 @@ impl ServerConnection for Io {
 impl ServerConnection for Link {
     #[inline]
     fn tie(&self, server: &Arc<Server>) -> Option<KillHandle> {
-        self.with_io(|io| server.register_connection(io.fd())).flatten()
+        self.with_io(|io| server.register_connection(io.fd()))
+            .unwrap_or_else(|| server.register_connection(self.stream()?.carrier()?.datagram_socket()?))
     }
 }
 
@@ -128,6 +130,11 @@ pub(crate) trait Waiter {
     /// Wraps the newly opened socket `io` in the protocol's connection type. For HTTP/2, the result is one
     /// stream of the new connection.
     fn wrap_connection(&mut self, backend: &Backend, server: &Arc<Server>, io: Io) -> Self::ServerConnection;
+
+    /// Wraps the first stream of a new QUIC connection. Returns `None` if the waiter does not use HTTP.
+    fn wrap_stream(&mut self, _stream: Stream) -> Option<Self::ServerConnection> {
+        None
+    }
 }
 
 /// Connects to a server, retrying while attempts remain. `direct` is the server required by a rule or cookie,
@@ -191,14 +198,20 @@ pub(crate) async fn connect_to_server<W: Waiter>(
         server.counters.mine().connect.inc();
         backend.stats.counters.mine().connect.inc();
         let limit = waiter.exchange().connect_timeout(backend);
-        let opening = ConnectParams::of(server, waiter.exchange());
         // `connect` requires a deadline. Give it one that never expires, because `wait_watching_client` below
         // enforces the connect timeout.
         let mut never = Deadline::default();
         // `first` is the start of the request, to be sent during connection setup. Only HTTP/1 allows that,
         // because HTTP/2 must send its connection preface first.
         let first = if server.way.speech.requires_h2(waiter.exchange()) == Some(false) { first } else { b"" };
-        let opened = {
+        let opened = if let Some(dialer) = server.way.speech.quic.as_deref() {
+            let waited = Box::pin(quic::connect(waiter, dialer, backend, server, limit)).await;
+            match waited.inspect_err(|_| server.observe_abandoned_connect(now))? {
+                Ok(io) => return Ok((upstream(waiter.exchange(), io, false, in_use, slot), 0)),
+                Err(failure) => Some(Err(failure)),
+            }
+        } else {
+            let opening = ConnectParams::of(server, waiter.exchange());
             // Pass the future as a pinned reference to save memory. If it were passed by value, the async
             // function `wait_watching_client` would reserve space for a second copy.
             let opened = pin!(opening.connect(first, &mut never));

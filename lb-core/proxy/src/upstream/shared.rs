@@ -81,6 +81,9 @@ pub(crate) fn take(server: &Arc<Server>, exchange: &Exchange, reuse: HttpReuse) 
     if server.connects_itself() {
         return server.arrivals.take(server.way.name(exchange).as_deref());
     }
+    if let Some(dialer) = server.way.speech.quic.as_deref() {
+        return super::quic::join(dialer, server, exchange, reuse);
+    }
     let first = exchange.session.requests == 1;
     let authenticates = connection_auth::has_credentials(&exchange.request);
     let own = with_pool(server, |pooled| {
@@ -205,7 +208,10 @@ pub(crate) fn is_authenticated(server: &Server, stream: &Stream) -> bool {
     let is_match = |pooled: &Pooled| {
         matches!(pooled.may_use, Sharing::Authenticated(_)) && pooled.connection.is(stream.shared())
     };
-    stream.carrier().is_none() && with_pool(server, |pooled| pooled.iter().any(is_match))
+    match stream.carrier() {
+        Some(carrier) => carrier.details().is_some_and(|details| details.is_authenticated),
+        None => with_pool(server, |pooled| pooled.iter().any(is_match)),
+    }
 }
 
 /// Clears this thread's pool of HTTP/2 connections.

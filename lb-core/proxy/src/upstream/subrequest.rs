@@ -66,6 +66,7 @@ impl Detached {
             let Upstream { io, in_use, slot, reused, .. } = *upstream;
             let server = slot.server().ok_or(Failure::Unreachable)?;
             let new = io.map(|io| shared::into_link(server, io, &self.exchange, policy));
+            let new = new.or_else(|| self.stream.take().map(Link::Stream));
             let mut link = new.or(pooled).ok_or(Failure::Unreachable)?;
             let sent_at = clock::now();
             let result = round_trip(&mut link, &mut self.exchange, body, limits).await;

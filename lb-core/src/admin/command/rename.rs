@@ -109,7 +109,7 @@ fn settings(server: &Server) -> Result<Vec<String>, String> {
         ServerAddress::Inet(address) if address.port() != 0 && server.port_offset().is_none() => {
             let prefix =
                 server.config.address_text.split_inclusive('@').next().filter(|one| *one == "mptcp@");
-            format!("{}{address}", prefix.unwrap_or_default())
+            format!("{}{address}", if server.config.is_quic() { "quic+" } else { prefix.unwrap_or_default() })
         }
         _ => server.config.address_text.clone(),
     };

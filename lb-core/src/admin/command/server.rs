@@ -137,6 +137,7 @@ fn set(call: &Call<'_>) -> Result<Outcome, String> {
         "ssl" if found.way.tls.is_none() => {
             Err("'set server <srv> ssl' cannot be set.  default-server should define ssl settings".into())
         }
+        "ssl" if found.config.is_quic() => Err("'set server <srv> ssl' cannot be set on a QUIC server.".into()),
         "ssl" => {
             let encrypted = match call.arg(2) {
                 "on" => true,

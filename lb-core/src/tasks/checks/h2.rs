@@ -67,13 +67,13 @@ impl H2Check {
         let wire = &mut self.wire;
         poll_fn(|cx| {
             loop {
-                if !body.is_empty() {
+                while !body.is_empty() {
                     match stream.poll_write(cx, &[IoSlice::new(body)]) {
                         Poll::Ready(Ok(length)) => body = &body[length..],
                         // Ignore a write error here, because the subsequent read of the response reports
                         // it.
                         Poll::Ready(Err(_)) => return Poll::Ready(Ok(())),
-                        Poll::Pending => {}
+                        Poll::Pending => break,
                     }
                     if body.is_empty() {
                         stream.finish(b"");

@@ -6,10 +6,10 @@ use crate::check::script::response::{Answer, ParseOutcome, leaves_connection_reu
 use crate::check::script::{Action, Connect, Expect, Script, Send, Step, builtin};
 use crate::check::script::{ExpectInput, Verdict};
 use crate::check::{Report, Status};
-use crate::connect::Gateway;
 use crate::connect::borrowed::{Borrowed, borrow};
 use crate::connect::pool::Loan;
 use crate::connect::{ConnectParams, Header, OpenError, TlsParams};
+use crate::connect::{Dialer, Gateway, dial_check};
 use crate::exchange::Exchange;
 use crate::exchange::Peeked;
 use crate::http::Method;
@@ -246,6 +246,13 @@ impl Run<'_> {
         let through = connect.via_socks4
             || ((connect.implicit || connect.default) && self.subject.health && way.checks_via_socks);
         let tls = self.tls_connector(connect);
+        if let Some(dialer) = self.dialer(connect) {
+            let sni = connect.sni.clone().or_else(|| tls.as_ref()?.check_name.clone());
+            let opened = dial_check(&*dialer, self.subject.server, address, sni, &mut self.deadline).await;
+            let stream = opened.map_err(|error| self.not_opened(step, error))?;
+            self.h2 = Some(Box::new(H2Check::borrowed(stream)));
+            return Ok(());
+        }
         let opening = ConnectParams {
             route: way.check_route(address, through),
             header: self.proxy_header(connect).map_or(Header::None, Header::Own),
@@ -275,10 +282,23 @@ impl Run<'_> {
                 }
                 self.io = Some(io);
             }
-            Err(OpenError::Connection(error)) => return Err(self.script.not_connected(step, error)),
-            Err(OpenError::Session(failure)) => return Err(self.script.handshake_failed(step, &failure.why)),
+            Err(error) => return Err(self.not_opened(step, error)),
         }
         Ok(())
+    }
+
+    fn not_opened(&self, step: &Step, error: OpenError) -> Report {
+        match error {
+            OpenError::Connection(error) => self.script.not_connected(step, error),
+            OpenError::Session(failure) => self.script.handshake_failed(step, &failure.why),
+        }
+    }
+
+    /// Returns the server's QUIC transport if this connection uses it.
+    fn dialer(&self, connect: &Connect) -> Option<Arc<dyn Dialer>> {
+        let server = self.subject.server;
+        let inherits = (connect.implicit || connect.default) && self.subject.health && connect.h2.is_none();
+        server.way.speech.quic.clone().filter(|_| inherits && server.config.is_checked_over_quic())
     }
 
     /// Returns whether the check is configured to use HTTP/2, or `None` if that is unspecified. The `connect`
@@ -300,7 +320,7 @@ impl Run<'_> {
     fn tls_connector(&self, connect: &Connect) -> Option<Arc<Connector>> {
         let tls = self.subject.server.way.tls.as_ref()?;
         let inherits = (connect.implicit || connect.default) && self.subject.health && tls.for_checks;
-        (connect.ssl || inherits).then(|| Arc::clone(tls))
+        (connect.ssl || inherits || self.dialer(connect).is_some()).then(|| Arc::clone(tls))
     }
 
     /// Returns the PROXY protocol header required by the `connect` step, or else by the `server`

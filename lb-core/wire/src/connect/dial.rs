@@ -203,7 +203,7 @@ fn attempt(to: SocketAddr, route: &Route<'_>, options: DialOptions<'_>) -> io::R
         let _ = socket.set_tcp_quickack(false);
     }
     if !route.from.is_unspecified() {
-        route.from.bind(&socket, to)?;
+        route.from.bind(&socket, to, true)?;
     }
     if route.user_timeout.is_some() {
         // Ignore a failure to set `TCP_USER_TIMEOUT`: the kernel's default timeout then applies.
@@ -221,8 +221,6 @@ fn attempt(to: SocketAddr, route: &Route<'_>, options: DialOptions<'_>) -> io::R
     Ok((socket, at_once))
 }
 
-/// Wraps a connected Unix socket for asynchronous I/O. Connecting a Unix socket never blocks for long: it
-/// succeeds, or fails immediately if the backlog is full.
 /// Opens a non-blocking UDP socket that exchanges datagrams only with the destination of `route`.
 ///
 /// # Errors
@@ -239,13 +237,19 @@ pub fn dial_datagram(route: &Route<'_>) -> io::Result<Socket> {
         socket.bind_device(Some(interface.as_bytes()))?;
     }
     // `SO_REUSEADDR` must stay off: two sockets with one port would receive each other's responses.
-    if let Some(address) = route.from.address {
-        socket.bind(&address.into())?;
+    let mut tries = route.from.tries();
+    while let Err(error) = route.from.bind(&socket, to, false) {
+        tries = tries.saturating_sub(1);
+        if tries == 0 || error.kind() != io::ErrorKind::AddrInUse {
+            return Err(error);
+        }
     }
     socket.connect(&to.into())?;
     Ok(socket)
 }
 
+/// Wraps a connected Unix socket for asynchronous I/O. Connecting a Unix socket never blocks for long: it
+/// succeeds, or fails immediately if the backlog is full.
 fn wrap_unix(stream: std::os::unix::net::UnixStream) -> io::Result<(Io, usize)> {
     stream.set_nonblocking(true)?;
     Ok((Io::Unix(UnixStream::from_std(stream)?), 0))

@@ -81,7 +81,8 @@ impl Origin<'_> {
     }
 
     /// Binds `socket` to the configured source interface, address and port. `to` is the destination.
-    pub(super) fn bind(&self, socket: &Socket, to: SocketAddr) -> io::Result<()> {
+    /// `shares_port` sets `SO_REUSEADDR`.
+    pub(super) fn bind(&self, socket: &Socket, to: SocketAddr, shares_port: bool) -> io::Result<()> {
         if let Some(interface) = self.interface {
             // Ignore a failure, such as a missing permission, as HAProxy does. The routing table then
             // determines the interface.
@@ -89,7 +90,7 @@ impl Origin<'_> {
         }
         let foreign = self.foreign.filter(|foreign| foreign.is_ipv4() == to.is_ipv4());
         let Some(mut address) = foreign.or(self.address) else { return Ok(()) };
-        socket.set_reuse_address(true)?;
+        socket.set_reuse_address(shares_port)?;
         if foreign.is_some() {
             let transparent = if to.is_ipv4() {
                 socket.set_ip_transparent_v4(true).or_else(|_| socket.set_freebind_v4(true))

@@ -1,12 +1,31 @@
-//! The interface through which another protocol carries an HTTP exchange: FastCGI to a server, or HTTP/3 from a client.
+//! The interface through which another protocol carries an HTTP exchange: FastCGI or HTTP/3.
 
 use super::h1::FramingHeader;
 use super::h2::Unanswered;
 use super::message::{Request, Response};
 use crate::net::Io;
+use std::any::Any;
 use std::fmt::Debug;
 use std::io::{self, IoSlice};
+use std::net::SocketAddr;
+use std::os::fd::BorrowedFd;
+use std::sync::Arc;
 use std::task::{Context, Poll};
+use std::time::Duration;
+
+/// The properties of a stream to a server whose connection is not an [`Io`].
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct Details {
+    pub local: SocketAddr,
+    pub remote: SocketAddr,
+    pub rtt: Duration,
+    pub stream_id: u64,
+    /// Whether NTLM or Negotiate may have authenticated the connection.
+    pub is_authenticated: bool,
+    /// The `SessionInfo` of lb-tls, which depends on this crate.
+    pub tls: Arc<dyn Any + Send + Sync>,
+}
 
 /// One request and its response in a protocol other than HTTP/1 and HTTP/2.
 /// [`Stream::carried_by`](super::h2::Stream::carried_by) makes it usable wherever an HTTP/2 stream is, so bodies are
@@ -42,6 +61,24 @@ pub trait Carrier: Debug + Send + Sync {
 
     /// To a server: returns the connection if it carries no other request and can be reused.
     fn release(&self) -> Option<Io> {
+        None
+    }
+
+    /// To a server: returns whether the response has turned the stream into a tunnel.
+    #[doc(hidden)]
+    fn is_tunnel(&self) -> bool {
+        false
+    }
+
+    /// To a server: returns the socket of a connection that is not an [`Io`]. Shutting it down ends the connection.
+    #[doc(hidden)]
+    fn datagram_socket(&self) -> Option<BorrowedFd<'_>> {
+        None
+    }
+
+    /// To a server: describes a connection that is not an [`Io`].
+    #[doc(hidden)]
+    fn details(&self) -> Option<Details> {
         None
     }
 

@@ -353,6 +353,7 @@ pub struct Response {
     pub version: Version,
     /// Name of a non-HTTP protocol from the start line, forwarded unchanged.
     protocol: Option<Span>,
+    is_http3: bool,
     /// Framing of the body.
     pub framing: Framing,
     #[doc(hidden)]
@@ -373,6 +374,18 @@ impl Response {
     #[inline]
     pub fn set_head_size(&mut self, size: u64) {
         self.weight = size;
+    }
+
+    /// Returns the version as rules and logs show it. A response over HTTP/3 has [`Version::Http2`], whose semantics
+    /// it shares.
+    #[doc(hidden)]
+    pub fn version_name(&self) -> &'static str {
+        if self.is_http3 && self.version == Version::Http2 { "HTTP/3.0" } else { self.version.as_str() }
+    }
+
+    /// Relabels a response that the HTTP/2 code has built.
+    pub(crate) fn mark_as_http3(&mut self) {
+        self.is_http3 = true;
     }
 
     /// Resets the response, keeping its allocations.

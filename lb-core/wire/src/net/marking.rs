@@ -4,7 +4,7 @@ use super::Io;
 use socket2::SockRef;
 
 /// Marks to apply to a connection's subsequent packets.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Marking {
     /// Kernel packet mark (`set-fc-mark`), which is local to the host.
     pub mark: Option<u32>,
@@ -23,14 +23,15 @@ impl Marking {
     #[inline]
     pub fn apply(self, io: &Io) {
         if self.is_set() {
-            self.set(io);
+            self.apply_to(io.fd());
         }
     }
 
+    /// Applies the marks to any kind of socket.
     #[cold]
-    fn set(self, io: &Io) {
+    #[doc(hidden)]
+    pub fn apply_to(self, fd: std::os::fd::BorrowedFd<'_>) {
         let Self { mark, tos } = self;
-        let fd = io.fd();
         let socket = SockRef::from(&fd);
         if let Some(mark) = mark {
             let _ = socket.set_mark(mark);

@@ -21,6 +21,21 @@ const MAX_OUTPUT_SIZE: usize = 1 << 20;
 /// Maximum size of a frame's type and length.
 const MAX_FRAME_HEADER: usize = 9;
 
+/// Appends a DATA frame with up to `max_length` bytes of `parts`, and returns their number.
+pub(crate) fn write_data(parts: &[IoSlice<'_>], max_length: usize, output: &mut Vec<u8>) -> usize {
+    let length = parts.iter().map(|part| part.len()).sum::<usize>().min(max_length);
+    if length > 0 {
+        output.reserve(MAX_FRAME_HEADER + length);
+        write_data_header(length, output);
+    }
+    let end = output.len() + length;
+    for part in parts {
+        let taken = part.len().min(end - output.len());
+        output.extend_from_slice(&part[..taken]);
+    }
+    length
+}
+
 pub(super) struct RequestCarrier {
     pub(super) connection: Arc<Connection>,
     pub(super) id: StreamId,
@@ -71,17 +86,7 @@ impl Carrier for RequestCarrier {
                 stream.writer = Some(cx.waker().clone());
                 return Poll::Pending;
             }
-            let length = parts.iter().map(|part| part.len()).sum::<usize>().min(frame_size);
-            if length > 0 {
-                stream.output.reserve(MAX_FRAME_HEADER + length);
-                write_data_header(length, &mut stream.output);
-            }
-            let end = stream.output.len() + length;
-            for part in parts {
-                let taken = part.len().min(end - stream.output.len());
-                stream.output.extend_from_slice(&part[..taken]);
-            }
-            Poll::Ready(Ok(length))
+            Poll::Ready(Ok(write_data(parts, frame_size, &mut stream.output)))
         });
         written.unwrap_or(Poll::Ready(Err(io::ErrorKind::BrokenPipe.into())))
     }

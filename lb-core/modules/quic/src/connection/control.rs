@@ -6,13 +6,13 @@ use lb_wire::http::h3::{Code, Error, PeerStreams, UniStream, write_goaway, write
 use quinn_proto::{Dir, ReadError, StreamId};
 
 #[derive(Default)]
-pub(super) struct ControlStreams {
+pub(crate) struct ControlStreams {
     own: Option<StreamId>,
     unsent: Vec<u8>,
     peer: PeerStreams,
     parsers: Vec<(StreamId, UniStream)>,
-    /// Whether the client has opened a stream or sent data since the last read.
-    pub(super) is_readable: bool,
+    /// Whether the peer has opened a stream or sent data since the last read.
+    pub(crate) is_readable: bool,
 }
 
 /// Parses what has arrived on one stream. Returns whether the stream is still open.
@@ -34,18 +34,27 @@ fn read_stream(
 }
 
 impl ControlStreams {
-    /// Opens lb's control stream. Returns `false` if the client allows no stream.
-    pub(super) fn open(&mut self, quic: &mut Quic, max_head_size: usize) -> bool {
+    /// Returns the initial state for a connection on which lb is the client.
+    pub(crate) fn of_client() -> Self {
+        Self { peer: PeerStreams::of_server(), ..Self::default() }
+    }
+
+    pub(crate) fn goaway_id(&self) -> Option<u64> {
+        self.peer.goaway_id()
+    }
+
+    /// Opens lb's control stream. Returns `false` if the peer allows no stream.
+    pub(crate) fn open(&mut self, quic: &mut Quic, max_head_size: usize) -> bool {
         self.own = quic.streams().open(Dir::Uni);
         write_settings(max_head_size, &mut self.unsent);
         self.own.is_some_and(|id| quic.send_stream(id).set_priority(1).is_ok())
     }
 
-    pub(super) fn send_goaway(&mut self, first_rejected: StreamId) {
+    pub(crate) fn send_goaway(&mut self, first_rejected: StreamId) {
         write_goaway(first_rejected.into(), &mut self.unsent);
     }
 
-    pub(super) fn flush(&mut self, quic: &mut Quic) {
+    pub(crate) fn flush(&mut self, quic: &mut Quic) {
         if let Some(id) = self.own.filter(|_| !self.unsent.is_empty()) {
             let length = quic.send_stream(id).write(&self.unsent).unwrap_or(0);
             self.unsent.drain(..length);
@@ -54,7 +63,7 @@ impl ControlStreams {
 
     /// # Errors
     /// Returns the code with which the connection must be closed.
-    pub(super) fn read(&mut self, quic: &mut Quic) -> Result<(), Code> {
+    pub(crate) fn read(&mut self, quic: &mut Quic) -> Result<(), Code> {
         if !std::mem::take(&mut self.is_readable) {
             return Ok(());
         }

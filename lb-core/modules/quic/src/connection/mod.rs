@@ -1,16 +1,16 @@
 //! One client connection, which the socket's task and the tasks of its requests share.
 
-mod carrier;
-mod control;
+pub(crate) mod carrier;
+pub(crate) mod control;
 mod flow;
 mod lifetime;
 mod requests;
-mod stream;
+pub(crate) mod stream;
 
 use crate::accept::Acceptor;
 use crate::crypto::OutcomeSlot;
 use crate::outbox::Outbox;
-use crate::report::{Event, HalfOpen, PACKETS, recent_failures};
+use crate::report::{Event, HalfOpen, PACKETS, describe, recent_failures};
 use crate::settings::Limits;
 use bytes::Bytes;
 use control::ControlStreams;
@@ -24,19 +24,18 @@ use quinn_proto::{
 };
 use requests::Requests;
 use std::collections::VecDeque;
-use std::fmt::Write as _;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Waker};
 use std::time::Instant;
 
-type Quic = quinn_proto::Connection;
+pub(crate) type Quic = quinn_proto::Connection;
 
 /// RFC 9000, section 8.1.
 const AMPLIFICATION_LIMIT: usize = 3;
 
-fn code(code: Code) -> VarInt {
+pub(crate) fn code(code: Code) -> VarInt {
     VarInt::from_u32(code as u32)
 }
 
@@ -194,19 +193,9 @@ impl Connection {
     /// Appends the connection's line for `show quic`.
     pub(crate) fn describe(&self, frontend: &str, local: SocketAddr, out: &mut String) {
         let State { quic, client, requests, .. } = &*self.lock();
-        let state = match () {
-            () if quic.is_closed() => "CLOSE",
-            () if quic.is_handshaking() => "HDSHK",
-            () => "ESTAB",
-        };
-        let (thread, path) = (lb_wire::thread::index() + 1, quic.stats().path);
-        let (local, remote) =
-            (SocketAddr::new(quic.local_ip().unwrap_or(local.ip()), local.port()), quic.remote_address());
-        let (total, active) = (client.as_ref().map_or(0, CarriedClient::requests), requests.active);
-        let (rtt, cwnd, mtu) = (path.rtt.as_micros(), path.cwnd, path.current_mtu);
-        let _ =
-            write!(out, "\n{thread} {frontend} {state} {local} {remote} {total} {active} {rtt} {cwnd} {mtu}");
-        let _ = write!(out, " {} {}", path.sent_packets, path.lost_packets);
+        let local = SocketAddr::new(quic.local_ip().unwrap_or(local.ip()), local.port());
+        let total = client.as_ref().map_or(0, CarriedClient::requests);
+        describe(quic, (lb_wire::thread::index(), frontend), local, (total, requests.active), out);
     }
 }
 

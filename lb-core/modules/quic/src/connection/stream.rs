@@ -7,8 +7,8 @@ use quinn_proto::{ReadError, StreamId, WriteError};
 use std::task::Waker;
 use std::time::Instant;
 
-/// Maximum amount that is taken from QUIC, and so credited to the client, before the exchange reads it.
-const MAX_READ_AHEAD: usize = 16 << 10;
+/// Maximum amount that is taken from QUIC, and so credited to the peer, before the exchange reads it.
+pub(crate) const MAX_READ_AHEAD: usize = 16 << 10;
 
 /// The state of the stream's request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -163,7 +163,7 @@ pub(super) fn reject(quic: &mut Quic, id: StreamId, reason: Code) {
 }
 
 /// Discards the rest of a stream's input.
-pub(super) fn stop(quic: &mut Quic, id: StreamId, reason: Code) {
+pub(crate) fn stop(quic: &mut Quic, id: StreamId, reason: Code) {
     // quinn-proto would return the flow control credit of a stream that the client has reset a second time.
     let _ = quic.recv_stream(id).received_reset();
     let _ = quic.recv_stream(id).stop(code(reason));

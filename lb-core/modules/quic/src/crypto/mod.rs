@@ -6,5 +6,5 @@ mod session;
 mod suite;
 mod token;
 
-pub(crate) use session::{OutcomeSlot, Tls};
+pub(crate) use session::{ClientTls, OutcomeSlot, Tls};
 pub(crate) use token::Secret;

@@ -1,9 +1,11 @@
-//! Encodes lb's transport parameters (RFC 9000, section 18).
+//! Encodes and reads transport parameters (RFC 9000, section 18).
 
 use quinn_proto::VarInt;
 use quinn_proto::coding::Codec;
 use quinn_proto::transport_parameters::TransportParameters;
+use std::time::Duration;
 
+const MAX_IDLE_TIMEOUT: VarInt = VarInt::from_u32(1);
 const INITIAL_MAX_STREAM_DATA_BIDI_REMOTE: VarInt = VarInt::from_u32(6);
 
 /// Encodes `parameters`, with `request_window` as the initial flow control limit of request streams.
@@ -16,12 +18,23 @@ pub(super) fn encode(parameters: &TransportParameters, request_window: u32) -> O
     VarInt::from_u32(request_window).encode(&mut window);
     let mut rest = &original[..];
     while !rest.is_empty() {
-        let (id, length) = (VarInt::decode(&mut rest).ok()?, VarInt::decode(&mut rest).ok()?);
-        let value = rest.split_off(..length.into_inner() as usize)?;
+        let (id, value) = next(&mut rest)?;
         let value = if id == INITIAL_MAX_STREAM_DATA_BIDI_REMOTE { &window[..] } else { value };
         id.encode(&mut encoded);
         VarInt::from_u32(value.len() as u32).encode(&mut encoded);
         encoded.extend_from_slice(value);
     }
     Some(encoded)
+}
+
+/// Returns the idle timeout in a peer's parameters, which quinn-proto does not expose.
+pub(super) fn idle_timeout(mut encoded: &[u8]) -> Option<Duration> {
+    let (_, mut value) = std::iter::from_fn(|| next(&mut encoded)).find(|(id, _)| *id == MAX_IDLE_TIMEOUT)?;
+    Some(Duration::from_millis(VarInt::decode(&mut value).ok()?.into_inner())).filter(|time| !time.is_zero())
+}
+
+/// Removes the first parameter from `rest`, and returns its ID and value.
+fn next<'a>(rest: &mut &'a [u8]) -> Option<(VarInt, &'a [u8])> {
+    let (id, length) = (VarInt::decode(rest).ok()?, VarInt::decode(rest).ok()?);
+    Some((id, rest.split_off(..length.into_inner() as usize)?))
 }

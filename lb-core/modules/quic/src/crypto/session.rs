@@ -1,6 +1,7 @@
 //! Adapts lb's TLS handshake to quinn-proto.
 //!
-//! The application keys become available only once the client has been authenticated. The TLS session is then freed.
+//! The application keys become available only once the peer has been authenticated. A listener then frees the TLS
+//! session, while a connection to a server keeps it to receive tickets.
 
 use super::packet::{Aead, IV_SIZE, TAG_SIZE};
 use super::suite::{Suite, initial_keys};
@@ -8,11 +9,12 @@ use crate::settings::Limits;
 use bytes::BytesMut;
 use lb_tls::Endpoint;
 use lb_tls::quic::{Level, Outcome, QuicHandshake};
+use openssl::ssl::Ssl;
 use quinn_proto::crypto::{
     self, CryptoError, ExportKeyingMaterialError, HeaderKey, KeyPair, Keys, PacketKey, UnsupportedVersion,
 };
 use quinn_proto::transport_parameters::TransportParameters;
-use quinn_proto::{ConnectionId, Side, TransportError, TransportErrorCode};
+use quinn_proto::{ConnectError, ConnectionId, Side, TransportError, TransportErrorCode};
 use std::any::Any;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -25,7 +27,7 @@ const RETRY_NONCE: [u8; IV_SIZE] = *b"\x46\x15\x99\xd3\x5d\x63\x2b\xf2\x23\x98\x
 const UNEXPECTED_MESSAGE: u8 = 10;
 const HANDSHAKE_FAILURE: u8 = 40;
 
-/// Maximum size of all handshake messages of one client.
+/// Maximum size of all handshake messages of one peer.
 const MAX_HANDSHAKE_SIZE: usize = 128 << 10;
 
 /// Receives the progress and the result of a handshake.
@@ -104,32 +106,57 @@ impl Tls {
 
 impl crypto::ServerConfig for Tls {
     fn initial_keys(&self, version: u32, connection_id: &ConnectionId) -> Result<Keys, UnsupportedVersion> {
-        if version == 1 { Ok(initial_keys(connection_id)) } else { Err(UnsupportedVersion) }
+        if version == 1 { Ok(initial_keys(connection_id, Side::Server)) } else { Err(UnsupportedVersion) }
     }
 
     fn retry_tag(&self, _: u32, original_id: &ConnectionId, packet: &[u8]) -> [u8; TAG_SIZE] {
-        let (header, mut tag) =
-            ([&[original_id.len() as u8][..], &original_id[..], packet].concat(), [0; TAG_SIZE]);
         // After a failure, the client discards the packet and tries again.
-        let _ = Aead::new(Suite::Aes128, RETRY_KEY.to_vec(), RETRY_NONCE).seal(0, &header, &mut tag);
-        tag
+        retry_tag(original_id, packet).unwrap_or_default()
     }
 
     fn start_session(self: Arc<Self>, _: u32, parameters: &TransportParameters) -> Box<dyn crypto::Session> {
-        Box::new(Session {
-            handshake: self.start_handshake(parameters),
-            outcome: self.outcome.clone(),
-            level: Level::Initial,
-            received: 0,
-            suite: Suite::Aes128,
-            peer_parameters: None,
-            early_secret: Vec::new(),
-            secrets: KeyPair { local: Vec::new(), remote: Vec::new() },
-        })
+        Box::new(Session::new(Side::Server, self.start_handshake(parameters), self.outcome.clone()))
+    }
+}
+
+fn retry_tag(original_id: &ConnectionId, packet: &[u8]) -> Option<[u8; TAG_SIZE]> {
+    let (header, mut tag) =
+        ([&[original_id.len() as u8][..], &original_id[..], packet].concat(), [0; TAG_SIZE]);
+    Aead::new(Suite::Aes128, RETRY_KEY.to_vec(), RETRY_NONCE).seal(0, &header, &mut tag).ok()?;
+    Some(tag)
+}
+
+/// The TLS settings of one connection to a server.
+pub(crate) struct ClientTls {
+    session: Mutex<Option<Ssl>>,
+    outcome: OutcomeSlot,
+}
+
+impl ClientTls {
+    pub(crate) fn new(session: Ssl, outcome: OutcomeSlot) -> Self {
+        Self { session: Mutex::new(Some(session)), outcome }
+    }
+}
+
+impl crypto::ClientConfig for ClientTls {
+    fn start_session(
+        self: Arc<Self>,
+        _: u32,
+        _: &str,
+        parameters: &TransportParameters,
+    ) -> Result<Box<dyn crypto::Session>, ConnectError> {
+        let (session, mut encoded) =
+            (self.session.lock().unwrap_or_else(PoisonError::into_inner).take(), Vec::new());
+        parameters.write(&mut encoded);
+        let handshake = session.and_then(|session| QuicHandshake::to_server(session, encoded).ok());
+        // The settings exclude TLS 1.3, for example by their curves.
+        let handshake = handshake.ok_or(ConnectError::UnsupportedVersion)?;
+        Ok(Box::new(Session::new(Side::Client, Some(handshake), self.outcome.clone())))
     }
 }
 
 struct Session {
+    side: Side,
     handshake: Option<QuicHandshake>,
     outcome: OutcomeSlot,
     /// The highest level whose keys quinn-proto has received.
@@ -142,13 +169,29 @@ struct Session {
     secrets: KeyPair<Vec<u8>>,
 }
 
+impl Session {
+    fn new(side: Side, handshake: Option<QuicHandshake>, outcome: OutcomeSlot) -> Self {
+        Self {
+            side,
+            handshake,
+            outcome,
+            level: Level::Initial,
+            received: 0,
+            suite: Suite::Aes128,
+            peer_parameters: None,
+            early_secret: Vec::new(),
+            secrets: KeyPair { local: Vec::new(), remote: Vec::new() },
+        }
+    }
+}
+
 fn alert(number: u8) -> TransportError {
     TransportError { code: TransportErrorCode::crypto(number), frame: None, reason: String::new() }
 }
 
 impl crypto::Session for Session {
-    fn initial_keys(&self, connection_id: &ConnectionId, _: Side) -> Keys {
-        initial_keys(connection_id)
+    fn initial_keys(&self, connection_id: &ConnectionId, side: Side) -> Keys {
+        initial_keys(connection_id, side)
     }
 
     fn early_crypto(&self) -> Option<(Box<dyn HeaderKey>, Box<dyn PacketKey>)> {
@@ -161,10 +204,12 @@ impl crypto::Session for Session {
     }
 
     fn read_handshake(&mut self, input: &[u8]) -> Result<bool, TransportError> {
-        self.received += input.len();
+        // A server may send any number of tickets later.
+        let is_handshaking = self.level != Level::Application;
+        self.received += if is_handshaking { input.len() } else { 0 };
         let handshake = self.handshake.as_mut().filter(|_| self.received <= MAX_HANDSHAKE_SIZE);
         let handshake = handshake.ok_or_else(|| alert(UNEXPECTED_MESSAGE))?;
-        if let Some(outcome) = handshake.receive(input) {
+        if let Some(outcome) = handshake.receive(input).filter(|_| is_handshaking) {
             *self.outcome.lock() = Some(Box::new(outcome));
         }
         let transcript = handshake.transcript();
@@ -182,7 +227,7 @@ impl crypto::Session for Session {
     }
 
     fn transport_parameters(&self) -> Result<Option<TransportParameters>, TransportError> {
-        let read = |mut encoded: &[u8]| TransportParameters::read(Side::Server, &mut encoded);
+        let read = |mut encoded: &[u8]| TransportParameters::read(self.side, &mut encoded);
         Ok(self.peer_parameters.as_deref().map(read).transpose()?)
     }
 
@@ -192,6 +237,7 @@ impl crypto::Session for Session {
         let next = match self.level {
             Level::Initial | Level::Early => Level::Handshake,
             Level::Handshake => Level::Application,
+            Level::Application if self.side.is_client() => return None,
             Level::Application => {
                 (self.handshake, self.peer_parameters) = (None, None);
                 return None;
@@ -216,11 +262,18 @@ impl crypto::Session for Session {
         Some(KeyPair { local: suite.packet_key(local), remote: suite.packet_key(remote) })
     }
 
-    // The other methods serve clients, or data that lb takes from the `OutcomeSlot`.
-
-    fn handshake_data(&self) -> Option<Box<dyn Any>> {
-        None
+    fn is_valid_retry(&self, original_id: &ConnectionId, header: &[u8], payload: &[u8]) -> bool {
+        let parts = payload.split_last_chunk::<TAG_SIZE>();
+        parts.is_some_and(|(token, tag)| retry_tag(original_id, &[header, token].concat()) == Some(*tag))
     }
+
+    /// Returns the peer's idle timeout as a `Duration`, if it has one.
+    fn handshake_data(&self) -> Option<Box<dyn Any>> {
+        let timeout = super::parameters::idle_timeout(self.peer_parameters.as_deref()?)?;
+        Some(Box::new(timeout))
+    }
+
+    // The other methods serve the sending of early data, or data that lb takes from the `OutcomeSlot`.
 
     fn peer_identity(&self) -> Option<Box<dyn Any>> {
         None
@@ -228,10 +281,6 @@ impl crypto::Session for Session {
 
     fn early_data_accepted(&self) -> Option<bool> {
         None
-    }
-
-    fn is_valid_retry(&self, _: &ConnectionId, _: &[u8], _: &[u8]) -> bool {
-        false
     }
 
     fn export_keying_material(

@@ -4,6 +4,7 @@ use super::packet::{Aead, HeaderProtection, IV_SIZE};
 use hmac::digest::KeyInit;
 use hmac::{Hmac, Mac};
 use openssl::nid::Nid;
+use quinn_proto::Side;
 use quinn_proto::crypto::{HeaderKey, KeyPair, Keys, PacketKey};
 use sha2::{Sha256, Sha384};
 
@@ -82,10 +83,11 @@ impl Suite {
     }
 }
 
-/// Returns a server's keys for Initial packets.
-pub(super) fn initial_keys(connection_id: &[u8]) -> Keys {
+/// Returns the keys of `side` for Initial packets.
+pub(super) fn initial_keys(connection_id: &[u8], side: Side) -> Keys {
     let (suite, secret) = (Suite::Aes128, hmac_sha256(&INITIAL_SALT, &[connection_id]));
-    suite.keys(&suite.expand(&secret, b"server in", 32), &suite.expand(&secret, b"client in", 32))
+    let (server, client) = (suite.expand(&secret, b"server in", 32), suite.expand(&secret, b"client in", 32));
+    if side.is_server() { suite.keys(&server, &client) } else { suite.keys(&client, &server) }
 }
 
 #[cfg(test)]

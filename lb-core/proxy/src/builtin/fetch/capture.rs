@@ -32,7 +32,7 @@ pub(super) const ROWS: &[FetchSpec] = &[
     fetch("capture.res.ver", Type::Str, Kept, |_, _| {
         plain(|exchange| {
             let known = exchange.response.status != 0;
-            known.then(|| Sample::str(exchange.response.version.as_str().as_bytes()))
+            known.then(|| Sample::str(exchange.response.version_name().as_bytes()))
         })
     }),
 ];

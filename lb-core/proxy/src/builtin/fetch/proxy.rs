@@ -41,7 +41,8 @@ pub(super) const ROWS: &[FetchSpec] = &[
     }),
     fetch("bc_http_major", Type::Int, NeedsServer, |_, _| {
         plain(|exchange| {
-            let major = if exchange.server_connection.shared.is_some() { 2 } else { 1 };
+            let is_quic = exchange.server.as_ref().is_some_and(|server| server.way.speech.quic.is_some());
+            let major = if is_quic { 3 } else { 1 + i64::from(exchange.server_connection.shared.is_some()) };
             exchange.times.connected.map(|_| Sample::Int(major))
         })
     }),

@@ -12,10 +12,10 @@ pub(super) const ROWS: &[FetchSpec] = &[
         plain(|exchange| (exchange.response.status != 0).then(|| Sample::int(exchange.status())))
     }),
     fetch("res.ver", Type::Str, ResponseHistory, |_, _| {
-        plain(|exchange| Some(super::request::version(exchange.response.version.as_str())))
+        plain(|exchange| Some(super::request::version(exchange.response.version_name())))
     }),
     fetch("resp_ver", Type::Str, ResponseHistory, |_, _| {
-        plain(|exchange| Some(super::request::version(exchange.response.version.as_str())))
+        plain(|exchange| Some(super::request::version(exchange.response.version_name())))
     }),
     fetch("txn.conn_retries", Type::Int, ResponseHistory, |_, _| {
         plain(|exchange| Some(Sample::int(exchange.retries)))

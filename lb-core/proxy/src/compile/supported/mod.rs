@@ -68,7 +68,7 @@ pub fn supports(class: Class, section: &str, name: &str) -> Support {
         Class::Server if options::SERVER_TLS.contains(&name) => true,
         Class::Server if section == "peers" && name == "shard" => true,
         Class::Server if has_internal_servers(section) => options::RING_SERVER.contains(&name),
-        Class::Server => options::SERVER.contains(&name),
+        Class::Server => options::SERVER.contains(&name) || module::implements("server", name),
         Class::Action => crate::model::rule::supports(name) && !is_priority(name),
         Class::Fetch if crate::builtin::fetch::absent::is_absent(name) => false,
         Class::Fetch | Class::Converter => crate::model::sample::supports(class, name),

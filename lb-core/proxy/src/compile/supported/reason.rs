@@ -40,7 +40,7 @@ const REASONS: &[ReasonEntry] = &[
     // Reasons that cover a whole configuration section.
     (Section("traces"), &[], "HAProxy's inside", "these traces are specific to HAProxy internals"),
     // Features that lb omits.
-    (Any, &["*quic*"], "QUIC", "lb does not use QUIC to connect to servers"),
+    (Any, &["*quic*"], "QUIC", "lb uses QUIC only for HTTP"),
     (Any, &["51degrees-*", "deviceatlas-*", "wurfl-*", "51d.*", "da-csv-*"], "Databases of devices",
         "lb does not support device detection"),
     (Any, &["filter opentracing"], "Tracing",

@@ -1,6 +1,6 @@
 //! Selection of the HTTP version used with a server (manual 5.2 "proto", "alpn", "ws").
 
-use super::Gateway;
+use super::{Dialer, Gateway};
 use crate::model::exchange::Exchange;
 use lb_tls::Protocols;
 use lb_wire::http::{HeaderId, h2};
@@ -29,6 +29,9 @@ pub struct HttpVersions {
     /// The protocol that replaces HTTP for health checks.
     #[doc(hidden)]
     pub check_gateway: Option<Arc<dyn Gateway>>,
+    /// The connections to a server with a QUIC address.
+    #[doc(hidden)]
+    pub quic: Option<Arc<dyn Dialer>>,
 }
 
 impl HttpVersions {

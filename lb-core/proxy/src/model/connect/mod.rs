@@ -1,5 +1,6 @@
 //! Server connections: establishing new ones and pooling idle ones per thread.
 
+mod dialer;
 mod failure;
 mod gateway;
 mod http_version;
@@ -9,6 +10,8 @@ pub(crate) mod reversed;
 mod source;
 pub(crate) mod transport;
 
+#[doc(hidden)]
+pub use dialer::{Dialer, Dialing, ReuseTerms};
 pub use failure::ConnectFailure;
 #[doc(hidden)]
 pub use failure::OpenError;

@@ -75,6 +75,9 @@ pub struct Module {
     /// A value of a server's `proto` option that replaces HTTP, and the function that compiles it.
     #[doc(hidden)]
     pub gateway: Option<(&'static str, BuildGateway)>,
+    /// Compiles a server with a QUIC address.
+    #[doc(hidden)]
+    pub dialer: Option<BuildDialer>,
     /// A proxy mode whose datagram sockets the module reads, and the function that starts reading one.
     #[doc(hidden)]
     pub datagrams: Option<(haproxy_cfg_parser::model::Mode, ServeDatagrams)>,
@@ -115,6 +118,7 @@ impl Module {
         keywords: &[],
         grants: None,
         gateway: None,
+        dialer: None,
         datagrams: None,
         scripted: None,
         statistics: None,
@@ -136,6 +140,14 @@ pub type Exposition = fn(&Plan, &dyn Fn(&str) -> bool) -> Box<dyn Pieces>;
 /// Compiles the protocol of one server of the context's proxy.
 #[doc(hidden)]
 pub type BuildGateway = fn(&Context<'_>) -> Result<Arc<dyn crate::model::connect::Gateway>, String>;
+
+/// Compiles the transport of a `server` line, given the maximum size and header count of a response head.
+#[doc(hidden)]
+pub type BuildDialer = fn(
+    &haproxy_cfg_parser::model::ServerLine,
+    (usize, usize),
+    &Context<'_>,
+) -> Result<Arc<dyn crate::model::connect::Dialer>, String>;
 
 /// Starts the task that reads one socket of a listener on the calling traffic thread.
 #[doc(hidden)]

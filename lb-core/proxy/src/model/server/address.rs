@@ -57,6 +57,8 @@ impl Server {
 
     /// Enables or disables TLS for traffic to this server. A change closes the server's idle connections.
     pub(crate) fn set_encrypted(&self, encrypted: bool) {
+        // A state file can be older than the change to a QUIC address.
+        let encrypted = encrypted || self.way.speech.quic.is_some();
         if let Some(connector) = self.way.tls.as_ref().filter(|one| one.is_for_traffic() != encrypted) {
             connector.set_for_traffic(encrypted);
             self.current_address.moves.fetch_add(1, Ordering::Release);

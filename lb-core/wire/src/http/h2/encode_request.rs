@@ -7,7 +7,7 @@ use crate::http::message::{Method, Request, path_start};
 
 /// Kind of tunnel that a request opens if it succeeds.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) enum Tunnel {
+pub(crate) enum Tunnel {
     /// No tunnel: a regular request.
     #[default]
     None,
@@ -81,10 +81,11 @@ pub(super) fn request(request: &Request, tunnel: &Tunnel, out: &mut Vec<u8>) {
             field(b":protocol", name, out);
         }
     }
-    headers(request, authority.is_some(), out);
+    request_fields(request, authority.is_some(), |name, value| field(name, value, out));
 }
 
-fn headers(request: &Request, names_authority: bool, out: &mut Vec<u8>) {
+/// Calls `field` with each header that an HTTP/2 or HTTP/3 request head must have.
+pub(crate) fn request_fields(request: &Request, names_authority: bool, mut field: impl FnMut(&[u8], &[u8])) {
     let (mut is_length_written, mut room) = (false, [0; 20]);
     let length = match FramingHeader::of_request(request) {
         FramingHeader::Length(length) => digits(length, &mut room),
@@ -101,19 +102,19 @@ fn headers(request: &Request, names_authority: bool, out: &mut Vec<u8>) {
             HeaderId::Te => {
                 // HTTP/2 only allows `te: trailers`.
                 if list_elements(value).any(|coding| coding.eq_ignore_ascii_case(b"trailers")) {
-                    field(name, b"trailers", out);
+                    field(name, b"trailers");
                 }
             }
             HeaderId::ContentLength => {
                 if !length.is_empty() && !std::mem::replace(&mut is_length_written, true) {
-                    field(name, length, out);
+                    field(name, length);
                 }
             }
-            _ => field(name, value, out),
+            _ => field(name, value),
         }
     }
     if !length.is_empty() && !is_length_written {
-        field(b"content-length", length, out);
+        field(b"content-length", length);
     }
 }
 

@@ -8,7 +8,7 @@ use crate::http::message::{Framing, Response, Version};
 
 /// Validates and collects the fields of one response header block.
 #[derive(Default)]
-pub(super) struct ResponseBuilder {
+pub(crate) struct ResponseBuilder {
     status: Option<Span>,
     /// Whether a regular header was seen, after which pseudo-headers are invalid.
     seen_regular_header: bool,
@@ -18,7 +18,7 @@ pub(super) struct ResponseBuilder {
 
 /// Kind of frame expected after a response head.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Follows {
+pub(crate) enum Follows {
     /// Another HEADERS frame follows, because this response is informational (1xx).
     Head,
     /// DATA frames follow. Holds the body length, if known.
@@ -28,7 +28,7 @@ pub(super) enum Follows {
 impl ResponseBuilder {
     /// Processes one decoded field.
     #[inline]
-    pub(super) fn on_field(&mut self, headers: &mut Headers, name: Span, value: Span) {
+    pub(crate) fn on_field(&mut self, headers: &mut Headers, name: Span, value: Span) {
         self.malformed |= !self.accept_field(headers, name, value);
     }
 
@@ -63,7 +63,7 @@ impl ResponseBuilder {
 
     /// Completes the response head after all its header fields have been decoded. `ends` is the END_STREAM
     /// flag and `is_head` marks a response to HEAD. Returns `None` if the response is malformed.
-    pub(super) fn finish(
+    pub(crate) fn finish(
         self,
         response: &mut Response,
         tunnel: &Tunnel,

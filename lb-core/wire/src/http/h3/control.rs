@@ -34,11 +34,12 @@ pub fn write_goaway(first_rejected: u64, out: &mut Vec<u8>) {
     write_frame(frame::GOAWAY, out, |out| write_varint(first_rejected, out));
 }
 
-/// What a client has sent on all of its unidirectional streams.
+/// What the peer has sent on all of its unidirectional streams.
 #[derive(Debug, Default)]
 pub struct PeerStreams {
     /// One bit for each type of stream that may exist only once.
     opened: u8,
+    is_server: bool,
     has_settings: bool,
     max_push_id: u64,
     goaway_id: Option<u64>,
@@ -122,12 +123,26 @@ impl UniStream {
 }
 
 impl PeerStreams {
+    /// Returns the initial state for a peer that is a server.
+    #[doc(hidden)]
+    pub fn of_server() -> Self {
+        Self { is_server: true, ..Self::default() }
+    }
+
+    /// Returns the identifier in the latest GOAWAY frame. A server does not process requests from that stream on.
+    #[doc(hidden)]
+    pub fn goaway_id(&self) -> Option<u64> {
+        self.goaway_id
+    }
+
     fn open(&mut self, kind: u64) -> Result<(), Error> {
         match kind {
             CONTROL_STREAM | ENCODER_STREAM | DECODER_STREAM if self.opened & 1 << kind == 0 => {
                 self.opened |= 1 << kind;
                 Ok(())
             }
+            // lb allows no push, so every push ID is too large.
+            PUSH_STREAM if self.is_server => Err(Error::Connection(Code::IdError)),
             CONTROL_STREAM | ENCODER_STREAM | DECODER_STREAM | PUSH_STREAM => {
                 Err(Error::Connection(Code::StreamCreationError))
             }
@@ -143,6 +158,7 @@ impl PeerStreams {
             (frame::SETTINGS | frame::DATA | frame::HEADERS | frame::PUSH_PROMISE, _) => {
                 Err(Code::FrameUnexpected)
             }
+            (frame::MAX_PUSH_ID, _) if self.is_server => Err(Code::FrameUnexpected),
             _ if frame::is_reserved_for_http2(kind) => Err(Code::FrameUnexpected),
             (frame::GOAWAY | frame::MAX_PUSH_ID | frame::CANCEL_PUSH, _) if length > MAX_VARINT_SIZE => {
                 Err(Code::FrameError)
@@ -158,6 +174,8 @@ impl PeerStreams {
         let id =
             VarintReader::default().read(&mut payload).filter(|_| payload.is_empty()).ok_or(Code::FrameError);
         let is_valid = match kind {
+            // A server must name a request stream.
+            frame::GOAWAY if self.is_server && !id?.is_multiple_of(4) => false,
             frame::GOAWAY => self.goaway_id.replace(id?).unwrap_or(u64::MAX) >= id?,
             frame::MAX_PUSH_ID => std::mem::replace(&mut self.max_push_id, id?) <= id?,
             // lb never promises a push.
@@ -168,7 +186,7 @@ impl PeerStreams {
     }
 }
 
-/// Validates a client's settings. None of them affects a server that uses neither push nor a dynamic table.
+/// Validates the peer's settings. None of them binds an endpoint that uses neither push nor a dynamic table.
 fn check_settings(mut payload: &[u8]) -> Result<(), Code> {
     let (mut reader, mut seen) = (HeaderReader::default(), Vec::new());
     while !payload.is_empty() {

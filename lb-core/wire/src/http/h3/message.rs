@@ -8,7 +8,7 @@ use crate::http::h2::request::{RequestBuilder, RequestOutcome, trailer};
 use crate::http::header::{Headers, Span};
 use crate::http::message::{Framing, Method, Request, Response};
 
-const MALFORMED: Error = Error::Stream(Code::MessageError);
+pub(super) const MALFORMED: Error = Error::Stream(Code::MessageError);
 
 /// The properties of a decoded request head.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,7 +21,7 @@ pub struct Head {
     pub is_tunnel: bool,
 }
 
-fn has_control_character(value: &[u8]) -> bool {
+pub(super) fn has_control_character(value: &[u8]) -> bool {
     value.iter().fold(false, |found, byte| found | (byte.is_ascii_control() & (*byte != b'\t')))
 }
 

@@ -1,8 +1,9 @@
-//! The server side of HTTP/3 (RFC 9114) and QPACK (RFC 9204), without any I/O.
+//! HTTP/3 (RFC 9114) and QPACK (RFC 9204), without any I/O.
 //!
-//! Requests are built and validated by the HTTP/2 code, so both versions accept the same messages. lb offers no
+//! Messages are built and validated by the HTTP/2 code, so both versions accept the same messages. lb offers no
 //! dynamic table, which keeps header decoding free of per-connection state and of blocked streams.
 
+mod client;
 mod control;
 mod frame;
 mod message;
@@ -12,6 +13,8 @@ mod static_table;
 #[cfg(test)]
 mod tests;
 
+#[doc(hidden)]
+pub use client::{decode_response, write_request};
 pub use control::{PeerStreams, UniStream, write_goaway, write_settings};
 pub use frame::write_data_header;
 pub use message::{Head, decode_request, decode_trailers, write_response, write_trailers};

@@ -54,6 +54,11 @@ impl RequestStream {
         }
     }
 
+    /// Makes the next HEADERS frame a head again, after an interim response.
+    pub(super) fn expect_head(&mut self) {
+        self.part = Part::Head;
+    }
+
     /// Applies what the decoded head says about the body.
     ///
     /// # Errors

@@ -218,6 +218,10 @@ impl Waiter for Run<'_> {
         shared::into_link(server, io, &self.exchange, backend.http_reuse)
     }
 
+    fn wrap_stream(&mut self, stream: Stream) -> Option<Link> {
+        Some(Link::Stream(stream))
+    }
+
     fn is_redirected(&self, server: &Server) -> bool {
         let request = &self.exchange.request;
         server.config.redir.is_some()

@@ -119,6 +119,9 @@ impl Run<'_> {
             return Ok(Attempt::Retry(backend));
         }
         self.work.out = upload.reclaim();
+        if is_multiplexed {
+            crate::upstream::quic::record(&upstream.io, &mut self.exchange);
+        }
         match got {
             Ok(_) if self.exchange.response.status == 304 && self.exchange.needs_full_response() => {
                 Ok(Attempt::Unconditional(backend))

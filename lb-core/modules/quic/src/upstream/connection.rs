@@ -1,0 +1,241 @@
+//! The state of one connection to a server, which its task and its requests share.
+
+use super::report::Event;
+use super::request::ServerRequest;
+use super::settings::Settings;
+use super::stream::{Failure, Stream};
+use crate::connection::control::ControlStreams;
+use crate::connection::{Quic, code};
+use bytes::Bytes;
+use lb_tls::SessionInfo;
+use lb_wire::http::carrier::Carrier;
+use lb_wire::http::h2::Unanswered;
+use lb_wire::http::h3::{Code, Error};
+use quinn_proto::{ConnectionError, Dir, StreamEvent, StreamId};
+use socket2::Socket;
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::Waker;
+use std::time::{Duration, Instant};
+use tokio::io::unix::AsyncFd;
+
+/// Time without acknowledgements, in addition to four round trips, after which a connection takes no new requests.
+/// A server that has restarted usually cannot reset the connections that it has lost.
+const MAX_SILENCE: Duration = Duration::from_secs(1);
+
+pub(super) struct Connection {
+    pub(super) socket: AsyncFd<Socket>,
+    pub(super) local: SocketAddr,
+    pub(super) remote: SocketAddr,
+    /// The `:authority` of requests that have no host.
+    pub(super) default_authority: String,
+    state: Mutex<State>,
+}
+
+pub(super) struct State {
+    pub(super) quic: Quic,
+    pub(super) settings: Settings,
+    /// Present once the handshake is complete.
+    pub(super) tls: Option<Arc<SessionInfo>>,
+    pub(super) control: ControlStreams,
+    pub(super) streams: BTreeMap<StreamId, Box<Stream>>,
+    /// The streams with output that QUIC has not taken, oldest first.
+    queued: Vec<StreamId>,
+    /// Number of running requests.
+    pub(super) active: usize,
+    /// Number of requests so far.
+    pub(super) opened: u64,
+    glitches: u64,
+    /// Whether a response has completed.
+    pub(super) is_proven: bool,
+    /// Whether NTLM or Negotiate may have authenticated the connection.
+    pub(super) is_authenticated: bool,
+    /// Whether the connection takes no more requests.
+    pub(super) is_draining: bool,
+    /// Whether response data may have been consumed since credit was last announced.
+    pub(super) has_consumed: bool,
+    /// When the first request or ping after the server's latest acknowledgement was sent.
+    pub(super) unacknowledged_since: Option<Instant>,
+    pub(super) driver: Option<Waker>,
+}
+
+impl Connection {
+    pub(super) fn new(
+        socket: AsyncFd<Socket>,
+        (local, remote): (SocketAddr, SocketAddr),
+        sni: Option<String>,
+        quic: Quic,
+        settings: Settings,
+    ) -> Arc<Self> {
+        let state = State {
+            quic,
+            settings,
+            tls: None,
+            control: ControlStreams::of_client(),
+            streams: BTreeMap::new(),
+            queued: Vec::new(),
+            active: 0,
+            opened: 0,
+            glitches: 0,
+            is_proven: false,
+            is_authenticated: false,
+            is_draining: false,
+            has_consumed: false,
+            unacknowledged_since: None,
+            driver: None,
+        };
+        // The SNI can be any text from a client.
+        let is_host =
+            |name: &String| name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte));
+        let default_authority = sni.filter(is_host).unwrap_or_else(|| remote.to_string());
+        Arc::new(Self { socket, local, remote, default_authority, state: Mutex::new(state) })
+    }
+
+    pub(super) fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Opens a stream if the connection has room for one and `accepts` returns `true`.
+    pub(super) fn open_if(
+        self: &Arc<Self>,
+        accepts: impl FnOnce(&mut State) -> bool,
+    ) -> Option<Box<dyn Carrier>> {
+        let state = &mut *self.lock();
+        let is_silent = state
+            .unacknowledged_since
+            .is_some_and(|since| since.elapsed() > MAX_SILENCE + 4 * state.quic.rtt());
+        if state.is_draining || is_silent || state.streams.len() >= state.settings.streams || !accepts(state)
+        {
+            return None;
+        }
+        let id = state.quic.streams().open(Dir::Bi)?;
+        state.streams.insert(id, Box::new(Stream::new(id, state.settings.head_limits)));
+        state.active += 1;
+        state.opened += 1;
+        state.is_draining = state.opened >= state.settings.total_streams;
+        Some(Box::new(ServerRequest { connection: Arc::clone(self), id }))
+    }
+}
+
+impl State {
+    /// Makes the connection's task run.
+    pub(super) fn schedule(&mut self) {
+        self.driver.take().into_iter().for_each(Waker::wake);
+    }
+
+    /// Passes a stream's new output to QUIC, now or when flow control allows.
+    pub(super) fn send(&mut self, id: StreamId) {
+        let is_blocked = self.streams.get_mut(&id).is_some_and(|stream| !stream.flush(&mut self.quic));
+        if is_blocked && !self.queued.contains(&id) {
+            self.queued.push(id);
+        }
+        self.schedule();
+    }
+
+    /// Passes waiting output to QUIC. The order keeps one large upload from starving the others.
+    pub(super) fn flush(&mut self) {
+        self.control.flush(&mut self.quic);
+        self.queued.retain(|id| {
+            let Some(stream) = self.streams.get_mut(id) else { return false };
+            let is_flushed = stream.flush(&mut self.quic);
+            if is_flushed && stream.is_released {
+                self.streams.remove(id);
+            }
+            !is_flushed
+        });
+        // quinn-proto announces credit only when it amounts to an eighth of the window, which unread responses can
+        // prevent. Lowering the window and restoring it forces the announcement.
+        let windows = self.settings.windows;
+        let may_stall =
+            self.active as u64 * u64::from(windows.stream) > u64::from(windows.connection) * 3 / 4;
+        if std::mem::take(&mut self.has_consumed) && may_stall {
+            self.quic.set_receive_window((windows.connection - 1).into());
+            self.quic.set_receive_window(windows.connection.into());
+        }
+    }
+
+    /// Processes what QUIC has received. Returns the cause if the connection has just been lost.
+    pub(super) fn process_events(&mut self) -> Option<ConnectionError> {
+        let mut cause = None;
+        while let Some(event) = self.quic.poll() {
+            match event {
+                quinn_proto::Event::ConnectionLost { reason } => cause = Some(reason),
+                quinn_proto::Event::Stream(event) => self.on_stream_event(event),
+                _ => {}
+            }
+        }
+        let known = self.control.goaway_id();
+        if let Err(reason) = self.control.read(&mut self.quic) {
+            self.fail(reason);
+        } else if let Some(first) = self.control.goaway_id().filter(|id| Some(*id) != known) {
+            self.is_draining = true;
+            for (_, stream) in self.streams.iter_mut().filter(|(id, _)| u64::from(**id) >= first) {
+                Event::Rejected.count();
+                stream.abort(&mut self.quic, Code::RequestCancelled, Unanswered::Refused);
+            }
+        }
+        cause
+    }
+
+    fn on_stream_event(&mut self, event: StreamEvent) {
+        match event {
+            StreamEvent::Opened { dir: Dir::Uni } => self.control.is_readable = true,
+            StreamEvent::Readable { id } if id.dir() == Dir::Uni => self.control.is_readable = true,
+            StreamEvent::Stopped { id, .. } if id.dir() == Dir::Uni => self.fail(Code::ClosedCriticalStream),
+            StreamEvent::Readable { id } => {
+                self.streams.get_mut(&id).into_iter().for_each(|stream| stream.wake())
+            }
+            // RFC 9114, section 4.1: a server that needs no more of the request may still respond.
+            StreamEvent::Stopped { id, .. } => match self.streams.get_mut(&id) {
+                Some(stream) => stream.cancel_output(&mut self.quic, Code::RequestCancelled),
+                None => _ = self.quic.send_stream(id).reset(code(Code::RequestCancelled)),
+            },
+            _ => {}
+        }
+    }
+
+    /// Ends a stream whose response cannot be read, and returns the cause as its exchange sees it.
+    pub(super) fn on_failure(&mut self, id: StreamId, failure: Failure) -> Unanswered {
+        let (reason, cause) = match failure {
+            Failure::Lost => (Code::RequestCancelled, Unanswered::Lost),
+            Failure::Rejected => {
+                Event::Rejected.count();
+                // The retry must not return to this connection.
+                self.is_draining = true;
+                (Code::RequestCancelled, Unanswered::Refused)
+            }
+            Failure::Invalid(Error::Stream(reason)) => {
+                Event::StreamError.count();
+                self.glitches += 1;
+                if self.glitches == self.settings.glitches {
+                    self.fail(Code::ExcessiveLoad);
+                }
+                (reason, Unanswered::Malformed)
+            }
+            Failure::Invalid(Error::Connection(reason)) => {
+                self.fail(reason);
+                (reason, Unanswered::Malformed)
+            }
+        };
+        if let Some(stream) = self.streams.get_mut(&id) {
+            stream.abort(&mut self.quic, reason, cause);
+        }
+        self.schedule();
+        cause
+    }
+
+    /// Closes the connection because the server has violated the protocol.
+    pub(super) fn fail(&mut self, reason: Code) {
+        if !self.quic.is_closed() {
+            Event::ConnectionError.count();
+        }
+        self.close(reason);
+    }
+
+    /// Closes the connection, unless it is closed. Requests can still read what has arrived.
+    pub(super) fn close(&mut self, reason: Code) {
+        self.quic.close(Instant::now(), code(reason), Bytes::new());
+        self.streams.values_mut().for_each(|stream| stream.wake());
+    }
+}

@@ -1,0 +1,250 @@
+//! The task that performs the I/O of one connection to a server.
+
+use super::connection::{Connection, State};
+use super::lifetime::Lifetime;
+use super::pool::Membership;
+use super::report::{Event, Listing};
+use super::socket_error;
+use crate::crypto::OutcomeSlot;
+use crate::endpoint::{BATCH, MAX_RECEIVE_SIZE, SEND_RETRY, SOCKET_BUFFER};
+use crate::outbox::Outbox;
+use crate::send_buffer::Gauge;
+use lb_proxy::connect::{ConnectError, OpenError};
+use lb_proxy::plan::current;
+use lb_proxy::server::Server;
+use lb_tls::quic::Outcome;
+use lb_tls::{Failure, HandshakeError};
+use lb_wire::http::carrier::Carrier;
+use lb_wire::http::h3::Code;
+use lb_wire::net::Deadline;
+use lb_wire::sys::datagram::{Batch, EMSGSIZE};
+use lb_wire::thread::watch_phase;
+use quinn_proto::{ConnectionError, ConnectionHandle, DatagramEvent, Endpoint};
+use std::future::poll_fn;
+use std::io;
+use std::ops::ControlFlow;
+use std::pin::pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
+use std::time::{Duration, Instant};
+use tokio::io::Interest;
+use tokio::sync::oneshot;
+
+/// Number of datagrams, or runs of them, that are received before other tasks get a turn.
+const BATCH_SIZE: usize = 16;
+
+/// Lower bound on the idle timeout that a server announces, which determines the rate of pings.
+const MIN_IDLE_TIMEOUT: Duration = Duration::from_millis(100);
+
+/// The state of a connection until its first stream is open.
+pub(super) struct Handshake {
+    pub(super) outcome: OutcomeSlot,
+    pub(super) sender: oneshot::Sender<Result<Box<dyn Carrier>, OpenError>>,
+}
+
+pub(super) struct Driver {
+    connection: Arc<Connection>,
+    endpoint: Endpoint,
+    handle: ConnectionHandle,
+    outbox: Outbox,
+    handshake: Option<Handshake>,
+    /// `None` for the connection of a health check.
+    membership: Option<Membership>,
+    lifetime: Lifetime,
+    /// Why the connection has ended, unless lb has closed it.
+    failure: Option<OpenError>,
+    _listing: Listing,
+}
+
+/// Converts the cause of a connection's end to the error of its handshake.
+fn open_error(cause: &ConnectionError) -> OpenError {
+    let reason = match cause {
+        ConnectionError::TimedOut => return OpenError::Connection(ConnectError::Timeout),
+        // The server's own text is left out, because the message reaches the logs.
+        ConnectionError::ConnectionClosed(close) => close.error_code.to_string(),
+        ConnectionError::ApplicationClosed(_) => return OpenError::Session(Failure::Closed.into()),
+        other => other.to_string(),
+    };
+    OpenError::Session(Failure::Refused(reason).into())
+}
+
+impl Driver {
+    pub(super) fn new(
+        connection: Arc<Connection>,
+        server: &Arc<Server>,
+        (endpoint, handle): (Endpoint, ConnectionHandle),
+        handshake: Handshake,
+        membership: Option<Membership>,
+    ) -> Self {
+        if membership.is_none() {
+            connection.lock().settings.total_streams = 1;
+        }
+        Self {
+            _listing: Listing::new(&connection, server),
+            connection,
+            endpoint,
+            handle,
+            outbox: Outbox::new(Gauge::new(SOCKET_BUFFER)),
+            handshake: Some(handshake),
+            membership,
+            lifetime: Lifetime::new(Arc::clone(server)),
+            failure: None,
+        }
+    }
+
+    pub(super) async fn run(mut self) {
+        let waker = poll_fn(|cx| Poll::Ready(cx.waker().clone())).await;
+        let _watch = self.membership.is_some().then(|| watch_phase(&waker));
+        let (connection, mut timer) = (Arc::clone(&self.connection), Deadline::default());
+        while let ControlFlow::Continue(next) = self.drive(&connection, &waker) {
+            timer.set(next);
+            // Only this future, unlike `poll_read_ready`, reports the errors that ICMP causes.
+            let mut ready = pin!(connection.socket.ready(Interest::READABLE | Interest::ERROR));
+            let mut has_slept = false;
+            let readiness = poll_fn(|cx| match ready.as_mut().poll(cx) {
+                Poll::Pending if std::mem::replace(&mut has_slept, true) || timer.poll(cx) => {
+                    Poll::Ready(None)
+                }
+                polled => polled.map(Some),
+            });
+            match readiness.await {
+                None => {}
+                Some(Ok(mut readiness)) if !readiness.ready().is_read_closed() => {
+                    if BATCH.with_borrow_mut(|batch| self.receive(batch)) {
+                        tokio::task::yield_now().await;
+                    } else {
+                        readiness.clear_ready();
+                    }
+                }
+                // `on-marked-down` or `on-marked-up` has shut the socket down.
+                Some(_) => return,
+            }
+        }
+    }
+
+    /// Returns whether more datagrams may be queued.
+    fn receive(&mut self, batch: &mut Batch) -> bool {
+        let Connection { socket, remote, .. } = &*self.connection;
+        batch.reset(MAX_RECEIVE_SIZE);
+        let error = batch.receive(socket.get_ref(), BATCH_SIZE).err();
+        let error = error.filter(|error| error.kind() != io::ErrorKind::WouldBlock);
+        let (mut state, now, mut unsent) = (self.connection.lock(), Instant::now(), Vec::new());
+        for payload in (0..batch.len()).flat_map(|index| batch.segments(index)) {
+            let event = self.endpoint.handle(now, *remote, None, None, payload.into(), &mut unsent);
+            if let Some(DatagramEvent::ConnectionEvent(_, event)) = event {
+                state.quic.handle_event(event);
+            }
+            unsent.clear();
+        }
+        // The kernel reports an error ahead of the datagrams that arrived before it, which must still be read.
+        let has_more = error.is_some() || batch.len() == BATCH_SIZE;
+        let is_fatal = |error: &io::Error| {
+            error.kind() == io::ErrorKind::ConnectionRefused
+                || state.tls.is_none() && error.raw_os_error() != Some(EMSGSIZE)
+        };
+        if let Some(error) = error.filter(is_fatal) {
+            self.failure = Some(socket_error(error));
+            state.is_draining = true;
+        } else if !has_more && self.failure.is_some() {
+            state.close(Code::NoError);
+        }
+        has_more
+    }
+
+    /// Processes events and timers, and sends the output. Continues with the time at which to do so next.
+    fn drive(&mut self, connection: &Connection, waker: &Waker) -> ControlFlow<(), Option<Instant>> {
+        let now = Instant::now();
+        self.process(&mut connection.lock(), now);
+        // These two steps take the connection's lock themselves.
+        self.open_first_stream(waker);
+        if let (None, Some(membership)) = (&self.handshake, &mut self.membership) {
+            membership.update();
+        }
+        let state = &mut *connection.lock();
+        state.driver.get_or_insert_with(|| waker.clone());
+        let review = self.handshake.is_none().then(|| self.lifetime.check(state, now));
+        state.flush();
+        let segments = self.outbox.max_segments(state.settings.uses_gso);
+        while !self.outbox.is_full()
+            && self.outbox.add(|buffer| state.quic.poll_transmit(now, segments, buffer))
+        {}
+        let has_more = self.outbox.is_full();
+        self.outbox.send(connection.socket.get_ref());
+        if state.quic.is_closed() {
+            return ControlFlow::Break(());
+        }
+        if has_more && self.outbox.is_empty() {
+            state.schedule();
+        } else if state.active == 0 {
+            self.outbox.shrink();
+        }
+        let retry = (!self.outbox.is_empty()).then(|| now + SEND_RETRY);
+        ControlFlow::Continue([state.quic.poll_timeout(), review, retry].into_iter().flatten().min())
+    }
+
+    fn process(&mut self, state: &mut State, now: Instant) {
+        if state.quic.poll_timeout().is_some_and(|at| at <= now) {
+            state.quic.handle_timeout(now);
+        }
+        while let Some(event) = state.quic.poll_endpoint_events() {
+            if let Some(reply) = self.endpoint.handle_event(self.handle, event) {
+                state.quic.handle_event(reply);
+            }
+        }
+        if let Some(cause) = state.process_events() {
+            self.failure = Some(open_error(&cause));
+        }
+        if state.tls.is_none() && !state.quic.is_handshaking() {
+            match self.handshake.as_ref().and_then(|handshake| handshake.outcome.take()) {
+                Some(Outcome { failure: Some(why), info, .. }) => {
+                    self.failure = Some(OpenError::Session(HandshakeError { why, error: info.error }));
+                }
+                Some(outcome) if !state.quic.is_closed() => Self::establish(state, outcome),
+                _ => {}
+            }
+        }
+    }
+
+    fn establish(state: &mut State, Outcome { info, .. }: Outcome) {
+        Event::Established.count();
+        if let Some(plan) = current::plan().filter(|_| !info.resumed) {
+            plan.tls_keys[1].count(lb_wire::clock::millis());
+        }
+        state.tls = Some(Arc::new(info));
+        let announced = state.quic.crypto_session().handshake_data();
+        if let Some(timeout) = announced.and_then(|data| data.downcast_ref::<Duration>().copied()) {
+            state.settings.idle_timeout = state.settings.idle_timeout.min(timeout.max(MIN_IDLE_TIMEOUT));
+        }
+        if !state.control.open(&mut state.quic, state.settings.head_limits.0) {
+            state.fail(Code::GeneralProtocolError);
+        }
+    }
+
+    /// Passes a stream to the request that has caused the connection, once the server allows one.
+    fn open_first_stream(&mut self, waker: &Waker) {
+        let Some(mut handshake) = self.handshake.take() else { return };
+        if let Some(carrier) = self.connection.open_if(|state| state.tls.is_some()) {
+            let _ = handshake.sender.send(Ok(carrier));
+            return;
+        }
+        let mut state = self.connection.lock();
+        if handshake.sender.poll_closed(&mut Context::from_waker(waker)).is_ready() || state.is_draining {
+            state.close(Code::NoError);
+        }
+        self.handshake = Some(handshake);
+    }
+}
+
+impl Drop for Driver {
+    fn drop(&mut self) {
+        let mut state = self.connection.lock();
+        state.close(Code::NoError);
+        if let Some(Handshake { sender, .. }) = self.handshake.take() {
+            Event::HandshakeFailed.count();
+            let failure = self.failure.take().unwrap_or_else(|| OpenError::Session(Failure::Closed.into()));
+            let _ = sender.send(Err(failure));
+        } else if self.failure.is_some() && state.active > 0 {
+            Event::Lost.count();
+        }
+    }
+}

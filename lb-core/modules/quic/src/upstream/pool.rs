@@ -1,0 +1,143 @@
+//! The established connections to one server, and the rules of `http-reuse`.
+
+use super::connection::{Connection, State};
+use haproxy_cfg_parser::model::HttpReuse;
+use lb_proxy::connect::ReuseTerms;
+use lb_proxy::plan::current;
+use lb_wire::http::carrier::Carrier;
+use lb_wire::net::Marking;
+use std::collections::HashMap;
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+
+/// Maximum number of connections that are tried for a request that must not use an idle one. Such requests can leave
+/// thousands of idle connections behind.
+const MAX_BUSY_CANDIDATES: usize = 32;
+
+/// What the requests on one connection have in common.
+#[derive(Clone, PartialEq, Eq, Hash)]
+struct Key {
+    to: SocketAddr,
+    name: Vec<u8>,
+    marking: Marking,
+    /// The client connection for which the connection is reserved.
+    client: Option<u64>,
+}
+
+impl Key {
+    fn reserved(terms: ReuseTerms) -> Self {
+        Self { to: terms.to, name: terms.key, marking: terms.marking, client: Some(terms.client) }
+    }
+}
+
+/// One thread's connections, oldest first. Its lock is taken before that of a connection.
+type Table = HashMap<Key, Vec<Arc<Connection>>>;
+
+#[derive(Default)]
+pub(super) struct Pool(OnceLock<Vec<Mutex<Table>>>);
+
+impl Pool {
+    fn table(&self, thread: usize) -> MutexGuard<'_, Table> {
+        let tables = self.0.get_or_init(|| {
+            (0..current::plan().map_or(1, |plan| plan.threads.max(1))).map(|_| Mutex::default()).collect()
+        });
+        tables[thread % tables.len()].lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn join(&self, terms: ReuseTerms) -> Option<Box<dyn Carrier>> {
+        // The server may be closing an idle connection, and a client does not repeat its first request.
+        let (needs_busy, authenticates) =
+            (terms.is_first && terms.policy == HttpReuse::Safe, terms.authenticates);
+        let may_share = !authenticates && terms.policy != HttpReuse::Never;
+        let (table, key) = (self.table(lb_wire::thread::index()), Key::reserved(terms));
+        let reserved = table.get(&key).into_iter().flatten().find_map(|connection| {
+            connection.open_if(|state| {
+                state.is_authenticated |= authenticates;
+                true
+            })
+        });
+        if reserved.is_some() || !may_share {
+            return reserved;
+        }
+        let shared = table.get(&Key { client: None, ..key })?.iter().rev();
+        shared
+            .take(if needs_busy { MAX_BUSY_CANDIDATES } else { usize::MAX })
+            .find_map(|connection| connection.open_if(|state| !needs_busy || state.active > 0))
+    }
+
+    pub(super) fn lend(&self, to: SocketAddr, name: Option<&[u8]>) -> Option<Box<dyn Carrier>> {
+        let suits = |key: &Key| {
+            key.client.is_none()
+                && key.to == to
+                && !key.marking.is_set()
+                && name.is_none_or(|name| key.name == name)
+        };
+        (0..self.0.get()?.len()).find_map(|thread| {
+            let table = self.table(thread);
+            let mut connections = table.iter().filter(|(key, _)| suits(key)).flat_map(|(_, list)| list);
+            connections.find_map(|connection| connection.open_if(|_| true))
+        })
+    }
+}
+
+/// A connection's entry in its pool, from the first [`Self::update`] until it is dropped.
+pub(super) struct Membership {
+    pool: Arc<Pool>,
+    connection: Arc<Connection>,
+    thread: usize,
+    key: Key,
+    policy: HttpReuse,
+    is_listed: bool,
+}
+
+impl Membership {
+    pub(super) fn new(pool: &Arc<Pool>, connection: &Arc<Connection>, terms: ReuseTerms) -> Self {
+        connection.lock().is_authenticated = terms.authenticates;
+        Self {
+            pool: Arc::clone(pool),
+            connection: Arc::clone(connection),
+            thread: lb_wire::thread::index(),
+            policy: terms.policy,
+            key: Key::reserved(terms),
+            is_listed: false,
+        }
+    }
+
+    fn may_share(&self, state: &State) -> bool {
+        match self.policy {
+            _ if state.is_authenticated => false,
+            HttpReuse::Never => false,
+            HttpReuse::Safe | HttpReuse::Aggressive => state.is_proven,
+            HttpReuse::Always => true,
+        }
+    }
+
+    /// Lists the connection for its client, or for all clients once the policy allows that.
+    pub(super) fn update(&mut self) {
+        if self.key.client.is_none() {
+            return;
+        }
+        let mut table = self.pool.table(self.thread);
+        if self.may_share(&self.connection.lock()) {
+            self.remove(&mut table);
+            (self.key.client, self.is_listed) = (None, false);
+        }
+        if !std::mem::replace(&mut self.is_listed, true) {
+            table.entry(self.key.clone()).or_default().push(Arc::clone(&self.connection));
+        }
+    }
+
+    fn remove(&self, table: &mut Table) {
+        let Some(list) = table.get_mut(&self.key) else { return };
+        list.retain(|other| !Arc::ptr_eq(other, &self.connection));
+        if list.is_empty() {
+            table.remove(&self.key);
+        }
+    }
+}
+
+impl Drop for Membership {
+    fn drop(&mut self) {
+        self.remove(&mut self.pool.table(self.thread));
+    }
+}

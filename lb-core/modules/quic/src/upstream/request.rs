@@ -1,0 +1,170 @@
+//! A stream to a server as its exchange sees it.
+
+use super::connection::Connection;
+use super::stream::{Failure, Stream};
+use crate::connection::Quic;
+use crate::connection::carrier::write_data;
+use lb_tls::SessionInfo;
+use lb_wire::http::carrier::{Carrier, Details};
+use lb_wire::http::h2::Unanswered;
+use lb_wire::http::h3::{write_request, write_trailers};
+use lb_wire::http::message::{Method, Request, Response};
+use quinn_proto::StreamId;
+use std::fmt;
+use std::io::{self, IoSlice};
+use std::os::fd::{AsFd, BorrowedFd};
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Instant;
+
+/// Maximum payload of a DATA frame. It bounds what a stream holds beyond the connection's send window.
+const MAX_FRAME_SIZE: usize = 16 << 10;
+
+pub(super) struct ServerRequest {
+    pub(super) connection: Arc<Connection>,
+    pub(super) id: StreamId,
+}
+
+impl fmt::Debug for ServerRequest {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "HTTP/3 {} to {}", self.id, self.connection.remote)
+    }
+}
+
+impl ServerRequest {
+    /// Calls `write` with the stream unless the request has ended, and has the output sent.
+    fn send<T>(&self, write: impl FnOnce(&mut Stream) -> T) -> Option<T> {
+        let state = &mut *self.connection.lock();
+        let stream = state.streams.get_mut(&self.id)?;
+        if stream.is_finished || stream.is_cancelled || state.quic.is_closed() {
+            return None;
+        }
+        let was_blocked = stream.is_blocked();
+        let result = write(stream);
+        if !was_blocked {
+            state.unacknowledged_since.get_or_insert_with(Instant::now);
+            state.send(self.id);
+        }
+        Some(result)
+    }
+
+    /// Calls `read` with the stream, and waits for more input if it returns `None`.
+    fn poll_input<T>(
+        &self,
+        cx: &Context<'_>,
+        read: impl FnOnce(&mut Stream, &mut Quic) -> Result<Option<T>, Failure>,
+    ) -> Poll<Result<T, Unanswered>> {
+        let state = &mut *self.connection.lock();
+        let Some(stream) = state.streams.get_mut(&self.id) else { return Poll::Ready(Err(Unanswered::Lost)) };
+        if let Some(cause) = stream.failure {
+            return Poll::Ready(Err(cause));
+        }
+        let polled = match read(stream, &mut state.quic) {
+            Ok(Some(value)) => Poll::Ready(Ok(value)),
+            // The previous waker is still there if nothing has arrived since.
+            Ok(None) if stream.reader.replace(cx.waker().clone()).is_some() => return Poll::Pending,
+            Ok(None) => Poll::Pending,
+            Err(failure) => Poll::Ready(Err(state.on_failure(self.id, failure))),
+        };
+        // Reading earns the server flow control credit, which has to be sent.
+        state.has_consumed = true;
+        state.schedule();
+        polled
+    }
+}
+
+impl Carrier for ServerRequest {
+    fn send_request(&self, request: &Request, ends: bool) -> bool {
+        let sent = self.send(|stream| {
+            write_request(request, self.connection.default_authority.as_bytes(), &mut stream.output);
+            (stream.method, stream.is_finished) = (request.method, ends && request.method != Method::Connect);
+        });
+        if sent.is_none() {
+            self.connection.lock().on_failure(self.id, Failure::Rejected);
+        }
+        true
+    }
+
+    fn poll_write(&self, cx: &mut Context<'_>, parts: &[IoSlice<'_>]) -> Poll<io::Result<usize>> {
+        let written = self.send(|stream| {
+            if stream.is_blocked() {
+                stream.writer = Some(cx.waker().clone());
+                return Poll::Pending;
+            }
+            Poll::Ready(Ok(write_data(parts, MAX_FRAME_SIZE, &mut stream.output)))
+        });
+        written.unwrap_or(Poll::Ready(Err(io::ErrorKind::BrokenPipe.into())))
+    }
+
+    fn finish(&self, trailers: &[u8]) {
+        self.send(|stream| {
+            if !trailers.is_empty() {
+                write_trailers(trailers, &mut stream.output);
+            }
+            // The end of a CONNECT request's head is not the end of its tunnel.
+            stream.is_finished = stream.method != Method::Connect || stream.is_tunnel;
+        });
+    }
+
+    fn poll_response(&self, cx: &mut Context<'_>, response: &mut Response) -> Poll<Result<(), Unanswered>> {
+        self.poll_input(cx, |stream, quic| stream.read_head(quic, response))
+    }
+
+    fn poll_read(&self, cx: &mut Context<'_>, space: &mut [u8]) -> Poll<io::Result<usize>> {
+        self.poll_input(cx, |stream, quic| stream.read_body(quic, space))
+            .map_err(|_| io::ErrorKind::ConnectionReset.into())
+    }
+
+    fn take_trailers(&self) -> Vec<u8> {
+        let mut state = self.connection.lock();
+        state.streams.get_mut(&self.id).map(|stream| std::mem::take(&mut stream.trailers)).unwrap_or_default()
+    }
+
+    fn poll_gone(&self, cx: &mut Context<'_>) -> Poll<()> {
+        let state = &mut *self.connection.lock();
+        match state.streams.get_mut(&self.id) {
+            Some(stream) if stream.failure.is_none() && !state.quic.is_closed() => {
+                stream.writer = Some(cx.waker().clone());
+                Poll::Pending
+            }
+            _ => Poll::Ready(()),
+        }
+    }
+
+    fn is_tunnel(&self) -> bool {
+        self.connection.lock().streams.get(&self.id).is_some_and(|stream| stream.is_tunnel)
+    }
+
+    fn datagram_socket(&self) -> Option<BorrowedFd<'_>> {
+        Some(self.connection.socket.get_ref().as_fd())
+    }
+
+    fn details(&self) -> Option<Details> {
+        let state = self.connection.lock();
+        let tls: Arc<SessionInfo> = state.tls.clone()?;
+        Some(Details {
+            local: self.connection.local,
+            remote: self.connection.remote,
+            rtt: state.quic.rtt(),
+            stream_id: self.id.into(),
+            is_authenticated: state.is_authenticated,
+            tls,
+        })
+    }
+}
+
+impl Drop for ServerRequest {
+    fn drop(&mut self) {
+        let state = &mut *self.connection.lock();
+        if let Some(stream) = state.streams.get_mut(&self.id) {
+            stream.release(&mut state.quic);
+            state.is_proven |= stream.is_answered;
+            if !stream.is_blocked() {
+                state.streams.remove(&self.id);
+            }
+        }
+        state.active -= 1;
+        state.has_consumed = true;
+        state.schedule();
+    }
+}

@@ -1,0 +1,200 @@
+//! The output and input of one request to a server.
+
+use crate::connection::stream::{MAX_READ_AHEAD, stop};
+use crate::connection::{Quic, code};
+use bytes::{Buf, Bytes};
+use lb_wire::http::h2::Unanswered;
+use lb_wire::http::h3::{Code, Error, RequestStream, Step, decode_response, decode_trailers};
+use lb_wire::http::message::{Framing, Method, Response};
+use quinn_proto::{ReadError, StreamId, WriteError};
+use std::task::Waker;
+
+/// Reason why a response cannot be read.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Failure {
+    /// The stream was reset or ended without a response, or the connection has closed.
+    Lost,
+    /// The server has not processed the request.
+    Rejected,
+    Invalid(Error),
+}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        Self::Invalid(error)
+    }
+}
+
+pub(super) struct Stream {
+    id: StreamId,
+    pub(super) method: Method,
+    /// Frames that have been partly passed to QUIC, and the frames after them.
+    blocked: Bytes,
+    pub(super) output: Vec<u8>,
+    /// Whether the request is complete, although it may not have been passed to QUIC yet.
+    pub(super) is_finished: bool,
+    /// Whether the rest of the request is discarded.
+    pub(super) is_cancelled: bool,
+    parser: RequestStream,
+    head_limits: (usize, usize),
+    /// Received bytes that have not been parsed.
+    input: Bytes,
+    /// How the stream ends after `input`, once that is known.
+    end: Option<Result<(), Failure>>,
+    pub(super) trailers: Vec<u8>,
+    pub(super) is_tunnel: bool,
+    /// Whether the whole response has been read.
+    pub(super) is_answered: bool,
+    /// Why the stream was aborted.
+    pub(super) failure: Option<Unanswered>,
+    /// Whether the exchange has ended, and the rest of the request waits for flow control.
+    pub(super) is_released: bool,
+    pub(super) reader: Option<Waker>,
+    pub(super) writer: Option<Waker>,
+}
+
+impl Stream {
+    pub(super) fn new(id: StreamId, head_limits: (usize, usize)) -> Self {
+        Self {
+            id,
+            method: Method::Get,
+            blocked: Bytes::new(),
+            output: Vec::new(),
+            is_finished: false,
+            is_cancelled: false,
+            parser: RequestStream::new(head_limits.0),
+            head_limits,
+            input: Bytes::new(),
+            end: None,
+            trailers: Vec::new(),
+            is_tunnel: false,
+            is_answered: false,
+            failure: None,
+            is_released: false,
+            reader: None,
+            writer: None,
+        }
+    }
+
+    pub(super) fn wake(&mut self) {
+        self.reader.take().into_iter().chain(self.writer.take()).for_each(Waker::wake);
+    }
+
+    /// Returns whether flow control holds back some of the output.
+    pub(super) fn is_blocked(&self) -> bool {
+        !self.blocked.is_empty()
+    }
+
+    /// Passes the output to QUIC. Returns whether nothing is left.
+    pub(super) fn flush(&mut self, quic: &mut Quic) -> bool {
+        while self.is_blocked() || !self.output.is_empty() {
+            if !self.is_blocked() {
+                self.blocked = std::mem::take(&mut self.output).into();
+            }
+            match quic.send_stream(self.id).write_chunks(std::slice::from_mut(&mut self.blocked)) {
+                Ok(_) if self.blocked.is_empty() => {}
+                Ok(_) | Err(WriteError::Blocked) => return false,
+                Err(_) => self.cancel_output(quic, Code::RequestCancelled),
+            }
+        }
+        if self.is_finished && !self.is_cancelled {
+            // This fails if the server has stopped the stream, for which QUIC reports an event.
+            let _ = quic.send_stream(self.id).finish();
+        }
+        self.writer.take().into_iter().for_each(Waker::wake);
+        true
+    }
+
+    /// Discards the rest of the request. The response can still be read.
+    pub(super) fn cancel_output(&mut self, quic: &mut Quic, reason: Code) {
+        let _ = quic.send_stream(self.id).reset(code(reason));
+        (self.blocked, self.output, self.is_cancelled) = (Bytes::new(), Vec::new(), true);
+        self.wake();
+    }
+
+    /// Resets the stream in both directions.
+    pub(super) fn abort(&mut self, quic: &mut Quic, reason: Code, cause: Unanswered) {
+        stop(quic, self.id, reason);
+        self.failure.get_or_insert(cause);
+        self.cancel_output(quic, reason);
+    }
+
+    /// Handles the end of the exchange. A request that is complete and has been answered is still delivered.
+    pub(super) fn release(&mut self, quic: &mut Quic) {
+        (self.is_released, self.reader, self.writer) = (true, None, None);
+        if self.is_answered && self.is_finished {
+            stop(quic, self.id, Code::NoError);
+        } else {
+            self.abort(quic, Code::RequestCancelled, Unanswered::Lost);
+        }
+    }
+
+    /// Takes more input from QUIC if none is left. Returns whether there is some.
+    fn fill(&mut self, quic: &mut Quic) -> bool {
+        let is_closed = quic.is_closed();
+        while self.input.is_empty() && self.end.is_none() {
+            let next = quic.recv_stream(self.id).read(true).map(|mut chunks| chunks.next(MAX_READ_AHEAD));
+            match next {
+                Ok(Ok(Some(chunk))) => self.input = chunk.bytes,
+                Ok(Ok(None)) => self.end = Some(Ok(())),
+                Ok(Err(ReadError::Blocked)) if !is_closed => break,
+                Ok(Err(ReadError::Reset(reason))) if reason == code(Code::RequestRejected) => {
+                    self.end = Some(Err(Failure::Rejected));
+                }
+                _ => self.end = Some(Err(Failure::Lost)),
+            }
+        }
+        !self.input.is_empty()
+    }
+
+    fn step(&mut self) -> Result<Step, Error> {
+        let mut rest = &self.input[..];
+        let step = self.parser.read(&mut rest)?;
+        self.input.advance(self.input.len() - rest.len());
+        Ok(step)
+    }
+
+    /// Stores the next response head in `response`. Returns `None` if it has not arrived.
+    pub(super) fn read_head(
+        &mut self,
+        quic: &mut Quic,
+        response: &mut Response,
+    ) -> Result<Option<()>, Failure> {
+        while self.fill(quic) {
+            let Step::Head(fields) = self.step()? else { continue };
+            let ends = !self.fill(quic) && matches!(self.end, Some(Ok(())));
+            response.clear();
+            decode_response(&fields, &mut self.parser, response, (self.method, ends), self.head_limits)
+                .inspect_err(|_| response.clear())?;
+            self.is_tunnel = self.method == Method::Connect && (200..300).contains(&response.status);
+            self.is_answered = response.status >= 200 && response.framing == Framing::None && !self.is_tunnel;
+            return Ok(Some(()));
+        }
+        self.end.map_or(Ok(None), |end| end.and(Err(Failure::Lost)))
+    }
+
+    /// Moves body bytes to `space`, and returns their number, which is 0 at the end. Returns `None` if none have
+    /// arrived.
+    pub(super) fn read_body(&mut self, quic: &mut Quic, space: &mut [u8]) -> Result<Option<usize>, Failure> {
+        let mut length = 0;
+        while length < space.len() && self.fill(quic) {
+            match self.step()? {
+                Step::Data(available) => {
+                    let taken = available.min(space.len() - length);
+                    self.input.copy_to_slice(&mut space[length..length + taken]);
+                    self.parser.consume(taken);
+                    length += taken;
+                }
+                Step::Trailers(fields) => self.trailers = decode_trailers(&fields, self.head_limits.0)?,
+                Step::Head(_) | Step::More => {}
+            }
+        }
+        if length == 0 && !space.is_empty() {
+            let Some(end) = self.end else { return Ok(None) };
+            end?;
+            self.parser.finish()?;
+            self.is_answered = true;
+        }
+        Ok(Some(length))
+    }
+}
