@@ -1,29 +1,47 @@
 """Helpers of the benchmark scripts in this directory."""
-import contextlib, os, re, socket, subprocess, sys, time
+import contextlib
+import ctypes
+import os
+import re
+import socket
+import subprocess
+import sys
+import time
 from pathlib import Path
 
 TARGET: Path = Path(__file__).resolve().parents[3] / "target"
 ROUNDS: int = 7
+CLONE_NEWNET: int = 0x40000000
 PROXY_CPU, LOAD_CPU = max(os.sched_getaffinity(0)), min(os.sched_getaffinity(0))
 
 
 def free_port() -> int:
     with socket.create_server(("127.0.0.1", 0)) as listener:
-        return listener.getsockname()[1]
+        return int(listener.getsockname()[1])
 
 
-def start(stack: contextlib.ExitStack, cpu: int, port: int, *command: object) -> subprocess.Popen:
+def isolate_network() -> None:
+    """Moves this thread and its future children to a new network namespace that has only loopback."""
+    if ctypes.CDLL(None).unshare(CLONE_NEWNET) != 0:
+        sys.exit("cannot create a network namespace; run this as root")
+    subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
+    Path("/proc/sys/net/core/somaxconn").write_text("16000")
+
+
+def start(
+    stack: contextlib.ExitStack, cpu: int, port: int, *command: object, host: str = "127.0.0.1"
+) -> subprocess.Popen[bytes]:
     """Starts a server on one CPU and waits until it listens."""
     process = subprocess.Popen(["taskset", "-c", str(cpu), *map(str, command)], stderr=subprocess.DEVNULL)
     stack.callback(process.wait)
     stack.callback(process.terminate)
     for _ in range(1200):
-        with contextlib.suppress(OSError), socket.create_connection(("127.0.0.1", port)):
+        with contextlib.suppress(OSError), socket.create_connection((host, port)):
             return process
         if process.poll() is not None:
             break
         time.sleep(0.05)
-    sys.exit(f"{command[0]} does not listen")
+    raise ChildProcessError(f"{command[0]} does not listen")
 
 
 def family(pid: int) -> list[int]:
@@ -41,4 +59,4 @@ def cpu_time(pid: int, with_children: bool = True) -> int:
 def resident_memory(pid: int) -> int:
     """Returns the bytes that a process and its descendants keep in memory. Shared pages count once."""
     reports = (Path(f"/proc/{member}/smaps_rollup").read_text() for member in family(pid))
-    return sum(int(re.search(r"^Pss: +(\d+)", report, re.M)[1]) * 1024 for report in reports)
+    return sum(int(re.findall(r"^Pss: +(\d+)", report, re.M)[0]) * 1024 for report in reports)
