@@ -396,7 +396,8 @@ fn ready(
     let kept = Arc::clone(&latest);
     context.set_new_session_callback(move |ssl, session| {
         let name = ssl.servername(openssl::ssl::NameType::HOST_NAME).map(str::to_owned);
-        *kept.lock().unwrap_or_else(PoisonError::into_inner) = Some((name, session));
+        *kept.lock().unwrap_or_else(PoisonError::into_inner) =
+            library::detach_session(&session).ok().map(|session| (name, session));
     });
     Ok(ClientContext { context: context.build(), latest, trust, presented })
 }

@@ -238,3 +238,8 @@ pub(super) unsafe fn set_ticket_key(mac: *mut TicketMac, key: &[u8]) -> bool {
         openssl_sys::HMAC_Init_ex(mac, key.as_ptr().cast(), key.len(), digest, std::ptr::null_mut()) == 1
     }
 }
+
+/// Returns a session that no connection can invalidate. AWS-LC's sessions are immutable.
+pub(crate) fn detach_session(session: &SslSessionRef) -> Result<openssl::ssl::SslSession, ErrorStack> {
+    Ok(session.to_owned())
+}

@@ -185,20 +185,21 @@ pub(crate) fn resume(
     if !std::ptr::eq(session.ssl_context().as_ptr(), context.as_ptr()) {
         return Ok(());
     }
+    let copy = detach_session(earlier)?;
+    // SAFETY: the caller guarantees that `context` created `earlier`.
+    unsafe { session.set_session(&copy) }
+}
+
+/// Returns a session that no connection can invalidate. OpenSSL invalidates a session when a connection that created or
+/// resumed it closes without `close_notify`.
+pub(crate) fn detach_session(session: &SslSessionRef) -> Result<SslSession, ErrorStack> {
     unsafe extern "C" {
         fn SSL_SESSION_dup(session: *const openssl_sys::SSL_SESSION) -> *mut openssl_sys::SSL_SESSION;
     }
-    // Resume a copy, because OpenSSL invalidates a session if its connection closes without `close_notify`.
-    // The original must stay usable, since the server may not send a new ticket.
-    //
-    // SAFETY: the caller guarantees that `context` created `earlier`. The copy is freed once, and the library
-    // takes its own reference to it.
+    // SAFETY: the session is borrowed, and a copy that is not null has no other owner.
     unsafe {
-        let copy = SSL_SESSION_dup(earlier.as_ptr());
-        if copy.is_null() {
-            return Err(ErrorStack::get());
-        }
-        session.set_session(&SslSession::from_ptr(copy))
+        let copy = SSL_SESSION_dup(session.as_ptr());
+        if copy.is_null() { Err(ErrorStack::get()) } else { Ok(SslSession::from_ptr(copy)) }
     }
 }
 
