@@ -5,7 +5,8 @@
 //! The cost of a change depends only on the entries it touches, not on the size of the list.
 
 use smallvec::SmallVec;
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 
 /// An entry of a pattern list.
@@ -46,7 +47,9 @@ pub enum ListEvent {
 #[derive(Clone, Debug, Default)]
 struct Entries {
     by_id: BTreeMap<u64, Entry>,
-    by_key: HashMap<Arc<str>, SmallVec<[u64; 1]>>,
+    /// The hash of each entry's key, with its ID. This takes a quarter of the memory of a hash map.
+    by_key: BTreeSet<(u64, u64)>,
+    hasher: RandomState,
 }
 
 /// Changes to the list's current version that have not been applied yet to the lookup structures compiled
@@ -84,40 +87,44 @@ impl PendingChanges {
 
 impl Entries {
     fn push(&mut self, entry: Entry) {
-        self.by_key.entry(Arc::clone(&entry.key)).or_default().push(entry.id);
+        self.by_key.insert((self.hasher.hash_one(&*entry.key), entry.id));
         self.by_id.insert(entry.id, entry);
     }
 
-    /// Returns the IDs of the entries with this key, in insertion order.
-    fn ids(&self, key: &str) -> &[u64] {
-        self.by_key.get(key).map_or(&[], SmallVec::as_slice)
+    /// Adds many entries. Building the trees in bulk fills their nodes, whereas insertion leaves them half empty.
+    fn extend(&mut self, entries: impl Iterator<Item = Entry>) {
+        let mut added: BTreeMap<_, _> = entries.map(|entry| (entry.id, entry)).collect();
+        self.by_key
+            .append(&mut added.values().map(|entry| (self.hasher.hash_one(&*entry.key), entry.id)).collect());
+        self.by_id.append(&mut added);
     }
 
-    /// Returns the IDs of the entries that a command argument designates, by key or by ID
-    /// (`#0x1f`).
+    /// Returns the IDs of the entries with `key`, in ascending order.
+    fn ids(&self, key: &str) -> impl Iterator<Item = u64> {
+        let hash = self.hasher.hash_one(key);
+        let ids = self.by_key.range((hash, 0)..=(hash, u64::MAX)).map(|(_, id)| *id);
+        ids.filter(move |id| self.by_id.get(id).is_some_and(|entry| *entry.key == *key))
+    }
+
+    fn has(&self, key: &str) -> bool {
+        self.ids(key).next().is_some()
+    }
+
+    /// Returns the IDs of the entries that `word` names, as a key or as `#0x` and an ID.
     fn select_ids(&self, word: &str) -> SmallVec<[u64; 1]> {
-        let mut ids: SmallVec<[u64; 1]> = self.ids(word).into();
-        ids.extend(by_id(word).filter(|id| self.by_id.contains_key(id) && !self.ids(word).contains(id)));
-        ids
+        let named = by_id(word).filter(|id| self.by_id.get(id).is_some_and(|entry| *entry.key != *word));
+        self.ids(word).chain(named).collect()
     }
 
     fn remove(&mut self, id: u64) -> Option<Entry> {
         let entry = self.by_id.remove(&id)?;
-        if let Some(ids) = self.by_key.get_mut(&entry.key) {
-            ids.retain(|known| *known != id);
-            if ids.is_empty() {
-                self.by_key.remove(&entry.key);
-            }
-        }
+        self.by_key.remove(&(self.hasher.hash_one(&*entry.key), id));
         Some(entry)
     }
 
-    /// Removes and returns the entries that [`Self::select_ids`] would select.
+    /// Removes and returns the entries that `word` names.
     fn take(&mut self, word: &str) -> Vec<Entry> {
-        let ids = self.by_key.remove(word).unwrap_or_default();
-        let mut taken: Vec<Entry> = ids.iter().filter_map(|id| self.by_id.remove(id)).collect();
-        taken.extend(by_id(word).and_then(|id| self.remove(id)));
-        taken
+        self.select_ids(word).into_iter().filter_map(|id| self.remove(id)).collect()
     }
 }
 
@@ -175,7 +182,7 @@ impl Versions {
 
     /// Returns whether the current version contains the key.
     pub fn has(&self, key: &str) -> bool {
-        self.current_entries().is_some_and(|entries| entries.by_key.contains_key(key))
+        self.current_entries().is_some_and(|entries| entries.has(key))
     }
 
     fn current_entries(&self) -> Option<&Entries> {
@@ -204,9 +211,11 @@ impl Versions {
     /// Loads initial entries into the current version. The entries are not recorded as pending changes, so
     /// this must be called before any lookup structure is compiled from the list.
     pub fn fill(&mut self, entries: impl IntoIterator<Item = (String, Option<String>)>) {
-        for (key, value) in entries {
-            self.push(self.current, &key, value.as_deref());
-        }
+        let entries = entries.into_iter().map(|(key, value)| {
+            self.last_id += 1;
+            Entry { id: self.last_id, key: key.into(), value: value.map(Arc::from) }
+        });
+        self.entries.entry(self.current).or_default().extend(entries);
         self.pending = PendingChanges::default();
     }
 
@@ -279,7 +288,7 @@ impl Versions {
     #[doc(hidden)]
     pub fn edit_prepared(&mut self, version: u32, key: &str, value: Option<&str>) -> Result<(), String> {
         let entries = self.entries.get_mut(&version).filter(|_| version != self.current);
-        let entries = entries.filter(|entries| !entries.ids(key).is_empty()).ok_or("entry not found.")?;
+        let entries = entries.filter(|entries| entries.has(key)).ok_or("entry not found.")?;
         for entry in entries.take(key).into_iter().filter(|_| value.is_some()) {
             entries.push(Entry { value: value.map(Arc::from), ..entry });
         }
@@ -320,9 +329,10 @@ impl Versions {
     ) -> Vec<&'a (String, Option<String>)> {
         let known = self.entries.get(&version.unwrap_or(self.current));
         let has = |key: &str, value: Option<&str>| {
-            let of =
-                |entries: &Entries, id| entries.by_id.get(id).is_some_and(|e| e.value.as_deref() == value);
-            known.is_some_and(|entries| entries.ids(key).iter().any(|id| of(entries, id)))
+            let of = |entries: &Entries, id: u64| {
+                entries.by_id.get(&id).is_some_and(|e| e.value.as_deref() == value)
+            };
+            known.is_some_and(|entries| entries.ids(key).any(|id| of(entries, id)))
         };
         let mut seen = HashSet::new();
         let lacks = |(key, value): &&'a (String, Option<String>)| {
@@ -336,12 +346,12 @@ impl Versions {
     pub fn ordinal(&self, id: &str) -> Option<(String, u32)> {
         let (id, entries) = (by_id(id)?, self.current_entries()?);
         let key = &entries.by_id.get(&id)?.key;
-        let before = entries.ids(key).iter().position(|known| *known == id)?;
+        let before = entries.ids(key).position(|known| known == id)?;
         Some((key.to_string(), u32::try_from(before).ok()?))
     }
 
     fn nth(&self, key: &str, nth: u32) -> Option<u64> {
-        self.current_entries()?.ids(key).get(usize::try_from(nth).ok()?).copied()
+        self.current_entries()?.ids(key).nth(usize::try_from(nth).ok()?)
     }
 
     /// Sets the value of the `nth` entry with this key, counting from 0.
