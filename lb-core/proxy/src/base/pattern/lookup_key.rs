@@ -33,7 +33,7 @@ const PURE_CONVERTERS: &[&str] =
 const SIDE_EFFECT_NAMES: &[&str] =
     &["inc_gpc", "clr_gpc", "updt", "set-var", "capture-re", "debug", "acl", "when"];
 /// Match methods for which one lookup can test many patterns.
-const INDEXABLE_MATCHERS: &[&str] = &["str", "beg", "end", "sub", "dir", "dom", "ip"];
+const INDEXABLE_MATCHERS: &[&str] = &["str", "beg", "end", "sub", "dir", "dom", "ip", "reg"];
 
 /// The sample expression and match method of an ACL, without its patterns.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

@@ -2,6 +2,8 @@
 
 mod cidr;
 pub(crate) mod index;
+mod linear_regex;
+mod literals;
 pub(crate) mod lookup_key;
 mod map;
 pub(crate) mod matcher;

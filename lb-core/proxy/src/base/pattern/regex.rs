@@ -3,6 +3,7 @@
 //! Most run on the `regex` crate, in linear time. Those that need look-around, back-references or
 //! atomic groups run on `fancy-regex`, which reports no match once it exceeds a backtracking limit.
 
+use super::linear_regex::LinearRegex;
 use haproxy_cfg_parser::model::Refusal;
 use haproxy_cfg_parser::raw;
 use regex_syntax::ParserBuilder;
@@ -15,7 +16,7 @@ pub struct Pattern(Engine);
 
 #[derive(Debug)]
 enum Engine {
-    Linear(regex::bytes::Regex),
+    Linear(LinearRegex),
     Backtracking(Box<fancy_regex::Regex>),
 }
 
@@ -35,12 +36,7 @@ impl Pattern {
     pub fn new(text: &str, ignore_case: bool) -> Result<Self, String> {
         let text = &escape_raw_bytes(text);
         let syntax = translate(text);
-        let linear = regex::bytes::RegexBuilder::new(&syntax)
-            .unicode(false)
-            .case_insensitive(ignore_case)
-            .size_limit(64 << 20)
-            .build();
-        let reason = match linear {
+        let reason = match LinearRegex::new(&syntax, parse(text, ignore_case).as_ref(), ignore_case) {
             Ok(regex) => return Ok(Self(Engine::Linear(regex))),
             Err(error) => error.to_string(),
         };
@@ -105,7 +101,7 @@ impl Pattern {
     pub fn captures(&self, text: &[u8], start: usize) -> Option<Vec<Option<(usize, usize)>>> {
         match &self.0 {
             Engine::Linear(regex) => {
-                let groups = regex.captures_at(text, start)?;
+                let groups = regex.fast().ok()?.captures_at(text, start)?;
                 Some(groups.iter().map(|group| group.map(|group| (group.start(), group.end()))).collect())
             }
             Engine::Backtracking(regex) => {

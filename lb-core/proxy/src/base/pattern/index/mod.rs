@@ -5,7 +5,6 @@
 
 mod bucket;
 mod exact;
-mod literals;
 mod networks;
 mod numbers;
 mod regexes;
@@ -98,8 +97,8 @@ impl<T: Clone> Index<T> {
         }
     }
 
-    /// Calls the callback with the ID of every matching entry. Does nothing for regex and integer
-    /// indexes.
+    /// Calls the callback with the ID of every matching entry. Regexes are not run, so the callback also
+    /// receives some that do not match. Does nothing for integer indexes.
     pub(crate) fn for_each_match(&self, sample: &Sample<'_>, visit: &mut dyn FnMut(u64)) {
         let mut all = |bucket: &Bucket<T>| {
             bucket.iter().for_each(|(id, _)| visit(id));
@@ -121,7 +120,12 @@ impl<T: Clone> Index<T> {
                     keys.for_each_match(address, visit);
                 }
             }
-            IndexKind::Numbers(_) | IndexKind::Regex(_) => {}
+            IndexKind::Regex(keys) => {
+                if let Some(text) = text(sample) {
+                    keys.for_each_candidate(&text, visit);
+                }
+            }
+            IndexKind::Numbers(_) => {}
         }
     }
 

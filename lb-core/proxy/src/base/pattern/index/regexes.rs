@@ -4,9 +4,9 @@
 //! contain its substring. The first `MAX_PRECOMPILED` regexes are compiled in advance. The rest are compiled
 //! on demand and cached.
 
-use super::literals::{estimate_states, required_literals};
 use super::simple_regex;
 use super::substrings::{Anchor, SubstringIndex};
+use crate::base::pattern::literals::{estimate_states, required_literals};
 use crate::base::pattern::regex as pattern;
 use crate::base::pattern::regex::Pattern;
 use arc_swap::ArcSwapOption;
@@ -128,6 +128,33 @@ impl<T: Clone> RegexIndex<T> {
         self.count -= 1;
     }
 
+    /// Calls `visit` once with the ID of every regex that may match `text`.
+    pub(super) fn for_each_candidate(&self, text: &[u8], visit: &mut dyn FnMut(u64)) {
+        self.indexed_candidates(text)
+            .iter()
+            .map(|(id, _)| id)
+            .chain(self.unindexed.keys())
+            .for_each(|id| visit(*id));
+    }
+
+    /// Returns the regexes whose indexed substring occurs in `text`, in list order.
+    fn indexed_candidates(&self, text: &[u8]) -> SmallVec<[(u64, &RegexEntry<T>); 8]> {
+        let mut candidates: SmallVec<[(u64, &RegexEntry<T>); 8]> = SmallVec::new();
+        // A text that repeats a substring must not multiply the candidates.
+        let mut seen: SmallVec<[u64; 8]> = SmallVec::new();
+        self.by_literal.for_each_match(text, &mut |bucket| {
+            if let Some((first, _)) = bucket.first()
+                && let Err(place) = seen.binary_search(&first)
+            {
+                seen.insert(place, first);
+                candidates.extend(bucket.iter());
+            }
+            false
+        });
+        candidates.sort_unstable_by_key(|(id, _)| *id);
+        candidates
+    }
+
     /// Returns the ID and result of the first regex for which the closure returns `Some`.
     pub(super) fn find<'a, R>(
         &'a self,
@@ -142,14 +169,7 @@ impl<T: Clone> RegexIndex<T> {
             };
             answer.map(|answer| (id, answer))
         };
-        let mut candidates: SmallVec<[(u64, &RegexEntry<T>); 8]> = SmallVec::new();
-        self.by_literal.for_each_match(text, &mut |bucket| {
-            candidates.extend(bucket.iter());
-            false
-        });
-        candidates.sort_unstable_by_key(|(id, _)| *id);
-        candidates.dedup_by_key(|(id, _)| *id);
-        let first = candidates.into_iter().find_map(|(id, rule)| answer(id, rule));
+        let first = self.indexed_candidates(text).into_iter().find_map(|(id, rule)| answer(id, rule));
         let before = first.as_ref().map_or(u64::MAX, |(id, _)| *id);
         let other = self.unindexed.range(..before).find_map(|(id, rule)| answer(*id, rule));
         other.or(first)

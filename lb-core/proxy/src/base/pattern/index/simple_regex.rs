@@ -85,7 +85,7 @@ fn simple_class_len(text: &str) -> Option<usize> {
 mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
-    use crate::base::pattern::index::literals::required_literals as parsed;
+    use crate::base::pattern::literals::required_literals as parsed;
     use crate::base::pattern::regex as pattern;
     use memchr::memmem;
     use proptest::prelude::*;
