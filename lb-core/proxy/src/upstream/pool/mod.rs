@@ -32,6 +32,8 @@ struct Demand {
     /// Peak of concurrently used connections since the last purge.
     peak: usize,
     used: usize,
+    /// Connections taken from other threads since the last purge.
+    takeovers: u32,
 }
 
 thread_local! {
@@ -46,6 +48,9 @@ const MAX_IDLE: usize = 4096;
 /// Number of idle connections that a pool may keep even at low load, if they have a reuse key such as a
 /// `pool-conn-name`. Each key needs its own connection, even if only one is in use at a time.
 const MIN_NAMED_IDLE: usize = 5;
+
+/// Number of takeovers within a second after which a thread opens one more connection of its own.
+const TAKEOVERS_PER_CONNECTION: u32 = 128;
 
 /// Default for `pool-purge-delay`, the time an idle connection is kept.
 #[doc(hidden)]
@@ -64,6 +69,7 @@ fn with_demand<T>(server: &Arc<Server>, f: impl FnOnce(&mut Demand) -> T) -> T {
             target: 0,
             peak: 0,
             used: 0,
+            takeovers: 0,
         });
         need.drop_if_address_changed();
         f(need)
@@ -149,10 +155,26 @@ fn find(server: &Arc<Server>, mut take: impl FnMut(&mut ThreadPool) -> Option<Id
     if let Some(idle) = own {
         return Some(idle.io);
     }
+    if should_grow(server) {
+        return None;
+    }
     // Try the other threads' pools, but skip any that is locked. Missing an idle connection is harmless,
     // because the request can open a new one.
     let taken = pools.others().filter_map(|pool| take(&mut *pool.try_lock().ok()?)).next();
     taken.and_then(|idle| idle.io.moved_here())
+}
+
+/// Counts a takeover, and returns whether to open a connection instead. Otherwise busy threads would keep passing too
+/// few connections around. A server with a limit on its connections gets no additional ones.
+fn should_grow(server: &Arc<Server>) -> bool {
+    let is_limited = server.maxconn.load(Ordering::Relaxed) > 0
+        || server.config.pool_max_conn.is_some_and(|limit| limit >= 0)
+        || server.way.speech.gateway.is_some();
+    !is_limited
+        && with_demand(server, |need| {
+            need.takeovers = (need.takeovers + 1) % TAKEOVERS_PER_CONNECTION;
+            need.takeovers == 0
+        })
 }
 
 /// Puts a reusable connection into the idle pool. `proven` means that it has already been reused
@@ -227,7 +249,7 @@ pub fn purge(now: Instant) {
                 continue;
             }
             need.target = need.used.max(need.target.midpoint(need.peak));
-            need.peak = need.used;
+            (need.peak, need.takeovers) = (need.used, 0);
             let delay = server.config.pool_purge_delay.unwrap_or(PURGE_DELAY);
             pool.retain(server, |idle| {
                 now.saturating_duration_since(idle.since) < delay && idle.io.is_quiet()
