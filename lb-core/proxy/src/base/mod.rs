@@ -14,6 +14,7 @@ pub(crate) mod pattern;
 pub(crate) mod peeked;
 #[doc(hidden)]
 pub mod privileged;
+pub(crate) mod ranking;
 pub(crate) mod sample;
 pub mod table;
 #[doc(hidden)]

@@ -166,6 +166,25 @@ fn least_connections_take_turns_among_equals() {
 }
 
 #[test]
+fn ranked_leastconn_selects_what_a_scan_selects() {
+    let weights: Vec<u32> = (0..101).map(|index| 1 + index % 3).collect();
+    let servers = testing::servers(&weights, |line| line.maxconn = line.name.ends_with('7').then_some(2));
+    let mut proxy = testing::proxy();
+    proxy.balance = Some(balance("leastconn", &[]));
+    let balance = Balance::new(&proxy, &servers, None).unwrap();
+    let (mut random, mut slots) = (fastrand::Rng::with_seed(1), Vec::new());
+    for step in 0..8000 {
+        let expected = leastconn::scan(&balance.table.load(), &servers, None).unwrap();
+        assert_eq!(choose(&balance, &servers, None).unwrap().name, expected.name, "step {step}");
+        // Persistence takes slots too, without the algorithm.
+        slots.extend([expected, &servers[random.usize(..101)]].into_iter().filter_map(Slot::take));
+        for _ in 0..if step == 5000 { slots.len() } else { random.usize(..4).min(slots.len()) } {
+            slots.swap_remove(random.usize(..slots.len()));
+        }
+    }
+}
+
+#[test]
 fn first_fills_the_lowest_id() {
     let servers = testing::servers(&[1, 1], |line| line.maxconn = Some(2));
     let mut proxy = testing::proxy();

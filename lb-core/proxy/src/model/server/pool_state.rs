@@ -3,11 +3,12 @@
 
 use super::Server;
 use super::queue::{Priority, QueueEntry, QueueId, Queues, Rank, Slot, Turn, Waiting};
+use crate::base::ranking::ChangeLog;
 use crate::model::check::Announcer;
 use crate::model::proxy::ProxyStats;
 use arc_swap::ArcSwapOption;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use tokio::sync::oneshot;
 
 /// State shared by the servers of one backend. Like the servers, it survives reloads.
@@ -26,6 +27,7 @@ pub struct ServerPool {
     /// The backend's statistics, including its load and queue length.
     stats: Arc<ProxyStats>,
     queues: Mutex<Queues>,
+    relieved: OnceLock<Box<Mutex<ChangeLog>>>,
     pub(super) tiers: super::tiers::PoolTiers,
     /// Reporter of server state changes.
     announcer: ArcSwapOption<Announcer>,
@@ -41,6 +43,7 @@ impl ServerPool {
             redispatch: AtomicBool::new(redispatch),
             stats,
             queues: Mutex::default(),
+            relieved: OnceLock::new(),
             tiers: Default::default(),
             announcer: ArcSwapOption::empty(),
         })
@@ -170,11 +173,27 @@ impl ServerPool {
             QueueId::Backend => &self.stats.queued,
         }
         .fetch_sub(1, Ordering::Relaxed);
+        if let QueueId::Server(server) = place {
+            self.log_relief(server);
+        }
+    }
+
+    /// Returns the log of the servers whose load fell, by `uid`. It is kept from the first call on.
+    pub(crate) fn relieved(&self) -> MutexGuard<'_, ChangeLog> {
+        self.relieved.get_or_init(Box::default).lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    #[inline]
+    pub(super) fn log_relief(&self, server: &Server) {
+        if self.relieved.get().is_some() {
+            self.relieved().push(server.uid);
+        }
     }
 
     /// Hands queued requests to `server`, in priority order, until it reaches its `maxconn`. Takes them from
     /// both the server's queue and the backend's. Returns the number of requests dequeued.
     pub fn dispatch(&self, server: &Arc<Server>) -> u32 {
+        self.log_relief(server);
         if server.queued.load(Ordering::SeqCst) == 0 && self.stats.queued.load(Ordering::SeqCst) == 0 {
             return 0;
         }

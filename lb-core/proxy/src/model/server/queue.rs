@@ -51,6 +51,7 @@ impl Slot {
     pub(crate) fn release_without_dispatch(mut self) {
         if let Some(server) = self.server.take() {
             server.served.fetch_sub(1, Ordering::SeqCst);
+            server.farm.log_relief(&server);
         }
     }
 }

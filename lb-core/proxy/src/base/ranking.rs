@@ -1,0 +1,61 @@
+//! Finds the least loaded of many servers without reading them all.
+
+use std::collections::VecDeque;
+
+/// Number of entries that a [`ChangeLog`] keeps.
+const LOG_LEN: usize = 1024;
+
+/// A tournament tree: finds the position of the lowest rank, and changes a rank in logarithmic time.
+#[derive(Debug, Default)]
+pub(crate) struct Tournament<R> {
+    /// Node `n` is the minimum of nodes `2n` and `2n + 1`. The second half holds the leaves.
+    nodes: Vec<(R, usize)>,
+}
+
+impl<R: Copy + Ord> Tournament<R> {
+    pub(crate) fn new(ranks: impl Iterator<Item = R>) -> Self {
+        let mut nodes: Vec<_> = ranks.zip(0..).collect();
+        nodes.extend_from_within(..);
+        for node in (1..nodes.len() / 2).rev() {
+            nodes[node] = nodes[2 * node].min(nodes[2 * node + 1]);
+        }
+        Self { nodes }
+    }
+
+    /// Returns the lowest rank and its first position.
+    pub(crate) fn lowest(&self) -> Option<(R, usize)> {
+        self.nodes.get(1).copied()
+    }
+
+    pub(crate) fn set(&mut self, position: usize, rank: R) {
+        let (mut node, mut winner) = (self.nodes.len() / 2 + position, (rank, position));
+        while node > 0 && self.nodes.get(node).is_some_and(|known| *known != winner) {
+            self.nodes[node] = winner;
+            winner = winner.min(self.nodes[node ^ 1]);
+            node /= 2;
+        }
+    }
+}
+
+/// The IDs of recently changed items, for any number of readers.
+#[derive(Debug, Default)]
+pub(crate) struct ChangeLog {
+    recent: VecDeque<usize>,
+    total: usize,
+}
+
+impl ChangeLog {
+    pub(crate) fn push(&mut self, id: usize) {
+        if self.recent.len() == LOG_LEN {
+            self.recent.pop_front();
+        }
+        self.recent.push_back(id);
+        self.total = self.total.wrapping_add(1);
+    }
+
+    /// Returns the entries after `cursor`, and advances it. Returns `None` to a reader that is new or has missed some.
+    pub(crate) fn read(&self, cursor: &mut Option<usize>) -> Option<impl Iterator<Item = usize>> {
+        let unread = self.total.wrapping_sub(cursor.replace(self.total)?);
+        Some(self.recent.range(self.recent.len().checked_sub(unread)?..).copied())
+    }
+}
