@@ -75,6 +75,23 @@ fn every_holder_follows_the_keys_of_a_jwks_url() {
 }
 
 #[test]
+fn every_holder_counts_its_own_requests_by_country() {
+    let Some(database) = crate::modules::geoip::database("CH", "City", 0) else { return };
+    let (mut site, files) = (Nodes::new(), crate::support::site::Site::new());
+    files.write("geo.mmdb", database);
+    let front = on_vip(&site);
+    site.append_config(&format!(
+        "frontend counted\n bind {front}\n http-request use-service prometheus-exporter if {{ path /metrics }}\n \
+         metric counter hits_total label in %[src,geoip({},country.iso_code)] if {{ path / }}\n",
+        files.path("geo.mmdb").display()
+    ));
+    on_two_holders(&mut site, |_| {
+        get(front, "/", &[]);
+        wait_until("the count", || get(front, "/metrics", &[]).text().contains("hits_total{in=\"CH\"} 1\n"));
+    });
+}
+
+#[test]
 fn datagrams_to_the_vip_are_served_by_its_holder() {
     let (mut site, echo) = (Nodes::new(), Echo::start("a"));
     let (balanced, relayed, logs) = (on_vip(&site), on_vip(&site), loopback::free_port().unwrap());

@@ -89,6 +89,25 @@ fn push_neither_carries_nor_reads_a_tsig_key() {
 }
 
 #[test]
+fn a_geoip_database_belongs_to_no_version() {
+    const QUICK: &str = "--watch 1 --rollback-on none";
+    let Some(database) = crate::modules::geoip::database("CH", "City", 5) else { return };
+    let (site, text) = start();
+    let rule =
+        "http-request return content-type text/plain lf-string %[src,geoip(geo.mmdb,country.iso_code)]";
+    let text = text.replace("#RULE", rule);
+    site.write("new/geo.mmdb", &database);
+    push(&site, &text, QUICK, 1, "cannot load 'geo.mmdb'");
+    push(&site, &text.replace("geo.mmdb", "../geo.mmdb"), QUICK, 1, "- read '../geo.mmdb'");
+    site.write("geo.mmdb", &database);
+    push(&site, &text, QUICK, 0, "geo.mmdb is not sent, because each node");
+    site.write("geo.mmdb", crate::modules::geoip::database("FR", "City", 0).unwrap());
+    push(&site, &text.replace("#GLOBAL", "maxconn 50"), QUICK, 0, " runs.");
+    run(&site, &format!("rollback {QUICK}"), 0, " runs.");
+    assert_eq!(get(site.at[0], "/", &[]).text(), "FR");
+}
+
+#[test]
 fn restricted_push_runs_no_code_and_reaches_no_other_path() {
     let (site, text) = start();
     let elsewhere = tempfile::tempdir().unwrap();

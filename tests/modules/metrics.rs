@@ -28,7 +28,7 @@ fn send(to: SocketAddr, bytes: &[u8]) {
 
 #[test]
 fn every_outcome_counts_once() {
-    let origin = Origin::start(|_| response(201, "x-kind: page\r\n", "hello"));
+    let origin = Origin::start(|_| response(201, "x-kind: page\n", "hello"));
     let site = Site::running(&format!(
         "{EXPORTER}defaults\n mode http\n timeout client 1m\n timeout server 1m\n timeout connect 20s\n \
          metric counter all_total label status %ST\n\
