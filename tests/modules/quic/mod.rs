@@ -1,6 +1,7 @@
 //! HTTP/3 against aioquic, curl and Chromium.
 
 mod limits;
+mod servers;
 
 use crate::support::client::Connection;
 use crate::support::compare::{Collector, EXPORTER, jail, metric, on_both};
