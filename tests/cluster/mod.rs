@@ -10,7 +10,7 @@ mod backend;
 mod drain;
 mod eligibility;
 mod failover;
-mod fixture;
+pub(crate) mod fixture;
 mod health;
 mod invited;
 mod latency;
