@@ -154,6 +154,7 @@ pub(crate) fn parse(options: &Options, mut sources: Vec<parser::Source>, world: 
     for (_, files) in config.environment.iter_mut().filter(|(name, _)| name == "HAPROXY_CFGFILES") {
         *files = files.trim_start_matches("-dV;").to_owned();
     }
+    export_stats_sockets(&mut config);
     apply_overrides(&mut config, options);
     cluster::enrollment::complete(&mut config, world);
     let files = sources.iter().skip(options.skips_verification.into()).filter(|_| config.cluster.is_some());
@@ -354,6 +355,30 @@ fn set_predefined_variables(options: &Options) -> io::Result<()> {
         added.push(("HAPROXY_MASTER_CLI", addresses.collect::<Vec<_>>().join(";")));
     }
     sys::add_environment(&added)
+}
+
+/// Sets `HAPROXY_CLI` to the addresses of the stats sockets. As in HAProxy, the configuration itself cannot use it.
+fn export_stats_sockets(config: &mut Config) {
+    const NAME: &str = "HAPROXY_CLI";
+    let mut all = Vec::new();
+    for (address, _) in config.global.stats_sockets.iter().flat_map(|socket| &socket.bind.addresses) {
+        match address {
+            Address::Unix(path) => all.push(format!("unix@{path}")),
+            Address::Abstract(name, _) => all.push(format!("abns@{name}")),
+            Address::Inet { host, ports, .. } => all.extend((ports.0..=ports.1).map(|port| match host {
+                Host::Any | Host::AnyV4 => format!("ipv4@0.0.0.0:{port}"),
+                Host::AnyV6 => format!("ipv6@[::]:{port}"),
+                Host::Ip(IpAddr::V4(ip)) => format!("ipv4@{ip}:{port}"),
+                Host::Ip(IpAddr::V6(ip)) => format!("ipv6@[{ip}]:{port}"),
+                Host::Name(name) => format!("{name}:{port}"),
+            })),
+            _ => {}
+        }
+    }
+    // The kernel refuses to start a program with a variable above 128 KiB.
+    all.truncate(1000);
+    config.environment.retain(|(name, _)| name != NAME);
+    config.environment.extend((!all.is_empty()).then(|| (NAME.to_owned(), all.join(";"))));
 }
 
 pub(crate) fn sources(options: &Options, world: &dyn World) -> Result<Vec<parser::Source>, Failure> {

@@ -140,7 +140,8 @@ impl Stream {
                 _ = self.output.send(read.note("too many requests match; some are left out")).await;
             }
             if is_stopping && peers.is_none() {
-                _ = self.output.send(read.note("the tap ends, because this process is stopping")).await;
+                let note = "the tap ends, because this worker is stopping; after a reload, start it again";
+                _ = self.output.send(read.note(note)).await;
             }
             if read.wanted == 0 {
                 return;

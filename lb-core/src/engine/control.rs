@@ -125,6 +125,7 @@ impl Control {
             },
             shutdown_guard,
             alive: Arc::clone(&shared.alive),
+            is_superseded: Arc::clone(&shared.is_superseded),
             flush_rx,
         };
         *shared.handover.lock().unwrap_or_else(PoisonError::into_inner) = Some(handover);
@@ -144,6 +145,7 @@ struct ControlThread {
     shutdown_guard: Running,
     /// Number of traffic threads still running.
     alive: Arc<AtomicU32>,
+    is_superseded: Arc<AtomicBool>,
     flush_rx: UnboundedReceiver<FlushRequest>,
 }
 
@@ -201,18 +203,19 @@ impl ControlThread {
                 _ = self.phase.wait_for(|phase| *phase >= Phase::Draining) => break,
             }
         }
-        drop((checks, peers, responses));
+        drop((checks, responses));
         modules.retain(|task| task.has_output());
-        self.finish(modules).await;
+        self.finish(peers.stop(), modules).await;
     }
 
     /// Shuts the control thread down. Sends the stick tables to the process that replaces this one, makes
     /// `modules` send their buffered data, and waits for the engine to stop.
-    async fn finish(mut self, mut modules: Vec<Box<dyn Task>>) {
-        for section in &self.plan.load().peers {
-            let (section, held) = (Arc::clone(section), self.shutdown_guard.clone());
+    async fn finish(mut self, sections: Vec<peers::Stopped>, mut modules: Vec<Box<dyn Task>>) {
+        for section in sections {
+            let held = self.shutdown_guard.clone();
+            let threads = self.is_superseded.load(Ordering::Acquire).then(|| Arc::clone(&self.alive));
             crate::task::spawn_local(async move {
-                peers::push_to_successor(section).await;
+                section.push_to_successor(threads).await;
                 drop(held);
             });
         }

@@ -89,6 +89,8 @@ pub(crate) struct Shared {
     /// Lets an exiting process wait until its stick tables have been sent to the new process. The control
     /// thread closes this channel when it has sent them. `None` if the control thread was never started.
     handover: Mutex<Option<mpsc::Receiver<Infallible>>>,
+    /// Whether a reload has replaced this worker.
+    is_superseded: Arc<std::sync::atomic::AtomicBool>,
 }
 
 /// Maximum number of runtime API sessions queued for a traffic thread.
@@ -153,6 +155,7 @@ impl Engine {
             reloads: watch::Sender::new(0),
             min_generation: AtomicU64::new(0),
             handover: Mutex::default(),
+            is_superseded: Arc::default(),
             threads,
             stage,
             plan,

@@ -50,6 +50,7 @@ impl Engine {
     #[doc(hidden)]
     pub fn retire(&self) {
         process::live().handed_over.store(true, Relaxed);
+        self.shared.is_superseded.store(true, Relaxed);
         self.repeat_on_threads(|| {
             if !thread::is_superseded() {
                 listen::hold_stats_sockets(true);

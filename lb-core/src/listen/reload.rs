@@ -105,13 +105,14 @@ pub fn hand_over(running: &Plan, plan: &Plan) {
         let before = &old.listener;
         inventory::transfer(before, &spec.listener);
         update_sockets(old, spec);
+        before.successor.store(Some(Arc::clone(&spec.listener)));
         if !admitted.carries_over(old, &admitting, spec)
             && let Some(frontend) = before.frontend.load_full()
         {
             before.last_frontend.get_or_init(|| frontend);
+            before.may_readmit.store(admitted.may_readmit(old, &admitting, spec), Ordering::Release);
             before.closing.store(true, Ordering::Release);
         }
-        before.successor.store(Some(Arc::clone(&spec.listener)));
         // Clear the old listener's frontend. When its connections find the field empty, they switch to the
         // new listener.
         before.frontend.store(None);

@@ -3,6 +3,9 @@
 
 mod handshake;
 mod session;
+mod succession;
+
+pub(crate) use succession::Stopped;
 
 use crate::net::Io;
 use crate::peers::{Peer, Section};
@@ -31,12 +34,6 @@ const RESYNC_TIMEOUT: Duration = Duration::from_secs(5);
 /// If two peers connect to each other within this interval, the connections count as simultaneous. The one
 /// opened by the peer whose name sorts first is kept.
 const SIMULTANEOUS_OPEN_WINDOW: Duration = Duration::from_secs(2);
-/// Time for which a stopping process tries to send its stick tables to the process that replaces it.
-const HANDOVER_TIMEOUT: Duration = Duration::from_secs(5);
-/// Timeout of one connection attempt from a stopping process to the process that replaces it.
-const HANDOVER_CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
-/// Delay between connection attempts from a stopping process to the process that replaces it.
-const HANDOVER_RETRY_DELAY: Duration = Duration::from_millis(100);
 /// Maximum number of concurrent incoming handshakes. A section's task limit is this value plus two tasks
 /// per peer.
 const MAX_HANDSHAKES: usize = 64;
@@ -289,11 +286,11 @@ impl SectionState {
 }
 
 /// Runs a `peers` section until a reload removes it.
-async fn serve(section: Arc<Section>) {
+async fn serve(hub: Rc<SectionState>) {
+    let section = Arc::clone(&hub.section);
     let incoming = section.incoming.lock().unwrap_or_else(PoisonError::into_inner).take();
     let Some(mut incoming) = incoming else { return };
     let mut table_changed = section.table_changed.clone();
-    let hub = Rc::new(SectionState::new(Arc::clone(&section)));
     let mut tasks = JoinSet::new();
     let mut gathered = Instant::now();
     for (index, peer) in section.peers.iter().enumerate() {
@@ -326,54 +323,32 @@ async fn serve(section: Arc<Section>) {
     }
 }
 
-/// Sends the stick tables to the new process, which has taken over this process's peer address. Gives up if
-/// it cannot connect, because that means there is no new process.
-pub(crate) async fn push_to_successor(section: Arc<Section>) {
-    let Some(index) = section.peers.iter().position(|peer| peer.name == section.local) else { return };
-    let hub = SectionState::new(Arc::clone(&section));
-    hub.resync.set(Resync::Done);
-    let Some(peer) = hub.peer(index).filter(|peer| peer.address.is_some()) else { return };
-    let begun = Instant::now();
-    while begun.elapsed() < HANDOVER_TIMEOUT {
-        match tokio::time::timeout(HANDOVER_CONNECT_TIMEOUT, handshake::connect(&section, peer)).await {
-            Ok(Ok((io, rest))) => {
-                let number = hub.begin(index);
-                let end = Session::new(&hub, index, number, io).teaching().run(&rest).await;
-                tracing::debug!(section = section.name, ?end, "session with the new process ended");
-                if end == session::SessionEnd::Taught {
-                    return;
-                }
-            }
-            Ok(Err(handshake::HandshakeError::Connection(_))) => return,
-            // Retry after a failed handshake or a timeout. This process may have connected to itself, because
-            // its own listener on the same address was still closing.
-            Ok(Err(_)) | Err(_) => {}
-        }
-        tokio::time::sleep(HANDOVER_RETRY_DELAY).await;
-    }
-}
-
 /// The running tasks, one per `peers` section.
 #[derive(Default)]
-pub(crate) struct Sections(Vec<(Arc<Section>, JoinHandle<()>)>);
+pub(crate) struct Sections(Vec<(Rc<SectionState>, JoinHandle<()>)>);
 
 impl Sections {
     /// Spawns a task on the calling thread's `LocalSet` for each new `peers` section in `plan`, and aborts
     /// the tasks of removed sections.
     pub(crate) fn serve(&mut self, plan: &Plan) {
         self.0.retain(|(known, task)| {
-            let stays = plan.peers.iter().any(|one| Arc::ptr_eq(one, known));
+            let stays = plan.peers.iter().any(|one| Arc::ptr_eq(one, &known.section));
             if !stays {
                 task.abort();
             }
             stays
         });
         for section in &plan.peers {
-            if !self.0.iter().any(|(known, _)| Arc::ptr_eq(known, section)) {
-                let task = crate::task::spawn_local(serve(Arc::clone(section)));
-                self.0.push((Arc::clone(section), task));
+            if !self.0.iter().any(|(known, _)| Arc::ptr_eq(&known.section, section)) {
+                let hub = Rc::new(SectionState::new(Arc::clone(section)));
+                self.0.push((Rc::clone(&hub), crate::task::spawn_local(serve(hub))));
             }
         }
+    }
+
+    /// Ends the sessions with all peers.
+    pub(crate) fn stop(self) -> Vec<Stopped> {
+        self.0.iter().map(|(hub, _)| Stopped::new(hub)).collect()
     }
 }
 

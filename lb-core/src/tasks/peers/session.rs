@@ -31,6 +31,8 @@ const RESYNC_FINISHED: u8 = 1;
 const RESYNC_PARTIAL: u8 = 2;
 const RESYNC_CONFIRM: u8 = 3;
 const MSG_HEARTBEAT: u8 = 4;
+/// Announces the late updates of a replaced worker. Only lb's own workers exchange it.
+const LATE_UPDATES: u8 = 0x7f;
 
 /// Stick table message types. Incremental updates omit the update ID, which is the previous one
 /// plus 1. Timed updates carry the entry's remaining lifetime.
@@ -55,6 +57,14 @@ pub(super) enum SessionEnd {
     Nonsense,
     /// The session was opened only to send a full resync, and the peer has confirmed receiving it.
     Taught,
+}
+
+/// The state of a session that carries the late updates of a replaced worker.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Late {
+    Sending,
+    Sent,
+    Receiving,
 }
 
 /// A table as defined by the remote peer.
@@ -93,6 +103,7 @@ pub(super) struct Session<'h> {
     teaching: Option<ResyncCursor>,
     /// Whether the session exists only to send a full resync.
     resync_only: bool,
+    late: Option<Late>,
     /// Whether this side has requested a resync in this session.
     resync_requested: bool,
     remote_tables: HashMap<u64, RemoteTable>,
@@ -118,6 +129,7 @@ impl<'h> Session<'h> {
             last_sent: hub.acked.borrow().get(peer).cloned().unwrap_or_default(),
             teaching: None,
             resync_only: false,
+            late: None,
             resync_requested: false,
             remote_tables: HashMap::new(),
             current: None,
@@ -132,6 +144,13 @@ impl<'h> Session<'h> {
     pub(super) fn teaching(mut self) -> Self {
         self.resync_only = true;
         self
+    }
+
+    /// Like [`Self::teaching`], but sends the update log instead of the tables.
+    pub(super) fn relaying(mut self) -> Self {
+        self.control.extend([CLASS_CONTROL, LATE_UPDATES]);
+        self.late = Some(Late::Sending);
+        self.teaching()
     }
 
     /// Runs the session until the connection ends. `rest` holds bytes already read during the
@@ -242,7 +261,12 @@ impl<'h> Session<'h> {
     /// Handles a control or error message.
     fn handle_control(&mut self, class: u8, kind: u8) -> Result<(), SessionEnd> {
         match (class, kind) {
-            (CLASS_CONTROL, RESYNC_REQUEST) => self.teaching = Some(ResyncCursor::default()),
+            (CLASS_CONTROL, LATE_UPDATES) if self.hub.is_local(self.peer) => {
+                self.late = Some(Late::Receiving)
+            }
+            (CLASS_CONTROL, RESYNC_REQUEST) if self.late.is_none() => {
+                self.teaching = Some(ResyncCursor::default())
+            }
             (CLASS_CONTROL, RESYNC_FINISHED | RESYNC_PARTIAL) => {
                 self.control.extend([CLASS_CONTROL, RESYNC_CONFIRM]);
                 if self.hub.resync.get() == Resync::From(self.peer) {
@@ -304,6 +328,9 @@ impl<'h> Session<'h> {
                 } else {
                     None
                 };
+                if self.late == Some(Late::Receiving) {
+                    return remote.table.adopt_peer_update(&remote.definition, body, &mut self.strings);
+                }
                 remote.table.apply_peer_update(&remote.definition, left, body, &mut self.strings)?;
             }
             _ => {}
@@ -336,6 +363,13 @@ impl<'h> Session<'h> {
         }
         if let Some(teaching) = self.teaching.take() {
             self.write_resync(teaching);
+        } else if self.late == Some(Late::Sending) {
+            self.write_updates();
+            if self.out.len() < BATCH_SIZE {
+                // The receiver confirms this message after it has applied the updates.
+                self.out.extend([CLASS_CONTROL, RESYNC_PARTIAL]);
+                self.late = Some(Late::Sent);
+            }
         } else if !self.resync_only {
             self.write_updates();
         }

@@ -252,6 +252,26 @@ impl Table {
         Some(())
     }
 
+    /// Applies an update that a replaced worker could not send to the peers, and queues it for them. An existing entry
+    /// keeps its values, which may be more recent. Returns `None` if the update is malformed.
+    #[doc(hidden)]
+    pub fn adopt_peer_update(
+        &self,
+        theirs: &Definition,
+        mut bytes: &[u8],
+        strings: &mut [Option<Arc<str>>; DICTIONARY_SIZE],
+    ) -> Option<()> {
+        let (key, values) = theirs.entry(&mut bytes, strings)?;
+        let Some(key) = self.local_key(theirs, key) else { return Some(()) };
+        if self.find(&key).is_none() {
+            self.store(&key, None, &values, |_| true);
+        }
+        if let (Some(journal), Some(entry)) = (&self.journal, self.find(&key)) {
+            journal.record(&entry);
+        }
+        Some(())
+    }
+
     /// Converts a key received from a peer to the local key length. Returns `None` if the key types
     /// differ.
     pub(super) fn local_key(&self, theirs: &Definition, key: &[u8]) -> Option<Key> {

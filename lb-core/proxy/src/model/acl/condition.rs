@@ -60,10 +60,14 @@ impl Condition {
         (!terms.is_empty()).then(|| Self { result_on_match: true, any_of: Box::new([terms]), place: None })
     }
 
+    /// Returns whether evaluating the condition has no side effects.
+    pub(crate) fn is_pure(&self) -> bool {
+        self.any_of.iter().flatten().all(Term::is_pure)
+    }
+
     /// Returns a copy of the condition, unless evaluating it has side effects.
     pub(crate) fn pure_copy(&self) -> Option<Self> {
-        let is_pure = self.any_of.iter().flatten().all(Term::is_pure);
-        is_pure.then(|| Self {
+        self.is_pure().then(|| Self {
             result_on_match: self.result_on_match,
             any_of: self.any_of.clone(),
             place: None,

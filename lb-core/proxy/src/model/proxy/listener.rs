@@ -99,6 +99,9 @@ pub struct Listener {
     /// that it can serve their last request.
     #[doc(hidden)]
     pub last_frontend: OnceLock<Arc<Frontend>>,
+    /// Whether an idle connection may stay open despite `closing`, if the successor's rules admit it.
+    #[doc(hidden)]
+    pub may_readmit: AtomicBool,
     /// If the `bind` address is a VIP, the lease that allows this node to listen on it. `None` for an
     /// ordinary address.
     pub permit: Option<ListenLease>,
@@ -139,6 +142,7 @@ impl Listener {
             retired: Default::default(),
             closing: Default::default(),
             last_frontend: OnceLock::new(),
+            may_readmit: Default::default(),
             permit: None,
             covered: None,
             probe: None,

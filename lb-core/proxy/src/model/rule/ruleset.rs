@@ -227,6 +227,18 @@ impl Ruleset {
         Self { rules, selector }
     }
 
+    /// Returns whether the rules certainly admit an open connection that keeps its sticky counters. Runs no action.
+    pub(crate) fn would_admit(&self, exchange: &Exchange) -> bool {
+        for rule in self.rules.iter().filter(|rule| !rule.name.starts_with("track-sc")) {
+            match &rule.condition {
+                Some(condition) if !condition.is_pure() => return false,
+                Some(condition) if !condition.holds_unrecorded(exchange) => {}
+                _ => return rule.name == "accept",
+            }
+        }
+        true
+    }
+
     /// Returns whether the ruleset has no rules.
     #[inline]
     pub fn is_empty(&self) -> bool {

@@ -4,7 +4,7 @@
 use super::Arrival;
 use super::handshake::{handshake, wrap_in_tls};
 use crate::base::table::Event;
-use crate::model::exchange::{Cause, Exchange, Phase, Times};
+use crate::model::exchange::{Cause, Exchange, Phase, Session, Times};
 use crate::model::proxy::{Frontend, ProxyCounters};
 use crate::model::rule::{Ruleset, Verdict};
 use crate::serve::outcomes::{Outcome, record_refusal};
@@ -13,6 +13,7 @@ use lb_wire::process;
 use lb_wire::proxy_protocol::{self, Kind, Refusal};
 use lb_wire::thread::Counter;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Acquire;
 use std::time::Instant;
 
 /// Runs all admission steps, including the TLS handshake. Returns `None` if the connection must be
@@ -56,6 +57,33 @@ async fn run_admission(mut arrival: Box<Arrival>) -> Option<Box<Arrival>> {
 pub async fn admit(arrival: &mut Arrival) -> bool {
     let frontend = Arc::clone(&arrival.frontend);
     admit_connection(arrival, &frontend).await && admit_session(arrival, &frontend)
+}
+
+/// Moves an open connection to the successor of its listener, if a reload has changed the rules and the new ones admit
+/// it. Returns whether it did.
+#[cold]
+#[inline(never)]
+pub(crate) fn readmit(session: &mut Session) -> bool {
+    let old = &session.listener;
+    let Some(listener) = old.successor.load_full().filter(|_| old.may_readmit.load(Acquire)) else {
+        return false;
+    };
+    let Some(frontend) = listener.frontend.load_full() else { return false };
+    let admits = |rules: &Ruleset, mut copy: Session| {
+        copy.listener = Arc::clone(&listener);
+        copy.vars.clear();
+        let times = Times::begin(copy.accepted, copy.accepted_at);
+        rules.would_admit(&Exchange::new(Box::new(copy), Arc::clone(&frontend), times))
+    };
+    // Connection rules run before the PROXY header and the handshake.
+    let (src, dst) = session.ends;
+    let accepted = Session { src, dst, proxied: None, tls: None, ..session.clone() };
+    let is_admitted = admits(&frontend.rules.tcp_request_connection, accepted)
+        && admits(&frontend.rules.tcp_request_session, session.clone());
+    if is_admitted {
+        session.listener = listener;
+    }
+    is_admitted
 }
 
 /// Runs the connection rules and reads any NetScaler and PROXY headers. Returns `false` if the

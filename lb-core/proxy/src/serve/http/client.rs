@@ -15,7 +15,7 @@ use crate::model::plan::current::{self, on_plan};
 use crate::model::proxy::{Frontend, Listener};
 use crate::model::sample::Vars;
 use crate::model::server::Priority;
-use crate::serve::arrival::{Arrival, admit_boxed};
+use crate::serve::arrival::{Arrival, admit_boxed, readmit};
 use haproxy_cfg_parser::model::Mode;
 use lb_wire::clock;
 use lb_wire::http::h2::PREFACE;
@@ -229,6 +229,9 @@ impl Client {
             }
             loop {
                 let wake = wait_for_request(&mut client, tenure.as_deref()).await;
+                if wake == Wake::Stopping && client.session.as_deref_mut().is_some_and(readmit) {
+                    continue;
+                }
                 open_streams.inc();
                 let after = client.step(wake, tenure.as_deref()).await;
                 open_streams.add(u64::MAX);

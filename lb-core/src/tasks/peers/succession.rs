@@ -1,0 +1,94 @@
+//! Sends the stick tables of a stopping process to the one that has taken over its peer address.
+
+use super::session::{Session, SessionEnd};
+use super::{Resync, SectionState, handshake};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::{Duration, Instant};
+
+/// Time for which one transfer is attempted.
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
+/// Interval between the transfers of a replaced worker's late updates.
+const RELAY_INTERVAL: Duration = Duration::from_millis(200);
+
+/// A section whose sessions with the other peers have ended.
+pub(crate) struct Stopped(SectionState);
+
+#[derive(Clone, Copy)]
+enum Content {
+    Tables,
+    Updates,
+}
+
+impl Stopped {
+    /// Takes over the updates that no remote peer has acknowledged.
+    pub(super) fn new(running: &SectionState) -> Self {
+        let hub = SectionState::new(Arc::clone(&running.section));
+        hub.resync.set(Resync::Done);
+        hub.logs.swap(&running.logs);
+        let acked = running.acked.borrow();
+        for (table, log) in hub.logs.borrow_mut().iter_mut().enumerate() {
+            let remote = acked.iter().enumerate().filter(|(peer, _)| !hub.is_local(*peer));
+            let last = remote.filter_map(|(_, ids)| ids.get(table).copied()).max().unwrap_or(log.last);
+            log.entries.retain(|id, _| *id > last);
+        }
+        Self(hub)
+    }
+
+    /// Sends the tables. If the successor is a worker of this lb, `traffic_threads` counts this worker's running
+    /// threads, whose updates follow until they have ended.
+    pub(crate) async fn push_to_successor(self, traffic_threads: Option<Arc<AtomicU32>>) {
+        let has_successor = self.send(Content::Tables).await;
+        let Some(threads) = traffic_threads.filter(|_| has_successor) else { return };
+        let logs = &self.0.logs;
+        loop {
+            let is_last = threads.load(Ordering::Acquire) == 0;
+            logs.borrow_mut().iter_mut().for_each(|log| _ = log.collect_changes());
+            let has_updates = logs.borrow().iter().any(|log| !log.entries.is_empty());
+            if has_updates && !self.send(Content::Updates).await || is_last {
+                return;
+            }
+            for log in logs.borrow_mut().iter_mut() {
+                log.entries.clear();
+                log.update_ids.clear();
+            }
+            tokio::time::sleep(RELAY_INTERVAL).await;
+        }
+    }
+
+    /// Returns whether the successor has confirmed `content`. A refused connection means that there is none.
+    async fn send(&self, content: Content) -> bool {
+        let (hub, section) = (&self.0, &self.0.section);
+        let Some(index) = section.peers.iter().position(|peer| peer.name == section.local) else {
+            return false;
+        };
+        let Some(peer) = hub.peer(index).filter(|peer| peer.address.is_some()) else { return false };
+        let begun = Instant::now();
+        while begun.elapsed() < TRANSFER_TIMEOUT {
+            match tokio::time::timeout(CONNECT_TIMEOUT, handshake::connect(section, peer)).await {
+                Ok(Ok((io, rest))) => {
+                    // The acknowledgements of the tables must not count for the updates.
+                    hub.acked.borrow_mut().iter_mut().for_each(|ids| ids.fill(0));
+                    let session = Session::new(hub, index, hub.begin(index), io);
+                    let session = match content {
+                        Content::Tables => session.teaching(),
+                        Content::Updates => session.relaying(),
+                    };
+                    let end = session.run(&rest).await;
+                    tracing::debug!(section = section.name, ?end, "session with the new process ended");
+                    if end == SessionEnd::Taught {
+                        return true;
+                    }
+                }
+                Ok(Err(handshake::HandshakeError::Connection(_))) => return false,
+                // This process may have connected to itself, because its own listener on the same address was still
+                // closing.
+                Ok(Err(_)) | Err(_) => {}
+            }
+            tokio::time::sleep(RETRY_DELAY).await;
+        }
+        false
+    }
+}
