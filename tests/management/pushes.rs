@@ -5,7 +5,9 @@ use crate::support::pki::Ca;
 use crate::support::site::Site;
 use crate::support::visitors::{self, Visitors};
 use std::fs;
+use std::net::UdpSocket;
 use std::process::Command;
+use std::time::Duration;
 
 const CONFIG: &str = "global\n shared-config restricted\n stats socket unix@push.sock level admin cluster-write\n #GLOBAL\n\
     frontend web\n bind <0>\n http-request set-src hdr(x-client)\n #RULE\n \
@@ -146,6 +148,42 @@ fn failures_roll_back_and_denials_only_on_request() {
     push(&site, &text.replace("#RULE", "http-request deny"), "--rollback-on denials", 1, "were denied");
     let closed = text.replace("default_backend app", "default_backend closed\nbackend closed");
     push(&site, &closed, "--watch 3", 0, "had no server (the last in backend closed)");
+}
+
+#[test]
+fn a_removed_listener_with_clients_is_reported() {
+    let (site, text) = start();
+    let _visitors = Visitors::start(site.at[0]);
+    let moved = text.replace(&site.at[0].to_string(), &site.at[2].to_string());
+    let note = format!("in frontend web, the listener at {} had clients and was removed.", site.at[0]);
+    push(&site, &moved.replace("nbthread 1", "nbthread 2"), "--rollback-on denials", 1, &note);
+    push(&site, &moved, "--watch 1", 0, &note);
+    push(&site, &text, "--watch 1 --rollback-on denials", 0, "Version 3 runs.");
+}
+
+#[test]
+fn failures_of_a_udp_frontend_roll_back() {
+    let site = Site::running(
+        "global\n shared-config restricted\n stats socket unix@push.sock level admin cluster-write
+        udp-lb dns\n dgram-bind <0>\n proxy-requests 1\n proxy-responses 1\n server one <1>",
+    );
+    let [front, back, closed, from] = site.at;
+    let [server, client] = [back, from].map(|at| UdpSocket::bind(at).unwrap());
+    server.set_nonblocking(true).unwrap();
+    let (_stop, stopped) = std::sync::mpsc::channel::<()>();
+    std::thread::spawn(move || {
+        while stopped.recv_timeout(Duration::from_millis(5))
+            == Err(std::sync::mpsc::RecvTimeoutError::Timeout)
+        {
+            _ = client.send_to(b"?", front);
+            while let Ok((_, sender)) = server.recv_from(&mut [0]) {
+                _ = server.send_to(b"!", sender);
+            }
+        }
+    });
+    let text = fs::read_to_string(site.path("haproxy.cfg")).unwrap();
+    push(&site, &text.replace(&back.to_string(), &closed.to_string()), "", 1, "could not connect");
+    push(&site, &text.replace("server one", "server two"), "--watch 2", 0, "Version 2 runs.");
 }
 
 #[test]

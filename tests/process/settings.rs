@@ -225,7 +225,8 @@ fn configuration_dump_omits_comments_and_can_hide_arguments() {
 #[test]
 fn programs_need_a_known_user_and_receive_the_current_environment() {
     let mut site = Site::new();
-    let command = script(&site, "show", "echo \"$MARK $HAPROXY_MASTER_CLI\" >> seen; exec sleep 600");
+    let command =
+        script(&site, "show", "echo \"$MARK $HAPROXY_CLI $HAPROXY_MASTER_CLI\" >> seen; exec sleep 600");
     let config = |mark: &str, more: &str| {
         format!(
             "global\n master-worker\n setenv MARK {mark}\n{FRONTEND}program p\n command {command}\n {more}"
@@ -234,9 +235,9 @@ fn programs_need_a_known_user_and_receive_the_current_environment() {
     assert!(site.check(&config("1", "user no-such-user")).unwrap_err().contains("no-such-user"));
     site.start(&config("1", ""));
     let seen = || fs::read_to_string(site.path("seen")).unwrap_or_default();
-    wait_until("the program", || seen() == "1 unix@master.sock\n");
+    wait_until("the program", || seen() == "1 unix@admin.sock unix@master.sock\n");
     site.reload(&config("2", ""));
-    wait_until("the new program", || seen().ends_with("2 unix@master.sock\n"));
+    wait_until("the new program", || seen().ends_with("2 unix@admin.sock unix@master.sock\n"));
     site.configure(&config("3", "group no-such-group"));
     assert!(site.master("reload").contains("Success=0"));
 }

@@ -8,6 +8,7 @@ use crate::support::{TIMEOUT, site::Site, wait_until};
 use lb_harness::{OkServer, command};
 use std::collections::BTreeSet;
 use std::fs;
+use std::io::{Read, Write};
 use std::net::{TcpStream, UdpSocket};
 use std::time::Duration;
 
@@ -168,4 +169,40 @@ fn http3_requests_outlive_several_workers_and_their_listener() {
         });
         replaced.into_iter().for_each(await_exit);
     }
+}
+
+#[test]
+fn late_table_entries_of_the_old_worker_reach_the_new_one_and_the_peers() {
+    let mut site = Site::new();
+    let [_, a, b, _] = site.at;
+    let config = |name: &str| {
+        format!(
+            "global\n localpeer {name}\npeers p\n peer a {a}\n peer b {b}
+        frontend f\n bind <0>\n stick-table type string size 9 store http_req_cnt peers p
+        http-request wait-for-body time 1m\n http-request track-sc0 path\n{RESPOND}"
+        )
+    };
+    let peer = Site::running(&config("b"));
+    site.start(&config("a"));
+    let slow = ["/both", "/late"].map(|path| {
+        let mut client = TcpStream::connect(site.at[0]).unwrap();
+        client.set_read_timeout(Some(TIMEOUT)).unwrap();
+        write!(client, "PUT {path} HTTP/1.1\r\nhost: a\r\nexpect: 100-continue\r\ncontent-length: 1\r\n\r\n")
+            .unwrap();
+        client.read_exact(&mut [0]).unwrap();
+        client
+    });
+    let old = replace_worker(&mut site, 2, &config("a"));
+    let has = |site: &Site, key: &str, count: u8| {
+        site.cli(&format!("show table f key {key}")).contains(&format!("http_req_cnt={count}"))
+    };
+    site.cli("set table f key /both data.http_req_cnt 7");
+    wait_until("the new session with the peer", || has(&peer, "/both", 7));
+    for mut client in slow {
+        client.write_all(b"x").unwrap();
+        client.read_to_end(&mut Vec::new()).unwrap();
+    }
+    await_exit(old);
+    wait_until("the late entry", || has(&peer, "/late", 1));
+    assert!(has(&site, "/late", 1) && has(&site, "/both", 7));
 }

@@ -1,6 +1,6 @@
 //! Three nodes that share one file.
 
-use super::{Client, SERVERS, USERS, mapped, race};
+use super::{Client, SERVERS, USERS, at_once, mapped, race};
 use crate::management::rehearsal::tap::Tap;
 use crate::support::site::Site;
 use crate::support::{TIMEOUT, wait_until};
@@ -77,7 +77,7 @@ fn any_node_serves_the_whole_cluster_and_names_a_dead_one() {
         BufReader::new(stream).lines().map(Result::unwrap).take_while(|_| began.elapsed() < TIMEOUT);
     assert!(lines.any(|line| line.contains(r#""node":"b""#) && line.contains("API: admin at ")));
 
-    let winner = race(&[&a, &b]);
+    let winner = race(&[&a, &b, &c]);
     assert_eq!(c.get(&format!("reloads/{}", winner.header("reload-id").unwrap()))["status"], "succeeded");
     let entries = "runtime/maps/app.map/entries";
     let add = || a.expect(201, &format!("POST {entries}"), r#"{"key":"/again","value":"1"}"#);
@@ -122,4 +122,40 @@ fn a_tap_covers_all_nodes_and_names_a_dead_one() {
         crate::support::client::get(site.at[1], "/tapped", &[]);
         tap.wait_for(&format!(" on {name}\n"));
     }
+}
+
+#[test]
+fn one_addition_of_a_key_wins_and_a_dry_run_names_it() {
+    const ADD: &str = "POST runtime/maps/app.map/entries";
+    let sites = start();
+    let [a, b, c] = sites.each_ref().map(|site| Client::new(site, "admin"));
+    let entry = |key: usize, value: usize| {
+        json!({ "key": format!("/{key}"), "value": value.to_string() }).to_string()
+    };
+    for key in 0..3 {
+        let responses = at_once(&[&c, &b, &a, &a], ADD, |index| entry(key, index));
+        let mut statuses = Vec::from_iter(responses.iter().map(|response| response.status));
+        let winner = statuses.iter().position(|status| *status == 201).unwrap().to_string();
+        statuses.sort_unstable();
+        assert_eq!(statuses, [201, 409, 409, 409]);
+        wait_until("the entry", || {
+            c.get(&format!("runtime/maps/app.map/entries/%2F{key}"))["value"] == winner
+        });
+    }
+
+    let [first, second, third] = sites;
+    let config = c.configuration();
+    third.write("new.cfg", config.replace("return hdr", "return status 404 hdr"));
+    let mut push = std::process::Command::new(crate::lb());
+    push.args(["cluster", "push", "--dry-run", "new.cfg"]).current_dir(third.directory());
+    let output = push.output().unwrap();
+    let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    for part in ["Reload: in place.", "new: 404", "runtime changes to the entries of 'maps/app.map'"] {
+        assert!(output.status.success() && text.contains(part), "{text}");
+    }
+    assert_eq!(a.configuration(), config);
+
+    drop((first, second));
+    c.expect(503, ADD, &entry(9, 9));
+    c.expect(503, "PUT /lb/v1/cluster/nodes/c/maintenance", "");
 }

@@ -104,24 +104,24 @@ impl Client {
     }
 }
 
+/// Sends a request through each client at the same time.
+fn at_once(clients: &[&Client], line: &str, body: impl Fn(usize) -> String) -> Vec<Message> {
+    std::thread::scope(|scope| {
+        let mut writers = Vec::new();
+        for (index, client) in clients.iter().enumerate() {
+            let text = body(index);
+            writers.push(scope.spawn(move || client.send(line, &[], &text)));
+        }
+        writers.into_iter().map(|writer| writer.join().unwrap()).collect()
+    })
+}
+
 /// Pushes a different change of one version through each client at once. Returns the one success.
 fn race(clients: &[&Client]) -> Message {
     let (text, version) = (clients[0].configuration(), clients[0].get("configuration/version"));
     let line = &format!("POST configuration/raw?version={version}&{QUICK}");
-    let mut responses: Vec<Message> = Vec::new();
-    // Pushes through different nodes can all refuse each other.
-    crate::support::wait_until("a push without a conflict", || {
-        responses = std::thread::scope(|scope| {
-            let mut writers = Vec::new();
-            for (index, client) in clients.iter().enumerate() {
-                let text = format!("{text}# Writer {index}\n");
-                writers.push(scope.spawn(move || client.send(line, &[], &text)));
-            }
-            writers.into_iter().map(|writer| writer.join().unwrap()).collect()
-        });
-        responses.retain(|response| response.status != 409);
-        !responses.is_empty()
-    });
+    let mut responses = at_once(clients, line, |index| format!("{text}# Writer {index}\n"));
+    responses.retain(|response| response.status != 409);
     assert_eq!(responses.len(), 1);
     for client in clients {
         assert_eq!(client.configuration(), responses[0].text());

@@ -188,6 +188,48 @@ fn dry_run_compares_with_what_runs() {
 }
 
 #[test]
+fn dry_run_compares_all_files_and_names_runtime_changes() {
+    const PUSH: &str = "cluster push --dry-run haproxy.cfg";
+    let mut site = Site::new();
+    let second = "backend app\n server a 127.0.0.1:1\n server b 127.0.0.1:2 disabled weight 3 minconn 2\n";
+    site.write("second.cfg", second);
+    site.start_with(
+        "global\n shared-config restricted\n stats socket unix@push.sock level admin cluster-write
+        frontend web\n bind <0>\n http-request deny if { path /a }\n default_backend app",
+        |launch| launch.arg("-f").arg("second.cfg"),
+    );
+    run(&site, PUSH, 0, &["No difference in effect."]);
+    site.cli("set weight app/a 7; del server app/b; add acl #0 /b; set maxconn frontend web 5");
+    site.write("second.cfg", format!("{second} http-request deny\n"));
+    run(
+        &site,
+        PUSH,
+        0,
+        &[
+            "new: 403",
+            "changes to server app/a (weight)",
+            "app/b (deleted)",
+            "the patterns at haproxy.cfg:",
+            "web (maxconn)",
+        ],
+    );
+}
+
+/// The product of both counts exceeds the search's limit on evaluated lines.
+#[test]
+fn many_rules_share_one_long_acl() {
+    let repeat =
+        |line: &str| String::from_iter((0..1100).map(|number| line.replace('N', &number.to_string())));
+    let rules = repeat("acl a hdr(x-site) hN.test\n") + &repeat("http-request deny if a { path /pN }\n");
+    let site = Site::running(&format!("frontend web\n bind <0>\n{rules}"));
+    let status = |name| get(site.at[0], "/p9", &[("x-site", name)]).status;
+    assert_eq!(["h1099.test", "h1100.test"].map(status), [403, 503]);
+    let config = std::fs::read_to_string(site.path("haproxy.cfg")).unwrap();
+    site.write("new.cfg", config.replace("/p1090", "/q"));
+    run(&site, "diff --examples 1 haproxy.cfg new.cfg", 1, &["old: 403"]);
+}
+
+#[test]
 #[ignore = "needs root and a corpus: `just diff CORPUS`"]
 fn mutations_of_a_corpus_are_found() {
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/management/diff/mutations.py");
@@ -219,6 +261,12 @@ fn time_for_ten_thousand_rules() {
             "s9990 127.0.0.2",
         ),
         ("one long ACL", repeat("acl a hdr(host) hN.test\n") + "http-request deny if a\n", "h9990", "g"),
+        (
+            "all with one long ACL",
+            repeat("acl a hdr(host) hN.test\n") + &repeat("http-request deny if a { path /pN }\n"),
+            "/p9990",
+            "/q",
+        ),
         ("one map", repeat("http-request deny if { hdr(host),map(hosts.map) -m str sN }\n"), "s9990", "t"),
         (
             "no conditions",

@@ -38,7 +38,7 @@ listen passthrough
     server tls 127.0.0.1:9
 listen direct
     bind :83
-    http-request deny if { src office.invalid }
+    http-request deny if { src office.invalid branch.invalid/24 }
     dispatch 127.0.0.1:9
 ";
 
@@ -80,6 +80,8 @@ fn explain_reports_outcomes_and_assumptions() {
         ("a.test --frontend wbe", 2, "no frontend 'wbe'"),
         ("a.test:83", 0, "server dispatch, status 200"),
         ("a.test:83", 0, "'office.invalid' stands for 198.18."),
+        ("a.test:83", 0, "'branch.invalid/24' stands for 198.18."),
+        ("a.test:83 --src 127.0.0.9", 0, "status 200"),
         ("tls://a.test:8443", 0, "server tls"),
         ("tcp://a.test:8443", 0, "Result: rejected"),
     ] {
@@ -117,4 +119,18 @@ fn rehearsals_agree_with_the_running_proxy() {
         .output()
         .unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&[output.stdout, output.stderr].concat()));
+}
+
+#[test]
+fn a_long_acl_is_evaluated_again_after_a_rewrite() {
+    let machine = Machine::new("checkout", loopback::own_address(), None);
+    let lines: String = (0..100).map(|number| format!(" acl listed path /{number}\n")).collect();
+    machine.configure(&format!(
+        "frontend web\n bind :80\n{lines} acl listed hdr(x-listed) -m found
+        http-request deny if listed\n http-request set-path /70 if {{ path /alias }}
+        http-request deny deny_status 429 if listed\n"
+    ));
+    for (arguments, status) in [("99", 403), ("100", 503), ("100 -H x-listed:1", 403), ("alias", 429)] {
+        machine.expect(&format!("lb explain a.test/{arguments}"), 0, &format!("status {status} ("));
+    }
 }

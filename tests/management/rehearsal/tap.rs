@@ -99,3 +99,13 @@ fn a_tap_gives_reasons_and_is_restricted() {
             .contains("Permission denied")
     );
 }
+
+#[test]
+fn a_tap_reports_the_end_of_its_worker() {
+    let mut site = Site::running(PROXIES);
+    let tap = Tap::start(&site.path("admin.sock"), "");
+    site.threads = 2;
+    site.reload(PROXIES);
+    let text = tap.finish();
+    assert!(text.contains("after a reload, start it again"), "{text}");
+}

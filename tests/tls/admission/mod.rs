@@ -225,3 +225,26 @@ fn only_valid_ocsp_responses_are_stapled() {
     assert_eq!([is_stapled("good"), is_stapled("forged")], [true, false]);
     wait_until("the expiry of the response", || !is_stapled("expiring"));
 }
+
+#[test]
+fn an_idle_connection_survives_new_rules_that_admit_it() {
+    let config = |key: &str, banned: &str, status: u16| {
+        format!(
+            "frontend f\n bind <0>\n stick-table type ip size 9 store conn_cnt
+        tcp-request connection track-sc0 {key}\n tcp-request session reject if {{ src {banned} }}
+        http-request return status {status} hdr x-count %[sc0_conn_cnt]"
+        )
+    };
+    for (key, banned) in [("src", "127.0.0.0/8"), ("dst", "192.0.2.2")] {
+        let site = Site::running(&config("src", "192.0.2.1", 200));
+        let mut connection = Connection::open(site.at[0], false, None).unwrap();
+        assert!(connection.get("/", &[]).is_some());
+        site.reload(&config("src", "192.0.2.2", 202));
+        // The only traffic thread serves this command after it has woken its idle connections.
+        site.cli("show sess");
+        let response = connection.get("/", &[]).unwrap();
+        assert_eq!((response.status, response.header("x-count")), (202, Some("1")));
+        site.reload(&config(key, banned, 200));
+        wait_until("the end of the idle connection", || site.stat("f", "FRONTEND", "scur") == "0");
+    }
+}
