@@ -20,6 +20,16 @@ fix:
 performance *ARGUMENTS:
     LB_DEMAND_TOOLS=1 cargo bench --workspace --bench performance -- {{ARGUMENTS}}
 
+# Measure the binary LB, and rewrite the tables and the chart of docs/performance.md (needs root and an idle machine).
+performance-report LB *ARGUMENTS:
+    tests/benchmarks/performance/report {{LB}} {{ARGUMENTS}}
+
+# `just cliffs --corpus DIRECTORY` replays requests through real configurations instead.
+# Search for loads under which lb needs more CPU time or memory than HAProxy (needs root).
+cliffs *ARGUMENTS:
+    cargo build -p lb --release
+    set -f; tests/benchmarks/performance/cliffs target/release/lb {{ARGUMENTS}}
+
 # Compare memory and CPU time with HAProxy for thousands of backends, certificates and WebSockets.
 scale *SCENARIOS:
     cargo build -p lb --release

@@ -143,7 +143,7 @@ fn count(scenario: &Scenario, valgrind: &Path, requests: u32) -> io::Result<u64>
         .arg("--tool=callgrind")
         .arg("--trace-children=yes")
         .arg(format!("--callgrind-out-file={}", out.display()))
-        .arg(env!("CARGO_BIN_EXE_lb"))
+        .arg(lb_harness::program_under_test(env!("CARGO_BIN_EXE_lb")))
         .arg("-db")
         .arg("-f")
         .arg(&config)

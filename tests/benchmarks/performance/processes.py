@@ -10,7 +10,7 @@ import time
 from pathlib import Path
 
 TARGET: Path = Path(__file__).resolve().parents[3] / "target"
-ROUNDS: int = 7
+ROUNDS: int = int(os.environ.get("LB_ROUNDS", "7"))
 CLONE_NEWNET: int = 0x40000000
 PROXY_CPU, LOAD_CPU = max(os.sched_getaffinity(0)), min(os.sched_getaffinity(0))
 
@@ -56,7 +56,7 @@ def cpu_time(pid: int, with_children: bool = True) -> int:
     return sum(time.clock_gettime_ns(~member << 3 | 2) for member in (family(pid) if with_children else [pid]))
 
 
-def resident_memory(pid: int) -> int:
+def resident_memory(pid: int, field: str = "Pss") -> int:
     """Returns the bytes that a process and its descendants keep in memory. Shared pages count once."""
     reports = (Path(f"/proc/{member}/smaps_rollup").read_text() for member in family(pid))
-    return sum(int(re.findall(r"^Pss: +(\d+)", report, re.M)[0]) * 1024 for report in reports)
+    return sum(int(re.findall(rf"^{field}: +(\d+)", report, re.M)[0]) * 1024 for report in reports)

@@ -1,0 +1,88 @@
+"""Runs proxies side by side in a private network namespace, and compares their CPU time and memory."""
+import contextlib
+import math
+import signal
+import statistics
+import subprocess
+from dataclasses import dataclass
+from pathlib import Path
+
+from loads import Failure, Turn
+from processes import LOAD_CPU, TARGET, cpu_time, family, resident_memory, start
+from scenarios import origin_config
+
+# The samples of each measurement and program.
+Results = dict[str, dict[str, list[float]]]
+CPU = "CPU time, µs"
+# Fields of smaps_rollup. Anonymous memory excludes the pages of the executable and its libraries.
+MEMORY = {"memory, MB": "Pss", "anonymous, MB": "Pss_Anon"}
+
+
+@dataclass(frozen=True)
+class Settings:
+    lb: Path
+    rounds: int
+    seconds: float
+    profiles: Path | None = None
+
+    def programs(self) -> dict[str, Path]:
+        return {"lb": self.lb, "HAProxy": TARGET / "oracle/bin/haproxy"}
+
+
+def start_nginx(stack: contextlib.ExitStack, cpu: int, address: str, config: str, port: int = 80) -> int:
+    Path(f"{address}.conf").write_text(config)
+    return start(stack, cpu, port, "nginx", "-e", "stderr", "-p", Path.cwd(), "-c", f"{address}.conf", host=address).pid
+
+
+def start_origin(stack: contextlib.ExitStack, address: str) -> None:
+    start_nginx(stack, LOAD_CPU, address, origin_config(address))
+
+
+def profile(pid: int, turn: Turn, output: Path) -> None:
+    command = ["perf", "record", "-q", "-o", str(output), "-p", ",".join(map(str, family(pid)))]
+    with subprocess.Popen(command) as recorder:
+        try:
+            turn(1.5)
+        finally:
+            recorder.send_signal(signal.SIGINT)
+
+
+def alternate(name: str, proxies: dict[str, tuple[int, Turn]], settings: Settings, warm_up: int = 1) -> Results:
+    """Gives each proxy one turn per round, after `warm_up` responses. Memory is the maximum after any turn."""
+    results: Results = {CPU: {program: [] for program in proxies}}
+    results |= {kind: {program: [0] for program in proxies} for kind in MEMORY}
+    for program, (_, turn) in proxies.items():
+        responses = 0
+        for _ in range(30):
+            responses += turn(0.2)
+            if responses >= warm_up:
+                break
+        else:
+            raise Failure(f"{program} has sent only {responses} responses")
+    for number in range(settings.rounds):
+        for program, (pid, turn) in list(proxies.items())[::-1 if number % 2 else 1]:
+            before = cpu_time(pid)
+            if (responses := turn(settings.seconds) or turn(2)) <= 0:
+                raise Failure(f"{program} has stopped responding")
+            results[CPU][program].append((cpu_time(pid) - before) / responses / 1e3)
+            for kind, field in MEMORY.items():
+                results[kind][program] = [max(*results[kind][program], resident_memory(pid, field) / 1e6)]
+    if settings.profiles:
+        for program, (pid, turn) in proxies.items():
+            profile(pid, turn, settings.profiles / f"{name}.{program}.perf")
+    return results
+
+
+def ratios(samples: dict[str, list[float]], peer: str) -> list[float]:
+    return sorted(ours / theirs if theirs else math.inf if ours else 1
+                  for ours, theirs in zip(samples["lb"], samples[peer], strict=True))
+
+
+def is_cliff(samples: dict[str, list[float]]) -> bool:
+    return statistics.median(ratios(samples, "HAProxy")) > 1
+
+
+def describe(samples: dict[str, list[float]]) -> str:
+    figures = [f"{program} {statistics.median(values):7.2f}" for program, values in samples.items()]
+    figures += [f"lb/{peer} {statistics.median(ratios(samples, peer)):.2f}" for peer in samples if peer != "lb"]
+    return "  ".join(figures + ["CLIFF"] * is_cliff(samples))

@@ -1,0 +1,1 @@
+../../management/rehearsal/corpus.py

@@ -1,0 +1,102 @@
+"""Replays a mix of requests through real configurations. Each proxy has a network namespace of its own."""
+import contextlib
+import http.client
+import random
+import re
+import socket
+import subprocess
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from pathlib import Path
+
+from comparison import Results, Settings, alternate, start_nginx
+from corpus import copy_cases, environment, make_all_addresses_local, targets, with_mocks
+from loads import Failure, Response, Turn, encode, fetch, interrupt, wait_for_work, wrk
+from processes import LOAD_CPU, PROXY_CPU, isolate_network, start
+from scenarios import BROWSER, LOG_ADDRESS, nginx_config
+
+ORIGIN_PORT = 60999
+MIX_SIZE = 40
+BODY = "a" * 2000
+
+
+@dataclass(frozen=True)
+class Case:
+    directory: Path
+    address: tuple[str, int]
+    tls: bool
+    requests: list[bytes]
+
+
+def launch(stack: contextlib.ExitStack, program: Path, case: Case, threads: int) -> int:
+    isolate_network()
+    make_all_addresses_local()
+    stack.enter_context(socket.socket(type=socket.SOCK_DGRAM)).bind(LOG_ADDRESS)
+    server = f"server {{ listen 127.0.0.1:{ORIGIN_PORT}; default_type text/html; return 200 {BODY}; }}"
+    start_nginx(stack, LOAD_CPU, "127.0.0.1", nginx_config(server), ORIGIN_PORT)
+    text = Path("haproxy.cfg").read_text("latin-1")
+    text = with_mocks(text, lambda _: f"127.0.0.1:{ORIGIN_PORT}", threads, "{}:{}".format(*LOG_ADDRESS))
+    Path("live.cfg").write_text(text, "latin-1")
+    variables = map("=".join, environment().items())
+    host, port = case.address
+    return start(stack, PROXY_CPU, port, "env", *variables, program, "-q", "-db", "-f", "live.cfg", host=host).pid
+
+
+def observe(case: Case) -> list[Response]:
+    """Returns the responses without what may vary: most header values, and the bodies of built-in services."""
+    responses = (fetch(case.address, case.tls, request, 2) for request in case.requests)
+    return [(status, [(name, value * (name == "location")) for name, value in headers], body)
+            if status != 200 or body == BODY.encode() else (status, [], b"") for status, headers, body in responses]
+
+
+def usable_cases(corpus: Path, haproxy: Path, is_wanted: Callable[[str], bool]) -> Iterator[Case]:
+    """Yields the files through which HAProxy forwards a quarter of the mix or more, those with most rules first."""
+    def rules(file: Path) -> int:
+        return len(re.findall(rb"(?m)^\s*(?:acl|use_backend|http-re|tcp-re|redirect|stick|compression)", file.read_bytes()))
+
+    for file in sorted(copy_cases(corpus), key=rules, reverse=True):
+        if not is_wanted(file.parent.name):
+            continue
+        with contextlib.chdir(file.parent):
+            binds, hosts, paths = targets(file.read_text("latin-1"), environment())
+        choose = random.Random(file.parent.name).choice
+        requests = [encode(choose(paths), choose([(), BROWSER]), choose([0, 0, 0, 500]), choose(hosts))
+                    for _ in range(MIX_SIZE)]
+        for ip, port, options in [bind for bind in binds if "accept-proxy" not in bind[2]][:4]:
+            address = "127.0.0.1" if ip in ("", "0.0.0.0") else ip, int(port)
+            case, forwarded = Case(file.parent, address, "ssl" in options.split(), requests), 0
+            with contextlib.suppress(OSError, http.client.HTTPException), contextlib.ExitStack() as stack:
+                stack.enter_context(contextlib.chdir(file.parent))
+                launch(stack, haproxy, case, 1)
+                forwarded = sum(body == BODY.encode() for _, _, body in observe(case))
+            if forwarded >= MIX_SIZE / 4:
+                yield case
+                break
+
+
+def load(case: Case, pid: int) -> Turn:
+    """Starts wrk for each turn, because only the client can count the responses that a proxy generates."""
+    url = "{}://{}:{}".format("https" if case.tls else "http", *case.address)
+    command = ["nsenter", "-n", "-t", str(pid), "stdbuf", "-oL", *wrk(url, 16, case.requests)]
+
+    def turn(seconds: float) -> int:
+        with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as generator:
+            if not generator.stdout or not generator.stdout.readline():
+                raise Failure("wrk cannot connect")
+            wait_for_work(pid, seconds)
+            return int(re.findall(r"(\d+) requests in", interrupt(generator))[0])
+
+    return turn
+
+
+def replay(name: str, case: Case, threads: int, stack: contextlib.ExitStack, settings: Settings) -> Results:
+    stack.enter_context(contextlib.chdir(case.directory))
+    turns, responses = {}, []
+    for label, program in settings.programs().items():
+        pid = launch(stack, program, case, threads)
+        turns[label] = pid, load(case, pid)
+        responses.append(observe(case))
+    for request, ours, theirs in zip(case.requests, *responses):
+        if ours != theirs:
+            raise Failure(f"for {request[:80]!r}, lb sends {ours!s:.400} and HAProxy {theirs!s:.400}")
+    return alternate(name, turns, settings)

@@ -1,0 +1,189 @@
+"""The configurations and loads of `cliffs`. They run in a private network namespace and a temporary directory."""
+import random
+import resource
+import subprocess
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+FILE_LIMIT = min(resource.getrlimit(resource.RLIMIT_NOFILE)[1], 21_000)
+# A proxy needs two file descriptors per client.
+MAXCONN = FILE_LIMIT // 2 - 150
+CROWD = min(10_000, MAXCONN - 50)
+MAP_ENTRIES = 1_000_000
+LOG_ADDRESS = ("127.0.0.1", 5140)
+
+
+@dataclass(frozen=True)
+class Scenario:
+    """In `rules`, ORIGIN is the server's address. It has HTTP/1 on port 80, HTTP/2 on 81, and both with TLS on 443."""
+
+    description: str
+    rules: str = "server s ORIGIN:80"
+    reuse: str = "always"
+    threads: int = 1
+    connections: int = 64
+    tls: bool = False
+    path: str = "/"
+    headers: tuple[str, ...] = ()
+    upload: int = 0
+    # With more than one, the requests append varying numbers below this to the path.
+    paths: int = 1
+    # HTTP/2 streams per client connection, or 0 for HTTP/1.
+    streams: int = 0
+    with_nginx: bool = False
+    overload: bool = False
+
+
+CLOSE = ("Connection: close",)
+TLS_SERVER = "server s ORIGIN:443 ssl verify none"
+BROWSER = (
+    "User-Agent: Mozilla/5.0 (X11; Linux x86_64) AppleWebKit/537.36 (KHTML, like Gecko) Chrome/130.0 Safari/537.36",
+    "Accept: text/html,application/xhtml+xml,application/xml;q=0.9,image/avif,image/webp,*/*;q=0.8",
+    "Accept-Language: en-GB,en;q=0.9,de;q=0.8",
+    "Accept-Encoding: gzip, deflate, br",
+    "Referer: https://www.example.com/catalogue/garden/tools?page=2&order=price",
+    "Sec-Fetch-Dest: document",
+    "Sec-Fetch-Mode: navigate",
+    "Sec-Fetch-Site: same-origin",
+    "Cookie: " + "; ".join(f"name{n}={'0123456789' * 6}" for n in range(8)),
+)
+SITE = r"""log 127.0.0.1:5140 local0
+option httplog
+option forwardfor
+stick-table type ip size 100k expire 1m store http_req_rate(10s),http_err_rate(10s),conn_cur
+http-request track-sc0 src
+http-request deny deny_status 429 if { sc_http_req_rate(0) gt 100000000 }
+http-request deny if { sc_http_err_rate(0) gt 1000 }
+http-request deny if { src 192.0.2.0/24 198.51.100.0/24 }
+http-request deny if { method TRACE CONNECT }
+http-request deny if { hdr_sub(user-agent) -i crawler spider scanner }
+http-request deny if { path_end .bak .sql .env }
+http-request deny if { path_reg ^/v[0-9]+/internal/ }
+http-request deny if { path_beg /admin } !{ src 10.0.0.0/8 }
+http-request redirect scheme https unless { ssl_fc }
+http-request redirect prefix https://www.example.com if { hdr(host) -i example.com }
+http-request redirect location /login if { path_beg /account } !{ req.cook(session) -m found }
+http-request set-var(txn.host) req.hdr(host),lower
+http-request set-header X-Forwarded-Proto https
+http-request set-header X-Forwarded-Host %[var(txn.host)]
+http-request set-header X-Real-IP %[src]
+http-request del-header Proxy
+http-request replace-path /old/(.*) /\1 if { path_beg /old/ }
+http-response set-header Strict-Transport-Security max-age=31536000
+http-response set-header X-Frame-Options DENY
+http-response set-header X-Content-Type-Options nosniff
+http-response del-header Server
+use_backend other if { path_beg /api/ }
+use_backend other if { hdr_beg(host) -i static. }
+use_backend other if { url_param(preview) -m found }
+server s ORIGIN:80
+backend other
+server s ORIGIN:80"""
+EXPRESSIONS = [f"^/(shop|item)s?/[a-z]*{n}$" for n in range(1000)]
+MATCH = "http-request set-header X-Result"
+
+ONE_THREAD = {
+    "keep-alive": Scenario("64 connections", with_nginx=True),
+    "connections-1k": Scenario("1,000 connections", connections=1000, with_nginx=True),
+    "connections-10k": Scenario(f"{CROWD:,} connections", connections=CROWD, with_nginx=True),
+    "short": Scenario("A new connection per request", headers=CLOSE, with_nginx=True),
+    "site": Scenario("TLS, 1 KB of headers, 10 KB responses, a log, 25 rules and a stick table", SITE, "safe",
+                     connections=200, tls=True, path="/files/10k", headers=BROWSER),
+    "upload-10k": Scenario("Uploads of 10 KB", path="/upload", upload=10_000),
+    "upload-1m": Scenario("Uploads of 1 MB", path="/upload", upload=1_000_000, connections=16),
+    "upload-h2": Scenario("Uploads of 100 KB to an HTTP/2 server", "server s ORIGIN:81 proto h2", path="/upload",
+                          upload=100_000, connections=16),
+    "tls-server": Scenario("A TLS server", TLS_SERVER),
+    "tls-server-short": Scenario("A TLS server, four clients with a connection per request", TLS_SERVER,
+                                 connections=4, headers=CLOSE),
+    "tls-server-new": Scenario("A new TLS connection to the server per request", TLS_SERVER, "never",
+                               connections=16, headers=CLOSE),
+    "h2-server": Scenario("An HTTP/2 server", "server s ORIGIN:81 proto h2"),
+    "h2-server-large": Scenario("100 KB from an HTTP/2 server with TLS", f"{TLS_SERVER} alpn h2", path="/files/100k"),
+    "h2-both": Scenario("HTTP/2 and TLS on both sides, 16 streams", f"{TLS_SERVER} alpn h2", "safe", tls=True,
+                        connections=16, streams=16),
+    "queue": Scenario("1,000 clients queue for four servers with `maxconn 8`",
+                      "server-template s 4 ORIGIN:80 maxconn 8", connections=1000),
+    "map": Scenario("A map of a million entries", f"{MATCH} %[path,map(paths.map)]\nserver s ORIGIN:80",
+                    path="/item/", paths=MAP_ENTRIES),
+    "regex-list": Scenario("A map of 1,000 regular expressions",
+                           f"{MATCH} %[path,map_reg(expressions.map)]\nserver s ORIGIN:80", path="/item/", paths=2000),
+    "regex-rules": Scenario("1,000 rules with a regular expression each",
+                            "".join(f"{MATCH} {n} if {{ path_reg '{one}' }}\n" for n, one in enumerate(EXPRESSIONS))
+                            + "server s ORIGIN:80", path="/item/", paths=2000),
+    "leastconn": Scenario("`leastconn` over 1,000 servers", "balance leastconn\nserver-template s 1000 ORIGIN:80"),
+    "overload": Scenario("Bursts of new clients at twice the proxy's capacity, with gzip",
+                         "compression algo gzip\nserver s ORIGIN:80", path="/files/page.html",
+                         headers=("Accept-Encoding: gzip", *CLOSE), overload=True),
+}
+SCENARIOS = ONE_THREAD | {
+    f"{name}-x4": replace(ONE_THREAD[name], description=f"`{name}` with four threads", threads=4, with_nginx=False)
+    for name in ("keep-alive", "site", "tls-server", "tls-server-short", "h2-server", "queue", "regex-rules", "leastconn")
+} | {"keep-alive-x64": Scenario("`keep-alive` with 64 threads", threads=64)}
+IDLE = {
+    "idle-http": Scenario("Idle HTTP/1 connections"),
+    "idle-tcp": Scenario("Idle connections in `mode tcp`", "mode tcp\nserver s ORIGIN:80"),
+    "idle-tls": Scenario("Idle TLS connections", tls=True),
+}
+AT_REST = {
+    "rest": Scenario("One thread and one server"),
+    "rest-x64": Scenario("64 threads and one server", threads=64),
+    "rest-servers-x64": Scenario("64 threads and 1,000 checked servers", "server-template s 1000 ORIGIN:80 check",
+                                 threads=64),
+}
+
+
+def haproxy_config(scenario: Scenario, address: str, origin: str) -> str:
+    return f"""global
+nbthread {scenario.threads}
+maxconn {MAXCONN if scenario.connections > 1000 else 4000}
+defaults
+mode http
+timeout connect 30s
+timeout client 5m
+timeout server 5m
+http-reuse {scenario.reuse}
+listen l
+bind {address}:{"443 ssl crt site.pem" if scenario.tls else 80}
+{scenario.rules.replace("ORIGIN", origin)}
+"""
+
+
+def nginx_config(http: str) -> str:
+    return f"""daemon off; master_process off; pid nginx.pid; user root;
+events {{ worker_connections {FILE_LIMIT + FILE_LIMIT // 8}; }}
+http {{ access_log off; keepalive_requests 1000000000; keepalive_timeout 5m; {http} }}"""
+
+
+def nginx_proxy_config(address: str, origin: str) -> str:
+    return nginx_config(f"""upstream u {{ server {origin}; keepalive {CROWD}; keepalive_requests 1000000000; }}
+server {{ listen {address}:80 backlog=16000; proxy_http_version 1.1; proxy_set_header Connection "";
+    proxy_set_header Host $host; location / {{ proxy_pass http://u; }} }}""")
+
+
+def origin_config(address: str) -> str:
+    """Returns the server's configuration. /upload is proxied, because nginx would otherwise respond before the body."""
+    return nginx_config(f"""upstream u {{ server {address}; keepalive 100; }}
+server {{ listen {address}:80 backlog=16000; listen {address}:81 http2; listen {address}:443 ssl http2;
+    ssl_certificate site.pem; ssl_certificate_key site.pem; ssl_protocols TLSv1.3;
+    sendfile on; open_file_cache max=16; root .; client_body_buffer_size 1m;
+    location / {{ return 200 "{'a' * 61}$http_x_result"; }}
+    location /files {{ }}
+    location /count {{ stub_status; }}
+    location /upload {{ proxy_pass http://u/; proxy_pass_request_body off; proxy_http_version 1.1;
+        proxy_set_header Connection ""; proxy_set_header Content-Length "";
+        proxy_set_header X-Result $content_length; }} }}""")
+
+
+def write_map() -> None:
+    Path("paths.map").write_text("".join(f"/item/{n} value{n}\n" for n in range(MAP_ENTRIES)))
+
+
+def write_files() -> None:
+    request = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=a.test -keyout -"
+    Path("site.pem").write_bytes(subprocess.run(request.split(), capture_output=True, check=True).stdout)
+    Path("expressions.map").write_text("".join(f"{one} {n}\n" for n, one in enumerate(EXPRESSIONS)))
+    Path("files").mkdir()
+    text = " ".join(random.Random(0).choices(SITE.split(), k=30_000))
+    for name, size in ("10k", 10_000), ("100k", 100_000), ("page.html", 60_000):
+        Path("files", name).write_text(text[:size])
