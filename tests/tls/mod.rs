@@ -78,6 +78,23 @@ fn sni_selects_the_certificate() -> TestResult {
 }
 
 #[test]
+fn session_with_a_server_survives_the_reset_of_its_connection() -> TestResult {
+    let folder = tempfile::tempdir()?;
+    let own = TestCa::new(folder.path(), "ca")?.issue("server", &["site.test"], 9)?;
+    let (at, server) = (loopback::free_port()?, loopback::free_port()?);
+    let sections = format!(
+        "frontend server\n bind {server} ssl crt {}\n http-request return hdr resumed %[ssl_fc_is_resumed]\n\
+         listen l\n bind {at}\n server s {server} ssl verify none pool-max-conn 0\n",
+        own.display()
+    );
+    let _proxy = start(&sections, at)?;
+    for expected in ["0", "1", "1", "1"] {
+        assert_eq!(http_request(at, "GET /", &[], "")?.header("resumed"), Some(expected));
+    }
+    Ok(())
+}
+
+#[test]
 fn client_certificates_are_verified() -> TestResult {
     let folder = tempfile::tempdir()?;
     let (issuer, other) = (TestCa::new(folder.path(), "ca")?, TestCa::new(folder.path(), "other")?);
