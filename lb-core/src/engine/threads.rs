@@ -176,6 +176,7 @@ async fn event_loop(index: usize, shared: &Arc<Shared>, acceptors: &mut Acceptor
                         listen::serve_forwarded(visitor, &shared.admin);
                     }
                     _ = tick.tick() => {
+                thread::ring_alarms(Instant::now() + 2 * tick.period());
                         beat.update(&shared.plan.load());
                         // A replaced worker's idle connections would occupy servers that the new worker needs.
                         pool::purge(Instant::now() + Duration::from_secs(86_400) * u32::from(thread::is_superseded()));

@@ -13,9 +13,10 @@ mod rate_limit;
 pub use crate::compat::thread::*;
 pub use limit::Limit;
 pub use mailbox::{Mailboxes, ThreadJob};
+pub(crate) use phase::set_alarm;
 pub use phase::{Phase, PhaseWatch, phase, phase_watchers, set_phase, wake, wake_all, watch_phase};
 #[doc(hidden)]
-pub use phase::{is_in_grace_period, is_superseded, must_close, supersede};
+pub use phase::{is_in_grace_period, is_superseded, must_close, ring_alarms, supersede};
 pub use rate::Rate;
 pub use rate_limit::RateLimit;
 

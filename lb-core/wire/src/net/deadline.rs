@@ -8,7 +8,9 @@
 //! with short intervals would mark servers down on a busy machine.
 
 use crate::sessions::KillWatch;
+use crate::thread::{PhaseWatch, set_alarm};
 use std::future::Future;
+use std::num::NonZeroU32;
 use std::pin::{Pin, pin};
 use std::task::Context;
 use std::time::{Duration, Instant};
@@ -26,9 +28,11 @@ pub struct Deadline {
     /// Detects that an operator has killed the session that uses this deadline. The deadline then fires
     /// immediately.
     mark: KillWatch,
-    /// The expiry time that was last found to have passed. The task then yields once to let the event loop
+    /// The [`stamp`] of the expiry time that last passed. The task then yields once to let the event loop
     /// poll the sockets, and the next `poll` reports the timeout.
-    passed: Option<Instant>,
+    passed: u32,
+    /// One more than the key of the task's [`PhaseWatch`], whose alarm replaces the timer for a distant timeout.
+    alarm: Option<NonZeroU32>,
     sleep: Option<Pin<Box<Sleep>>>,
 }
 
@@ -51,6 +55,15 @@ impl Deadline {
     #[inline]
     pub fn watch(&mut self, mark: KillWatch) {
         self.mark = mark;
+    }
+
+    /// Uses the alarm of `task` for distant timeouts, so that most connections never need a timer. `task` must belong to
+    /// the task that polls this deadline, outlive its use, and serve no other deadline.
+    #[doc(hidden)]
+    #[inline]
+    pub fn with_alarm(self, task: &PhaseWatch) -> Self {
+        let alarm = u32::try_from(task.key() + 1).ok().and_then(NonZeroU32::new);
+        Self { alarm, sleep: None, registered: false, ..self }
     }
 
     /// Returns `true` on the first call after the task's session was killed, for example by `shutdown
@@ -82,6 +95,9 @@ impl Deadline {
             return true;
         }
         let Some(at) = self.at else { return false };
+        if self.alarm.is_some_and(|key| set_alarm(key.get() as usize - 1, at)) {
+            return false;
+        }
         if let (true, Some(sleep)) = (self.registered, &self.sleep)
             && sleep.deadline() <= at.into()
             && !sleep.is_elapsed()
@@ -95,7 +111,7 @@ impl Deadline {
     fn rearm(&mut self, at: Instant, cx: &mut Context<'_>) -> bool {
         loop {
             if Instant::now() >= at {
-                return self.passed == Some(at) || self.yield_to_event_loop(at, cx);
+                return self.passed == stamp(at) || self.yield_to_event_loop(at, cx);
             }
             let sleep = self.sleep.get_or_insert_with(|| Box::pin(tokio::time::sleep_until(at.into())));
             if sleep.deadline() > at.into() || sleep.is_elapsed() {
@@ -113,12 +129,17 @@ impl Deadline {
     /// Ensures that the event loop polls the sockets before a timeout is reported. If the timer has fired,
     /// the event loop has just done so, and this returns `true`. Otherwise the task yields once.
     fn yield_to_event_loop(&mut self, at: Instant, cx: &mut Context<'_>) -> bool {
-        self.passed = Some(at);
+        self.passed = stamp(at);
         if self.sleep.as_ref().is_some_and(|sleep| sleep.deadline() == at.into() && sleep.is_elapsed()) {
             return true;
         }
         pin!(tokio::task::yield_now()).poll(cx).is_ready()
     }
+}
+
+/// Returns a non-zero number that distinguishes `at` from nearby times.
+fn stamp(at: Instant) -> u32 {
+    crate::clock::micros_at(at) as u32 | 1
 }
 
 #[cfg(test)]
@@ -128,6 +149,22 @@ mod tests {
     use super::*;
     use std::future::poll_fn;
     use std::task::Poll;
+
+    #[tokio::test]
+    async fn distant_deadline_gets_its_timer_when_the_alarm_rings() {
+        let now = Instant::now();
+        crate::thread::ring_alarms(now);
+        let task = tokio::spawn(async move {
+            let watch = crate::thread::watch_phase(&crate::sessions::waker().await);
+            let mut deadline = Deadline::default().with_alarm(&watch);
+            deadline.after(now, Some(Duration::from_millis(1)));
+            expire(&mut deadline).await;
+        });
+        tokio::time::sleep(Duration::from_millis(20)).await;
+        assert!(!task.is_finished());
+        crate::thread::ring_alarms(Instant::now());
+        task.await.unwrap();
+    }
 
     async fn expire(deadline: &mut Deadline) {
         poll_fn(|cx| if deadline.poll(cx) { Poll::Ready(()) } else { Poll::Pending }).await;

@@ -3,6 +3,7 @@
 use slab::Slab;
 use std::cell::{Cell, RefCell};
 use std::task::Waker;
+use std::time::Instant;
 
 /// Lifecycle phase of a traffic thread.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -20,7 +21,36 @@ pub enum Phase {
 
 thread_local! {
     static PHASE: Cell<Phase> = const { Cell::new(Phase::Running) };
-    static WAKERS: RefCell<Slab<Waker>> = const { RefCell::new(Slab::new()) };
+    static WAKERS: RefCell<Slab<Watcher>> = const { RefCell::new(Slab::new()) };
+/// The time up to which alarms have been rung. `None` on a thread that rings none.
+static HORIZON: Cell<Option<Instant>> = const { Cell::new(None) };
+}
+
+struct Watcher {
+    waker: Waker,
+    /// A distant timeout, shortly before which the task must be woken.
+    alarm: Option<Instant>,
+}
+
+/// Wakes the tasks whose alarm is due by `horizon`, so that they start precise timers. Must be called again before then.
+pub fn ring_alarms(horizon: Instant) {
+    HORIZON.set(Some(horizon));
+    WAKERS.with_borrow_mut(|watchers| {
+        for (_, watcher) in watchers {
+            if watcher.alarm.take_if(|at| *at <= horizon).is_some() {
+                watcher.waker.wake_by_ref();
+            }
+        }
+    });
+}
+
+/// Arranges a wake-up before `at` for the watcher `key`. Returns `false` if `at` is too near or there is no such watcher.
+#[inline]
+pub(crate) fn set_alarm(key: usize, at: Instant) -> bool {
+    HORIZON.get().is_some_and(|horizon| at > horizon)
+        && WAKERS.with_borrow_mut(|watchers| {
+            watchers.get_mut(key).map(|watcher| watcher.alarm = Some(at)).is_some()
+        })
 }
 
 /// Returns the calling thread's phase.
@@ -126,7 +156,7 @@ pub fn phase_watchers() -> usize {
 #[inline]
 pub fn wake(key: usize) {
     WAKERS.with_borrow(|wakers| {
-        if let Some(waker) = wakers.get(key) {
+        if let Some(Watcher { waker, .. }) = wakers.get(key) {
             waker.wake_by_ref();
         }
     });
@@ -136,7 +166,7 @@ pub fn wake(key: usize) {
 /// cancels the registration.
 #[inline]
 pub fn watch_phase(waker: &Waker) -> PhaseWatch {
-    PhaseWatch(WAKERS.with_borrow_mut(|wakers| wakers.insert(waker.clone())))
+    PhaseWatch(WAKERS.with_borrow_mut(|wakers| wakers.insert(Watcher { waker: waker.clone(), alarm: None })))
 }
 
 impl Drop for PhaseWatch {
@@ -159,7 +189,7 @@ pub fn set_phase(phase: Phase) {
 /// Wakes all registered tasks of the calling thread.
 pub fn wake_all() {
     WAKERS.with_borrow(|wakers| {
-        for (_, waker) in wakers {
+        for (_, Watcher { waker, .. }) in wakers {
             waker.wake_by_ref();
         }
     });

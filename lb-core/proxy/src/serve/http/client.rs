@@ -178,7 +178,7 @@ impl Client {
         let was_tcp = received.is_some();
         Self {
             link: Link::Own(io),
-            deadline,
+            deadline: deadline.with_alarm(&woken),
             session: Some(session),
             opened: None,
             plan,
@@ -389,17 +389,18 @@ fn first_byte_timeout(frontend: &Frontend, first: bool) -> Option<Duration> {
     wait.or(timeouts.client)
 }
 
-/// Waits for the first byte of the next request.
-async fn wait_for_request(client: &mut Client, tenure: Option<&LeaseTerm>) -> Wake {
-    let Some(session) = &mut client.session else { return Wake::Stopping };
+/// Starts the timeout of an idle connection. Returns whether it stays open during a soft stop, or why it need not wait.
+#[inline]
+fn begin_idle(client: &mut Client) -> Result<bool, Wake> {
+    let Some(session) = &mut client.session else { return Err(Wake::Stopping) };
     let first = session.requests == 0;
     if client.received.as_ref().is_some_and(|received| !received.bytes.is_empty()) {
-        return Wake::Readable;
+        return Err(Wake::Readable);
     }
     // Switch to the new configuration after a reload, so that an idle connection does not keep the old one in
     // memory. Every reload wakes this task for that purpose.
     let plan_changed = current::refresh_unless(&mut client.plan, || session.listener.is_closing());
-    let keeps_idle = match client.keeps_idle.take() {
+    Ok(match client.keeps_idle.take() {
         Some(keeps_idle) if !plan_changed => keeps_idle,
         _ => {
             let mode = if client.was_tcp { Mode::Tcp } else { Mode::Http };
@@ -412,15 +413,23 @@ async fn wait_for_request(client: &mut Client, tenure: Option<&LeaseTerm>) -> Wa
                     keeps_idle
                 }
                 // A reload changed the frontend's `mode`, so close the connection.
-                Some(None) => return Wake::Stopping,
+                Some(None) => return Err(Wake::Stopping),
                 None => false,
             }
         }
-    };
-    let listener = &session.listener;
-    let generation = client.plan.generation;
-    let mut has_waited = false;
-    poll_fn(|cx| {
+    })
+}
+
+/// Waits for the first byte of the next request.
+// Not an `async fn`, whose variables would enlarge the task of every connection.
+#[inline]
+fn wait_for_request(client: &mut Client, tenure: Option<&LeaseTerm>) -> impl Future<Output = Wake> {
+    let (begun, mut has_waited) = (begin_idle(client), false);
+    poll_fn(move |cx| {
+        let keeps_idle = match begun {
+            Ok(keeps_idle) => keeps_idle,
+            Err(wake) => return Poll::Ready(wake),
+        };
         if tenure.is_some_and(LeaseTerm::is_over) {
             return Poll::Ready(Wake::Stopping);
         }
@@ -432,20 +441,20 @@ async fn wait_for_request(client: &mut Client, tenure: Option<&LeaseTerm>) -> Wa
         if client.deadline.poll(cx) {
             return Poll::Ready(Wake::TimedOut);
         }
-        let is_closing = listener.is_closing();
+        let Some(session) = &client.session else { return Poll::Ready(Wake::Stopping) };
+        let is_closing = session.listener.is_closing();
         let stops = ((is_closing || lb_wire::thread::must_close(session.number))
             && !keeps_idle
             && !lb_wire::thread::is_in_grace_period())
             || phase() == Phase::Stopped;
         // A soft stop closes idle keep-alive connections. A new connection may still send its first request
         // until `hard-stop-after`, because clients do not retry when a new connection is closed.
-        if (!first && stops) || (is_closing && current::has_ended(generation)) {
+        if (session.requests > 0 && stops) || (is_closing && current::has_ended(client.plan.generation)) {
             return Poll::Ready(Wake::Stopping);
         }
         has_waited = true;
         Poll::Pending
     })
-    .await
 }
 
 #[cfg(test)]

@@ -395,7 +395,7 @@ impl NewStream {
         work.resume(plan.bufsize);
         let mut client = Client {
             link,
-            deadline: Deadline::default(),
+            deadline: Deadline::default().with_alarm(&woken),
             session: Some(session),
             plan,
             private: Some(private),

@@ -113,6 +113,7 @@ impl Stream {
         exchange.peeked = Some(Box::new(Peeked::new(buffer_pool::take(size))));
         let client = ClientSide { ended: false, last_activity };
         let entry = Entry::of(exchange.row(plan.generation), &woken);
+        deadline = deadline.with_alarm(&woken);
         deadline.watch(entry.mark());
         Self {
             io,

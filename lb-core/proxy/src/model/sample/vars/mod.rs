@@ -17,8 +17,7 @@ use lb_wire::tuning;
 use std::cell::Cell;
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, LazyLock, Mutex, MutexGuard, OnceLock, PoisonError};
 use undeclared::Undeclared;
 
 /// A variable's scope and name, reduced to an integer at load time.
@@ -174,9 +173,15 @@ type Values = Vec<(VarKey, Value)>;
 struct Locked {
     values: Values,
     undeclared: Undeclared,
+    /// Whether clones of the [`Vars`] use this same value.
+    is_shared: bool,
 }
 
 impl Locked {
+    fn move_values(&mut self, to: &mut Values) {
+        self.values.drain(..).for_each(|(key, value)| put(to, key, value));
+    }
+
     /// Returns `Some(None)` for a pending removal.
     fn get(&self, key: VarKey) -> Option<Value> {
         match self.values.iter().find(|(name, _)| *name == key) {
@@ -204,21 +209,20 @@ impl Locked {
 pub struct Vars {
     // Keep this struct small when empty, because every connection has one.
     values: Values,
-    pending: Mutex<Option<Box<Locked>>>,
-    has_pending: AtomicBool,
-    /// Storage that clones of this struct share, created by [`Self::share`]. If set, it holds all the
-    /// variables and the other fields stay empty.
-    shared: Option<Arc<Mutex<Locked>>>,
+    /// Undeclared variables and writes through a shared reference, which override `values`. After [`Self::share`], all variables.
+    locked: OnceLock<Arc<Mutex<Locked>>>,
 }
 
 impl Clone for Vars {
     fn clone(&self) -> Self {
-        if self.shared.is_some() {
-            return Self { shared: self.shared.clone(), ..Self::default() };
+        let copy = |locked: &Arc<Mutex<Locked>>| match &*lock(locked) {
+            own if own.is_shared => Arc::clone(locked),
+            own => Arc::new(Mutex::new(own.clone())),
+        };
+        Self {
+            values: self.values.clone(),
+            locked: self.locked.get().map(copy).map_or_else(OnceLock::new, OnceLock::from),
         }
-        let waiting = lock(&self.pending).clone();
-        let has_pending = AtomicBool::new(waiting.is_some());
-        Self { values: self.values.clone(), pending: Mutex::new(waiting), has_pending, shared: None }
     }
 }
 
@@ -226,78 +230,47 @@ impl Vars {
     /// Makes all later clones share these variables instead of copying them. The streams of an HTTP/2
     /// connection use this to share its session variables.
     pub(crate) fn share(&mut self) {
-        self.merge_pending();
-        let values = std::mem::take(&mut self.values);
-        let undeclared = self.pending_mut().take().map(|pending| pending.undeclared).unwrap_or_default();
-        *self.has_pending.get_mut() = false;
-        self.shared.get_or_insert_with(|| Arc::new(Mutex::new(Locked { values, undeclared })));
+        let mut locked = lock(self.locked.get_or_init(Arc::default));
+        locked.move_values(&mut self.values);
+        (locked.values, locked.is_shared) = (std::mem::take(&mut self.values), true);
     }
 
     /// Returns true if no variable was ever set.
     pub fn is_empty(&self) -> bool {
-        self.values.is_empty()
-            && !self.has_pending.load(Ordering::Relaxed)
-            && self.shared.as_ref().is_none_or(|shared| lock(shared).keys().next().is_none())
+        self.values.is_empty() && self.locked.get().is_none_or(|locked| lock(locked).keys().next().is_none())
     }
 
     /// Returns the value of a variable.
     pub fn get(&self, key: VarKey) -> Option<Sample<'_>> {
-        if self.has_pending.load(Ordering::Relaxed)
-            && let Some(value) = lock(&self.pending).as_ref().and_then(|pending| pending.get(key))
-        {
+        if let Some(value) = self.locked.get().and_then(|locked| lock(locked).get(key)) {
             return value;
         }
-        match self.values.iter().find(|(name, _)| *name == key) {
-            Some((_, value)) => value.as_ref().map(Sample::borrow),
-            None => lock(self.shared.as_ref()?).get(key)?,
-        }
+        self.values.iter().find(|(name, _)| *name == key)?.1.as_ref().map(Sample::borrow)
     }
 
     /// Sets a variable, or removes it with `None`. Does nothing for scopes such as `ptxn`. In HAProxy those
     /// refer to a parent stream, and lb has no parent streams.
     pub fn set(&mut self, key: VarKey, value: Option<Sample<'static>>) {
-        if *self.has_pending.get_mut() {
-            self.pending_mut().iter_mut().for_each(|pending| pending.undeclared.remove(key));
-            self.merge_pending();
+        if let Some(locked) = self.locked.get() {
+            let mut locked = lock(locked);
+            if locked.is_shared {
+                return locked.set(key, value);
+            }
+            locked.undeclared.remove(key);
+            locked.move_values(&mut self.values);
         }
-        match &self.shared {
-            Some(shared) => lock(shared).set(key, value),
-            None => put(&mut self.values, key, value),
-        }
-    }
-
-    fn pending_mut(&mut self) -> &mut Option<Box<Locked>> {
-        self.pending.get_mut().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn merge_pending(&mut self) {
-        let Some(mut pending) = self.pending_mut().take() else { return };
-        for (key, value) in pending.values.drain(..) {
-            put(&mut self.values, key, value);
-        }
-        let is_needed = pending.undeclared.keys().next().is_some();
-        *self.has_pending.get_mut() = is_needed;
-        *self.pending_mut() = is_needed.then_some(pending);
+        put(&mut self.values, key, value);
     }
 
     /// Calls `read` with the shared or pending variables, if there are any.
     fn read_locked<R>(&self, read: impl FnOnce(&Locked) -> R) -> Option<R> {
-        match &self.shared {
-            Some(shared) => Some(read(&lock(shared))),
-            None => lock(&self.pending).as_deref().map(read),
-        }
+        self.locked.get().map(|locked| read(&lock(locked)))
     }
 
     fn set_undeclared(&self, key: VarKey, name: &Arc<str>, value: Sample<'static>) -> Result<(), VarError> {
-        let insert = |locked: &mut Locked| {
-            locked.values.retain(|(known, _)| *known != key);
-            locked.undeclared.insert(key, name, value)
-        };
-        if let Some(shared) = &self.shared {
-            return insert(&mut lock(shared));
-        }
-        self.has_pending.store(true, Ordering::Relaxed);
-        insert(lock(&self.pending).get_or_insert_default())
+        let mut locked = lock(self.locked.get_or_init(Arc::default));
+        locked.values.retain(|(known, _)| *known != key);
+        locked.undeclared.insert(key, name, value)
     }
 
     /// Sets a variable, or removes it with `None`. This takes `&self` because the `set-var` converter has no
@@ -306,11 +279,10 @@ impl Vars {
         if key.is(Scope::Parent) {
             return;
         }
-        if let Some(shared) = &self.shared {
-            return lock(shared).set(key, value);
+        let mut waiting = lock(self.locked.get_or_init(Arc::default));
+        if waiting.is_shared {
+            return waiting.set(key, value);
         }
-        let mut waiting = lock(&self.pending);
-        let waiting = waiting.get_or_insert_default();
         // Drop any earlier pending write to this variable. A session's list of pending writes lives as long
         // as the connection and would otherwise keep growing.
         waiting.values.retain(|(name, _)| *name != key);
@@ -318,24 +290,21 @@ impl Vars {
         if value.is_some() || self.values.iter().any(|(name, _)| *name == key) {
             waiting.values.push((key, value));
         }
-        self.has_pending.store(true, Ordering::Relaxed);
     }
 
     /// Removes all variables.
     pub fn clear(&mut self) {
         self.values.clear();
-        if self.shared.is_some() {
-            self.shared = None;
+        if self.locked.get().is_some() {
+            self.locked = OnceLock::new();
         }
-        self.has_pending = AtomicBool::new(false);
-        *self.pending_mut() = None;
     }
 
     /// Removes the variables of scope `req`. Called when the response begins.
     pub fn end_request(&mut self) {
         self.values.retain(|(key, _)| !key.is(Scope::Req));
-        if *self.has_pending.get_mut()
-            && let Some(waiting) = self.pending_mut()
+        if let Some(mut waiting) =
+            self.locked.get().map(|locked| lock(locked)).filter(|locked| !locked.is_shared)
         {
             waiting.values.retain(|(key, _)| !key.is(Scope::Req));
             waiting.undeclared.remove_scope(Scope::Req);
