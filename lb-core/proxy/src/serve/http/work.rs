@@ -251,7 +251,7 @@ pub fn take_large() -> Buffer {
 pub fn give_large(mut buffer: Buffer) {
     buffer.clear();
     LARGE.with_borrow_mut(|free| {
-        if free.len() < 4 {
+        if free.len() < MAX_LARGE_BODIES {
             free.push(buffer);
         }
     });
