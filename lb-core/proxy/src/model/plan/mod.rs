@@ -54,6 +54,8 @@ pub(crate) type TrackingPairs = Vec<(Arc<Server>, Arc<Server>)>;
 
 /// A compiled configuration.
 #[derive(Debug)]
+// Keeps the fields off the cache line of the reference count, which all threads write.
+#[repr(align(64))]
 pub struct Plan {
     /// Number of traffic threads.
     pub threads: usize,

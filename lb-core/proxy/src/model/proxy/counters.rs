@@ -68,9 +68,9 @@ impl ProxyCounters {
 
 /// Statistics of a frontend or backend, which persist across reloads.
 #[derive(Debug)]
+// Keeps `counters`, which requests only read, off the cache line of `current`.
+#[repr(C)]
 pub struct ProxyStats {
-    /// Per-thread counters.
-    pub counters: PerThread<ProxyCounters>,
     /// Current number of sessions (`scur`).
     pub current: AtomicU32,
     /// Peak number of concurrent sessions (`smax`).
@@ -89,6 +89,8 @@ pub struct ProxyStats {
     /// Total time during which no server was available, in milliseconds. It excludes an outage that is still
     /// in progress.
     pub downtime: AtomicU64,
+    /// Per-thread counters.
+    pub counters: PerThread<ProxyCounters>,
     /// Most recent malformed message: a request for a frontend, a response for a backend.
     pub unread: Captured,
 }

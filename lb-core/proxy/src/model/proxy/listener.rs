@@ -29,6 +29,8 @@ pub struct Calls {
 
 /// A listener for one `bind` address.
 #[derive(Debug)]
+// Keeps the fields off the cache line of the reference count, which all threads write.
+#[repr(align(64))]
 pub struct Listener {
     /// The `name` option, or else a HAProxy-style default such as `sock-1`.
     pub name: String,

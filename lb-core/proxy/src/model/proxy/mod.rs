@@ -49,6 +49,8 @@ use std::time::Duration;
 
 /// A compiled frontend.
 #[derive(Debug)]
+// Keeps the fields off the cache line of the reference count, which all threads write.
+#[repr(align(64))]
 pub struct Frontend {
     /// Name of the `frontend` or `listen` section.
     pub name: String,
@@ -144,6 +146,8 @@ pub struct Frontend {
 
 /// A compiled backend.
 #[derive(Debug)]
+// Keeps the fields off the cache line of the reference count, which all threads write.
+#[repr(align(64))]
 pub struct Backend {
     /// The configured settings for dynamic cookies. The current ones are in [`Self::farm`].
     #[doc(hidden)]

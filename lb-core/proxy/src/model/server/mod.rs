@@ -54,7 +54,27 @@ use std::sync::{Arc, Mutex, OnceLock, Weak};
 
 /// Runtime state of a backend server, shared by all threads.
 #[derive(Debug)]
+// The first 48 bytes share a cache line with the reference count. They hold what requests write, so that the other
+// fields stay in every core's cache.
+#[repr(C)]
 pub struct Server {
+    /// Number of requests in flight (`scur`), counted against `maxconn`.
+    pub served: AtomicU32,
+    /// Peak number of requests in flight (`smax`).
+    pub served_max: AtomicU32,
+    /// Number of requests in this server's queue (`qcur`).
+    pub queued: AtomicU32,
+    /// Number of idle connections.
+    pub idle: AtomicU32,
+    /// Sequence number of the load balancing decision that last selected this server. `leastconn` breaks
+    /// ties in favour of the least recently selected server.
+    pub picked: AtomicU64,
+    /// Time of the last session, in milliseconds since process start; 0 if there was none.
+    pub last_session: AtomicU64,
+    /// Number of transitions to down (`chkdown`).
+    pub downs: AtomicU64,
+    /// Accumulated downtime in milliseconds, up to the last state change.
+    pub downtime: AtomicU64,
     /// The server's name, unique within its backend.
     pub name: String,
     /// The backend's name.
@@ -106,32 +126,19 @@ pub struct Server {
     /// Maximum number of concurrent requests; 0 means no limit. Change it with
     /// [`Server::set_maxconn`].
     pub maxconn: AtomicU32,
-    /// Number of requests in flight (`scur`), counted against `maxconn`.
-    pub served: AtomicU32,
-    /// Peak number of requests in flight (`smax`).
-    pub served_max: AtomicU32,
-    /// Number of requests in this server's queue (`qcur`).
-    pub queued: AtomicU32,
     /// Peak queue length (`qmax`).
     pub queued_max: AtomicU32,
-    /// Number of idle connections.
-    pub idle: AtomicU32,
     /// Pools of idle connections.
     pub idle_connections: IdlePools,
     /// HTTP/2 connections to this server that other threads may take over while they are idle.
     pub offers: Offers,
     /// Connections that the backend server has opened to lb (reverse HTTP).
     pub arrivals: ReverseConnections,
-    /// Time of the last session, in milliseconds since process start; 0 if there was none.
-    pub last_session: AtomicU64,
     /// Time of the last state change (`lastchg`), in milliseconds since process start.
     pub changed: AtomicU64,
     /// Whether the server is in the backend's current load balancing table. For a backup server, this means
     /// that it is currently receiving traffic.
     pub rotating: AtomicBool,
-    /// Sequence number of the load balancing decision that last selected this server. `leastconn` breaks
-    /// ties in favour of the least recently selected server.
-    pub picked: AtomicU64,
     /// Average latency, for `balance ewma`.
     pub(crate) latency: crate::model::balance::PeakEwma,
     tier: tiers::ServerTier,
@@ -146,10 +153,6 @@ pub struct Server {
     /// Number of failed attempts that were retried. `wretr` counts some of them twice, as HAProxy does.
     #[doc(hidden)]
     pub retried: AtomicU64,
-    /// Number of transitions to down (`chkdown`).
-    pub downs: AtomicU64,
-    /// Accumulated downtime in milliseconds, up to the last state change.
-    pub downtime: AtomicU64,
     /// The server whose state this one tracks (`track`); see [`Server::tracked`].
     tracked: ArcSwapOption<Server>,
     /// The servers that track this one; see [`Server::set_trackers`].
