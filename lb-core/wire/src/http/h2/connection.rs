@@ -212,7 +212,10 @@ impl Connection {
         self.sent += bytes;
         if self.sent >= self.out.len() {
             self.out.clear();
-            self.out.shrink_to(MAX_PAYLOAD);
+            // Blocked writers are about to fill the buffer again. Shrinking it in place would copy it.
+            if self.out.capacity() > MAX_PAYLOAD && !self.has_blocked_writers {
+                self.out = Vec::with_capacity(MAX_PAYLOAD);
+            }
             (self.sent, self.last_data) = (0, None);
         } else if self.sent >= 4 * OUTPUT_HIGH_WATER {
             // Compact the buffer so that it cannot grow without bound if the peer never drains it

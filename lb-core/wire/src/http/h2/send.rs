@@ -156,6 +156,13 @@ impl Connection {
             self.has_blocked_writers |= is_full;
             return Poll::Pending;
         }
+        if length == MAX_PAYLOAD {
+            // Make room for the following frames too, because growing in steps would copy the output repeatedly.
+            self.out.reserve(
+                (wanted.min(super::connection::OUTPUT_HIGH_WATER) + MAX_PAYLOAD)
+                    .saturating_sub(self.out.len()),
+            );
+        }
         state.send_window -= length as i64;
         self.send_window -= length as i64;
         self.last_data = Some((state.id, self.out.len() + FLAGS_OFFSET));
