@@ -94,10 +94,15 @@ pub(crate) fn assume(name: Option<&str>, place: &Place, text: impl Into<String>)
     const MAX_ASSUMPTIONS: usize = 100;
     let new = Assumption { name: name.map(str::to_owned), place: place.to_string(), text: text.into() };
     SCENE.with_borrow_mut(|Scene { assumptions, .. }| {
-        if assumptions.len() < MAX_ASSUMPTIONS
+        if assumptions.len() <= MAX_ASSUMPTIONS
             && assumptions.iter().all(|known| (&known.name, &known.text) != (&new.name, &new.text))
         {
-            assumptions.push(new);
+            let is_full = assumptions.len() == MAX_ASSUMPTIONS;
+            assumptions.push(if is_full {
+                Assumption { name: None, text: "further assumptions are not listed".into(), ..new }
+            } else {
+                new
+            });
         }
     });
 }

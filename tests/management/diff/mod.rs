@@ -283,3 +283,13 @@ fn time_for_ten_thousand_rules() {
         println!("{name}: {:.1?}", began.elapsed());
     }
 }
+
+#[test]
+fn no_assumption_is_dropped_silently() {
+    let site = edited("203.0.113.0/24", "branch.invalid/24");
+    run(&site, "diff new/haproxy.cfg old/haproxy.cfg", 1, &["'branch.invalid/24' stands for"]);
+    let rules =
+        String::from_iter((1..=101).map(|range| format!("\n http-request deny if {{ rand({range}) 1 }}")));
+    let site = edited("if admin !office", &format!("if admin !office{rules}"));
+    run(&site, "explain -f new/haproxy.cfg a.test", 0, &["further assumptions are not listed"]);
+}

@@ -161,9 +161,13 @@ impl<'a> Examples<'a> {
         if let Some(index) = self.kinds.get(&kind) {
             self.found[*index].count += count;
         } else if !self.is_full() {
+            let only_old = results[0].assumptions.iter().filter(|old| {
+                results[1].assumptions.iter().all(|new| (&new.name, &new.text) != (&old.name, &old.text))
+            });
             let assumptions = results[1]
                 .assumptions
                 .iter()
+                .chain(only_old)
                 .filter(|one| !one.is_about_servers())
                 .map(ToString::to_string)
                 .collect();
