@@ -5,7 +5,8 @@ use crate::support::client::{Connection, get};
 use crate::support::compare::{EXPORTER, jail, metric};
 use crate::support::{message::response, origin::Origin, site::Site, wait_until};
 use std::hash::{BuildHasher, RandomState};
-use std::net::SocketAddr;
+use std::io::Write;
+use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -124,6 +125,32 @@ fn refused_connections_eject_in_tcp_mode_and_operators_can_end_it() {
         wait_until(command, || site.cli("show outliers").contains("l/bad returned 0s 0 "));
     }
     assert!(site.cli("clear outliers l/none").contains("No such server"));
+}
+
+#[test]
+fn stalled_bodies_and_unanswered_tcp_sessions_are_failures() {
+    let good = good();
+    let stalled = Origin::start(|_| b"HTTP/1.1 200 OK\r\ncontent-length: 9\r\n\r\nx".to_vec());
+    let closing = TcpListener::bind(lb_harness::loopback::free_port().unwrap()).unwrap();
+    closing.set_nonblocking(true).unwrap();
+    for (line, bad) in
+        [("timeout server 500ms", stalled.address), ("mode tcp", closing.local_addr().unwrap())]
+    {
+        let site = Site::running(&config(&format!("{line}\n outlier-ejection base-time 1s"), &good, bad));
+        let mut open = Vec::new();
+        wait_until(line, || {
+            sleep(Duration::from_millis(40));
+            let mut client = TcpStream::connect(site.at[0]).unwrap();
+            client.write_all(b"GET / HTTP/1.1\r\nhost: a\r\n\r\n").unwrap();
+            open.push(client);
+            while let Ok((server, _)) = closing.accept() {
+                server.shutdown(Shutdown::Write).unwrap();
+                open.push(server);
+            }
+            open.drain(..open.len().saturating_sub(30));
+            site.messages().contains("l/bad is DOWN, ejected")
+        });
+    }
 }
 
 #[test]

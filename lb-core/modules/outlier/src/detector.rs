@@ -172,10 +172,10 @@ fn ejected_and_limit<'a>(
     (healthy.filter(|server| server.is_ejected()).collect(), limit)
 }
 
-/// Reads a server's counters. A failed attempt that is retried is not among the errors of the statistics.
+/// Reads a server's counters.
 fn totals(server: &Server) -> Counts {
-    let retried = Counts { attempts: 0, failures: server.retried.load(Relaxed) };
-    server.counters.iter().fold(retried, |sum, thread| {
+    let other = Counts { attempts: 0, failures: server.other_failures.load(Relaxed) };
+    server.counters.iter().fold(other, |sum, thread| {
         let failed = [&thread.hrsp[4], &thread.econ, &thread.eresp];
         let failures = failed.iter().map(|counter| counter.get()).fold(0, u64::saturating_add);
         sum.plus(Counts { attempts: thread.sess_tot.get(), failures })

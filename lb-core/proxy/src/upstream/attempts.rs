@@ -70,7 +70,7 @@ impl Attempts {
     /// Records a failed attempt on `server` and decides whether the next attempt is redispatched to another
     /// server. `retries` is the number of failures so far, including this one.
     pub fn fail(&mut self, server: Arc<Server>, retries: u32, backend: &Backend) {
-        server.retried.fetch_add(1, Relaxed);
+        server.count_other_failure();
         self.failed = Some(server);
         self.left = self.left.saturating_sub(1);
         let spreads = || {

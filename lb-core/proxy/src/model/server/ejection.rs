@@ -56,6 +56,11 @@ impl Server {
         self.ejection.is_active.load(Relaxed)
     }
 
+    #[cold]
+    pub(crate) fn count_other_failure(&self) {
+        self.other_failures.fetch_add(1, Relaxed);
+    }
+
     pub fn ejection(&self) -> Ejection {
         Ejection {
             is_active: self.is_ejected(),

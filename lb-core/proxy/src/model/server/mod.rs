@@ -150,9 +150,10 @@ pub struct Server {
     pub observed: Observed,
     /// State of `outlier-ejection`.
     ejection: ejection::EjectionCell,
-    /// Number of failed attempts that were retried. `wretr` counts some of them twice, as HAProxy does.
+    /// Number of failures that `econ`, `eresp` and `hrsp` omit: retried attempts, stalled response bodies and
+    /// unanswered TCP sessions.
     #[doc(hidden)]
-    pub retried: AtomicU64,
+    pub other_failures: AtomicU64,
     /// The server whose state this one tracks (`track`); see [`Server::tracked`].
     tracked: ArcSwapOption<Server>,
     /// The servers that track this one; see [`Server::set_trackers`].
@@ -246,7 +247,7 @@ impl Server {
             agent: Probe::of_agent(&config.check).map(Box::new),
             observed: Observed::default(),
             ejection: Default::default(),
-            retried: AtomicU64::new(0),
+            other_failures: AtomicU64::new(0),
             downs: AtomicU64::new(0),
             downtime: AtomicU64::new(0),
             tracked: ArcSwapOption::empty(),

@@ -114,6 +114,7 @@ pub(super) struct Relay {
     pub(super) incident: Option<Incident>,
     /// Whether the server connection failed. Set even if that was not the session's first error.
     pub(super) server_failed: bool,
+    server_closed_first: bool,
     /// Set by `on-marked-down` or `on-marked-up` when it shuts down the server connection. The relay then
     /// ends in both directions.
     pub(super) severed: Option<Arc<KillStatus>>,
@@ -128,9 +129,18 @@ impl Relay {
             timeouts,
             incident: None,
             server_failed: false,
+            server_closed_first: false,
             severed: None,
             meter: Meter::default(),
         }
+    }
+
+    /// Returns whether the server closed the session, or timed out, without sending any data.
+    pub(super) fn is_unanswered(&self) -> bool {
+        self.down.flow.total == 0
+            && self
+                .incident
+                .map_or(self.server_closed_first, |incident| incident.cause == Cause::ServerTimeout)
     }
 
     /// Resumes forwarding the server's data after its inspection, which does not count towards a write timeout.
@@ -211,6 +221,7 @@ impl Relay {
             }
             let is_open = |flow: &Flow| !flow.ended && !flow.shut;
             if !(is_open(&self.up.flow) && is_open(&self.down.flow)) {
+                self.server_closed_first |= self.down.flow.ended && !self.up.flow.ended;
                 self.propagate_shutdowns(cx, client, server);
             }
             if self.is_over() {

@@ -308,6 +308,10 @@ impl Stream {
             for counters in [backend, server].into_iter().flatten() {
                 counters.eresp.inc();
             }
+        } else if relay.is_unanswered()
+            && let Some(server) = &self.exchange.server
+        {
+            server.count_other_failure();
         }
         let Some(incident) = relay.incident else { return };
         match incident.cause {

@@ -251,6 +251,9 @@ impl Run<'_> {
             Cause::Client | Cause::ClientTimeout => both(&|counters| counters.cli_abrt.inc()),
             _ => both(&|counters| counters.srv_abrt.inc()),
         }
+        if let (Cause::ServerTimeout, Some(server)) = (cause, &server) {
+            server.count_other_failure();
+        }
         if let (true, Some(backend)) = (blamed, &backend) {
             backend.stats.counters.mine().eresp.inc();
             if let Some(server) = &server {
