@@ -53,8 +53,8 @@ def alternate(name: str, proxies: dict[str, tuple[int, Turn]], settings: Setting
     results |= {kind: {program: [0] for program in proxies} for kind in MEMORY}
     for program, (_, turn) in proxies.items():
         responses = 0
-        for _ in range(30):
-            responses += turn(0.2)
+        for attempt in range(1, 16):
+            responses += turn(0.2 * attempt)
             if responses >= warm_up:
                 break
         else:

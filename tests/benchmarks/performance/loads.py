@@ -22,6 +22,7 @@ TIMEOUT = 30
 # Seconds by which other load on the machine may prolong a turn.
 MAX_DELAY = 10
 TLS = ssl._create_unverified_context()
+TLS.set_ecdh_curve("prime256v1")
 SCRIPT_NUMBERS = itertools.count()
 
 
@@ -62,7 +63,7 @@ def wrk(url: str, connections: int, requests: list[bytes]) -> list[str]:
     script = Path(f"{next(SCRIPT_NUMBERS)}.lua")
     texts = ",".join(repr(request)[1:] for request in requests)
     script.write_text(f"local all, n = {{{texts}}}, 0\nfunction request() n = n % #all + 1 return all[n] end\n")
-    return ["wrk", "-t1", f"-c{connections}", "-d1h", "--timeout", "60s", "-s", str(script), url]
+    return ["wrk", "-t1", f"-c{connections}", "-d1h", "-s", str(script), url]
 
 
 def wait_for_work(pid: int, seconds: float) -> None:
@@ -112,7 +113,8 @@ def closed_loop(command: list[str], pid: int, count: Callable[[], int]) -> Itera
             if generator.poll() is not None:
                 raise Failure(f"{command[0]} has ended early")
             generator.send_signal(signal.SIGCONT)
-            if errors := re.search("(Non-2xx|Socket errors).*", interrupt(generator)):
+            # wrk's timeouts are not errors: they count late responses, and include the time of the other turns.
+            if errors := re.search("(Non-2xx|Socket errors:.*(connect|read|write) [1-9]).*", interrupt(generator)):
                 raise Failure(errors[0])
         finally:
             generator.kill()

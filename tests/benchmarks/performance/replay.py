@@ -55,7 +55,8 @@ def usable_cases(corpus: Path, haproxy: Path, is_wanted: Callable[[str], bool]) 
         return len(re.findall(rb"(?m)^\s*(?:acl|use_backend|http-re|tcp-re|redirect|stick|compression)", file.read_bytes()))
 
     for file in sorted(copy_cases(corpus), key=rules, reverse=True):
-        if not is_wanted(file.parent.name):
+        # Without its SPOE agent, every request would wait for a timeout.
+        if not is_wanted(file.parent.name) or b"filter spoe" in file.read_bytes():
             continue
         with contextlib.chdir(file.parent):
             binds, hosts, paths = targets(file.read_text("latin-1"), environment())

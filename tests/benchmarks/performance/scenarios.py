@@ -35,7 +35,8 @@ class Scenario:
 
 
 CLOSE = ("Connection: close",)
-TLS_SERVER = "server s ORIGIN:443 ssl verify none"
+# The curve is explicit, because the machine's openssl.cnf may prefer a much slower one.
+TLS_SERVER = "server s ORIGIN:443 ssl verify none curves X25519"
 BROWSER = (
     "User-Agent: Mozilla/5.0 (X11; Linux x86_64) AppleWebKit/537.36 (KHTML, like Gecko) Chrome/130.0 Safari/537.36",
     "Accept: text/html,application/xhtml+xml,application/xml;q=0.9,image/avif,image/webp,*/*;q=0.8",
@@ -144,7 +145,7 @@ timeout client 5m
 timeout server 5m
 http-reuse {scenario.reuse}
 listen l
-bind {address}:{"443 ssl crt site.pem" if scenario.tls else 80}
+bind {address}:{"443 ssl crt site.pem curves X25519:P-256" if scenario.tls else 80}
 {scenario.rules.replace("ORIGIN", origin)}
 """
 
@@ -152,7 +153,7 @@ bind {address}:{"443 ssl crt site.pem" if scenario.tls else 80}
 def nginx_config(http: str) -> str:
     return f"""daemon off; master_process off; pid nginx.pid; user root;
 events {{ worker_connections {FILE_LIMIT + FILE_LIMIT // 8}; }}
-http {{ access_log off; keepalive_requests 1000000000; keepalive_timeout 5m; {http} }}"""
+http {{ access_log off; keepalive_requests 1000000000; keepalive_timeout 1h; client_header_timeout 1h; {http} }}"""
 
 
 def nginx_proxy_config(address: str, origin: str) -> str:
@@ -165,7 +166,7 @@ def origin_config(address: str) -> str:
     """Returns the server's configuration. /upload is proxied, because nginx would otherwise respond before the body."""
     return nginx_config(f"""upstream u {{ server {address}; keepalive 100; }}
 server {{ listen {address}:80 backlog=16000; listen {address}:81 http2; listen {address}:443 ssl http2;
-    ssl_certificate site.pem; ssl_certificate_key site.pem; ssl_protocols TLSv1.3;
+    ssl_certificate site.pem; ssl_certificate_key site.pem; ssl_protocols TLSv1.3; ssl_ecdh_curve X25519;
     sendfile on; open_file_cache max=16; root .; client_body_buffer_size 1m;
     location / {{ return 200 "{'a' * 61}$http_x_result"; }}
     location /files {{ }}
