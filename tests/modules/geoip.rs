@@ -114,6 +114,22 @@ fn mistakes_are_reported() {
 }
 
 #[test]
+fn diff_finds_the_clients_of_a_newly_denied_country() {
+    let (Some(content), site) = (database("CH", "City", 0), Site::new()) else { return };
+    site.write("geo.mmdb", content);
+    for (name, countries) in [("old.cfg", "CH"), ("new.cfg", "CH DE")] {
+        let rule = format!("http-request deny if {{ src,geoip(geo.mmdb,country.iso_code) {countries} }}");
+        site.write(name, format!("frontend f\n mode http\n bind 127.0.0.1:80\n {rule}\n"));
+    }
+    let output = Command::new(&site.program)
+        .args(["diff", "old.cfg", "new.cfg"])
+        .current_dir(site.directory())
+        .output()
+        .unwrap();
+    assert!(String::from_utf8_lossy(&output.stdout).contains("new: 403"), "{output:?}");
+}
+
+#[test]
 fn explain_shows_a_metric_by_country() {
     let (Some(content), site) = (database("CH", "City", 0), Site::new()) else { return };
     site.write("geo.mmdb", content);

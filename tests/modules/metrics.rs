@@ -59,6 +59,19 @@ fn every_outcome_counts_once() {
 }
 
 #[test]
+fn a_line_in_defaults_uses_the_acls_of_that_section() {
+    let site = Site::running(&format!(
+        "{EXPORTER}defaults d\n mode http\n timeout client 1m\n acl counted path /a\n \
+         metric counter hits_total label path %[path] if counted\n\
+         frontend f from d\n bind <0>\n acl counted path /b\n"
+    ));
+    get(site.at[0], "/b", &[]);
+    get(site.at[0], "/a", &[]);
+    expect(&site, "hits_total{path=\"/a\"} 1");
+    assert_eq!(metric(&site, "lb_metric_series{metric=\"hits_total\"}"), 1);
+}
+
+#[test]
 fn histograms_survive_both_kinds_of_reload() {
     let mut site = Site::new();
     let config = format!(

@@ -65,7 +65,7 @@ impl Line {
             |format: &model::LogFormat| Format::styled(format, context, Place::Log, Style::Plain);
         let labels = line.labels.values().filter_map(&mut format).collect();
         let value = line.value.as_ref().and_then(format);
-        let condition = line.condition.as_ref().and_then(|one| Condition::compile(one, context, Place::Log));
+        let condition = compile_condition(line, context);
         let family = Arc::clone(context.modules.get::<Registry>()?.0.get(&line.name)?);
         let divisor = line.divisor.map_or(1.0, |divisor| divisor.get() as f64);
         Some(Self { place: line.place.clone(), family, labels, value, divisor, condition })
@@ -99,6 +99,23 @@ impl Line {
             step.changes.push(printable(text.as_bytes()));
         }
     }
+}
+
+/// Compiles the condition with the ACLs of the section that has the line.
+fn compile_condition(line: &MetricLine, context: &mut Context<'_>) -> Option<Condition> {
+    let (condition, proxy) = (line.condition.as_ref()?, context.proxy?);
+    if !line.is_in_defaults {
+        return Condition::compile(condition, context, Place::Log);
+    }
+    context.with_acls(&[], |context| {
+        for acl in &proxy.acls {
+            // The parser renames an inherited ACL to `defaults SECTION NAME`.
+            if let Some((_, name)) = acl.name.rsplit_once(' ') {
+                context.acls.entry(name).or_default().push(acl);
+            }
+        }
+        Condition::compile(condition, context, Place::Log)
+    })
 }
 
 /// Appends a label in the exposition format. The result is the key of the series, so values that differ only in

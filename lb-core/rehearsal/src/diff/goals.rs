@@ -155,7 +155,10 @@ impl<'a> Goals<'a> {
     fn origin<'e>(&'e self, mut expr: &'e Expr) -> Option<(Field, Option<&'e Call>)> {
         let mut map = None;
         for _ in 0..MAX_DEPTH {
-            if let Some(call) = expr.converters.iter().rfind(|call| is_live_converter(call.name)) {
+            // The result of `geoip` is assumed too, because the configuration names no address that yields it.
+            if let Some(call) =
+                expr.converters.iter().rfind(|call| is_live_converter(call.name) || call.name == "geoip")
+            {
                 return Some((Field::Assumed(key(call)), None));
             }
             map = map_of(expr).or(map);
