@@ -44,7 +44,7 @@ fn apply(plan: &Plan, backend: &Backend, line: &Discovery, steps: Vec<ServerChan
     let servers: HashMap<&str, &Arc<Server>> =
         list.iter().map(|server| (server.name.as_str(), server)).collect();
     let mut deletions = Vec::new();
-    for step in steps {
+    let apply_step = |step: ServerChange| {
         let is_done = match &step {
             ServerChange::Add(found) => match added.next() {
                 Some(Err(why)) => {
@@ -77,7 +77,8 @@ fn apply(plan: &Plan, backend: &Backend, line: &Discovery, steps: Vec<ServerChan
             },
         };
         line.record(step, is_done);
-    }
+    };
+    backend.farm.in_batch(|| steps.into_iter().for_each(apply_step));
     delete_servers(plan, backend, &deletions);
 }
 
@@ -105,11 +106,17 @@ fn drain(server: &Arc<Server>) {
     server.set_listing(&Listing { has_left: true, ..listing });
 }
 
+/// Skips unchanged values, because setting an address or a weight scans the backend's servers.
 fn update(plan: &Plan, server: &Arc<Server>, found: &DiscoveredServer) -> Result<(), String> {
     let (ip, port) = (Some(found.address.ip()), Some(found.address.port()));
-    Change::Address { backend: server.backend.to_string(), server: found.name.clone(), ip, port }
-        .apply(plan)?;
-    server.set_weight(found.weight.unwrap_or(server.config.weight));
+    if (server.address().ip(), server.address().port()) != (ip, found.address.port()) {
+        Change::Address { backend: server.backend.to_string(), server: found.name.clone(), ip, port }
+            .apply(plan)?;
+    }
+    let weight = found.weight.unwrap_or(server.config.weight);
+    if server.weight.load(Relaxed) != weight {
+        server.set_weight(weight);
+    }
     server.set_listing(&found.listing);
     Ok(())
 }

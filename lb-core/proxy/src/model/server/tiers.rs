@@ -33,6 +33,7 @@ pub(super) struct PoolTiers {
     /// The active plan's policy. The lock also serialises the assignment of roles.
     policy: Mutex<Policy>,
     is_panicking: AtomicBool,
+    is_in_batch: AtomicBool,
 }
 
 /// The division of a backend's traffic at one moment.
@@ -204,9 +205,18 @@ impl ServerPool {
         self.tiers.is_panicking.load(Relaxed)
     }
 
+    /// Runs `change`, and assigns the roles once at its end instead of once per changed server.
+    #[doc(hidden)]
+    pub fn in_batch(&self, change: impl FnOnce()) {
+        self.tiers.is_in_batch.store(true, SeqCst);
+        change();
+        self.tiers.is_in_batch.store(false, SeqCst);
+        self.assign_roles();
+    }
+
     /// Updates the servers' roles, and offers them the queued requests.
     pub(crate) fn assign_roles(&self) {
-        if !self.tiers.is_used.load(Relaxed) {
+        if !self.tiers.is_used.load(Relaxed) || self.tiers.is_in_batch.load(SeqCst) {
             return;
         }
         let policy = self.tiers.policy.lock().unwrap_or_else(PoisonError::into_inner);
