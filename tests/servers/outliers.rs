@@ -259,12 +259,13 @@ fn clients_see_under_one_percent_of_errors_over_a_minute() {
         });
         let site = Site::running(&config("outlier-ejection", &good, bad.address));
         let mut connection = Connection::open(site.at[0], false, None).unwrap();
-        let (start, total, mut errors) = (Instant::now(), 60 * rate, 0);
-        for number in 0..total {
-            sleep((Duration::from_secs(1) * number / rate).saturating_sub(start.elapsed()));
+        let (start, mut total, mut errors) = (Instant::now(), 0_u32, 0_u32);
+        while start.elapsed() < Duration::from_secs(60) {
+            total += 1;
+            sleep((Duration::from_secs(1) * total / rate).saturating_sub(start.elapsed()));
             errors += u32::from(connection.get("/", &[]).unwrap().status != 200);
         }
-        println!("{rate} requests/s: {errors} errors in {total} requests, {:.0?}", start.elapsed());
+        println!("up to {rate} requests/s: {errors} errors in {total} requests");
         assert!(errors > 0 && errors * 100 < total);
     });
 }
