@@ -136,7 +136,7 @@ impl Connector {
     ) -> Result<Self, String> {
         let mut settings = Settings::default();
         let (mut certificate, mut host, mut check_name, mut check_protocols) = (None, None, None, None);
-        let (mut reuses, mut checks_host) = (true, false);
+        let (mut reuses, mut checks_host) = (true, None);
         let mut for_checks = line.ssl && line.check.addr.is_none() && line.check.port.is_none();
         for (name, words) in &line.others {
             let value = words.first().map_or("", String::as_str);
@@ -147,8 +147,8 @@ impl Connector {
                 "ssl-reuse" => reuses = true,
                 "no-ssl-reuse" => reuses = false,
                 "check-sni" => check_name = Some(value.to_owned()),
-                "check-sni-auto" => checks_host = true,
-                "no-check-sni-auto" => checks_host = false,
+                "check-sni-auto" => checks_host = Some(true),
+                "no-check-sni-auto" => checks_host = Some(false),
                 "check-alpn" => check_protocols = Some(Protocols::read(value, speaks_http.in_checks)?),
                 "check-ssl" => for_checks = true,
                 "no-check-ssl" => for_checks = false,
@@ -156,6 +156,10 @@ impl Connector {
             }
         }
         let mut settings = settings.or(store.defaults.for_server(&line.place));
+        // HAProxy has had these defaults for as long as QUIC servers. An SNI would override `verifyhost`.
+        let has_automatic_sni = line.is_quic() && host.is_none();
+        settings.asks_host = settings.asks_host.or(has_automatic_sni.then_some(true));
+        let checks_host = checks_host.unwrap_or(has_automatic_sni);
         if speaks_http.in_traffic {
             settings.retain_alpn(TO_SERVERS);
         }

@@ -7,11 +7,11 @@ import asyncio, itertools, sys
 from aioquic.asyncio import QuicConnectionProtocol, serve
 from aioquic.buffer import encode_uint_var
 from aioquic.h3.connection import H3Connection, encode_frame
-from aioquic.h3.events import HeadersReceived
+from aioquic.h3.events import DataReceived, HeadersReceived
 from aioquic.quic.configuration import QuicConfiguration
 
 NO_ERROR, INTERNAL_ERROR, REQUEST_REJECTED = 0x100, 0x102, 0x10B
-DATA, SETTINGS, GOAWAY, MAX_PUSH_ID = 0, 4, 7, 13
+DATA, HEADERS, SETTINGS, GOAWAY, MAX_PUSH_ID = 0, 1, 4, 7, 13
 OK = (b":status", b"200")
 INVALID_HEADS = {
     b"/no-status": [(b"a", b"b")],
@@ -30,6 +30,8 @@ class Protocol(QuicConnectionProtocol):
         if not self.http:
             self.http, self.number, self.requests = H3Connection(self._quic), next(numbers), {}
         for part in self.http.handle_event(event):
+            if not isinstance(part, (DataReceived, HeadersReceived)):
+                continue
             stream, is_new = part.stream_id, part.stream_id not in self.requests
             fields, body = self.requests.setdefault(stream, ({}, bytearray()))
             if isinstance(part, HeadersReceived):
@@ -48,6 +50,9 @@ class Protocol(QuicConnectionProtocol):
             elif part.stream_ended:
                 self.respond(stream, fields, bytes(body))
 
+    def unchecked_head(self, stream, fields):
+        self._quic.send_stream_data(stream, encode_frame(HEADERS, self.http._encode_headers(stream, fields)))
+
     def control(self, kind, number):
         self._quic.send_stream_data(self.http._local_control_stream_id, encode_frame(kind, encode_uint_var(number)))
 
@@ -56,7 +61,7 @@ class Protocol(QuicConnectionProtocol):
         is_first = path not in seen
         seen.add(path)
         if path in INVALID_HEADS:
-            http.send_headers(stream, INVALID_HEADS[path], True)
+            self.unchecked_head(stream, INVALID_HEADS[path])
         elif path in (b"/data-first", b"/settings"):
             quic.send_stream_data(stream, encode_frame(DATA if path == b"/data-first" else SETTINGS, b""), True)
         elif path in (b"/odd-goaway", b"/max-push-id"):
@@ -75,7 +80,7 @@ class Protocol(QuicConnectionProtocol):
             quic.reset_stream(stream, REQUEST_REJECTED if path == b"/reject" else INTERNAL_ERROR)
         elif path != b"/never":
             if path == b"/extras":
-                quic.send_stream_data(stream, encode_frame(1, http._encode_headers(stream, [(b":status", b"103")])))
+                self.unchecked_head(stream, [(b":status", b"103")])
                 quic.send_stream_data(stream, encode_frame(0x21, b"reserved"))
             echoed = [(b"x-" + name.lstrip(b":"), value) for name, value in fields.items()]
             http.send_headers(stream, [OK, (b"x-connection", b"%d" % self.number), *echoed], not body)

@@ -147,6 +147,35 @@ fn connections_are_shared_only_where_that_is_allowed() {
 }
 
 #[test]
+fn concurrent_requests_share_handshakes_up_to_the_stream_limit() {
+    let Some(server) = Aioquic::start() else { return };
+    let site = start(1, &format!("global\n tune.quic.be.stream.max-concurrent 10\n{}", server.proxy("", "")));
+    let mut client = Connection::open(site.at[0], true, None).unwrap();
+    let _pending: Vec<_> = (0..30).map(|_| client.start("GET", "/never", &[])).collect();
+    wait_until("three full connections", || {
+        site.cli("show quic").lines().filter(|line| line.split(' ').nth(6) == Some("10")).count() == 3
+    });
+    assert_eq!(events(&site, "established"), 3);
+}
+
+#[test]
+fn an_inherited_socket_serves_quic() {
+    let (files, socket) = (Site::new(), UdpSocket::bind("127.0.0.1:0").unwrap());
+    certify(&files);
+    files.configure(&format!(
+        "global\n nbthread 4\nlisten l\n bind <0>\n server s quic+{} ssl verify none\n\
+         frontend f\n bind quic+fd@9 ssl crt site.test.pem\n http-request return status 204",
+        socket.local_addr().unwrap()
+    ));
+    // Only the standard descriptors can be passed safely, so a shell moves the socket.
+    let mut command = std::process::Command::new("sh");
+    command.args(["-c", "exec \"$0\" -f haproxy.cfg 9<&2 2>&1"]).arg(&files.program);
+    command.current_dir(files.directory()).stderr(std::os::fd::OwnedFd::from(socket));
+    let _program = Program::start(&mut command, files.at[0]);
+    assert_eq!([(); 4].map(|()| get(files.at[0], "/", &[]).status), [204; 4]);
+}
+
+#[test]
 fn certificates_are_verified_in_both_directions() {
     on_both(|mut server| {
         certify(&server);
@@ -157,15 +186,18 @@ fn certificates_are_verified_in_both_directions() {
         ));
         let cases = [
             ("ca-file ca.crt crt alice.pem sni str(site.test)", "200 0 site.test alice"),
-            ("ca-file ca.crt crt bob.pem verifyhost site.test no-sni-auto", "200 0 bob"),
+            ("ca-file ca.crt crt bob.pem verifyhost site.test", "200 0 bob"),
             ("ca-file ca.crt crt bob.pem sni str(other.test)", "503 33"),
             ("ca-file ca.crt crt bob.pem sni str(.test)", "503 33"),
-            ("ca-file ca.crt crt bob.pem verifyhost other.test no-sni-auto", "503 32"),
+            ("ca-file ca.crt crt bob.pem verifyhost other.test", "503 32"),
+            ("ca-file ca.crt crt alice.pem", "200 0 site.test alice"),
+            ("ca-file ca.crt crt alice.pem no-sni-auto", "200 0 alice"),
             ("ca-file other.crt crt bob.pem sni str(site.test)", "503 34"),
             ("ca-file ca.crt sni str(site.test)", "50"),
         ];
         let mut config = format!(
-            "global\n ca-base {0}\n crt-base {0}\nlisten l\n bind <0>\n retries 0\n use-server %[req.hdr(case)] if TRUE\n \
+            "global\n ca-base {0}\n crt-base {0}\nlisten l\n bind <0>\n retries 0\n \
+             http-request set-header host site.test:443\n use-server %[req.hdr(case)] if TRUE\n \
              http-after-response set-header x-result '%[status] %[bc_err] %[res.fhdr(x-seen)]'\n",
             server.directory().display()
         );

@@ -114,7 +114,8 @@ pub fn connector(
         in_checks: matches!(defined.kind, CheckKind::Http(_)),
     };
     let explicit_sni_auto = line.others.iter().any(|(name, _)| *name == "sni-auto");
-    let sni_auto = explicit_sni_auto || context.store.defaults.server.asks_host == Some(true);
+    let sni_auto =
+        explicit_sni_auto || line.is_quic() || context.store.defaults.server.asks_host == Some(true);
     if explicit_sni_auto && !speaks_http.in_traffic {
         let text = "'sni-auto' has no effect in 'mode tcp', where there is no Host header.";
         context.found(Severity::Notice, &line.place, text);

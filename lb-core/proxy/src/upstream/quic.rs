@@ -21,7 +21,7 @@ use std::os::fd::AsFd;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::Poll;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 fn terms(server: &Server, exchange: &Exchange, policy: HttpReuse) -> Option<ReuseTerms> {
     let ServerAddress::Inet(to) = server.reach(exchange.dst()) else { return None };
@@ -51,7 +51,7 @@ pub(crate) fn join(
     dialer.join(terms(server, exchange, policy)?).map(Stream::carried_by)
 }
 
-/// Opens a new connection for `waiter` within `limit`. The inner error is the failure of this attempt.
+/// Opens a stream on a new connection for `waiter` within `limit`. The inner error is the failure of this attempt.
 ///
 /// # Errors
 /// Fails if the exchange must end without another attempt.
@@ -60,8 +60,24 @@ pub(crate) async fn connect<W: Waiter>(
     dialer: &dyn Dialer,
     backend: &Backend,
     server: &Arc<Server>,
-    limit: Option<Duration>,
+    mut limit: Option<Duration>,
 ) -> Result<Result<W::ServerConnection, OpenError>, NoConnection> {
+    let timed_out = || OpenError::Connection(ConnectError::Timeout);
+    // A burst of requests shares a few handshakes.
+    let pending =
+        terms(server, waiter.exchange(), backend.http_reuse).and_then(|terms| dialer.watch_handshake(terms));
+    if let Some(pending) = pending {
+        let start = Instant::now();
+        if waiter.wait_watching_client(backend, Phase::Connect, limit, pending).await?.is_none() {
+            return Ok(Err(timed_out()));
+        }
+        if let Some(stream) = join(dialer, server, waiter.exchange(), backend.http_reuse) {
+            return deliver(waiter, stream).map(Ok);
+        }
+        // A limit of zero means that there is none.
+        let remainder = |limit: Duration| limit.saturating_sub(start.elapsed()).max(Duration::from_millis(1));
+        limit = limit.filter(|limit| !limit.is_zero()).map(remainder);
+    }
     let dialing = match dial(dialer, server, waiter.exchange(), backend.http_reuse) {
         Ok(dialing) => dialing,
         Err(failure) => return Ok(Err(failure)),
@@ -69,15 +85,19 @@ pub(crate) async fn connect<W: Waiter>(
     let stream = match waiter.wait_watching_client(backend, Phase::Connect, limit, dialing).await? {
         Some(Ok(stream)) => stream,
         Some(Err(failure)) => return Ok(Err(failure)),
-        None => return Ok(Err(OpenError::Connection(ConnectError::Timeout))),
+        None => return Ok(Err(timed_out())),
     };
     let tls = stream.carrier().and_then(|carrier| carrier.details()?.tls.downcast::<SessionInfo>().ok());
     server.counters.mine().protocols().count_handshake(tls.map(|tls| tls.resumed));
     server.observe(Event::Connected);
+    deliver(waiter, stream).map(Ok)
+}
+
+fn deliver<W: Waiter>(waiter: &mut W, stream: Stream) -> Result<W::ServerConnection, NoConnection> {
     let exchange = waiter.exchange();
     exchange.times.connected = Some(lb_wire::clock::refresh());
     exchange.server_connection.unopened = None;
-    waiter.wrap_stream(stream).map(Ok).ok_or(NoConnection::Failed)
+    waiter.wrap_stream(stream).ok_or(NoConnection::Failed)
 }
 
 fn dial(

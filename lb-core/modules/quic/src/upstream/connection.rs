@@ -19,6 +19,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::Waker;
 use std::time::{Duration, Instant};
 use tokio::io::unix::AsyncFd;
+use tokio::sync::oneshot;
 
 /// Time without acknowledgements, in addition to four round trips, after which a connection takes no new requests.
 /// A server that has restarted usually cannot reset the connections that it has lost.
@@ -57,6 +58,8 @@ pub(super) struct State {
     pub(super) has_consumed: bool,
     /// When the first request or ping after the server's latest acknowledgement was sent.
     pub(super) unacknowledged_since: Option<Instant>,
+    /// Further requests that wait for the handshake. Dropping a sender wakes its request.
+    pub(super) watchers: Vec<oneshot::Sender<()>>,
     pub(super) driver: Option<Waker>,
 }
 
@@ -83,6 +86,7 @@ impl Connection {
             is_draining: false,
             has_consumed: false,
             unacknowledged_since: None,
+            watchers: Vec::new(),
             driver: None,
         };
         // The SNI can be any text from a client.
@@ -94,6 +98,18 @@ impl Connection {
 
     pub(super) fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns a channel that closes at the end of the handshake, if there will be room for another request.
+    pub(super) fn watch_handshake(&self) -> Option<oneshot::Receiver<()>> {
+        let mut state = self.lock();
+        let capacity = state.settings.total_streams.min(state.settings.streams as u64);
+        if state.is_joinable() || state.quic.is_closed() || state.watchers.len() as u64 + 1 >= capacity {
+            return None;
+        }
+        let (sender, receiver) = oneshot::channel();
+        state.watchers.push(sender);
+        Some(receiver)
     }
 
     /// Opens a stream if the connection has room for one and `accepts` returns `true`.
@@ -119,6 +135,11 @@ impl Connection {
 }
 
 impl State {
+    /// Returns whether the handshake is complete and the request that has caused it has its stream.
+    pub(super) fn is_joinable(&self) -> bool {
+        self.opened > 0
+    }
+
     /// Makes the connection's task run.
     pub(super) fn schedule(&mut self) {
         self.driver.take().into_iter().for_each(Waker::wake);
@@ -236,6 +257,7 @@ impl State {
     /// Closes the connection, unless it is closed. Requests can still read what has arrived.
     pub(super) fn close(&mut self, reason: Code) {
         self.quic.close(Instant::now(), code(reason), Bytes::new());
+        self.watchers.clear();
         self.streams.values_mut().for_each(|stream| stream.wake());
     }
 }

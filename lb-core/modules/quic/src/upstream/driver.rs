@@ -157,7 +157,7 @@ impl Driver {
         self.process(&mut connection.lock(), now);
         // These two steps take the connection's lock themselves.
         self.open_first_stream(waker);
-        if let (None, Some(membership)) = (&self.handshake, &mut self.membership) {
+        if let Some(membership) = &mut self.membership {
             membership.update();
         }
         let state = &mut *connection.lock();
@@ -225,6 +225,7 @@ impl Driver {
         let Some(mut handshake) = self.handshake.take() else { return };
         if let Some(carrier) = self.connection.open_if(|state| state.tls.is_some()) {
             let _ = handshake.sender.send(Ok(carrier));
+            self.connection.lock().watchers = Vec::new();
             return;
         }
         let mut state = self.connection.lock();

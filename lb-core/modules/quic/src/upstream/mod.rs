@@ -113,6 +113,10 @@ impl Dialer for QuicDialer {
         self.pool.join(terms)
     }
 
+    fn watch_handshake(&self, terms: ReuseTerms) -> Option<oneshot::Receiver<()>> {
+        self.pool.watch_handshake(terms)
+    }
+
     fn lend(&self, to: SocketAddr, key: Option<&[u8]>) -> Option<Box<dyn Carrier>> {
         self.pool.lend(to, key)
     }

@@ -1,4 +1,4 @@
-//! The established connections to one server, and the rules of `http-reuse`.
+//! The connections to one server, and the rules of `http-reuse`.
 
 use super::connection::{Connection, State};
 use haproxy_cfg_parser::model::HttpReuse;
@@ -9,6 +9,7 @@ use lb_wire::net::Marking;
 use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use tokio::sync::oneshot;
 
 /// Maximum number of connections that are tried for a request that must not use an idle one. Such requests can leave
 /// thousands of idle connections behind.
@@ -53,16 +54,23 @@ impl Pool {
         let reserved = table.get(&key).into_iter().flatten().find_map(|connection| {
             connection.open_if(|state| {
                 state.is_authenticated |= authenticates;
-                true
+                state.is_joinable()
             })
         });
         if reserved.is_some() || !may_share {
             return reserved;
         }
         let shared = table.get(&Key { client: None, ..key })?.iter().rev();
-        shared
-            .take(if needs_busy { MAX_BUSY_CANDIDATES } else { usize::MAX })
-            .find_map(|connection| connection.open_if(|state| !needs_busy || state.active > 0))
+        shared.take(if needs_busy { MAX_BUSY_CANDIDATES } else { usize::MAX }).find_map(|connection| {
+            connection.open_if(|state| state.is_joinable() && (!needs_busy || state.active > 0))
+        })
+    }
+
+    pub(super) fn watch_handshake(&self, terms: ReuseTerms) -> Option<oneshot::Receiver<()>> {
+        let is_shared = terms.policy == HttpReuse::Always && !terms.authenticates;
+        let mut key = Key::reserved(terms);
+        key.client = key.client.filter(|_| !is_shared);
+        self.table(lb_wire::thread::index()).get(&key)?.last()?.watch_handshake()
     }
 
     pub(super) fn lend(&self, to: SocketAddr, name: Option<&[u8]>) -> Option<Box<dyn Carrier>> {
@@ -75,12 +83,12 @@ impl Pool {
         (0..self.0.get()?.len()).find_map(|thread| {
             let table = self.table(thread);
             let mut connections = table.iter().filter(|(key, _)| suits(key)).flat_map(|(_, list)| list);
-            connections.find_map(|connection| connection.open_if(|_| true))
+            connections.find_map(|connection| connection.open_if(|state| state.is_joinable()))
         })
     }
 }
 
-/// A connection's entry in its pool, from the first [`Self::update`] until it is dropped.
+/// A connection's entry in its pool, which is removed when this is dropped.
 pub(super) struct Membership {
     pool: Arc<Pool>,
     connection: Arc<Connection>,
@@ -93,14 +101,16 @@ pub(super) struct Membership {
 impl Membership {
     pub(super) fn new(pool: &Arc<Pool>, connection: &Arc<Connection>, terms: ReuseTerms) -> Self {
         connection.lock().is_authenticated = terms.authenticates;
-        Self {
+        let mut membership = Self {
             pool: Arc::clone(pool),
             connection: Arc::clone(connection),
             thread: lb_wire::thread::index(),
             policy: terms.policy,
             key: Key::reserved(terms),
             is_listed: false,
-        }
+        };
+        membership.update();
+        membership
     }
 
     fn may_share(&self, state: &State) -> bool {

@@ -63,6 +63,9 @@ pub trait Dialer: Debug + Send + Sync {
     /// Opens a stream on one of this thread's connections.
     fn join(&self, terms: ReuseTerms) -> Option<Box<dyn Carrier>>;
 
+    /// Reserves a place on a connection whose handshake is in progress. The channel closes when that has ended.
+    fn watch_handshake(&self, terms: ReuseTerms) -> Option<oneshot::Receiver<()>>;
+
     /// Opens a stream for a health check on a shared connection of any thread, with the given `key` if there is one.
     fn lend(&self, to: SocketAddr, key: Option<&[u8]>) -> Option<Box<dyn Carrier>>;
 }
