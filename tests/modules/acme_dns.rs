@@ -50,9 +50,14 @@ impl Bind {
             key_file(),
             files.path().display()
         );
+        // Without recursion, BIND follows a CNAME for Pebble only within one zone.
+        let alias = "_acme-challenge.alias CNAME delegated\n";
         for (name, text) in [
             ("named.conf", config),
-            ("a", format!("{head}ns A 127.0.0.1\n_acme-challenge TXT foreign\n*.wild CNAME b.test.\n")),
+            (
+                "a",
+                format!("{head}ns A 127.0.0.1\n_acme-challenge TXT foreign\n*.wild CNAME b.test.\n{alias}"),
+            ),
             (
                 "b",
                 format!(
@@ -128,9 +133,9 @@ fn wait_for_metric(site: &Site, line: &str) {
 #[test]
 fn one_order_covers_apex_wildcard_and_delegated_names() {
     let Some((mut site, bind, pebble)) = start() else { return };
-    site.start(&config(&pebble, "a.test,*.a.test,*.b.test,wild.a.test", &update(bind.address, "")));
+    site.start(&config(&pebble, "a.test,*.a.test,*.alias.a.test,wild.a.test", &update(bind.address, "")));
     wait_for_message(&site, "Successful update");
-    assert_eq!(served(site.at[0]).0, ["*.a.test", "*.b.test", "a.test", "wild.a.test"]);
+    assert_eq!(served(site.at[0]).0, ["*.a.test", "*.alias.a.test", "a.test", "wild.a.test"]);
     pebble.assert_issued(1);
     bind.wait_for(0, &[]);
     wait_for_metric(&site, r#"lb_acme_orders_total{section="ca",result="success"} 1"#);
@@ -197,7 +202,8 @@ fn records_are_removed_after_reloads_a_crash_and_an_outage() {
     site.reload(&config(&pebble, BOTH, &lines));
     assert_eq!(bind.records(), records);
 
-    site.reload(&config(&pebble, "changed.a.test", &lines));
+    // This domain delegates its challenges to the other zone.
+    site.reload(&config(&pebble, "b.test", &lines));
     let records = bind.wait_for(1, &records);
     site.threads = 2;
     site.reload(&config(&pebble, "successor.a.test", &lines));
@@ -233,13 +239,15 @@ fn hook_runs_outside_the_jail_and_cleans_up_after_its_failure() {
     fs::set_permissions(site.path("hook"), fs::Permissions::from_mode(0o700)).unwrap();
     fs::create_dir(site.path("jail")).unwrap();
     let lines = format!("dns-hook hook\n dns-check-servers {}", bind.address);
-    site.start(&(config(&pebble, "b.test,*.b.test", &lines) + "global\n user nobody\n chroot jail"));
+    site.start(
+        &(config(&pebble, "alias.a.test,*.alias.a.test", &lines) + "global\n user nobody\n chroot jail"),
+    );
     wait_for_message(&site, "hook present' failed (exit status: 7)");
     bind.wait_for(0, &[]);
     site.write("works", "");
     site.cli("acme renew site.pem");
     wait_for_message(&site, "Successful update");
-    assert_eq!(served(site.at[0]).0, ["*.b.test", "b.test"]);
+    assert_eq!(served(site.at[0]).0, ["*.alias.a.test", "alias.a.test"]);
     bind.wait_for(0, &[]);
 }
 
