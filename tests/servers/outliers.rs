@@ -181,6 +181,48 @@ fn a_client_that_provokes_errors_cannot_empty_the_backend() {
 }
 
 #[test]
+fn a_failing_tier_is_ejected_as_a_whole_or_not_at_all() {
+    let (good, bad) = (good(), Origin::start(|_| response(500, "", "bad")));
+    let with = |percent: u8| {
+        let lines = format!(
+            "outlier-ejection base-time 1h max-ejected {percent}\n server twin {}\n default-server tier 1",
+            bad.address
+        );
+        config(&lines, &good, format!("{} tier 0", bad.address))
+    };
+    let site = Site::running(&with(30));
+    traffic_until(&site, "with other servers on standby), but stays in service");
+    assert_eq!(site.stat("l", "BACKEND", "act"), "6");
+    site.reload(&with(50));
+    wait_until("the next tier", || traffic(site.at[0]) == 0);
+    assert_eq!(["twin", "bad"].map(|name| site.stat("l", name, "status")), [EJECTED; 2]);
+}
+
+#[test]
+fn a_tier_that_has_failed_too_is_not_tried_again() {
+    let bad = Origin::start(|_| response(500, "", "bad"));
+    let lines = "outlier-ejection base-time 1h\n default-server tier 1";
+    let site = Site::running(&config(lines, &bad, format!("{} tier 0", bad.address)));
+    traffic_until(&site, "l/bad is DOWN, ejected");
+    traffic(site.at[0]);
+    site.cli("clear outliers");
+    (0..30).for_each(|_| assert_eq!(traffic(site.at[0]), 10));
+    assert_eq!(site.stat("l", "BACKEND", "act"), "5");
+}
+
+#[test]
+fn an_ejection_does_not_start_panic_mode() {
+    let (good, bad) = (good(), flaky());
+    let site =
+        Site::running(&config("outlier-ejection base-time 1h\n panic-threshold 50", &good, bad.address));
+    site.cli("set server l/g1 health down; set server l/g2 health down");
+    traffic_until(&site, "l/bad is DOWN, ejected");
+    assert_eq!(traffic(site.at[0]), 0);
+    site.cli("set server l/g3 health down");
+    traffic_until(&site, "enters panic mode");
+}
+
+#[test]
 fn added_and_discovered_servers_are_ejected() {
     let (good, added, found, mut site) = (good(), flaky(), flaky(), Site::new());
     site.write("servers", format!("found {}\n", found.address));

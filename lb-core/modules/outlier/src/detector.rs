@@ -2,6 +2,7 @@
 
 use crate::evidence::{Counts, Evidence};
 use crate::settings::Settings;
+use crate::standby::{self, Record};
 use haproxy_cfg_parser::Severity;
 use lb_proxy::proxy::Backend;
 use lb_proxy::server::{Operational, Server, ServerAddress};
@@ -45,6 +46,7 @@ struct Watch {
     address: ServerAddress,
     totals: Counts,
     evidence: Evidence,
+    record: Record,
 }
 
 /// The observations of one backend. Servers are known by name, so that a reload loses no evidence.
@@ -61,26 +63,33 @@ impl Detector {
         let mut previous = std::mem::replace(&mut self.watches, HashMap::with_capacity(servers.len()));
         let (mut decisions, mut serving) = (Vec::new(), Vec::new());
         for server in servers.iter() {
-            let mut watch =
-                Watch { address: server.address(), totals: totals(server), evidence: Evidence::default() };
+            let mut watch = Watch {
+                address: server.address(),
+                totals: totals(server),
+                evidence: Evidence::default(),
+                record: Record::default(),
+            };
             let (name, known) = previous.remove_entry(&server.name).unzip();
             match known {
                 Some(known) if known.address != watch.address => {
                     decisions.push(Decision::readmit(server, 0, "new address"));
                 }
                 Some(known) if server.usable() => {
-                    watch.evidence = known.evidence;
+                    (watch.evidence, watch.record) = (known.evidence, known.record);
                     serving.push((server, watch.totals.minus(known.totals)));
                 }
                 _ => {}
             }
             self.watches.insert(name.unwrap_or_else(|| server.name.clone()), watch);
         }
-        let outliers = self.outliers(&serving, settings);
+        let mut outliers = self.outliers(&serving, settings);
         let mut room = [false, true].map(|is_backup| {
             let (ejected, limit) = ejected_and_limit(&servers, is_backup, settings);
             limit.saturating_sub(ejected.len())
         });
+        if outliers.is_empty() && serving.iter().any(|(_, own)| own.failures > 0) {
+            outliers = self.failed_groups(backend, &servers, settings, room).unwrap_or_default();
+        }
         for (server, evidence) in outliers {
             let room = &mut room[usize::from(server.config.backup)];
             if *room == 0 {
@@ -105,6 +114,7 @@ impl Detector {
         let mut outliers = Vec::new();
         for &(server, own) in serving {
             let Some(watch) = self.watches.get_mut(&server.name) else { continue };
+            watch.record.add(own, *settings);
             watch.evidence.record(own, all.minus(own), settings);
             if own.failures > 0
                 && watch.evidence.is_conclusive(settings, settings.streak(server.ejection()) > 0)
@@ -114,6 +124,26 @@ impl Detector {
         }
         outliers.sort_by(|one, other| other.1.rate().total_cmp(&one.1.rate()));
         outliers
+    }
+
+    /// Returns the servers of the tiers and zones in use, if all fail and `room` allows ejecting them together.
+    /// Ejecting only some would move their traffic to the rest.
+    fn failed_groups(
+        &mut self,
+        backend: &Backend,
+        servers: &[Arc<Server>],
+        settings: &Settings,
+        room: [usize; 2],
+    ) -> Option<Vec<(Arc<Server>, Evidence)>> {
+        let layout = backend.balance.layout(servers)?;
+        let record = |server: &Server| self.watches.get(&server.name).map(|watch| watch.record);
+        let failed = standby::failed_servers(&layout, servers, settings, record)?;
+        let (first, evidence) = failed.first()?;
+        if failed.len() > room[usize::from(first.config.backup)] {
+            self.warn(backend, first, evidence);
+            return None;
+        }
+        Some(failed)
     }
 
     fn warn(&mut self, backend: &Backend, server: &Server, evidence: &Evidence) {

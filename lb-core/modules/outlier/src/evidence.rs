@@ -11,7 +11,7 @@ pub(crate) const SAMPLE_INTERVAL: Duration = Duration::from_millis(250);
 /// Samples that must contain failures, so that a single burst, as from a restart, ejects nothing.
 const MIN_FAILING_SAMPLES: u32 = 3;
 /// Samples without a failure after which the evidence expires: five minutes.
-const MAX_QUIET_SAMPLES: u32 = 1200;
+pub(crate) const MAX_QUIET_SAMPLES: u32 = 1200;
 /// Minimum ratio of an outlier's failure rate to that of its peers.
 const MIN_RATIO: f64 = 2.0;
 /// Minimum statistic of the G-test. A server that equals its peers reaches it in about four of a million tests.
@@ -40,11 +40,11 @@ impl Counts {
     }
 
     /// Includes the failed attempts that began before the counting did.
-    fn completed(self) -> Self {
+    pub(crate) fn completed(self) -> Self {
         Self { attempts: self.attempts.max(self.failures), ..self }
     }
 
-    fn rate(self) -> f64 {
+    pub(crate) fn rate(self) -> f64 {
         self.failures as f64 / self.completed().attempts.max(1) as f64
     }
 
@@ -93,15 +93,23 @@ impl Evidence {
     pub(crate) fn rate(&self) -> f64 {
         self.own.rate()
     }
+
+    pub(crate) fn attempts(&self) -> u64 {
+        self.own.attempts
+    }
+
+    pub(crate) fn without_peers(self) -> Self {
+        Self { peers: Counts::default(), ..self }
+    }
 }
 
 impl std::fmt::Display for Evidence {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let (own, peers) = (self.own.completed(), self.peers.completed());
-        write!(
-            f,
-            "failed {} of {} attempts, its peers {} of {}",
-            own.failures, own.attempts, peers.failures, peers.attempts
-        )
+        write!(f, "failed {} of {} attempts, ", own.failures, own.attempts)?;
+        match peers.attempts {
+            0 => f.write_str("with other servers on standby"),
+            attempts => write!(f, "its peers {} of {attempts}", peers.failures),
+        }
     }
 }

@@ -7,6 +7,7 @@ mod detector;
 mod evidence;
 mod management;
 mod settings;
+mod standby;
 mod task;
 
 use lb_proxy::module::{Module, TaskSpec};

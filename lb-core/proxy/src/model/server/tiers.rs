@@ -75,6 +75,8 @@ pub(crate) struct Capacity {
     pub(crate) usable: u32,
     /// Whether only its health could keep the server from taking requests.
     is_enabled: bool,
+    /// Whether the server is enabled and not down. An ejection must not cause a panic, which would undo it.
+    is_healthy: bool,
     /// Whether the balancer may select the server.
     pub(crate) is_eligible: bool,
 }
@@ -100,6 +102,7 @@ impl Capacity {
             weight,
             usable,
             is_enabled,
+            is_healthy: is_enabled && server.state() != Operational::Stopped,
             is_eligible: usable > 0,
         })
     }
@@ -121,14 +124,19 @@ impl Group {
         self.servers.iter().filter(|one| one.is_eligible)
     }
 
+    /// Lists the indices of the servers that the balancer may select.
+    pub fn members(&self) -> impl Iterator<Item = usize> {
+        self.eligible().map(|one| one.index as usize)
+    }
+
     fn eligible_weight(&self) -> u64 {
         self.eligible().map(|one| u64::from(one.weight)).sum()
     }
 
-    /// Returns whether less than `percent` of the enabled servers are usable, or `None` if none is enabled.
+    /// Returns whether less than `percent` of the enabled servers are healthy, or `None` if none is enabled.
     fn is_below(&self, percent: u32) -> Option<bool> {
         let enabled = self.sum(|one| u32::from(one.is_enabled));
-        (enabled > 0).then(|| self.sum(|one| u32::from(one.usable > 0)) * 100 < enabled * u64::from(percent))
+        (enabled > 0).then(|| self.sum(|one| u32::from(one.is_healthy)) * 100 < enabled * u64::from(percent))
     }
 }
 
@@ -190,7 +198,7 @@ impl Layout {
 
     /// Returns the group of the server at `index`, if the balancer may select that server.
     pub fn group_of(&self, index: usize) -> Option<&Group> {
-        self.groups.iter().find(|group| group.eligible().any(|one| one.index as usize == index))
+        self.groups.iter().find(|group| group.members().any(|member| member == index))
     }
 }
 
@@ -228,8 +236,7 @@ impl ServerPool {
         let mut roles = vec![if layout.is_some() { STANDBY } else { UNGROUPED }; servers.len()];
         let groups = layout.iter().flat_map(|layout| &layout.groups);
         let open = groups.filter(|group| group.share > 0 || policy.spills_when_full);
-        let open: Vec<usize> =
-            open.flat_map(|group| group.eligible()).map(|one| one.index as usize).collect();
+        let open: Vec<usize> = open.flat_map(Group::members).collect();
         for index in &open {
             if let Some(role) = roles.get_mut(*index) {
                 *role = if is_panicking { PANIC } else { SERVING };
