@@ -44,6 +44,12 @@ pub(super) fn write(data_dir: &str, enrollment: &Enrollment) -> Result<(), Strin
     write_private(&path(data_dir), &serde_json::to_vec(enrollment).unwrap_or_default())
 }
 
+/// Returns the name under which this machine has joined the configuration's cluster.
+pub(crate) fn node_name(config: &Config, world: &dyn World) -> Option<String> {
+    let cluster = config.cluster.as_ref().filter(|_| config.cluster_options.is_invited)?;
+    read(&cluster.data_dir, world).ok().map(|enrollment| enrollment.me.name)
+}
+
 /// Sets the configuration's local node. `Membership::read` reports a missing file.
 pub(crate) fn complete(config: &mut Config, world: &dyn World) {
     if let Some(cluster) = config.cluster.as_ref().filter(|_| config.cluster_options.is_invited)

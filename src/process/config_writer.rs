@@ -29,6 +29,8 @@ pub(crate) struct ConfigWriter {
     is_in_cluster: bool,
     /// The last text that has passed validation, which need not be validated again to install it.
     checked: Option<Digest>,
+    /// The name from the enrollment or from `-L`, for rehearsals.
+    node: Option<String>,
     /// The `-f` arguments.
     sources: Vec<std::path::PathBuf>,
     /// The running text of the sources, for rehearsals. It is empty if one of them cannot be read again.
@@ -58,6 +60,7 @@ impl ConfigWriter {
             .as_ref()
             .map_or_else(|| tree.hidden("state"), |cluster| cluster.data_dir.clone().into());
         let file = (access != SharedConfig::Off).then(|| ConfigFile::new(path, &state));
+        let enrolled = config.cluster_options.local_node.as_ref().map(|node| node.name.clone());
         let mut writer = Self {
             socket,
             file,
@@ -66,6 +69,7 @@ impl ConfigWriter {
             is_restricted: access == SharedConfig::Restricted,
             is_in_cluster: config.cluster.is_some(),
             checked: None,
+            node: enrolled.or_else(|| options.local_peer.clone()),
             sources: options.files.clone(),
             running: Vec::new(),
             rehearsal: None,
@@ -150,6 +154,7 @@ impl ConfigWriter {
                 );
                 let job = Job {
                     files: self.sources.clone(),
+                    node: self.node.clone(),
                     sources: self.running.clone(),
                     running,
                     proposed,

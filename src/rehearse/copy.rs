@@ -1,10 +1,12 @@
 //! Loads a copy of a configuration, such as a checkout, with the files beside it.
 
 use crate::cli::Options;
+use crate::cluster::enrollment;
 use crate::load::{self, HostWorld, reason};
 use crate::process::bundle::real_answers;
 use haproxy_cfg_parser::World;
 use lb_rehearsal::Subject;
+use std::cell::OnceCell;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -37,7 +39,11 @@ impl World for Copy<'_> {
     }
 }
 
-pub(super) fn load(files: &[PathBuf], installed_in: Option<&Path>) -> Result<Subject, String> {
+pub(super) fn load(
+    files: &[PathBuf],
+    installed_in: Option<&Path>,
+    node: &OnceCell<Option<String>>,
+) -> Result<Subject, String> {
     let options = Options { files: files.to_vec(), ..Options::default() };
     load::prepare(&options).map_err(|failure| failure.text().to_owned())?;
     let (real, names) =
@@ -49,5 +55,8 @@ pub(super) fn load(files: &[PathBuf], installed_in: Option<&Path>) -> Result<Sub
         .first()
         .and_then(|first| Path::new(&*first.name).parent())
         .ok_or("The directory has no .cfg file.")?;
-    Subject::load(&sources, &Copy { real, directory, installed_in })
+    let world = Copy { real, directory, installed_in };
+    Subject::load(&sources, &world, |config| {
+        node.get_or_init(|| enrollment::node_name(config, &world)).clone()
+    })
 }

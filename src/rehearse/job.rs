@@ -30,6 +30,8 @@ const NOBODY: u32 = 65_534;
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Job {
     pub(crate) files: Vec<PathBuf>,
+    /// The name from the enrollment or from `-L`.
+    pub(crate) node: Option<String>,
     /// The running text of all `files`. If it is empty, those on disk stand for it.
     pub(crate) sources: Vec<SavedFile>,
     /// The first of those with its maps and lists, if pushes are enabled.
@@ -83,7 +85,7 @@ impl Job {
             _ => saved.iter().map(|(name, text)| Source::new(name.as_str(), text.clone())).collect(),
         };
         let Some((bundle, first)) = bundle.zip(sources.first_mut()) else {
-            return Subject::load(&sources, &real);
+            return Subject::load(&sources, &real, |_| self.node.clone());
         };
         first.bytes.clone_from(&bundle.config);
         Subject::load(
@@ -95,6 +97,7 @@ impl Job {
                 policy: None,
                 refused: Default::default(),
             },
+            |_| self.node.clone(),
         )
     }
 }

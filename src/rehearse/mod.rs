@@ -7,6 +7,7 @@ use crate::client::{Fallible, default_file, fail};
 use crate::load::reason;
 use lb_rehearsal::{Comparison, Report, Request, Subject};
 use lexopt::prelude::*;
+use std::cell::OnceCell;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
@@ -54,6 +55,7 @@ Exit code: 0 no difference; 1 they differ; 2 an invalid file.
 ";
 const COMMON_USAGE: &str =
     "    --installed-in DIR        read the files below DIR from beside the configuration instead
+    --node NAME               use the zone of this node (default: the local one)
     --json                    print JSON
 ";
 const MAX_INPUT: u64 = 1 << 30;
@@ -62,6 +64,8 @@ const MAX_INPUT: u64 = 1 << 30;
 struct Common {
     files: Vec<PathBuf>,
     installed_in: Option<PathBuf>,
+    /// The name from `--node`, or else from the first configuration, so that a diff compares the same node.
+    node: OnceCell<Option<String>>,
     operands: Vec<String>,
     is_json: bool,
 }
@@ -87,6 +91,7 @@ impl Common {
             match name.as_str() {
                 "-f" if operands == 1 => common.files.push(parser.value()?.into()),
                 "--installed-in" => common.installed_in = Some(parser.value()?.into()),
+                "--node" => common.node = OnceCell::from(Some(parser.value()?.string()?)),
                 "--json" => common.is_json = true,
                 _ if option(&name, &mut || Ok(parser.value()?.string()?))
                     .map_err(|why| format!("{name}: {why}"))? => {}
@@ -102,7 +107,7 @@ impl Common {
     }
 
     fn load(&self, files: &[PathBuf]) -> Result<Subject, String> {
-        copy::load(files, self.installed_in.as_deref())
+        copy::load(files, self.installed_in.as_deref(), &self.node)
     }
 
     fn print(&self, report: Report) -> Fallible<u8> {

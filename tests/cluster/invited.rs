@@ -35,6 +35,18 @@ fn three_nodes(lines: &str) -> ([Machine; 3], SocketAddr) {
 }
 
 #[test]
+fn rehearsals_use_the_zone_of_the_enrolled_node() {
+    let ([node], vip) = first_node(
+        " server east 127.0.0.1:1 zone e\n server west 127.0.0.1:2 zone w\nglobal\n zone e\n zone w nodes lb1\n",
+    );
+    node.expect(&format!("lb explain http://{vip}/"), 0, "server west,");
+    node.expect(&format!("lb explain --node lb2 http://{vip}/"), 0, "server east,");
+    node.run("sed 's/nodes lb1/nodes lb2/' haproxy.cfg > new.cfg");
+    node.expect("lb diff haproxy.cfg new.cfg", 1, "- server west");
+    node.wait_for("lb cluster push --dry-run new.cfg", 0, "- server west");
+}
+
+#[test]
 fn a_token_works_once_in_time_and_from_its_address() {
     let ([first, second, third], _) = first_node(" http-request return status 200\n");
     first.expect(STATUS, 1, "Add a node");

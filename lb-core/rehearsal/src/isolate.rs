@@ -21,11 +21,14 @@ pub(crate) fn algorithm(proxy: &Proxy) -> &'static str {
     proxy.balance.as_ref().map_or("roundrobin", |balance| balance.algorithm)
 }
 
-pub(crate) fn isolate(mut config: Config) -> Config {
+/// `node` overrides the name that selects the zone.
+pub(crate) fn isolate(mut config: Config, node: Option<String>) -> Config {
     config.modules.is_rehearsal = true;
     config.modules.lua.clear();
-    // The node's name may come from the cluster's settings, which are removed.
+    let localpeer = config.global.localpeer.take();
+    config.global.localpeer = node.or_else(|| localpeer.clone());
     let zone = lb_proxy::tiers::node_zone(&config);
+    config.global.localpeer = localpeer;
     config.global.lines.retain(|(keyword, _)| *keyword != setting::NODE_ZONE.name);
     config.global.lines.extend(zone.map(|zone| (setting::NODE_ZONE.name, vec![zone])));
     config.global.logs.clear();

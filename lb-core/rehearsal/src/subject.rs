@@ -78,9 +78,15 @@ fn describe_hosts(
 }
 
 impl Subject {
+    /// Loads a configuration. `node` returns the name of the node, unless that is `localpeer` or the host name.
+    ///
     /// # Errors
     /// Returns all errors in the configuration.
-    pub fn load(sources: &[Source], world: &dyn World) -> Result<Self, String> {
+    pub fn load(
+        sources: &[Source],
+        world: &dyn World,
+        node: impl FnOnce(&Config) -> Option<String>,
+    ) -> Result<Self, String> {
         _ = lb_proxy::trace::OFFLINE_RESOLVER.set(resolve_pattern);
         let world = Offline { real: world, is_parsing: true.into(), read: Default::default() };
         let (config, diagnostics) = haproxy_cfg_parser::parse(sources, &world);
@@ -89,8 +95,8 @@ impl Subject {
         Some(alerts(&diagnostics)).filter(|text| !text.is_empty()).map_or(Ok(()), Err)?;
         let options =
             compile::Options { threads: 1, maxconn: 1000, world: &world, previous: None, held: &[] };
-        let (plan, _) =
-            compile::compile(&Arc::new(isolate(config.clone())), &options).map_err(|all| alerts(&all))?;
+        let (plan, _) = compile::compile(&Arc::new(isolate(config.clone(), node(&config))), &options)
+            .map_err(|all| alerts(&all))?;
         let mut statements = haproxy_cfg_parser::statements(sources, &world);
         statements
             .retain(|line| line.is_active && line.words.first().is_some_and(|word| !word.starts_with('.')));
