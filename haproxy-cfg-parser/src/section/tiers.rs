@@ -59,7 +59,7 @@ pub(crate) fn server_tier(
     value: &str,
 ) -> Result<(), String> {
     if value != "auto" && value.parse::<u16>().is_err() {
-        return Err(format!("'{name}' expects 'auto' or a number from 0 to 65535."));
+        return Err(format!("'{name}' expects 'auto' or a number from 0 to 65535"));
     }
     set::store_verbatim(cx, server, name, value)
 }
@@ -71,7 +71,7 @@ pub(crate) fn server_zone(
     value: &str,
 ) -> Result<(), String> {
     if value != "auto" && Zone::parse(value).is_none() {
-        return Err(format!("'{name}' expects 'auto' or {ZONE_SYNTAX}."));
+        return Err(format!("'{name}' expects 'auto' or {ZONE_SYNTAX}"));
     }
     set::store_verbatim(cx, server, name, value)
 }
