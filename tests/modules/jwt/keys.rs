@@ -99,6 +99,18 @@ fn periodic_downloads_revoke_keys_and_skip_unfit_ones() {
 }
 
 #[test]
+fn a_set_may_have_a_byte_order_mark_and_standard_base64() {
+    let standard = |key: &Key| key.jwk()["x"].as_str().unwrap().replace('-', "+").replace('_', "/") + "=";
+    let mut keys = std::iter::repeat_with(|| Key::new("a+/"));
+    let key = keys.find(|key| standard(key).contains('+') && standard(key).contains('/')).unwrap();
+    let issuer = Issuer::start(&key);
+    let set = json!({"keys": [patched(key.jwk(), json!({"x": standard(&key)}))]});
+    issuer.respond(200, &format!("\u{feff}{set}"));
+    let site = Site::running(&config(&issuer.rule()));
+    assert_eq!(present(&site, &key.token()).status, 200);
+}
+
+#[test]
 fn the_certificate_of_the_provider_is_always_verified() {
     let (mut site, key) = (Site::new(), Key::new("a"));
     let issuer = Issuer::start(&key);

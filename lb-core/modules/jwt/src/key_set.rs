@@ -21,14 +21,16 @@ pub(crate) struct KeySet {
 impl KeySet {
     /// Skips the keys that cannot verify signatures. A set without any is valid, because a provider may revoke all.
     pub(crate) fn parse(document: String, downloaded_at: f64) -> Result<Self, String> {
-        let json: Value = serde_json::from_str(&document).map_err(|_| "the response is not JSON")?;
-        let Some(members) = json.get("keys").and_then(Value::as_array) else {
+        // RFC 8259 8.1 lets a parser ignore a byte order mark.
+        let text = document.trim_start_matches('\u{feff}');
+        let mut json: Value = serde_json::from_str(text).map_err(|_| "the response is not JSON")?;
+        let Some(members) = json.get_mut("keys").and_then(Value::as_array_mut) else {
             return Err("the response has no 'keys' array (the URL must be the provider's 'jwks_uri')".into());
         };
         if members.len() > MAX_KEYS {
             return Err(format!("the response has more than {MAX_KEYS} keys"));
         }
-        Ok(Self { keys: members.iter().filter_map(Jwk::parse).collect(), document, downloaded_at })
+        Ok(Self { keys: members.iter_mut().filter_map(parse_key).collect(), document, downloaded_at })
     }
 
     pub(crate) fn is_usable(&self, max_age: Duration, now: f64) -> bool {
@@ -49,4 +51,14 @@ impl KeySet {
         }
         Err(rejection)
     }
+}
+
+/// Parses a key whose numbers are in base64url, or in the standard base64 that some providers publish.
+fn parse_key(jwk: &mut Value) -> Option<Jwk> {
+    for name in ["n", "e", "x", "y"] {
+        if let Some(Value::String(text)) = jwk.get_mut(name) {
+            *text = text.replace('+', "-").replace('/', "_");
+        }
+    }
+    Jwk::parse(jwk)
 }
