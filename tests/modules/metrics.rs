@@ -122,6 +122,29 @@ fn the_series_limit_holds_across_threads_and_loses_no_request() {
 }
 
 #[test]
+fn a_session_counts_after_a_reload_has_changed_the_series_limit() {
+    let origin = Origin::start(|_| response(200, "", ""));
+    let config = format!(
+        "{EXPORTER}listen t\n mode tcp\n bind <0>\n server s {}\n metric counter ended_total label size %U max-series",
+        origin.address
+    );
+    let site = Site::running(&format!("{config} 2"));
+    let mut session = TcpStream::connect(site.at[0]).unwrap();
+    session.write_all(b"GET / HTTP/1.1\r\nhost: a\r\n\r\n").unwrap();
+    session.read_exact(&mut [0]).unwrap();
+    send(site.at[0], b"GET /a HTTP/1.1\r\nhost: a\r\n\r\n");
+    send(site.at[0], b"GET /ab HTTP/1.1\r\nhost: a\r\n\r\n");
+    expect(&site, "lb_metric_series{metric=\"ended_total\"} 2");
+    for limit in [1, 5] {
+        site.reload(&format!("{config} {limit}"));
+        expect(&site, &format!("lb_metric_max_series{{metric=\"ended_total\"}} {limit}"));
+        expect(&site, "lb_metric_series{metric=\"ended_total\"} 1");
+    }
+    drop(session);
+    expect(&site, "ended_total{size=\"27\"} 1");
+}
+
+#[test]
 fn promtool_accepts_any_label_value() {
     let Some(promtool) = debian::PROMTOOL.require() else { return };
     let site = Site::running(&format!(

@@ -66,7 +66,7 @@ pub(crate) fn usage(plan: &Plan) -> Vec<Metric> {
             family.table.load().used() as f64
         }),
         metric("lb_metric_max_series", "Limit on the label combinations of a configured metric", |family| {
-            family.definition.max_series as f64
+            family.table.load().max_series as f64
         }),
         metric("lb_metric_overflows_total", "Observations that lost their labels to the limit", |family| {
             family.table.load().overflow.totals().count() as f64

@@ -21,6 +21,7 @@ pub static MODULE: Module = Module {
     observer: Some(record::compile),
     metrics: Some(export::usage),
     exposition: Some(export::exposition),
+    task: Some(registry::RESIZE),
     transfer: Some((transfer::export, transfer::import)),
     ..Module::EMPTY
 };

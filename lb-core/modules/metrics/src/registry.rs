@@ -4,7 +4,7 @@ use crate::definition::Definition;
 use crate::table::Table;
 use arc_swap::ArcSwap;
 use haproxy_cfg_parser::model::Level;
-use lb_proxy::module::{CommandOutput, CommandSpec, Setup, State};
+use lb_proxy::module::{CommandOutput, CommandSpec, Setup, State, Task, TaskSpec};
 use lb_proxy::plan::{Context, Plan};
 use lb_wire::process::{Severity, report};
 use std::collections::BTreeMap;
@@ -19,6 +19,9 @@ pub(crate) const CLEAR: CommandSpec = CommandSpec {
     is_broadcast: false,
     run: clear,
 };
+
+pub(crate) const RESIZE: TaskSpec =
+    TaskSpec { is_needed: |plan| !Registry::of(plan).0.is_empty(), start: |_| Box::new(Resizer) };
 
 #[derive(Default)]
 pub(crate) struct Registry(pub(crate) BTreeMap<String, Arc<Family>>);
@@ -39,13 +42,8 @@ pub(crate) struct Family {
 impl Family {
     fn new(definition: Definition, threads: usize, previous: Option<&Arc<Self>>) -> Self {
         let table = match previous.filter(|previous| previous.definition.layout() == definition.layout()) {
-            Some(previous) if previous.definition.max_series == definition.max_series => {
-                Arc::clone(&previous.table)
-            }
-            previous => {
-                let previous = previous.map(|previous| previous.table.load_full());
-                Arc::new(ArcSwap::from_pointee(Table::new(&definition, threads, previous.as_deref())))
-            }
+            Some(previous) => Arc::clone(&previous.table),
+            None => Arc::new(ArcSwap::from_pointee(Table::new(&definition, threads, None))),
         };
         Self { definition, table, has_reported_overflow: AtomicBool::new(false) }
     }
@@ -53,7 +51,9 @@ impl Family {
     pub(crate) fn observe(&self, labels: &str, value: f64) {
         let table = self.table.load();
         let series = table.get_or_create(labels).unwrap_or_else(|| {
-            self.report_overflow();
+            if table.max_series == self.definition.max_series {
+                self.report_overflow();
+            }
             &table.overflow
         });
         series.add(self.definition.bounds.partition_point(|bound| *bound < value), 1, value);
@@ -66,6 +66,21 @@ impl Family {
                 "Metric '{name}' has reached 'max-series {max_series}'. New label values count under overflow=\"true\"."
             );
             report(Severity::Warning, &text);
+        }
+    }
+}
+
+/// Applies a changed `max-series` once its plan is active. A reload that fails must leave the shared tables intact.
+struct Resizer;
+
+impl Task for Resizer {
+    fn update(&mut self, plan: &Plan) {
+        for family in Registry::of(plan).0.values() {
+            if family.table.load().max_series != family.definition.max_series {
+                family.table.rcu(|old: &Arc<Table>| {
+                    Arc::new(Table::new(&family.definition, plan.threads.max(1), Some(old.as_ref())))
+                });
+            }
         }
     }
 }

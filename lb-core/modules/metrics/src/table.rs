@@ -20,7 +20,7 @@ pub(crate) struct Table {
     insertion: Mutex<()>,
     /// The series for the observations that find the table full.
     pub(crate) overflow: Arc<Series>,
-    max_series: usize,
+    pub(crate) max_series: usize,
     buckets: usize,
     threads: usize,
 }
