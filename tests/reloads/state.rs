@@ -73,6 +73,24 @@ fn renumbered_slots_start_from_the_file() {
 }
 
 #[test]
+fn acls_are_edited_by_their_configured_ids() {
+    let mut config = "listen l\n bind <0>\n http-request deny deny_status 404 if { path /other }\n \
+                      acl empty path -u 0\n http-request deny deny_status 410 if empty\n"
+        .to_owned();
+    config.extend((100..120).map(|id| format!(" http-request deny if {{ path_reg -u {id} ^/r{id}$ }}\n")));
+    let mut site = Site::running(&config);
+    site.cli("add acl #0 /a; add acl #1 /b; add acl #110 c|d; clear acl #111");
+    for threads in BOTH_KINDS {
+        site.threads = threads;
+        site.reload(&config);
+        let statuses = ["/a", "/b", "/c", "/r110", "/r111"].map(|path| get(site.at[0], path, &[]).status);
+        assert_eq!(statuses, [410, 404, 403, 403, 503]);
+    }
+    let error = site.check(&config.replace("-u 101", "-u 100")).unwrap_err();
+    assert!(error.contains("the id is already used"), "{error}");
+}
+
+#[test]
 fn files_decide_with_reload_state_file() {
     for (threads, line, variable) in [(1, "", "file"), (2, "reload-state file", "runtime")] {
         let config = format!(

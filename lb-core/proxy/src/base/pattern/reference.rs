@@ -13,7 +13,7 @@ use super::versions::{ListEvent, PendingChanges, Versions};
 use super::view::{MapView, View};
 use crate::base::sample::Type;
 use haproxy_cfg_parser::model;
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
@@ -30,6 +30,8 @@ pub struct Reference {
     /// Cache of `Plan::list_hash`.
     pub(crate) owner: OnceLock<u64>,
     id: AtomicU32,
+    /// The ID that the ACL's `-u` flag sets.
+    fixed_id: OnceLock<u32>,
     map: AtomicBool,
     acl: AtomicBool,
     /// Hash of the entries as loaded from the configuration.
@@ -75,6 +77,7 @@ impl Reference {
             place,
             owner: OnceLock::new(),
             id: AtomicU32::new(0),
+            fixed_id: OnceLock::new(),
             map: AtomicBool::new(false),
             acl: AtomicBool::new(false),
             content_hash: AtomicU64::new(0),
@@ -234,6 +237,7 @@ pub struct References {
     all: Mutex<Vec<Arc<Reference>>>,
     /// For each configuration line, the pattern lists written inline on it, as indices into `all`.
     lines: Mutex<HashMap<model::Place, Vec<usize>>>,
+    fixed_ids: Mutex<HashSet<u32>>,
 }
 
 impl References {
@@ -284,15 +288,30 @@ impl References {
         reference
     }
 
-    /// Assigns IDs to all map and ACL pattern lists, in order of first use in the configuration, and
-    /// returns the lists.
+    /// Gives `list` the ID of an ACL's `-u` flag.
+    pub(crate) fn fix_id(&self, list: &Reference, id: u32) -> Result<(), String> {
+        if list.fixed_id.get() == Some(&id) {
+            return Ok(());
+        }
+        if !lock(&self.fixed_ids).insert(id) {
+            return Err(format!("'-u {id}' : the id is already used"));
+        }
+        list.fixed_id.set(id).map_err(|_| format!("'-u {id}' : an identical ACL on this line has another id"))
+    }
+
+    /// Assigns IDs to the pattern lists without `-u`, in order of first use in the configuration, and
+    /// returns all lists in the order of their IDs.
     pub fn finish(&self) -> Vec<Arc<Reference>> {
         let mut all = lock(&self.all).clone();
         all.sort_by(|one, other| one.place.cmp(&other.place));
-        for (reference, id) in all.iter().zip(0..) {
+        let fixed = lock(&self.fixed_ids);
+        let mut free = (0..u32::MAX).filter(|id| !fixed.contains(id));
+        for reference in &all {
+            let id = reference.fixed_id.get().copied().or_else(|| free.next()).unwrap_or(u32::MAX);
             reference.id.store(id, Ordering::Relaxed);
             reference.store_content_hash();
         }
+        all.sort_by_key(|reference| reference.id());
         all
     }
 }

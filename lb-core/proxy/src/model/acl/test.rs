@@ -91,7 +91,7 @@ impl Acl {
             matches!(test.expr.fetch.name, "req.ssl_ver" | "req_ssl_ver") && test.expr.converters.is_empty();
         let name = if is_version && name == "int" { matcher::DOTTED } else { name };
         let options = matcher::Options { ignore_case: test.ignore_case, resolve: !test.no_resolve };
-        let patterns = if test.patterns.is_empty() && test.files.is_empty() {
+        let patterns = if test.patterns.is_empty() && test.files.is_empty() && test.id.is_none() {
             Matcher::compile(name, &[], options).map(Patterns::Fixed)
         } else {
             lists(test, context)
@@ -233,7 +233,11 @@ fn lists(test: &AclTest, context: &Context<'_>) -> Result<Vec<Arc<Reference>>, S
         });
     }
     // Create the inline list even if it is empty, because the runtime API may add to it.
-    lists.push(context.references.line(&test.expr.text, &test.expr.place, &test.patterns));
+    let inline = context.references.line(&test.expr.text, &test.expr.place, &test.patterns);
+    if let Some(id) = test.id {
+        context.references.fix_id(&inline, id)?;
+    }
+    lists.push(inline);
     Ok(lists)
 }
 
