@@ -24,8 +24,8 @@ const SEARCH_OVERHEAD: u64 = 16;
 /// Maximum number and length of the required substrings that are tested.
 const MAX_LITERALS: usize = 4;
 const MAX_LITERAL_LEN: usize = 16;
-/// Length of the longest text that is searched for required substrings.
-const MAX_COMPACT_TEXT: usize = 1024;
+/// Length of the longest text whose search for required substrings does not count towards the rate.
+const MAX_UNCOUNTED_TEXT: usize = 1024;
 
 thread_local! {
     /// Working memory of all compact automata.
@@ -103,10 +103,8 @@ impl Compact {
 
     /// Returns `None` if the fast automaton should take over.
     fn is_match(&self, text: &[u8]) -> Option<bool> {
-        if text.len() > MAX_COMPACT_TEXT {
-            return None;
-        }
-        if !self.literals.iter().all(|literal| contains_ignoring_case(text, literal)) {
+        let may_match = self.literals.iter().all(|literal| contains_ignoring_case(text, literal));
+        if !may_match && text.len() <= MAX_UNCOUNTED_TEXT {
             return Some(false);
         }
         let second = clock::millis() / 1000;
@@ -115,6 +113,9 @@ impl Compact {
         }
         if self.searched.fetch_add(text.len() as u64 + SEARCH_OVERHEAD, Relaxed) > MAX_COMPACT_RATE {
             return None;
+        }
+        if !may_match {
+            return Some(false);
         }
         CACHE.with_borrow_mut(|cache| {
             let cache = cache.get_or_insert_with(|| self.automaton.create_cache());
@@ -146,6 +147,7 @@ mod tests {
         let regex = compile("^/(shop|item)s?/[a-z]*17$", false);
         clock::step(|| {
             assert!((0..1000).all(|_| !regex.is_match(b"/item/18")) && regex.is_match(b"/item/17"));
+            assert!(!regex.is_match(&[b'/'; 2000]));
             assert!(regex.fast.get().is_none());
             assert!((0..1000).all(|_| regex.is_match(b"/item/17")));
             assert!(regex.fast.get().is_some());

@@ -55,6 +55,15 @@ impl<T: Clone> Index<T> {
         }))
     }
 
+    /// Creates an empty index for [`Self::for_each_match`], which needs no compiled regexes.
+    pub(crate) fn prefilter(matcher: &str, ignore_case: bool) -> Option<Self> {
+        let mut index = Self::new(matcher, ignore_case)?;
+        if let IndexKind::Regex(keys) = &mut index.0 {
+            keys.is_prefilter = true;
+        }
+        Some(index)
+    }
+
     /// Inserts an entry or updates its value.
     ///
     /// # Errors

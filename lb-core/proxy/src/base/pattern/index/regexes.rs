@@ -31,6 +31,8 @@ pub(super) struct RegexIndex<T> {
     /// ID.
     unindexed: OrdMap<u64, RegexEntry<T>>,
     count: usize,
+    /// Whether insertion skips compilation, and with it validation.
+    pub(super) is_prefilter: bool,
     compiled: Arc<RegexCache>,
 }
 
@@ -76,6 +78,7 @@ impl<T: Clone> RegexIndex<T> {
             by_literal: SubstringIndex::new(Anchor::Anywhere, true),
             unindexed: OrdMap::new(),
             count: 0,
+            is_prefilter: false,
             compiled: Arc::default(),
         }
     }
@@ -86,7 +89,7 @@ impl<T: Clone> RegexIndex<T> {
     /// Fails if the text is not a valid regex.
     pub(super) fn put(&mut self, text: &Arc<str>, id: u64, value: T) -> Result<(), String> {
         let pieces = self.required_literals(text);
-        let precompiled = if pieces.is_none() || self.count < MAX_PRECOMPILED {
+        let precompiled = if !self.is_prefilter && (pieces.is_none() || self.count < MAX_PRECOMPILED) {
             Some(Arc::new(Pattern::new(text, self.ignore_case)?))
         } else {
             None
@@ -185,6 +188,14 @@ mod tests {
         let found =
             expressions.find(text.as_bytes(), |pattern, ()| pattern.is_match(text.as_bytes()).then_some(()));
         found.map(|(id, ())| id)
+    }
+
+    #[test]
+    fn prefilter_compiles_nothing() {
+        let mut expressions = RegexIndex::new(false);
+        expressions.is_prefilter = true;
+        expressions.put(&"ab|cd".into(), 1, ()).unwrap();
+        assert!(expressions.unindexed.get(&1).unwrap().precompiled.is_none());
     }
 
     #[test]
