@@ -252,6 +252,19 @@ fn hook_runs_outside_the_jail_and_cleans_up_after_its_failure() {
 }
 
 #[test]
+fn hook_adds_no_record_after_a_crash() {
+    let Some((mut site, bind, pebble)) = start() else { return };
+    site.write("hook", "#!/bin/sh\necho $$ $PPID > new && mv new pids && exec sleep 600\n");
+    fs::set_permissions(site.path("hook"), fs::Permissions::from_mode(0o700)).unwrap();
+    site.start(&config(&pebble, BOTH, &format!("dns-hook hook\n dns-check-servers {}", bind.address)));
+    wait_until("the hook", || site.path("pids").exists());
+    let pids = fs::read_to_string(site.path("pids")).unwrap();
+    let (hook, monitor) = pids.trim().split_once(' ').unwrap();
+    kill(Pid::from_raw(monitor.parse().unwrap()), Signal::SIGKILL).unwrap();
+    wait_until("the end of the hook", || fs::read_link(format!("/proc/{hook}/exe")).is_err());
+}
+
+#[test]
 fn new_leader_removes_the_records_of_a_dead_one_and_orders_for_all() {
     let Some((site, bind, pebble)) = start() else { return };
     let at = layout::free_ports();

@@ -129,6 +129,14 @@ pub(crate) fn zero_limits_in_child(command: &mut Command, resources: &'static [R
     unsafe { command.pre_exec(give_up) };
 }
 
+/// Has the kernel kill the child of `command` when the thread that spawns it ends.
+#[doc(hidden)]
+pub fn kill_child_with_thread(command: &mut Command) {
+    let tie = || nix::sys::prctl::set_pdeathsig(nix::sys::signal::Signal::SIGKILL).map_err(io::Error::from);
+    // SAFETY: between `fork` and `exec` the closure only makes a system call.
+    unsafe { command.pre_exec(tie) };
+}
+
 /// Returns a socket's `TCP_INFO`. Fields that an older kernel lacks are zero.
 #[doc(hidden)]
 pub fn tcp_info(socket: &impl AsFd) -> io::Result<libc::tcp_info> {

@@ -36,6 +36,10 @@ impl Hook {
             return Err(io::Error::other("invalid arguments"));
         }
         let mut command = lb_wire::process::program(path);
+        if words.first() == Some(&"present") {
+            // An orphan could add its record after the next process has run `cleanup`.
+            lb_wire::sys::kill_child_with_thread(&mut command);
+        }
         command.args(words).stdin(Stdio::null()).stdout(Stdio::null()).process_group(0);
         Ok(Self { child: command.spawn()?, started: Instant::now() })
     }
