@@ -60,6 +60,8 @@ class Protocol(QuicConnectionProtocol):
         path, http, quic = fields[b":path"], self.http, self._quic
         is_first = path not in seen
         seen.add(path)
+        if path == b"/no-credit":
+            quic._write_connection_limits = lambda **_: None
         if path in INVALID_HEADS:
             self.unchecked_head(stream, INVALID_HEADS[path])
         elif path in (b"/data-first", b"/settings"):
@@ -74,6 +76,8 @@ class Protocol(QuicConnectionProtocol):
             http.send_data(stream, b"abc", False)
             self.transmit()
             quic.close(NO_ERROR)
+        elif path == b"/first-stream" and stream > 0:
+            quic.reset_stream(stream, REQUEST_REJECTED)
         elif is_first and path == b"/goaway":
             self.control(GOAWAY, stream)
         elif is_first and path.startswith((b"/reject", b"/reset")):
@@ -92,7 +96,7 @@ class Protocol(QuicConnectionProtocol):
 
 async def main():
     host, port = sys.argv[1].rsplit(":", 1)
-    configuration = QuicConfiguration(is_client=False, alpn_protocols=["h3"], max_stream_data=20_000)
+    configuration = QuicConfiguration(is_client=False, alpn_protocols=["h3"], max_data=60_000, max_stream_data=20_000)
     configuration.load_cert_chain(sys.argv[2])
     await serve(host, int(port), configuration=configuration, create_protocol=Protocol, retry=True)
     await (await asyncio.start_server(lambda _, writer: writer.close(), host, int(port))).serve_forever()

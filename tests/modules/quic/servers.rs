@@ -159,6 +159,45 @@ fn concurrent_requests_share_handshakes_up_to_the_stream_limit() {
 }
 
 #[test]
+fn a_second_retry_opens_a_connection() {
+    let Some(server) = Aioquic::start() else { return };
+    let site = start(1, &server.proxy("retries 2", ""));
+    // Each first request leaves an idle connection.
+    let mut users = [(); 4].map(|()| client(&site));
+    for user in &mut users {
+        assert_eq!(user.get("/", &[]).unwrap().status, 200);
+    }
+    assert_eq!(users[0].get("/first-stream", &[]).unwrap().status, 200);
+}
+
+#[test]
+fn a_retry_on_a_pooled_connection_reports_no_connection_error() {
+    let Some(server) = Aioquic::start() else { return };
+    let lines = "http-reuse always\n balance roundrobin\n retries 1\n option redispatch 1\n \
+                 http-response set-header x-error %[bc_err]\n server closed quic4@<1> ssl verify none";
+    let site = start(1, &server.proxy(lines, ""));
+    for _ in 0..4 {
+        assert_eq!(get(site.at[0], "/", &[]).header("x-error"), Some("0"));
+    }
+}
+
+#[test]
+fn connections_that_may_lack_credit_are_replaced() {
+    let Some(server) = Aioquic::start() else { return };
+    let lines = "http-reuse always\n http-request set-timeout server 1s if { path /padded }";
+    let site = start(1, &server.proxy(lines, ""));
+    assert_eq!(client(&site).send("POST", "/reset", &[], &"x".repeat(140_000)).unwrap().status, 502);
+    wait_until("the end of the connection", || metric(&site, "lb_quic_server_connections") == 0);
+
+    assert_eq!(get(site.at[0], "/no-credit", &[]).status, 200);
+    let padding = "x".repeat(2_000);
+    wait_until("a blocked request", || {
+        get(site.at[0], "/padded", &[("padding", padding.as_str()); 4]).status == 504
+    });
+    assert_eq!(get(site.at[0], "/", &[]).status, 200);
+}
+
+#[test]
 fn an_inherited_socket_serves_quic() {
     let (files, socket) = (Site::new(), UdpSocket::bind("127.0.0.1:0").unwrap());
     certify(&files);

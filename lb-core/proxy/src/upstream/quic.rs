@@ -23,6 +23,9 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
+/// Number of retries that may use an existing connection.
+const MAX_SHARED_RETRIES: u32 = 1;
+
 fn terms(server: &Server, exchange: &Exchange, policy: HttpReuse) -> Option<ReuseTerms> {
     let ServerAddress::Inet(to) = server.reach(exchange.dst()) else { return None };
     Some(ReuseTerms {
@@ -34,6 +37,12 @@ fn terms(server: &Server, exchange: &Exchange, policy: HttpReuse) -> Option<Reus
         is_first: exchange.session.requests == 1,
         authenticates: connection_auth::has_credentials(&exchange.request),
     })
+}
+
+/// Returns `None` if `exchange` needs a new connection. A server that limits the requests per connection can reject
+/// any stream but the first, so a request could otherwise spend all of its retries.
+fn joining_terms(server: &Server, exchange: &Exchange, policy: HttpReuse) -> Option<ReuseTerms> {
+    terms(server, exchange, policy).filter(|_| exchange.retries <= MAX_SHARED_RETRIES)
 }
 
 fn open_socket(route: &Route<'_>) -> Result<Socket, OpenError> {
@@ -48,7 +57,7 @@ pub(crate) fn join(
     exchange: &Exchange,
     policy: HttpReuse,
 ) -> Option<Stream> {
-    dialer.join(terms(server, exchange, policy)?).map(Stream::carried_by)
+    dialer.join(joining_terms(server, exchange, policy)?).map(Stream::carried_by)
 }
 
 /// Opens a stream on a new connection for `waiter` within `limit`. The inner error is the failure of this attempt.
@@ -64,8 +73,8 @@ pub(crate) async fn connect<W: Waiter>(
 ) -> Result<Result<W::ServerConnection, OpenError>, NoConnection> {
     let timed_out = || OpenError::Connection(ConnectError::Timeout);
     // A burst of requests shares a few handshakes.
-    let pending =
-        terms(server, waiter.exchange(), backend.http_reuse).and_then(|terms| dialer.watch_handshake(terms));
+    let pending = joining_terms(server, waiter.exchange(), backend.http_reuse)
+        .and_then(|terms| dialer.watch_handshake(terms));
     if let Some(pending) = pending {
         let start = Instant::now();
         if waiter.wait_watching_client(backend, Phase::Connect, limit, pending).await?.is_none() {

@@ -169,6 +169,7 @@ pub(crate) async fn connect_to_server<W: Waiter>(
         let in_use = pool::begin(server);
         if let Some(io) = waiter.reuse(backend, server) {
             waiter.exchange().times.connected = Some(now);
+            waiter.exchange().server_connection.unopened = None;
             server.counters.mine().reuse.inc();
             backend.stats.counters.mine().reuse.inc();
             return Ok((upstream(waiter.exchange(), io, true, in_use, slot), 0));

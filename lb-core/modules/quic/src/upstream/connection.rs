@@ -25,6 +25,10 @@ use tokio::sync::oneshot;
 /// A server that has restarted usually cannot reset the connections that it has lost.
 const MAX_SILENCE: Duration = Duration::from_secs(1);
 
+/// Total size of interrupted or declined uploads after which a connection takes no new requests. HAProxy 3.2
+/// returns no flow control credit for the data that it discards, so its connections eventually stall.
+const MAX_DISCARDED_SIZE: u64 = 128 << 10;
+
 pub(super) struct Connection {
     pub(super) socket: AsyncFd<Socket>,
     pub(super) local: SocketAddr,
@@ -48,6 +52,12 @@ pub(super) struct State {
     /// Number of requests so far.
     pub(super) opened: u64,
     glitches: u64,
+    /// Number of body bytes that the server may have discarded.
+    discarded: u64,
+    /// Number of DATA_BLOCKED frames sent.
+    blocked_frames: u64,
+    /// While the server's flow control blocks all streams: the number of MAX_DATA frames received.
+    blocked_at: Option<u64>,
     /// Whether a response has completed.
     pub(super) is_proven: bool,
     /// Whether NTLM or Negotiate may have authenticated the connection.
@@ -81,6 +91,9 @@ impl Connection {
             active: 0,
             opened: 0,
             glitches: 0,
+            discarded: 0,
+            blocked_frames: 0,
+            blocked_at: None,
             is_proven: false,
             is_authenticated: false,
             is_draining: false,
@@ -121,8 +134,8 @@ impl Connection {
         let is_silent = state
             .unacknowledged_since
             .is_some_and(|since| since.elapsed() > MAX_SILENCE + 4 * state.quic.rtt());
-        if state.is_draining || is_silent || state.streams.len() >= state.settings.streams || !accepts(state)
-        {
+        let is_full = state.blocked_at.is_some() || state.streams.len() >= state.settings.streams;
+        if state.is_draining || is_silent || is_full || !accepts(state) {
             return None;
         }
         let id = state.quic.streams().open(Dir::Bi)?;
@@ -173,6 +186,30 @@ impl State {
         if std::mem::take(&mut self.has_consumed) && may_stall {
             self.quic.set_receive_window((windows.connection - 1).into());
             self.quic.set_receive_window(windows.connection.into());
+        }
+    }
+
+    /// Records whether the connection has flow control credit, which quinn-proto reveals only through its frames.
+    pub(super) fn track_credit(&mut self) {
+        let stats = self.quic.stats();
+        let (blocked, grants) = (stats.frame_tx.data_blocked, stats.frame_rx.max_data);
+        let has_run_out = std::mem::replace(&mut self.blocked_frames, blocked) != blocked;
+        self.blocked_at = (has_run_out || self.blocked_at == Some(grants)).then_some(grants);
+    }
+
+    /// Handles the end of a stream's exchange.
+    pub(super) fn release(&mut self, id: StreamId) {
+        let Some(stream) = self.streams.get_mut(&id) else { return };
+        stream.release(&mut self.quic);
+        self.is_proven |= stream.is_answered;
+        // QUIC keeps a stream until the server has acknowledged all of it.
+        if stream.is_cancelled || stream.is_declined || self.quic.send_stream(id).stopped().is_ok() {
+            self.discarded += stream.body_size;
+            // NTLM must continue on the connection that has carried its challenge.
+            self.is_draining |= self.discarded > MAX_DISCARDED_SIZE && !self.is_authenticated;
+        }
+        if !stream.is_blocked() {
+            self.streams.remove(&id);
         }
     }
 

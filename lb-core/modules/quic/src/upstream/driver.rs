@@ -168,6 +168,7 @@ impl Driver {
         while !self.outbox.is_full()
             && self.outbox.add(|buffer| state.quic.poll_transmit(now, segments, buffer))
         {}
+        state.track_credit();
         let has_more = self.outbox.is_full();
         self.outbox.send(connection.socket.get_ref());
         if state.quic.is_closed() {

@@ -91,7 +91,9 @@ impl Carrier for ServerRequest {
                 stream.writer = Some(cx.waker().clone());
                 return Poll::Pending;
             }
-            Poll::Ready(Ok(write_data(parts, MAX_FRAME_SIZE, &mut stream.output)))
+            let length = write_data(parts, MAX_FRAME_SIZE, &mut stream.output);
+            stream.body_size += length as u64;
+            Poll::Ready(Ok(length))
         });
         written.unwrap_or(Poll::Ready(Err(io::ErrorKind::BrokenPipe.into())))
     }
@@ -156,13 +158,7 @@ impl Carrier for ServerRequest {
 impl Drop for ServerRequest {
     fn drop(&mut self) {
         let state = &mut *self.connection.lock();
-        if let Some(stream) = state.streams.get_mut(&self.id) {
-            stream.release(&mut state.quic);
-            state.is_proven |= stream.is_answered;
-            if !stream.is_blocked() {
-                state.streams.remove(&self.id);
-            }
-        }
+        state.release(self.id);
         state.active -= 1;
         state.has_consumed = true;
         state.schedule();

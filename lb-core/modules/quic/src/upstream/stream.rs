@@ -31,6 +31,8 @@ pub(super) struct Stream {
     /// Frames that have been partly passed to QUIC, and the frames after them.
     blocked: Bytes,
     pub(super) output: Vec<u8>,
+    /// Number of request body bytes so far.
+    pub(super) body_size: u64,
     /// Whether the request is complete, although it may not have been passed to QUIC yet.
     pub(super) is_finished: bool,
     /// Whether the rest of the request is discarded.
@@ -43,6 +45,8 @@ pub(super) struct Stream {
     end: Option<Result<(), Failure>>,
     pub(super) trailers: Vec<u8>,
     pub(super) is_tunnel: bool,
+    /// Whether the response is a redirect or an error, for which servers often leave the request body unread.
+    pub(super) is_declined: bool,
     /// Whether the whole response has been read.
     pub(super) is_answered: bool,
     /// Why the stream was aborted.
@@ -60,6 +64,7 @@ impl Stream {
             method: Method::Get,
             blocked: Bytes::new(),
             output: Vec::new(),
+            body_size: 0,
             is_finished: false,
             is_cancelled: false,
             parser: RequestStream::new(head_limits.0),
@@ -68,6 +73,7 @@ impl Stream {
             end: None,
             trailers: Vec::new(),
             is_tunnel: false,
+            is_declined: false,
             is_answered: false,
             failure: None,
             is_released: false,
@@ -166,6 +172,7 @@ impl Stream {
             response.clear();
             decode_response(&fields, &mut self.parser, response, (self.method, ends), self.head_limits)
                 .inspect_err(|_| response.clear())?;
+            self.is_declined = response.status >= 300;
             self.is_tunnel = self.method == Method::Connect && (200..300).contains(&response.status);
             self.is_answered = response.status >= 200 && response.framing == Framing::None && !self.is_tunnel;
             return Ok(Some(()));
