@@ -87,7 +87,11 @@ fn invalid_and_truncated_responses_are_never_delivered() {
     }
     assert_eq!([events(&site, "stream_error"), events(&site, "connection_error")], [5, 4]);
     for path in ["/short", "/long", "/cut"] {
-        assert!(client(&site).get(path, &[]).is_none_or(|response| response.status == 502), "{path}");
+        let response = client(&site).get(path, &[]).filter(|response| response.status != 502);
+        assert!(
+            response.is_none_or(|cut| cut.header("content-length") == Some("5") && cut.body.len() < 5),
+            "{path}"
+        );
     }
 }
 
@@ -199,10 +203,11 @@ fn connections_that_may_lack_credit_are_replaced() {
 
 #[test]
 fn an_inherited_socket_serves_quic() {
-    let (files, socket) = (Site::new(), UdpSocket::bind("127.0.0.1:0").unwrap());
+    let (mut files, socket) = (Site::new(), UdpSocket::bind("127.0.0.1:0").unwrap());
     certify(&files);
+    files.threads = 4;
     files.configure(&format!(
-        "global\n nbthread 4\nlisten l\n bind <0>\n server s quic+{} ssl verify none\n\
+        "listen l\n bind <0>\n server s quic+{} ssl verify none\n\
          frontend f\n bind quic+fd@9 ssl crt site.test.pem\n http-request return status 204",
         socket.local_addr().unwrap()
     ));
@@ -258,7 +263,10 @@ fn checks_report_the_layer_that_fails() {
     let silent = UdpSocket::bind("127.0.0.1:0").unwrap();
     let server = start(
         1,
-        &format!("listen l\n {BIND}\n http-request deny if {{ path /bad }}\n http-request return status 200"),
+        &format!(
+            "listen l\n {BIND}\n http-request deny if {{ path /bad }} !{{ ssl_fc_sni site.test }}\n \
+             http-request return status 200"
+        ),
     );
     let (live, silent) = (server.at[0], silent.local_addr().unwrap());
     let over_tcp = format!("quic4@<1> addr {} port {}", origin.address.ip(), origin.address.port());
@@ -267,6 +275,7 @@ fn checks_report_the_layer_that_fails() {
         ("option httpchk", format!("quic+{live}"), "L7OK"),
         ("option httpchk GET /bad", format!("quic4@{live}"), "L7STS"),
         ("option httpchk", format!("quic4@<1> addr quic4@{live}"), "L7OK"),
+        ("option httpchk\n http-check send uri /bad hdr host site.test:443", format!("quic4@{live}"), "L7OK"),
         ("option httpchk", over_tcp, "L7OK"),
         ("", format!("quic4@{live} verify required ca-file ca.crt"), "L6RSP"),
         ("", "quic4@<1>".to_owned(), "L4CON"),

@@ -124,7 +124,7 @@ pub fn connector(
     let names = SniSources {
         explicit: name.transpose()?.map(boxed),
         host: if speaks_http.in_traffic && sni_auto { host(line, context).map(boxed) } else { None },
-        check_host: checked_host(&defined.kind),
+        check_host: checked_host(&defined.kind, &defined.http),
         omits_ip_sni: false,
     };
     build_connector(line, names, speaks_http, context).map(Some)
@@ -141,10 +141,15 @@ fn host(line: &ServerLine, context: &mut Context<'_>) -> Option<Expr> {
     Expr::compile(&expression, context, Place::HttpRequestBackend)
 }
 
-/// Returns the hostname from the `Host` header of `option httpchk`, without the port.
-fn checked_host(kind: &CheckKind) -> Option<String> {
-    let CheckKind::Http(Some(request)) = kind else { return None };
-    let (_, value) = request.headers.iter().find(|(name, _)| name.eq_ignore_ascii_case("host"))?;
+/// Returns the hostname from the `Host` header of the first `http-check send` or of `option httpchk`, without the port.
+fn checked_host(kind: &CheckKind, steps: &[CheckStep]) -> Option<String> {
+    let CheckKind::Http(option) = kind else { return None };
+    let sent = steps.iter().find_map(|step| match &step.action {
+        CheckAction::Request(request) => Some(request),
+        _ => None,
+    });
+    let mut headers = sent.into_iter().chain(option).flat_map(|request| &request.headers);
+    let (_, value) = headers.find(|(name, _)| name.eq_ignore_ascii_case("host"))?;
     let [FormatPart::Text(host)] = &value.parts[..] else { return None };
     let port = host.rfind(':').filter(|&colon| !host[colon..].contains(']'));
     Some(host[..port.unwrap_or(host.len())].to_ascii_lowercase())
