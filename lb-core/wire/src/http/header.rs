@@ -136,8 +136,13 @@ impl Headers {
     /// Iterates over the headers with `id`, skipping the scan if there are none.
     #[inline]
     fn slots_of(&self, id: HeaderId) -> impl DoubleEndedIterator<Item = &Slot> {
-        let slots = if self.ids & id.bit() == 0 { &[][..] } else { &self.slots };
-        slots.iter().filter(move |slot| slot.id == id)
+        self.candidates(id).iter().filter(move |slot| slot.id == id)
+    }
+
+    /// Returns all slots, or none if no header has `id`.
+    #[inline]
+    fn candidates(&self, id: HeaderId) -> &[Slot] {
+        if self.ids & id.bit() == 0 { &[] } else { &self.slots }
     }
 
     /// Returns the number of bytes stored for this message head. Removed headers still count, so the result
@@ -346,17 +351,23 @@ impl Headers {
         self.slots.iter().map(|slot| (slot.id, self.bytes(slot.name), self.bytes(slot.value)))
     }
 
-    /// Returns whether the header in `slot` is named `key`, given that both have the same header ID. Only
+    /// Returns whether the header in `slot` is named `key`. Only
     /// `HeaderId::Other` covers several names, so only that ID needs a comparison of the text.
     #[inline]
     fn matches(&self, slot: &Slot, key: &HeaderKey) -> bool {
-        key.id() != HeaderId::Other || self.bytes(slot.name) == key.name()
+        // Most names differ in length, which the slot has.
+        slot.name.len() == key.name().len()
+            && slot.id == key.id()
+            && (key.id() != HeaderId::Other || self.bytes(slot.name) == key.name())
     }
 
     /// Iterates over the values of the header `key` in order, without splitting lists.
     #[inline]
     pub fn values<'a>(&'a self, key: &'a HeaderKey) -> impl DoubleEndedIterator<Item = &'a [u8]> {
-        self.slots_of(key.id()).filter(move |slot| self.matches(slot, key)).map(|slot| self.bytes(slot.value))
+        self.candidates(key.id())
+            .iter()
+            .filter(move |slot| self.matches(slot, key))
+            .map(|slot| self.bytes(slot.value))
     }
 
     /// Iterates over the values of a well-known header in order, without splitting lists.
@@ -387,20 +398,19 @@ impl Headers {
     /// Returns whether the header `key` is present.
     #[inline]
     pub fn contains(&self, key: &HeaderKey) -> bool {
-        self.slots_of(key.id()).any(|slot| self.matches(slot, key))
+        self.candidates(key.id()).iter().any(|slot| self.matches(slot, key))
     }
 
     /// Removes all occurrences of the header `key`. Returns whether there were any.
     #[inline]
     pub fn remove(&mut self, key: &HeaderKey) -> bool {
-        if self.ids & key.id().bit() == 0 {
+        if !self.contains(key) {
             return false;
         }
-        let before = self.slots.len();
         let mut slots = std::mem::take(&mut self.slots);
-        slots.retain(|slot| slot.id != key.id() || !self.matches(slot, key));
+        slots.retain(|slot| !self.matches(slot, key));
         self.slots = slots;
-        self.slots.len() != before
+        true
     }
 
     /// Removes all occurrences of a well-known header.
@@ -471,8 +481,7 @@ impl Headers {
     pub fn edit_values(&mut self, key: &HeaderKey, mut edit: impl FnMut(&[u8]) -> Option<Vec<u8>>) {
         for index in 0..self.slots.len() {
             let slot = self.slots[index];
-            if slot.id == key.id()
-                && self.matches(&slot, key)
+            if self.matches(&slot, key)
                 && let Some(value) = edit(self.bytes(slot.value))
             {
                 let value = self.store(&value);

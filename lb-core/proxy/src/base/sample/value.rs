@@ -71,6 +71,7 @@ impl<'a> Sample<'a> {
     }
 
     /// Casts to a boolean, which is true for a non-zero number. Returns `None` for an address.
+    #[inline]
     pub fn to_bool(&self) -> Option<bool> {
         match self {
             Self::Bool(value) => Some(*value),
@@ -140,10 +141,16 @@ impl<'a> Sample<'a> {
 
     /// Casts to another type. Returns `None` if there is no such cast or the value is invalid for
     /// it.
+    #[inline]
     pub fn cast(self, to: Type) -> Option<Self> {
-        if to == Type::Any || to == self.kind() {
-            return Some(self);
+        match self {
+            Self::Bool(value) if to == Type::Int => Some(Self::Int(value.into())),
+            same if to == Type::Any || to == same.kind() => Some(same),
+            other => other.convert(to),
         }
+    }
+
+    fn convert(self, to: Type) -> Option<Self> {
         match to {
             Type::Any => Some(self),
             Type::Bool => self.to_bool().map(Self::Bool),

@@ -107,22 +107,22 @@ const NUMBER_ALIASES: &[AliasSpec] = rows! { AliasType::Number;
         }
     };
     "Th" => |r, out| r.number(r.exchange.handshake_millis(), out);
-    "Ti" => |r, out| r.number(r.timers.idle, out);
-    "TR" => |r, out| r.number(r.timers.request, out);
+    "Ti" => |r, out| r.number(r.timers().idle, out);
+    "TR" => |r, out| r.number(r.timers().request, out);
     "Tq" => |r, out| {
-        let timers = r.timers;
+        let timers = r.timers();
         r.number(if timers.request < 0 { -1 } else { handshake(r) + timers.idle + timers.request }, out);
     };
-    "Tw" => |r, out| r.number(r.timers.queue, out);
-    "Tc" => |r, out| r.number(r.timers.connect, out);
-    "Tr" => |r, out| r.number(r.timers.response, out);
-    "Td" => |r, out| r.number(if r.exchange.has_no_request() { r.timers.tcp_data() } else { r.timers.data }, out);
-    "Ta" => |r, out| write_running_total(r, r.timers.active, out);
+    "Tw" => |r, out| r.number(r.timers().queue, out);
+    "Tc" => |r, out| r.number(r.timers().connect, out);
+    "Tr" => |r, out| r.number(r.timers().response, out);
+    "Td" => |r, out| r.number(if r.exchange.has_no_request() { r.timers().tcp_data() } else { r.timers().data }, out);
+    "Ta" => |r, out| write_running_total(r, r.timers().active, out);
     "Tt" => |r, out| {
-        let timers = r.timers;
+        let timers = r.timers();
         write_running_total(r, handshake(r) + timers.idle + timers.active, out);
     };
-    "Tu" => |r, out| write_running_total(r, handshake(r) + r.timers.active, out);
+    "Tu" => |r, out| write_running_total(r, handshake(r) + r.timers().active, out);
     "ST" => |r, out| match r.exchange.status() {
         0 if r.exchange.has_no_request() => out.push(b'0'),
         0 => out.extend_from_slice(b"-1"),

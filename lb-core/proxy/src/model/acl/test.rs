@@ -202,6 +202,13 @@ impl Acl {
                     true
                 })
                 .unwrap_or(false),
+            Matcher::Bool => self
+                .expr
+                .any(exchange, &mut |sample| {
+                    see(&sample);
+                    sample.to_bool() == Some(true)
+                })
+                .unwrap_or(false),
             Matcher::Group(_) => self
                 .expr
                 .groups(exchange)

@@ -6,7 +6,6 @@
 use super::alias::{self, AliasSpec};
 use super::item::Item as Coded;
 use super::render::{HTTP_ESCAPES, Render, write_text};
-use super::timers::Timers;
 use crate::base::log::encode::Encoding;
 use crate::base::sample::{Place, Sample, Type};
 use crate::model::exchange::Exchange;
@@ -169,8 +168,13 @@ impl Format {
     /// Renders the format for an exchange and appends it to `out`. Timers are measured up to `now`.
     #[inline]
     pub fn render(&self, exchange: &Exchange, now: Instant, out: &mut Vec<u8>) {
-        let mut render =
-            Render { exchange, timers: Timers::new(&exchange.times, now), flags: FormatFlags::default() };
+        self.render_at(exchange, Some(now), out);
+    }
+
+    /// Like [`Self::render`]. Without `now`, the clock is read only if the format shows a timer.
+    pub(crate) fn render_at(&self, exchange: &Exchange, now: Option<Instant>, out: &mut Vec<u8>) {
+        let timers = std::cell::OnceCell::new();
+        let mut render = Render { exchange, now, timers: &timers, flags: FormatFlags::default() };
         if let Some(encoding) = self.object {
             return self.render_object(encoding, &render, out);
         }
@@ -218,7 +222,7 @@ impl Format {
     /// now.
     pub fn text(&self, exchange: &Exchange) -> Vec<u8> {
         let mut out = Vec::new();
-        self.render(exchange, Instant::now(), &mut out);
+        self.render_at(exchange, None, &mut out);
         out
     }
 

@@ -3,17 +3,27 @@
 use super::timers::Timers;
 use crate::model::exchange::Exchange;
 use haproxy_cfg_parser::model::FormatFlags;
+use std::cell::OnceCell;
 use std::net::{IpAddr, SocketAddr};
+use std::time::Instant;
 
 /// Context for rendering a log-format alias.
 #[derive(Clone, Copy)]
 pub(crate) struct Render<'a> {
     pub(crate) exchange: &'a Exchange,
-    pub(crate) timers: Timers,
+    /// The end of the running timers. `None` is the present.
+    pub(crate) now: Option<Instant>,
+    /// Computed on first use, because most formats in rules show no timer.
+    pub(crate) timers: &'a OnceCell<Timers>,
     pub(crate) flags: FormatFlags,
 }
 
 impl Render<'_> {
+    #[inline]
+    pub(crate) fn timers(&self) -> &Timers {
+        self.timers.get_or_init(|| Timers::new(&self.exchange.times, self.now.unwrap_or_else(Instant::now)))
+    }
+
     /// Writes text, quoted and escaped according to the flags. Empty text becomes `""` or `-`.
     #[inline]
     pub(crate) fn text(&self, text: &[u8], out: &mut Vec<u8>) {

@@ -11,7 +11,6 @@ use crate::model::sample::{Expr, VarKey};
 use haproxy_cfg_parser::model::{self, ActionArg};
 pub(crate) use payload::Payload;
 use std::cell::Cell;
-use std::time::Instant;
 
 /// A compiled action.
 pub trait Action: Send + Sync {
@@ -206,7 +205,7 @@ pub(crate) fn with_text<R>(
 ) -> R {
     let mut buffer = SCRATCH.take();
     buffer.clear();
-    format.render(exchange, Instant::now(), &mut buffer);
+    format.render_at(exchange, None, &mut buffer);
     let result = use_it(&buffer, exchange);
     SCRATCH.set(buffer);
     result

@@ -241,8 +241,13 @@ impl Vars {
     }
 
     /// Returns the value of a variable.
+    #[inline]
     pub fn get(&self, key: VarKey) -> Option<Sample<'_>> {
-        if let Some(value) = self.locked.get().and_then(|locked| lock(locked).get(key)) {
+        #[cold]
+        fn get_locked(locked: &Mutex<Locked>, key: VarKey) -> Option<Value> {
+            lock(locked).get(key)
+        }
+        if let Some(value) = self.locked.get().and_then(|locked| get_locked(locked, key)) {
             return value;
         }
         self.values.iter().find(|(name, _)| *name == key)?.1.as_ref().map(Sample::borrow)
