@@ -41,7 +41,7 @@ enum Edit {
 
 #[derive(Debug, PartialEq)]
 enum Method {
-    Update(Primary),
+    Update(Box<Primary>),
     /// The path of `dns-hook`.
     Hook(String),
 }

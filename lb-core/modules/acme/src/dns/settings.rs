@@ -43,7 +43,7 @@ impl Provider {
             (None, None, None) if check_servers.is_empty() => return None,
             (None, None, None) => Err("'dns-check-servers' requires 'dns-update-server' or 'dns-hook'"),
             (Some(server), Some(key), None) => {
-                Ok(server.map(|server| Method::Update(Primary::new(server, key))))
+                Ok(server.map(|server| Method::Update(Box::new(Primary::new(server, key)))))
             }
             (None, None, Some(hook)) => Ok(Some(Method::Hook(hook))),
             (_, _, Some(_)) => {
