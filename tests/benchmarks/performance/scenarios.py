@@ -122,8 +122,8 @@ SCENARIOS = ONE_THREAD | {
     for name in ("keep-alive", "site", "tls-server", "tls-server-short", "h2-server", "queue", "regex-rules", "leastconn")
 } | {"keep-alive-x64": Scenario("`keep-alive` with 64 threads", threads=64)}
 IDLE = {
-    "idle-http": Scenario("Idle HTTP/1 connections"),
-    "idle-tcp": Scenario("Idle connections in `mode tcp`", "mode tcp\nserver s ORIGIN:80"),
+    "idle-http": Scenario("Idle HTTP/1 connections", connections=CROWD),
+    "idle-tcp": Scenario("Idle connections in `mode tcp`", "mode tcp\nserver s ORIGIN:80", connections=CROWD),
     "idle-tls": Scenario("Idle TLS connections", tls=True),
 }
 AT_REST = {
