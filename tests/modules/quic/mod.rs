@@ -339,7 +339,7 @@ fn mistakes_are_reported() {
         (format!("{BIND} accept-proxy"), "PROXY"),
         (format!("{BIND} quic-cc-algo cubic(1k)"), "from 10k to 4g"),
         (format!("{BIND}\n quic-initial deny"), "'quic-initial' expects"),
-        (format!("{BIND}\n server s quic4@<1>"), "QUIC address is not supported"),
+        (format!("{BIND}\n server s quic4@<1>"), "no CA file"),
         (format!("{BIND}\nglobal\n tune.quic.fe.stream.data-ratio 200"), "from 1 to 100"),
     ] {
         let error = site.check(&format!("listen l\n {lines}")).unwrap_err();
