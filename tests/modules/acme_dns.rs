@@ -312,3 +312,23 @@ fn check_reports_mistakes_without_the_secret() {
         assert!(errors.contains(message) && !errors.contains(SECRET), "{lines}: {errors}");
     }
 }
+
+#[test]
+fn explain_names_the_order_for_a_wildcard() {
+    let site = Site::new();
+    site.configure(
+        "acme le\n directory https://127.0.0.1:1/\n challenge dns-01\n dns-hook /bin/true\n\
+         crt-store\n load crt site.pem acme le domains *.a.test\nfrontend f\n bind <0> ssl crt site.pem",
+    );
+    for (host, is_covered) in [("www.a.test", true), ("x.www.a.test", false)] {
+        let url = format!("https://{host}:{}/", site.at[0].port());
+        let output = Command::new(&site.program)
+            .args(["explain", "-f", "haproxy.cfg", &url])
+            .current_dir(site.directory())
+            .output()
+            .unwrap();
+        let is_named =
+            String::from_utf8_lossy(&output.stdout).contains("'acme le' orders it for *.a.test by dns-01");
+        assert_eq!(is_named, is_covered, "{output:?}");
+    }
+}

@@ -5,6 +5,7 @@
 //! with the engine, so it needs a process of its own.
 #![doc(hidden)]
 
+mod acme;
 mod cases;
 mod diff;
 mod explanation;

@@ -89,6 +89,9 @@ impl Subject {
             has_foreign_variables: self.has_opaque_filters,
             ..Scene::default()
         });
+        if let Some(name) = request.server_name(&url).filter(|_| url.is_tls()) {
+            crate::acme::assume_unchanged(&self.plan.config, name);
+        }
         let mut result = Explanation::default();
         match self
             .listener(request, &url)
