@@ -226,4 +226,9 @@ fn mistakes_are_reported() {
         assert!(errors.contains(expected), "{errors}");
     }
     assert!(site.check(&format!("{LISTEN} server a <1> zone east")).unwrap().contains("prefers no zone"));
+    let misspelt = format!(
+        "{LISTEN}global\n localpeer lb1\n zone a nodes lb1 bl2\ncluster c\n node lb1 127.0.0.1:1\n node lb2 127.0.0.1:2\n node lb3 127.0.0.1:3\n data-dir ."
+    );
+    let (Ok(output) | Err(output)) = site.check(&misspelt);
+    assert!(output.contains("names 'bl2'") && !output.contains("names 'lb1'"), "{output}");
 }

@@ -313,6 +313,7 @@ impl Compiler {
         compiler.findings.extend(default_path::check(config, files));
         compiler.store = tls::store(config, options, &mut compiler.findings);
         let mut context = compiler.context(config, None, options.world);
+        tiers::check_nodes(&mut context);
         if let Err(text) = ReloadState::of(config) {
             context.alert(text);
         }

@@ -1,4 +1,4 @@
-//! Validates the `tier` and `zone` options of servers.
+//! Validates the `tier` and `zone` options of servers and nodes.
 
 use crate::base::tiers::{is_auto, node_name, node_zone};
 use crate::model::plan::Context;
@@ -37,4 +37,22 @@ pub(super) fn check_undiscovered(line: &ServerLine) -> Result<(), String> {
         return Err("'zone auto' requires a 'discover' line; use the zone's name.".into());
     }
     Ok(())
+}
+
+/// Warns about a name in a global `zone` line that the cluster's `node` lines lack. Nodes that join by token are unknown here.
+pub(super) fn check_nodes(context: &mut Context<'_>) {
+    let config = context.config;
+    let is_listed = config.cluster_options.local_node.is_none();
+    let Some(cluster) = config.cluster.as_ref().filter(|cluster| is_listed && !cluster.nodes.is_empty())
+    else {
+        return;
+    };
+    for name in config.global.all(setting::NODE_ZONE).flat_map(|words| words.iter().skip(2)) {
+        if cluster.nodes.iter().all(|node| node.name != *name) {
+            context.warning(
+                &cluster.place,
+                format!("a 'zone' line names '{name}', which is not a node of this cluster."),
+            );
+        }
+    }
 }
