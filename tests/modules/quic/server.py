@@ -47,6 +47,10 @@ class Protocol(QuicConnectionProtocol):
                 if is_new:
                     self._quic.stop_stream(stream, NO_ERROR)
                     self.http.send_headers(stream, [(b":status", b"413")], True)
+            elif fields[b":path"] == b"/unread":
+                if is_new:
+                    self._quic._write_connection_limits = lambda **_: None
+                    self.http.send_headers(stream, [(b":status", b"413")], True)
             elif part.stream_ended:
                 self.respond(stream, fields, bytes(body))
 

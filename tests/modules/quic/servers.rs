@@ -186,6 +186,16 @@ fn a_retry_on_a_pooled_connection_reports_no_connection_error() {
 }
 
 #[test]
+fn a_declined_upload_that_the_server_leaves_unread_blocks_nothing() {
+    let Some(server) = Aioquic::start() else { return };
+    let site = start(1, &server.proxy("http-reuse always", ""));
+    let mut user = client(&site);
+    assert_eq!(user.send("POST", "/unread", &[], &"x".repeat(140_000)).unwrap().status, 413);
+    wait_until("the end of the connection", || metric(&site, "lb_quic_server_connections") == 0);
+    assert_eq!(user.get("/", &[]).unwrap().status, 200);
+}
+
+#[test]
 fn connections_that_may_lack_credit_are_replaced() {
     let Some(server) = Aioquic::start() else { return };
     let lines = "http-reuse always\n http-request set-timeout server 1s if { path /padded }";

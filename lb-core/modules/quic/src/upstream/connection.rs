@@ -134,7 +134,10 @@ impl Connection {
         let is_silent = state
             .unacknowledged_since
             .is_some_and(|since| since.elapsed() > MAX_SILENCE + 4 * state.quic.rtt());
-        let is_full = state.blocked_at.is_some() || state.streams.len() >= state.settings.streams;
+        // A declined upload counts as discarded only when its exchange ends.
+        let is_declining = state.streams.values().any(|stream| stream.is_declined && !stream.is_finished);
+        let is_full =
+            is_declining || state.blocked_at.is_some() || state.streams.len() >= state.settings.streams;
         if state.is_draining || is_silent || is_full || !accepts(state) {
             return None;
         }
@@ -200,6 +203,7 @@ impl State {
     /// Handles the end of a stream's exchange.
     pub(super) fn release(&mut self, id: StreamId) {
         let Some(stream) = self.streams.get_mut(&id) else { return };
+        self.is_draining |= stream.is_declined && stream.is_blocked() && !self.is_authenticated;
         stream.release(&mut self.quic);
         self.is_proven |= stream.is_answered;
         // QUIC keeps a stream until the server has acknowledged all of it.

@@ -88,6 +88,10 @@ impl Carrier for ServerRequest {
     fn poll_write(&self, cx: &mut Context<'_>, parts: &[IoSlice<'_>]) -> Poll<io::Result<usize>> {
         let written = self.send(|stream| {
             if stream.is_blocked() {
+                // Some servers neither read nor stop an upload after they have declined it.
+                if stream.is_declined && stream.is_answered {
+                    return Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()));
+                }
                 stream.writer = Some(cx.waker().clone());
                 return Poll::Pending;
             }
