@@ -2,7 +2,9 @@
 
 It demands a Retry, grants small windows, and accepts TCP connections on the same port once it is ready.
 """
-import asyncio, itertools, sys
+import asyncio
+import itertools
+import sys
 
 from aioquic.asyncio import QuicConnectionProtocol, serve
 from aioquic.buffer import encode_uint_var
