@@ -227,8 +227,9 @@ fn mistakes_are_reported() {
     }
     assert!(site.check(&format!("{LISTEN} server a <1> zone east")).unwrap().contains("prefers no zone"));
     let misspelt = format!(
-        "{LISTEN}global\n localpeer lb1\n zone a nodes lb1 bl2\ncluster c\n node lb1 127.0.0.1:1\n node lb2 127.0.0.1:2\n node lb3 127.0.0.1:3\n data-dir ."
+        "{LISTEN}global\n localpeer lb1\n zone a nodes lb1 bl2\ncluster c\n node lb1 127.0.0.1:1\n node lb2 127.0.0.1:2\n node lb3 127.0.0.1:3\n data-dir .\n secret-file secret"
     );
-    let (Ok(output) | Err(output)) = site.check(&misspelt);
+    site.write("secret", "0123456789abcdef0123456789abcdef");
+    let output = site.check(&misspelt).unwrap();
     assert!(output.contains("names 'bl2'") && !output.contains("names 'lb1'"), "{output}");
 }
