@@ -133,7 +133,9 @@ fn wait_for_metric(site: &Site, line: &str) {
 #[test]
 fn one_order_covers_apex_wildcard_and_delegated_names() {
     let Some((mut site, bind, pebble)) = start() else { return };
+    site.write(".ca.dns-records", "[{");
     site.start(&config(&pebble, "a.test,*.a.test,*.alias.a.test,wild.a.test", &update(bind.address, "")));
+    wait_for_message(&site, ".ca.dns-records' is corrupt");
     wait_for_message(&site, "Successful update");
     assert_eq!(served(site.at[0]).0, ["*.a.test", "*.alias.a.test", "a.test", "wild.a.test"]);
     pebble.assert_issued(1);

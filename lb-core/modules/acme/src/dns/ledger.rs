@@ -124,8 +124,13 @@ impl Ledger {
     async fn take_turn(&self) -> tokio::sync::MutexGuard<'_, bool> {
         let mut turn = self.turn.lock().await;
         if !*turn {
-            let file = privileged::read(&file_path(&self.section())).await.unwrap_or_default();
-            for record in serde_json::from_slice::<Vec<Txt>>(&file).unwrap_or_default() {
+            let path = file_path(&self.section());
+            let file = privileged::read(&path).await.unwrap_or_default();
+            let records = serde_json::from_slice::<Vec<Txt>>(&file);
+            if records.is_err() && !file.is_empty() {
+                self.warn(&format!("'{path}' is corrupt. Remove any old challenge records manually"));
+            }
+            for record in records.unwrap_or_default() {
                 self.adopt(record);
             }
             *turn = true;
