@@ -251,7 +251,7 @@ impl Lan {
     /// Sends a command to a host's runtime API and returns the response.
     pub(crate) fn command(&self, index: usize, line: &str) -> String {
         let socket = self.world.path(&format!("{}.sock", Self::name(index)));
-        command(&socket, line, TIMEOUT / 10).unwrap_or_default()
+        command(&socket, line, TIMEOUT).unwrap_or_default()
     }
 
     /// Returns the PID of a host's main lb process.
