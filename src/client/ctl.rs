@@ -1,17 +1,18 @@
 //! `lb ctl`: runs runtime API commands, with an exit code.
 
-use super::{Fallible, Target, execute, fail};
+use super::{Fallible, Target, execute, execute_raw, fail};
 use crate::load::reason;
 use lexopt::prelude::*;
 use std::io;
 
 const USAGE: &str = "\
-Usage: lb ctl [-f FILE]... [--socket PATH|IP:PORT] [--payload FILE] [@all|@sum|@NODE] COMMAND...
+Usage: lb ctl [-f FILE]... [--socket PATH|IP:PORT] [--payload FILE] [--raw] [@all|@sum|@NODE] COMMAND...
 
 Runs a runtime API command; 'lb ctl help' lists them. A single argument is sent as it is, and may have
 several commands separated by ';'. They stop at the first failure.
     -f         the configuration that names the socket (default: $LB_CONFIG, or /etc/haproxy/haproxy.cfg)
     --payload  a file to send with the command, such as a certificate; '-' is the standard input
+    --raw      for HAProxy, lb before 0.4 and master sockets, which report no status: any response is a success
     @all       run the command on every node of the cluster; @NODE on one
     @sum       add up 'show stat' over the nodes
 
@@ -24,6 +25,7 @@ pub(crate) fn run(words: &[String]) -> u8 {
 
 fn send(words: &[String]) -> Fallible<u8> {
     let (mut parser, mut target, mut payload) = (lexopt::Parser::from_args(words), Target::default(), None);
+    let mut is_raw = false;
     let first = loop {
         match parser.next()?.ok_or(USAGE)? {
             Short('f') => target.files.push(parser.value()?.into()),
@@ -37,6 +39,7 @@ fn send(words: &[String]) -> Fallible<u8> {
                 };
                 payload = Some(text.map_err(|error| format!("{file}: {}.", reason(&error)))?);
             }
+            Long("raw") => is_raw = true,
             Short('h') | Long("help") => {
                 crate::show(USAGE);
                 return Ok(0);
@@ -61,7 +64,13 @@ fn send(words: &[String]) -> Fallible<u8> {
         _ => words.iter().map(|word| escape(word)).collect::<Vec<_>>().join(" "),
     };
     let (socket, address) = target.connect()?;
-    match execute(&socket, &line, payload.as_deref(), &mut io::stdout().lock()) {
+    let (payload, mut output) = (payload.as_deref(), io::stdout().lock());
+    let result = if is_raw {
+        execute_raw(&socket, &line, payload, &mut output).map(Ok)
+    } else {
+        execute(&socket, &line, payload, &mut output)
+    };
+    match result {
         Ok(result) => Ok(result.map_or_else(|message| fail(message, 1), |()| 0)),
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(2),
         Err(error) => Err(format!("{address}: {}.", reason(&error)).into()),

@@ -142,6 +142,27 @@ pub(crate) fn with_payload(line: &str, payload: &str) -> String {
     format!("{line} <<{end}\n{}\n{end}\n", payload.strip_suffix('\n').unwrap_or(payload))
 }
 
+/// Sends a line without requesting its status, and copies the output.
+fn execute_raw(
+    mut socket: &Socket,
+    line: &str,
+    payload: Option<&str>,
+    output: &mut impl Write,
+) -> io::Result<()> {
+    // Older versions of HAProxy accept only an empty line as the end of a payload.
+    let request =
+        payload.map_or(format!("{line}\n"), |text| format!("{line} <<\n{}\n", without_empty_lines(text)));
+    socket.write_all(request.as_bytes())?;
+    // A master socket stays open until the end of its input.
+    socket.shutdown(std::net::Shutdown::Write)?;
+    io::copy(&mut socket, output)?;
+    output.flush()
+}
+
+fn without_empty_lines(text: &str) -> String {
+    text.lines().filter(|line| !line.is_empty()).flat_map(|line| [line, "\n"]).collect()
+}
+
 /// Sends a line and copies its output as it arrives. The inner error is the message of the command that failed.
 fn execute(
     mut socket: &Socket,

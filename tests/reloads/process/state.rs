@@ -78,6 +78,37 @@ fn state_file_applies_only_to_new_servers() {
     assert_eq!((server(&sandbox, "t").1, server(&sandbox, "u").1), ("7".to_owned(), "1".to_owned()));
 }
 
+#[test]
+fn predecessor_states_apply_at_startup_without_addresses() {
+    if !needs_lb() {
+        return;
+    }
+    let sandbox = Sandbox::new();
+    // The columns are the address, the operational and administrative states, and the weight.
+    let cases = [
+        ("maint", "", "127.0.0.1 0 1 1", "127.0.0.1 0 1 1"),
+        ("drain", "", "127.0.0.1 2 8 7", "127.0.0.1 2 8 7"),
+        ("unchecked", "", "127.0.0.1 0 0 1", "127.0.0.1 2 0 1"),
+        ("enabled", "disabled", "127.0.0.1 2 4 1", "127.0.0.1 2 4 1"),
+        ("slot", "disabled", "127.0.0.9 2 4 1", "127.0.0.1 0 5 1"),
+        ("moved", "", "127.0.0.9 0 1 1", "127.0.0.1 0 1 1"),
+    ];
+    let states =
+        cases.map(|(name, _, saved, _)| format!("2 l 1 {name} {saved} 1 1 1 0 2 0 0 0 0 - 9 - 0 0 - - 0\n"));
+    let file = sandbox.write("states", &format!("1\n{}", states.concat()));
+    let servers = cases.map(|(name, options, ..)| format!(" server {name} 127.0.0.1:1 {options}\n")).concat();
+    let text = format!("{}{DEFAULTS}listen l\n bind {}\n{servers}", global(&sandbox), sandbox.front);
+    let config = sandbox.write("lb.cfg", &text);
+    let config = config.to_str().unwrap();
+    let _running = sandbox.spawn_with(["-f", config], &[("LB_SERVER_STATES", file.as_path())]);
+    assert!(eventually(TIMEOUT, || sandbox.path("cli").exists()));
+    let output = sandbox.run(["ctl", "--raw", "-f", config, "show servers state"]).stdout;
+    for (name, .., expected) in cases {
+        assert!(output.contains(&format!(" {name} {expected} ")), "{name}: {output}");
+    }
+    assert!(!output.contains(" - 9 - "), "{output}");
+}
+
 /// Waits until the server `clock` has received at least 20 health checks. Returns how many `backend` and
 /// `clock` received in that time. Both servers have the same check interval.
 fn count_checks(backend: &OkServer, clock: &OkServer) -> (usize, usize) {

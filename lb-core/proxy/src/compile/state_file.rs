@@ -12,6 +12,16 @@ use std::path::{Path, PathBuf};
 /// The contents of a server state file, keyed by backend name.
 pub(super) type StateFile = HashMap<String, States>;
 
+/// The environment variable that names a state file for all backends. `lb-bridge` sets it.
+const PREDECESSOR_VARIABLE: &str = "LB_SERVER_STATES";
+
+/// Returns the states of the process that this one replaces. The variable outlives the file, so a missing file is
+/// no error.
+pub(super) fn of_predecessor() -> Option<StateFile> {
+    let bytes = std::fs::read(std::env::var_os(PREDECESSOR_VARIABLE)?).ok()?;
+    Some(read(&list::decode(&bytes)).0)
+}
+
 /// An error in a server state file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ParseError {

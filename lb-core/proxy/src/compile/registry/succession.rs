@@ -4,6 +4,7 @@
 use super::Tunable;
 use super::{Snapshot, servers};
 use crate::compile::dynamic::carry_over_discovered;
+use crate::compile::state_file;
 use crate::model::module;
 use crate::model::plan::{Plan, Setting, keeps_changes};
 use crate::model::proxy::Backend;
@@ -18,6 +19,13 @@ use std::sync::{Arc, PoisonError};
 /// configures backends and sets process variables.
 pub(crate) fn initialise(plan: &Plan) {
     restore(plan);
+    if let Some(states) = state_file::of_predecessor() {
+        for server in all_servers(plan) {
+            if let Some(saved) = states.get(&server.backend).and_then(|states| states.get(&server.name)) {
+                saved.hand_over(&server);
+            }
+        }
+    }
     link_tracking(plan);
     configure(plan);
     plan.variables.set(&plan.checks);

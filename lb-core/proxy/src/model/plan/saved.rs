@@ -23,6 +23,19 @@ pub struct Saved {
 pub type States = HashMap<String, Saved>;
 
 impl Saved {
+    /// Restores the state of a predecessor, whose configuration may have been different. The server keeps its
+    /// configured address. If the predecessor used another one, only a maintenance or drain applies.
+    pub(crate) fn hand_over(&self, server: &Arc<Server>) {
+        let has_moved = server.hostname().is_none() && self.ip.is_some() && self.ip != server.address().ip();
+        if has_moved && self.admin & (admin::FORCED_MAINT | admin::FORCED_DRAIN) == 0 {
+            return;
+        }
+        // Without a check, nothing would bring a stopped server back.
+        let is_checked = server.check.is_some() || server.agent.is_some();
+        let operational = if is_checked { self.operational } else { Operational::Running as u8 };
+        Self { operational, admin: self.admin & !admin::HOSTNAME, ..self.clone() }.restore(server);
+    }
+
     /// Restores a server's state from the state file, except for settings whose configured value has
     /// changed since the file was written.
     pub(crate) fn restore(&self, server: &Arc<Server>) {
