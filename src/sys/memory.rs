@@ -18,6 +18,25 @@ fn fits_default_align(layout: Layout) -> bool {
     layout.align() <= DEFAULT_ALIGN && layout.align() <= layout.size()
 }
 
+/// Allocates with more than the default alignment, as tokio does for every task. A plain block whose size is a
+/// multiple of the alignment is almost always aligned, whereas `mi_malloc_aligned` would use the next size class.
+///
+/// # Safety
+///
+/// The contract of [`GlobalAlloc::alloc`] applies.
+#[inline]
+unsafe fn alloc_aligned(layout: Layout) -> *mut u8 {
+    // SAFETY: `mi_malloc` accepts any size, a misaligned block is freed unused, and the caller vouches for `layout`.
+    unsafe {
+        let block = mi_malloc(layout.size());
+        if block.addr() & (layout.align() - 1) == 0 {
+            return block.cast();
+        }
+        mi_free(block);
+        MiMalloc.alloc(layout)
+    }
+}
+
 // SAFETY: all memory comes from mimalloc, which allows mixing its plain and `_aligned` functions. The plain
 // ones align to 16 bytes, except that allocations of up to 8 bytes are aligned to 8.
 unsafe impl GlobalAlloc for Allocator {
@@ -27,7 +46,7 @@ unsafe impl GlobalAlloc for Allocator {
             // SAFETY: `mi_malloc` accepts any size.
             true => unsafe { mi_malloc(layout.size()) }.cast(),
             // SAFETY: the caller upholds the contract of `GlobalAlloc::alloc`.
-            false => unsafe { MiMalloc.alloc(layout) },
+            false => unsafe { alloc_aligned(layout) },
         }
     }
 

@@ -21,6 +21,7 @@ pub use rate::Rate;
 pub use rate_limit::RateLimit;
 
 use std::cell::Cell;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// Maximum number of traffic threads per process (`nbthread`).
@@ -47,16 +48,43 @@ pub fn index() -> usize {
 #[repr(align(128))]
 struct Padded<T>(T);
 
+/// Number of threads whose values [`PerThread::sparse`] creates in advance.
+const EAGER_THREADS: usize = 16;
+
 /// One value per traffic thread. Each thread writes its own, and readers aggregate all of them.
 #[derive(Debug)]
 pub struct PerThread<T> {
     slots: Box<[Padded<T>]>,
+    deferred: Option<Box<Deferred<T>>>,
 }
+
+/// The values of the threads after the first [`EAGER_THREADS`], each created on first use.
+#[derive(Debug)]
+struct Deferred<T> {
+    slots: Box<[DeferredSlot<T>]>,
+    create: fn() -> T,
+}
+
+type DeferredSlot<T> = OnceLock<Box<Padded<T>>>;
 
 impl<T: Default> PerThread<T> {
     /// Creates default values for `threads` traffic threads (at least one).
     pub fn new(threads: usize) -> Self {
-        Self { slots: (0..threads.clamp(1, MAX_THREADS)).map(|_| Padded::default()).collect() }
+        Self {
+            slots: (0..threads.clamp(1, MAX_THREADS)).map(|_| Padded::default()).collect(),
+            deferred: None,
+        }
+    }
+
+    /// Like [`Self::new`], but with many threads, most create their value on first use. The iterators skip the values
+    /// that do not exist yet. This suits objects that exist by the thousand, such as servers.
+    #[doc(hidden)]
+    pub fn sparse(threads: usize) -> Self {
+        let deferred = (threads > EAGER_THREADS).then(|| {
+            let slots = (EAGER_THREADS..threads.min(MAX_THREADS)).map(|_| OnceLock::new()).collect();
+            Box::new(Deferred { slots, create: T::default })
+        });
+        Self { deferred, ..Self::new(threads.min(EAGER_THREADS)) }
     }
 }
 
@@ -64,20 +92,44 @@ impl<T> PerThread<T> {
     /// Returns the calling thread's value.
     #[inline]
     pub fn mine(&self) -> &T {
-        let last = self.slots.len() - 1;
-        &self.slots[index().min(last)].0
+        match self.slots.get(index()) {
+            Some(slot) => &slot.0,
+            None => self.mine_deferred(),
+        }
+    }
+
+    /// Returns the value of a thread that has none in `slots`. Threads beyond the last share its value.
+    #[inline(never)]
+    fn mine_deferred(&self) -> &T {
+        let own = index().min(self.threads() - 1);
+        let Some(deferred) = &self.deferred else { return &self.slots[own].0 };
+        &deferred.slots[own - EAGER_THREADS].get_or_init(|| Box::new(Padded((deferred.create)()))).0
+    }
+
+    /// Returns the number of threads.
+    #[doc(hidden)]
+    #[inline]
+    pub fn threads(&self) -> usize {
+        self.slots.len() + self.deferred.as_ref().map_or(0, |deferred| deferred.slots.len())
+    }
+
+    #[inline]
+    fn get(&self, thread: usize) -> Option<&T> {
+        match self.slots.get(thread) {
+            Some(slot) => Some(&slot.0),
+            None => Some(&self.deferred.as_ref()?.slots.get(thread - EAGER_THREADS)?.get()?.0),
+        }
     }
 
     /// Iterates over the other threads' values, starting with the next thread.
     pub fn others(&self) -> impl Iterator<Item = &T> {
-        let own = index().min(self.slots.len() - 1);
-        let (before, after) = self.slots.split_at(own);
-        after.iter().skip(1).chain(before).map(|slot| &slot.0)
+        let own = index().min(self.threads() - 1);
+        (own + 1..self.threads()).chain(0..own).filter_map(move |thread| self.get(thread))
     }
 
     /// Iterates over all threads' values.
     pub fn iter(&self) -> impl Iterator<Item = &T> {
-        self.slots.iter().map(|slot| &slot.0)
+        (0..self.threads()).filter_map(move |thread| self.get(thread))
     }
 
     /// Returns the wrapping sum of `read` over all threads.
@@ -127,5 +179,22 @@ impl Counter {
         if n > self.get() {
             self.set(n);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sparse_values_are_created_on_first_use() {
+        let counters = PerThread::<Counter>::sparse(64);
+        for thread in [0, EAGER_THREADS - 1, EAGER_THREADS, 63, 64] {
+            set_index(thread);
+            counters.mine().inc();
+        }
+        assert_eq!((counters.threads(), counters.iter().count()), (64, EAGER_THREADS + 2));
+        assert_eq!(counters.sum(Counter::get), 5);
+        assert_eq!(counters.others().map(Counter::get).sum::<u64>(), 3);
     }
 }

@@ -256,7 +256,7 @@ impl Server {
             state_lock: Mutex::new(()),
             retired: AtomicBool::new(false),
             history: history::History::default(),
-            counters: Arc::new(PerThread::new(threads)),
+            counters: Arc::new(PerThread::sparse(threads)),
             config,
         };
         server.apply_init_state();

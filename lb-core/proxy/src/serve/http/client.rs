@@ -157,8 +157,10 @@ pub fn spawn(arrival: Arrival) {
 pub async fn run(arrival: Box<Arrival>) {
     let woken = poll_fn(|cx| Poll::Ready(watch_phase(cx.waker()))).await;
     let Some(arrival) = admit_boxed(arrival).await else { return };
-    let Arrival { io, deadline, session, plan, counted, tenure, .. } = Arrival::unbox(arrival);
-    let Some(session) = session else { return };
+    let Arrival { io, deadline, session: Some(session), plan, counted, tenure, .. } = Arrival::unbox(arrival)
+    else {
+        return;
+    };
     Client::of(io, deadline, session, plan, woken, None).serve(tenure, counted.open_streams()).await;
 }
 
@@ -310,28 +312,36 @@ impl Client {
 
     /// Handles the event `wake` on an idle connection, usually by serving the requests that have arrived.
     /// Returns `None` if a request was cancelled because `hard-stop-after` expired or the VIP lease ended.
-    async fn step(&mut self, wake: Wake, tenure: Option<&LeaseTerm>) -> Option<After> {
+    // Not an `async fn`, whose future would hold two copies of each argument.
+    #[inline]
+    fn step<'a>(
+        &'a mut self,
+        wake: Wake,
+        tenure: Option<&'a LeaseTerm>,
+    ) -> impl Future<Output = Option<After>> + Send + 'a {
         if let Some(session) = &self.session {
             current::refresh_unless(&mut self.plan, || session.listener.is_closing());
         }
         let mut work = work::take(self.plan.bufsize);
-        let after = match wake {
-            Wake::Readable if !try_read(self, &mut work).await => Some(After::KeepAlive),
-            // The future that reads the HTTP/2 preface is boxed to keep the task small, since few clients
-            // use cleartext HTTP/2.
-            Wake::Readable
-                if self.may_begin_h2(&work.client)
-                    && Box::pin(self.read_h2_preface(&mut work.client)).await =>
-            {
-                let mut received = Buffer::new(work.client.len());
-                received.fill(work.client.filled());
-                self.received = Some(Box::new(Received { bytes: received, prelude: None }));
-                Some(After::Multiplexed)
-            }
-            wake => on_plan(self.plan.generation, tenure, boxed(self, &mut work, wake)).await,
-        };
-        work::give(work);
-        after
+        async move {
+            let after = match wake {
+                Wake::Readable if !try_read(self, &mut work).await => Some(After::KeepAlive),
+                // The future that reads the HTTP/2 preface is boxed to keep the task small, since few clients
+                // use cleartext HTTP/2.
+                Wake::Readable
+                    if self.may_begin_h2(&work.client)
+                        && Box::pin(self.read_h2_preface(&mut work.client)).await =>
+                {
+                    let mut received = Buffer::new(work.client.len());
+                    received.fill(work.client.filled());
+                    self.received = Some(Box::new(Received { bytes: received, prelude: None }));
+                    Some(After::Multiplexed)
+                }
+                wake => on_plan(self.plan.generation, tenure, boxed(self, &mut work, wake)).await,
+            };
+            work::give(work);
+            after
+        }
     }
 }
 
@@ -342,22 +352,22 @@ fn is_part_of_preface(bytes: &[u8]) -> bool {
 /// Reads from the client without waiting. Returns `false` if nothing has arrived, so that the caller can
 /// release its buffers. This can happen because the runtime reports every new socket as readable. An EOF or
 /// error is left for the next read to report.
-async fn try_read(client: &mut Client, work: &mut Work) -> bool {
-    if let Some(received) = &mut client.received
-        && !received.bytes.is_empty()
-    {
-        work.client.fill(received.bytes.filled());
-        received.bytes = Buffer::none();
-        return true;
-    }
-    poll_fn(|cx| match client.link.poll_read_first(cx, work.client.space()) {
-        Poll::Ready(read) => {
-            work.client.advance(read.unwrap_or(0));
-            Poll::Ready(true)
+#[inline]
+fn try_read<'a>(client: &'a mut Client, work: &'a mut Work) -> impl Future<Output = bool> + Send + 'a {
+    poll_fn(move |cx| {
+        if let Some(received) = &mut client.received
+            && !received.bytes.is_empty()
+        {
+            work.client.fill(received.bytes.filled());
+            received.bytes = Buffer::none();
+            return Poll::Ready(true);
         }
-        Poll::Pending => Poll::Ready(false),
+        let Poll::Ready(read) = client.link.poll_read_first(cx, work.client.space()) else {
+            return Poll::Ready(false);
+        };
+        work.client.advance(read.unwrap_or(0));
+        Poll::Ready(true)
     })
-    .await
 }
 
 /// Returns the future of `serve` on the heap. Stored inline, it would enlarge the task of every idle
@@ -466,9 +476,9 @@ mod tests {
     }
 
     /// Checks that a connection's future stays small. Every idle connection costs this much memory, plus its
-    /// session and the runtime's overhead.
+    /// session. tokio adds 104 bytes and rounds up to a multiple of 128.
     #[test]
     fn the_task_of_a_connection_is_small() {
-        assert!(size(run) <= 384, "{} bytes", size(run));
+        assert!(size(run) <= 280, "{} bytes", size(run));
     }
 }

@@ -149,14 +149,15 @@ impl Relay {
     }
 
     /// Relays data until both client and server have closed.
-    pub(super) async fn run(
-        &mut self,
-        client: &mut Io,
-        server: &mut Io,
-        deadline: &mut Deadline,
-        exchange: &mut Exchange,
-    ) {
-        poll_fn(|cx| {
+    // Not an `async fn`, whose future would hold three copies of each argument.
+    pub(super) fn run<'a>(
+        &'a mut self,
+        client: &'a mut Io,
+        server: &'a mut Io,
+        deadline: &'a mut Deadline,
+        exchange: &'a mut Exchange,
+    ) -> impl Future<Output = ()> + Send + 'a {
+        poll_fn(move |cx| {
             let polled = self.poll(cx, client, server, deadline, exchange);
             if polled.is_pending() {
                 self.meter.update(exchange, self.up.flow.total, self.down.flow.total);
@@ -164,7 +165,6 @@ impl Relay {
             }
             polled
         })
-        .await;
     }
 
     #[inline(always)]

@@ -242,27 +242,7 @@ impl Stream {
         }
         crate::serve::outcomes::record(&self.exchange);
         self.entry.enter(Stage::Data);
-        let Some(peeked) = &mut self.exchange.peeked else { return };
-        let request = std::mem::replace(&mut peeked.request, Buffer::none());
-        let mut up = Flow::new(self.plan.bufsize, Some(request));
-        // A script may have put data into the response buffer already.
-        let response =
-            (!peeked.response.is_empty()).then(|| std::mem::replace(&mut peeked.response, Buffer::none()));
-        (up.ended, up.total) = (self.client.ended, self.exchange.bytes_in);
-        up.set_filters(self.exchange.filter_stream(filter::Side::Request));
-        let mut down = Flow::new(self.plan.bufsize, response);
-        let on =
-            |which: fn(&Options) -> bool| which(&self.exchange.frontend.options) || which(&backend.options);
-        let splices = self.io.can_splice() && upstream.io.can_splice();
-        if splices && on(|options| options.splice.0 || options.splice.2) {
-            up.splice_through(self.plan.pipes);
-        }
-        if splices && on(|options| options.splice.1 || options.splice.2) {
-            down.splice_through(self.plan.pipes);
-        }
-        let timeouts = self.relay_timeouts(&backend);
-        let mut relay = Relay::new(up, down, timeouts, Instant::now());
-        relay.severed.clone_from(&self.exchange.severed);
+        let Some(mut relay) = self.new_relay(&backend, &upstream.io) else { return };
         if !backend.rules.tcp_response_content.is_empty()
             || backend.has_store_response()
             || self.exchange.has_checkpoints()
@@ -281,6 +261,33 @@ impl Stream {
         if backend.options.nolinger {
             upstream.io.reset_on_close();
         }
+    }
+
+    /// Creates the relay from the data received so far. Inside [`Self::forward`], these variables would enlarge the task.
+    #[inline]
+    fn new_relay(&mut self, backend: &Backend, server: &Io) -> Option<Relay> {
+        let peeked = self.exchange.peeked.as_mut()?;
+        let request = std::mem::replace(&mut peeked.request, Buffer::none());
+        let mut up = Flow::new(self.plan.bufsize, Some(request));
+        // A script may have put data into the response buffer already.
+        let response =
+            (!peeked.response.is_empty()).then(|| std::mem::replace(&mut peeked.response, Buffer::none()));
+        (up.ended, up.total) = (self.client.ended, self.exchange.bytes_in);
+        up.set_filters(self.exchange.filter_stream(filter::Side::Request));
+        let mut down = Flow::new(self.plan.bufsize, response);
+        let on =
+            |which: fn(&Options) -> bool| which(&self.exchange.frontend.options) || which(&backend.options);
+        let splices = self.io.can_splice() && server.can_splice();
+        if splices && on(|options| options.splice.0 || options.splice.2) {
+            up.splice_through(self.plan.pipes);
+        }
+        if splices && on(|options| options.splice.1 || options.splice.2) {
+            down.splice_through(self.plan.pipes);
+        }
+        let timeouts = self.relay_timeouts(backend);
+        let mut relay = Relay::new(up, down, timeouts, Instant::now());
+        relay.severed.clone_from(&self.exchange.severed);
+        Some(relay)
     }
 
     fn relay_timeouts(&self, backend: &Backend) -> RelayTimeouts {

@@ -115,7 +115,7 @@ pub struct IdlePools {
 
 impl IdlePools {
     pub(crate) fn all(&self, server: &Server) -> &PerThread<Mutex<ThreadPool>> {
-        self.threads.get_or_init(|| PerThread::new(server.counters.iter().count()))
+        self.threads.get_or_init(|| PerThread::new(server.counters.threads()))
     }
 
     /// Returns the number of idle HTTP/1 connections.

@@ -130,6 +130,7 @@ impl Run<'_> {
                 return Poll::Ready(Some(cause));
             }
             work.release_idle_buffers(bufsize);
+            down.free_head();
             meter.update(exchange, exchange.bytes_in + up.taken, exchange.bytes_out + down.counted_size);
             exchange.poll_filters(cx, up.last_progress.max(down.last_progress));
             Poll::Pending
@@ -147,7 +148,6 @@ impl Run<'_> {
             upstream.io.reset_on_close();
         }
         drop(upstream);
-        self.work.out = down.into_head();
         self.finish();
     }
 }
