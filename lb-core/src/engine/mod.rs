@@ -31,6 +31,7 @@ use crate::listen::{self, ForwardedSession, Sockets};
 use crate::thread::ThreadJob;
 use crate::{admin, clock, process, stats, timeline};
 use arc_swap::ArcSwap;
+use haproxy_cfg_parser::setting;
 use lb_proxy::transfer::State;
 use std::convert::Infallible;
 use std::io;
@@ -67,7 +68,7 @@ pub(crate) struct Shared {
     pub(crate) threads: usize,
     /// Reload counter. Threads pick up the new plan when it changes.
     pub(crate) reloads: watch::Sender<u64>,
-    /// Set by a hard reload to the generation number of the new configuration. Sessions that still use an
+    /// The oldest generation that hard reloads and `mworker-max-reloads` allow. Sessions that still use an
     /// older configuration are terminated immediately.
     pub(crate) min_generation: AtomicU64,
     pub(crate) phase: watch::Sender<Phase>,
@@ -250,8 +251,12 @@ impl Engine {
         listen::hand_over(&previous, &plan);
         compile::retire(&previous, &plan);
         shared.retired_plans.lock().unwrap_or_else(PoisonError::into_inner).push(previous);
-        if hard {
-            shared.min_generation.store(plan.generation, Ordering::Release);
+        // A replaced plan corresponds to one of HAProxy's old workers.
+        let max_reloads = if hard { Some(0) } else { plan.config.global.get(setting::MWORKER_MAX_RELOADS) };
+        if let Some(max) = max_reloads {
+            shared
+                .min_generation
+                .fetch_max(plan.generation.saturating_sub(u64::from(max)), Ordering::Release);
         }
         shared.admin.authority.reloaded();
         timeline::record(timeline::Kind::Reload, process::Severity::Notice, "Reloaded the configuration.");

@@ -155,6 +155,12 @@ fn old_workers_finish_their_sessions_within_the_limit_on_reloads() {
         server.write_all(b"b").and_then(|()| client.read_exact(&mut [0])).is_ok()
     };
     let mut master = start_master(&sandbox, &config("a"));
+    // Reloads in place count too.
+    let mut outlived = open();
+    reload_with(&sandbox, &config("a"));
+    assert!(works(&mut outlived));
+    reload_with(&sandbox, &config("a"));
+    assert!(eventually(TIMEOUT, || !works(&mut outlived)));
     let (mut oldest, first) = (open(), info(&sandbox, "Pid"));
     reload_with(&sandbox, &config("b"));
     assert!(works(&mut oldest));
