@@ -119,16 +119,50 @@ async fn wait_on(
                 return Err(format!("{} (on {node})", text.trim_end()));
             }
             Ok(_) => return Ok(String::new()),
+            Err(QueryError::Unsupported) => {
+                return Err(failed(&format!(
+                    "Node {node} runs an older version of lb, which does not report its connections. Upgrade it, or \
+                     run '@local wait' on every node."
+                )));
+            }
             Err(why) => why,
         };
         let is_up = peers.nodes().iter().any(|known| known.name == node && known.may_serve);
         let note = remote::no_answer(node, &why);
-        if !is_up || matches!(why, QueryError::Unsupported) {
+        if !is_up {
             return Ok(format!("\n# {note}"));
         }
         if left.is_zero() {
             return Err(format!("{EXPIRED} There is {note}."));
         }
         tokio::time::sleep(10 * POLL_INTERVAL).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::admin::peers::{Node, Responder};
+
+    struct OlderPeer;
+
+    #[async_trait::async_trait]
+    impl Peers for OlderPeer {
+        fn nodes(&self) -> Vec<Node> {
+            vec![Node { name: "lb2".into(), is_local: false, is_witness: false, may_serve: true }]
+        }
+
+        async fn query(&self, _: &str, _: Vec<u8>) -> Result<Vec<u8>, QueryError> {
+            Err(QueryError::Unsupported)
+        }
+
+        fn set_responder(&self, _: Responder) {}
+    }
+
+    #[tokio::test]
+    async fn older_node_fails_the_wait() {
+        let peers: Arc<dyn Peers> = Arc::new(OlderPeer);
+        let result = wait_on(&peers, "lb2", &[], Instant::now()).await;
+        assert!(result.is_err_and(|why| why.starts_with("Failed. Node lb2 runs an older version")));
     }
 }
