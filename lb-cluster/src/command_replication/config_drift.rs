@@ -44,7 +44,7 @@ impl DriftDetector {
         self.last_compared = None;
         let Some(sections) = self.sections.borrow_and_update().clone() else { return };
         let Some(seat) = status.seats.iter().find(|seat| seat.node == status.node) else { return };
-        let own = Sections::new(status.node, seat.member.name.clone(), sections);
+        let own = Sections::new(status.node, seat.member.name.clone(), sections).with_format();
         let is_known = common.replica.look(|state, _| state.files().of(own.node) == Some(&own));
         if !is_known {
             // Publish the fingerprints of this node's configuration sections through Raft. A failure is

@@ -17,6 +17,7 @@ mod differences;
 mod dispatcher;
 mod failure_log;
 mod pending;
+mod stored_form;
 
 #[doc(hidden)]
 pub use crate::compat::command_replication::*;
@@ -213,6 +214,18 @@ impl CommandReplicator {
         }
     }
 
+    /// Returns the name of a member that last ran version 0.3 or older, even if it is down.
+    fn older_node(&self) -> Option<String> {
+        let mut others =
+            self.peers.as_ref()?.nodes().into_iter().filter(|node| !node.is_local && !node.is_witness);
+        let is_older = |name: &str| {
+            self.common
+                .replica
+                .look(|state, _| state.files().nodes().any(|one| one.name == name && one.is_before_0_4()))
+        };
+        others.find(|node| is_older(&node.name)).map(|node| node.name)
+    }
+
     async fn replicate(
         &self,
         plan: &Plan,
@@ -221,6 +234,9 @@ impl CommandReplicator {
         deadline: Instant,
     ) -> Result<(), CommitError> {
         let common = &self.common;
+        let latest_base = |list: &str| common.replica.look(|state, _| state.changes().latest_base(list));
+        let (change, base) = stored_form::select(plan, change, || self.older_node(), latest_base)
+            .map_err(CommitError::Refused)?;
         if let Err(why) = change.check(plan) {
             // Validation may have failed only because the same change was already committed through another
             // node. Report success in that case.
@@ -232,7 +248,7 @@ impl CommandReplicator {
         let proposal = Proposal {
             id: RequestId { node, life, number: place.number() },
             floor: place.floor(),
-            base: change.base(plan),
+            base,
             change,
             by: by.clone(),
             at: wall_millis(),

@@ -50,3 +50,36 @@ fn reload_replays_nothing_on_live_servers_and_local_changes_are_reported() {
     trio.command(1, "set server b/s3 state maint");
     wait_for("alike: yes");
 }
+
+/// Versions up to 0.3 ignore `-u`, so they store the list names that a file without it has.
+#[test]
+fn stored_acl_edits_keep_their_lists_when_ids_change() {
+    let lines = |before: &str, flag: &str| {
+        format!(
+            "{before} acl one path /same\n acl two path {flag} /same\n acl three path -u 9 /same\n \
+             http-request deny deny_status 404 if one\n http-request deny deny_status 410 if two\n \
+             http-request deny deny_status 429 if three\n"
+        )
+    };
+    let mut trio = Trio::start_with(|_| lines("", ""));
+    for command in ["add acl #2 /b1", "prepare acl #3", "add acl @1 #3 /b2", "add acl #9 /b3"] {
+        trio.command(0, command);
+    }
+    let restart = |trio: &mut Trio, before: &str| {
+        trio.set_backend_lines(1, &lines(before, "-u 2"));
+        trio.kill(1);
+        trio.start_node(1);
+        trio.settle();
+    };
+    restart(&mut trio, " http-request deny if { path -u 0 }\n");
+    assert_eq!(trio.command(1, "commit acl @1 #2"), "\n");
+    trio.settle();
+    for node in trio.running() {
+        assert_eq!(
+            ["/b1", "/b2", "/b3"].map(|path| get(trio.front(node), path, &[]).status),
+            [404, 410, 429]
+        );
+    }
+    restart(&mut trio, " http-request deny if { path /same }\n");
+    assert_eq!(get(trio.front(1), "/b3", &[]).status, 429);
+}

@@ -97,6 +97,12 @@ impl Index {
         in_order(found.flat_map(|(_, indexes)| indexes).copied().collect())
     }
 
+    /// Returns the log index of the latest edit of the map or ACL `list`.
+    pub(super) fn latest_of_list(&self, list: &str) -> Option<u64> {
+        let step = self.of(&Subject::Versioning(list.to_owned())).last().copied();
+        self.of_versions(list, 0, u32::MAX).pop().max(step)
+    }
+
     /// Returns the log indexes of the entries that `change` could supersede, oldest first. If `change`
     /// edits a map or ACL, `version` is the version that it edits.
     pub(super) fn related(&self, change: &Change, version: u32) -> Vec<u64> {

@@ -58,6 +58,11 @@ impl Journal {
         self.lists.insert(list.clone(), numbers);
     }
 
+    /// Returns the base of the latest stored edit of `list`.
+    pub(crate) fn latest_base(&self, list: &str) -> Option<u64> {
+        Some(self.entries.get(&self.index.latest_of_list(list)?)?.base)
+    }
+
     fn of_list(&self, list: &str) -> ListVersions {
         self.lists.get(list).copied().unwrap_or_default()
     }

@@ -53,6 +53,13 @@ impl Change {
         find_list(plan, list).ok().map(|list| list.origin().2)
     }
 
+    /// Returns the name of the edited inline list in versions up to 0.3, if the list exists there.
+    #[doc(hidden)]
+    pub fn former_list(&self, plan: &Plan) -> Option<String> {
+        let position = find_list(plan, self.as_patterns()?.0).ok()?.position()?;
+        Some(format!("#{position}"))
+    }
+
     /// Returns true if the change forces a server up or down, and that server has health or agent checks.
     /// Such a change is temporary, because later check results override it.
     pub fn is_transient(&self, plan: &Plan) -> bool {

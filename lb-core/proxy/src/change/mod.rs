@@ -181,7 +181,8 @@ pub enum Change {
     },
     /// Edits a map or an ACL pattern list.
     Patterns {
-        /// The file name of the list, or `#<id>`.
+        /// The file name of the list, `#u<id>` for an ACL with `-u`, or `#<id>` with the ID that the list would have
+        /// if no ACL had `-u`.
         list: String,
         /// The edit to apply.
         edit: PatternEdit,
@@ -316,13 +317,15 @@ pub enum PatternEdit {
     },
 }
 
-/// Finds a map or ACL pattern list by file name or `#<id>`.
+/// Finds a map or ACL pattern list by its name in [`Change::Patterns`].
 #[doc(hidden)]
 pub fn find_list<'a>(plan: &'a Plan, name: &str) -> Result<&'a Arc<Reference>, String> {
-    let id = name.strip_prefix('#').and_then(|id| id.parse::<u32>().ok());
-    let found = plan.references.iter().find(|reference| match id {
-        Some(id) => reference.id() == id,
-        None => reference.file.as_deref() == Some(name),
+    let number = |prefix: &str| name.strip_prefix(prefix).and_then(|digits| digits.parse::<u32>().ok());
+    let numbers = (number("#"), number("#u"));
+    let found = plan.references.iter().find(|reference| match numbers {
+        (Some(position), _) => reference.position() == Some(position),
+        (_, Some(id)) => reference.fixed_id() == Some(id),
+        _ => reference.file.as_deref() == Some(name),
     });
     found.ok_or_else(|| "No such ACL or map.".to_owned())
 }

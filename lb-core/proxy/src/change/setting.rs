@@ -90,7 +90,9 @@ impl Change {
                 plan.backends.find(backend)?.is_published().into(),
             ),
             Self::Variable { name, .. } => Some((format!("variable {name}"), None)),
-            Self::Patterns { list, .. } => Some((format!("list {list}"), None)),
+            Self::Patterns { list, .. } => {
+                Some((format!("list {}", super::find_list(plan, list).ok()?.name()), None))
+            }
             _ => None,
         }
     }

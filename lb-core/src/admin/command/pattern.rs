@@ -1,6 +1,6 @@
 //! Commands for maps and ACL pattern lists.
 
-use super::super::change::{PatternEdit, find_list};
+use super::super::change::PatternEdit;
 use super::{Call, Change, Command, Outcome};
 use crate::acl::Reference;
 use std::fmt::Write;
@@ -122,13 +122,18 @@ fn version<'a>(call: &'a Call<'_>) -> (Option<u32>, &'a [String]) {
 
 fn list<'a>(call: &'a Call<'_>, kind: ListKind, name: Option<&String>) -> Result<&'a Arc<Reference>, String> {
     let name = name.map_or("", String::as_str);
-    find_list(call.plan, name).ok().filter(|reference| kind.has(reference)).ok_or_else(|| kind.unknown())
+    let id = name.strip_prefix('#').and_then(|id| id.parse::<u32>().ok());
+    let found = call.plan.references.iter().find(|reference| match id {
+        Some(id) => reference.id() == id,
+        None => reference.file.as_deref() == Some(name),
+    });
+    found.filter(|reference| kind.has(reference)).ok_or_else(|| kind.unknown())
 }
 
 /// Builds the `Change` that applies `edit` to a map or ACL. The change identifies the list by a name that
 /// every cluster node can resolve.
 fn edit(reference: &Reference, edit: PatternEdit) -> Change {
-    Change::Patterns { list: reference.name(), edit }
+    Change::Patterns { list: reference.stored_name(), edit }
 }
 
 fn show(call: &Call<'_>, kind: ListKind) -> CommandResult {

@@ -32,6 +32,9 @@ pub struct Reference {
     id: AtomicU32,
     /// The ID that the ACL's `-u` flag sets.
     fixed_id: OnceLock<u32>,
+    /// The ID that the list would have if no ACL had `-u`, as in versions up to 0.3. `None` if the list exists only
+    /// because of that flag.
+    position: Mutex<Option<u32>>,
     map: AtomicBool,
     acl: AtomicBool,
     /// Hash of the entries as loaded from the configuration.
@@ -78,6 +81,7 @@ impl Reference {
             owner: OnceLock::new(),
             id: AtomicU32::new(0),
             fixed_id: OnceLock::new(),
+            position: Mutex::new(Some(0)),
             map: AtomicBool::new(false),
             acl: AtomicBool::new(false),
             content_hash: AtomicU64::new(0),
@@ -94,7 +98,25 @@ impl Reference {
         self.id.load(Ordering::Relaxed)
     }
 
-    /// Returns the name by which runtime changes refer to the list: its file name, or else `#<id>`.
+    pub(crate) fn fixed_id(&self) -> Option<u32> {
+        self.fixed_id.get().copied()
+    }
+
+    pub(crate) fn position(&self) -> Option<u32> {
+        *lock(&self.position)
+    }
+
+    /// Returns the name by which a `Change` refers to the list: its file name, `#u<id>` with `-u`, or else
+    /// `#<position>`. Clusters store these names, so their meaning must never change.
+    #[doc(hidden)]
+    pub fn stored_name(&self) -> String {
+        self.file.clone().unwrap_or_else(|| match (self.fixed_id(), self.position()) {
+            (None, Some(position)) => format!("#{position}"),
+            _ => format!("#u{}", self.id()),
+        })
+    }
+
+    /// Returns the name by which runtime commands refer to the list: its file name, or else `#<id>`.
     pub fn name(&self) -> String {
         self.file.clone().unwrap_or_else(|| format!("#{}", self.id()))
     }
@@ -288,8 +310,11 @@ impl References {
         reference
     }
 
-    /// Gives `list` the ID of an ACL's `-u` flag.
-    pub(crate) fn fix_id(&self, list: &Reference, id: u32) -> Result<(), String> {
+    /// Gives `list` the ID of an ACL's `-u` flag. An ACL that `is_empty` has neither patterns nor files.
+    pub(crate) fn fix_id(&self, list: &Reference, id: u32, is_empty: bool) -> Result<(), String> {
+        if is_empty {
+            *lock(&list.position) = None;
+        }
         if list.fixed_id.get() == Some(&id) {
             return Ok(());
         }
@@ -310,6 +335,9 @@ impl References {
             let id = reference.fixed_id.get().copied().or_else(|| free.next()).unwrap_or(u32::MAX);
             reference.id.store(id, Ordering::Relaxed);
             reference.store_content_hash();
+        }
+        for (reference, position) in all.iter().filter(|reference| reference.position().is_some()).zip(0..) {
+            *lock(&reference.position) = Some(position);
         }
         all.sort_by_key(|reference| reference.id());
         all

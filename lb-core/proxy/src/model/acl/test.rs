@@ -242,7 +242,7 @@ fn lists(test: &AclTest, context: &Context<'_>) -> Result<Vec<Arc<Reference>>, S
     // Create the inline list even if it is empty, because the runtime API may add to it.
     let inline = context.references.line(&test.expr.text, &test.expr.place, &test.patterns);
     if let Some(id) = test.id {
-        context.references.fix_id(&inline, id)?;
+        context.references.fix_id(&inline, id, test.patterns.is_empty() && test.files.is_empty())?;
     }
     lists.push(inline);
     Ok(lists)

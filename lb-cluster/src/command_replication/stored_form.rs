@@ -1,0 +1,74 @@
+//! Selects the form in which a change is stored, so that every member applies it to the same object.
+//!
+//! Only edits of inline ACL patterns have several forms. Versions up to 0.3 ignore `-u`, and their base covers only the
+//! patterns. Every version reads their form, so stored edits are never rewritten.
+
+use lb_core::admin::Change;
+use lb_core::compile::Plan;
+
+/// Returns the change to propose, and its base. `older_node` finds a member of version 0.3 or older, and `latest_base`
+/// returns the base of the latest edit that is stored under a list name.
+///
+/// # Errors
+/// Fails if the older member lacks the list.
+pub(super) fn select(
+    plan: &Plan,
+    mut change: Change,
+    older_node: impl FnOnce() -> Option<String>,
+    latest_base: impl FnOnce(&str) -> Option<u64>,
+) -> Result<(Change, u64), String> {
+    let base = change.base(plan);
+    let Some(former_base) = change.former_base(plan).filter(|former| *former != base) else {
+        return Ok((change, base));
+    };
+    let former_list = change.former_list(plan);
+    let Change::Patterns { list, .. } = &mut change else { return Ok((change, base)) };
+    match (older_node(), former_list) {
+        (Some(node), None) => Err(format!(
+            "Node {node} runs an older version of lb, which cannot edit an ACL without patterns. Upgrade it first."
+        )),
+        (Some(_), Some(former)) => {
+            *list = former;
+            Ok((change, former_base))
+        }
+        (None, Some(former)) if former != *list => {
+            // The journal compacts edits and counts versions by name, so an edited list keeps its name.
+            if latest_base(&former).is_some_and(|stored| stored == base || stored == former_base) {
+                *list = former;
+            }
+            Ok((change, base))
+        }
+        (None, _) => Ok((change, base)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+    use haproxy_cfg_parser::{Source, SystemWorld, parse};
+    use lb_core::admin::PatternEdit;
+    use lb_core::compile::{Options, compile};
+    use std::sync::Arc;
+
+    #[test]
+    fn older_members_and_their_edits_select_the_former_form() {
+        let text = "frontend f\n mode http\n bind 127.0.0.1:80\n acl empty path -u 0\n acl a path -u 7 /a\n \
+                    http-request deny if empty or a\n";
+        let world = SystemWorld::default();
+        let (config, _) = parse(&[Source::new("test.cfg", text)], &world);
+        let options = Options { threads: 1, maxconn: 100, world: &world, previous: None, held: &[] };
+        let plan = compile(&Arc::new(config), &options).unwrap().0;
+        let clear =
+            |list: &str| Change::Patterns { list: list.into(), edit: PatternEdit::Clear { version: None } };
+        let form = |list: &str, is_mixed: bool, stored: Option<u64>| {
+            select(&plan, clear(list), || is_mixed.then(|| "lb2".to_owned()), |_| stored)
+        };
+        let (base, former_base) = (clear("#u7").base(&plan), clear("#0").former_base(&plan).unwrap());
+        assert_eq!(form("#u7", true, None), Ok((clear("#0"), former_base)));
+        assert_eq!(form("#u7", false, Some(former_base)), Ok((clear("#0"), base)));
+        assert_eq!(form("#u7", false, Some(1)), Ok((clear("#u7"), base)));
+        assert!(form("#u0", true, None).unwrap_err().contains("lb2 runs an older version"));
+        assert!(form("#u0", false, None).is_ok());
+    }
+}
