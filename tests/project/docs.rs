@@ -216,8 +216,10 @@ fn check_configuration(block: &Block, earlier: &[Block]) -> Result<(), String> {
             files.insert(name.rsplit('/').next().unwrap_or(name), text);
         }
     }
-    // `lb -c` requires the interface of a VIP to exist, and only `lo` does on every machine.
-    let text = redirect_paths(&block.text, root).replace("interface eth0", "interface lo");
+    // Not every machine has the interface `eth0`, or the account that the packages create.
+    let text = redirect_paths(&block.text, root)
+        .replace("interface eth0", "interface lo")
+        .replace("\n    user haproxy\n    group haproxy\n", "\n    uid 65534\n    gid 65534\n");
     for source in files.values().chain([&text]) {
         for word in source.split(is_separator) {
             create_fixture(word, root, &keys, &files);
