@@ -234,6 +234,10 @@ aws-lc *ARGUMENTS:
     cargo test --release -p lb-core -p lb-tls -p lb-proxy -p lb-acme --features lb-core/aws-lc --lib --target-dir target/aws-lc -- --skip certificate_responses_match_haproxy
     LB_PROGRAM="$PWD/target/aws-lc/release/lb" tests/run --test tls --skip cleartext_on_a_tls_port {{ARGUMENTS}}
 
+# Build the manual as a searchable site in target/manual/html, and check its links.
+manual:
+    packaging/site/build
+
 # Run the complete CI pipeline. Installs missing Debian packages.
 ci:
     .ci/run
