@@ -140,6 +140,33 @@ fn http3_clients_learn_at_once_that_the_vip_has_moved() {
 }
 
 #[test]
+fn quic_servers_share_their_checks_and_serve_every_holder() {
+    let (mut site, mut server) = (Nodes::new(), crate::support::site::Site::new());
+    http3::certify(&server);
+    server.start(
+        "listen h3\n bind <0>\n bind quic4@<1> ssl crt site.test.pem alpn h3\n \
+         http-request deny if { var(proc.sick) -m bool }\n \
+         http-request return status 200 content-type text/plain lf-string %[req.ver]\n",
+    );
+    let front = on_vip(&site);
+    site.append_config(&format!(
+        "listen h3\n bind {front}\n option httpchk\n timeout check 20s\n \
+         server s quic4@{} ssl verify none check inter 300ms\n",
+        server.at[1]
+    ));
+    on_two_holders(&mut site, |site| {
+        for (sick, state, status) in [(1, "down down", 503), (0, "up up", 200)] {
+            server.cli(&format!("set var proc.sick int({sick})"));
+            wait_until(state, || get(front, "/", &[]).status == status);
+            for index in site.running().into_iter().filter(|_| site.running().len() > 1) {
+                site.wait_for_output(index, "show cluster health", &format!("h3/s {state} lb"));
+            }
+        }
+        wait_until("HTTP/3", || get(front, "/", &[]).text() == "3.0");
+    });
+}
+
+#[test]
 fn broadcast_commands_reach_every_node() {
     let mut site = Nodes::new();
     site.start_all();

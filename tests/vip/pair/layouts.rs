@@ -75,6 +75,11 @@ fn status_and_step_down_work_on_a_pair() {
 }
 
 #[test]
+fn quic_servers_work_on_a_pair() {
+    assert!(passes("lq", "cluster::modules::quic_servers_share_their_checks_and_serve_every_holder", false));
+}
+
+#[test]
 fn reload_works_on_a_survivor() {
     assert!(passes(
         "ld",
