@@ -120,3 +120,33 @@ fn a_request_without_retries_left_gets_an_error_page() {
     drop(server);
     assert!(read_until(&mut client, "</html>").contains("HTTP/1.1 502"));
 }
+
+#[test]
+fn the_timeout_of_one_side_closes_only_its_half_of_a_tunnel() {
+    const UPGRADE: &str = "connection: upgrade\r\nupgrade: chat\r\n\r\n";
+    on_both(|mut site| {
+        let (log, listener) = (Collector::on(site.at[1]), TcpListener::bind(site.at[2]).unwrap());
+        site.start(
+            "listen l\n bind <0>\n log <1> format raw local0\n log-format %ts\n timeout tunnel 0\n server s <2>\n \
+             http-response set-timeout client 200ms if { status 101 }\n \
+             http-response set-timeout server 200ms if { status 200 }",
+        );
+        for (request, status, headers, state) in
+            [("GET /", 101, UPGRADE, "cD"), ("CONNECT a:1", 200, "\r\n", "sD")]
+        {
+            let mut client = connect(site.at[0]);
+            client.write_all(format!("{request} HTTP/1.1\r\nhost: a:1\r\n{headers}").as_bytes()).unwrap();
+            let mut server = listener.accept().unwrap().0;
+            server.set_read_timeout(Some(crate::support::TIMEOUT)).unwrap();
+            read_until(&mut server, "\r\n\r\n");
+            server.write_all(format!("HTTP/1.1 {status} Yes\r\n{headers}").as_bytes()).unwrap();
+            read_until(&mut client, "\r\n\r\n");
+            let (mut silent, mut other) = if state == "cD" { (client, server) } else { (server, client) };
+            assert_eq!(read_until(&mut other, "the end"), "");
+            other.write_all(b"late").unwrap();
+            assert_eq!(read_until(&mut silent, "late"), "late");
+            drop(other);
+            assert_eq!(log.next(), state);
+        }
+    });
+}

@@ -1,5 +1,8 @@
 //! Tunnel after a protocol upgrade: relays bytes in both directions until both sides have closed
 //! (RFC 9110 7.8).
+//!
+//! As in HAProxy, a side that stays silent for its timeout counts as having closed its half. The opposite direction
+//! continues until its own timeout. The `-fin` timeouts do not apply.
 
 use crate::model::exchange::{Cause, Exchange, Meter, Phase};
 use crate::model::filter::Side;
@@ -68,11 +71,12 @@ impl Run<'_> {
                 pump.set_filters(FilteredBody::new(Framing::UntilClose, pipeline, self.client.plan.bufsize));
             }
         }
-        let tunnel = self.exchange.tunnel_timeout(backend);
+        let tunnel = self.exchange.tunnel_timeout(backend).filter(|timeout| !timeout.is_zero());
         let client_timeout = tunnel.or(self.exchange.client_timeout());
         let server_timeout = tunnel.or(self.exchange.server_timeout(backend));
         let (client, work, exchange) = (&mut *self.client, &mut *self.work, &mut self.exchange);
         let (mut up_over, mut down_over) = (false, false);
+        let mut first_timeout: Option<Cause> = None;
         let (bufsize, meter) = (client.plan.bufsize, &mut self.meter);
         let ended = poll_fn(|cx| {
             work.ensure_buffers(bufsize);
@@ -127,7 +131,23 @@ impl Run<'_> {
                 if client.deadline.was_killed() {
                     return Poll::Ready(Some(Cause::Killed));
                 }
-                return Poll::Ready(Some(cause));
+                let is_idle = [up_waits, down_waits] == [Some(Waiting::Read); 2];
+                if !is_idle || client_timeout == server_timeout {
+                    return Poll::Ready(Some(cause));
+                }
+                let is_half_closed = if cause == Cause::ClientTimeout {
+                    up_over = true;
+                    upstream.io.poll_shutdown(cx).is_ready()
+                } else {
+                    down_over = true;
+                    client.link.poll_shutdown(cx).is_ready()
+                };
+                if !is_half_closed {
+                    return Poll::Ready(Some(cause));
+                }
+                first_timeout = Some(cause);
+                // The next poll sets the deadline of the remaining direction.
+                cx.waker().wake_by_ref();
             }
             work.release_idle_buffers(bufsize);
             down.free_head();
@@ -138,7 +158,7 @@ impl Run<'_> {
         .await;
         self.exchange.bytes_in += up.taken;
         self.exchange.bytes_out += self.exchange.response.head_size() + down.counted_size;
-        if let Some(cause) = ended {
+        if let Some(cause) = first_timeout.or(ended) {
             let phase = if cause == Cause::Killed { Phase::Done } else { Phase::Data };
             self.terminate(cause, phase);
         }
