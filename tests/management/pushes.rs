@@ -151,6 +151,22 @@ fn failures_roll_back_and_denials_only_on_request() {
 }
 
 #[test]
+fn outlier_ejection_does_not_hide_a_broken_server() {
+    let (site, text) = start();
+    let _visitors = Visitors::start(site.at[0]);
+    let with = |line: String| {
+        let lines =
+            format!("balance roundrobin\n retries 0\n outlier-ejection base-time 1h\n {line}\n server one");
+        text.replace("server one", &lines)
+    };
+    // Retries hide the errors of this server from the clients.
+    let added = with(format!("retries 1\n option redispatch 1\n server two {}", site.at[2]));
+    push(&site, &added, "", 1, "server app/two, whose address is new, was ejected");
+    let changed = with(format!("server three {} ssl verify none", site.at[1]));
+    push(&site, &changed, "", 1, "could not connect to their server");
+}
+
+#[test]
 fn a_removed_listener_with_clients_is_reported() {
     let (site, text) = start();
     let _visitors = Visitors::start(site.at[0]);

@@ -1,12 +1,13 @@
 //! `outlier-ejection`.
 
 use crate::cluster::fixture::Nodes;
+use crate::modules::udp::{Client, Echo};
 use crate::support::client::{Connection, get};
-use crate::support::compare::{EXPORTER, jail, metric};
+use crate::support::compare::{EXPORTER, connect, exchange, jail, metric, read_until};
 use crate::support::{message::response, origin::Origin, site::Site, wait_until};
 use std::hash::{BuildHasher, RandomState};
 use std::io::Write;
-use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -149,6 +150,62 @@ fn stalled_bodies_and_unanswered_tcp_sessions_are_failures() {
             }
             open.drain(..open.len().saturating_sub(30));
             site.messages().contains("l/bad is DOWN, ejected")
+        });
+    }
+}
+
+#[test]
+fn grpc_statuses_that_blame_the_server_are_failures() {
+    let origin = |status: u8| {
+        Origin::start(move |request| match request.target.ends_with("/head") {
+            true => response(200, &format!("grpc-status: {status}\n"), ""),
+            false => format!(
+                "HTTP/1.1 200 OK\r\ncontent-type: application/grpc\r\ntransfer-encoding: chunked\r\n\r\n\
+                 1\r\nx\r\n0\r\ngrpc-status: {status}\r\n\r\n"
+            )
+            .into_bytes(),
+        })
+    };
+    let (not_found, unavailable) = (origin(5), origin(14));
+    let site = Site::running(&format!(
+        "{}listen http2\n bind <1> proto h2\n server s {}",
+        config("outlier-ejection base-time 1h\n filter grpc-web", &not_found, "<1> proto h2"),
+        unavailable.address
+    ));
+    for (path, kind) in [("/head", "grpc"), ("/trailers", "grpc"), ("/trailers", "grpc-web")] {
+        let request = format!(
+            "POST {path} HTTP/1.1\r\nhost: a\r\ncontent-type: application/{kind}\r\n\
+             content-length: 0\r\nconnection: close\r\n\r\n"
+        );
+        wait_until(&request, || {
+            sleep(Duration::from_millis(20));
+            let mut client = connect(site.at[0]);
+            assert!(exchange(&mut client, &request).starts_with("HTTP/1.1 200"));
+            read_until(&mut client, "the end");
+            site.stat("l", "bad", "status") == EJECTED
+        });
+        site.cli("clear outliers");
+    }
+    assert_eq!(site.stat("l", "bad", "eresp"), "0");
+}
+
+#[test]
+fn udp_servers_that_refuse_or_ignore_datagrams_are_ejected() {
+    let (good, mut site) = (Echo::start("good"), Site::new());
+    let _silent = UdpSocket::bind(site.at[1]).unwrap();
+    let config = format!(
+        "udp-lb u\n dgram-bind <0>\n balance roundrobin\n timeout server 500ms\n server-template g 8 {}\n \
+         server silent <1>\n server closed <2>\n outlier-ejection base-time 1s\n proxy-requests 1\n proxy-responses",
+        good.address
+    );
+    assert!(site.check(&format!("{config} 0")).unwrap_err().contains("cannot detect failures"));
+    site.start(&format!("{config} 1"));
+    let client = Client::to(site.at[0]);
+    for message in ["u/closed is DOWN, ejected", "u/silent is DOWN, ejected"] {
+        wait_until(message, || {
+            sleep(Duration::from_millis(40));
+            (0..10).for_each(|_| assert_eq!(client.0.send(b"x").unwrap(), 1));
+            site.messages().contains(message)
         });
     }
 }

@@ -60,6 +60,8 @@ pub struct InstallResults {
     pub traffic: Option<(u64, Baseline)>,
     /// The listeners that had clients before that version.
     pub listeners: Vec<UsedListener>,
+    /// The servers before that version.
+    pub servers: Option<lb_core::outcomes::KnownServers>,
     /// Version whose trial has failed because of this node's traffic or by an operator's command, with the reason.
     pub rejected: Option<(u64, String)>,
 }

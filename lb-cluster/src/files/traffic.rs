@@ -2,6 +2,9 @@
 //!
 //! Sampling starts when a configuration arrives for validation. What was sampled until its installation is the
 //! *baseline*. The samples are processed on the management thread.
+//!
+//! Outlier ejection would end a server's errors before they are judged. The ejection of a server that the push has
+//! introduced therefore fails the trial. That of another server is only deferred, because a client may have provoked it.
 
 mod compare;
 mod listeners;
@@ -30,6 +33,8 @@ const MIN_BASELINE_TIME: Duration = Duration::from_secs(1);
 const MAX_BASELINE_TIME: Duration = Duration::from_secs(5);
 /// Number of samples for which a push waits, between those two times.
 const WANTED_SAMPLES: usize = 50;
+/// Time in which `watch` can judge three batches of the maximum length.
+const EJECTION_DEFERRAL: Duration = Duration::from_secs(30);
 
 #[derive(Default)]
 pub(super) struct Sampler {
@@ -89,6 +94,8 @@ impl Files {
         if let Some(stage) = self.0.stage.get() {
             let plan = stage.plan();
             self.staging().results.listeners = listeners::used(&plan);
+            let servers = outcomes::KnownServers::of(&plan);
+            self.staging().results.servers = Some(servers);
             let backends = plan.backends.snapshot();
             let staffed = backends.iter().filter(|backend| !backend.servers.load().is_empty());
             baseline.backends = staffed.map(|backend| backend.name.clone()).collect();
@@ -115,6 +122,26 @@ impl Files {
         self.sampler().removed = removed;
         self.sampler().notes = (number, Vec::new());
         self.enter(Phase::During(number, Some(Box::new(watch))));
+        let known = self.staging().results.servers.clone();
+        if let Some(known) = known.filter(|_| trial.rollback_on() != RollbackOn::None) {
+            outcomes::defer_ejections(known, EJECTION_DEFERRAL);
+        }
+    }
+
+    /// Describes an ejected server whose address the version on trial has introduced.
+    fn find_new_outlier(&self) -> Option<String> {
+        let plan = self.0.stage.get()?.plan();
+        for backend in plan.backends.snapshot().iter() {
+            for server in backend.servers.load().iter().filter(|server| server.is_ejected()) {
+                if self.staging().results.servers.as_ref()?.is_new(server) {
+                    return Some(format!(
+                        "server {}/{}, whose address is new, was ejected as an outlier.",
+                        backend.name, server.name
+                    ));
+                }
+            }
+        }
+        None
     }
 
     pub(super) fn end_traffic_watch(&self) {
@@ -168,7 +195,9 @@ impl Files {
         };
         // The cluster thread must not wait for the comparison.
         drop(sampler);
-        if let Some(why) = watch.as_mut().and_then(|watch| watch.add(outcomes::take(), now())) {
+        let outlier =
+            watch.as_ref().filter(|watch| watch.judges_failures()).and_then(|_| self.find_new_outlier());
+        if let Some(why) = watch.as_mut().and_then(|watch| watch.add(outcomes::take(), now())).or(outlier) {
             self.reject(number, &why);
             watch = None;
         }

@@ -20,8 +20,21 @@ use lb_tls::Seeds;
 use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 const HEADER: &[u8] = b"lb-state 1\n";
+
+static IS_UNDER_WAY: AtomicBool = AtomicBool::new(false);
+
+/// Returns whether a successor is continuing from this process's state, and would miss a change to it.
+pub fn is_under_way() -> bool {
+    IS_UNDER_WAY.load(Relaxed)
+}
+
+/// Records the start of a transfer, or its failure.
+pub fn set_under_way(is_under_way: bool) {
+    IS_UNDER_WAY.store(is_under_way, Relaxed);
+}
 
 /// The state of a plan, independent of its process.
 #[derive(Default, Serialize, Deserialize)]

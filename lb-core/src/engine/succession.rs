@@ -32,6 +32,7 @@ impl Engine {
     /// `false`, resumes normal service after the successor has failed.
     #[doc(hidden)]
     pub fn hold_runtime_api(&self, is_held: bool) {
+        lb_proxy::transfer::set_under_way(is_held);
         if !is_held {
             listen::reclaim(&self.plan());
         }

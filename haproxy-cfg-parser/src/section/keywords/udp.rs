@@ -39,6 +39,7 @@ pub(crate) const SHARED_KEYWORDS: &[&str] = &[
     "option log-health-checks",
     "option log-separate-errors",
     "option socket-stats",
+    "outlier-ejection",
     "panic-threshold",
     "server",
     "server-template",

@@ -120,6 +120,10 @@ impl Watch {
         }
     }
 
+    pub(super) fn judges_failures(&self) -> bool {
+        self.classes.contains(&Class::Failure)
+    }
+
     fn before(&self, frontend: &str) -> &[Sample] {
         match self.baseline.samples.get(frontend) {
             Some(samples) => samples,
@@ -150,7 +154,7 @@ impl Watch {
                 progress.stall =
                     (sample.outcome == Outcome::ConnectFailed).then_some((since, count.saturating_add(1)));
             }
-            if self.classes.contains(&Class::Failure)
+            if self.judges_failures()
                 && let Some((before, after)) = progress.find_stall(self.before(&name), time)
             {
                 return Some(progress.describe(&name, "", Outcome::ConnectFailed, before, after));

@@ -4,6 +4,7 @@ use crate::evidence::{Counts, Evidence};
 use crate::settings::Settings;
 use crate::standby::{self, Record};
 use haproxy_cfg_parser::Severity;
+use lb_proxy::outcomes::is_ejection_deferred;
 use lb_proxy::proxy::Backend;
 use lb_proxy::server::{Operational, Server, ServerAddress};
 use lb_wire::process;
@@ -90,6 +91,8 @@ impl Detector {
         if outliers.is_empty() && serving.iter().any(|(_, own)| own.failures > 0) {
             outliers = self.failed_groups(backend, &servers, settings, room).unwrap_or_default();
         }
+        outliers
+            .retain(|(server, _)| settings.streak(server.ejection()) > 0 || !is_ejection_deferred(server));
         for (server, evidence) in outliers {
             let room = &mut room[usize::from(server.config.backup)];
             if *room == 0 {

@@ -2,6 +2,7 @@
 
 use haproxy_cfg_parser::model::{Mode, Place, Proxy};
 use haproxy_cfg_parser::parse_time;
+use haproxy_cfg_parser::setting;
 use lb_proxy::module::{Setup, State};
 use lb_proxy::plan::{Context, Plan};
 use lb_proxy::proxy::Backend;
@@ -138,7 +139,13 @@ pub(crate) fn compile(context: &mut Context<'_>, _: &Setup<'_>) -> State {
     let mut backends = HashMap::new();
     for proxy in config.proxies.iter().filter(|proxy| proxy.kind.is_backend()) {
         let Some(settings) = Settings::of(proxy) else { continue };
-        if matches!(proxy.mode, Mode::Http | Mode::Tcp) {
+        if proxy.get(setting::PROXY_RESPONSES) == Some(0) {
+            let text = format!(
+                "'{KEYWORD}' cannot detect failures in '{}', which has 'proxy-responses 0'.",
+                proxy.name
+            );
+            context.error(&proxy.place, text);
+        } else if matches!(proxy.mode, Mode::Http | Mode::Tcp | Mode::UDP) {
             backends.insert(proxy.name.clone(), settings);
         } else {
             let text =

@@ -80,8 +80,12 @@ async fn run(host: Rc<dyn Host>, watched: Rc<Watched>) {
     events::observe(Arc::<StateChanges>::downgrade(&changes));
     let apply = |decisions: Vec<Decision>| {
         if !decisions.is_empty() {
-            // A reload must not copy a server's state and then miss the change.
-            host.with_plan(&mut |_| decisions.iter().for_each(Decision::apply));
+            // A reload must not copy a server's state and then miss the change, or repeat it in the new worker.
+            host.with_plan(&mut |_| {
+                if !lb_proxy::transfer::is_under_way() {
+                    decisions.iter().for_each(Decision::apply);
+                }
+            });
         }
     };
     let mut next_sample = Instant::now();

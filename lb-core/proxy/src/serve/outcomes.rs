@@ -4,14 +4,17 @@
 //! only the first few of each frontend are kept until the next [`take`].
 
 use crate::model::exchange::{Cause, Exchange, Phase, Session};
+use crate::model::plan::Plan;
 use crate::model::proxy::{Backend, Frontend, Listener};
-use crate::model::server::admin;
+use crate::model::server::{Server, admin};
+use haproxy_cfg_parser::fingerprint::fingerprint;
 use lb_wire::http::HeaderId;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 /// Limit per shard and frontend, so that a busy frontend does not displace a quiet one.
@@ -67,8 +70,44 @@ static SHARDS: [Shard; SHARD_COUNT] =
     [const { Shard(Mutex::new(Pending { samples: Samples::new(), listeners: BTreeSet::new() })) };
         SHARD_COUNT];
 
+/// The end of the deferral of ejections, and the servers to which it applies.
+static DEFERRAL: Mutex<Option<(Instant, KnownServers)>> = Mutex::new(None);
+
+/// Hashes of the addresses on a configuration's `server` lines.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct KnownServers(BTreeSet<u64>);
+
+impl KnownServers {
+    pub fn of(plan: &Plan) -> Self {
+        let mut hashes = BTreeSet::new();
+        for backend in plan.backends.load().iter() {
+            hashes.extend(backend.servers.load().iter().map(|server| fingerprint(&server.config.address)));
+        }
+        Self(hashes)
+    }
+
+    /// Returns whether a later configuration has introduced the address of `server`.
+    pub fn is_new(&self, server: &Server) -> bool {
+        !server.dynamic && !self.0.contains(&fingerprint(&server.config.address))
+    }
+}
+
+fn deferral() -> MutexGuard<'static, Option<(Instant, KnownServers)>> {
+    DEFERRAL.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Keeps outliers among `servers` in service for `time` or until [`enable`], so that the samples show their errors.
+pub fn defer_ejections(servers: KnownServers, time: Duration) {
+    *deferral() = Some((Instant::now() + time, servers));
+}
+
+pub fn is_ejection_deferred(server: &Server) -> bool {
+    deferral().as_ref().is_some_and(|(end, known)| Instant::now() < *end && !known.is_new(server))
+}
+
 /// Starts or stops sampling, and discards the pending samples.
 pub fn enable(is_enabled: bool) {
+    *deferral() = None;
     IS_ENABLED.store(is_enabled, Relaxed);
     take();
     SHARDS.iter().for_each(|shard| shard.lock().listeners.clear());

@@ -150,8 +150,8 @@ pub struct Server {
     pub observed: Observed,
     /// State of `outlier-ejection`.
     ejection: ejection::EjectionCell,
-    /// Number of failures that `econ`, `eresp` and `hrsp` omit: retried attempts, stalled response bodies and
-    /// unanswered TCP sessions.
+    /// Number of failures that `econ`, `eresp` and `hrsp` omit: retried attempts, stalled response bodies, failed
+    /// gRPC calls and unanswered TCP sessions.
     #[doc(hidden)]
     pub other_failures: AtomicU64,
     /// The server whose state this one tracks (`track`); see [`Server::tracked`].

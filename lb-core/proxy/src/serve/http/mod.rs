@@ -4,6 +4,7 @@
 pub mod carried;
 pub mod client;
 mod exchange;
+mod grpc;
 mod multiplex;
 mod private;
 mod relay;

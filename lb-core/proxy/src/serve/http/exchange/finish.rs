@@ -4,8 +4,10 @@ use super::{Run, Skipped, Stop};
 use crate::base::table::Event;
 use crate::model::exchange::{Cause, Phase};
 use crate::model::proxy::ProxyCounters;
+use crate::serve::http::grpc;
 use crate::serve::trace;
 use lb_wire::clock;
+use lb_wire::http::message::Framing;
 use std::time::Instant;
 
 impl Run<'_> {
@@ -117,7 +119,14 @@ impl Run<'_> {
         if let Some(server) = &self.exchange.server {
             let counters = server.counters.mine();
             counters.req_tot.inc();
-            counters.count_status(self.exchange.response.status);
+            let response = &self.exchange.response;
+            counters.count_status(response.status);
+            if matches!(response.framing, Framing::None | Framing::Length(0))
+                && response.status == 200
+                && grpc::head_has_failure(&response.headers)
+            {
+                server.count_other_failure();
+            }
         }
         self.exchange.count_fault();
     }

@@ -4,6 +4,7 @@
 use super::{Pump, PumpError};
 use crate::model::exchange::Exchange;
 use crate::model::filter::Pipeline;
+use crate::serve::http::grpc;
 use lb_wire::clock;
 use lb_wire::http::h1::{Body, Progress, write_trailers};
 use lb_wire::http::message::Framing;
@@ -37,6 +38,8 @@ struct Decoder {
     deferred: Option<PumpError>,
     /// Cause of the last failed read.
     error: Option<PumpError>,
+    /// Whether the trailers reported a failed gRPC call before any filter changed them.
+    has_grpc_failure: bool,
 }
 
 impl FilteredBody {
@@ -46,8 +49,16 @@ impl FilteredBody {
         if body.is_done() {
             pipeline.end();
         }
-        let decoder =
-            Decoder { body, pipeline, taken: 0, has_started: false, copy: None, deferred: None, error: None };
+        let decoder = Decoder {
+            body,
+            pipeline,
+            taken: 0,
+            has_started: false,
+            copy: None,
+            deferred: None,
+            error: None,
+            has_grpc_failure: false,
+        };
         Box::new(Self { decoder, buffer: Buffer::new(bufsize) })
     }
 
@@ -111,7 +122,7 @@ impl Decoder {
                 Progress::End(lines, blank) => {
                     write_trailers(buffer.slice(0..lines), &mut self.pipeline.trailers)
                         .map_err(|_| PumpError::Malformed)?;
-                    self.pipeline.end();
+                    self.end_with_trailers();
                     lines + blank
                 }
                 Progress::More if buffer.is_full() => return Err(PumpError::Malformed),
@@ -124,6 +135,11 @@ impl Decoder {
             }
         }
         Ok(self.taken > before || self.pipeline.has_ended())
+    }
+
+    fn end_with_trailers(&mut self) {
+        self.has_grpc_failure = grpc::trailers_have_failure(&self.pipeline.trailers);
+        self.pipeline.end();
     }
 
     fn read_output(&mut self, space: &mut [u8]) -> usize {
@@ -172,7 +188,7 @@ impl<E: End> Source<'_, E> {
             match link.poll_read(cx, buffer.space()) {
                 Poll::Ready(Ok(0)) if decoder.body.ends_at_close() => {
                     decoder.pipeline.trailers = link.take_trailers();
-                    decoder.pipeline.end();
+                    decoder.end_with_trailers();
                 }
                 Poll::Ready(Ok(0)) => decoder.deferred = Some(PumpError::Truncated),
                 Poll::Ready(Ok(length)) => buffer.advance(length),
@@ -293,7 +309,7 @@ impl Pump {
         if was_throttled || decoder.taken > before {
             self.last_progress = clock::now();
         }
-        self.taken = decoder.taken;
+        (self.taken, self.has_grpc_failure) = (decoder.taken, decoder.has_grpc_failure);
         let polled = polled.map_err(|error| decoder.error.unwrap_or(error));
         self.filters = Some(filters);
         polled

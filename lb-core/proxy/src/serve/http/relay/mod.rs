@@ -11,6 +11,7 @@ mod tests;
 
 pub(super) use filtered::{FilteredBody, use_chunks};
 
+use super::grpc;
 use super::work::{LARGE_BUFFER, LargePermit, give_large, take_large};
 use lb_wire::clock;
 use lb_wire::http::End;
@@ -64,6 +65,8 @@ pub struct Pump {
     trailers: Vec<u8>,
     /// Whether received trailers are discarded instead of forwarded.
     pub(super) drops_trailers: bool,
+    /// Whether the sender's trailers have reported a failed gRPC call.
+    pub(super) has_grpc_failure: bool,
     /// Whether all output is dropped. Set if the receiver is gone but the sender's body must still
     /// be read to its end.
     discard: bool,
@@ -126,6 +129,7 @@ impl Pump {
             after: b"",
             trailers: Vec::new(),
             drops_trailers: false,
+            has_grpc_failure: false,
             discard: false,
             skips_data: false,
             counted_size: 0,
@@ -421,6 +425,7 @@ impl Pump {
     }
 
     fn filter_trailers(&mut self) {
+        self.has_grpc_failure = grpc::trailers_have_failure(&self.trailers);
         if self.drops_trailers {
             self.trailers.clear();
         }

@@ -129,6 +129,11 @@ impl Run<'_> {
         self.close |= ended.is_err() || !upload.is_done();
         if let Err(abort) = ended {
             self.record_abort(abort);
+        } else if download.has_grpc_failure
+            && self.exchange.server_connection.status == 200
+            && let Some(server) = &self.exchange.server
+        {
+            server.count_other_failure();
         }
         self.work.out = download.into_head();
         relayed
