@@ -58,11 +58,14 @@ fn a_confined_worker_takes_valid_updates_and_survives_others() {
     site.start(&config);
     let mut broken_tree = first.clone();
     broken_tree[60..120].fill(0xff);
+    let mut broken_text = first.clone();
+    broken_text[first.windows(4).position(|bytes| bytes == b"last").unwrap()] = 0xff;
     let other_type = database("FR", "Other", 0).unwrap();
     for (content, reason) in [
         (&first[..0], "empty"),
         (&first[..500], "metadata"),
         (&broken_tree[..], "pointer"),
+        (&broken_text[..], "invalid value"),
         (&other_type[..], "needs a reload"),
     ] {
         site.write("geo.mmdb", content);
@@ -93,6 +96,45 @@ fn reloads_make_no_further_copy() {
     assert_eq!(country(&site), "CH");
     let growth_mib = (site.peak_memory() - before) / 1024;
     assert!(growth_mib < SIZE_MIB * 7 / 4, "{growth_mib} MiB");
+}
+
+/// Returns an IPv4 database with `count` networks, a power of two. Each has its own copy of `record`.
+fn repeated(record: &[u8], count: u32) -> Vec<u8> {
+    let (nodes, size) = (count - 1, u32::try_from(record.len()).unwrap());
+    let link = |child: u32| if child < nodes { child } else { nodes + 16 + (child - nodes) * size };
+    let mut file: Vec<u8> = (1..=2 * nodes).map(link).flat_map(u32::to_be_bytes).collect();
+    file.extend([0_u8; 16]);
+    file.extend(record.repeat(count as usize));
+    file.extend(
+        b"\xab\xcd\xefMaxMind.com\xe9\x5bbinary_format_major_version\xa1\x02\x5bbinary_format_minor_version\xa0\
+          \x4bbuild_epoch\x01\x02\x01\x4ddatabase_type\x41t\x4bdescription\xe1\x42en\x41t\x4aip_version\xa1\x04\
+          \x49languages\x00\x04\x4brecord_size\xa1\x20\x4anode_count\xc4",
+    );
+    file.extend(nodes.to_be_bytes());
+    file
+}
+
+#[test]
+fn an_update_of_many_records_needs_only_a_second_copy() {
+    let (mut site, new) = (Site::new(), repeated(b"\xe1\x47country\xe1\x48iso_code\x42FR", 1 << 19));
+    site.write("geo.mmdb", repeated(b"\xe1\x47country\xe1\x48iso_code\x42CH", 2));
+    site.start(COUNTRY);
+    assert_eq!(country(&site), "CH");
+    let before = site.peak_memory();
+    site.write("geo.mmdb", &new);
+    wait_until("the update", || country(&site) == "FR");
+    let growth = (site.peak_memory() - before) * 1024;
+    assert!(growth < new.len() as u64 * 7 / 4, "{growth} bytes for {}", new.len());
+}
+
+#[test]
+fn malformed_records_are_rejected() {
+    let site = Site::new();
+    // A cycle, a pointer and a string beyond the end, a map without its value, a short double and an unknown type.
+    for record in [&b"\x20\x00"[..], b"\x20\x7f", b"\x45a", b"\xe1\x41a", b"\x61a", b"\x00\x09"] {
+        site.write("geo.mmdb", repeated(record, 2));
+        assert!(site.check(COUNTRY).unwrap_err().contains("invalid value or pointer"), "{record:?}");
+    }
 }
 
 #[test]

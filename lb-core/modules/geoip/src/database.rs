@@ -2,8 +2,8 @@
 
 use crate::field::Field;
 use crate::sys::Pages;
-use maxminddb::{LookupResult, Metadata, Reader, WithinOptions};
-use serde::de::IgnoredAny;
+use crate::verify::{OffsetSet, any_network, verify};
+use maxminddb::{LookupResult, Metadata, Reader};
 use std::fs::File;
 use std::io::{self, Read};
 use std::net::IpAddr;
@@ -58,14 +58,8 @@ impl Database {
 
     fn verified(pages: Pages, stamp: Option<Stamp>) -> io::Result<Self> {
         let size = pages.as_ref().len();
-        let database = Self { reader: Reader::from_source(pages).map_err(invalid)?, size, stamp };
-        // `verify` rejects a file without these texts, which some writers omit.
-        if database.metadata().description.is_empty() || database.kind().is_empty() {
-            database.any_record(|record| record.decode::<IgnoredAny>().map(|_| false).map_err(invalid))?;
-        } else {
-            database.reader.verify().map_err(invalid)?;
-        }
-        Ok(database)
+        verify(pages.as_ref())?;
+        Ok(Self { reader: Reader::from_source(pages).map_err(invalid)?, size, stamp })
     }
 
     pub(crate) fn metadata(&self) -> &Metadata {
@@ -82,29 +76,8 @@ impl Database {
     }
 
     pub(crate) fn has_field(&self, field: &Field) -> io::Result<bool> {
-        self.any_record(|record| Ok(field.read(record).is_some()))
-    }
-
-    /// Calls `test` once for each record, until it returns true.
-    fn any_record(&self, test: impl Fn(&LookupResult<'_, Pages>) -> io::Result<bool>) -> io::Result<bool> {
-        let mut visited = Pages::new(self.size.div_ceil(8))?;
-        let max_networks = (self.metadata().node_count as usize).saturating_mul(3);
-        let options = WithinOptions::default().include_networks_without_data();
-        for (count, network) in self.reader.networks(options).map_err(invalid)?.enumerate() {
-            if count > max_networks {
-                return Err(invalid("the search tree has a cycle"));
-            }
-            let record = network.map_err(invalid)?;
-            let Some(offset) = record.offset() else { continue };
-            let bit = 1_u8 << (offset % 8);
-            if let Some(byte) = visited.as_mut().get_mut(offset / 8).filter(|byte| **byte & bit == 0) {
-                *byte |= bit;
-                if test(&record)? {
-                    return Ok(true);
-                }
-            }
-        }
-        Ok(false)
+        let mut visited = OffsetSet::new(self.size)?;
+        any_network(&self.reader, |offset, record| Ok(visited.insert(offset) && field.read(record).is_some()))
     }
 }
 

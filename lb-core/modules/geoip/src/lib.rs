@@ -9,6 +9,7 @@ mod registry;
 mod source;
 mod status;
 mod sys;
+mod verify;
 mod watch;
 
 use field::Field;
