@@ -1,9 +1,10 @@
 //! `lb ctl`: runs runtime API commands, with an exit code.
 
+use super::tap::Output;
 use super::{Fallible, Target, execute, execute_raw, fail};
 use crate::load::reason;
 use lexopt::prelude::*;
-use std::io;
+use std::io::{self, Write};
 
 const USAGE: &str = "\
 Usage: lb ctl [-f FILE]... [--socket PATH|IP:PORT] [--payload FILE] [--raw] [@all|@sum|@NODE] COMMAND...
@@ -53,7 +54,7 @@ fn send(words: &[String]) -> Fallible<u8> {
     if words.iter().any(|word| word.trim().is_empty() || word.contains(['\n', '\r'])) {
         return Err("An argument is empty or has a line break; send several lines with --payload.".into());
     }
-    let line = match &words[..] {
+    let mut line: String = match &words[..] {
         [line] => line.clone(),
         [prefix, line] if prefix.starts_with('@') => lb_core::admin::commands(line)
             .iter()
@@ -63,17 +64,17 @@ fn send(words: &[String]) -> Fallible<u8> {
             .into(),
         _ => words.iter().map(|word| escape(word)).collect::<Vec<_>>().join(" "),
     };
-    let (socket, address) = target.connect()?;
-    let (payload, mut output) = (payload.as_deref(), io::stdout().lock());
-    let result = if is_raw {
-        execute_raw(&socket, &line, payload, &mut output).map(Ok)
-    } else {
-        execute(&socket, &line, payload, &mut output)
-    };
-    match result {
-        Ok(result) => Ok(result.map_or_else(|message| fail(message, 1), |()| 0)),
-        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(2),
-        Err(error) => Err(format!("{address}: {}.", reason(&error)).into()),
+    let mut output = Output::new(&line, io::stdout().lock());
+    loop {
+        let (socket, address) = target.connect()?;
+        let result = execute(&socket, &line, payload.as_deref(), &mut output);
+        line = match (output.take_continuation(), result) {
+            (Some(rest), _) => rest,
+            (None, Ok(result)) => return Ok(result.map_or_else(|message| fail(message, 1), |()| 0)),
+            (None, Err(error)) if error.kind() == io::ErrorKind::BrokenPipe => return Ok(2),
+            (None, Err(error)) => return Err(format!("{address}: {}.", reason(&error)).into()),
+        };
+        _ = writeln!(io::stderr(), "The tap continues in a new worker, and may have missed some requests.");
     }
 }
 

@@ -1,6 +1,7 @@
 //! The client side of the runtime API, for the subcommands that talk to a running lb.
 
 pub(crate) mod ctl;
+mod tap;
 
 use crate::cli::Options;
 use crate::load::{self, HostWorld, reason};

@@ -18,6 +18,16 @@ use tokio::time::Instant;
 pub const MAX_COUNT: u64 = 1000;
 pub const MAX_SECONDS: u64 = 600;
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
+const STOPPED: &str = "the tap ends, because this worker is stopping";
+/// Follows [`STOPPED`] if another worker has taken over, and precedes the options for the rest of the tap.
+const RESTART: &str = "; after a reload, start it again with: ";
+
+/// Returns the options that continue a tap in the new worker, if `line` is the note that gives them.
+pub fn continuation(line: &str) -> Option<Vec<String>> {
+    let json: serde_json::Value = serde_json::from_str(line).unwrap_or_default();
+    let note = json["note"].as_str().or_else(|| Some(line.strip_prefix("# ")?.split_once(": ")?.1))?;
+    Some(super::words(note.strip_prefix(STOPPED)?.strip_prefix(RESTART)?.trim_end()))
+}
 
 pub struct Options {
     pub condition: Vec<String>,
@@ -104,6 +114,9 @@ pub fn start(context: &Context, options: Options) -> super::command::Deferred<mp
                 readers.push(stream.follow(Read { node: node.name, ..read.clone() }, peers.as_ref()));
             }
             join_all(readers).await;
+            if let Some(note) = stream.interruption() {
+                _ = stream.output.send(read.note(&note)).await;
+            }
         });
         Ok(receiver)
     });
@@ -111,6 +124,16 @@ pub fn start(context: &Context, options: Options) -> super::command::Deferred<mp
 }
 
 impl Stream {
+    /// Returns the note for a tap that has ended before its count and its time.
+    fn interruption(&self) -> Option<String> {
+        let count = self.remaining.load(Relaxed);
+        let millis = self.end.saturating_duration_since(Instant::now()).as_millis();
+        (count > 0 && millis > 0).then(|| match crate::process::live().handed_over.load(Relaxed) {
+            true => format!("{STOPPED}{RESTART}count {count} for {millis}ms"),
+            false => STOPPED.to_owned(),
+        })
+    }
+
     async fn follow(&self, mut read: Read, peers: Option<&Arc<dyn Peers>>) {
         let mut was_answering = None;
         loop {
@@ -138,10 +161,6 @@ impl Stream {
             }
             if was_full && self.remaining.load(Relaxed) > 0 {
                 _ = self.output.send(read.note("too many requests match; some are left out")).await;
-            }
-            if is_stopping && peers.is_none() {
-                let note = "the tap ends, because this worker is stopping; after a reload, start it again";
-                _ = self.output.send(read.note(note)).await;
             }
             if read.wanted == 0 {
                 return;

@@ -5,8 +5,10 @@ use crate::support::client::{Connection, get};
 use crate::support::site::Site;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
+use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
+use std::process::Command;
 
 const PROXIES: &str = "global\n stats socket unix@operator.sock level operator
 frontend web
@@ -108,4 +110,33 @@ fn a_tap_reports_the_end_of_its_worker() {
     site.reload(PROXIES);
     let text = tap.finish();
     assert!(text.contains("after a reload, start it again"), "{text}");
+}
+
+#[test]
+fn ctl_continues_a_tap_in_a_new_worker() {
+    let mut site = Site::running(PROXIES);
+    for (threads, format) in [(2, ""), (1, "json")] {
+        let (ours, theirs) = UnixStream::pair().unwrap();
+        ours.set_read_timeout(Some(TIMEOUT)).unwrap();
+        let mut ctl = Command::new(&site.program)
+            .args(["ctl", "--socket", "admin.sock"])
+            .arg(format!("tap count 2 for 10m {format} if {{ path_beg /wanted }}"))
+            .current_dir(site.directory())
+            .stdout(OwnedFd::from(theirs))
+            .spawn()
+            .unwrap();
+        let mut tap = Tap { output: BufReader::new(ours), text: String::new() };
+        tap.wait_for("listening");
+        get(site.at[0], "/wanted/first", &[]);
+        tap.wait_for("/wanted/first");
+        tap.text.clear();
+        site.threads = threads;
+        site.reload(PROXIES);
+        tap.wait_for("listening");
+        get(site.at[0], "/other", &[]);
+        get(site.at[0], "/wanted/second", &[]);
+        let text = tap.finish();
+        assert!(ctl.wait().unwrap().success());
+        assert!(text.contains("/wanted/second") && !text.contains("/other"), "{text}");
+    }
 }
