@@ -1,5 +1,9 @@
 //! The state that a worker passes to its successor. Both handle it without privileges.
 
+mod increments;
+
+pub(super) use increments::Increments;
+
 use super::memory_file;
 use crate::message::Messages;
 use lb_cluster::Cluster;
@@ -15,14 +19,30 @@ pub(super) struct Inheritance {
     is_fallback: bool,
 }
 
-/// Returns two files: the state of the proxy, and that of a configuration push.
-pub(super) fn export(engine: &Engine, push: &[u8]) -> io::Result<Vec<OwnedFd>> {
-    Ok(vec![memory_file::create(&engine.export_state())?, memory_file::create(push)?])
+/// Number of descriptors before those of the [`Increments`].
+const FILE_COUNT: usize = 2;
+
+/// Returns a file with the state of the proxy, one with that of a configuration push, and the ends of `increments`,
+/// which the first worker creates here.
+pub(super) fn export(
+    engine: &Engine,
+    push: &[u8],
+    increments: &mut Option<Increments>,
+) -> io::Result<Vec<OwnedFd>> {
+    let shared = increments.take().map_or_else(Increments::create, Ok)?;
+    let [sender, receiver] = increments.insert(shared).share()?;
+    Ok(vec![memory_file::create(&engine.export_state())?, memory_file::create(push)?, sender, receiver])
 }
 
 impl Inheritance {
     pub(super) fn new(files: Vec<OwnedFd>, is_fallback: bool) -> Self {
         Self { files, is_fallback }
+    }
+
+    /// Returns `None` if the predecessor was killed, or is an older version.
+    pub(super) fn take_increments(&mut self) -> Option<Increments> {
+        let start = FILE_COUNT.min(self.files.len());
+        Increments::inherit(self.files.drain(start..))
     }
 
     /// Continues from this state.

@@ -5,6 +5,7 @@ use super::channel::Channel;
 use super::daemon::{self, Side, Starter};
 use super::fixed::FixedSettings;
 use super::helpers::{HelperHandles, VipReload};
+use super::inheritance::Inheritance;
 use super::monitor::{Generation, Monitor, MonitorMode, Privileged, SIGNALS};
 use super::notify::Notify;
 use super::pidfile::PidFile;
@@ -80,7 +81,8 @@ impl Startup {
             predecessors::stop(options.predecessors.as_ref());
             starter.ready();
         };
-        worker::serve(engine, cluster, reloader, None, clerk, ready).map_err(|error| cannot("serve", &error))
+        worker::serve(engine, cluster, reloader, None, clerk, None, ready)
+            .map_err(|error| cannot("serve", &error))
     }
 
     /// Forks into a monitor and a worker process.
@@ -117,9 +119,12 @@ impl Startup {
                     return Ok(1);
                 }
                 let cluster = self.start_node(node, ends)?;
+                let increments = self.inherited_state.as_mut().and_then(Inheritance::take_increments);
                 let engine = self.start_engine(cluster.as_ref(), standalone, &mut reloader)?;
-                worker::serve(engine, cluster, reloader, Some(theirs), None, || starter.detach_worker())
-                    .map_err(|error| cannot("serve", &error))
+                worker::serve(engine, cluster, reloader, Some(theirs), None, increments, || {
+                    starter.detach_worker()
+                })
+                .map_err(|error| cannot("serve", &error))
             }
             ForkResult::Parent { child } => {
                 drop((theirs, to_broker));

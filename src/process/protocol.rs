@@ -36,6 +36,8 @@ pub(crate) enum Message {
     Resume,
     /// To a worker whose successor is serving: stop gracefully.
     Retire,
+    /// From a replaced worker to the current one (a file with its new counts). No reply.
+    Increments,
 
     /// To a successor (a file for its messages): load the configuration, from `sources` if there are any.
     Load { sources: Vec<SavedFile> },
@@ -115,7 +117,7 @@ mod tests {
             "environment":[["A","b"]],"pidfile":null,"no_exit_on_failure":false,"max_reloads":3,"cluster_sources":[]}"#;
         let text = r#"["Ready",{"Reload":{"hard":true}},{"Session":{"level":"Admin","buffered":[10]}},"OfferSockets",
             {"Release":{"hard":false}},"Resume","Retire",{"Load":{"sources":[["a",[10]]]}},"Bind","Start","JoinHelpers",
-            {"AwaitTurn":{"hard":false}},"Ping",
+            {"AwaitTurn":{"hard":false}},"Ping","Increments",
             "ReloadWanted","Done",{"Failed":"a"},{"Started":{"worker":7,"version":"1","settings":SETTINGS}},
             {"Attempted":{"result":{"Ok":{"Applied":SETTINGS}},"logs":""}},
             {"Attempted":{"result":{"Ok":{"NeedsWorker":"a"}},"logs":""}},{"Reloaded":{"success":true,"logs":""}}]"#;

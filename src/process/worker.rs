@@ -3,6 +3,7 @@
 
 use super::channel::{Channel, Envelope};
 use super::config_writer::{ConfigHost, ConfigWriter};
+use super::inheritance::Increments;
 use super::master_cli::ReloadOutcome;
 use super::postponed_stop::PostponedStop;
 use super::protocol::Message;
@@ -13,7 +14,7 @@ use super::vacate::{await_turn, vacate};
 use super::{cannot, inheritance, report};
 use crate::message::Messages;
 use lb_cluster::Cluster;
-use lb_core::engine::Engine;
+use lb_core::engine::{Engine, transfer};
 use lb_core::process::live;
 use nix::sys::signal::Signal;
 use std::io;
@@ -47,6 +48,7 @@ const HARD_STOP_TIMEOUT: Duration = Duration::from_secs(1);
 /// - `cluster` is this process's cluster node, which stops together with the process.
 /// - `monitor` is the channel to the supervising process; the worker exits when the channel closes.
 /// - `clerk` writes configuration files for the cluster, and is given only if this process is privileged.
+/// - `increments` connects this worker to those that it has replaced.
 /// - `ready` is called once signal handlers are installed.
 ///
 /// # Errors
@@ -57,6 +59,7 @@ pub(crate) fn serve(
     mut reloader: Reloader,
     monitor: Option<Channel>,
     mut clerk: Option<ConfigWriter>,
+    increments: Option<Increments>,
     ready: impl FnOnce(),
 ) -> io::Result<u8> {
     let messages = Arc::clone(&reloader.messages);
@@ -81,12 +84,20 @@ pub(crate) fn serve(
         stopping: Stopping::No,
         ends_by: None,
         push_state: Vec::new(),
+        increments,
     };
     loop {
+        let next_send = worker.send_increments();
+        let deadline =
+            postponed.next_check().or(worker.stopping.deadline()).into_iter().chain(next_send).min();
+        let increments_fd = worker.increments.as_ref().and_then(Increments::source);
         let monitor_fd = worker.monitor.map(|channel| channel.as_fd());
         let clerk_fd = worker.clerk.as_ref().map(|clerk| clerk.as_fd());
-        let sources = [Some(signals.as_fd()), Some(ended.as_fd()), monitor_fd, clerk_fd];
-        let readable = wait(&sources, postponed.next_check().or(worker.stopping.deadline()))?;
+        let sources = [Some(signals.as_fd()), Some(ended.as_fd()), monitor_fd, clerk_fd, increments_fd];
+        let readable = wait(&sources, deadline)?;
+        if let Some(increments) = worker.increments.as_ref().filter(|_| readable.get(4) == Some(&true)) {
+            increments.receive(&engine.plan());
+        }
         let (finished, monitor_readable) = (readable.get(1) == Some(&true), readable.get(2) == Some(&true));
         if monitor_readable && !worker.serve_monitor(&mut signals) {
             return Ok(1);
@@ -102,6 +113,7 @@ pub(crate) fn serve(
             return Ok(1);
         }
         if finished || worker.stopping.proceed(&engine, messages) {
+            worker.send_increments();
             worker.finish(&signals)?;
             return Ok(0);
         }
@@ -122,6 +134,7 @@ struct Worker<'a> {
     ends_by: Option<Signal>,
     /// The state of a configuration push at the time when the cluster node stopped for a successor.
     push_state: Vec<u8>,
+    increments: Option<Increments>,
 }
 
 impl Worker<'_> {
@@ -184,7 +197,14 @@ impl Worker<'_> {
         if let Some(cluster) = self.cluster.take() {
             self.push_state = cluster.observer().export_push();
         }
-        inheritance::export(self.engine, &self.push_state).map_err(|error| cannot("save the state", &error))
+        inheritance::export(self.engine, &self.push_state, &mut self.increments)
+            .map_err(|error| cannot("save the state", &error))
+    }
+
+    /// Sends the new counts if this worker has been replaced, and returns the time for the next call.
+    fn send_increments(&mut self) -> Option<Instant> {
+        let is_replaced = transfer::is_under_way() && !matches!(self.stopping, Stopping::No);
+        Some(self.increments.as_mut().filter(|_| is_replaced)?.send(&self.engine.plan()))
     }
 
     /// Handles the cluster node's requests to write configuration files.
@@ -213,6 +233,7 @@ impl Worker<'_> {
             Signal::SIGINT | Signal::SIGTERM => {
                 // Dropping the cluster node hands its VIPs over to another node.
                 drop(self.cluster.take());
+                self.send_increments();
                 engine.flush();
                 die_by(signal)
             }

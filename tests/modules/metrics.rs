@@ -1,7 +1,7 @@
 //! `metric` lines.
 
 use crate::support::client::{Connection, get};
-use crate::support::compare::{EXPORTER, jail, metric};
+use crate::support::compare::{EXPORTER, GET, connect, exchange, jail, metric};
 use crate::support::{message::response, origin::Origin, site::Site, wait_until};
 use lb_harness::debian;
 use std::io::{Read, Write};
@@ -142,6 +142,34 @@ fn a_session_counts_after_a_reload_has_changed_the_series_limit() {
     }
     drop(session);
     expect(&site, "ended_total{size=\"27\"} 1");
+}
+
+#[test]
+fn sessions_that_end_in_replaced_workers_count_once() {
+    let (origin, mut site) = (Origin::start(|_| response(200, "", "")), Site::new());
+    let config = format!(
+        "{}{EXPORTER}listen t\n mode tcp\n bind <0>\n server s {}\n metric histogram sizes value %U",
+        jail(&site),
+        origin.address
+    );
+    site.start(&config);
+    let mut sessions = Vec::new();
+    for threads in [2, 1] {
+        for _ in 0..3 {
+            let mut session = connect(site.at[0]);
+            exchange(&mut session, GET);
+            sessions.push(session);
+        }
+        sessions.pop();
+        site.threads = threads;
+        site.reload(&config);
+    }
+    // The second worker exits before the first.
+    for count in 2_usize..=6 {
+        expect(&site, &format!("sizes_count {count}"));
+        expect(&site, &format!("sizes_sum {}", count * GET.len()));
+        sessions.pop();
+    }
 }
 
 #[test]

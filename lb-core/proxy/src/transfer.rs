@@ -204,6 +204,26 @@ impl State {
     }
 }
 
+/// Encodes what the modules have counted since [`State::encode`] or the previous call, if anything.
+pub fn export_increments(plan: &Plan) -> Option<Vec<u8>> {
+    let modules: HashMap<&str, serde_json::Value> = module::all()
+        .iter()
+        .filter_map(|module| module.increments.map(|(export, _)| (module.name, export(plan))))
+        .filter(|(_, data)| !data.is_null())
+        .collect();
+    serde_json::to_vec(&modules).ok().filter(|_| !modules.is_empty())
+}
+
+/// Adds the result of another process's [`export_increments`] to `plan`.
+pub fn import_increments(plan: &Plan, bytes: &[u8]) {
+    let modules: HashMap<String, serde_json::Value> = serde_json::from_slice(bytes).unwrap_or_default();
+    for module in module::all() {
+        if let (Some((_, import)), Some(data)) = (module.increments, modules.get(module.name)) {
+            import(plan, data);
+        }
+    }
+}
+
 impl ListRecord {
     fn of((file, title, content_hash): (Option<&str>, &str, u64), list: &Reference) -> Self {
         let (is_edited, versions) = (list.is_edited(), list.versions());

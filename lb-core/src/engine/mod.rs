@@ -23,6 +23,8 @@ pub use crate::activity::{ThreadActivity, thread_activity};
 pub use crate::compat::engine::*;
 pub use crate::plan::current::{on_plan, refresh};
 pub use crate::thread::{Limit, Mailboxes, Phase, PhaseWatch, RateLimit, phase, wake, watch_phase};
+#[doc(hidden)]
+pub use lb_proxy::transfer;
 
 use crate::check::ProbePolicy;
 use crate::compile::{self, Plan};

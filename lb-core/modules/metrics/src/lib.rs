@@ -23,5 +23,6 @@ pub static MODULE: Module = Module {
     exposition: Some(export::exposition),
     task: Some(registry::RESIZE),
     transfer: Some((transfer::export, transfer::import)),
+    increments: Some((transfer::export_increments, transfer::import_increments)),
     ..Module::EMPTY
 };

@@ -1,8 +1,8 @@
 //! The values for one combination of labels.
 
 use serde::{Deserialize, Serialize};
-use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Mutex, OnceLock, PoisonError};
 
 pub(crate) struct Series {
     /// The labels in the exposition format, without braces.
@@ -11,10 +11,12 @@ pub(crate) struct Series {
     /// For each thread, the bits of the sum and then each bucket's count. A thread allocates its cells on first use,
     /// which keeps them away from the cache lines of other threads.
     shards: Box<[OnceLock<Box<[AtomicU64]>>]>,
+    /// The values that a later worker has received.
+    exported: Mutex<Option<Box<Totals>>>,
 }
 
 /// The values of all threads together.
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Totals {
     /// Stored as text, because serde_json may round a number down, which Prometheus would treat as a reset.
@@ -32,7 +34,12 @@ impl Totals {
 
 impl Series {
     pub(crate) fn new(labels: &str, buckets: usize, threads: usize) -> Self {
-        Self { labels: labels.into(), buckets, shards: (0..threads).map(|_| OnceLock::new()).collect() }
+        Self {
+            labels: labels.into(),
+            buckets,
+            shards: (0..threads).map(|_| OnceLock::new()).collect(),
+            exported: Mutex::default(),
+        }
     }
 
     /// Adds `count` observations, whose values total `sum`, to `bucket`.
@@ -52,6 +59,31 @@ impl Series {
             totals.counts.iter_mut().zip(counts).for_each(|(total, count)| *total += count.load(Relaxed));
         }
         totals
+    }
+
+    /// Returns the values for a new worker.
+    pub(crate) fn export(&self) -> Totals {
+        let totals = self.totals();
+        *self.exported.lock().unwrap_or_else(PoisonError::into_inner) = Some(Box::new(totals.clone()));
+        totals
+    }
+
+    /// Returns the observations since the last export, if there are any.
+    pub(crate) fn export_increment(&self) -> Option<Totals> {
+        let mut guard = self.exported.lock().unwrap_or_else(PoisonError::into_inner);
+        let exported: &mut Totals = guard.get_or_insert_default().as_mut();
+        let mut totals = self.totals();
+        if totals.count() == exported.count() && totals.sum.to_bits() == exported.sum.to_bits() {
+            return None;
+        }
+        let before = std::mem::replace(exported, totals.clone());
+        totals.sum -= before.sum;
+        totals
+            .counts
+            .iter_mut()
+            .zip(before.counts)
+            .for_each(|(count, earlier)| *count = count.saturating_sub(earlier));
+        Some(totals)
     }
 }
 

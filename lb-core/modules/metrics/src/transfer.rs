@@ -18,25 +18,53 @@ struct FamilyRecord {
 }
 
 pub(crate) fn export(plan: &Plan) -> Value {
+    encode(plan, |series| Some(series.export()))
+}
+
+pub(crate) fn export_increments(plan: &Plan) -> Value {
+    encode(plan, Series::export_increment)
+}
+
+pub(crate) fn import(plan: &Plan, data: &Value) {
+    merge(plan, data, false);
+}
+
+pub(crate) fn import_increments(plan: &Plan, data: &Value) {
+    merge(plan, data, true);
+}
+
+fn encode(plan: &Plan, read: fn(&Series) -> Option<Totals>) -> Value {
     let mut records = Records::new();
     for family in Registry::of(plan).0.values() {
         let table = family.table.load_full();
-        let series = table.series().map(|series| (series.labels.to_string(), series.totals())).collect();
-        records
-            .insert(family.definition.layout(), FamilyRecord { series, overflow: table.overflow.totals() });
+        let series: Vec<_> = table
+            .series()
+            .filter_map(|series| read(series).map(|totals| (series.labels.to_string(), totals)))
+            .collect();
+        let overflow = read(&table.overflow);
+        if overflow.is_some() || !series.is_empty() {
+            records.insert(
+                family.definition.layout(),
+                FamilyRecord { series, overflow: overflow.unwrap_or_default() },
+            );
+        }
+    }
+    if records.is_empty() {
+        return Value::Null;
     }
     // As text, the records need a fraction of the memory of a tree of values.
     Value::String(serde_json::to_string(&records).unwrap_or_default())
 }
 
-pub(crate) fn import(plan: &Plan, data: &Value) {
+/// Adds `data` to the tables. A series that does not fit is dropped, unless `uses_overflow` is set.
+fn merge(plan: &Plan, data: &Value, uses_overflow: bool) {
     let records: Records = serde_json::from_str(data.as_str().unwrap_or_default()).unwrap_or_default();
     for family in Registry::of(plan).0.values() {
         let Some(record) = records.get(&family.definition.layout()) else { continue };
         let table = family.table.load_full();
         restore(&table.overflow, &record.overflow);
         for (labels, totals) in &record.series {
-            if let Some(series) = table.get_or_create(labels) {
+            if let Some(series) = table.get_or_create(labels).or(uses_overflow.then_some(&table.overflow)) {
                 restore(series, totals);
             }
         }

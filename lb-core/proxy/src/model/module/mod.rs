@@ -99,6 +99,9 @@ pub struct Module {
     /// Carries the module's data to the new worker of a reload.
     #[doc(hidden)]
     pub transfer: Option<Transfer>,
+    /// Carries what a replaced worker has counted since its last export to the current worker. `Null` is not sent.
+    #[doc(hidden)]
+    pub increments: Option<Transfer>,
 }
 
 impl Module {
@@ -126,6 +129,7 @@ impl Module {
         observer: None,
         exposition: None,
         transfer: None,
+        increments: None,
     };
 }
 
