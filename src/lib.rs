@@ -21,6 +21,7 @@ mod rehearse;
 mod report;
 mod restricted;
 mod sys;
+mod tls_library;
 mod trace;
 mod version;
 

@@ -173,8 +173,13 @@ pub(crate) fn compile(
     world: &dyn World,
     stage: Stage<'_>,
 ) -> Result<Loaded, Failure> {
+    let is_valid = parsed.is_valid();
     let Parsed { mut config, mut diagnostics, cluster_sources } = parsed;
     messages.set_quiet(config.global.quiet && !options.verbose && !options.debug);
+    if is_valid && matches!(stage, Stage::Start) {
+        sys::replace_environment(&config.environment).map_err(|error| Failure::Fatal(error.to_string()))?;
+        diagnostics.extend(crate::tls_library::start(&config));
+    }
 
     let identity = match stage {
         Stage::Start => {
@@ -216,9 +221,6 @@ pub(crate) fn compile(
     };
     if print_diagnostics(&config, &diagnostics, messages) {
         return Err(Failure::Refused(FATAL, Arc::new(config)));
-    }
-    if let Stage::Start = stage {
-        sys::replace_environment(&config.environment).map_err(|error| Failure::Fatal(error.to_string()))?;
     }
     let node = match stage {
         Stage::Start => config.cluster.clone(),

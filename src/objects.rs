@@ -2,17 +2,21 @@
 
 use std::collections::BTreeSet;
 
-/// Returns the paths of the executable and its shared libraries, one per line.
-pub(crate) fn list() -> String {
+/// Returns the paths of the executable and its shared libraries.
+pub(crate) fn paths() -> BTreeSet<String> {
     let maps = std::fs::read_to_string("/proc/self/maps").unwrap_or_default();
-    let files: BTreeSet<&str> = maps
-        .lines()
+    maps.lines()
         .filter(|line| line.split_whitespace().nth(1).is_some_and(|rights| rights.contains('x')))
         .filter_map(|line| line.find('/').and_then(|at| line.get(at..)))
-        .collect();
+        .map(str::to_owned)
+        .collect()
+}
+
+/// Returns the output of `-dL`.
+pub(crate) fn list() -> String {
     let mut text = "List of loaded object files:\n".to_owned();
-    for file in files {
-        text.push_str(file);
+    for file in paths() {
+        text.push_str(&file);
         text.push('\n');
     }
     text

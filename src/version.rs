@@ -21,15 +21,15 @@ pub(crate) const DATE: &str = "2026/12/29";
 /// A HAProxy build feature (`feature()`, HAProxy manual section 2.4) and whether lb provides it.
 struct Feature {
     name: &'static str,
-    on: bool,
+    is_on: fn() -> bool,
 }
 
 const fn yes(name: &'static str) -> Feature {
-    Feature { name, on: true }
+    Feature { name, is_on: || true }
 }
 
 const fn no(name: &'static str) -> Feature {
-    Feature { name, on: false }
+    Feature { name, is_on: || false }
 }
 
 /// Build features in the order of `-vv`. A feature is enabled only if lb supports it completely.
@@ -65,7 +65,7 @@ const FEATURES: &[Feature] = &[
     yes("PRCTL"),
     no("PROCCTL"),
     yes("PROMEX"),
-    Feature { name: "QUIC", on: cfg!(not(feature = "aws-lc")) },
+    Feature { name: "QUIC", is_on: lb_core::tls::quic::is_available },
     no("RT"),
     yes("SLZ"),
     yes("SYSTEMD"),
@@ -78,7 +78,7 @@ const FEATURES: &[Feature] = &[
 
 /// Returns the names for which `feature()` is true.
 pub(crate) fn features() -> impl Iterator<Item = &'static str> {
-    FEATURES.iter().filter(|feature| feature.on).map(|feature| feature.name)
+    FEATURES.iter().filter(|feature| (feature.is_on)()).map(|feature| feature.name)
 }
 
 /// Returns the output of `-v`, `-vv`, `-vq`, `-vqs` or `-vqb`.
@@ -111,7 +111,7 @@ fn build() -> String {
         features().filter(|name| !name.starts_with("HAVE_")).map(|name| format!("USE_{name}=1")).collect();
     let list: Vec<String> = FEATURES
         .iter()
-        .map(|feature| format!("{}{}", if feature.on { '+' } else { '-' }, feature.name))
+        .map(|feature| format!("{}{}", if (feature.is_on)() { '+' } else { '-' }, feature.name))
         .collect();
     let codings = Coding::ALL.map(|(name, coding)| format!("{name}(\"{}\")", coding.token().unwrap_or(name)));
     let services = module::rows(|module| module.services).map(|spec| format!(" {}", spec.name));
@@ -122,7 +122,7 @@ fn build() -> String {
         "Build options :\n  TARGET  = {target}\n  CPU     = {arch}\n  CC      = rustc\n  OPTIONS = {options}\n\n\
          Feature list : {list}\n\n\
          Built with multi-threading support (MAX_THREADS={threads}, default={default}).\n\
-         Built with OpenSSL version : {tls}\n\
+         {tls}\
          Compression algorithms supported : {codings}\n\
          Built with modules : {modules}\n\n\
          Available polling systems :\n      epoll : pref=300,  test result OK\n\
@@ -134,7 +134,7 @@ fn build() -> String {
         services = services.collect::<String>(),
         filters = filters.collect::<String>(),
         arch = std::env::consts::ARCH,
-        tls = lb_core::tls::library(),
+        tls = crate::tls_library::describe(),
         options = options.join(" "),
         list = list.join(" "),
         threads = lb_core::thread::MAX_THREADS,

@@ -5,6 +5,7 @@ use super::limits;
 use crate::cluster;
 use haproxy_cfg_parser::model::{Cluster, ClusterOptions, Config, CpuMap, Global, Holding};
 use haproxy_cfg_parser::setting::{self, Key};
+use lb_core::tls::providers;
 use nix::net::if_::if_nametoindex;
 use std::collections::BTreeSet;
 
@@ -62,6 +63,7 @@ impl FixedSettings {
             ("node", old.node != new.node),
             ("stats timeout", old.stats_timeout != new.stats_timeout),
             ("localpeer", self.cluster.is_some() && old.localpeer != new.localpeer),
+            ("ssl-provider", providers::lines(old).ne(providers::lines(new))),
             ("setenv", self.changes_process_environment(config)),
         ];
         let untyped = KEYWORDS.map(|key| (key.name, !old.all(key).eq(new.all(key))));
@@ -140,6 +142,7 @@ impl FixedSettings {
         let has_scripts = |cluster: &Cluster| cluster.notify.is_some() || !cluster.scripts.is_empty();
         let runs_foreign_code = !config.modules.lua.is_empty()
             || config.global.external_check == Some(true)
+            || config.global.has(setting::SSL_PROVIDER)
             || config.global.has(setting::SSL_PASSPHRASE_CMD)
             || !config.cluster_options.state_scripts.is_empty()
             || config.cluster.as_ref().is_some_and(has_scripts);

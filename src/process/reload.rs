@@ -123,6 +123,7 @@ impl Reloader {
         let (config, mut postponed) = (&loaded.config, Vec::new());
         if !self.has_monitor {
             postponed = [self.fixed.changes(config), self.fixed.layout_changes(config)].concat();
+            postponed.extend(crate::tls_library::update());
         }
         if self.fixed.is_incompatible_with_peers(config) {
             postponed.extend(self.fixed.cluster_changes(config));
@@ -139,6 +140,7 @@ impl Reloader {
         if reasons.is_empty() && Privileges::resolve(config).is_ok_and(|now| now != self.privileges) {
             reasons.push("its user, group or root directory has been replaced".to_owned());
         }
+        reasons.extend(crate::tls_library::update());
         reasons.extend(
             self.fixed.excess_descriptors(config).map(|count| format!("it needs {count} file descriptors")),
         );

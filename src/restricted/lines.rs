@@ -25,6 +25,7 @@ const GLOBAL: &[&str] = &[
     "shared-config",
     "ssl-engine",
     "ssl-passphrase-cmd",
+    "ssl-propquery",
     "ssl-provider",
     "stats-file",
     "tune.lua.openlibs",

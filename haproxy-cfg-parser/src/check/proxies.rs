@@ -52,7 +52,7 @@ pub(super) fn check(cx: &Cx<'_>) -> Vec<Diagnostic> {
         fcgi_app::check_app_reference(cx, proxy, &mut diagnostics);
         names::caches(cx, proxy, &mut diagnostics);
         modes::check_mux_protocols(proxy, &mut diagnostics);
-        tls::check(proxy, &mut diagnostics);
+        tls::check(&cx.config.global, proxy, &mut diagnostics);
         turn(ReportPhase::Certificates, &mut diagnostics);
     }
     for (index, proxy) in cx.config.proxies.iter().enumerate().filter(|(_, proxy)| !proxy.disabled) {

@@ -2,14 +2,14 @@
 
 use super::names::alert;
 use crate::language::group;
-use crate::model::{Bind, Proxy};
-use crate::{Diagnostic, Severity};
+use crate::model::{Bind, Global, Proxy};
+use crate::{Diagnostic, Severity, setting};
 
 /// `bind` options that provide a certificate.
 const CERTIFICATE_OPTIONS: [&str; 4] = ["crt", "crt-list", "default-crt", "generate-certificates"];
 
 /// Reports TLS `bind` lines that have no certificate or list unknown `curves`.
-pub(super) fn check(proxy: &Proxy, diagnostics: &mut Vec<Diagnostic>) {
+pub(super) fn check(global: &Global, proxy: &Proxy, diagnostics: &mut Vec<Diagnostic>) {
     let elsewhere = proxy.others.iter().any(|other| other.0 == "ssl-f-use");
     for bind in proxy.binds.iter().filter(|bind| bind.options.ssl) {
         let others = &bind.options.others;
@@ -24,7 +24,8 @@ pub(super) fn check(proxy: &Proxy, diagnostics: &mut Vec<Diagnostic>) {
             diagnostics.push(Diagnostic { severity, ..diagnostic });
         }
         let curves = others.iter().filter(|other| other.0 == "curves").filter_map(|other| other.1.first());
-        for list in curves.filter(|list| !group::is_valid_list(list)) {
+        // A provider can add groups, which only the TLS library can check.
+        for list in curves.filter(|list| !group::is_valid_list(list) && !global.has(setting::SSL_PROVIDER)) {
             let text = format!("unable to set SSL curves list to '{list}' for {}", title(bind));
             diagnostics.push(Diagnostic {
                 help: Some("use groups that OpenSSL supports, e.g. `X25519:P-256`".to_owned()),

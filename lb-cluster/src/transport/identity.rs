@@ -262,7 +262,8 @@ fn pre_shared(key: [u8; 32]) -> Result<SslContext, ErrorStack> {
     // TLS 1.2 has the exact cipher suite needed: PSK authentication with ECDHE for forward secrecy.
     builder.set_min_proto_version(Some(SslVersion::TLS1_2))?;
     builder.set_max_proto_version(Some(SslVersion::TLS1_2))?;
-    builder.set_cipher_list("ECDHE-PSK-CHACHA20-POLY1305")?;
+    // The second suite is for providers without ChaCha20, such as `fips`.
+    builder.set_cipher_list("ECDHE-PSK-CHACHA20-POLY1305:ECDHE-PSK-AES256-CBC-SHA384")?;
     builder.set_psk_client_callback(move |_, _, identity, secret| {
         let fits = identity.get_mut(..PSK_IDENTITY.len()).map(|place| place.copy_from_slice(PSK_IDENTITY));
         Ok(fits.map_or(0, |()| copy_key(secret, &key)))

@@ -225,7 +225,7 @@ pub(crate) fn add_certificates(
     pairs: &[Arc<CertifiedKey>],
     parameters: &DhRef<Params>,
 ) -> Result<(), ErrorStack> {
-    context.set_tmp_dh(parameters)?;
+    set_dh(context, parameters);
     for pair in pairs {
         context.set_certificate(&pair.certificate)?;
         for authority in &pair.parts.chain {
@@ -233,10 +233,16 @@ pub(crate) fn add_certificates(
         }
         context.set_private_key(&pair.key)?;
         if let Some(own) = &pair.parts.parameters {
-            context.set_tmp_dh(own)?;
+            set_dh(context, own);
         }
     }
     Ok(())
+}
+
+/// Sets the Diffie-Hellman parameters. If they are too weak for the security level, the library selects its own.
+fn set_dh(context: &mut SslContextBuilder, parameters: &DhRef<Params>) {
+    let is_rejected = context.set_tmp_dh(parameters).is_err();
+    library::set_automatic_dh(context, is_rejected);
 }
 
 /// The `ex_data` index under which a session records whether it stapled an OCSP response.

@@ -20,6 +20,8 @@ mod endpoint;
 pub mod errors;
 mod failure;
 mod generate;
+#[doc(hidden)]
+pub mod installation;
 mod list;
 mod names;
 mod ocsp;
@@ -29,6 +31,8 @@ mod passphrase;
 mod policy;
 mod protocols;
 mod provenance;
+#[doc(hidden)]
+pub mod providers;
 #[doc(hidden)]
 pub mod quic;
 mod rehearsal;
@@ -82,6 +86,10 @@ pub use updates::{OUTCOMES, Update};
 
 use lb_wire::{clock, net, tls_hello};
 use sys::library;
+
+/// The version of the system's OpenSSL with which lb was built. `None` if the TLS library is bundled.
+#[doc(hidden)]
+pub const SYSTEM_HEADERS: Option<&str> = option_env!("LB_SYSTEM_OPENSSL");
 
 /// Keywords that this build's TLS library does not support, each with its error message.
 #[doc(hidden)]

@@ -426,7 +426,10 @@ fn names(certificate: &X509Ref) -> Vec<String> {
 /// Parses the first private key in a PEM text. Encrypted keys are rejected instead of prompting for
 /// a passphrase.
 fn key(text: &[u8]) -> Option<PKey<Private>> {
-    memchr::memmem::find(text, b"PRIVATE KEY-----")?;
+    // The PKCS #11 provider reads a reference to a key in a token.
+    ["PRIVATE KEY-----", "PROVIDER URI-----"]
+        .iter()
+        .find_map(|end| memchr::memmem::find(text, end.as_bytes()))?;
     PKey::private_key_from_pem_callback(text, |_| Ok(0)).ok()
 }
 

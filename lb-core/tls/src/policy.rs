@@ -4,7 +4,7 @@
 use std::borrow::Cow;
 use std::sync::LazyLock;
 
-const POLICY_FILE: &str = "/etc/crypto-policies/back-ends/opensslcnf.config";
+pub(crate) const POLICY_FILE: &str = "/etc/crypto-policies/back-ends/opensslcnf.config";
 
 /// The policy's cipher list, or the library's default on a system without a policy.
 static CIPHERS: LazyLock<String> = LazyLock::new(|| {

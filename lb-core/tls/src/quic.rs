@@ -9,8 +9,13 @@ use openssl::ssl::{NameType, Ssl, SslContext, SslContextBuilder, SslRef, SslVers
 use sha2::{Digest, Sha256};
 use std::sync::LazyLock;
 
-/// Whether the TLS library has the interface that QUIC needs.
+/// Whether lb implements QUIC for this build's kind of TLS library.
 pub const IS_SUPPORTED: bool = cfg!(not(feature = "aws-lc"));
+
+/// Returns whether the running TLS library has the interface that QUIC needs.
+pub fn is_available() -> bool {
+    IS_SUPPORTED && crate::sys::quic::has_functions()
+}
 
 /// TLS alerts (RFC 8446, section 6).
 const INTERNAL_ERROR: u8 = 80;

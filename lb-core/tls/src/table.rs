@@ -237,10 +237,15 @@ fn admission(
 
 /// Checks that the library accepts a certificate, by loading it into a trial context.
 fn validate(trial: &mut SslContextBuilder, name: &str, pair: &CertifiedKey) -> Result<(), EndpointError> {
-    trial.set_certificate(&pair.certificate).map_err(|error| {
+    let rejected = |kind: &str, error: ErrorStack| {
         let why = library_reason(&error);
-        EndpointError::Keyword(format!("unable to load SSL certificate into SSL Context '{name}': {why}."))
-    })
+        EndpointError::Keyword(format!("unable to load {kind} certificate into SSL Context '{name}': {why}."))
+    };
+    trial.set_certificate(&pair.certificate).map_err(|error| rejected("SSL", error))?;
+    for authority in &pair.parts.chain {
+        library::add_to_chain(trial, authority).map_err(|error| rejected("chain", error))?;
+    }
+    Ok(())
 }
 
 /// Validates `settings` by building a trial context, and collects their CAs and CRLs.

@@ -35,7 +35,7 @@ pub static MODULE: Module = Module {
         ("bind", &["quic-cc-algo", "quic-force-retry"]),
     ],
     fetches: &[fetch("quic_enabled", Type::Bool, Needs::Nothing, |_, context| {
-        let is_enabled = lb_tls::quic::IS_SUPPORTED && !context.config.global.disables_quic();
+        let is_enabled = lb_tls::quic::is_available() && !context.config.global.disables_quic();
         plain(move |_| Some(Sample::Bool(is_enabled)))
     })],
     commands: &[report::SHOW_QUIC],

@@ -205,7 +205,7 @@ fn problem(proxy: &Proxy, line: &Bind, global: &Global) -> Option<String> {
     let options = &line.options;
     let has_header = options.accept_proxy || options.accept_netscaler.is_some();
     let text = match () {
-        () if !lb_tls::quic::IS_SUPPORTED => return Some(Refusal::QuicWithAwsLc.to_string()),
+        () if !lb_tls::quic::is_available() => return Some(Refusal::QuicLibrary.to_string()),
         () if proxy.mode != Mode::Http => "QUIC listeners require 'mode http'",
         () if has_header => "QUIC connections cannot start with a PROXY or NetScaler header",
         () if options.get(setting::PROTO).is_some_and(|name| name != "quic") => {

@@ -11,6 +11,7 @@ use openssl::ssl::{
 };
 use openssl::x509::store::X509Store;
 use openssl::x509::{X509, X509Ref};
+use std::ffi::CStr;
 use std::sync::OnceLock;
 
 pub(super) use openssl_sys::HMAC_CTX as TicketMac;
@@ -24,6 +25,7 @@ pub(crate) const INTERFACE: Option<&str> = Some("1.1.1");
 
 const NO_DHE: &str = "this build's TLS library supports only ECDHE key exchange, not DHE";
 const NO_LEVEL: &str = "this build's TLS library does not support security levels";
+const NO_PROVIDERS: &str = "this build's TLS library has no providers";
 const NO_CLIENT_LIST: &str = "this build's TLS library cannot set separate signature algorithms for client \
                               certificates; use `sigalgs`";
 
@@ -33,6 +35,9 @@ pub(crate) const UNSUPPORTED_KEYWORDS: &[(&str, &str)] = &[
     ("ssl-default-bind-client-sigalgs", NO_CLIENT_LIST),
     ("ssl-default-server-client-sigalgs", NO_CLIENT_LIST),
     ("ssl-dh-param-file", NO_DHE),
+    ("ssl-propquery", NO_PROVIDERS),
+    ("ssl-provider", NO_PROVIDERS),
+    ("ssl-provider-path", NO_PROVIDERS),
     ("ssl-security-level", NO_LEVEL),
     ("tune.ssl.default-dh-param", NO_DHE),
 ];
@@ -242,4 +247,19 @@ pub(super) unsafe fn set_ticket_key(mac: *mut TicketMac, key: &[u8]) -> bool {
 /// Returns a session that no connection can invalidate. AWS-LC's sessions are immutable.
 pub(crate) fn detach_session(session: &SslSessionRef) -> Result<openssl::ssl::SslSession, ErrorStack> {
     Ok(session.to_owned())
+}
+
+/// Does nothing, because AWS-LC has no DHE key exchange.
+pub(crate) fn set_automatic_dh(_: &mut SslContextBuilder, _: bool) {}
+
+/// Always fails, because AWS-LC has no providers.
+pub(crate) fn load_provider(_: &CStr) -> bool {
+    false
+}
+
+pub(crate) use self::{load_provider as set_property_query, load_provider as set_provider_path};
+
+/// Returns no names, because AWS-LC has no providers.
+pub(crate) fn providers() -> Vec<String> {
+    Vec::new()
 }

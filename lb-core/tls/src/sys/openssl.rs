@@ -11,6 +11,7 @@ use openssl::ssl::{
 };
 use openssl::x509::store::X509Store;
 use openssl::x509::{X509, X509Ref};
+use std::ffi::CStr;
 
 pub(super) use openssl_sys::EVP_MAC_CTX as TicketMac;
 
@@ -269,4 +270,65 @@ pub(super) unsafe fn set_ticket_key(mac: *mut TicketMac, key: &[u8]) -> bool {
         let parameters = [digest, OSSL_PARAM_construct_end()];
         openssl_sys::EVP_MAC_init(mac, key.as_ptr(), key.len(), parameters.as_ptr()) == 1
     }
+}
+
+/// Makes the library select Diffie-Hellman parameters that suit the certificate and the security level.
+pub(crate) fn set_automatic_dh(context: &mut SslContextBuilder, is_enabled: bool) {
+    const SSL_CTRL_SET_DH_AUTO: libc::c_int = 118;
+    // SAFETY: the context is borrowed, and this command only stores an integer in it.
+    unsafe {
+        openssl_sys::SSL_CTX_ctrl(
+            context.as_ptr(),
+            SSL_CTRL_SET_DH_AUTO,
+            is_enabled.into(),
+            std::ptr::null_mut(),
+        );
+    }
+}
+
+/// Loads a provider for the life of the process. Returns whether that succeeded.
+pub(crate) fn load_provider(name: &CStr) -> bool {
+    // SAFETY: null selects the default library context, and the name is copied.
+    unsafe { !openssl_sys::OSSL_PROVIDER_load(std::ptr::null_mut(), name.as_ptr()).is_null() }
+}
+
+/// Sets the directory from which providers are loaded. Returns whether that succeeded.
+pub(crate) fn set_provider_path(path: &CStr) -> bool {
+    // SAFETY: null selects the default library context, and the path is copied.
+    unsafe { openssl_sys::OSSL_PROVIDER_set_default_search_path(std::ptr::null_mut(), path.as_ptr()) == 1 }
+}
+
+/// Sets the properties by which algorithms are selected. Returns whether the query is valid.
+pub(crate) fn set_property_query(query: &CStr) -> bool {
+    unsafe extern "C" {
+        fn EVP_set_default_properties(library: *mut libc::c_void, query: *const libc::c_char) -> libc::c_int;
+    }
+    // SAFETY: null selects the default library context, and the query is copied. The call is made at startup, before
+    // another thread can use the library.
+    unsafe { EVP_set_default_properties(std::ptr::null_mut(), query.as_ptr()) == 1 }
+}
+
+/// Returns the names of the active providers.
+pub(crate) fn providers() -> Vec<String> {
+    use libc::{c_char, c_int, c_void};
+    unsafe extern "C" {
+        fn OSSL_PROVIDER_get0_name(provider: *const c_void) -> *const c_char;
+        fn OSSL_PROVIDER_do_all(
+            library: *mut c_void,
+            visit: unsafe extern "C" fn(*mut c_void, *mut c_void) -> c_int,
+            argument: *mut c_void,
+        ) -> c_int;
+    }
+    unsafe extern "C" fn visit(provider: *mut c_void, names: *mut c_void) -> c_int {
+        // SAFETY: the library passes a live provider, which always has a name, and the vector below.
+        unsafe {
+            let name = CStr::from_ptr(OSSL_PROVIDER_get0_name(provider));
+            (*names.cast::<Vec<String>>()).push(name.to_string_lossy().into_owned());
+        }
+        1
+    }
+    let mut names = Vec::<String>::new();
+    // SAFETY: null selects the default library context, and `visit` runs only during the call.
+    unsafe { OSSL_PROVIDER_do_all(std::ptr::null_mut(), visit, (&raw mut names).cast()) };
+    names
 }

@@ -9,6 +9,7 @@ use openssl::ssl::{Ssl, SslRef};
 use openssl_sys::SSL;
 use std::mem::ManuallyDrop;
 use std::ptr::NonNull;
+use std::sync::LazyLock;
 
 /// The `direction` of a secret that protects outgoing packets.
 const WRITE: c_int = 1;
@@ -42,11 +43,55 @@ unsafe impl Sync for Handshake {}
 #[repr(C)]
 struct Dispatch(c_int, *const c_void);
 
-#[cfg(not(feature = "aws-lc"))]
+type SetCallbacks = unsafe extern "C" fn(*mut SSL, *const Dispatch, *mut c_void) -> c_int;
+type SetParameters = unsafe extern "C" fn(*mut SSL, *const u8, usize) -> c_int;
+type SetEarlyData = unsafe extern "C" fn(*mut SSL, c_int) -> c_int;
+
+/// The functions that OpenSSL has since version 3.5.
+type Functions = (SetCallbacks, SetParameters, SetEarlyData);
+
+#[cfg(links_quic)]
+const LINKED: Option<Functions> = Some((
+    SSL_set_quic_tls_cbs as SetCallbacks,
+    SSL_set_quic_tls_transport_params as SetParameters,
+    SSL_set_quic_tls_early_data_enabled as SetEarlyData,
+));
+#[cfg(not(links_quic))]
+const LINKED: Option<Functions> = None;
+
+static FUNCTIONS: LazyLock<Option<Functions>> = LazyLock::new(|| LINKED.or_else(find_functions));
+
+/// Finds the functions in a shared library that is newer than the one with which lb was built.
+fn find_functions() -> Option<Functions> {
+    use std::mem::transmute;
+    let find = |name: &std::ffi::CStr| {
+        // SAFETY: the name is NUL-terminated.
+        NonNull::new(unsafe { libc::dlsym(libc::RTLD_DEFAULT, name.as_ptr()) }).map(NonNull::as_ptr)
+    };
+    // SAFETY: the types are those in OpenSSL's `ssl.h`, and the library is never unloaded.
+    unsafe {
+        Some((
+            transmute::<*mut c_void, SetCallbacks>(find(c"SSL_set_quic_tls_cbs")?),
+            transmute::<*mut c_void, SetParameters>(find(c"SSL_set_quic_tls_transport_params")?),
+            transmute::<*mut c_void, SetEarlyData>(find(c"SSL_set_quic_tls_early_data_enabled")?),
+        ))
+    }
+}
+
+/// Returns whether the running library has the functions for QUIC.
+pub(crate) fn has_functions() -> bool {
+    FUNCTIONS.is_some()
+}
+
+#[cfg(links_quic)]
 unsafe extern "C" {
     fn SSL_set_quic_tls_cbs(session: *mut SSL, callbacks: *const Dispatch, argument: *mut c_void) -> c_int;
     fn SSL_set_quic_tls_transport_params(session: *mut SSL, parameters: *const u8, length: usize) -> c_int;
     fn SSL_set_quic_tls_early_data_enabled(session: *mut SSL, is_enabled: c_int) -> c_int;
+}
+
+#[cfg(not(feature = "aws-lc"))]
+unsafe extern "C" {
     fn SSL_set_session_id_context(session: *mut SSL, context: *const u8, length: libc::c_uint) -> c_int;
 }
 
@@ -76,6 +121,7 @@ impl Handshake {
         parameters: Vec<u8>,
         allows_early_data: bool,
     ) -> Result<Self, ErrorStack> {
+        let (set_callbacks, set_parameters, set_early_data) = (*FUNCTIONS).ok_or_else(ErrorStack::get)?;
         let (start, length) = (parameters.as_ptr(), parameters.len());
         let shared =
             NonNull::from(Box::leak(Box::new(Shared { _parameters: parameters, ..Shared::default() })));
@@ -94,9 +140,9 @@ impl Handshake {
         // SAFETY: the library copies the table, whose functions have the signatures that it expects. `shared`, and the
         // parameters in it, outlive the session.
         let is_ready = unsafe {
-            SSL_set_quic_tls_cbs(session, callbacks.as_ptr(), shared.as_ptr().cast()) == 1
-                && SSL_set_quic_tls_transport_params(session, start, length) == 1
-                && SSL_set_quic_tls_early_data_enabled(session, allows_early_data.into()) == 1
+            set_callbacks(session, callbacks.as_ptr(), shared.as_ptr().cast()) == 1
+                && set_parameters(session, start, length) == 1
+                && set_early_data(session, allows_early_data.into()) == 1
         };
         if is_ready { Ok(handshake) } else { Err(ErrorStack::get()) }
     }

@@ -111,8 +111,8 @@ fn has_raw_check(section: &Proxy) -> bool {
 /// # Errors
 /// Returns why the server cannot be reached over QUIC.
 pub(super) fn check_line(line: &ServerLine, context: &Context<'_>) -> Result<(), String> {
-    if !lb_tls::quic::IS_SUPPORTED {
-        return Err(Refusal::QuicWithAwsLc.to_string());
+    if !lb_tls::quic::is_available() {
+        return Err(Refusal::QuicLibrary.to_string());
     }
     let proxy = context.proxy.filter(|proxy| proxy.mode == Mode::Http);
     let proxy = proxy.ok_or("QUIC servers require a backend with 'mode http'")?;

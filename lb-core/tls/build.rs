@@ -1,0 +1,21 @@
+//! Passes on which OpenSSL the `openssl-sys` crate has selected.
+
+use std::env;
+
+fn main() {
+    println!("cargo::rerun-if-changed=build.rs");
+    println!("cargo::rustc-check-cfg=cfg(links_quic)");
+    // AWS-LC reports no version number.
+    let number = env::var("DEP_OPENSSL_VERSION_NUMBER").unwrap_or_default();
+    let Ok(number) = u64::from_str_radix(&number, 16) else { return };
+    let (major, minor, patch) = (number >> 28, (number >> 20) & 0xff, (number >> 4) & 0xff);
+    if major < 3 {
+        println!("cargo::error=lb needs OpenSSL 3.0 or later; unset OPENSSL_NO_VENDOR for the bundled one");
+    }
+    if (major, minor) >= (3, 5) {
+        println!("cargo::rustc-cfg=links_quic");
+    }
+    if env::var_os("DEP_OPENSSL_VENDORED").is_none() {
+        println!("cargo::rustc-env=LB_SYSTEM_OPENSSL=OpenSSL {major}.{minor}.{patch}");
+    }
+}

@@ -1,0 +1,71 @@
+//! OpenSSL providers: `ssl-provider`, `ssl-provider-path` and `ssl-propquery`.
+//!
+//! These settings belong to the process and run foreign code. They are therefore applied once, at startup, and not by
+//! the compiler, which also validates configurations that never run.
+
+use crate::SYSTEM_HEADERS;
+use crate::sys::library;
+use haproxy_cfg_parser::model::{Config, Global, Place};
+use haproxy_cfg_parser::raw;
+use haproxy_cfg_parser::setting::{SSL_PROPQUERY, SSL_PROVIDER, SSL_PROVIDER_PATH};
+use openssl::error::ErrorStack;
+use std::ffi::{CStr, CString};
+
+const KEYWORDS: [&str; 3] = [SSL_PROVIDER.name, SSL_PROVIDER_PATH.name, SSL_PROPQUERY.name];
+
+/// Where the bundled library searches for providers. Its own default is the directory in which it was built, which
+/// anyone might be able to create on this machine.
+const BUNDLED_PATH: &CStr = c"/usr/local/lib/ossl-modules";
+
+/// Returns the keywords and their arguments. The order matters, because a path applies to the providers after it.
+pub fn lines(global: &Global) -> impl Iterator<Item = (&str, &str)> {
+    let own = global.lines.iter().filter(|(keyword, _)| KEYWORDS.contains(keyword));
+    own.map(|(keyword, words)| (*keyword, words.first().map_or("", String::as_str)))
+}
+
+/// Returns the names of the active providers.
+pub fn loaded() -> Vec<String> {
+    openssl::init();
+    library::providers()
+}
+
+/// Makes the library read `openssl.cnf`, and applies the provider settings of `config` to this process.
+///
+/// # Errors
+/// Returns the first line that the library rejects, with the reason.
+pub fn load(config: &Config) -> Result<(), (Place, String)> {
+    let is_bundled = SYSTEM_HEADERS.is_none();
+    // Initialisation costs memory, and can wait for the first use unless `chroot` hides the files by then.
+    let can_wait = is_bundled && config.global.chroot.is_none() && lines(&config.global).next().is_none();
+    if can_wait || crate::unsupported_reason(SSL_PROVIDER.name).is_some() {
+        return Ok(());
+    }
+    // Listing activates the default provider, unless `openssl.cnf` selects others. As in HAProxy, `ssl-provider` then
+    // adds to it instead of replacing it.
+    loaded();
+    if is_bundled && std::env::var_os("OPENSSL_MODULES").is_none() {
+        library::set_provider_path(BUNDLED_PATH);
+    }
+    let uses = config.uses.of(|word| KEYWORDS.contains(&word.name));
+    lines(&config.global).zip(uses).try_for_each(|((keyword, argument), used)| {
+        apply(keyword, argument).map_err(|why| (used.place, format!("{keyword} {argument}: {why}")))
+    })
+}
+
+fn apply(keyword: &str, argument: &str) -> Result<(), String> {
+    let argument = CString::new(raw::bytes(argument)).map_err(|error| error.to_string())?;
+    let (is_done, failure) = if keyword == SSL_PROVIDER.name {
+        (library::load_provider(&argument), "unknown provider")
+    } else if keyword == SSL_PROVIDER_PATH.name {
+        (library::set_provider_path(&argument), "invalid path")
+    } else {
+        (library::set_property_query(&argument), "invalid property query")
+    };
+    // A provider can leave errors in the queue although it has loaded.
+    let errors = ErrorStack::get();
+    match errors.errors().first().and_then(|error| error.data().or(error.reason())) {
+        _ if is_done => Ok(()),
+        Some(detail) => Err(format!("{failure} ({detail})")),
+        None => Err(failure.to_owned()),
+    }
+}
