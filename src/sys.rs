@@ -217,12 +217,20 @@ pub(crate) fn shorten_time_slice() {
     unsafe { libc::syscall(libc::SYS_sched_setattr, 0, &raw const attributes, 0) };
 }
 
+/// Returns `num_threads` of proc_pid_stat(5), which some versions of qemu-user report as 0. `/proc/self/task` would
+/// include the emulator's own threads.
+fn thread_count() -> Option<usize> {
+    let stat = std::fs::read("/proc/self/stat").ok()?;
+    let after_name = stat.rsplit(|byte| *byte == b')').next()?;
+    std::str::from_utf8(after_name).ok()?.split_whitespace().nth(17)?.parse().ok()
+}
+
 fn require_one_thread(operation: &str) -> io::Result<()> {
-    let is_alone = match std::fs::read_dir("/proc/self/task") {
-        Ok(threads) => threads.count() == 1,
+    let is_alone = match thread_count() {
+        Some(threads) => threads <= 1,
         // This call changes nothing, and fails with EINVAL if there are other threads. It is the second choice
         // because containers often forbid it.
-        Err(_) => match unshare(CloneFlags::CLONE_THREAD) {
+        None => match unshare(CloneFlags::CLONE_THREAD) {
             Ok(()) => true,
             Err(nix::errno::Errno::EINVAL) => false,
             Err(error) => {
