@@ -227,12 +227,21 @@ limits LIMIT="1000":
     LB_LIMIT={{LIMIT}} {{campaign}} cluster::replication::tables::a_rate_holds
 
 # Two tests are skipped because they expect OpenSSL's output: a line in its dump of an OCSP response, and an
-# error number.
+# error number. `tls::library` needs OpenSSL's providers and configuration file.
 # Build lb with AWS-LC instead of OpenSSL (target/aws-lc/release/lb) and run the TLS suites on it.
 aws-lc *ARGUMENTS:
     cargo build -p lb --release --features aws-lc --bin lb --target-dir target/aws-lc
     cargo test --release -p lb-core -p lb-tls -p lb-proxy -p lb-acme --features lb-core/aws-lc --lib --target-dir target/aws-lc -- --skip certificate_responses_match_haproxy
-    LB_PROGRAM="$PWD/target/aws-lc/release/lb" tests/run --test tls --skip cleartext_on_a_tls_port {{ARGUMENTS}}
+    LB_PROGRAM="$PWD/target/aws-lc/release/lb" tests/run --test tls --skip cleartext_on_a_tls_port --skip tls::library:: {{ARGUMENTS}}
+
+# Build lb on the system's OpenSSL (target/system-openssl/release/lb) and run the TLS and HTTP/3 suites on it.
+system-openssl:
+    OPENSSL_NO_VENDOR=1 cargo build -p lb --release --locked --bin lb --target-dir target/system-openssl
+    LB_PROGRAM="$PWD/target/system-openssl/release/lb" .ci/builds system-openssl
+
+# Check the dependencies' licences, sources and security advisories (deny.toml).
+audit:
+    .ci/dependencies --strict
 
 # Build the manual as a searchable site in target/manual/html, and check its links.
 manual:
