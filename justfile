@@ -251,11 +251,20 @@ manual:
 ci:
     .ci/run
 
-# Build the release binary with profile-guided optimisation, then the archive, packages and checksums in target/dist.
-release:
+# Build the binaries for x86-64 and arm64, then the archives, packages and checksums in target/dist (needs micromamba).
+release: && packages
+    bash -ec 'source packaging/tools.sh; install_portable_toolchain; need rpmbuild:rpm dpkg-deb:dpkg' release
     packaging/optimise
-    cargo build -p lb --profile shipped --locked --bin lb --features aws-lc --target-dir target/aws-lc
-    LB_BINARY=target/optimised/lb LB_AWS_LC_BINARY=target/aws-lc/shipped/lb packaging/release
+    packaging/build arm64
+    packaging/build aws-lc
+
+# Package the binaries that packaging/build has built.
+packages:
+    packaging/release --all
+
+# Lint, install and run what is in target/dist (needs root). CHECKS are contents, lint, install, glibc and arm64.
+check-release *CHECKS:
+    tests/project/packages/run {{CHECKS}}
 
 # The Debian packages are built as part of a release.
 alias deb := release

@@ -21,21 +21,15 @@ fn examples_pass_the_config_check_without_warnings() {
     }
 }
 
-/// Every asset listed in `[package.metadata.deb]` exists.
 #[test]
 fn package_assets_exist() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let manifest = std::fs::read_to_string(root.join("Cargo.toml")).unwrap();
-    let (_, metadata) = manifest.split_once("[package.metadata.deb]").unwrap();
-    let assets = metadata.lines().filter_map(|line| line.trim().strip_prefix("[\"")?.split_once('"'));
-    let files: Vec<_> = assets.map(|(file, _)| file).filter(|file| !file.starts_with("target/")).collect();
-    assert!(files.len() > 5, "{files:?}");
-    for file in files {
-        let is_there = match file.split_once('*') {
-            Some((folder, _)) => root.join(folder).read_dir().unwrap().next().is_some(),
-            None => root.join(file).is_file(),
-        };
-        assert!(is_there, "{file}");
+    let list = std::fs::read_to_string(root.join("packaging/files")).unwrap();
+    let rows: Vec<&str> = list.lines().filter(|line| !line.starts_with('#')).collect();
+    assert!(rows.len() > 5, "{rows:?}");
+    for row in rows {
+        let columns: Vec<&str> = row.split_whitespace().collect();
+        assert!(columns.len() == 3 && root.join(columns[0]).exists(), "{row}");
     }
 }
 

@@ -1,0 +1,70 @@
+# The binary is already stripped and the man pages are compressed.
+%global __os_install_post %{nil}
+%global debug_package %{nil}
+%global _build_id_links none
+%global _binary_payload w6.gzdio
+# Systems in FIPS mode need SHA-256 digests.
+%global _binary_filedigest_algorithm 8
+%global _buildhost reproducible
+%global use_source_date_epoch_as_buildtime 1
+%global clamp_mtime_to_source_date_epoch 1
+%define _rpmfilename %%{NAME}-%%{VERSION}-%%{RELEASE}.%%{ARCH}.rpm
+
+Name: %{lb_name}
+Version: %{lb_version}
+Release: 1
+Summary: HAProxy-compatible load balancer with built-in VIP failover
+License: MIT OR Apache-2.0
+Group: System Environment/Daemons
+Requires: /usr/bin/awk
+Requires(pre): /usr/sbin/useradd
+%if "%{name}" != "lb"
+Provides: lb = %{version}-%{release}
+Conflicts: lb
+%endif
+
+%description
+lb runs haproxy.cfg files on a memory-safe engine, reloads them without
+a second process, and provides virtual IP (VIP) failover between the nodes
+of a Raft cluster.
+
+%install
+cp -a "%{lb_root}/." "%{buildroot}"
+cd "%{buildroot}/usr/share"
+mv zsh/vendor-completions zsh/site-functions
+sed -i "1s,/usr/bin/env bash,/bin/bash," doc/lb/examples/deploy
+mkdir -p licenses/lb
+mv doc/lb/*LICENSE* licenses/lb
+
+%pre
+getent group haproxy >/dev/null || groupadd -r haproxy
+getent passwd haproxy >/dev/null || useradd -r -g haproxy -d /var/lib/haproxy -s /sbin/nologin haproxy
+
+%post
+# The haproxy package owns these directories if it is installed. The service is neither enabled nor restarted.
+mkdir -p /etc/haproxy /var/lib/haproxy/dev
+[ ! -d /run/systemd/system ] || systemctl daemon-reload || :
+
+%preun
+if [ "$1" -eq 0 ] && command -v systemctl >/dev/null; then
+    systemctl --no-reload disable --now lb.service || :
+fi
+
+%postun
+[ ! -d /run/systemd/system ] || systemctl daemon-reload || :
+
+%files
+%config(noreplace) /etc/default/lb
+%dir /etc/lb
+/usr/sbin/*
+/usr/lib/systemd/system/*
+/usr/share/bash-completion
+/usr/share/fish
+/usr/share/zsh
+%doc /usr/share/man/*/*
+%doc /usr/share/doc/lb
+%license /usr/share/licenses/lb
+
+%changelog
+* %{lb_date} %{packager} - %{version}-%{release}
+- The changes are listed in CHANGELOG.md.
