@@ -40,6 +40,10 @@ pub(crate) fn acl_test(cx: &mut Cx<'_>, name: &str, words: &[&str]) -> Result<(A
         id: None,
         patterns: Vec::new(),
     };
+    if count > 1 {
+        let tail = words.iter().skip(1).map(|word| (*word).to_owned()).collect();
+        cx.config.modules.split_acls.push((test.expr.place.clone(), test.expr.text.clone(), tail));
+    }
     let mut files = Vec::new();
     let mut index = 0;
     while let Some(flag) = rest.get(index).filter(|word| word.starts_with('-')) {

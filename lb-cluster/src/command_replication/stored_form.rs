@@ -1,7 +1,7 @@
 //! Selects the form in which a change is stored, so that every member applies it to the same object.
 //!
-//! Only edits of inline ACL patterns have several forms. Versions up to 0.3 ignore `-u`, and their base covers only the
-//! patterns. Every version reads their form, so stored edits are never rewritten.
+//! Only edits of pattern lists have several forms. Versions up to 0.3 ignore `-u`, and their base covers only the
+//! patterns as they read them. Every version reads their form, so stored edits are never rewritten.
 
 use lb_core::admin::Change;
 use lb_core::compile::Plan;

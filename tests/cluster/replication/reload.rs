@@ -83,3 +83,26 @@ fn stored_acl_edits_keep_their_lists_when_ids_change() {
     restart(&mut trio, " http-request deny if { path /same }\n");
     assert_eq!(get(trio.front(1), "/b3", &[]).status, 429);
 }
+
+/// The first configuration spells out what versions up to 0.3 read in the second.
+#[test]
+fn stored_acl_edits_survive_the_changed_reading_of_lists() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let path = file.path().display();
+    let lines = |test: &str| {
+        format!(
+            " http-request set-header a b if {{ {test} }}\n http-request deny deny_status 404 if {{ path /x }}\n \
+             http-request deny deny_status 410 if {{ path -M -f {path} }}\n"
+        )
+    };
+    std::fs::write(file.path(), "/key\n").unwrap();
+    let mut trio = Trio::start_with(|_| lines("path -- not"));
+    assert_eq!(trio.command(0, "add acl #3 /b1"), "\n");
+    assert_eq!(trio.command(0, &format!("add acl {path} /b2")), "\n");
+    std::fs::write(file.path(), "/key value\n").unwrap();
+    trio.set_backend_lines(1, &lines("ssl_fc, not"));
+    trio.kill(1);
+    trio.start_node(1);
+    trio.settle();
+    assert_eq!(["/b1", "/b2"].map(|path| get(trio.front(1), path, &[]).status), [404, 410]);
+}

@@ -50,14 +50,14 @@ impl Change {
     #[doc(hidden)]
     pub fn former_base(&self, plan: &Plan) -> Option<u64> {
         let Self::Patterns { list, .. } = self else { return None };
-        find_list(plan, list).ok().map(|list| list.origin().2)
+        find_list(plan, list).ok().map(|list| list.former_hash.get().copied().unwrap_or(list.origin().2))
     }
 
-    /// Returns the name of the edited inline list in versions up to 0.3, if the list exists there.
+    /// Returns the name of the edited list in versions up to 0.3, if the list exists there.
     #[doc(hidden)]
     pub fn former_list(&self, plan: &Plan) -> Option<String> {
-        let position = find_list(plan, self.as_patterns()?.0).ok()?.position()?;
-        Some(format!("#{position}"))
+        let list = find_list(plan, self.as_patterns()?.0).ok()?;
+        list.file.clone().or_else(|| list.position().map(|position| format!("#{position}")))
     }
 
     /// Returns true if the change forces a server up or down, and that server has health or agent checks.

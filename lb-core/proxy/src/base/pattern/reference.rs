@@ -32,9 +32,12 @@ pub struct Reference {
     id: AtomicU32,
     /// The ID that the ACL's `-u` flag sets.
     fixed_id: OnceLock<u32>,
-    /// The ID that the list would have if no ACL had `-u`, as in versions up to 0.3. `None` if the list exists only
-    /// because of that flag.
+    /// The list's first use in versions up to 0.3, or `None` if they do not create it.
+    former_place: Mutex<Option<model::Place>>,
+    /// The list's ID in those versions, which ignore `-u`.
     position: Mutex<Option<u32>>,
+    /// The `content_hash` in those versions, if it can differ.
+    pub(crate) former_hash: OnceLock<u64>,
     map: AtomicBool,
     acl: AtomicBool,
     /// Hash of the entries as loaded from the configuration.
@@ -77,11 +80,13 @@ impl Reference {
         Self {
             file: file.map(str::to_owned),
             title: title.to_owned(),
+            former_place: Mutex::new(Some(place.clone())),
             place,
             owner: OnceLock::new(),
             id: AtomicU32::new(0),
             fixed_id: OnceLock::new(),
-            position: Mutex::new(Some(0)),
+            position: Mutex::default(),
+            former_hash: OnceLock::new(),
             map: AtomicBool::new(false),
             acl: AtomicBool::new(false),
             content_hash: AtomicU64::new(0),
@@ -100,6 +105,15 @@ impl Reference {
 
     pub(crate) fn fixed_id(&self) -> Option<u32> {
         self.fixed_id.get().copied()
+    }
+
+    /// Records that versions up to 0.3 do not create the list for its uses so far.
+    pub(crate) fn forget_former_use(&self) {
+        *lock(&self.former_place) = None;
+    }
+
+    pub(crate) fn has_former_use(&self) -> bool {
+        lock(&self.former_place).is_some()
     }
 
     pub(crate) fn position(&self) -> Option<u32> {
@@ -276,6 +290,7 @@ impl References {
     ) -> Result<Arc<Reference>, String> {
         let mut all = lock(&self.all);
         if let Some(known) = all.iter().find(|known| known.file.as_deref() == Some(name)) {
+            lock(&known.former_place).get_or_insert_with(|| place.clone());
             return Ok(Arc::clone(known));
         }
         let reference = Arc::new(Reference::new(Some(name), "", place.clone()));
@@ -310,11 +325,8 @@ impl References {
         reference
     }
 
-    /// Gives `list` the ID of an ACL's `-u` flag. An ACL that `is_empty` has neither patterns nor files.
-    pub(crate) fn fix_id(&self, list: &Reference, id: u32, is_empty: bool) -> Result<(), String> {
-        if is_empty {
-            *lock(&list.position) = None;
-        }
+    /// Gives `list` the ID of an ACL's `-u` flag.
+    pub(crate) fn fix_id(&self, list: &Reference, id: u32) -> Result<(), String> {
         if list.fixed_id.get() == Some(&id) {
             return Ok(());
         }
@@ -336,7 +348,9 @@ impl References {
             reference.id.store(id, Ordering::Relaxed);
             reference.store_content_hash();
         }
-        for (reference, position) in all.iter().filter(|reference| reference.position().is_some()).zip(0..) {
+        let mut former: Vec<_> = all.iter().filter(|reference| reference.has_former_use()).collect();
+        former.sort_by_cached_key(|reference| lock(&reference.former_place).clone());
+        for (reference, position) in former.into_iter().zip(0..) {
             *lock(&reference.position) = Some(position);
         }
         all.sort_by_key(|reference| reference.id());

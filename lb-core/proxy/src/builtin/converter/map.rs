@@ -63,6 +63,7 @@ fn build(args: &Args<'_>, context: &mut Context<'_>, matcher: &'static str, outp
     let file = args.required(0)?;
     let place = context.here.clone();
     let (reference, warning) = acl::file::map(file, &place, context)?;
+    acl::former::hash_file(&reference, acl::former::Columns::KeyAndValue, context);
     if let Some(warning) = warning {
         context.warning(&place, format!("{warning}.{ADVISORY}"));
     }

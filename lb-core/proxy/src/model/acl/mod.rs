@@ -6,6 +6,7 @@
 
 mod condition;
 pub(crate) mod file;
+pub(crate) mod former;
 pub(crate) mod lines;
 pub(crate) mod predefined;
 pub mod selector;

@@ -1,6 +1,7 @@
 //! A single ACL: a sample expression matched against patterns.
 
 use super::file;
+use super::former;
 use super::lines::Lines;
 use crate::base::pattern::lookup_key::{self, LookupKey};
 use crate::base::pattern::view::MAX_SMALL_SET;
@@ -92,6 +93,7 @@ impl Acl {
         let name = if is_version && name == "int" { matcher::DOTTED } else { name };
         let options = matcher::Options { ignore_case: test.ignore_case, resolve: !test.no_resolve };
         let patterns = if test.patterns.is_empty() && test.files.is_empty() && test.id.is_none() {
+            former::reserve_position(test, context);
             Matcher::compile(name, &[], options).map(Patterns::Fixed)
         } else {
             lists(test, context)
@@ -231,19 +233,25 @@ impl Acl {
 fn lists(test: &AclTest, context: &Context<'_>) -> Result<Vec<Arc<Reference>>, String> {
     let mut lists = Vec::with_capacity(test.files.len() + 1);
     for (name, patterns) in &test.files {
-        lists.push(if test.map {
+        let was_used = context.references.find(name).is_some_and(|list| list.has_former_use());
+        let list = if test.map {
             // The parser keeps only the keys, but a map converter may share the list.
             file::map(name, &test.expr.place, context)?.0
         } else {
             let entries = || Ok(patterns.iter().map(|pattern| (pattern.clone(), None)).collect());
             context.references.file(name, &test.expr.place, entries)?
-        });
+        };
+        if !was_used {
+            former::record_file(&list, test, context);
+        }
+        lists.push(list);
     }
     // Create the inline list even if it is empty, because the runtime API may add to it.
     let inline = context.references.line(&test.expr.text, &test.expr.place, &test.patterns);
     if let Some(id) = test.id {
-        context.references.fix_id(&inline, id, test.patterns.is_empty() && test.files.is_empty())?;
+        context.references.fix_id(&inline, id)?;
     }
+    former::record_inline(&inline, test, context);
     lists.push(inline);
     Ok(lists)
 }
