@@ -109,7 +109,11 @@ pub(super) struct Relay {
     pub(super) up: Direction,
     /// Server-to-client direction.
     pub(super) down: Direction,
-    timeouts: RelayTimeouts,
+    // The fields of `RelayTimeouts` that the timers do not hold.
+    client_fin: Option<Duration>,
+    server_fin: Option<Duration>,
+    tunnel: bool,
+    independent: (bool, bool),
     /// First error or timeout.
     pub(super) incident: Option<Incident>,
     /// Whether the server connection failed. Set even if that was not the session's first error.
@@ -118,7 +122,6 @@ pub(super) struct Relay {
     /// Set by `on-marked-down` or `on-marked-up` when it shuts down the server connection. The relay then
     /// ends in both directions.
     pub(super) severed: Option<Arc<KillStatus>>,
-    pub(super) meter: Meter,
 }
 
 impl Relay {
@@ -126,12 +129,14 @@ impl Relay {
         Self {
             up: Direction::new(up, timeouts.client, timeouts.server, now),
             down: Direction::new(down, timeouts.server, timeouts.client, now),
-            timeouts,
+            client_fin: timeouts.client_fin,
+            server_fin: timeouts.server_fin,
+            tunnel: timeouts.tunnel,
+            independent: timeouts.independent,
             incident: None,
             server_failed: false,
             server_closed_first: false,
             severed: None,
-            meter: Meter::default(),
         }
     }
 
@@ -156,11 +161,12 @@ impl Relay {
         server: &'a mut Io,
         deadline: &'a mut Deadline,
         exchange: &'a mut Exchange,
+        meter: &'a mut Meter,
     ) -> impl Future<Output = ()> + Send + 'a {
         poll_fn(move |cx| {
             let polled = self.poll(cx, client, server, deadline, exchange);
             if polled.is_pending() {
-                self.meter.update(exchange, self.up.flow.total, self.down.flow.total);
+                meter.update(exchange, self.up.flow.total, self.down.flow.total);
                 exchange.poll_filters(cx, self.up.write.since.max(self.down.write.since));
             }
             polled
@@ -265,7 +271,7 @@ impl Relay {
         received: super::flow::FlowProgress,
         now: Instant,
     ) {
-        let (client, server) = self.timeouts.independent;
+        let (client, server) = self.independent;
         if sent.read || (received.wrote && !client) {
             self.up.read.since = now;
         }
@@ -301,7 +307,7 @@ impl Relay {
 
     /// Marks `side` as shut down for writing and switches it to its `-fin` timeout.
     fn shut(&mut self, side: Side) {
-        let RelayTimeouts { client_fin, server_fin, tunnel, .. } = self.timeouts;
+        let Self { client_fin, server_fin, tunnel, .. } = *self;
         let (fin, other_fin) = match side {
             Side::Server => (server_fin, client_fin),
             Side::Client => (client_fin, server_fin),

@@ -61,18 +61,24 @@ pub fn spawn(arrival: Arrival) {
 async fn run(arrival: Box<Arrival>) {
     let woken = poll_fn(|cx| Poll::Ready(watch_phase(cx.waker()))).await;
     let Some(arrival) = admit_boxed(arrival).await else { return };
-    let Arrival { io, deadline, session, plan, frontend, counted, tenure } = Arrival::unbox(arrival);
+    let Arrival { io, deadline, session: Some(session), plan, frontend, counted, tenure } =
+        Arrival::unbox(arrival)
+    else {
+        return;
+    };
     let generation = plan.generation;
-    let Some(session) = session else { return };
-    // Boxed to avoid moves and to keep the task's state small.
-    let mut stream = Box::new(Stream::new(io, deadline, session, plan, frontend, woken));
+    // Boxed to keep the task small: only connections to a VIP have a lease term.
+    let tenure = tenure.map(Box::new);
+    let mut stream = Stream::new(io, deadline, session, plan, frontend, woken);
     let served = {
         let served = pin!(stream.serve());
-        on_plan(generation, tenure.as_ref(), served).await
+        on_plan(generation, tenure.as_deref(), served).await
     };
     match served {
         // Boxed because most sessions are never upgraded to HTTP.
-        Some(true) => Box::pin(stream.into_client().serve(tenure, counted.open_streams())).await,
+        Some(true) => {
+            Box::pin(stream.into_client().serve(tenure.map(|tenure| *tenure), counted.open_streams())).await
+        }
         Some(false) => {}
         None => {
             if tenure.is_some_and(|tenure| tenure.is_over()) {
@@ -145,8 +151,8 @@ impl Stream {
     }
 
     /// Converts the session into an HTTP client connection, keeping the data already received.
-    fn into_client(self: Box<Self>) -> Client {
-        let Self { io, mut deadline, plan, mut exchange, woken, .. } = *self;
+    fn into_client(self) -> Client {
+        let Self { io, mut deadline, plan, mut exchange, woken, .. } = self;
         deadline.watch(KillWatch::default());
         let received = exchange.peeked.take().map(|peeked| peeked.request);
         let (session, prelude) = InheritedState::of(exchange);
@@ -251,7 +257,9 @@ impl Stream {
         }
         self.exchange.fire(&[Event::ProcessStoreRulesResponse]);
         relay.down.flow.set_filters(self.exchange.filter_stream(filter::Side::Response));
-        relay.run(&mut self.io, &mut upstream.io, &mut self.deadline, &mut self.exchange).await;
+        relay
+            .run(&mut self.io, &mut upstream.io, &mut self.deadline, &mut self.exchange, &mut self.meter)
+            .await;
         self.exchange.frontend.log.record_server_info(&upstream.io, &mut self.exchange.server_connection);
         self.record_relay_end(&relay);
         let options = &self.exchange.frontend.options;
@@ -306,7 +314,6 @@ impl Stream {
 
     /// Updates the counters and termination state from the finished relay.
     fn record_relay_end(&mut self, relay: &Relay) {
-        self.meter = relay.meter;
         self.exchange.bytes_in = relay.up.flow.total;
         self.exchange.bytes_out = relay.down.flow.total;
         if relay.server_failed {

@@ -171,7 +171,7 @@ impl Stream {
         let mut has_sent = relay.up.flow.take_from(&mut peeked.forwarded);
         relay.down.flow.put_back(std::mem::replace(&mut peeked.response, Buffer::none()));
         let _ = relay.poll(cx, &mut self.io, server, &mut self.deadline, &mut self.exchange);
-        relay.meter.update(&self.exchange, relay.up.flow.total, relay.down.flow.total);
+        self.meter.update(&self.exchange, relay.up.flow.total, relay.down.flow.total);
         if let Some(peeked) = &mut self.exchange.peeked {
             (peeked.response, peeked.has_ended) = (relay.down.flow.take_buffer(), relay.down.flow.ended);
             has_sent |= relay.up.flow.take_from(&mut peeked.forwarded);

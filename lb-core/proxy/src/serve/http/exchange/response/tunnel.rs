@@ -6,7 +6,7 @@
 
 use crate::model::exchange::{Cause, Exchange, Meter, Phase};
 use crate::model::filter::Side;
-use crate::model::proxy::{Backend, InBackend};
+use crate::model::proxy::InBackend;
 use crate::serve::http::client::Client;
 use crate::serve::http::exchange::Run;
 use crate::serve::http::relay::{FilteredBody, Pump, PumpError, Waiting};
@@ -17,7 +17,6 @@ use lb_wire::http::h1::{ConnectionHeader, FramingHeader};
 use lb_wire::http::message::Framing;
 use lb_wire::sessions::{Entry, Stage};
 use std::future::poll_fn;
-use std::sync::Arc;
 use std::task::{Poll, ready};
 
 /// An exchange that has switched protocols. It continues in a future of its own, because that of a request is
@@ -41,9 +40,7 @@ impl Tunnel {
     /// Relays data until the tunnel closes. The client connection cannot be used afterwards.
     pub(crate) async fn relay(self: Box<Self>, client: &mut Client, work: &mut Work) {
         let (mut run, upstream) = self.resume(client, work);
-        if let Some(backend) = run.exchange.backend.clone() {
-            run.tunnel(&backend, upstream).await;
-        }
+        run.tunnel(upstream).await;
     }
 
     #[allow(clippy::boxed_local)] // frees the box before the tunnel starts to wait
@@ -55,7 +52,7 @@ impl Tunnel {
 
 impl Run<'_> {
     /// Sends the response head, then relays data until the tunnel closes.
-    async fn tunnel(&mut self, backend: &Arc<Backend>, mut upstream: Box<Upstream>) {
+    async fn tunnel(&mut self, mut upstream: Box<Upstream>) {
         self.close = true;
         self.set_stage(Stage::Data);
         self.put_head(FramingHeader::Silent, ConnectionHeader::None, false);
@@ -71,23 +68,27 @@ impl Run<'_> {
                 pump.set_filters(FilteredBody::new(Framing::UntilClose, pipeline, self.client.plan.bufsize));
             }
         }
+        let Some(backend) = &self.exchange.backend else { return };
         let tunnel = self.exchange.tunnel_timeout(backend).filter(|timeout| !timeout.is_zero());
         let client_timeout = tunnel.or(self.exchange.client_timeout());
         let server_timeout = tunnel.or(self.exchange.server_timeout(backend));
-        let (client, work, exchange) = (&mut *self.client, &mut *self.work, &mut self.exchange);
         let (mut up_over, mut down_over) = (false, false);
         let mut first_timeout: Option<Cause> = None;
-        let (bufsize, meter) = (client.plan.bufsize, &mut self.meter);
-        let ended = poll_fn(|cx| {
+        // The closure takes few references and owns its other variables, which keeps the future small.
+        let (run, server, upload, download) = (&mut *self, &mut upstream.io, &mut up, &mut down);
+        let timed_out = &mut first_timeout;
+        let ended = poll_fn(move |cx| {
+            let (client, work, exchange) = (&mut *run.client, &mut *run.work, &mut run.exchange);
+            let (up, down, bufsize) = (&mut *upload, &mut *download, client.plan.bufsize);
             work.ensure_buffers(bufsize);
             if !up_over
                 && let Poll::Ready(result) =
-                    up.relay(cx, exchange, &mut client.link, &mut work.client, &mut upstream.io)
+                    up.relay(cx, exchange, &mut client.link, &mut work.client, &mut *server)
             {
                 if matches!(result, Err(PumpError::Aborted)) {
                     return Poll::Ready(Some(Cause::Proxy));
                 }
-                let _ = ready!(upstream.io.poll_shutdown(cx));
+                let _ = ready!(server.poll_shutdown(cx));
                 up_over = true;
                 if result.is_err() {
                     return Poll::Ready(Some(Cause::Client));
@@ -95,7 +96,7 @@ impl Run<'_> {
             }
             if !down_over
                 && let Poll::Ready(result) =
-                    down.relay(cx, exchange, &mut upstream.io, &mut work.server, &mut client.link)
+                    down.relay(cx, exchange, &mut *server, &mut work.server, &mut client.link)
             {
                 if matches!(result, Err(PumpError::Aborted)) {
                     return Poll::Ready(Some(Cause::Proxy));
@@ -137,7 +138,7 @@ impl Run<'_> {
                 }
                 let is_half_closed = if cause == Cause::ClientTimeout {
                     up_over = true;
-                    upstream.io.poll_shutdown(cx).is_ready()
+                    server.poll_shutdown(cx).is_ready()
                 } else {
                     down_over = true;
                     client.link.poll_shutdown(cx).is_ready()
@@ -145,13 +146,13 @@ impl Run<'_> {
                 if !is_half_closed {
                     return Poll::Ready(Some(cause));
                 }
-                first_timeout = Some(cause);
+                *timed_out = Some(cause);
                 // The next poll sets the deadline of the remaining direction.
                 cx.waker().wake_by_ref();
             }
             work.release_idle_buffers(bufsize);
             down.free_head();
-            meter.update(exchange, exchange.bytes_in + up.taken, exchange.bytes_out + down.counted_size);
+            run.meter.update(exchange, exchange.bytes_in + up.taken, exchange.bytes_out + down.counted_size);
             exchange.poll_filters(cx, up.last_progress.max(down.last_progress));
             Poll::Pending
         })
