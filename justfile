@@ -50,10 +50,11 @@ http3 *SCENARIOS:
     cargo build -p lb --release
     tests/benchmarks/performance/http3 target/release/lb {{SCENARIOS}}
 
-# `just instructions --record` updates the baseline.
+# `just instructions --record` updates the baseline. LB_PROGRAM selects a binary that is already built.
 # Compare user-space instructions per request with the recorded baseline (needs valgrind).
 instructions *ARGUMENTS:
-    LB_DEMAND_TOOLS=1 cargo bench --workspace --bench instructions -- {{ARGUMENTS}}
+    [ -n "${LB_PROGRAM:-}" ] || cargo build -p lb --release
+    tests/benchmarks/performance/instructions "${LB_PROGRAM:-target/release/lb}" {{ARGUMENTS}}
 
 # Download the reference HAProxy 3.2, its regression tests and vtest into target/oracle.
 oracle:

@@ -3,7 +3,7 @@ from collections.abc import Iterator
 
 from tables import Ratios
 
-COLOURS: dict[str, str] = {"haproxy": "#1f6fb4", "nginx": "#d9730d"}
+COLOURS: dict[str, str] = {"HAProxy": "#1f6fb4", "nginx": "#d9730d"}
 LEFT, WIDTH, ROW, TOP = 130, 540, 30, 50
 
 

@@ -21,6 +21,7 @@ MEMORY = {"memory, MB": "Pss", "anonymous, MB": "Pss_Anon"}
 @dataclass(frozen=True)
 class Settings:
     lb: Path
+    # With no rounds, only responses, log lines and counters are compared.
     rounds: int
     seconds: float
     profiles: Path | None = None
@@ -82,7 +83,14 @@ def is_cliff(samples: dict[str, list[float]]) -> bool:
     return statistics.median(ratios(samples, "HAProxy")) > 1
 
 
+def summarise(ordered: list[float]) -> str:
+    """Formats the median and, for five or more samples, its confidence interval of about 95 %."""
+    outside = max(0, round(len(ordered) / 2 - 0.98 * math.sqrt(len(ordered))) - 1)
+    interval = f" ({ordered[outside]:.2f} to {ordered[-1 - outside]:.2f})" if len(ordered) >= 5 else ""
+    return f"{statistics.median(ordered):.2f}{interval}"
+
+
 def describe(samples: dict[str, list[float]]) -> str:
     figures = [f"{program} {statistics.median(values):7.2f}" for program, values in samples.items()]
-    figures += [f"lb/{peer} {statistics.median(ratios(samples, peer)):.2f}" for peer in samples if peer != "lb"]
+    figures += [f"lb/{peer} {summarise(ratios(samples, peer))}" for peer in samples if peer != "lb"]
     return "  ".join(figures + ["CLIFF"] * is_cliff(samples))

@@ -42,20 +42,55 @@ def connect(address: tuple[str, int], tls: bool, timeout: float = TIMEOUT) -> so
 
 
 def exchange(stream: socket.socket, request: bytes) -> Response:
-    """Returns the status, the headers without the date and `Connection`, and the decoded body."""
+    """Returns the status, the headers without times and `Connection`, and the decoded body. Obeys `Connection: close`."""
     stream.sendall(request)
     with http.client.HTTPResponse(stream) as response:
         response.begin()
         body = response.read()
         headers = sorted((name.lower(), value) for name, value in response.getheaders())
+    if response.will_close or b"\r\nConnection: close\r\n" in request:
+        stream.close()
     if ("content-encoding", "gzip") in headers:
         body = gzip.decompress(body)
-    return response.status, [header for header in headers if header[0] not in ("date", "connection")], body
+    return response.status, [header for header in headers if header[0] not in ("date", "age", "connection")], body
 
 
-def fetch(address: tuple[str, int], tls: bool, request: bytes, timeout: float = TIMEOUT) -> Response:
-    with connect(address, tls, timeout) as stream:
+def fetch(address: tuple[str, int], tls: bool, request: bytes) -> Response:
+    with connect(address, tls) as stream:
         return exchange(stream, request)
+
+
+def first_http2_request(stream: socket.socket) -> None:
+    """Starts HTTP/2 without TLS and completes one request, after which the connection is idle."""
+    def frame(kind: int, flags: int, stream_id: int, payload: bytes = b"") -> bytes:
+        return len(payload).to_bytes(3) + bytes([kind, flags]) + stream_id.to_bytes(4) + payload
+
+    data, headers, settings, end_stream, end_headers, ack = 0, 1, 4, 1, 4, 1
+    # GET http://a/ in HPACK (RFC 7541, appendix A).
+    request = frame(headers, end_stream | end_headers, 1, b"\x82\x86\x84\x01\x01a")
+    stream.sendall(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + frame(settings, 0, 0) + request)
+    with stream.makefile("rb") as reader:
+        while head := reader.read(9):
+            reader.read(int.from_bytes(head[:3]))
+            if head[3] == data and head[4] & end_stream:
+                return stream.sendall(frame(settings, ack, 0))
+    raise Failure("an HTTP/2 request has no response")
+
+
+def h2load(count: int, *arguments: str) -> None:
+    """Sends `count` requests, which must all succeed."""
+    command = ["h2load", f"-n{count}", f"-N{TIMEOUT}", *arguments]
+    report = subprocess.run(command, stdout=subprocess.PIPE, text=True, check=False).stdout
+    if f" {count} succeeded" not in report:
+        raise Failure(report)
+
+
+def paced_latencies(url: str, clients: int, requests: int) -> list[float]:
+    """Returns the latencies in ms of clients that each send a request every 10 ms, without those of the warm-up."""
+    log = Path("latencies")
+    log.unlink(missing_ok=True)
+    h2load(clients * requests, "--h1", f"-c{clients}", "--rps=100", "-r1", "--rate-period=1ms", f"--log-file={log}", url)
+    return [int(line.split()[2]) / 1e3 for line in log.read_text().splitlines()[clients * requests // 10:]]
 
 
 def wrk(url: str, connections: int, requests: list[bytes]) -> list[str]:

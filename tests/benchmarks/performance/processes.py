@@ -15,6 +15,15 @@ CLONE_NEWNET: int = 0x40000000
 PROXY_CPU, LOAD_CPU = max(os.sched_getaffinity(0)), min(os.sched_getaffinity(0))
 
 
+def absolute(path: str) -> Path:
+    return Path(path).resolve()
+
+
+def scaled(size: int) -> int:
+    """Returns the size of a workload, which `report --smoke` reduces."""
+    return max(1, size // 20) if os.environ.get("LB_SMOKE") else size
+
+
 def free_port() -> int:
     with socket.create_server(("127.0.0.1", 0)) as listener:
         return int(listener.getsockname()[1])

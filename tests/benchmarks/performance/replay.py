@@ -3,7 +3,6 @@ import contextlib
 import http.client
 import random
 import re
-import socket
 import subprocess
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
@@ -11,9 +10,10 @@ from pathlib import Path
 
 from comparison import Results, Settings, alternate, start_nginx
 from corpus import copy_cases, environment, make_all_addresses_local, targets, with_mocks
-from loads import Failure, Response, Turn, encode, fetch, interrupt, wait_for_work, wrk
+from loads import TIMEOUT, Failure, Response, Turn, encode, interrupt, wait_for_work, wrk
 from processes import LOAD_CPU, PROXY_CPU, isolate_network, start
-from scenarios import BROWSER, LOG_ADDRESS, nginx_config
+from records import Recorder, compare, deterministic
+from scenarios import BROWSER, LOG_PORT, STATS_PORT, nginx_config
 
 ORIGIN_PORT = 60999
 MIX_SIZE = 40
@@ -28,23 +28,24 @@ class Case:
     requests: list[bytes]
 
 
-def launch(stack: contextlib.ExitStack, program: Path, case: Case, threads: int) -> int:
+def launch(
+    stack: contextlib.ExitStack, program: Path, threads: int, edit: Callable[[str], str] = str
+) -> tuple[int, Recorder]:
     isolate_network()
     make_all_addresses_local()
-    stack.enter_context(socket.socket(type=socket.SOCK_DGRAM)).bind(LOG_ADDRESS)
+    recorder = Recorder(stack, "127.0.0.1")
     server = f"server {{ listen 127.0.0.1:{ORIGIN_PORT}; default_type text/html; return 200 {BODY}; }}"
     start_nginx(stack, LOAD_CPU, "127.0.0.1", nginx_config(server), ORIGIN_PORT)
     text = Path("haproxy.cfg").read_text("latin-1")
-    text = with_mocks(text, lambda _: f"127.0.0.1:{ORIGIN_PORT}", threads, "{}:{}".format(*LOG_ADDRESS))
-    Path("live.cfg").write_text(text, "latin-1")
+    text = with_mocks(text, lambda _: f"127.0.0.1:{ORIGIN_PORT}", threads, f"127.0.0.1:{LOG_PORT}")
+    Path("live.cfg").write_text(f"global\n stats socket 127.0.0.1:{STATS_PORT}\n{edit(text)}", "latin-1")
     variables = map("=".join, environment().items())
-    host, port = case.address
-    return start(stack, PROXY_CPU, port, "env", *variables, program, "-q", "-db", "-f", "live.cfg", host=host).pid
+    return start(stack, PROXY_CPU, STATS_PORT, "env", *variables, program, "-q", "-db", "-f", "live.cfg").pid, recorder
 
 
-def observe(case: Case) -> list[Response]:
+def observe(case: Case, recorder: Recorder, timeout: float = TIMEOUT) -> list[Response]:
     """Returns the responses without what may vary: most header values, and the bodies of built-in services."""
-    responses = (fetch(case.address, case.tls, request, 2) for request in case.requests)
+    responses = recorder.send(case.address, case.tls, case.requests, timeout)
     return [(status, [(name, value * (name == "location")) for name, value in headers], body)
             if status != 200 or body == BODY.encode() else (status, [], b"") for status, headers, body in responses]
 
@@ -66,10 +67,10 @@ def usable_cases(corpus: Path, haproxy: Path, is_wanted: Callable[[str], bool]) 
         for ip, port, options in [bind for bind in binds if "accept-proxy" not in bind[2]][:4]:
             address = "127.0.0.1" if ip in ("", "0.0.0.0") else ip, int(port)
             case, forwarded = Case(file.parent, address, "ssl" in options.split(), requests), 0
-            with contextlib.suppress(OSError, http.client.HTTPException), contextlib.ExitStack() as stack:
+            with contextlib.suppress(Failure, OSError, http.client.HTTPException), contextlib.ExitStack() as stack:
                 stack.enter_context(contextlib.chdir(file.parent))
-                launch(stack, haproxy, case, 1)
-                forwarded = sum(body == BODY.encode() for _, _, body in observe(case))
+                _, recorder = launch(stack, haproxy, 1)
+                forwarded = sum(body == BODY.encode() for _, _, body in observe(case, recorder, 2))
             if forwarded >= MIX_SIZE / 4:
                 yield case
                 break
@@ -90,14 +91,23 @@ def load(case: Case, pid: int) -> Turn:
     return turn
 
 
-def replay(name: str, case: Case, threads: int, stack: contextlib.ExitStack, settings: Settings) -> Results:
-    stack.enter_context(contextlib.chdir(case.directory))
-    turns, responses = {}, []
-    for label, program in settings.programs().items():
-        pid = launch(stack, program, case, threads)
-        turns[label] = pid, load(case, pid)
-        responses.append(observe(case))
+def check_agreement(name: str, case: Case, threads: int, settings: Settings) -> None:
+    responses, records = [], []
+    for program in settings.programs().values():
+        with contextlib.ExitStack() as stack:
+            _, recorder = launch(stack, program, threads, deterministic)
+            responses.append(observe(case, recorder))
+            records.append(recorder.records())
     for request, ours, theirs in zip(case.requests, *responses):
         if ours != theirs:
             raise Failure(f"for {request[:80]!r}, lb sends {ours!s:.400} and HAProxy {theirs!s:.400}")
-    return alternate(name, turns, settings)
+    compare(name, *records)
+
+
+def replay(name: str, case: Case, threads: int, stack: contextlib.ExitStack, settings: Settings) -> Results:
+    stack.enter_context(contextlib.chdir(case.directory))
+    check_agreement(name, case, threads, settings)
+    if not settings.rounds:
+        return {}
+    pids = {label: launch(stack, program, threads)[0] for label, program in settings.programs().items()}
+    return alternate(name, {label: (pid, load(case, pid)) for label, pid in pids.items()}, settings)

@@ -5,12 +5,14 @@ import subprocess
 from dataclasses import dataclass, replace
 from pathlib import Path
 
+from processes import scaled
+
 FILE_LIMIT = min(resource.getrlimit(resource.RLIMIT_NOFILE)[1], 21_000)
 # A proxy needs two file descriptors per client.
 MAXCONN = FILE_LIMIT // 2 - 150
-CROWD = min(10_000, MAXCONN - 50)
-MAP_ENTRIES = 1_000_000
-LOG_ADDRESS = ("127.0.0.1", 5140)
+CROWD = scaled(min(10_000, MAXCONN - 50))
+MAP_ENTRIES = scaled(1_000_000)
+LOG_PORT, STATS_PORT = 5140, 999
 
 
 @dataclass(frozen=True)
@@ -30,6 +32,10 @@ class Scenario:
     paths: int = 1
     # HTTP/2 streams per client connection, or 0 for HTTP/1.
     streams: int = 0
+    # Whether the proxy responds without the server.
+    is_local: bool = False
+    resumes_tls: bool = True
+    logs: bool = False
     with_nginx: bool = False
     overload: bool = False
 
@@ -48,9 +54,7 @@ BROWSER = (
     "Sec-Fetch-Site: same-origin",
     "Cookie: " + "; ".join(f"name{n}={'0123456789' * 6}" for n in range(8)),
 )
-SITE = r"""log 127.0.0.1:5140 local0
-option httplog
-option forwardfor
+SITE = r"""option forwardfor
 stick-table type ip size 100k expire 1m store http_req_rate(10s),http_err_rate(10s),conn_cur
 http-request track-sc0 src
 http-request deny deny_status 429 if { sc_http_req_rate(0) gt 100000000 }
@@ -83,13 +87,38 @@ server s ORIGIN:80"""
 EXPRESSIONS = [f"^/(shop|item)s?/[a-z]*{n}$" for n in range(1000)]
 MATCH = "http-request set-header X-Result"
 
-ONE_THREAD = {
+TCP = "mode tcp\nserver s ORIGIN:80"
+GZIP = "compression algo gzip\nserver s ORIGIN:80"
+CACHE = "http-request cache-use c\nhttp-response cache-store c\nserver s ORIGIN:80\ncache c\ntotal-max-size 4\nmax-age 600"
+RETURN = f"http-request return content-type text/plain string {'a' * 61}"
+
+HTTP1 = {
     "keep-alive": Scenario("64 connections", with_nginx=True),
     "connections-1k": Scenario("1,000 connections", connections=1000, with_nginx=True),
     "connections-10k": Scenario(f"{CROWD:,} connections", connections=CROWD, with_nginx=True),
     "short": Scenario("A new connection per request", headers=CLOSE, with_nginx=True),
     "site": Scenario("TLS, 1 KB of headers, 10 KB responses, a log, 25 rules and a stick table", SITE, "safe",
-                     connections=200, tls=True, path="/files/10k", headers=BROWSER),
+                     connections=200, tls=True, path="/files/10k", headers=BROWSER, logs=True),
+    "large": Scenario("100 KB responses", path="/files/100k", with_nginx=True),
+    "gzip": Scenario("60 KB of text, compressed", GZIP, path="/files/page.html", headers=("Accept-Encoding: gzip",),
+                     with_nginx=True),
+    "cache": Scenario("10 KB from the cache", CACHE, path="/files/10k", is_local=True),
+    "tcp": Scenario("`mode tcp`", TCP),
+    "tcp-large": Scenario("`mode tcp`, 100 KB responses", TCP, path="/files/100k"),
+    "tcp-splice": Scenario("`tcp-large` with `option splice-auto`", f"option splice-auto\n{TCP}", path="/files/100k"),
+    "tls": Scenario("TLS 1.3", tls=True, with_nginx=True),
+    "tls-large": Scenario("TLS 1.3, 100 KB responses", tls=True, path="/files/100k", with_nginx=True),
+    "tls-handshakes": Scenario("A full TLS handshake per request", tls=True, resumes_tls=False, headers=CLOSE,
+                               with_nginx=True),
+}
+HTTP2 = {
+    "h2": Scenario("Eight connections with 100 streams each", connections=8, streams=100),
+    "h2-one": Scenario("One stream per connection", streams=1),
+    "h2-tls": Scenario("`h2` with TLS", connections=8, streams=100, tls=True),
+    "h2-local": Scenario("`h2` with responses from the proxy", RETURN, connections=8, streams=100, is_local=True),
+    "h2-large": Scenario("`h2-one` with 100 KB responses", streams=1, path="/files/100k"),
+}
+ONE_THREAD = HTTP1 | HTTP2 | {
     "upload-10k": Scenario("Uploads of 10 KB", path="/upload", upload=10_000),
     "upload-1m": Scenario("Uploads of 1 MB", path="/upload", upload=1_000_000, connections=16),
     "upload-h2": Scenario("Uploads of 100 KB to an HTTP/2 server", "server s ORIGIN:81 proto h2", path="/upload",
@@ -114,7 +143,7 @@ ONE_THREAD = {
                             + "server s ORIGIN:80", path="/item/", paths=2000),
     "leastconn": Scenario("`leastconn` over 1,000 servers", "balance leastconn\nserver-template s 1000 ORIGIN:80"),
     "overload": Scenario("Bursts of new clients at twice the proxy's capacity, with gzip",
-                         "compression algo gzip\nserver s ORIGIN:80", path="/files/page.html",
+                         GZIP, path="/files/page.html",
                          headers=("Accept-Encoding: gzip", *CLOSE), overload=True),
 }
 SCENARIOS = ONE_THREAD | {
@@ -123,9 +152,11 @@ SCENARIOS = ONE_THREAD | {
 } | {"keep-alive-x64": Scenario("`keep-alive` with 64 threads", threads=64)}
 IDLE = {
     "idle-http": Scenario("Idle HTTP/1 connections", connections=CROWD),
-    "idle-tcp": Scenario("Idle connections in `mode tcp`", "mode tcp\nserver s ORIGIN:80", connections=CROWD),
+    "idle-h2": Scenario("Idle HTTP/2 connections", connections=CROWD, streams=1),
+    "idle-tcp": Scenario("Idle connections in `mode tcp`", TCP, connections=CROWD),
     "idle-tls": Scenario("Idle TLS connections", tls=True),
 }
+PACED = {"latency": Scenario("50 clients with 100 requests per second each", connections=50, with_nginx=True)}
 AT_REST = {
     "rest": Scenario("One thread and one server"),
     "rest-x64": Scenario("64 threads and one server", threads=64),
@@ -135,7 +166,11 @@ AT_REST = {
 
 
 def haproxy_config(scenario: Scenario, address: str, origin: str) -> str:
+    log = f"log {address}:{LOG_PORT} local0\noption {'tcplog' if TCP in scenario.rules else 'httplog'}"
+    no_resumption = "tune.ssl.cachesize 0\nssl-default-bind-options no-tls-tickets"
     return f"""global
+stats socket {address}:{STATS_PORT}
+{"" if scenario.resumes_tls else no_resumption}
 nbthread {scenario.threads}
 maxconn {MAXCONN if scenario.connections > 1000 else 4000}
 defaults
@@ -146,6 +181,7 @@ timeout server 5m
 http-reuse {scenario.reuse}
 listen l
 bind {address}:{"443 ssl crt site.pem curves X25519:P-256" if scenario.tls else 80}
+{log if scenario.logs else ""}
 {scenario.rules.replace("ORIGIN", origin)}
 """
 
@@ -159,7 +195,9 @@ http {{ access_log off; keepalive_requests 1000000000; keepalive_timeout 1h; cli
 def nginx_proxy_config(address: str, origin: str) -> str:
     return nginx_config(f"""upstream u {{ server {origin}; keepalive {CROWD}; keepalive_requests 1000000000; }}
 server {{ listen {address}:80 backlog=16000; proxy_http_version 1.1; proxy_set_header Connection "";
-    proxy_set_header Host $host; location / {{ proxy_pass http://u; }} }}""")
+    listen {address}:443 ssl; ssl_certificate site.pem; ssl_certificate_key site.pem; ssl_protocols TLSv1.3;
+    ssl_ecdh_curve X25519:P-256; ssl_session_tickets off; proxy_max_temp_file_size 0; proxy_set_header Host $host;
+    location / {{ proxy_pass http://u; }} location = /files/page.html {{ proxy_pass http://u; gzip on; }} }}""")
 
 
 def origin_config(address: str) -> str:

@@ -19,40 +19,10 @@ def table(header: str, rows: Iterable[Sequence[str]], text_columns: int = 1) -> 
     return "\n".join([f"| {header} |", rule, *(f"| {' | '.join(row)} |" for row in rows)])
 
 
-def ratio(value: str | float) -> str:
-    """Formats a ratio, in bold if the peer is ahead."""
-    text = f"{float(value):.2f}".replace("inf", "∞")
-    return f"**{text}**" if round(float(value), 2) > 1 else text
-
-
-def interval(figures: Sequence[str | float]) -> str:
-    return f"{ratio(figures[0])} ({float(figures[1]):.2f} to {float(figures[2]):.2f})" if figures else ""
-
-
-def cpu_ratios(output: str) -> Ratios:
-    rows: Ratios = {}
-    for name, peer, *figures in find(r"^  (\S+): lb / (\w+) = (\S+) \((\S+) to (\S+)\)", output):
-        rows.setdefault(name, {})[peer] = list(map(float, figures))
-    return rows
-
-
-def performance(output: str) -> str:
-    rows = cpu_ratios(output)
-    peers = [peer for peer in ("HAProxy", "nginx", "Floor") if any(peer.lower() in row for row in rows.values())]
-    text = table(" | ".join(["Scenario", "Load", *peers]), (
-        [f"`{name}`", find(rf"^{name}: (.*)", output)[0][0], *(interval(row.get(peer.lower(), [])) for peer in peers)]
-        for name, row in rows.items()), 2)
-    if "bytes/connection" in output:
-        sizes = find(r"bytes/connection.*\n  lb +(\d+).*\n  haproxy +(\d+)", output)[-1]
-        text += "\n\nAn idle connection takes {:.1f} KB in lb and {:.1f} KB in HAProxy.".format(
-            *(int(size) / 1000 for size in sizes))
-    return text
-
-
-def latency(output: str) -> str:
-    rate = int(find(r"milliseconds at (\d+)", output)[0][0])
-    rows = find(r"^  (\w+)" + r" +([\d.]+ \(.*?\))" * 3, output.replace("haproxy", "HAProxy"))
-    return table(f"Latency at {rate:,} requests per second, ms | Median | 99th percentile | 99.9th percentile", rows)
+def ratio(summary: str) -> str:
+    """Formats a ratio, in bold if the peer is ahead. Its confidence interval may follow it."""
+    median = summary.split()[0]
+    return (summary.replace(median, f"**{median}**", 1) if float(median) > 1 else summary).replace("inf", "∞")
 
 
 def instructions(output: str) -> str:
@@ -61,22 +31,36 @@ def instructions(output: str) -> str:
 
 
 def cliff_rows(output: str) -> list[tuple[str, ...]]:
-    return find(r"^(\S+) +(.+?) +lb +(\S+) +HAProxy +(\S+).* lb/HAProxy (\S+)(?: +lb/nginx (\S+))?", output)
+    """Returns the scenario, the measurement, the figures of lb, HAProxy and nginx, and the two ratios."""
+    figures, summary = r"lb +(\S+) +HAProxy +(\S+)(?: +nginx +(\S+))?", r"(\S+(?: \(.*?\))?)"
+    return find(rf"^(\S+) +(.+?) +{figures} +lb/HAProxy {summary}(?: +lb/nginx {summary})?", output)
+
+
+def cpu_ratios(output: str) -> Ratios:
+    # Without an interval, the median is also both limits.
+    return {name: {peer: [float(number) for number in re.findall(r"[\d.]+", summary) * 3][:3]
+                   for peer, summary in (("HAProxy", haproxy), ("nginx", nginx)) if summary}
+            for name, measurement, *_, haproxy, nginx in cliff_rows(output) if measurement.startswith("CPU")}
 
 
 def loads(output: str) -> str:
     rows: dict[str, list[str]] = {}
-    for name, measurement, ours, _, haproxy, nginx in cliff_rows(output):
+    has_nginx = "lb/nginx" in output
+    for name, measurement, ours, _, _, haproxy, nginx in cliff_rows(output):
         row = rows.setdefault(name, [f"`{name}`", SCENARIOS[name].description])
-        is_time = measurement.startswith("CPU")
-        row += [ratio(haproxy), nginx and ratio(nginx)] if is_time else [f"{ratio(haproxy)} ({float(ours):.0f} MB)"]
-    return table("Scenario | Load | CPU time | CPU time, nginx | Memory | Anonymous memory", rows.values(), 2)
+        times = [ratio(haproxy), nginx and ratio(nginx)][:1 + has_nginx]
+        row += times if measurement.startswith("CPU") else [f"{ratio(haproxy)} ({float(ours):.0f} MB)"]
+    return table(f"Scenario | Load | CPU time{' | CPU time, nginx' * has_nginx} | Memory | Anonymous memory", rows.values(), 2)
 
 
 def idle(output: str) -> str:
     return table("State | Measurement | lb | HAProxy | Ratio", (
         [(IDLE | AT_REST)[name].description, measurement, ours, theirs, ratio(haproxy)]
-        for name, measurement, ours, theirs, haproxy, _ in cliff_rows(output)), 2)
+        for name, measurement, ours, theirs, _, haproxy, _ in cliff_rows(output)), 2)
+
+
+def latency(output: str) -> str:
+    return table("Latency | lb | HAProxy | nginx", (row[1:5] for row in cliff_rows(output)))
 
 
 def pairs(output: str) -> str:

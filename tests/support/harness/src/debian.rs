@@ -24,8 +24,6 @@ pub const HAPROXY: Tool = Tool { program: "haproxy", package: oracle::SCRIPT };
 pub const VTEST: Tool = Tool { program: "vtest", package: oracle::SCRIPT };
 /// nginx, used as a backend server and as a proxy to compare with.
 pub const NGINX: Tool = Tool { program: "nginx", package: "nginx-light" };
-/// Valgrind, used to count instructions.
-pub const VALGRIND: Tool = Tool { program: "valgrind", package: "valgrind" };
 /// HTTP/1 load generator.
 pub const WRK: Tool = Tool { program: "wrk", package: "wrk" };
 /// Debian's curl, which has no HTTP/3.
