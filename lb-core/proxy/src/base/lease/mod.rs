@@ -208,9 +208,9 @@ impl ListenLease {
         let sockets = self.0.sockets.lock().unwrap_or_else(PoisonError::into_inner);
         self.0.refuses.store(true, Ordering::Release);
         for socket in sockets.iter().filter_map(|(socket, _)| socket.upgrade()) {
-            if filter::drop_syns(&socket, &[]).is_err() {
-                stop_listening(&socket);
-            }
+            // Recent kernels demand privileges for this. The socket then accepts until the lease ends. Closing it
+            // would reset clients, and leave the VIP without a listener if it returned during the drain.
+            let _ = filter::drop_syns(&socket, &[]);
         }
         drop(sockets);
         for (socket, ips) in &*self.0.shared.lock().unwrap_or_else(PoisonError::into_inner) {
