@@ -2,6 +2,7 @@
 //! connections to the old holder. These connections must survive slow clients, small MTUs, expired
 //! neighbour entries and a failure of the new holder.
 
+use crate::modules::quic::scenario;
 use crate::vip::fixture::{Failover, Lan, OBSERVATION_TIME, TIMEOUT};
 use crate::vip::takeover::{
     has_address, relays, responds, sessions, site_with_local_servers, site_with_sessions,
@@ -145,4 +146,71 @@ fn unhealthy_holder_drains_its_connections() {
     site.holder_among(|host| host != first);
     sleep(3 * OBSERVATION_TIME);
     assert!(kept.iter_mut().all(responds), "{}", site.all_logs());
+}
+
+#[test]
+fn unprivileged_worker_keeps_listening_while_it_drains() {
+    let front = "global\n user nobody\nlisten sessions\n mode tcp\n timeout client 2m\n timeout server 2m\n \
+                 bind 10.77.0.100:82\n server inner 127.0.0.1:83\n";
+    let failover = Failover::Lb { long_timeouts: true, arguments: &["-W"], more: "", front };
+    let Some(site) = site_with_local_servers("dp", failover) else { return };
+    let first = site.holder();
+    let mut kept = sessions(&site, 1);
+    let second = site.step_down(first);
+    sleep(4 * OBSERVATION_TIME);
+    site.world.sh(&format!("ip netns exec {} ss -Hltn | grep -q 10.77.0.100:82", site.world.host(first)));
+    for host in [3 - first - second, second] {
+        assert_eq!(site.command(host, "cluster maintenance on"), "\n");
+    }
+    site.holder_among(|host| host == first);
+    kept.extend(sessions(&site, 1));
+    assert!(kept.iter_mut().all(responds), "{}", site.all_logs());
+}
+
+/// Sends `GET /` on the HTTP/2 stream `id`, and reads up to the head of the response.
+fn get_over_http2(stream: &mut TcpStream, id: u8) {
+    const HEADERS: u8 = 1;
+    stream.write_all(&[0, 0, 6, HEADERS, 5, 0, 0, 0, id, 0x82, 0x86, 0x84, 1, 1, b'a']).unwrap();
+    let mut head = [0_u8; 9];
+    while (head[3], head[8]) != (HEADERS, id) {
+        stream.read_exact(&mut head).unwrap();
+        stream.read_exact(&mut vec![0; usize::from(u16::from_be_bytes([head[1], head[2]]))]).unwrap();
+    }
+}
+
+#[test]
+fn idle_http2_connection_serves_its_next_request_after_a_handover() {
+    let front = "frontend h2\n mode http\n timeout client 10m\n bind 10.77.0.100:82 proto h2\n \
+                 http-request return status 200\n";
+    let Some(world) = World::new("d2", 3) else { return };
+    let site = Lan::start_in(world, Failover::Lb { long_timeouts: true, arguments: &[], more: "", front });
+    let first = site.holder();
+    let mut stream = site.world.on_client(|| TcpStream::connect("10.77.0.100:82").unwrap()).join().unwrap();
+    stream.set_read_timeout(Some(TIMEOUT)).unwrap();
+    stream.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0").unwrap();
+    get_over_http2(&mut stream, 1);
+    site.step_down(first);
+    get_over_http2(&mut stream, 3);
+    stream.read_to_end(&mut Vec::new()).expect("the old holder closes the connection");
+}
+
+#[test]
+fn handover_rejects_no_http3_request_in_transit() {
+    let Some(world) = World::new("d3", 3) else { return };
+    let front = format!(
+        "frontend h3\n mode http\n timeout client 10m\n bind quic4@10.77.0.100:443 ssl crt {} alpn h3\n \
+         http-request return status 200\n",
+        world.path("keys/lb1.pem").display()
+    );
+    let front: &str = front.leak();
+    let site = Lan::start_in(world, Failover::Lb { long_timeouts: true, arguments: &[], more: "", front });
+    let first = site.holder();
+    let (sender, connected) = std::sync::mpsc::channel();
+    let client = site.world.on_client(move || {
+        scenario("handover", "10.77.0.100:443".parse().unwrap(), &[], || sender.send(()).unwrap())
+    });
+    if connected.recv().is_ok() {
+        site.step_down(first);
+    }
+    client.join().unwrap();
 }

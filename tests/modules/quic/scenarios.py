@@ -51,6 +51,15 @@ def interrupted_uploads(address):
         client.close()
 
 
+def handover(address):
+    """Expects a GOAWAY that admits requests in transit, and only then the final one."""
+    client = Client(address)
+    assert client.get() == "200"
+    pause()
+    assert client.outcome() == "close 0x100"
+    assert client.data[3].endswith(frame(GOAWAY, varint(2**62 - 4)) + frame(GOAWAY, varint(4))), client.data[3]
+
+
 def early_data(address, is_allowed):
     first = Client(address)
     assert first.get() == "200" and first.wait(lambda: first.tickets)

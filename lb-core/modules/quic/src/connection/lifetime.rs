@@ -26,6 +26,8 @@ pub(super) struct Lifetime {
     progress: Option<(u64, Instant)>,
     pinged_at: Option<Instant>,
     closes_at: Option<Instant>,
+    /// Time until which new requests are served although the VIP has moved.
+    handover_deadline: Option<Instant>,
     is_shutdown_announced: bool,
 }
 
@@ -77,13 +79,20 @@ impl State {
             if client.must_abort() {
                 return self.close_at(Some(now), now);
             }
-            if client.must_leave() {
+            if let Some(deadline) = client.handover_deadline(now) {
+                self.lifetime.handover_deadline.get_or_insert(deadline);
+            } else if client.must_leave() {
                 if !is_in_grace_period() {
                     self.leave();
                 } else if !is_unused {
                     self.announce_shutdown();
                 }
             }
+        }
+        if self.lifetime.handover_deadline.take_if(|at| now >= *at).is_some() {
+            self.leave();
+        } else if self.lifetime.handover_deadline.is_some() && !is_unused {
+            self.announce_shutdown();
         }
         let [client_timeout, head_timeout, keep_alive_timeout] = self.lifetime.timeouts.unwrap_or_default();
         let head_deadline =
@@ -111,7 +120,7 @@ impl State {
                 idle_deadline
             }
         };
-        deadline.into_iter().chain(head_deadline).min()
+        deadline.into_iter().chain(head_deadline).chain(self.lifetime.handover_deadline).min()
     }
 
     fn close_at(&mut self, deadline: Option<Instant>, now: Instant) -> Option<Instant> {

@@ -227,6 +227,13 @@ impl CarriedClient {
             || self.term.as_ref().is_some_and(|term| term.is_draining())
     }
 
+    /// Returns until when requests are still served, if a handover of the VIP that is noticed `now` ends the connection.
+    #[doc(hidden)]
+    pub fn handover_deadline(&mut self, now: Instant) -> Option<Instant> {
+        let is_handing_over = self.term.as_ref().is_some_and(|term| term.is_draining());
+        (is_handing_over && !self.is_outdated()).then(|| now + super::multiplex::HANDOVER_GRACE_PERIOD)
+    }
+
     /// Counts a violation of the protocol, and logs it if it concerns a request.
     pub fn count_glitch(&mut self, is_request: bool) {
         self.session.count_tracked(&[(Event::Glitch, 1)]);

@@ -28,9 +28,13 @@ use std::time::{Duration, Instant};
 /// Maximum frame size, including the 9-byte frame header.
 const MAX_FRAME_LEN: usize = 16_384 + 9;
 
-/// Idle time after which a superseded worker sends GOAWAY without waiting for another request. A GOAWAY that directly
+/// Idle time after which a draining connection sends GOAWAY without waiting for another request. A GOAWAY that directly
 /// follows a response makes some clients fail the request that they have just queued.
 const GOAWAY_IDLE_TIME: Duration = Duration::from_millis(500);
+
+/// Time for which a multiplexed connection still takes requests after it has noticed a handover of its VIP. The client
+/// may have sent them before it received GOAWAY.
+pub(super) const HANDOVER_GRACE_PERIOD: Duration = Duration::from_secs(2);
 
 /// An HTTP/2 client connection and the state that its streams inherit.
 struct H2Client {
@@ -54,6 +58,8 @@ struct H2Client {
     ping: Option<Box<IdlePing>>,
     /// Timer for resetting uploads that have been answered, and for [`GOAWAY_IDLE_TIME`].
     reset_timer: Option<Box<Deadline>>,
+    /// Timer for [`HANDOVER_GRACE_PERIOD`].
+    handover_timer: Option<Box<Deadline>>,
     /// Statistics of the frontend that accepted the connection.
     stats: Option<Arc<ProxyStats>>,
     /// Registration that wakes this connection's task when the process pauses, resumes, starts a soft stop
@@ -137,11 +143,19 @@ fn begin(client: Client, tenure: Option<LeaseTerm>) -> Option<H2Client> {
         stalled: None,
         ping: session.listener.idle_ping.map(IdlePing::new),
         reset_timer: None,
+        handover_timer: None,
         stats: None,
         session,
         plan,
         _woken: woken,
     })
+}
+
+#[cold]
+fn start_handover_timer() -> Box<Deadline> {
+    let mut timer = Box::<Deadline>::default();
+    timer.after(Instant::now(), Some(HANDOVER_GRACE_PERIOD));
+    timer
 }
 
 impl H2Client {
@@ -221,7 +235,10 @@ impl H2Client {
                     || is_handing_over()
             };
             if !connection.is_going_away() && is_leaving() {
-                if !thread::is_in_grace_period() {
+                let has_handover_grace = is_handing_over()
+                    && !self.session.listener.is_closing()
+                    && !self.handover_timer.get_or_insert_with(start_handover_timer).poll(cx);
+                if !has_handover_grace && !thread::is_in_grace_period() {
                     connection.go_away();
                     continue;
                 }
