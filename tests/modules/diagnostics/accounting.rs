@@ -125,3 +125,46 @@ fn leastconn_keeps_rotating_after_a_reload() {
         site.reload(&config);
     }
 }
+
+#[test]
+fn a_tcp_frontend_with_an_http_log_option_uses_the_tcp_format() {
+    on_both(|mut site| {
+        let collector = Collector::on(site.at[1]);
+        for option in ["httplog", "httplog clf", "httpslog"] {
+            site.start(&format!(
+                "frontend f\n mode tcp\n bind <0>\n log <1> format raw local0\n option {option}"
+            ));
+            exchange(&mut connect(site.at[0]), GET);
+            wait_until("the log line", || collector.next().contains("] f f/<NOSRV> -1/-1/"));
+        }
+    });
+}
+
+#[test]
+fn a_local_reply_counts_the_request_body_and_the_own_backend() {
+    on_both(|mut site| {
+        let collector = Collector::on(site.at[1]);
+        site.start("listen l\n bind <0>\n log <1> format raw local0\n log-format %U\n http-request return");
+        let sizes =
+            ["content-length: 5\r\n\r\nabcde", "transfer-encoding: chunked\r\n\r\n5\r\nabcde\r\n0\r\n\r\n"]
+                .map(|rest| {
+                    exchange(&mut connect(site.at[0]), &format!("POST / HTTP/1.1\r\nhost: a\r\n{rest}"));
+                    collector.next()
+                });
+        assert_eq!(sizes, ["59", "69"]);
+        for column in ["bin", "bout"] {
+            assert_eq!(site.stat("l", "BACKEND", column), site.stat("l", "FRONTEND", column));
+        }
+    });
+}
+
+#[test]
+fn an_error_file_can_close_the_connection() {
+    on_both(|mut site| {
+        let collector = Collector::on(site.at[1]);
+        site.write("page", "HTTP/1.1 403 No\r\nContent-Length: 2\r\nConnection: close\r\n\r\nno");
+        site.start("listen l\n bind <0>\n log <1> format raw local0\n log-format %B\n errorfile 403 page\n http-request deny");
+        assert!(exchange(&mut connect(site.at[0]), GET).contains("connection: close"));
+        assert_eq!(collector.next(), "66");
+    });
+}

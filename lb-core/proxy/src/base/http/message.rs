@@ -75,7 +75,9 @@ impl Message {
         for header in head.headers.iter() {
             let key = HeaderKey::new(header.name.as_bytes());
             match key.name() {
-                // Drop the `errorfile`'s connection headers, because lb sets its own. Reject chunked
+                // This closes the client connection, as it does when a rule sets it.
+                b"connection" if header.value.eq_ignore_ascii_case(b"close") => {}
+                // Drop the `errorfile`'s other connection headers, because lb sets its own. Reject chunked
                 // encoding, because lb always sends the body in one piece.
                 b"connection" | b"proxy-connection" | b"keep-alive" => continue,
                 b"transfer-encoding" => return Err("the body must not be chunked".into()),

@@ -62,7 +62,7 @@ impl Meter {
             exchange.frontend.stats.counters.mine().protocols().count_multiplexed(bytes_in, bytes_out);
         }
         exchange.session.listener.count(count);
-        exchange.backend.iter().for_each(|backend| count(backend.stats.counters.mine()));
+        exchange.responding_backend().into_iter().for_each(|backend| count(backend.stats.counters.mine()));
         exchange.server.iter().for_each(|server| count(server.counters.mine()));
         exchange.count_tracked(&[(Event::BytesIn, bytes_in), (Event::BytesOut, bytes_out)]);
     }

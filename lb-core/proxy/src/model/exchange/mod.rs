@@ -523,6 +523,14 @@ impl Exchange {
         self.backend.as_ref()?.extras.as_deref()
     }
 
+    /// Returns the backend whose settings apply to the response. A `listen` section is its own backend even if
+    /// its rules respond before one is selected.
+    #[inline]
+    pub(crate) fn responding_backend(&self) -> Option<&Arc<Backend>> {
+        let frontend = &self.frontend;
+        self.backend.as_ref().or_else(|| frontend.default_backend.get().filter(|one| one.id == frontend.id))
+    }
+
     /// Returns the HTTP status for logs and statistics. For an error that lb generated, this is the error's
     /// status, even if the `errorfile` sent to the client has a different one.
     #[inline]

@@ -144,7 +144,7 @@ mod tests {
             (message.status, &*message.reason, &message.body[..]),
             (503, &b"Gone fishing"[..], &b"bye"[..])
         );
-        assert_eq!(message.headers.len(), 1);
+        assert_eq!(message.headers.len(), 2);
         assert_eq!(message.version, lb_wire::http::Version::Http10);
         assert!(Message::parse(503, b"").unwrap().silent);
         assert!(Message::parse(503, b"HTTP/1.0 503 x\r\nContent-Length: 9\r\n\r\nbye").is_err());

@@ -74,6 +74,8 @@ impl Run<'_> {
             traffic(counters);
             counters.count_status(exchange.status());
             spent.count(counters);
+        } else if let Some(own) = exchange.responding_backend() {
+            traffic(own.stats.counters.mine());
         }
         if let Some(server) = &exchange.server {
             let counters = server.counters.mine();

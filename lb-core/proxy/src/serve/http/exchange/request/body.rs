@@ -3,7 +3,7 @@
 use crate::model::exchange::{Cause, Phase};
 use crate::model::filter::Side;
 use crate::model::rule::Verdict;
-use crate::serve::http::exchange::buffering::{drain_buffered, scan_body};
+use crate::serve::http::exchange::buffering::{copy_data, drain_buffered, scan_body};
 use crate::serve::http::exchange::{RequestBody, Run, Stop};
 use crate::serve::http::relay::{FilteredBody, Pump, use_chunks};
 use lb_wire::clock;
@@ -81,6 +81,9 @@ impl Run<'_> {
         if self.request_framing() == Framing::None || self.body == RequestBody::Read {
             return;
         }
+        if self.body == RequestBody::Unread {
+            self.count_unread_body();
+        }
         if self.body == RequestBody::Partial {
             self.close = true;
             self.body = RequestBody::MustDrain;
@@ -90,6 +93,15 @@ impl Run<'_> {
             self.close |= self.connection.expect_continue;
             self.body = RequestBody::MustDrain;
         }
+    }
+
+    /// Adds the part of the body that has arrived to `bytes_in`. As in HAProxy, the last chunk counts as one byte.
+    #[cold]
+    fn count_unread_body(&mut self) {
+        let (framing, mut payload) = (self.request_framing(), Vec::new());
+        copy_data(framing, &self.work.client, &mut payload);
+        let has_last_chunk = framing == Framing::Chunked && self.is_body_buffered();
+        self.exchange.bytes_in += payload.len() as u64 + u64::from(has_last_chunk);
     }
 
     /// Reads and discards the rest of the request body. Returns `false` if its end cannot be

@@ -18,13 +18,15 @@ impl Run<'_> {
     #[inline]
     pub(crate) fn process_cookies(&mut self, source: &Source) -> Result<(), Stop> {
         self.capture_set_cookie();
-        let checks_cache =
-            self.responding_backend().is_some_and(|backend| needs_cache_check(backend, &self.exchange));
+        let checks_cache = self
+            .exchange
+            .responding_backend()
+            .is_some_and(|backend| needs_cache_check(backend, &self.exchange));
         if let Source::Server(server) = source {
             self.set_cookie(&server.backend);
         }
         if checks_cache
-            && self.responding_backend().is_some_and(|backend| leaks_cookie(backend, &self.exchange))
+            && self.exchange.responding_backend().is_some_and(|backend| leaks_cookie(backend, &self.exchange))
         {
             return Err(self.reply(Reply::denied(error_reply(&self.exchange, 502), Kind::HttpResponse)));
         }

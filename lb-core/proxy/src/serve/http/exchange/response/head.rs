@@ -9,7 +9,7 @@
 
 use crate::base::http::message::Message;
 use crate::model::exchange::{Cause, Phase};
-use crate::model::proxy::{Backend, Rules};
+use crate::model::proxy::Rules;
 use crate::model::rule::{Room, Verdict};
 use crate::serve::http::exchange::origin::{Origin, Source};
 use crate::serve::http::exchange::stage::Stage;
@@ -40,8 +40,11 @@ impl Run<'_> {
             let verdict = Box::pin(self.checkpoint(checkpoint, Some(source))).await?;
             self.apply_to_response(verdict, source)?;
         }
-        if let Some(backend) =
-            self.responding_backend().filter(|one| !one.rules.tcp_response_content.is_empty()).cloned()
+        if let Some(backend) = self
+            .exchange
+            .responding_backend()
+            .filter(|one| !one.rules.tcp_response_content.is_empty())
+            .cloned()
         {
             let rules = &backend.rules.tcp_response_content;
             match self.run_content_rules(rules, backend.response_delay, Some(source)).await? {
@@ -126,17 +129,6 @@ impl Run<'_> {
         self.enter(Stage::Reply);
         self.run_after_response_rules();
         self.enter(Stage::Sending);
-    }
-
-    /// Returns the backend whose settings apply to the response. A `listen` section is its own backend even if
-    /// its rules respond before one is selected.
-    #[inline]
-    pub(crate) fn responding_backend(&self) -> Option<&Arc<Backend>> {
-        let frontend = self.frontend();
-        self.exchange
-            .backend
-            .as_ref()
-            .or_else(|| frontend.default_backend.get().filter(|one| one.id == frontend.id))
     }
 
     #[inline]

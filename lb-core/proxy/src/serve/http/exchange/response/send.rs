@@ -142,8 +142,10 @@ impl Run<'_> {
     }
 }
 
-/// Returns how many bytes the `Connection: close` header of an error page adds to `bytes_out`. Only the 400
-/// and 408 pages have this header. As in HAProxy, only its name and value are counted.
+/// Returns how many bytes the `Connection: close` header that the 400 and 408 pages imply adds to
+/// `bytes_out`. As in HAProxy, only its name and value are counted.
 fn close_header_size(message: &Message) -> u64 {
-    if matches!(message.status, 400 | 408) { "connectionclose".len() as u64 } else { 0 }
+    let is_implied = matches!(message.status, 400 | 408)
+        && message.headers.iter().all(|(key, _)| key.name() != b"connection");
+    if is_implied { "connectionclose".len() as u64 } else { 0 }
 }
