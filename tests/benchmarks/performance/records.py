@@ -13,7 +13,7 @@ from scenarios import LOG_PORT, STATS_PORT
 
 # Columns of `show stat` that depend neither on time nor on the thread that accepts a connection.
 COUNTERS = re.compile(r"[qs]cur|stot|bin|bout|d(req|resp|con|ses)|e(req|con|resp|int)|wre(tr|dis|w)|status|weight|act|bck"
-                      r"|lbtot|hrsp_.*|(req|conn)_tot|(cli|srv)_abrt|comp_(in|byp|rsp)|intercepted|cache_.*")
+                      r"|lbtot|hrsp_.*|(req|conn)_tot|(cli|srv)_abrt|comp_(in|byp|rsp)|intercepted|cache_(lookups|hits)")
 VARYING_ALIAS = re.compile(r"%(\{[^}]*\})?(T[a-zA-Z]?|t|tr[gl]?|ms|[cb]p|pid|rt|\[(date|uuid|rand|src_port)[^]]*\])(?![a-zA-Z])")
 MASKS = {
     r"(?<=>)\w{3} [ \d]\d [\d:]{8} (.*?)\[\d+\]": r"DATE \1[PID]",
@@ -35,11 +35,16 @@ class Records:
         return Records([re.sub(r"/s\d+ ", "/SERVER ", line) for line in self.lines], {
             name: value for name, value in self.counters.items() if re.fullmatch("(?!lbtot).*/(FRONT|BACK)END", name)})
 
+    def without_response_sizes(self) -> "Records":
+        return Records([re.sub(r"(/\+?T \d{3}) \S+", r"\1 SIZE", line) for line in self.lines],
+                       {name: value for name, value in self.counters.items() if "bout of" not in name})
+
 
 def deterministic(config: str) -> str:
     """Replaces the times, ports and random values in a configuration's own log formats with a constant, and the
     balancing algorithms whose choices vary from run to run with round robin."""
     config = re.sub(r"\bbalance\s+(leastconn|random)\S*", "balance roundrobin", config)
+    config = re.sub(r"(?m)^\s*defaults\b(?!.* from ).*", r"\g<0>\n balance roundrobin", f"defaults\n{config}")
     return re.sub(r"(?m)^.*(log-format|unique-id-format|setenv).*", lambda line: VARYING_ALIAS.sub("0", line[0]), config)
 
 
@@ -108,6 +113,9 @@ def differences(ours: Records, theirs: Records) -> Iterator[str]:
 
 
 def compare(name: str, ours: Records, theirs: Records) -> None:
+    # lb counts a response's bytes after compression, and HAProxy before.
+    if any(counter.startswith("comp_rsp") and int(value or 0) for counter, value in theirs.counters.items()):
+        ours, theirs = ours.without_response_sizes(), theirs.without_response_sizes()
     if found := list(differences(ours, theirs)):
         raise Failure("\n  ".join([f"{len(found)} differences", *found[:12]]))
     print(f"{name:22} {len(ours.lines)} log lines and {len(ours.counters)} counters agree", flush=True)

@@ -64,7 +64,9 @@ def usable_cases(corpus: Path, haproxy: Path, is_wanted: Callable[[str], bool]) 
         choose = random.Random(file.parent.name).choice
         requests = [encode(choose(paths), choose([(), BROWSER]), choose([0, 0, 0, 500]), choose(hosts))
                     for _ in range(MIX_SIZE)]
-        for ip, port, options in [bind for bind in binds if "accept-proxy" not in bind[2]][:4]:
+        # The kernel chooses at random between listeners with the same port.
+        ports = [port for _, port, _ in binds]
+        for ip, port, options in [bind for bind in binds if "accept-proxy" not in bind[2] and ports.count(bind[1]) == 1][:4]:
             address = "127.0.0.1" if ip in ("", "0.0.0.0") else ip, int(port)
             case, forwarded = Case(file.parent, address, "ssl" in options.split(), requests), 0
             with contextlib.suppress(Failure, OSError, http.client.HTTPException), contextlib.ExitStack() as stack:
@@ -101,6 +103,9 @@ def check_agreement(name: str, case: Case, threads: int, settings: Settings) -> 
     for request, ours, theirs in zip(case.requests, *responses):
         if ours != theirs:
             raise Failure(f"for {request[:80]!r}, lb sends {ours!s:.400} and HAProxy {theirs!s:.400}")
+    # The statistics page and the metrics have other contents in lb.
+    if (200, [], b"") in responses[0]:
+        records = [one.without_response_sizes() for one in records]
     compare(name, *records)
 
 

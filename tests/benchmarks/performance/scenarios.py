@@ -175,6 +175,7 @@ nbthread {scenario.threads}
 maxconn {MAXCONN if scenario.connections > 1000 else 4000}
 defaults
 mode http
+balance roundrobin
 timeout connect 30s
 timeout client 5m
 timeout server 5m
