@@ -88,6 +88,9 @@ mod tests {
 
     #[test]
     fn clients_of_some_addresses_or_of_all_get_no_answer() {
+        if !lb_harness::skip::unless_root() {
+            return;
+        }
         let listener = TcpListener::bind("[::]:0").unwrap();
         let port = listener.local_addr().unwrap().port();
         let socket = Socket::from(listener);

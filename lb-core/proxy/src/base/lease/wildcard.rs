@@ -51,6 +51,9 @@ mod tests {
 
     #[test]
     fn addresses_are_blocked_individually() {
+        if !lb_harness::skip::unless_root() {
+            return;
+        }
         let listener = TcpListener::bind("0.0.0.0:0").unwrap();
         let port = listener.local_addr().unwrap().port();
         let socket = Socket::new(listener.into());
