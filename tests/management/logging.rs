@@ -254,3 +254,17 @@ fn hash_of_a_log_backend_may_itself_log() {
     assert_eq!(collector.next(), "/a");
     assert!(site.cli("show events buf0").contains("[debug] key: type=str </a>"));
 }
+
+#[test]
+fn proxies_share_the_descriptors_of_their_log_targets() {
+    const BACKENDS: usize = 200;
+    let backends: Vec<String> = (0..BACKENDS).map(|n| format!("backend b{n}\n log global\n")).collect();
+    let site = Site::running(&format!(
+        "global\n log stdout local0\n log <1> local0\n log unix@log.sock local0\nfrontend f\n bind <0>\n{}",
+        backends.concat()
+    ));
+    let info = site.cli("show info");
+    let pid = info.lines().find_map(|line| line.strip_prefix("Pid: ")).unwrap();
+    let descriptors = std::fs::read_dir(format!("/proc/{pid}/fd")).unwrap().count();
+    assert!(descriptors < BACKENDS, "{descriptors}");
+}

@@ -10,7 +10,7 @@ use lb_wire::process;
 use std::cell::RefCell;
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 
 /// Default maximum message length (`len`), including the trailing newline.
 const DEFAULT_LENGTH: usize = 1024;
@@ -89,7 +89,7 @@ pub struct RelayedHeader {
 pub(super) struct Output {
     /// Position among the logger's targets, starting at 1.
     number: usize,
-    target: Target,
+    target: Arc<Target>,
     identity: Identity,
     profile: Option<Profile>,
     framing: Option<LogFraming>,
@@ -220,13 +220,14 @@ impl Logger {
             // Only frontends render log formats.
             let renders = context.proxy.is_some_and(|proxy| proxy.kind.is_frontend());
             let profile = section.filter(|_| renders).and_then(|one| Profile::compile(&one.name, context));
-            match Target::open(address, context) {
+            let opened = context.directory.log_targets.get_or_open(address, context);
+            match opened {
                 Ok(target) => outputs.push(Output {
                     number: outputs.len() + 1,
                     identity: Identity { tag: tag.clone(), hostname: identity.hostname.clone() },
                     profile,
                     // A ring's own `format` overrides that of the `log` directive.
-                    framing: match &target {
+                    framing: match &*target {
                         Target::Ring(ring) => ring.framing.or(log.format),
                         _ => log.format,
                     },

@@ -30,6 +30,7 @@ pub use logger::{Identity, Logger, resolve};
 pub use logger::{process_logger, resolve_targets};
 pub use outlet::Outlet;
 pub(crate) use step::{Profile, Step, Steps};
+pub(crate) use target::OpenTargets;
 pub(crate) use timers::Timers;
 pub use unique_id::unique_id;
 

@@ -12,10 +12,33 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::net as unix;
 use std::os::unix::net::UnixDatagram;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 /// Default syslog UDP port (RFC 5426).
 const SYSLOG_PORT: u16 = 514;
+
+/// The open targets of one configuration. Loggers share them, because thousands of proxies with `log global` would
+/// otherwise exhaust the file descriptors.
+#[derive(Debug, Default)]
+pub(crate) struct OpenTargets(Mutex<Vec<(Address, Weak<Target>)>>);
+
+impl OpenTargets {
+    pub(super) fn get_or_open(
+        &self,
+        address: &Address,
+        context: &Context<'_>,
+    ) -> Result<Arc<Target>, String> {
+        let mut open = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        open.retain(|(_, target)| target.strong_count() > 0);
+        let entry = open.iter().find(|(known, _)| known == address);
+        if let Some(target) = entry.and_then(|(_, target)| target.upgrade()) {
+            return Ok(target);
+        }
+        let target = Arc::new(Target::open(address, context)?);
+        open.push((address.clone(), Arc::downgrade(&target)));
+        Ok(target)
+    }
+}
 
 /// An open log target.
 #[derive(Debug)]
@@ -29,7 +52,7 @@ pub(super) enum Target {
 
 impl Target {
     /// Opens the target at a log address. The error describes why it is unusable.
-    pub(super) fn open(address: &Address, context: &Context<'_>) -> Result<Self, String> {
+    fn open(address: &Address, context: &Context<'_>) -> Result<Self, String> {
         match address {
             Address::Inet { host, ports: (port, _), .. } => {
                 let port = if *port == 0 { SYSLOG_PORT } else { *port };

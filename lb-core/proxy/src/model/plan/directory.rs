@@ -1,5 +1,6 @@
 //! Lookup of proxies by name, for expressions that reference another section.
 
+use crate::model::log::OpenTargets;
 use crate::model::proxy::{Backend, Backends, Frontend};
 use std::collections::HashMap;
 use std::sync::{Arc, OnceLock, Weak};
@@ -12,6 +13,7 @@ use std::sync::{Arc, OnceLock, Weak};
 pub struct Directory {
     frontends: OnceLock<HashMap<String, Weak<Frontend>>>,
     backends: OnceLock<Weak<Backends>>,
+    pub(crate) log_targets: OpenTargets,
 }
 
 impl Directory {
