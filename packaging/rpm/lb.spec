@@ -44,9 +44,11 @@ getent passwd haproxy >/dev/null || useradd -r -g haproxy -d /var/lib/haproxy -s
 # The haproxy package owns these directories if it is installed. The service is neither enabled nor restarted.
 mkdir -p /etc/haproxy /var/lib/haproxy/dev
 [ ! -d /run/systemd/system ] || systemctl daemon-reload || :
+echo %{name} >/run/lb.package || :
 
 %preun
-if [ "$1" -eq 0 ] && command -v systemctl >/dev/null; then
+# When lb and lb-aws-lc replace each other, the new package is already installed and keeps the service.
+if [ "$1" -eq 0 ] && ! grep -qsvx %{name} /run/lb.package && command -v systemctl >/dev/null; then
     systemctl --no-reload disable --now lb.service || :
 fi
 

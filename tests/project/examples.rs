@@ -38,7 +38,7 @@ fn package_assets_exist() {
 const UNIT_SUBSTITUTIONS: [(&str, &str); 4] = [
     ("/usr/sbin/lb", "/usr/sbin/haproxy"),
     ("/run/lb", "/run/haproxy"),
-    ("/etc/default/lb", "/etc/default/haproxy"),
+    ("EnvironmentFile=-/etc/default/lb\n", ""),
     ("Conflicts=haproxy.service", "Conflicts=lb.service"),
 ];
 
