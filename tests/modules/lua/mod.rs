@@ -437,3 +437,17 @@ fn a_script_waits_inside_its_own_coroutines() {
     start(&mut site, script, "frontend f\n bind <0>\n http-request lua.nested");
     assert_eq!(get(site.at[0], "/", &[]).text(), "ab");
 }
+
+#[test]
+fn scripts_load_on_a_system_without_ca_certificates() {
+    let site = Site::new();
+    site.write("s.lua", "core.Info('loaded')");
+    site.write("empty.pem", "");
+    for (setting, is_valid) in [("", true), ("httpclient.ssl.ca-file @system-ca", false)] {
+        site.configure(&format!("{GLOBAL} lua-load s.lua\n {setting}\nfrontend f\n bind <0>"));
+        let mut command = std::process::Command::new(crate::lb());
+        command.args(["-c", "-f", "haproxy.cfg"]).current_dir(site.directory());
+        let output = command.env("SSL_CERT_FILE", "empty.pem").output().unwrap();
+        assert_eq!(output.status.success(), is_valid, "{}", String::from_utf8_lossy(&output.stderr));
+    }
+}

@@ -31,6 +31,7 @@ pub(super) fn settings(resolvers: &[Arc<Resolvers>], needs_tls: bool, context: &
         names.prefer = Lookup::Ipv6First;
     }
     let is_explicit = config.ca_file.is_some();
+    let reported = context.diagnostics.len();
     let connector = match (needs_tls || is_explicit).then(|| connector(&place, None, None, context)) {
         Some(Err(why)) if is_explicit => {
             context.error(&place, format!("'httpclient.ssl.ca-file' : {why}"));
@@ -38,6 +39,10 @@ pub(super) fn settings(resolvers: &[Arc<Resolvers>], needs_tls: bool, context: &
         }
         // Ignore a failure to load the default CA certificates: a system without them can still use plain
         // HTTP.
+        Some(Err(_)) => {
+            context.diagnostics.truncate(reported);
+            None
+        }
         compiled => compiled.and_then(Result::ok),
     };
     let defaults = Settings::default();
