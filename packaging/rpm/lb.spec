@@ -18,6 +18,7 @@ License: MIT OR Apache-2.0
 Group: System Environment/Daemons
 Requires: /usr/bin/awk
 Requires(pre): /usr/sbin/useradd
+Recommends: ca-certificates
 %if "%{name}" != "lb"
 Provides: lb = %{version}-%{release}
 Conflicts: lb
