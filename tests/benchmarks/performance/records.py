@@ -42,9 +42,10 @@ class Records:
 
 def deterministic(config: str) -> str:
     """Replaces the times, ports and random values in a configuration's own log formats with a constant, and the
-    balancing algorithms whose choices vary from run to run with round robin."""
+    balancing algorithms whose choices vary from run to run with round robin. Adds a log if there is none."""
     config = re.sub(r"\bbalance\s+(leastconn|random)\S*", "balance roundrobin", config)
-    config = re.sub(r"(?m)^\s*defaults\b(?!.* from ).*", r"\g<0>\n balance roundrobin", f"defaults\n{config}")
+    log = "" if f":{LOG_PORT} " in config else f"\n log 127.0.0.1:{LOG_PORT} local0\n option httplog"
+    config = re.sub(r"(?m)^\s*defaults\b(?!.* from ).*", rf"\g<0>\n balance roundrobin{log}", f"defaults\n{config}")
     return re.sub(r"(?m)^.*(log-format|unique-id-format|setenv).*", lambda line: VARYING_ALIAS.sub("0", line[0]), config)
 
 
