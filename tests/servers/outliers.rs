@@ -98,6 +98,36 @@ fn ejections_grow_up_to_max_time() {
 }
 
 #[test]
+fn an_ejection_that_ends_during_a_change_of_workers_is_logged_once() {
+    const BACKENDS: usize = 12;
+    let good = good();
+    let mut config =
+        " balance roundrobin\n retries 0\nfrontend f\n bind <0>\n use_backend b%[query]\n".to_owned();
+    for index in 0..BACKENDS {
+        let millis = 2000 + 250 * index;
+        config.push_str(&format!(
+            "backend b{index}\n outlier-ejection base-time {millis} max-time {millis}\n server good {}\n server bad <1>\n",
+            good.address
+        ));
+    }
+    let mut site = Site::running(&config);
+    wait_until("the ejections", || {
+        (0..BACKENDS).for_each(|index| drop(get(site.at[0], &format!("/?{index}"), &[])));
+        site.messages().matches("ejected for").count() >= BACKENDS
+    });
+    wait_until("the returns", || {
+        site.threads = 3 - site.threads;
+        site.reload(&config);
+        !site.cli("show outliers").contains("/bad ejected")
+    });
+    let messages = site.messages();
+    assert!(
+        messages.matches("ejection ended").count() <= messages.matches("ejected for").count(),
+        "{messages}"
+    );
+}
+
+#[test]
 fn retried_failures_count_once_and_the_server_returns_through_slow_start() {
     let (good, bad) = (good(), flaky());
     let lines = "retry-on 500\n option redispatch 1\n outlier-ejection base-time 1s min-failures 12";
