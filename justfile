@@ -270,10 +270,15 @@ check-release *CHECKS:
 # The Debian packages are built as part of a release.
 alias deb := release
 
-# Test the Debian packages in a systemd container (needs root, debootstrap, systemd-container; takes minutes).
+# Test the Debian packages in a systemd container (needs root, debootstrap, systemd-container, rpm; takes minutes).
 systemd:
     cargo build -p lb --release --locked --bin lb
     tests/project/systemd/run
+
+# Upgrade three nodes from the previous release's Debian package under load (needs the same as `systemd`).
+upgrade:
+    cargo build -p lb --release --locked --bin lb
+    tests/project/systemd/upgrade
 
 # Test that the container image is a drop-in for HAProxy's official one. ENGINE=podman replaces docker.
 image:
