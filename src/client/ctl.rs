@@ -67,7 +67,11 @@ fn send(words: &[String]) -> Fallible<u8> {
     let mut output = Output::new(&line, io::stdout().lock());
     loop {
         let (socket, address) = target.connect()?;
-        let result = execute(&socket, &line, payload.as_deref(), &mut output);
+        let result = if is_raw {
+            execute_raw(&socket, &line, payload.as_deref(), &mut output).map(Ok)
+        } else {
+            execute(&socket, &line, payload.as_deref(), &mut output)
+        };
         line = match (output.take_continuation(), result) {
             (Some(rest), _) => rest,
             (None, Ok(result)) => return Ok(result.map_or_else(|message| fail(message, 1), |()| 0)),
