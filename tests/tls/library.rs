@@ -101,6 +101,23 @@ fn security_level_above_the_default_dh_parameters_allows_handshakes() {
 }
 
 #[test]
+fn a_ticket_does_not_admit_a_certificate_that_a_new_policy_rejects() {
+    let mut site = Site::new();
+    issue(&site);
+    run(&site, "openssl req -x509 -newkey rsa:2048 -nodes -keyout key -subj /CN=weak -out weak.crt");
+    run(&site, "cat weak.crt key >weak.pem; for _ in 1 2 3; do openssl rand -base64 48; done >tickets");
+    let config = FRONTEND.replace(" ssl ", " ssl ca-file weak.crt verify required tls-ticket-keys tickets ");
+    let client = Tls::new(Some(site.path("weak.pem").as_path()));
+    for (level, is_resumed) in [(2, Some(false)), (2, Some(true)), (3, None)] {
+        start_with_policy(&mut site, &format!("CipherString = DEFAULT:@SECLEVEL={level}\n"), &config);
+        let result = client.handshake(site.at[0], |_| ()).and_then(|mut stream| {
+            exchange(&mut stream, GET).contains(" 200 ").then(|| stream.ssl().session_reused())
+        });
+        assert_eq!(result, is_resumed, "level {level}");
+    }
+}
+
+#[test]
 fn chain_below_the_security_level_is_rejected_at_load_time() {
     on_both(|site| {
         issue(&site);

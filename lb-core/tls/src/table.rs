@@ -333,6 +333,9 @@ impl CertificateChoice {
         // settings or certificates. Hash both into the session ID context: the library resumes a session only
         // if that value is unchanged.
         let mut identity = Sha256::new_with_prefix(self.trust.digest(&self.settings));
+        if self.settings.verify.unwrap_or_default() != Verify::None {
+            identity.update(library::security_level(&context).to_be_bytes());
+        }
         for pair in &self.pairs {
             identity.update(pair.certificate.to_der()?);
         }

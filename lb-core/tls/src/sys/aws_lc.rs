@@ -63,6 +63,11 @@ pub(crate) const REUSABLE_TICKETS: SslOptions = SslOptions::empty();
 /// AWS-LC.
 pub(crate) fn set_security_level(_: &mut SslContextBuilder, _: u32) {}
 
+/// Returns 0, because AWS-LC has no security levels.
+pub(crate) fn security_level(_: &SslContextBuilder) -> u32 {
+    0
+}
+
 /// Does nothing, because a configuration that uses `client-sigalgs` is rejected when lb is built with
 /// AWS-LC.
 pub(crate) fn set_client_signatures(_: &mut SslContextBuilder, _: &str) -> Result<(), ErrorStack> {

@@ -67,6 +67,12 @@ pub(crate) fn set_security_level(context: &mut SslContextBuilder, level: u32) {
     context.set_security_level(level);
 }
 
+/// Returns the security level that results from the settings, the cipher list and `openssl.cnf`.
+pub(crate) fn security_level(context: &SslContextBuilder) -> u32 {
+    // SAFETY: the builder owns a valid context.
+    unsafe { SslContextRef::from_ptr(context.as_ptr()) }.security_level()
+}
+
 /// Sets the signature algorithms accepted for client certificates.
 pub(crate) fn set_client_signatures(context: &mut SslContextBuilder, list: &str) -> Result<(), ErrorStack> {
     /// `SSL_CTRL_SET_CLIENT_SIGALGS_LIST`.
