@@ -55,6 +55,8 @@ pub struct CertificateDraft {
     /// The file in `issuers-chain-path` that supplied the chain.
     pub(crate) chain_file: Option<std::path::PathBuf>,
     pub(crate) key: Option<PKey<Private>>,
+    /// The PEM block that names the key, if it is in a PKCS #11 token.
+    pub(crate) key_reference: Option<Box<[u8]>>,
     /// Diffie-Hellman parameters.
     pub(crate) parameters: Option<Arc<Dh<Params>>>,
     /// The issuer's certificate, if it is not in the chain.
@@ -102,6 +104,7 @@ impl CertificateDraft {
             certificate: Some(certificate),
             chain: certificates.collect(),
             key: key(text),
+            key_reference: key_reference(text),
             parameters: parameters.map(Arc::new),
             provenance: super::Provenance::parse(text),
             ..Self::default()
@@ -124,7 +127,9 @@ impl CertificateDraft {
             return self.add_companion(part, content);
         }
         let parse = || key(content).map(|key| Self { key: Some(key), ..Self::default() }).ok_or(());
-        parsed::get_or_parse(FileKind::Key, content, parse).map(|cached| self.key = cached.key).is_ok()
+        parsed::get_or_parse(FileKind::Key, content, parse)
+            .map(|cached| (self.key, self.key_reference) = (cached.key, key_reference(content)))
+            .is_ok()
     }
 
     /// Adds a file that accompanies the certificate, such as its key or OCSP response. `part` is the kind of
@@ -132,7 +137,7 @@ impl CertificateDraft {
     pub(crate) fn add_companion(&mut self, part: CompanionFile, content: &[u8]) -> bool {
         match part {
             CompanionFile::Key => match key(content) {
-                Some(key) => self.key = Some(key),
+                Some(key) => (self.key, self.key_reference) = (Some(key), key_reference(content)),
                 None => return false,
             },
             CompanionFile::Issuer => {
@@ -164,13 +169,20 @@ impl CertificateDraft {
         for certificate in self.certificate.iter().chain(&self.chain) {
             text.extend(certificate.to_pem()?);
         }
-        if let Some(key) = &self.key {
-            text.extend(key.private_key_to_pem_pkcs8()?);
-        }
+        text.extend(self.key_text()?);
         if let Some(parameters) = &self.parameters {
             text.extend(parameters.params_to_pem()?);
         }
         Ok(String::from_utf8_lossy(&text).into_owned())
+    }
+
+    /// Encodes the key as PEM, or its reference if it cannot leave its token.
+    ///
+    /// # Errors
+    /// Fails if the key can be neither exported nor named.
+    pub fn key_text(&self) -> Result<Vec<u8>, ErrorStack> {
+        let Some(key) = &self.key else { return Ok(Vec::new()) };
+        key.private_key_to_pem_pkcs8().or_else(|error| self.key_reference.clone().map(Vec::from).ok_or(error))
     }
 
     /// Returns the certificate's `.issuer`, `.ocsp` and `.sctl` files, each as its file extension and
@@ -431,6 +443,14 @@ fn key(text: &[u8]) -> Option<PKey<Private>> {
         .iter()
         .find_map(|end| memchr::memmem::find(text, end.as_bytes()))?;
     PKey::private_key_from_pem_callback(text, |_| Ok(0)).ok()
+}
+
+/// Returns the first block of a PEM text that names a key in a PKCS #11 token.
+fn key_reference(text: &[u8]) -> Option<Box<[u8]>> {
+    const END: &[u8] = b"-----END PKCS#11 PROVIDER URI-----";
+    let block = text.get(memchr::memmem::find(text, b"-----BEGIN PKCS#11 PROVIDER URI-----")?..)?;
+    let body = block.get(..memchr::memmem::find(block, END)?)?;
+    Some([body, END, b"\n".as_slice()].concat().into_boxed_slice())
 }
 
 /// Returns the reason of a TLS library error, without its codes.

@@ -47,7 +47,7 @@ pub(super) async fn account(section: &Section) -> Result<Account, String> {
 pub(super) async fn write(certificate: &Certificate, pair: &CertifiedKey) -> io::Result<()> {
     privileged::write(Operation::Replace, &certificate.path, pair.parts.text()?.into_bytes()).await?;
     if let Some(path) = &certificate.key_path {
-        privileged::write(Operation::Replace, path, pair.key.private_key_to_pem_pkcs8()?).await?;
+        privileged::write(Operation::Replace, path, pair.parts.key_text()?).await?;
     }
     *lock(&certificate.on_disk) = Some(pair.certificate.clone());
     Ok(())

@@ -232,7 +232,7 @@ impl Store {
     pub fn dump(&self, name: &str) -> Option<String> {
         let files = self.files();
         let pair = files.certificates.get(name)?.pair()?;
-        let mut text = pair.key.private_key_to_pem_pkcs8().ok()?;
+        let mut text = pair.parts.key_text().ok()?;
         for one in std::iter::once(&pair.certificate).chain(&pair.parts.chain) {
             text.extend(one.to_pem().ok()?);
         }
