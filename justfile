@@ -143,6 +143,11 @@ farm ROUNDS="5":
 soak SECONDS="900":
     LB_VIP_SECONDS={{SECONDS}} {{campaign}} vip::soak::
 
+# Needs root, pebble, dnsmasq and tests/support/counterparts. `--rate N` sets the probes per second.
+# Run the binary LB as a cluster with every module in use, and check for failed requests and leaks (docs/promises.md).
+soak-modules LB SECONDS="3600" *ARGUMENTS:
+    tests/soak/run {{LB}} {{SECONDS}} {{ARGUMENTS}}
+
 # Inject ROUNDS faults into each of three nodes, two nodes with a witness, and a pair (needs root).
 rounds ROUNDS="70":
     LB_VIP_ROUNDS={{ROUNDS}} {{campaign}} vip::rounds::

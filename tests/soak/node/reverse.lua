@@ -1,0 +1,6 @@
+core.register_service("reverse", "http", function(applet)
+    local body = applet:receive()
+    applet:set_status(200)
+    applet:start_response()
+    applet:send(body:reverse())
+end)

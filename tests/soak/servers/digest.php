@@ -1,0 +1,1 @@
+<?php echo md5(file_get_contents("php://input"));
