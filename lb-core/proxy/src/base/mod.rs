@@ -16,6 +16,7 @@ pub(crate) mod peeked;
 pub mod privileged;
 pub(crate) mod ranking;
 pub(crate) mod sample;
+pub(crate) mod sys;
 pub mod table;
 #[doc(hidden)]
 pub mod task;

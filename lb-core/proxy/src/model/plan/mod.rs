@@ -31,6 +31,7 @@ use crate::base::handle::Cache;
 use crate::base::lease::{ListenLease, ListenLeases};
 use crate::base::log::ring::Ring;
 use crate::base::pattern::Reference;
+use crate::base::sys::thread_safe;
 use crate::base::table::Tables;
 use crate::model::check::Settings;
 use crate::model::log::Outlet;
@@ -52,117 +53,119 @@ use tokio::sync::watch;
 /// Pairs of a tracking server and the server that it tracks.
 pub(crate) type TrackingPairs = Vec<(Arc<Server>, Arc<Server>)>;
 
-/// A compiled configuration.
-#[derive(Debug)]
-// Keeps the fields off the cache line of the reference count, which all threads write.
-#[repr(align(64))]
-pub struct Plan {
-    /// Number of traffic threads.
-    pub threads: usize,
-    /// Size of each buffer in bytes, which also limits the size of a message head (`tune.bufsize`).
-    pub bufsize: usize,
-    /// Bytes of each buffer reserved for header rewrites (`tune.maxrewrite`).
-    pub maxrewrite: usize,
-    /// Whether any expression reads the request body (`req.body` and related fetches). Without `option
-    /// http-buffer-request` or `wait-for-body`, these fetches get only the part that arrived with the head.
-    pub shows_bodies: bool,
-    /// Whether any expression reads the response body (`res.body` and related fetches).
-    pub shows_answers: bool,
-    /// Maximum number of splice pipes: `maxpipes`, by default a quarter of the global `maxconn`, or
-    /// 0 with `nosplice`.
-    pub pipes: u32,
-    /// Maximum number of headers per message (`tune.http.maxhdr`).
-    pub max_headers: usize,
-    /// Limits for HTTP/2 clients (`tune.h2.*`).
-    pub http2: h2::Limits,
-    /// The process-wide connection count and its limit (`maxconn`).
-    pub connections: Arc<Limit>,
-    /// The connection rate and its limit (`maxconnrate`).
-    pub connection_rate: RateLimit,
-    /// The session rate and its limit (`maxsessrate`).
-    pub session_rate: RateLimit,
-    /// The rate of client TLS connections and its limit (`maxsslrate`).
-    pub tls_rate: RateLimit,
-    /// The rates of full, non-resumed TLS handshakes with clients and with servers.
-    pub tls_keys: [RateLimit; 2],
-    /// Maximum concurrent TLS sessions with clients and servers (`maxsslconn`), or 0 for unlimited.
-    pub tls_max: u32,
-    /// The global `maxconn` as configured or derived from system limits, without runtime changes.
-    pub maxconn: u32,
-    /// The addresses to bind, with their listeners.
-    pub binds: Vec<BindSpec>,
-    /// Frontends in file order.
-    pub frontends: Vec<Arc<Frontend>>,
-    /// All backends, including those added at runtime.
-    pub backends: Arc<Backends>,
-    /// Maps and ACL pattern lists, ordered by ID.
-    pub references: Vec<Arc<Reference>>,
-    /// The loaded certificates and other TLS files.
-    pub store: Arc<Store>,
-    /// The data that each module built for this configuration, such as its caches.
-    pub modules: module::States,
-    /// The `acme` sections.
-    pub acmes: Vec<Arc<Acme>>,
-    /// The compiled `cache` sections.
-    pub caches: Vec<Arc<Cache>>,
-    /// The `peers` sections that include this process.
-    pub peers: Vec<Arc<Section>>,
-    /// Stick tables in configuration order.
-    pub tables: Arc<Tables>,
-    /// In-memory log buffers: the `ring` sections and the built-in rings.
-    pub rings: Vec<Arc<Ring>>,
-    /// The servers to which rings forward their messages.
-    pub outlets: Vec<Arc<Outlet>>,
-    /// The compiled `resolvers` sections.
-    pub resolvers: Vec<Arc<Resolvers>>,
-    /// Settings shared by all health checks.
-    pub checks: Settings,
-    /// The `track` relations between servers.
-    #[doc(hidden)]
-    pub tracking: TrackingPairs,
-    /// Settings of lb's internal HTTP client.
-    #[doc(hidden)]
-    pub http_client: Arc<http_client::Settings>,
-    /// The `set-var` lines of the `global` section.
-    pub variables: Variables,
-    /// The configuration from which this plan was compiled.
-    pub config: Arc<Config>,
-    /// Entries of server state files that have not been applied yet, each with its server.
-    #[doc(hidden)]
-    pub saved: Mutex<Vec<(Saved, Arc<Server>)>>,
-    /// What the plan has inherited at a reload.
-    #[doc(hidden)]
-    pub inheritance: Mutex<Inheritance>,
-    /// UIDs of servers that the configuration references, which therefore cannot be deleted.
-    #[doc(hidden)]
-    pub pinned: HashSet<usize>,
-    /// Names of backends that the configuration references, which therefore cannot be deleted.
-    #[doc(hidden)]
-    pub referenced_backends: HashSet<String>,
-    /// Lookup of proxies by name, for sample expressions that refer to another proxy.
-    #[doc(hidden)]
-    pub directory: Arc<Directory>,
-    /// Signalled when servers, backends or check targets change at runtime.
-    #[doc(hidden)]
-    pub revised: watch::Sender<()>,
-    /// Signalled when a command enables, disables or shuts down a frontend.
-    #[doc(hidden)]
-    pub frontend_changes: watch::Sender<()>,
-    /// The lease that allows this node to listen on the VIPs of the first VIP group. It survives reloads.
-    pub permit: ListenLease,
-    /// The leases that allow this node to listen on VIPs, one per VIP group.
-    pub permits: ListenLeases,
-    /// Number of configurations that this process loaded before this one.
-    pub generation: u64,
-    /// How long connections may outlive a soft stop or a reload (`hard-stop-after`).
-    pub hard_stop_after: Option<Duration>,
-    /// Settings that each thread installs while it works for this plan.
-    #[doc(hidden)]
-    pub tuning: lb_wire::tuning::Tuning,
-    /// `maxcomprate` in kB/s, with runtime changes, or 0 for unlimited.
-    #[doc(hidden)]
-    pub compression_rate: std::sync::atomic::AtomicU64,
-}
+thread_safe!(
+    /// A compiled configuration.
+    #[derive(Debug)]
+    // Keeps the fields off the cache line of the reference count, which all threads write.
+    #[repr(align(64))]
+    pub struct Plan {
+        /// Number of traffic threads.
+        pub threads: usize,
+        /// Size of each buffer in bytes, which also limits the size of a message head (`tune.bufsize`).
+        pub bufsize: usize,
+        /// Bytes of each buffer reserved for header rewrites (`tune.maxrewrite`).
+        pub maxrewrite: usize,
+        /// Whether any expression reads the request body (`req.body` and related fetches). Without `option
+        /// http-buffer-request` or `wait-for-body`, these fetches get only the part that arrived with the head.
+        pub shows_bodies: bool,
+        /// Whether any expression reads the response body (`res.body` and related fetches).
+        pub shows_answers: bool,
+        /// Maximum number of splice pipes: `maxpipes`, by default a quarter of the global `maxconn`, or
+        /// 0 with `nosplice`.
+        pub pipes: u32,
+        /// Maximum number of headers per message (`tune.http.maxhdr`).
+        pub max_headers: usize,
+        /// Limits for HTTP/2 clients (`tune.h2.*`).
+        pub http2: h2::Limits,
+        /// The process-wide connection count and its limit (`maxconn`).
+        pub connections: Arc<Limit>,
+        /// The connection rate and its limit (`maxconnrate`).
+        pub connection_rate: RateLimit,
+        /// The session rate and its limit (`maxsessrate`).
+        pub session_rate: RateLimit,
+        /// The rate of client TLS connections and its limit (`maxsslrate`).
+        pub tls_rate: RateLimit,
+        /// The rates of full, non-resumed TLS handshakes with clients and with servers.
+        pub tls_keys: [RateLimit; 2],
+        /// Maximum concurrent TLS sessions with clients and servers (`maxsslconn`), or 0 for unlimited.
+        pub tls_max: u32,
+        /// The global `maxconn` as configured or derived from system limits, without runtime changes.
+        pub maxconn: u32,
+        /// The addresses to bind, with their listeners.
+        pub binds: Vec<BindSpec>,
+        /// Frontends in file order.
+        pub frontends: Vec<Arc<Frontend>>,
+        /// All backends, including those added at runtime.
+        pub backends: Arc<Backends>,
+        /// Maps and ACL pattern lists, ordered by ID.
+        pub references: Vec<Arc<Reference>>,
+        /// The loaded certificates and other TLS files.
+        pub store: Arc<Store>,
+        /// The data that each module built for this configuration, such as its caches.
+        pub modules: module::States,
+        /// The `acme` sections.
+        pub acmes: Vec<Arc<Acme>>,
+        /// The compiled `cache` sections.
+        pub caches: Vec<Arc<Cache>>,
+        /// The `peers` sections that include this process.
+        pub peers: Vec<Arc<Section>>,
+        /// Stick tables in configuration order.
+        pub tables: Arc<Tables>,
+        /// In-memory log buffers: the `ring` sections and the built-in rings.
+        pub rings: Vec<Arc<Ring>>,
+        /// The servers to which rings forward their messages.
+        pub outlets: Vec<Arc<Outlet>>,
+        /// The compiled `resolvers` sections.
+        pub resolvers: Vec<Arc<Resolvers>>,
+        /// Settings shared by all health checks.
+        pub checks: Settings,
+        /// The `track` relations between servers.
+        #[doc(hidden)]
+        pub tracking: TrackingPairs,
+        /// Settings of lb's internal HTTP client.
+        #[doc(hidden)]
+        pub http_client: Arc<http_client::Settings>,
+        /// The `set-var` lines of the `global` section.
+        pub variables: Variables,
+        /// The configuration from which this plan was compiled.
+        pub config: Arc<Config>,
+        /// Entries of server state files that have not been applied yet, each with its server.
+        #[doc(hidden)]
+        pub saved: Mutex<Vec<(Saved, Arc<Server>)>>,
+        /// What the plan has inherited at a reload.
+        #[doc(hidden)]
+        pub inheritance: Mutex<Inheritance>,
+        /// UIDs of servers that the configuration references, which therefore cannot be deleted.
+        #[doc(hidden)]
+        pub pinned: HashSet<usize>,
+        /// Names of backends that the configuration references, which therefore cannot be deleted.
+        #[doc(hidden)]
+        pub referenced_backends: HashSet<String>,
+        /// Lookup of proxies by name, for sample expressions that refer to another proxy.
+        #[doc(hidden)]
+        pub directory: Arc<Directory>,
+        /// Signalled when servers, backends or check targets change at runtime.
+        #[doc(hidden)]
+        pub revised: watch::Sender<()>,
+        /// Signalled when a command enables, disables or shuts down a frontend.
+        #[doc(hidden)]
+        pub frontend_changes: watch::Sender<()>,
+        /// The lease that allows this node to listen on the VIPs of the first VIP group. It survives reloads.
+        pub permit: ListenLease,
+        /// The leases that allow this node to listen on VIPs, one per VIP group.
+        pub permits: ListenLeases,
+        /// Number of configurations that this process loaded before this one.
+        pub generation: u64,
+        /// How long connections may outlive a soft stop or a reload (`hard-stop-after`).
+        pub hard_stop_after: Option<Duration>,
+        /// Settings that each thread installs while it works for this plan.
+        #[doc(hidden)]
+        pub tuning: lb_wire::tuning::Tuning,
+        /// `maxcomprate` in kB/s, with runtime changes, or 0 for unlimited.
+        #[doc(hidden)]
+        pub compression_rate: std::sync::atomic::AtomicU64,
+    }
+);
 
 impl Plan {
     /// Returns true if the `maxsslconn` limit has been reached.

@@ -26,6 +26,7 @@ use crate::base::discover::Discovery;
 use crate::base::http::case::Cases;
 use crate::base::http::compression::Compression;
 use crate::base::lease::Gate;
+use crate::base::sys::thread_safe;
 use crate::model::acl::{Condition, Selector};
 use crate::model::balance::Balance;
 use crate::model::check::{Announcer, CheckSpec};
@@ -47,202 +48,206 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
-/// A compiled frontend.
-#[derive(Debug)]
-// Keeps the fields off the cache line of the reference count, which all threads write.
-#[repr(align(64))]
-pub struct Frontend {
-    /// Name of the `frontend` or `listen` section.
-    pub name: String,
-    /// Text of the `description` directive.
-    pub description: Option<String>,
-    /// Numeric proxy ID (`iid` in the statistics).
-    pub id: u32,
-    /// Proxy mode, set by `mode`.
-    pub mode: model::Mode,
-    /// Current connection count and its `maxconn` limit, which defaults to the global one.
-    pub connections: Arc<Limit>,
-    /// Controls whether the frontend accepts connections.
-    pub gate: Arc<Gate>,
-    /// The configured `maxconn`, unaffected by runtime API changes.
-    pub maxconn: u32,
-    /// Limit set by `rate-limit sessions`; 0 means unlimited.
-    pub rate_limit: u32,
-    /// Values of the `timeout` directives.
-    pub timeouts: model::Timeouts,
-    /// `option idle-close-on-response`: a soft stop leaves idle connections open until their next
-    /// response or their timeout.
-    pub keeps_idle: bool,
-    /// Whether clients may start with cleartext HTTP/2. Cleared by `option disable-h2-upgrade`.
-    pub turns_to_h2: bool,
-    /// TCP keep-alive settings for client connections, if enabled.
-    pub probes: Option<Probes>,
-    /// Flags set by `option` directives.
-    pub options: model::Options,
-    /// Compiled `option forwardfor`.
-    pub forwardfor: Option<ForwardFor>,
-    /// Compiled `option originalto`.
-    pub originalto: Option<ForwardFor>,
-    /// The frontend's TCP and HTTP rulesets.
-    pub rules: Rules,
-    /// Maximum time to wait for request data (`tcp-request inspect-delay`).
-    pub inspect_delay: Option<Duration>,
-    /// Whether any expression needs kernel TCP statistics of the client connection, such as
-    /// `fc_rtt`.
-    pub asks_kernel: bool,
-    /// Whether received data must be parsed as HTTP although the frontend is in `mode tcp`, because an
-    /// expression uses an HTTP fetch.
-    pub reads_http: bool,
-    /// `use_backend` rules in order.
-    pub switching: Vec<Switch>,
-    /// Lookup index over the `use_backend` conditions, used to skip rules that cannot match. Only built for
-    /// long rule lists.
-    pub switch_selector: Option<Box<Selector>>,
-    /// The lines of `switching`, followed by that of `default_backend`.
-    #[doc(hidden)]
-    pub switch_places: Box<[model::Place]>,
-    /// All backends by name, for dynamic `use_backend` rules. Set once the whole configuration is compiled.
-    pub backends: OnceLock<Arc<Backends>>,
-    /// The `default_backend`, or a `listen` section's own backend. Set once the whole configuration is
-    /// compiled.
-    pub default_backend: OnceLock<Arc<Backend>>,
-    /// Log targets and formats.
-    pub log: Logging,
-    /// Error responses, set by `errorfile` and `errorloc`.
-    pub replies: Arc<Replies>,
-    /// URI that the frontend answers itself for external health checks (`monitor-uri`).
-    pub monitor_uri: Option<Vec<u8>>,
-    /// `monitor fail` conditions. If any is true, the monitor URI responds with 503.
-    pub monitor_fail: Vec<Condition>,
-    /// Statistics page, configured by the `stats` directives.
-    pub page: Option<Arc<Page>>,
-    /// Header name and maximum length of each `capture request header`. Slots from
-    /// `declare capture request` have no name.
-    pub request_captures: Vec<(Option<HeaderKey>, usize)>,
-    /// Header name and maximum length of each `capture response header`. Slots from
-    /// `declare capture response` have no name.
-    pub response_captures: Vec<(Option<HeaderKey>, usize)>,
-    /// Cookie name and maximum length from `capture cookie`.
-    pub cookie_capture: Option<(Vec<u8>, usize)>,
-    /// Compiled `unique-id-format` and optional `unique-id-header`.
-    pub unique_id: Option<(Format, Option<HeaderKey>)>,
-    /// Header name case adjustments for clients that require a specific case.
-    pub cases: Option<Arc<Cases>>,
-    /// Settings of the `compression` directives.
-    pub compression: Option<Compression>,
-    /// The proxy's filters, in the order in which they run.
-    pub filters: Box<[Arc<FilterEntry>]>,
-    /// Rarely used settings. `None` if the proxy has none.
-    #[doc(hidden)]
-    pub extras: Option<Box<Extras>>,
-    /// Status codes counted as errors (`http-err-codes`) and failures (`http-fail-codes`).
-    pub status_codes: model::StatusCodes,
-    /// Statistics counters.
-    pub stats: Arc<ProxyStats>,
-    /// The frontend's listeners. Weak, because each listener holds a strong reference to the
-    /// frontend.
-    pub listeners: Vec<Weak<Listener>>,
-}
+thread_safe!(
+    /// A compiled frontend.
+    #[derive(Debug)]
+    // Keeps the fields off the cache line of the reference count, which all threads write.
+    #[repr(align(64))]
+    pub struct Frontend {
+        /// Name of the `frontend` or `listen` section.
+        pub name: String,
+        /// Text of the `description` directive.
+        pub description: Option<String>,
+        /// Numeric proxy ID (`iid` in the statistics).
+        pub id: u32,
+        /// Proxy mode, set by `mode`.
+        pub mode: model::Mode,
+        /// Current connection count and its `maxconn` limit, which defaults to the global one.
+        pub connections: Arc<Limit>,
+        /// Controls whether the frontend accepts connections.
+        pub gate: Arc<Gate>,
+        /// The configured `maxconn`, unaffected by runtime API changes.
+        pub maxconn: u32,
+        /// Limit set by `rate-limit sessions`; 0 means unlimited.
+        pub rate_limit: u32,
+        /// Values of the `timeout` directives.
+        pub timeouts: model::Timeouts,
+        /// `option idle-close-on-response`: a soft stop leaves idle connections open until their next
+        /// response or their timeout.
+        pub keeps_idle: bool,
+        /// Whether clients may start with cleartext HTTP/2. Cleared by `option disable-h2-upgrade`.
+        pub turns_to_h2: bool,
+        /// TCP keep-alive settings for client connections, if enabled.
+        pub probes: Option<Probes>,
+        /// Flags set by `option` directives.
+        pub options: model::Options,
+        /// Compiled `option forwardfor`.
+        pub forwardfor: Option<ForwardFor>,
+        /// Compiled `option originalto`.
+        pub originalto: Option<ForwardFor>,
+        /// The frontend's TCP and HTTP rulesets.
+        pub rules: Rules,
+        /// Maximum time to wait for request data (`tcp-request inspect-delay`).
+        pub inspect_delay: Option<Duration>,
+        /// Whether any expression needs kernel TCP statistics of the client connection, such as
+        /// `fc_rtt`.
+        pub asks_kernel: bool,
+        /// Whether received data must be parsed as HTTP although the frontend is in `mode tcp`, because an
+        /// expression uses an HTTP fetch.
+        pub reads_http: bool,
+        /// `use_backend` rules in order.
+        pub switching: Vec<Switch>,
+        /// Lookup index over the `use_backend` conditions, used to skip rules that cannot match. Only built for
+        /// long rule lists.
+        pub switch_selector: Option<Box<Selector>>,
+        /// The lines of `switching`, followed by that of `default_backend`.
+        #[doc(hidden)]
+        pub switch_places: Box<[model::Place]>,
+        /// All backends by name, for dynamic `use_backend` rules. Set once the whole configuration is compiled.
+        pub backends: OnceLock<Arc<Backends>>,
+        /// The `default_backend`, or a `listen` section's own backend. Set once the whole configuration is
+        /// compiled.
+        pub default_backend: OnceLock<Arc<Backend>>,
+        /// Log targets and formats.
+        pub log: Logging,
+        /// Error responses, set by `errorfile` and `errorloc`.
+        pub replies: Arc<Replies>,
+        /// URI that the frontend answers itself for external health checks (`monitor-uri`).
+        pub monitor_uri: Option<Vec<u8>>,
+        /// `monitor fail` conditions. If any is true, the monitor URI responds with 503.
+        pub monitor_fail: Vec<Condition>,
+        /// Statistics page, configured by the `stats` directives.
+        pub page: Option<Arc<Page>>,
+        /// Header name and maximum length of each `capture request header`. Slots from
+        /// `declare capture request` have no name.
+        pub request_captures: Vec<(Option<HeaderKey>, usize)>,
+        /// Header name and maximum length of each `capture response header`. Slots from
+        /// `declare capture response` have no name.
+        pub response_captures: Vec<(Option<HeaderKey>, usize)>,
+        /// Cookie name and maximum length from `capture cookie`.
+        pub cookie_capture: Option<(Vec<u8>, usize)>,
+        /// Compiled `unique-id-format` and optional `unique-id-header`.
+        pub unique_id: Option<(Format, Option<HeaderKey>)>,
+        /// Header name case adjustments for clients that require a specific case.
+        pub cases: Option<Arc<Cases>>,
+        /// Settings of the `compression` directives.
+        pub compression: Option<Compression>,
+        /// The proxy's filters, in the order in which they run.
+        pub filters: Box<[Arc<FilterEntry>]>,
+        /// Rarely used settings. `None` if the proxy has none.
+        #[doc(hidden)]
+        pub extras: Option<Box<Extras>>,
+        /// Status codes counted as errors (`http-err-codes`) and failures (`http-fail-codes`).
+        pub status_codes: model::StatusCodes,
+        /// Statistics counters.
+        pub stats: Arc<ProxyStats>,
+        /// The frontend's listeners. Weak, because each listener holds a strong reference to the
+        /// frontend.
+        pub listeners: Vec<Weak<Listener>>,
+    }
+);
 
-/// A compiled backend.
-#[derive(Debug)]
-// Keeps the fields off the cache line of the reference count, which all threads write.
-#[repr(align(64))]
-pub struct Backend {
-    /// The configured settings for dynamic cookies. The current ones are in [`Self::farm`].
-    #[doc(hidden)]
-    pub dynamic_cookie: Box<crate::model::server::cookie::DynamicCookie>,
-    /// Whether rules may select this backend; they skip an unpublished one. Persists across
-    /// reloads.
-    pub published: Arc<AtomicBool>,
-    /// Name of the `backend` or `listen` section.
-    pub name: String,
-    /// Text of the `description` directive.
-    pub description: Option<String>,
-    /// Numeric proxy ID (`iid` in the statistics).
-    pub id: u32,
-    /// Parsed configuration section of a backend that was added through the runtime API; `None` for a
-    /// backend from the configuration file.
-    pub section: Option<Arc<model::Proxy>>,
-    /// Proxy mode, set by `mode`.
-    pub mode: model::Mode,
-    /// Values of the `timeout` directives.
-    pub timeouts: model::Timeouts,
-    /// TCP keep-alive settings for server connections, if enabled.
-    pub probes: Option<Probes>,
-    /// Flags set by `option` directives.
-    pub options: model::Options,
-    /// Compiled `option forwarded`.
-    pub forwarded: Option<Forwarded>,
-    /// Compiled `option forwardfor`.
-    pub forwardfor: Option<ForwardFor>,
-    /// Compiled `option originalto`.
-    pub originalto: Option<ForwardFor>,
-    /// The backend's TCP and HTTP rulesets.
-    pub rules: Rules,
-    /// Statistics page, configured by the `stats` directives. `None` in a `listen` section, where the page
-    /// belongs to the frontend.
-    pub page: Option<Arc<Page>>,
-    /// Maximum time to wait for request data (`tcp-request inspect-delay`).
-    pub inspect_delay: Option<Duration>,
-    /// The rules of a `listen` section, for the traffic that other frontends send to it. `rules` lacks those that its
-    /// own clients pass in the frontend.
-    #[doc(hidden)]
-    pub listen_rules: Option<Box<Rules>>,
-    /// Maximum time to wait for response data (`tcp-response inspect-delay`).
-    pub response_delay: Option<Duration>,
-    /// Whether received data must be parsed as HTTP although the backend is in `mode tcp`, because an
-    /// expression uses an HTTP fetch.
-    pub reads_http: bool,
-    /// Name of the RDP cookie that selects a server (`persist rdp-cookie`).
-    pub rdp_cookie: Option<Vec<u8>>,
-    /// `use-server` rules in order.
-    pub use_server: Vec<UseServer>,
-    /// Lookup index over the `use-server` conditions, used to skip rules that cannot match. Only built for
-    /// long rule lists.
-    pub server_selector: Option<Box<Selector>>,
-    /// Header name case adjustments for servers that require a specific case.
-    pub cases: Option<Arc<Cases>>,
-    /// Settings of the `compression` directives.
-    pub compression: Option<Compression>,
-    /// The proxy's filters, in the order in which they run.
-    pub filters: Box<[Arc<FilterEntry>]>,
-    /// Rarely used settings. `None` if the proxy has none.
-    #[doc(hidden)]
-    pub extras: Option<Box<Extras>>,
-    /// `stick` rules in order.
-    pub stick: Vec<Stick>,
-    /// Servers in configuration order, followed by those added through the runtime API.
-    pub servers: Arc<ServerList>,
-    /// The `discover` directives, which add servers through service discovery.
-    pub discoveries: Vec<Arc<Discovery>>,
-    /// Health checks of the backend's servers.
-    pub watches: ArcSwap<Vec<Arc<CheckSpec>>>,
-    /// Hash of the section's health check settings, used to detect whether a reload changed them.
-    pub checks: u64,
-    /// Reports state changes of the backend's servers.
-    pub announcer: Arc<Announcer>,
-    /// Load counters and request queues shared by the backend's servers.
-    pub farm: Arc<ServerPool>,
-    /// Load balancing algorithm, with its state and the backend's queue.
-    pub balance: Balance,
-    /// Maximum number of retries after a failed attempt (`retries`).
-    pub retries: u32,
-    /// Failures that trigger a retry (`retry-on`).
-    pub retry_on: RetryOn,
-    /// Cookie persistence settings (`cookie`).
-    pub cookie: Option<model::Cookie>,
-    /// Policy for reusing idle server connections (`http-reuse`).
-    pub http_reuse: model::HttpReuse,
-    /// Backend load at which servers reach their `maxconn` (`fullconn`).
-    pub fullconn: u32,
-    /// Error responses, set by `errorfile` and `errorloc`.
-    pub replies: Arc<Replies>,
-    /// Logger for server state changes; `None` disables these messages.
-    pub logger: Option<Arc<Logger>>,
-    /// Statistics counters.
-    pub stats: Arc<ProxyStats>,
-}
+thread_safe!(
+    /// A compiled backend.
+    #[derive(Debug)]
+    // Keeps the fields off the cache line of the reference count, which all threads write.
+    #[repr(align(64))]
+    pub struct Backend {
+        /// The configured settings for dynamic cookies. The current ones are in [`Self::farm`].
+        #[doc(hidden)]
+        pub dynamic_cookie: Box<crate::model::server::cookie::DynamicCookie>,
+        /// Whether rules may select this backend; they skip an unpublished one. Persists across
+        /// reloads.
+        pub published: Arc<AtomicBool>,
+        /// Name of the `backend` or `listen` section.
+        pub name: String,
+        /// Text of the `description` directive.
+        pub description: Option<String>,
+        /// Numeric proxy ID (`iid` in the statistics).
+        pub id: u32,
+        /// Parsed configuration section of a backend that was added through the runtime API; `None` for a
+        /// backend from the configuration file.
+        pub section: Option<Arc<model::Proxy>>,
+        /// Proxy mode, set by `mode`.
+        pub mode: model::Mode,
+        /// Values of the `timeout` directives.
+        pub timeouts: model::Timeouts,
+        /// TCP keep-alive settings for server connections, if enabled.
+        pub probes: Option<Probes>,
+        /// Flags set by `option` directives.
+        pub options: model::Options,
+        /// Compiled `option forwarded`.
+        pub forwarded: Option<Forwarded>,
+        /// Compiled `option forwardfor`.
+        pub forwardfor: Option<ForwardFor>,
+        /// Compiled `option originalto`.
+        pub originalto: Option<ForwardFor>,
+        /// The backend's TCP and HTTP rulesets.
+        pub rules: Rules,
+        /// Statistics page, configured by the `stats` directives. `None` in a `listen` section, where the page
+        /// belongs to the frontend.
+        pub page: Option<Arc<Page>>,
+        /// Maximum time to wait for request data (`tcp-request inspect-delay`).
+        pub inspect_delay: Option<Duration>,
+        /// The rules of a `listen` section, for the traffic that other frontends send to it. `rules` lacks those that its
+        /// own clients pass in the frontend.
+        #[doc(hidden)]
+        pub listen_rules: Option<Box<Rules>>,
+        /// Maximum time to wait for response data (`tcp-response inspect-delay`).
+        pub response_delay: Option<Duration>,
+        /// Whether received data must be parsed as HTTP although the backend is in `mode tcp`, because an
+        /// expression uses an HTTP fetch.
+        pub reads_http: bool,
+        /// Name of the RDP cookie that selects a server (`persist rdp-cookie`).
+        pub rdp_cookie: Option<Vec<u8>>,
+        /// `use-server` rules in order.
+        pub use_server: Vec<UseServer>,
+        /// Lookup index over the `use-server` conditions, used to skip rules that cannot match. Only built for
+        /// long rule lists.
+        pub server_selector: Option<Box<Selector>>,
+        /// Header name case adjustments for servers that require a specific case.
+        pub cases: Option<Arc<Cases>>,
+        /// Settings of the `compression` directives.
+        pub compression: Option<Compression>,
+        /// The proxy's filters, in the order in which they run.
+        pub filters: Box<[Arc<FilterEntry>]>,
+        /// Rarely used settings. `None` if the proxy has none.
+        #[doc(hidden)]
+        pub extras: Option<Box<Extras>>,
+        /// `stick` rules in order.
+        pub stick: Vec<Stick>,
+        /// Servers in configuration order, followed by those added through the runtime API.
+        pub servers: Arc<ServerList>,
+        /// The `discover` directives, which add servers through service discovery.
+        pub discoveries: Vec<Arc<Discovery>>,
+        /// Health checks of the backend's servers.
+        pub watches: ArcSwap<Vec<Arc<CheckSpec>>>,
+        /// Hash of the section's health check settings, used to detect whether a reload changed them.
+        pub checks: u64,
+        /// Reports state changes of the backend's servers.
+        pub announcer: Arc<Announcer>,
+        /// Load counters and request queues shared by the backend's servers.
+        pub farm: Arc<ServerPool>,
+        /// Load balancing algorithm, with its state and the backend's queue.
+        pub balance: Balance,
+        /// Maximum number of retries after a failed attempt (`retries`).
+        pub retries: u32,
+        /// Failures that trigger a retry (`retry-on`).
+        pub retry_on: RetryOn,
+        /// Cookie persistence settings (`cookie`).
+        pub cookie: Option<model::Cookie>,
+        /// Policy for reusing idle server connections (`http-reuse`).
+        pub http_reuse: model::HttpReuse,
+        /// Backend load at which servers reach their `maxconn` (`fullconn`).
+        pub fullconn: u32,
+        /// Error responses, set by `errorfile` and `errorloc`.
+        pub replies: Arc<Replies>,
+        /// Logger for server state changes; `None` disables these messages.
+        pub logger: Option<Arc<Logger>>,
+        /// Statistics counters.
+        pub stats: Arc<ProxyStats>,
+    }
+);
 
 impl Backend {
     /// Returns the rules for the traffic of `frontend`.

@@ -36,6 +36,7 @@ pub use queue::{Priority, Slot, Turn, Waiting};
 pub use state::{Operational, ServerState, admin};
 pub use transition::Cause;
 
+use crate::base::sys::thread_safe;
 use crate::model::check::{Observed, Probe};
 use crate::model::connect::idle::IdlePools;
 use crate::model::connect::{Offers, ReverseConnections, TransportOptions};
@@ -52,124 +53,126 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, Weak};
 
-/// Runtime state of a backend server, shared by all threads.
-#[derive(Debug)]
-// The first 48 bytes share a cache line with the reference count. They hold what requests write, so that the other
-// fields stay in every core's cache.
-#[repr(C)]
-pub struct Server {
-    /// Number of requests in flight (`scur`), counted against `maxconn`.
-    pub served: AtomicU32,
-    /// Peak number of requests in flight (`smax`).
-    pub served_max: AtomicU32,
-    /// Number of requests in this server's queue (`qcur`).
-    pub queued: AtomicU32,
-    /// Number of idle connections.
-    pub idle: AtomicU32,
-    /// Sequence number of the load balancing decision that last selected this server. `leastconn` breaks
-    /// ties in favour of the least recently selected server.
-    pub picked: AtomicU64,
-    /// Time of the last session, in milliseconds since process start; 0 if there was none.
-    pub last_session: AtomicU64,
-    /// Number of transitions to down (`chkdown`).
-    pub downs: AtomicU64,
-    /// Accumulated downtime in milliseconds, up to the last state change.
-    pub downtime: AtomicU64,
-    /// The server's name, unique within its backend.
-    pub name: String,
-    /// The backend's name.
-    pub backend: String,
-    /// The initial address, as configured or as resolved at startup.
-    pub start: ServerAddress,
-    /// The id within the backend (`sid`).
-    pub id: u32,
-    /// Small integer that no other live server in the process has. Each thread uses it as an index to find
-    /// its connection pool for this server.
-    pub uid: usize,
-    _lease: uid::UidLease,
-    /// Whether the server was added through the runtime API.
-    pub dynamic: bool,
-    /// The arguments of the `add server` command that created the server, if one did.
-    #[doc(hidden)]
-    pub added_with: Box<[String]>,
-    /// Whether the server was added by service discovery (`discover`).
-    pub discovered: bool,
-    /// The host name that the address is resolved from.
-    hostname: ArcSwapOption<String>,
-    /// The current address; see [`Server::address`] and [`Server::set_address`].
-    current_address: address::AddressCell,
-    /// Offset added to the client's destination port when the `server` line has no fixed port. Applies
-    /// until a runtime API command or an SRV record sets a fixed port.
-    port_offset: Option<u16>,
-    /// Whether the `server` line has a wildcard address, which forwards clients to their original
-    /// destination.
-    has_wildcard_address: bool,
-    /// PROXY protocol header sent at the start of each connection.
-    pub introduces: Option<proxy_protocol::Style>,
-    /// Extra PROXY protocol v2 TLVs, by type (`set-proxy-v2-tlv-fmt`).
-    pub tlvs: Vec<(u8, Format)>,
-    /// Transport options for connections to this server.
-    pub way: TransportOptions,
-    /// Unsent messages, for a stream server of a `mode log` backend.
-    #[doc(hidden)]
-    pub log_queue: Option<Box<crate::model::log::ServerQueue>>,
-    /// The parsed `server` line.
-    pub config: Arc<model::ServerLine>,
-    /// State shared with the other servers of the backend.
-    pub farm: Arc<ServerPool>,
-    /// Current weight, before slow start scaling. Change it with [`Server::set_weight`].
-    pub weight: AtomicU32,
-    /// Administrative state, bits of [`admin`]. Change it with [`Server::set_admin`].
-    pub admin: AtomicU8,
-    /// Operational state, an [`Operational`]. Change it with [`Server::set_operational`].
-    pub operational: AtomicU8,
-    /// Maximum number of concurrent requests; 0 means no limit. Change it with
-    /// [`Server::set_maxconn`].
-    pub maxconn: AtomicU32,
-    /// Peak queue length (`qmax`).
-    pub queued_max: AtomicU32,
-    /// Pools of idle connections.
-    pub idle_connections: IdlePools,
-    /// HTTP/2 connections to this server that other threads may take over while they are idle.
-    pub offers: Offers,
-    /// Connections that the backend server has opened to lb (reverse HTTP).
-    pub arrivals: ReverseConnections,
-    /// Time of the last state change (`lastchg`), in milliseconds since process start.
-    pub changed: AtomicU64,
-    /// Whether the server is in the backend's current load balancing table. For a backup server, this means
-    /// that it is currently receiving traffic.
-    pub rotating: AtomicBool,
-    /// Average latency, for `balance ewma`.
-    pub(crate) latency: crate::model::balance::PeakEwma,
-    tier: tiers::ServerTier,
-    /// Health check state, if health checks are configured.
-    pub check: Option<Box<Probe>>,
-    /// Agent check state, if agent checks are configured.
-    pub agent: Option<Box<Probe>>,
-    /// Errors observed in live traffic (`observe`).
-    pub observed: Observed,
-    /// State of `outlier-ejection`.
-    ejection: ejection::EjectionCell,
-    /// Number of failures that `econ`, `eresp` and `hrsp` omit: retried attempts, stalled response bodies, failed
-    /// gRPC calls and unanswered TCP sessions.
-    #[doc(hidden)]
-    pub other_failures: AtomicU64,
-    /// The server whose state this one tracks (`track`); see [`Server::tracked`].
-    tracked: ArcSwapOption<Server>,
-    /// The servers that track this one; see [`Server::set_trackers`].
-    trackers: ArcSwap<Vec<Weak<Server>>>,
-    /// Registry of the connections to shut down on a state change (`on-marked-down`, `on-marked-up`). Unset
-    /// if no such option affects this server.
-    pub ties: OnceLock<KillRegistry>,
-    /// Lock that serialises state changes.
-    state_lock: Mutex<()>,
-    /// Set once a reload has removed the server. Its connections are then not kept idle.
-    pub retired: AtomicBool,
-    /// The server's relation to its instances in other plans.
-    pub(crate) history: history::History,
-    /// Per-thread statistics counters.
-    pub counters: Arc<PerThread<ProxyCounters>>,
-}
+thread_safe!(
+    /// Runtime state of a backend server, shared by all threads.
+    #[derive(Debug)]
+    // The first 48 bytes share a cache line with the reference count. They hold what requests write, so that the other
+    // fields stay in every core's cache.
+    #[repr(C)]
+    pub struct Server {
+        /// Number of requests in flight (`scur`), counted against `maxconn`.
+        pub served: AtomicU32,
+        /// Peak number of requests in flight (`smax`).
+        pub served_max: AtomicU32,
+        /// Number of requests in this server's queue (`qcur`).
+        pub queued: AtomicU32,
+        /// Number of idle connections.
+        pub idle: AtomicU32,
+        /// Sequence number of the load balancing decision that last selected this server. `leastconn` breaks
+        /// ties in favour of the least recently selected server.
+        pub picked: AtomicU64,
+        /// Time of the last session, in milliseconds since process start; 0 if there was none.
+        pub last_session: AtomicU64,
+        /// Number of transitions to down (`chkdown`).
+        pub downs: AtomicU64,
+        /// Accumulated downtime in milliseconds, up to the last state change.
+        pub downtime: AtomicU64,
+        /// The server's name, unique within its backend.
+        pub name: String,
+        /// The backend's name.
+        pub backend: String,
+        /// The initial address, as configured or as resolved at startup.
+        pub start: ServerAddress,
+        /// The id within the backend (`sid`).
+        pub id: u32,
+        /// Small integer that no other live server in the process has. Each thread uses it as an index to find
+        /// its connection pool for this server.
+        pub uid: usize,
+        _lease: uid::UidLease,
+        /// Whether the server was added through the runtime API.
+        pub dynamic: bool,
+        /// The arguments of the `add server` command that created the server, if one did.
+        #[doc(hidden)]
+        pub added_with: Box<[String]>,
+        /// Whether the server was added by service discovery (`discover`).
+        pub discovered: bool,
+        /// The host name that the address is resolved from.
+        hostname: ArcSwapOption<String>,
+        /// The current address; see [`Server::address`] and [`Server::set_address`].
+        current_address: address::AddressCell,
+        /// Offset added to the client's destination port when the `server` line has no fixed port. Applies
+        /// until a runtime API command or an SRV record sets a fixed port.
+        port_offset: Option<u16>,
+        /// Whether the `server` line has a wildcard address, which forwards clients to their original
+        /// destination.
+        has_wildcard_address: bool,
+        /// PROXY protocol header sent at the start of each connection.
+        pub introduces: Option<proxy_protocol::Style>,
+        /// Extra PROXY protocol v2 TLVs, by type (`set-proxy-v2-tlv-fmt`).
+        pub tlvs: Vec<(u8, Format)>,
+        /// Transport options for connections to this server.
+        pub way: TransportOptions,
+        /// Unsent messages, for a stream server of a `mode log` backend.
+        #[doc(hidden)]
+        pub log_queue: Option<Box<crate::model::log::ServerQueue>>,
+        /// The parsed `server` line.
+        pub config: Arc<model::ServerLine>,
+        /// State shared with the other servers of the backend.
+        pub farm: Arc<ServerPool>,
+        /// Current weight, before slow start scaling. Change it with [`Server::set_weight`].
+        pub weight: AtomicU32,
+        /// Administrative state, bits of [`admin`]. Change it with [`Server::set_admin`].
+        pub admin: AtomicU8,
+        /// Operational state, an [`Operational`]. Change it with [`Server::set_operational`].
+        pub operational: AtomicU8,
+        /// Maximum number of concurrent requests; 0 means no limit. Change it with
+        /// [`Server::set_maxconn`].
+        pub maxconn: AtomicU32,
+        /// Peak queue length (`qmax`).
+        pub queued_max: AtomicU32,
+        /// Pools of idle connections.
+        pub idle_connections: IdlePools,
+        /// HTTP/2 connections to this server that other threads may take over while they are idle.
+        pub offers: Offers,
+        /// Connections that the backend server has opened to lb (reverse HTTP).
+        pub arrivals: ReverseConnections,
+        /// Time of the last state change (`lastchg`), in milliseconds since process start.
+        pub changed: AtomicU64,
+        /// Whether the server is in the backend's current load balancing table. For a backup server, this means
+        /// that it is currently receiving traffic.
+        pub rotating: AtomicBool,
+        /// Average latency, for `balance ewma`.
+        pub(crate) latency: crate::model::balance::PeakEwma,
+        tier: tiers::ServerTier,
+        /// Health check state, if health checks are configured.
+        pub check: Option<Box<Probe>>,
+        /// Agent check state, if agent checks are configured.
+        pub agent: Option<Box<Probe>>,
+        /// Errors observed in live traffic (`observe`).
+        pub observed: Observed,
+        /// State of `outlier-ejection`.
+        ejection: ejection::EjectionCell,
+        /// Number of failures that `econ`, `eresp` and `hrsp` omit: retried attempts, stalled response bodies, failed
+        /// gRPC calls and unanswered TCP sessions.
+        #[doc(hidden)]
+        pub other_failures: AtomicU64,
+        /// The server whose state this one tracks (`track`); see [`Server::tracked`].
+        tracked: ArcSwapOption<Server>,
+        /// The servers that track this one; see [`Server::set_trackers`].
+        trackers: ArcSwap<Vec<Weak<Server>>>,
+        /// Registry of the connections to shut down on a state change (`on-marked-down`, `on-marked-up`). Unset
+        /// if no such option affects this server.
+        pub ties: OnceLock<KillRegistry>,
+        /// Lock that serialises state changes.
+        state_lock: Mutex<()>,
+        /// Set once a reload has removed the server. Its connections are then not kept idle.
+        pub retired: AtomicBool,
+        /// The server's relation to its instances in other plans.
+        pub(crate) history: history::History,
+        /// Per-thread statistics counters.
+        pub counters: Arc<PerThread<ProxyCounters>>,
+    }
+);
 
 impl Server {
     /// Creates a server from its `server` line. Its initial state is UP, or maintenance if the line has
