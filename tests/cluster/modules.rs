@@ -151,12 +151,12 @@ fn quic_servers_share_their_checks_and_serve_every_holder() {
     let front = on_vip(&site);
     site.append_config(&format!(
         "listen h3\n bind {front}\n option httpchk\n timeout check 20s\n \
-         server s quic4@{} ssl verify none check inter 300ms\n",
+         server s quic4@{} ssl verify none check inter 2s fall 1 rise 1\n",
         server.at[1]
     ));
     on_two_holders(&mut site, |site| {
         for (sick, state, status) in [(1, "down down", 503), (0, "up up", 200)] {
-            server.cli(&format!("set var proc.sick int({sick})"));
+            server.cli(&format!("experimental-mode on; set var proc.sick int({sick})"));
             wait_until(state, || get(front, "/", &[]).status == status);
             for index in site.running().into_iter().filter(|_| site.running().len() > 1) {
                 site.wait_for_output(index, "show cluster health", &format!("h3/s {state} lb"));
