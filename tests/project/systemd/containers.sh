@@ -20,8 +20,9 @@ if [ ! -d "$debian" ]; then
     mkdir -p "$debian.new"
     debootstrap --variant=minbase --include=systemd-sysv,dbus,iproute2,nftables,procps,psmisc,socat,curl,adduser,rsyslog,logrotate \
         bookworm "$debian.new"
+    echo 'APT::Install-Recommends false;' >"$debian.new/etc/apt/apt.conf.d/offline"
     chroot "$debian.new" apt-get update -q
-    chroot "$debian.new" apt-get install -q -y --no-install-recommends --download-only "${offline[@]}"
+    chroot "$debian.new" apt-get install -q -y --download-only "${offline[@]}"
     mv "$debian.new" "$debian"
 fi
 
