@@ -128,6 +128,29 @@ fn an_update_of_many_records_needs_only_a_second_copy() {
 }
 
 #[test]
+fn the_monitor_frees_its_copy_before_the_worker_loads_one() {
+    let site = Site::running("frontend f\n bind <0>\n");
+    let content = repeated(&[0x40; 1 << 16], 1 << 10);
+    site.write("geo.mmdb", &content);
+    let field = |text: String, name: &str| -> usize {
+        text.split_once(name).unwrap().1.split_whitespace().next().unwrap().parse().unwrap()
+    };
+    let status = |pid: usize| std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
+    let worker = field(site.cli("show info"), "\nPid:");
+    let monitor = field(status(worker), "PPid:");
+    let memory = || 1024 * (field(status(worker), "RssAnon:") + field(status(monitor), "RssAnon:"));
+    let (limit, master) = (memory() + content.len() * 3 / 2, site.path("master.sock"));
+    site.configure(COUNTRY);
+    let reload =
+        std::thread::spawn(move || lb_harness::command(&master, "reload", crate::support::TIMEOUT).unwrap());
+    while !reload.is_finished() {
+        assert!(memory() < limit);
+        std::thread::sleep(std::time::Duration::from_millis(2));
+    }
+    assert!(reload.join().unwrap().contains("Success=1"));
+}
+
+#[test]
 fn malformed_records_are_rejected() {
     let site = Site::new();
     // A cycle, a pointer and a string beyond the end, a map without its value, a short double and an unknown type.

@@ -64,5 +64,9 @@ fn build(args: &Args<'_>, context: &mut Context<'_>) -> Built {
 }
 
 fn grants(plan: &Plan, grants: &mut Grants) {
+    if lb_proxy::privileged::is_monitor() {
+        // Validation is over, and the worker is about to load its own copy.
+        sources(plan).iter().for_each(|source| source.database.store(None));
+    }
     grants.0.extend(sources(plan).iter().map(|source| (Operation::Open, source.path.clone())));
 }
