@@ -109,7 +109,7 @@ HTTP1 = {
     "tls": Scenario("TLS 1.3", tls=True, with_nginx=True),
     "tls-large": Scenario("TLS 1.3, 100 KB responses", tls=True, path="/files/100k", with_nginx=True),
     "tls-handshakes": Scenario("A full TLS handshake per request", tls=True, resumes_tls=False, headers=CLOSE,
-                               with_nginx=True),
+                               connections=8, with_nginx=True),
 }
 HTTP2 = {
     "h2": Scenario("Eight connections with 100 streams each", connections=8, streams=100),

@@ -90,12 +90,14 @@ def outages(output: str) -> str:
 
 
 def management(output: str) -> str:
+    """Converts the output of three tests, any of which may have failed."""
     rows = [[f"`lb ctl @sum show stat`, 10,000 servers on three nodes, {state}", time]
-            for state, time in find(r"^(.*): lb ctl @sum show stat: median (\S+),", output)]
-    views = [float(time) / (1000 if milli else 1) for time, milli in find(r"first view after ([\d.]+)(m?)s", output)]
-    rows += [["The console's first view with 10,000 servers, median", f"{sorted(views)[len(views) // 2]:.2f}s"],
-             ["The first of those loads, in a new browser", f"{views[0]:.2f}s"]]
-    rows += [[f"`lb diff` with 10,000 rules: {name}", time] for name, time in find(r"(\w[\w ,]*): ([\d.]+m?s)$", output)]
+            for state, time in re.findall(r"([a-z ]+): lb ctl @sum show stat: median (\S+),", output)]
+    if views := [float(time) / (1000 if milli else 1) for time, milli in re.findall(r"view after ([\d.]+)(m?)s", output)]:
+        rows += [["The console's first view with 10,000 servers, median", f"{sorted(views)[len(views) // 2]:.2f}s"],
+                 ["The first of those loads, in a new browser", f"{views[0]:.2f}s"]]
+    rows += [[f"`lb diff` with 10,000 rules: {name}", time]
+             for name, time in re.findall(r"(?m)([a-z][\w ,]*): ([\d.]+m?s)$", output)]
     return table("Operation | Time", ([name, re.sub("(m?s)", r" \1", time)] for name, time in rows))
 
 
