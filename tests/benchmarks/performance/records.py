@@ -44,8 +44,10 @@ def deterministic(config: str) -> str:
     """Replaces the times, ports and random values in a configuration's own log formats with a constant, and the
     balancing algorithms whose choices vary from run to run with round robin. Adds a log if there is none."""
     config = re.sub(r"\bbalance\s+(leastconn|random)\S*", "balance roundrobin", config)
+    if not re.search(r"(?m)^\s*defaults\b", config):
+        config = re.sub(r"(?m)^\s*(frontend|backend|listen)\b", r"defaults\n\1", config, count=1)
     log = "" if f":{LOG_PORT} " in config else f"\n log 127.0.0.1:{LOG_PORT} local0\n option httplog"
-    config = re.sub(r"(?m)^\s*defaults\b(?!.* from ).*", rf"\g<0>\n balance roundrobin{log}", f"defaults\n{config}")
+    config = re.sub(r"(?m)^\s*defaults\b(?!.* from ).*", rf"\g<0>\n balance roundrobin{log}", config)
     return re.sub(r"(?m)^.*(log-format|unique-id-format|setenv).*", lambda line: VARYING_ALIAS.sub("0", line[0]), config)
 
 

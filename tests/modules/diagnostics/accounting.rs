@@ -130,12 +130,13 @@ fn leastconn_keeps_rotating_after_a_reload() {
 fn a_tcp_frontend_with_an_http_log_option_uses_the_tcp_format() {
     on_both(|mut site| {
         let collector = Collector::on(site.at[1]);
-        for option in ["httplog", "httplog clf", "httpslog"] {
+        let tcp = "] f f/<NOSRV> -1/-1/";
+        for (option, text) in [("httplog", tcp), ("httplog clf", "\"TCP "), ("httpslog", tcp)] {
             site.start(&format!(
                 "frontend f\n mode tcp\n bind <0>\n log <1> format raw local0\n option {option}"
             ));
             exchange(&mut connect(site.at[0]), GET);
-            wait_until("the log line", || collector.next().contains("] f f/<NOSRV> -1/-1/"));
+            wait_until("the log line", || collector.next().contains(text));
         }
     });
 }

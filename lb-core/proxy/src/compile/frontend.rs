@@ -205,7 +205,8 @@ fn logging(proxy: &model::Proxy, context: &mut Context<'_>) -> Logging {
         _ if http && proxy.options.httpslog => Builtin::Https,
         (_, true) if proxy.options.tcplog_clf => Builtin::TcpClf,
         (_, true) => Builtin::Tcp,
-        // The parser has warned about this fallback.
+        // The parser has warned about these fallbacks.
+        (Some(true), _) if proxy.mode == Mode::Tcp => Builtin::TcpClf,
         (httplog, _) if proxy.mode == Mode::Tcp && (httplog.is_some() || proxy.options.httpslog) => {
             Builtin::Tcp
         }
