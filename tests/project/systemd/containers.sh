@@ -52,10 +52,10 @@ spawn() {
         --bind-ro="$(realpath "$LB_PACKAGES"):/packages" --bind-ro="$PWD/tests/project/systemd:/trial"
 }
 
-# boot NAME [OPTION]...: starts a container with that host name, and waits until it has booted.
+# boot NAME [OPTION]...: starts a container, and waits until it has booted.
 boot() {
     local console=target/systemd/$1.log
-    spawn "lb-$1-$$" --hostname="$1" "${@:2}" >"$console" 2>&1 </dev/null &
+    spawn "lb-$1-$$" "${@:2}" >"$console" 2>&1 </dev/null &
     supervisors[$1]=$!
     for _ in $(seq 180); do
         inits[$1]=$(pgrep --parent "${supervisors[$1]}" --exact systemd) &&
