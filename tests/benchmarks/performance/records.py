@@ -18,6 +18,8 @@ VARYING_ALIAS = re.compile(r"%(\{[^}]*\})?(T[a-zA-Z]?|t|tr[gl]?|ms|[cb]p|pid|rt|
 MASKS = {
     r"(?<=>)\w{3} [ \d]\d [\d:]{8} (.*?)\[\d+\]": r"DATE \1[PID]",
     r"\d\d/\w{3}/\d{4}:[\d:.]+": "DATE",
+    # A captured Date header, as text or in base64.
+    r"\w{3}, \d\d \w{3} \d{4} [\d:]{8} GMT|\w{34}BHTVQ=": "DATE",
     r":\d{5}\b": ":PORT",
 }
 # The timers of the standard formats follow BACKEND/SERVER.
