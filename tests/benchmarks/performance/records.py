@@ -50,6 +50,8 @@ def deterministic(config: str) -> str:
         config = re.sub(r"(?m)^\s*(frontend|backend|listen)\b", r"defaults\n\1", config, count=1)
     log = "" if f":{LOG_PORT} " in config else f"\n log 127.0.0.1:{LOG_PORT} local0\n option httplog"
     config = re.sub(r"(?m)^\s*defaults\b(?!.* from ).*", rf"\g<0>\n balance roundrobin{log}", config)
+    # The point at which a long line is cut would depend on the digits of its timers.
+    config = config.replace(f":{LOG_PORT} ", f":{LOG_PORT} len 8192 ")
     return re.sub(r"(?m)^.*(log-format|unique-id-format|setenv).*", lambda line: VARYING_ALIAS.sub("0", line[0]), config)
 
 
