@@ -10,6 +10,7 @@ use crate::vip::takeover::{
 use crate::vip::world::{CLIENT6, World};
 use lb_harness::eventually;
 use nix::sys::signal::Signal;
+use socket2::{Domain, Socket, Type};
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::thread::sleep;
@@ -213,4 +214,35 @@ fn handover_rejects_no_http3_request_in_transit() {
         site.step_down(first);
     }
     client.join().unwrap();
+}
+
+#[test]
+fn socket_left_by_a_crash_does_not_capture_a_draining_connection() {
+    let Some(mut site) = site_with_sessions("d4") else { return };
+    let connect_from_fixed_port = || {
+        let socket = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
+        socket.set_linger(Some(std::time::Duration::ZERO)).unwrap();
+        socket.set_read_timeout(Some(TIMEOUT)).unwrap();
+        socket.bind(&SocketAddr::from(([10, 77, 0, 99], 20_000)).into()).unwrap();
+        socket.connect(&SocketAddr::from(([10, 77, 0, 100], 82)).into()).unwrap();
+        let mut stream = TcpStream::from(socket);
+        assert!(responds(&mut stream));
+        stream
+    };
+    let first = site.holder();
+    let lost = site.world.on_client(connect_from_fixed_port).join().unwrap();
+    // Let the client's delayed acknowledgement arrive, and the guard close before the socket sends its FIN.
+    sleep(OBSERVATION_TIME);
+    site.signal(first, Signal::SIGSTOP);
+    let second = site.holder_among(|host| host != first);
+    site.signal(first, Signal::SIGKILL);
+    site.restart(first);
+    site.wait_until_following(first);
+    drop(lost);
+    let mut kept = site.world.on_client(connect_from_fixed_port).join().unwrap();
+    for host in [3 - first - second, second] {
+        assert_eq!(site.command(host, "cluster maintenance on"), "\n");
+    }
+    site.holder_among(|host| host == first);
+    assert!(responds(&mut kept), "{}", site.all_logs());
 }

@@ -16,6 +16,11 @@ const FAMILIES: [u8; 2] = [2, 10];
 /// Mask of the TCP states that exchange packets: all except `LISTEN`, `CLOSE`, `TIME_WAIT` and
 /// `SYN_SENT`.
 const STATES: u32 = 1 << 1 | 1 << 3 | 1 << 4 | 1 << 5 | 1 << 8 | 1 << 9 | 1 << 11 | 1 << 12;
+/// `FIN_WAIT1`, `LAST_ACK` and `CLOSING`, in which the local FIN is unacknowledged.
+const CLOSING_STATES: [u8; 3] = [4, 9, 11];
+/// Positions of `idiag_wqueue` and `idiag_inode` in `inet_diag_msg`.
+const SEND_QUEUE: std::ops::Range<usize> = 60..64;
+const INODE: std::ops::Range<usize> = 68..72;
 
 /// Lists up to `most` active TCP connections to the local addresses `to`.
 ///
@@ -27,11 +32,22 @@ pub fn connections(to: &[IpAddr], most: usize) -> io::Result<Vec<Connection>> {
     Ok(found)
 }
 
+/// Like [`connections`], without closed sockets that have only their FIN left to send. After a crash, those linger
+/// behind the guard, while their clients may reuse the ports for connections to the next holder.
+pub(super) fn unfinished_connections(to: &[IpAddr], limit: usize) -> io::Result<Vec<Connection>> {
+    let mut found = Vec::new();
+    visit(to, |connection, body| {
+        let is_finished = body.get(1).is_some_and(|state| CLOSING_STATES.contains(state))
+            && body.get(INODE).is_some_and(|inode| inode == [0; 4])
+            && body.get(SEND_QUEUE).is_some_and(|length| length == 1_u32.to_ne_bytes());
+        found.extend((!is_finished && found.len() < limit).then_some(connection));
+    })?;
+    Ok(found)
+}
+
 /// Returns whether a connection to the local addresses `to` has data that the client has not
 /// acknowledged. The kernel keeps sending it after the application has closed the socket.
 pub(crate) fn has_unacknowledged_data(to: &[IpAddr]) -> io::Result<bool> {
-    /// Position of `idiag_wqueue` in `inet_diag_msg`.
-    const SEND_QUEUE: std::ops::Range<usize> = 60..64;
     let mut found = false;
     visit(to, |_, body| found |= body.get(SEND_QUEUE).is_some_and(|length| length != [0; 4]))?;
     Ok(found)

@@ -3,7 +3,7 @@
 mod events;
 
 use super::address::{self, InterfaceAddress, Link};
-use super::connections::connections;
+use super::connections::unfinished_connections;
 use super::frames::{self, Mac};
 use super::guard::{ARMED, DRAIN, Guard, LEASE, VIRTUAL_MAC};
 use super::netlink::Socket;
@@ -368,7 +368,7 @@ impl Kernel for Linux {
 
     fn relay(&mut self, places: &[VipLocation]) -> io::Result<()> {
         let addresses: Vec<_> = self.addresses.iter().map(|placed| placed.ip).collect();
-        let own = connections(&addresses, MAX_RELAYED_CONNECTIONS)?;
+        let own = unfinished_connections(&addresses, MAX_RELAYED_CONNECTIONS)?;
         let batches = self.relay.begin(&self.relay_interfaces(), places, own);
         self.send_batches(&batches)
     }
