@@ -438,6 +438,19 @@ impl Membership {
         Lease::new(self.settings.election.1).length()
     }
 
+    /// Fails if another process listens on the cluster address. That is usually this node, started earlier, whose
+    /// VIP guard and socket files a second start must not replace.
+    pub(crate) fn check_not_running(&self) -> Result<(), String> {
+        let address = self.settings.listen;
+        match std::net::TcpListener::bind(address) {
+            Err(source) if source.kind() == std::io::ErrorKind::AddrInUse => {
+                let error = Error::Listen { address, source };
+                Err(format!("cluster '{}' at [{}]: {error}", self.settings.cluster, self.place))
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// Prepares the cluster node to start, for example by opening its `data-dir`. These steps may need
     /// privileges, and may fail for reasons that an operator can fix.
     ///

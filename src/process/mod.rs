@@ -199,7 +199,10 @@ fn prepare(
         "Some protocols failed to start their listeners! Exiting.".to_owned()
     };
     let (offered, old) = match role {
-        Role::First(_) => (offered, options.predecessors.as_ref()),
+        Role::First(_) => {
+            membership.as_ref().map_or(Ok(()), Membership::check_not_running)?;
+            (offered, options.predecessors.as_ref())
+        }
         Role::Successor(successor) => {
             // Find the errors of the later steps now, before the running cluster node stops.
             load::check_restart(&config, &load::HostWorld::new(options))?;

@@ -33,6 +33,16 @@ fn startup_errors_name_the_cause_and_location() {
 }
 
 #[test]
+fn second_start_leaves_the_running_node_alone() {
+    let mut site = Nodes::new();
+    site.start_node(0);
+    site.wait_for_output(0, "show cluster", "lb1");
+    let output = startup_error(&site.config(0));
+    assert!(output.contains("for cluster traffic: Address already in use"), "{output}");
+    site.wait_for_output(0, "show cluster", "lb1");
+}
+
+#[test]
 fn two_processes_do_not_share_a_data_dir() {
     let mut site = Nodes::new();
     site.start_node(0);
