@@ -283,15 +283,19 @@ pub(crate) fn end(cx: &mut Cx<'_>, draft: &Draft) {
             format!("add `option {option}`"),
         );
     }
-    let option = if draft.proxy.options.httpslog { "httpslog" } else { "httplog" };
+    let (option, fallback) = match draft.proxy.options.httplog {
+        _ if draft.proxy.options.httpslog => ("httpslog", "tcplog"),
+        Some(true) => ("httplog clf", "tcplog clf"),
+        _ => ("httplog", "tcplog"),
+    };
     let http_log = draft.proxy.options.httplog.is_some() || draft.proxy.options.httpslog;
     let wrong_mode = http_log && draft.proxy.kind.is_frontend() && draft.proxy.mode != Mode::Http;
     if let Some(place) = draft.log_option.as_ref().filter(|_| wrong_mode) {
-        let falls = "(needs 'mode http'). Falling back to 'option tcplog'.";
+        let falls = format!("(needs 'mode http'). Falling back to 'option {fallback}'.");
         warn(
             ReportPhase::LogOption,
             format!("parsing [{place}] : 'option {option}' not usable with {title} {falls}"),
-            "write `option tcplog`, or add `mode http`".into(),
+            format!("write `option {fallback}`, or add `mode http`"),
         );
     }
 }
