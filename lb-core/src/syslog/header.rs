@@ -74,9 +74,9 @@ fn legacy_time(time: Time<'_>, out: &mut Vec<u8>) {
         let (padding, day): (&[u8], _) = day.strip_prefix(b"0").map_or((b" ", day), |digit| (b"  ", digit));
         Some([MONTHS.get(month.checked_sub(1)?)?, padding, day, b" ", clock].concat())
     };
-    match time {
-        Time::Legacy(text) => out.extend_from_slice(text),
-        Time::Iso(iso) if let Some(text) = converted(iso) => out.extend(text),
+    let converted = if let Time::Iso(iso) = time { converted(iso) } else { None };
+    match (time, converted.as_deref()) {
+        (Time::Legacy(text), _) | (_, Some(text)) => out.extend_from_slice(text),
         // Writing to a vector cannot fail.
         _ => drop(write!(out, "{}", now().strftime("%b %e %H:%M:%S"))),
     }
@@ -95,9 +95,9 @@ fn iso_time(time: Time<'_>, out: &mut Vec<u8>) {
         // `-00:00` means that the offset is unknown (RFC 3339 section 4.3).
         Some([date.as_bytes(), &day, b"T", legacy.get(7..)?, b"-00:00"].concat())
     };
-    match time {
-        Time::Iso(text) => out.extend_from_slice(text),
-        Time::Legacy(legacy) if let Some(text) = converted(legacy) => out.extend(text),
+    let converted = if let Time::Legacy(legacy) = time { converted(legacy) } else { None };
+    match (time, converted.as_deref()) {
+        (Time::Iso(text), _) | (_, Some(text)) => out.extend_from_slice(text),
         _ => drop(write!(out, "{}", now().strftime("%Y-%m-%dT%H:%M:%S%.6f%:z"))),
     }
     out.push(b' ');
