@@ -27,10 +27,12 @@ fn accept(listener: &TcpListener) -> TcpStream {
     stream
 }
 
+fn record(kind: u8, id: [u8; 2], content: &str) -> Vec<u8> {
+    [&[1, kind, id[0], id[1], 0, content.len() as u8, 0, 0], content.as_bytes()].concat()
+}
+
 fn send(stream: &mut TcpStream, kind: u8, id: [u8; 2], content: &str) {
-    stream
-        .write_all(&[&[1, kind, id[0], id[1], 0, content.len() as u8, 0, 0], content.as_bytes()].concat())
-        .unwrap();
+    stream.write_all(&record(kind, id, content)).unwrap();
 }
 
 fn end(stream: &mut TcpStream, id: [u8; 2]) {
@@ -105,8 +107,9 @@ fn unusual_responses_are_converted_as_by_haproxy() {
             client.write_all(b"GET / HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n").unwrap();
             let mut stream = accept(&listener);
             let (id, _) = read_request(&mut stream, b"/");
-            send(&mut stream, STDOUT, id, output);
-            end(&mut stream, id);
+            // One write, because the proxy may close the connection as soon as it has read the output.
+            let records = [record(STDOUT, id, output), record(END_REQUEST, id, &"\0".repeat(8))];
+            stream.write_all(&records.concat()).unwrap();
             client.read_to_string(&mut reply).unwrap();
             assert!(reply.contains(expected), "{reply}");
         }

@@ -105,11 +105,8 @@ fn only_unprocessed_requests_are_retried_by_default() {
     assert_eq!((post("/reset").status, events(&site, "rejected")), (502, 2));
     reload(&site, &server.proxy(&format!("{lines}\n retry-on empty-response"), ""));
     assert_eq!(post("/reset-again").text(), "body");
-    reload(
-        &site,
-        &server
-            .proxy(&format!("{lines}\n option redispatch 1\n server closed quic4@<1> ssl verify none"), ""),
-    );
+    let closed = "balance roundrobin\n option redispatch 1\n server closed quic4@<1> ssl verify none";
+    reload(&site, &server.proxy(&format!("{lines}\n {closed}"), ""));
     assert_eq!([post("/").status, post("/").status], [200, 200]);
     assert!(events(&site, "handshake_failed") > 0);
 }
