@@ -168,6 +168,8 @@ impl Lan {
             fs::write(path("keepalived"), config).unwrap();
             let (file, pid) = (path("keepalived").display().to_string(), path("pid").display().to_string());
             let vrrp = path("vrrp").display().to_string();
+            // keepalived does not start while a pid file names a killed process that init has not reaped.
+            let _ = (fs::remove_file(&pid), fs::remove_file(&vrrp));
             running.push(run("keepalived", &["-n", "-l", "-D", "-P", "-f", &file, "-p", &pid, "-r", &vrrp]));
         }
         self.running[index] = running;
