@@ -196,7 +196,6 @@ fn idle_http2_connection_serves_its_next_request_after_a_handover() {
 }
 
 #[test]
-#[ignore = "open fault: under load, an idle HTTP/3 client sometimes sees no clean close after a move"]
 fn handover_rejects_no_http3_request_in_transit() {
     let Some(world) = World::new("d3", 3) else { return };
     let front = format!(

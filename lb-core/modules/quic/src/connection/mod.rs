@@ -16,6 +16,7 @@ use bytes::Bytes;
 use control::ControlStreams;
 use flow::Flow;
 use lb_proxy::http::carried::{Candidate, CarriedClient, NewRequest, Refusal};
+use lb_proxy::lease::LeaseTerm;
 use lb_proxy::plan::Plan;
 use lb_wire::http::h3::Code;
 use lifetime::Lifetime;
@@ -119,6 +120,8 @@ struct State {
     handshake: Option<Box<Handshake>>,
     /// Present from the admission until the connection has closed and its last request has ended.
     client: Option<CarriedClient>,
+    /// Outlives `client`, so that a former VIP holder can send the close, and repeat it during the closing period.
+    lease_term: Option<Arc<LeaseTerm>>,
     control: ControlStreams,
     requests: Requests,
     lifetime: Lifetime,
@@ -140,6 +143,7 @@ impl Connection {
             limits,
             handshake: Some(handshake),
             client: None,
+            lease_term: None,
             control,
             requests,
             lifetime,
@@ -252,6 +256,7 @@ impl State {
             }
         }
         if is_silent || self.quic.is_drained() {
+            drop(self.lease_term.take());
             endpoint.handle_event(shared.handle, EndpointEvent::drained());
             let path = self.quic.stats().path;
             PACKETS
@@ -330,6 +335,7 @@ impl State {
             Ok(client) => {
                 Event::Established.count();
                 self.quic.set_receive_window(self.limits.windows.connection.into());
+                self.lease_term = client.lease_term();
                 (self.client, self.lifetime) = (Some(client), Lifetime::starting_at(now));
                 if !self.control.open(&mut self.quic, plan.http2.head) {
                     self.fail(Code::GeneralProtocolError);

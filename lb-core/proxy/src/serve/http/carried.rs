@@ -234,6 +234,12 @@ impl CarriedClient {
         (is_handing_over && !self.is_outdated()).then(|| now + super::multiplex::HANDOVER_GRACE_PERIOD)
     }
 
+    /// Returns the guard for which a handover of the VIP waits, if the client has connected to one.
+    #[doc(hidden)]
+    pub fn lease_term(&self) -> Option<Arc<LeaseTerm>> {
+        self.term.clone()
+    }
+
     /// Counts a violation of the protocol, and logs it if it concerns a request.
     pub fn count_glitch(&mut self, is_request: bool) {
         self.session.count_tracked(&[(Event::Glitch, 1)]);
