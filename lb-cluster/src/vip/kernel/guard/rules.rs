@@ -89,6 +89,8 @@ pub(super) fn append(
     for matcher in matchers.iter().filter(|matcher| has_ipv6 || matcher.protocol != IPV6) {
         table.rule(batch, chain, |list| {
             matcher.require(list, ADDRESSES);
+            // On older kernels, the first rule can miss the lease at the instant of its renewal.
+            is_active(list, LEASE, false);
             verdict(list, DROP);
         });
     }
