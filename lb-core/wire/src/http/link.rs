@@ -49,6 +49,11 @@ pub trait End {
     /// Ends the message on an HTTP/2 stream, with `trailers` if there are any. Does nothing for HTTP/1,
     /// where trailers are written as part of the chunked body.
     fn finish(&mut self, _trailers: &[u8]) {}
+    /// Returns how many bytes can be written without waiting, if that is known.
+    #[doc(hidden)]
+    fn write_capacity(&self) -> Option<usize> {
+        None
+    }
 }
 
 impl End for Io {
@@ -126,6 +131,11 @@ impl End for Link {
         if let Self::Stream(stream) = self {
             stream.finish(trailers);
         }
+    }
+
+    #[inline]
+    fn write_capacity(&self) -> Option<usize> {
+        self.stream()?.write_capacity()
     }
 }
 

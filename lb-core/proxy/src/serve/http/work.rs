@@ -70,10 +70,10 @@ thread_local! {
     /// Pool of unused read buffers, in (client, server) pairs. Requests put their buffers here while they
     /// wait for data.
     static SPARE: RefCell<FreeList<(Buffer, Buffer)>> = const { RefCell::new(FreeList::new()) };
-/// A client buffer that the blocked downloads of a busy thread use in turn.
-static LENT: Cell<Option<Buffer>> = const { Cell::new(None) };
+    /// A client buffer that the blocked downloads of a busy thread use in turn.
+    static LENT: Cell<Option<Buffer>> = const { Cell::new(None) };
     static LARGE: RefCell<Vec<Buffer>> = const { RefCell::new(Vec::new()) };
-static LARGE_PERMITS: Cell<usize> = const { Cell::new(MAX_LARGE_BODIES) };
+    static LARGE_PERMITS: Cell<usize> = const { Cell::new(MAX_LARGE_BODIES) };
     static IN_USE: Cell<usize> = const { Cell::new(0) };
 }
 
@@ -222,7 +222,7 @@ pub fn in_use() -> usize {
     IN_USE.get()
 }
 
-/// Maximum number of bodies per thread that hold a large buffer. A body keeps its buffer while the receiver is blocked.
+/// Maximum number of bodies per thread that hold a large buffer. A body may keep it while the receiver is blocked.
 const MAX_LARGE_BODIES: usize = 64;
 
 /// The right of one body to hold a large buffer.

@@ -1,7 +1,7 @@
 //! Stream operations of an HTTP/2 connection: sending heads and data, reading data, and flow
 //! control.
 
-use super::connection::Connection;
+use super::connection::{Connection, OUTPUT_HIGH_WATER};
 use super::encode;
 use super::frame::{
     CONTINUATION, Code, DATA, END_HEADERS, END_STREAM, FLAGS_OFFSET, FrameHeader, HEADER_LEN, HEADERS,
@@ -15,6 +15,9 @@ use std::task::{Context, Poll};
 
 /// Maximum total growth of all stream receive windows beyond their initial size, in bytes.
 pub(super) const MAX_WINDOW_GROWTH: u32 = 512 << 10;
+
+/// Capacity of the output buffer during a long body. The surplus is for the control frames that follow the data.
+const BULK_OUTPUT_CAPACITY: usize = OUTPUT_HIGH_WATER + 1024;
 
 impl Connection {
     /// Sends a response head.
@@ -125,13 +128,25 @@ impl Connection {
         }
     }
 
+    /// Returns the size of the DATA payload that would fill the output buffer.
+    fn output_room(&self) -> usize {
+        OUTPUT_HIGH_WATER.saturating_sub(self.out.len() - self.sent + HEADER_LEN)
+    }
+
+    /// Returns a lower bound of the payload that the stream in `slot` can write without waiting, on its turn.
+    pub(super) fn write_capacity(&self, slot: usize) -> usize {
+        let window = self.streams.get(slot).map_or(0, |state| state.send_window.min(self.send_window));
+        let room = self.output_room();
+        window.clamp(0, (room - room / MAX_PAYLOAD * HEADER_LEN) as i64) as usize
+    }
+
     pub(super) fn poll_write(
         &mut self,
         slot: usize,
         cx: &Context<'_>,
         parts: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        let mut is_full = self.is_full();
+        let (mut is_full, room) = (self.is_full(), self.output_room());
         let Some(state) =
             self.streams.get_mut(slot).filter(|state| !state.is_aborted() && !state.local_ended)
         else {
@@ -150,6 +165,7 @@ impl Connection {
             }
         } else if !is_full && length > 0 {
             self.turns.last_writer = slot;
+            length = length.min(room.max(1));
         }
         if is_full || (length == 0 && wanted > 0) {
             state.wait_to_write(cx);
@@ -158,10 +174,7 @@ impl Connection {
         }
         if length == MAX_PAYLOAD {
             // Make room for the following frames too, because growing in steps would copy the output repeatedly.
-            self.out.reserve(
-                (wanted.min(super::connection::OUTPUT_HIGH_WATER) + MAX_PAYLOAD)
-                    .saturating_sub(self.out.len()),
-            );
+            self.out.reserve_exact(BULK_OUTPUT_CAPACITY.saturating_sub(self.out.len()));
         }
         state.send_window -= length as i64;
         self.send_window -= length as i64;

@@ -381,6 +381,11 @@ impl Stream {
         }
     }
 
+    /// Returns how many bytes flow control and the output buffer accept now. Known only for HTTP/2.
+    pub(crate) fn write_capacity(&self) -> Option<usize> {
+        self.carrier.is_none().then(|| self.connection.lock().write_capacity(self.slot))
+    }
+
     /// Ends the local side of the stream. `trailers` are HTTP/1 lines and may be empty.
     pub fn finish(&self, trailers: &[u8]) {
         match self.carrier() {

@@ -229,6 +229,9 @@ impl Pump {
                     Poll::Ready(Err(_)) => return Poll::Ready(Err(PumpError::WriteFailed)),
                     Poll::Pending => {
                         self.waiting = Waiting::Write;
+                        if self.saved_buffer.as_ref().is_some_and(|(own, _)| buffer.len() <= own.capacity()) {
+                            self.restore_buffer(buffer);
+                        }
                         return Poll::Pending;
                     }
                 }
@@ -244,7 +247,7 @@ impl Pump {
             {
                 self.saved_buffer = Some((std::mem::replace(buffer, take_large()), permit));
             }
-            let limit = self.read_limit();
+            let limit = self.read_limit(to);
             let space = buffer.space();
             let length = space.len().min(limit);
             match from.poll_read(cx, &mut space[..length]) {
@@ -320,16 +323,13 @@ impl Pump {
             }
     }
 
-    /// Returns the maximum size of the next read. While a large buffer is in use, any bytes read past the
-    /// end of the body must fit in the regular buffer that is restored afterwards.
+    /// Returns the maximum size of the next read. While a large buffer is in use, the bytes that follow the body, or
+    /// that `to` cannot take yet, must fit in the regular buffer that is restored afterwards.
     #[inline]
-    fn read_limit(&self) -> usize {
-        match (&self.saved_buffer, self.body.remaining()) {
-            (Some((own, _)), Some(left)) => {
-                usize::try_from(left).unwrap_or(usize::MAX).saturating_add(own.capacity())
-            }
-            _ => usize::MAX,
-        }
+    fn read_limit(&self, to: &impl End) -> usize {
+        let Some((own, _)) = &self.saved_buffer else { return usize::MAX };
+        let left = self.body.remaining().and_then(|left| usize::try_from(left).ok()).unwrap_or(usize::MAX);
+        left.min(to.write_capacity().unwrap_or(usize::MAX)).saturating_add(own.capacity()).max(1)
     }
 
     /// Returns the large buffer to the pool and puts the sender's regular buffer back in its place.

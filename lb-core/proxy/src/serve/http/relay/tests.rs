@@ -102,3 +102,39 @@ async fn rewind_restores_consumed_bytes() {
     poll_fn(|cx| pump.poll(cx, &mut from, &mut buffer, &mut to)).await.unwrap();
     assert!(!pump.rewind(&mut buffer));
 }
+
+/// Supplies endless data, and accepts the given number of bytes.
+struct Limited(usize);
+
+impl End for Limited {
+    fn poll_read(&mut self, _: &mut Context<'_>, space: &mut [u8]) -> Poll<io::Result<usize>> {
+        Poll::Ready(Ok(space.len()))
+    }
+
+    fn poll_write(&mut self, _: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        let length = bytes.len().min(self.0);
+        self.0 -= length;
+        if length == 0 { Poll::Pending } else { Poll::Ready(Ok(length)) }
+    }
+
+    fn poll_write_vectored(&mut self, _: &mut Context<'_>, _: &[IoSlice<'_>]) -> Poll<io::Result<usize>> {
+        unreachable!("the body has no framing")
+    }
+
+    fn acknowledge(&self) {}
+
+    fn write_capacity(&self) -> Option<usize> {
+        Some(self.0)
+    }
+}
+
+#[test]
+fn body_that_waits_for_a_stream_holds_no_large_buffer() {
+    let mut pump = Pump::new(Framing::Length(1_000_000), false, Vec::new(), Instant::now());
+    let (mut buffer, mut cx) = (Buffer::new(16384), Context::from_waker(std::task::Waker::noop()));
+    for capacity in [0, 65_000, 1, 200_000] {
+        assert!(pump.poll(&mut cx, &mut Limited(0), &mut buffer, &mut Limited(capacity)).is_pending());
+        assert_eq!((buffer.capacity(), pump.taken), (16384, pump.written + buffer.len() as u64));
+    }
+    assert_eq!(pump.written, 265_001);
+}
