@@ -51,10 +51,20 @@ pub(crate) fn parse_with_edits(
 /// Parses `sources` and returns each line with its variables expanded and its quoting normalised. Lines that
 /// cannot be split into words are omitted.
 pub fn statements(sources: &[Source], world: &dyn World) -> Vec<Statement> {
+    parse_with_statements(sources, world).2
+}
+
+/// Returns the results of [`parse`] and [`statements`] from a single pass.
+pub fn parse_with_statements(
+    sources: &[Source],
+    world: &dyn World,
+) -> (Config, Vec<Diagnostic>, Vec<Statement>) {
     let mut cx = Cx::new(sources, world);
     cx.words = Some(Vec::new());
     read(&mut cx, sources);
-    cx.words.unwrap_or_default()
+    let statements = cx.words.take().unwrap_or_default();
+    let (config, diagnostics) = cx.finish();
+    (config, diagnostics, statements)
 }
 
 fn run<'w>(sources: &[Source], world: &'w dyn World) -> Cx<'w> {

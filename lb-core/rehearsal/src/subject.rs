@@ -89,7 +89,8 @@ impl Subject {
     ) -> Result<Self, String> {
         _ = lb_proxy::trace::OFFLINE_RESOLVER.set(resolve_pattern);
         let world = Offline { real: world, is_parsing: true.into(), read: Default::default() };
-        let (config, diagnostics) = haproxy_cfg_parser::parse(sources, &world);
+        let (config, diagnostics, mut statements) =
+            haproxy_cfg_parser::parse_with_statements(sources, &world);
         world.is_parsing.set(false);
         let networks = PATTERN_HOSTS.take();
         Some(alerts(&diagnostics)).filter(|text| !text.is_empty()).map_or(Ok(()), Err)?;
@@ -97,7 +98,6 @@ impl Subject {
             compile::Options { threads: 1, maxconn: 1000, world: &world, previous: None, held: &[] };
         let (plan, _) = compile::compile(&Arc::new(isolate(config.clone(), node(&config))), &options)
             .map_err(|all| alerts(&all))?;
-        let mut statements = haproxy_cfg_parser::statements(sources, &world);
         statements
             .retain(|line| line.is_active && line.words.first().is_some_and(|word| !word.starts_with('.')));
         for pair in statements
