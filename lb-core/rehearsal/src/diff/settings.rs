@@ -51,8 +51,6 @@ pub(super) struct Changes {
     pub(super) names: HashSet<String>,
     /// The patterns and keys that are most likely to show a difference.
     pub(super) words: HashSet<String>,
-    /// Whether a proxy with unchanged lines was parsed differently, because of a file or another section.
-    has_indirect_change: bool,
 }
 
 #[derive(Default)]
@@ -61,8 +59,21 @@ struct Section<'a> {
     lines: Vec<&'a Statement>,
     /// All inherited and own lines, in their order.
     written: Vec<&'a Statement>,
-    /// The hash of a proxy as parsed, which ignores spelling and the defaults that do not apply.
-    fingerprint: Option<u64>,
+    proxies: Vec<(&'a Config, &'a Proxy)>,
+}
+
+impl Section<'_> {
+    /// Hashes a proxy as parsed, which ignores spelling and the defaults that do not apply.
+    fn fingerprint(&self) -> Option<u64> {
+        let hashes = self.proxies.iter().map(|&(config, proxy)| hash_proxy(config, proxy));
+        hashes.reduce(|all, next| fingerprint(&(all, next)))
+    }
+
+    fn has_same_text(&self, other: &Self) -> bool {
+        [(&self.lines, &other.lines), (&self.written, &other.written)]
+            .into_iter()
+            .all(|(old, new)| old.iter().map(|line| &line.words).eq(new.iter().map(|line| &line.words)))
+    }
 }
 
 /// Returns the name of a line's setting. Order rarely matters among lines of different names.
@@ -110,7 +121,7 @@ fn sections(subject: &Subject) -> BTreeMap<(&str, &str), Section<'_>> {
         let written: Vec<&Statement> =
             parent.iter().flat_map(|(_, section)| &section.written).copied().chain(own).collect();
         if kind == "defaults" {
-            defaults.push((name, Section { lines, written, fingerprint: None }));
+            defaults.push((name, Section { lines, written, proxies: Vec::new() }));
             continue;
         }
         let section = all.entry((kind, name)).or_default();
@@ -118,8 +129,7 @@ fn sections(subject: &Subject) -> BTreeMap<(&str, &str), Section<'_>> {
         section.written.extend(written);
         if let Some(proxy) = proxy {
             section.lines.sort_by_cached_key(|line| setting(line));
-            section.fingerprint =
-                Some(fingerprint(&(section.fingerprint, hash_proxy(&subject.config, proxy))));
+            section.proxies.push((&subject.config, *proxy));
         }
     }
     all
@@ -180,14 +190,13 @@ impl Changes {
     }
 
     fn compare_section(&mut self, (kind, name): (&str, &str), sides: [Option<&Section<'_>>; 2]) {
-        let hashes = sides.map(|section| section.and_then(|section| section.fingerprint));
+        let hashes = sides.map(|section| section.and_then(Section::fingerprint));
         let mut lines = sides.map(|section| section.map_or(&[][..], |section| &section.lines));
         let mut changed = align_lines(lines);
         if changed.is_empty() && hashes[0] != hashes[1] {
             // Some settings override others, or extend an inherited value.
             lines = sides.map(|section| section.map_or(&[][..], |section| &section.written));
             changed = align_lines(lines);
-            self.has_indirect_change |= changed.is_empty();
         }
         // The parser stores the settings of filters outside the proxy.
         let is_respelled = hashes[0].is_some()
@@ -247,15 +256,21 @@ impl Changes {
 
 pub(super) fn compare(sides: [&Subject; 2]) -> Changes {
     let (mut changes, sections) = (Changes::default(), sides.map(sections));
+    let mut unedited = Vec::new();
     for key in BTreeSet::from_iter(sections.iter().flat_map(BTreeMap::keys)) {
-        changes.compare_section(*key, sections.each_ref().map(|all| all.get(key)));
+        match sections.each_ref().map(|all| all.get(key)) {
+            [Some(old), Some(new)] if old.has_same_text(new) => unedited.push((old, new)),
+            pair => changes.compare_section(*key, pair),
+        }
     }
     let files = sides.map(files);
     for name in BTreeSet::from_iter(files.iter().flat_map(BTreeMap::keys)) {
         changes.compare_file(name, sides, files.each_ref().map(|all| all.get(name)));
     }
+    // A file or another section can change how an unedited proxy is parsed. Hashing is slow, so it comes last.
     if changes.parts.is_empty()
-        && (changes.has_indirect_change || numbered_proxies(sides[0]) != numbered_proxies(sides[1]))
+        && (numbered_proxies(sides[0]) != numbered_proxies(sides[1])
+            || unedited.iter().any(|(old, new)| old.fingerprint() != new.fingerprint()))
     {
         changes.add("order of the sections", "", [true; 2], Vec::new());
     }
