@@ -224,6 +224,7 @@ fn socket_left_by_a_crash_does_not_capture_a_draining_connection() {
         let socket = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
         socket.set_linger(Some(std::time::Duration::ZERO)).unwrap();
         socket.set_read_timeout(Some(TIMEOUT)).unwrap();
+        socket.set_recv_buffer_size(1).unwrap();
         socket.bind(&SocketAddr::from(([10, 77, 0, 99], 20_000)).into()).unwrap();
         socket.connect(&SocketAddr::from(([10, 77, 0, 100], 82)).into()).unwrap();
         let mut stream = TcpStream::from(socket);
@@ -231,8 +232,9 @@ fn socket_left_by_a_crash_does_not_capture_a_draining_connection() {
         stream
     };
     let first = site.holder();
-    let lost = site.world.on_client(connect_from_fixed_port).join().unwrap();
-    // Let the client's delayed acknowledgement arrive, and the guard close before the socket sends its FIN.
+    let mut lost = site.world.on_client(connect_from_fixed_port).join().unwrap();
+    // Responses that the client does not read stay in the holder's socket.
+    lost.write_all(&b"GET / HTTP/1.1\r\nHost: a\r\n\r\n".repeat(10_000)).unwrap();
     sleep(OBSERVATION_TIME);
     site.signal(first, Signal::SIGSTOP);
     let second = site.holder_among(|host| host != first);

@@ -79,6 +79,8 @@ pub struct Linux {
     filter_events: Socket,
     /// Whether `drain` has been called since the last `open` or `build`.
     draining: bool,
+    /// Time until which the guard admits TCP packets, for a lease or a drain.
+    admits_until: Moment,
     guard_may_be_intact: bool,
     /// Time at which the guard stops dropping packets, or `None` if it is not known to work.
     armed_until: Option<Moment>,
@@ -137,6 +139,7 @@ impl Linux {
             route_events,
             filter_events,
             draining: false,
+            admits_until: Moment::ZERO,
             guard_may_be_intact: false,
             armed_until: None,
             arming_order: ARMED,
@@ -244,6 +247,7 @@ impl Linux {
         let deadline = clock() + time;
         self.set_timers(time, timers.into_iter().flatten())?;
         self.placement.set_deadline(deadline);
+        self.admits_until = deadline;
         Ok(())
     }
 
@@ -345,6 +349,7 @@ impl Kernel for Linux {
     }
 
     fn close(&mut self) {
+        self.admits_until = Moment::ZERO;
         self.placement.set_deadline(Moment::ZERO);
         let timers = [LEASE, DRAIN, VIRTUAL_MAC].map(|timer| (timer, Duration::ZERO));
         if let Err(error) = self.set_timers(Duration::ZERO, timers) {
@@ -368,7 +373,13 @@ impl Kernel for Linux {
 
     fn relay(&mut self, places: &[VipLocation]) -> io::Result<()> {
         let addresses: Vec<_> = self.addresses.iter().map(|placed| placed.ip).collect();
-        let own = unfinished_connections(&addresses, MAX_RELAYED_CONNECTIONS)?;
+        // Sockets behind a closed guard are left from a crash, and their clients may have reused the ports.
+        let is_serving = clock() < self.admits_until;
+        let own = if is_serving {
+            unfinished_connections(&addresses, MAX_RELAYED_CONNECTIONS)?
+        } else {
+            Vec::new()
+        };
         let batches = self.relay.begin(&self.relay_interfaces(), places, own);
         self.send_batches(&batches)
     }
