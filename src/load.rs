@@ -506,6 +506,10 @@ impl World for HostWorld {
         (name.to_owned(), version.to_owned())
     }
 
+    fn aws_lc_api_version(&self) -> Option<u32> {
+        lb_core::tls::AWS_LC_API_VERSION
+    }
+
     fn addresses(&self, host: &str) -> io::Result<Vec<IpAddr>> {
         self.system.addresses(host)
     }

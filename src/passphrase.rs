@@ -114,6 +114,10 @@ impl World for Decrypting<'_> {
         self.world.tls_library()
     }
 
+    fn aws_lc_api_version(&self) -> Option<u32> {
+        self.world.aws_lc_api_version()
+    }
+
     fn addresses(&self, host: &str) -> io::Result<Vec<IpAddr>> {
         self.world.addresses(host)
     }

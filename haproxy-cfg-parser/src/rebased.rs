@@ -50,6 +50,10 @@ impl World for Rebased<'_> {
         self.world.tls_library()
     }
 
+    fn aws_lc_api_version(&self) -> Option<u32> {
+        self.world.aws_lc_api_version()
+    }
+
     fn resolves(&self, host: &str) -> bool {
         self.world.resolves(host)
     }

@@ -31,6 +31,11 @@ pub trait World {
     fn tls_library(&self) -> (String, String) {
         ("OpenSSL".into(), "3.0.0".into())
     }
+    /// Returns the version of AWS-LC's API, if that is the TLS library.
+    #[doc(hidden)]
+    fn aws_lc_api_version(&self) -> Option<u32> {
+        None
+    }
     /// Returns true if a host name resolves. The default implementation returns true without a
     /// lookup, which defers any failure to start-up.
     fn resolves(&self, _host: &str) -> bool {

@@ -116,6 +116,9 @@ macro_rules! real_answers {
         fn tls_library(&self) -> (String, String) {
             self.real.tls_library()
         }
+        fn aws_lc_api_version(&self) -> Option<u32> {
+            self.real.aws_lc_api_version()
+        }
     };
 }
 pub(crate) use real_answers;

@@ -341,3 +341,13 @@ fn crt_list_alpn_overrides_the_default() -> TestResult {
     assert_eq!(default.ssl().selected_alpn_protocol(), Some(&b"h2"[..]));
     Ok(())
 }
+
+#[test]
+fn only_aws_lc_has_an_aws_lc_api_version() {
+    let program = crate::support::site::Site::new().program.clone();
+    let holds =
+        |condition| std::process::Command::new(&program).args(["-cc", condition]).status().unwrap().success();
+    let is_aws_lc = holds("ssllib_name_startswith(AWS-LC)");
+    assert_eq!(["awslc_api_atleast(30)", "awslc_api_before(9999)"].map(holds), [is_aws_lc; 2]);
+    assert!(!holds("awslc_api_atleast(9999) || awslc_api_before(30)"));
+}

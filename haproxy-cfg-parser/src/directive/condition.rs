@@ -244,6 +244,7 @@ fn call(name: &str, args: &[&str], closed: bool, context: &EvalContext<'_>) -> R
     let second = args.get(1).map(String::as_str).unwrap_or_default();
     let world = context.world;
     let tls = || world.tls_library();
+    let aws_lc = || Some(world.aws_lc_api_version()?.cmp(&first.parse().ok()?));
     Ok(match name {
         "streq" => first == second,
         "strneq" => first != second,
@@ -256,6 +257,9 @@ fn call(name: &str, args: &[&str], closed: bool, context: &EvalContext<'_>) -> R
         "openssl_version_atleast" => version::compare(&tls().1, first) != Ordering::Less,
         "openssl_version_before" => version::compare(&tls().1, first) == Ordering::Less,
         "ssllib_name_startswith" => tls().0.starts_with(first),
+        "awslc_api_atleast" => aws_lc().is_some_and(Ordering::is_ge),
+        "awslc_api_before" => aws_lc().is_some_and(Ordering::is_lt),
+        // `fips_mode`: some of lb's cryptography bypasses the TLS library.
         _ => false,
     })
 }

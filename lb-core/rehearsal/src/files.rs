@@ -55,6 +55,10 @@ impl World for Offline<'_> {
         self.real.tls_library()
     }
 
+    fn aws_lc_api_version(&self) -> Option<u32> {
+        self.real.aws_lc_api_version()
+    }
+
     fn addresses(&self, host: &str) -> io::Result<Vec<IpAddr>> {
         let stand_in = self.is_parsing.get().then(|| resolve_pattern(host)).flatten();
         Ok(vec![stand_in.unwrap_or(Ipv4Addr::LOCALHOST.into())])

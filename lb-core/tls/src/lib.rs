@@ -106,6 +106,10 @@ pub fn library() -> &'static str {
     openssl::version::version()
 }
 
+/// The version of AWS-LC's API, if that is the TLS library.
+#[doc(hidden)]
+pub const AWS_LC_API_VERSION: Option<u32> = library::AWS_LC_API_VERSION;
+
 /// Returns the TLS library's name and the OpenSSL API version that it implements. `.if` conditions in the
 /// configuration can test both.
 pub fn interface() -> (&'static str, &'static str) {

@@ -22,6 +22,7 @@ pub(super) use openssl_sys::{
 
 /// The OpenSSL API version that this library emulates, if it is not OpenSSL itself.
 pub(crate) const INTERFACE: Option<&str> = Some("1.1.1");
+pub(crate) const AWS_LC_API_VERSION: Option<u32> = Some(openssl_sys::AWSLC_API_VERSION.cast_unsigned());
 
 const NO_DHE: &str = "this build's TLS library supports only ECDHE key exchange, not DHE";
 const NO_LEVEL: &str = "this build's TLS library does not support security levels";

@@ -17,6 +17,7 @@ pub(super) use openssl_sys::EVP_MAC_CTX as TicketMac;
 
 /// The OpenSSL API version that this library emulates, if it is not OpenSSL itself.
 pub(crate) const INTERFACE: Option<&str> = None;
+pub(crate) const AWS_LC_API_VERSION: Option<u32> = None;
 
 /// TLS keywords that this library does not support, with the error message for each.
 pub(crate) const UNSUPPORTED_KEYWORDS: &[(&str, &str)] = &[];

@@ -154,6 +154,10 @@ impl World for Offline<'_> {
         self.0.tls_library()
     }
 
+    fn aws_lc_api_version(&self) -> Option<u32> {
+        self.0.aws_lc_api_version()
+    }
+
     fn addresses(&self, _: &str) -> io::Result<Vec<IpAddr>> {
         Ok(vec![Ipv4Addr::LOCALHOST.into()])
     }
