@@ -26,10 +26,13 @@ if [ ! -d "$debian" ]; then
     mv "$debian.new" "$debian"
 fi
 
-# LB_PACKAGES names a directory with finished packages.
+# LB_PACKAGES names a directory with finished packages, for this architecture only.
 if [ -z "${LB_PACKAGES:-}" ]; then
-    LB_FORMATS="deb rpm" LB_BINARY=${LB_BINARY:-target/release/lb} packaging/release
-    export LB_PACKAGES=$PWD/target/dist
+    # The same binary can stand in for lb-aws-lc, so these packages must not stay in target/dist.
+    export LB_BINARY=${LB_BINARY:-target/release/lb} LB_PACKAGES=$PWD/target/systemd/packages
+    LB_FORMATS="deb rpm" LB_AWS_LC_BINARY=${LB_AWS_LC_BINARY:-$LB_BINARY} packaging/release
+    rm -rf "$LB_PACKAGES"
+    mv target/dist "$LB_PACKAGES"
 fi
 
 hierarchies=()
