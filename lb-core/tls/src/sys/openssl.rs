@@ -178,6 +178,10 @@ pub(crate) fn cipher_name(session: &SslRef, number: &[u8]) -> Option<String> {
 /// Returns the negotiated key exchange group in OpenSSL's numbering, or 0 if there is none.
 pub(crate) fn negotiated_group(session: &SslRef) -> i64 {
     const SSL_CTRL_GET_NEGOTIATED_GROUP: libc::c_int = 134;
+    // A handshake that fails early has no `SSL_SESSION`, which OpenSSL 3.0 dereferences without a check.
+    if session.session().is_none() {
+        return 0;
+    }
     // SAFETY: the session is borrowed, and this `SSL_ctrl` command only reads an integer and ignores its
     // other arguments.
     unsafe { openssl_sys::SSL_ctrl(session.as_ptr(), SSL_CTRL_GET_NEGOTIATED_GROUP, 0, std::ptr::null_mut()) }
