@@ -465,3 +465,32 @@ pub(crate) fn reason(error: &io::Error) -> String {
         .raw_os_error()
         .map_or_else(|| error.to_string(), |number| nix::errno::Errno::from_raw(number).desc().to_owned())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::key_reference;
+
+    const BEGIN: &str = "-----BEGIN PKCS#11 PROVIDER URI-----";
+    const END: &str = "-----END PKCS#11 PROVIDER URI-----";
+    const CERTIFICATE: &str = "-----BEGIN CERTIFICATE-----\nCCCC\n-----END CERTIFICATE-----\n";
+
+    #[test]
+    fn a_key_reference_is_the_first_block_with_a_final_newline() {
+        let block = format!("{BEGIN}\nAAAA\n{END}\n");
+        for text in [
+            block.trim_end().to_owned(),
+            format!("{CERTIFICATE}{block}{CERTIFICATE}"),
+            format!("{END}\n{block}{BEGIN}\nBBBB\n{END}\n"),
+        ] {
+            assert_eq!(key_reference(text.as_bytes()).as_deref(), Some(block.as_bytes()), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_key_reference_needs_a_complete_block() {
+        let reversed = format!("{END}\nAAAA\n{BEGIN}\n");
+        for text in ["", CERTIFICATE, BEGIN, END, reversed.as_str()] {
+            assert!(key_reference(text.as_bytes()).is_none(), "{text}");
+        }
+    }
+}
