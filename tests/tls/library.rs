@@ -51,6 +51,10 @@ fn reloads_add_keep_and_remove_a_provider_under_chroot() {
         for (config, digest) in [(&marked, "ABABABAB"), (&marked, "ABABABAB"), (&plain, "9E86FF69")] {
             site.reload(config);
             expect_response(&site, digest);
+            wait_until("the list of providers", || {
+                let list = site.cli("show ssl providers");
+                list.contains("\t- default") && list.contains("\t- marker") == (config == &marked)
+            });
         }
         if site.is_lb() {
             assert_eq!(site.messages().matches("'ssl-provider' has changed").count(), 2);

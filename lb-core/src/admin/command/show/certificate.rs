@@ -1,7 +1,7 @@
 //! The `show ssl` and `show tls-keys` commands, which display the loaded TLS files.
 
 use super::{Call, Command, Level, Outcome};
-use crate::tls::{Kind, response_text};
+use crate::tls::{Kind, providers, response_text};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
@@ -72,7 +72,11 @@ pub(in super::super) const OCSP_UPDATES: Command = Command::user(
 );
 pub(in super::super) const PROVIDERS: Command =
     Command::user(&["show", "ssl", "providers"], "show ssl providers", "show loaded SSL providers", |_| {
-        Outcome::Dump("Loaded providers : \n\t- default\n".into())
+        let mut text = String::from("Loaded providers : \n");
+        for name in providers::loaded() {
+            text.extend(["\t- ", name.as_str(), "\n"]);
+        }
+        Outcome::Dump(text)
     });
 pub(in super::super) const SNI: Command = Command::operator(
     &["show", "ssl", "sni"],
