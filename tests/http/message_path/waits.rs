@@ -150,3 +150,28 @@ fn the_timeout_of_one_side_closes_only_its_half_of_a_tunnel() {
         }
     });
 }
+
+#[test]
+fn an_upload_counts_once_and_without_its_chunk_framing() {
+    const LIMIT: &str =
+        "filter bwlim-in up default-limit 1m default-period 1s\n http-request set-bandwidth-limit up";
+    for filter in ["", LIMIT] {
+        on_both(|mut site| {
+            let (log, origin) = (Collector::on(site.at[1]), Origin::start(|_| response(503, "", "")));
+            site.start(&format!(
+                "listen l\n bind <0>\n log <1> format raw local0\n log-format %U\n option http-buffer-request\n \
+                 retries 1\n retry-on 503\n {filter}\n server s {}",
+                origin.address
+            ));
+            let logged_size = |chunks: &str| {
+                let request = format!(
+                    "PUT / HTTP/1.1\r\nhost: a\r\ntransfer-encoding: chunked\r\n\r\n{chunks}0\r\n\r\n"
+                );
+                assert!(exchange(&mut connect(site.at[0]), &request).contains("503"));
+                log.next().parse::<u64>().unwrap()
+            };
+            assert_eq!(logged_size("2\r\nab\r\n3\r\ncde\r\n"), logged_size("1\r\na\r\n") + 4);
+            assert_eq!(origin.requests("/").len(), 4);
+        });
+    }
+}

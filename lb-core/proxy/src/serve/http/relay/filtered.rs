@@ -28,6 +28,8 @@ struct Decoder {
     pipeline: Pipeline,
     /// Bytes consumed from the sender's buffer. Reset to 0 when the request is retried.
     taken: u64,
+    /// Size of the input, counted like [`Pump::counted_size`].
+    counted_size: u64,
     /// Whether any bytes were ever taken from the sender's buffer.
     has_started: bool,
     /// Copy of the filters' output, and the size limit of that copy. A retry resends the copy, because the
@@ -53,6 +55,7 @@ impl FilteredBody {
             body,
             pipeline,
             taken: 0,
+            counted_size: 0,
             has_started: false,
             copy: None,
             deferred: None,
@@ -92,7 +95,7 @@ impl FilteredBody {
     pub(super) fn rewind(&mut self) -> bool {
         let Some((copy, _)) = self.decoder.copy.take() else { return false };
         self.decoder.pipeline.unread(&copy);
-        self.decoder.taken = 0;
+        (self.decoder.taken, self.decoder.counted_size) = (0, 0);
         self.buffer.clear();
         true
     }
@@ -100,6 +103,10 @@ impl FilteredBody {
     /// Returns two flags: whether reading the body from the sender has started, and whether it has finished.
     pub(crate) fn progress(&self) -> (bool, bool) {
         (self.decoder.has_started, self.decoder.pipeline.has_ended())
+    }
+
+    pub(super) fn received_size(&self) -> u64 {
+        self.decoder.counted_size
     }
 
     pub(super) fn is_throttled(&self) -> bool {
@@ -117,11 +124,12 @@ impl Decoder {
                 Progress::Skip(length) => length,
                 Progress::Data(length) => {
                     self.pipeline.push(buffer.slice(0..length));
+                    self.counted_size += length as u64;
                     length
                 }
                 Progress::End(lines, blank) => {
-                    write_trailers(buffer.slice(0..lines), &mut self.pipeline.trailers)
-                        .map_err(|_| PumpError::Malformed)?;
+                    let size = write_trailers(buffer.slice(0..lines), &mut self.pipeline.trailers);
+                    self.counted_size += size.map_err(|_| PumpError::Malformed)? + 1;
                     self.end_with_trailers();
                     lines + blank
                 }
@@ -188,6 +196,7 @@ impl<E: End> Source<'_, E> {
             match link.poll_read(cx, buffer.space()) {
                 Poll::Ready(Ok(0)) if decoder.body.ends_at_close() => {
                     decoder.pipeline.trailers = link.take_trailers();
+                    decoder.counted_size += super::stream_trailers_size(&decoder.pipeline.trailers);
                     decoder.end_with_trailers();
                 }
                 Poll::Ready(Ok(0)) => decoder.deferred = Some(PumpError::Truncated),

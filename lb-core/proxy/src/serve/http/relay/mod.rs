@@ -49,6 +49,11 @@ pub enum PumpError {
     Aborted,
 }
 
+/// Returns what the trailers of a stream add to [`Pump::counted_size`].
+fn stream_trailers_size(trailers: &[u8]) -> u64 {
+    if trailers.is_empty() { 0 } else { write_trailers(trailers, &mut Vec::new()).map_or(0, |size| size + 1) }
+}
+
 /// Copies one body from a sender to a receiver, decoding and re-encoding its framing.
 #[derive(Debug)]
 pub struct Pump {
@@ -89,7 +94,7 @@ pub struct Pump {
     pub last_progress: Instant,
     /// Bytes taken from the sender's buffer.
     pub taken: u64,
-    /// The part of `taken` that [`Self::take_uncounted`] has reported.
+    /// The part of [`Self::received_size`] that [`Self::take_uncounted`] has reported.
     reported: u64,
     /// The error that ended [`Self::poll_upload`].
     error: Option<PumpError>,
@@ -106,13 +111,20 @@ pub struct Pump {
 impl Pump {
     /// Returns how many more bytes were forwarded than received.
     pub(crate) fn growth(&self) -> i64 {
-        self.counted_size.wrapping_sub(self.taken).cast_signed()
+        self.counted_size.wrapping_sub(self.received_size()).cast_signed()
     }
 
-    /// Returns the number of bytes taken from the sender since the last call.
+    /// Returns what `counted_size` would be without filters.
+    #[inline]
+    pub(crate) fn received_size(&self) -> u64 {
+        self.filters.as_ref().map_or(self.counted_size, |filters| filters.received_size())
+    }
+
+    /// Returns the increase of [`Self::received_size`] since the last call.
     #[inline]
     pub(crate) fn take_uncounted(&mut self) -> u64 {
-        self.taken - std::mem::replace(&mut self.reported, self.taken)
+        let size = self.received_size();
+        size.saturating_sub(std::mem::replace(&mut self.reported, size))
     }
 
     /// Creates a body transfer that sends `head` and the start of the body in one write. `chunked` selects
@@ -254,8 +266,7 @@ impl Pump {
                 Poll::Ready(Ok(0)) if self.body.ends_at_close() => {
                     self.trailers = from.take_trailers();
                     if !self.trailers.is_empty() {
-                        self.counted_size +=
-                            write_trailers(&self.trailers, &mut Vec::new()).map_or(0, |length| length + 1);
+                        self.counted_size += stream_trailers_size(&self.trailers);
                         self.filter_trailers();
                     }
                     self.end();

@@ -113,7 +113,10 @@ impl Run<'_> {
         if should_retry && upload.rewind(&mut self.work.client) {
             match &mut self.upload {
                 Some(filtered) => filtered.body = upload.filters.take(),
-                None => self.body = RequestBody::Unread,
+                None => {
+                    self.body = RequestBody::Unread;
+                    self.exchange.bytes_in -= upload.received_size();
+                }
             }
             self.work.out = upload.into_head();
             return Ok(Attempt::Retry(backend));
@@ -290,7 +293,7 @@ impl Run<'_> {
                 }
                 work.release_idle_buffers(bufsize);
                 if sent_at.is_none() {
-                    meter.update(exchange, exchange.bytes_in + upload.taken, 0);
+                    meter.update(exchange, exchange.bytes_in + upload.received_size(), 0);
                 }
                 exchange.poll_filters(cx, sent_at.unwrap_or(upload.last_progress));
                 Poll::Pending
