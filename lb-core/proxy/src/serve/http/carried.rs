@@ -234,7 +234,7 @@ impl CarriedClient {
         (is_handing_over && !self.is_outdated()).then(|| now + super::multiplex::HANDOVER_GRACE_PERIOD)
     }
 
-    /// Returns the guard for which a handover of the VIP waits, if the client has connected to one.
+    /// Returns the lease term if the client has connected to a VIP. A handover keeps draining while it is held.
     #[doc(hidden)]
     pub fn lease_term(&self) -> Option<Arc<LeaseTerm>> {
         self.term.clone()

@@ -49,7 +49,7 @@ pub enum PumpError {
     Aborted,
 }
 
-/// Returns what the trailers of a stream add to [`Pump::counted_size`].
+/// Returns the size of HTTP/2 or HTTP/3 trailers for logs and statistics: their names and values, plus one byte.
 fn stream_trailers_size(trailers: &[u8]) -> u64 {
     if trailers.is_empty() { 0 } else { write_trailers(trailers, &mut Vec::new()).map_or(0, |size| size + 1) }
 }
@@ -114,7 +114,7 @@ impl Pump {
         self.counted_size.wrapping_sub(self.received_size()).cast_signed()
     }
 
-    /// Returns what `counted_size` would be without filters.
+    /// Returns the body size for logs and statistics, measured before any filter changes it.
     #[inline]
     pub(crate) fn received_size(&self) -> u64 {
         self.filters.as_ref().map_or(self.counted_size, |filters| filters.received_size())
