@@ -204,8 +204,13 @@ fn no_new_connection_is_refused_during_a_handover() {
         let (counter, stopped, stop) = (Arc::clone(&made), stop.clone(), stop.drop_guard());
         let clients = site.world.on_client(move || {
             while !stopped.is_cancelled() {
-                TcpStream::connect_timeout(&"10.77.0.100:82".parse().unwrap(), TIMEOUT).unwrap();
-                counter.fetch_add(1, Relaxed);
+                let mut stream =
+                    TcpStream::connect_timeout(&"10.77.0.100:82".parse().unwrap(), TIMEOUT).unwrap();
+                // Wait for lb to catch up from time to time. On a busy machine its accept queue would overflow.
+                if counter.fetch_add(1, Relaxed).is_multiple_of(100) {
+                    stream.set_read_timeout(Some(TIMEOUT)).unwrap();
+                    assert!(responds(&mut stream));
+                }
             }
         });
         eventually("the client does not connect", || made.load(Relaxed) > 10);
