@@ -264,7 +264,9 @@ fn session_resumes_on_a_listener_with_the_same_ticket_keys() -> TestResult {
 fn ocsp_update_fetches_and_staples_a_response() -> TestResult {
     let folder = tempfile::tempdir()?;
     let recorded = Path::new(env!("CARGO_MANIFEST_DIR")).join("lb-core/tls/src/testdata");
-    std::fs::copy(recorded.join("asked.pem"), folder.path().join("asked.pem"))?;
+    let directory = folder.path().join("certs");
+    std::fs::create_dir(&directory)?;
+    std::fs::copy(recorded.join("asked.pem"), directory.join("asked.pem"))?;
     let response = std::fs::read(recorded.join("asked.ocsp"))?;
     let listener = std::net::TcpListener::bind("127.111.99.115:18112")?;
     let answer = response.clone();
@@ -279,11 +281,27 @@ fn ocsp_update_fetches_and_staples_a_response() -> TestResult {
             let _ = stream.write_all(&[head.as_bytes(), &answer].concat());
         }
     });
-    let (at, list) = (loopback::free_port()?, folder.path().join("list"));
-    std::fs::write(&list, format!("{}/asked.pem [ocsp-update on]\n", folder.path().display()))?;
-    let sections =
-        format!("frontend f\n bind {at} ssl crt-list {}\n http-request return status 200\n", list.display());
-    let (_proxy, socket) = start_with_socket(folder.path(), "", &sections, at)?;
+    let (directory, list) = (directory.display(), folder.path().join("list"));
+    std::fs::write(&list, format!("{directory}/asked.pem [ocsp-update on]\n"))?;
+    for (mode, certificate) in [
+        ("off", format!("crt-list {}", list.display())),
+        ("off", format!("crt {directory} crt-list {}", list.display())),
+        ("off", format!("\n ssl-f-use crt {directory}/asked.pem ocsp-update on")),
+        ("on", format!("\n ssl-f-use crt {directory}/asked.pem")),
+        ("on", format!("crt {directory}/asked.pem")),
+        ("on", format!("crt {directory}")),
+    ] {
+        assert_staples(mode, &certificate, &response)?;
+    }
+    Ok(())
+}
+
+/// Starts lb with `ocsp-update.mode MODE` and the rest of a `bind` line, and waits until it staples `response`.
+fn assert_staples(mode: &str, certificate: &str, response: &[u8]) -> TestResult {
+    let (folder, at) = (tempfile::tempdir()?, loopback::free_port()?);
+    let sections = format!("frontend f\n bind {at} ssl {certificate}\n http-request return status 200\n");
+    let (_proxy, socket) =
+        start_with_socket(folder.path(), &format!(" ocsp-update.mode {mode}\n"), &sections, at)?;
     let mut builder = SslConnector::builder(SslMethod::tls_client())?;
     builder.set_verify(SslVerifyMode::NONE);
     let connector = builder.build();
@@ -295,9 +313,31 @@ fn ocsp_update_fetches_and_staples_a_response() -> TestResult {
         Ok(stream.ssl().ocsp_status().map(<[u8]>::to_vec))
     };
     assert!(
-        lb_harness::eventually(TIMEOUT, || stapled().is_ok_and(|found| found.as_ref() == Some(&response)))
+        lb_harness::eventually(TIMEOUT, || stapled().is_ok_and(|found| found.as_deref() == Some(response))),
+        "{mode}: {certificate}"
     );
     let updates = command(&socket, "show ssl ocsp-updates", TIMEOUT)?;
     assert!(updates.contains(" | 1 | 0 | 1 | Update successful\n"), "{updates}");
+    Ok(())
+}
+
+#[test]
+fn jwt_option_is_applied_or_refused() -> TestResult {
+    let (folder, at) = (tempfile::tempdir()?, loopback::free_port()?);
+    let authority = TestCa::new(folder.path(), "ca")?;
+    let (listed, used) =
+        (authority.issue("listed", &["a.test"], 2)?, authority.issue("used", &["b.test"], 3)?);
+    let (listed, used, list) = (listed.display(), used.display(), folder.path().join("list"));
+    std::fs::write(&list, format!("{listed}\n"))?;
+    let list = list.display();
+    let sections = format!("frontend f\n bind {at} ssl crt-list {list}\n ssl-f-use crt {used} jwt on\n");
+    let (_proxy, socket) = start_with_socket(folder.path(), "", &sections, at)?;
+    let cli = |line: &str| command(&socket, line, TIMEOUT);
+    assert_eq!(cli("show ssl jwt")?.trim(), format!("# filename\n{used}"));
+
+    let add = format!("add ssl crt-list {list} <<\n{listed} [jwt on] c.test\n");
+    assert!(cli(&add)?.contains("run 'add ssl jwt"));
+    cli(&format!("add ssl jwt {listed}"))?;
+    assert!(cli(&add)?.contains("Success!"));
     Ok(())
 }

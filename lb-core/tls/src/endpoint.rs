@@ -17,6 +17,7 @@ use super::{capture, verify};
 use crate::quic::QuicHandshake;
 use crate::sys::{self, library};
 use crate::tls_hello;
+use crate::updates::Precedence;
 use arc_swap::ArcSwap;
 use haproxy_cfg_parser::model::{Bind, Place, Proxy};
 use haproxy_cfg_parser::{Severity, World};
@@ -174,7 +175,8 @@ impl Endpoint {
                 _ => match store.find(value, world).map_err(EndpointError::Keyword)? {
                     CrtTarget::Certificates(names) => {
                         for name in &names {
-                            let wanted = store.updates.register(name, None, defaults.updates_ocsp, false);
+                            let wanted =
+                                store.updates.register(name, None, defaults.updates_ocsp, Precedence::Equal);
                             wanted.map_err(EndpointError::Keyword)?;
                         }
                         Source::Certificates { names, settings: None, is_default: word == "default-crt" }
@@ -421,6 +423,15 @@ fn load_ssl_f_use(
     };
     let item = super::list::CrtListEntry::read(&text, 0)?.unwrap_or_default();
     let names = store.load_entry(&item, world)?;
+    let explicit = item.ocsp_update();
+    let precedence = if explicit.is_some() { Precedence::Inherited } else { Precedence::Fallback };
+    for name in &names {
+        // A conflict is not an error here, because version 0.3 accepts it.
+        if let Err(conflict) = store.updates.register(name, explicit, store.defaults.updates_ocsp, precedence)
+        {
+            store.remark(Severity::Warning, format!("'ssl-f-use' : {conflict}. The first setting applies."));
+        }
+    }
     let settings = line.with(item.settings())?;
     store.load_trust_files(&settings, world)?;
     Ok(Source::Certificates { names, settings: Some(Arc::new(settings)), is_default: false })

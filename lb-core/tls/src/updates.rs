@@ -21,13 +21,22 @@ pub const OUTCOMES: [&str; 6] = [
     "Error during insertion",
 ];
 
+/// How an `ocsp-update` setting relates to the other lines that use the same certificate.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Precedence {
+    /// It yields to any other line.
+    Fallback,
+    /// The other lines must agree.
+    Equal,
+    /// Later lines that omit `ocsp-update` inherit it.
+    Inherited,
+}
+
 /// A certificate's configured `ocsp-update` setting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct UpdateSetting {
     on: bool,
-    /// Whether `ocsp-update` was set in a `crt-store` section. Such a setting also applies to configuration
-    /// lines that use the certificate and omit `ocsp-update`.
-    is_from_crt_store: bool,
+    precedence: Precedence,
     /// The certificate's position in configuration order.
     position: usize,
 }
@@ -113,14 +122,17 @@ impl Updates {
         name: &str,
         explicit: Option<bool>,
         default: bool,
-        is_from_crt_store: bool,
+        precedence: Precedence,
     ) -> Result<(), String> {
         let mut wishes = lock(&self.settings);
         let on = explicit.unwrap_or(default);
         let position = wishes.len();
-        let known =
-            *wishes.entry(name.to_owned()).or_insert(UpdateSetting { on, is_from_crt_store, position });
-        if known.on == on || explicit.is_none() && known.is_from_crt_store {
+        let known = wishes.entry(name.to_owned()).or_insert(UpdateSetting { on, precedence, position });
+        if known.precedence == Precedence::Fallback {
+            (known.on, known.precedence) = (on, precedence);
+        }
+        let inherits = explicit.is_none() && known.precedence == Precedence::Inherited;
+        if known.on == on || inherits || precedence == Precedence::Fallback {
             return Ok(());
         }
         let text = |on| if on { "on" } else { "off" };
@@ -304,14 +316,24 @@ mod tests {
     #[test]
     fn conflicting_ocsp_update_settings_are_rejected() {
         let updates = Updates::default();
-        updates.register("a", Some(true), false, true).unwrap();
+        updates.register("a", Some(true), false, Precedence::Inherited).unwrap();
         // The `crt-store` section above turned `ocsp-update` on. Later uses of the certificate may omit the
         // option, but may not turn it off.
-        updates.register("a", None, false, false).unwrap();
-        let why = updates.register("a", Some(false), false, false).unwrap_err();
+        updates.register("a", None, false, Precedence::Equal).unwrap();
+        let why = updates.register("a", Some(false), false, Precedence::Equal).unwrap_err();
         assert!(why.contains("different parameter 'ocsp-update' : previously 'on' vs 'off'"), "{why}");
-        updates.register("b", None, false, false).unwrap();
-        assert!(updates.register("b", Some(true), false, false).is_err());
+        updates.register("b", None, false, Precedence::Equal).unwrap();
+        assert!(updates.register("b", Some(true), false, Precedence::Equal).is_err());
         assert!(updates.is_enabled("a") && !updates.is_enabled("b") && !updates.is_enabled("c"));
+    }
+
+    #[test]
+    fn a_fallback_yields_to_earlier_and_later_settings() {
+        let updates = Updates::default();
+        updates.register("a", None, true, Precedence::Fallback).unwrap();
+        assert!(updates.is_enabled("a"));
+        updates.register("a", Some(false), true, Precedence::Equal).unwrap();
+        updates.register("a", None, true, Precedence::Fallback).unwrap();
+        assert!(!updates.is_enabled("a"));
     }
 }

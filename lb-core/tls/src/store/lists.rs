@@ -5,6 +5,7 @@ use super::super::list::CrtListEntry;
 use super::super::table::CertificateTable;
 use super::edit::{EditResult, Kind};
 use super::{Store, StoredCertificate};
+use crate::updates::Precedence;
 use std::sync::Arc;
 
 impl Store {
@@ -62,9 +63,12 @@ impl Store {
                 "this is a directory, SSL configuration, crt-store keywords and filters are not allowed";
             return Err(refuse(why.into()));
         }
+        if item.allows_jwt() && !self.allows_jwt(&name) {
+            return Err(refuse(format!("'jwt on' cannot be set here; run 'add ssl jwt {name}' first")));
+        }
         if apply {
             self.updates
-                .register(&name, item.ocsp_update(), self.defaults.updates_ocsp, false)
+                .register(&name, item.ocsp_update(), self.defaults.updates_ocsp, Precedence::Equal)
                 .map_err(refuse)?;
         }
         let changed = Arc::make_mut(&mut list);

@@ -6,6 +6,7 @@ use super::super::pair::{self, CertificateDraft, CompanionFile};
 use super::super::settings::{Settings, join_base};
 use super::super::{ca, companion};
 use super::{Kind, Store, StoredCertificate};
+use crate::updates::Precedence;
 use haproxy_cfg_parser::model::{CrtLoad, CrtStore};
 use haproxy_cfg_parser::{Severity, World, raw};
 use std::path::Path;
@@ -51,7 +52,12 @@ impl Store {
                 }
                 (Some((_, part)), ..) => named.push((*part, join_base(base.map(String::as_str), value))),
                 (None, "ocsp-update", said) => {
-                    self.updates.register(&name, Some(said == "on"), self.defaults.updates_ocsp, true)?;
+                    self.updates.register(
+                        &name,
+                        Some(said == "on"),
+                        self.defaults.updates_ocsp,
+                        Precedence::Inherited,
+                    )?;
                 }
                 (None, "jwt", said) => {
                     if said == "on" {
@@ -159,6 +165,7 @@ impl Store {
                 let files = companion::list_directory(folder, world)?;
                 for file in &files {
                     self.read(file, world)?;
+                    self.updates.register(file, None, self.defaults.updates_ocsp, Precedence::Fallback)?;
                 }
                 self.record_list_hash(folder, &files.join("\n"));
                 let items = files
@@ -210,6 +217,16 @@ impl Store {
                 format!("'npn' for certificate '{}' has no effect in lb and is ignored.", item.certificate),
             );
         }
+        let names = self.entry_certificates(item, world)?;
+        if item.allows_jwt() {
+            for name in &names {
+                self.allow_jwt(name);
+            }
+        }
+        Ok(names)
+    }
+
+    fn entry_certificates(&self, item: &CrtListEntry, world: &dyn World) -> Result<Vec<String>, String> {
         let files = item.files();
         if files.is_empty() {
             return Ok(match self.find(&item.certificate, world)? {
@@ -248,10 +265,12 @@ impl Store {
                 .load_entry(&item, world)
                 .map_err(|why| format!("{} (at line {} of file '{path}')", why.trim_end(), item.line))?;
             for name in &names {
-                self.updates.register(name, item.ocsp_update(), self.defaults.updates_ocsp, false)?;
-                if item.allows_jwt() {
-                    self.allow_jwt(name);
-                }
+                self.updates.register(
+                    name,
+                    item.ocsp_update(),
+                    self.defaults.updates_ocsp,
+                    Precedence::Equal,
+                )?;
             }
             items.extend(names.into_iter().map(|certificate| CrtListEntry { certificate, ..item.clone() }));
         }

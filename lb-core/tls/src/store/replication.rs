@@ -6,6 +6,7 @@ use super::super::pair::{self, CertificateDraft, CompanionFile};
 use super::super::tickets::Seeds;
 use super::edit::{Edit, Kind, Secret};
 use super::{Store, StoredCertificate, lock};
+use crate::updates::Precedence;
 use openssl::error::ErrorStack;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -264,7 +265,7 @@ impl Store {
                     &item.certificate,
                     item.ocsp_update(),
                     self.defaults.updates_ocsp,
-                    false,
+                    Precedence::Equal,
                 )
             };
             // A conflict means that this node has missed the removal of an earlier entry for the certificate.
