@@ -18,7 +18,8 @@ pub(crate) fn is_opaque_filter(name: &str) -> bool {
 }
 
 pub(crate) fn algorithm(proxy: &Proxy) -> &'static str {
-    proxy.balance.as_ref().map_or("roundrobin", |balance| balance.algorithm)
+    let default = if proxy.mode == Mode::LOG { "roundrobin" } else { "random" };
+    proxy.balance.as_ref().map_or(default, |balance| balance.algorithm)
 }
 
 /// `node` overrides the name that selects the zone.

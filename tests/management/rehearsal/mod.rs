@@ -63,6 +63,7 @@ fn explain_reports_outcomes_and_assumptions() {
         ("https://c.test:444", 0, "'absent.pem' is unreadable"),
         ("a.test:81 --src 10.0.0.1", 0, "> x-forwarded-for: ::ffff:10.0.0.1"),
         ("127.0.0.1:82", 0, "No frontend listens there"),
+        ("a.test", 0, "'balance random' selects one"),
         ("a.test", 0, "sc_http_req_cnt(0) is 1"),
         ("a.test --assume sc_http_req_cnt=2", 0, "status 429"),
         ("a.test --assume sc_http_req_cnt=many", 2, "not a possible value"),
