@@ -101,4 +101,5 @@ pub(crate) struct DriverFlags {
 
 /// Instructions for a node that is no longer a member.
 pub(crate) const HOW_TO_REJOIN: &str = "this node was removed from the cluster, or the cluster was recovered \
-     without it; to rejoin, stop it, empty its data-dir, start it, and run 'cluster add-node' on another node";
+     without it; to rejoin, stop it, empty its data-dir, and add it again on another node: with 'lb cluster invite', \
+     or, if 'node' lines list it, by starting it and running 'cluster add-node'";

@@ -35,6 +35,7 @@ fn survivor_serves_and_former_members_cannot_form_a_second_cluster() {
     }
     for former in [1, 2] {
         site.wait_for_log(former, "to rejoin, stop it, empty its data-dir");
+        site.wait_for_log(former, "'lb cluster invite'");
         site.wait_for_output(former, "show cluster", "\nremoved: ");
     }
     // Nodes 1 and 2 were dropped from the cluster when node 0 was recovered alone. They must not form a

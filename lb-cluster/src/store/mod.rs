@@ -59,7 +59,8 @@ pub enum Error {
     /// The file is corrupt.
     #[error(
         "'{}' is corrupt ({what}). The node may have lost a Raft vote, so it does not start: move its \
-         data-dir aside, restart it and add it again with 'cluster add-node'.", path.display()
+         data-dir aside and add it again: with 'lb cluster invite', or, if 'node' lines list it, by \
+         starting it and running 'cluster add-node'.", path.display()
     )]
     Damaged {
         /// Path of the database file.

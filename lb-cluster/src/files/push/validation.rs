@@ -104,7 +104,7 @@ async fn classify_refusal(endpoint: &mut Endpoint) -> Validation {
         && !line.is_reachable(REQUEST_TIMEOUT).await
     {
         return Validation::Unreachable(
-            "its node ID has changed: add it again with 'cluster add-node'".to_owned(),
+            "its node ID has changed: add it again with 'lb cluster invite' or 'cluster add-node'".to_owned(),
         );
     }
     Validation::Unsupported
