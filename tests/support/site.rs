@@ -89,6 +89,10 @@ impl Site {
         assert!(output.contains("Success=1"), "{output}");
     }
 
+    pub(crate) fn soft_stop(&mut self) {
+        self.proxy.as_mut().unwrap().signal(nix::sys::signal::Signal::SIGUSR1).unwrap();
+    }
+
     /// Runs `-c`. Returns the messages, as an error if the configuration is refused.
     pub(crate) fn check(&self, config: &str) -> Result<String, String> {
         self.configure(config);

@@ -4,7 +4,8 @@ mod retries;
 pub(crate) mod rfc9113;
 
 use crate::http::http2::rfc9113::frame::{
-    DATA, END_HEADERS, END_STREAM, HEADERS, PREFACE, RST_STREAM, SETTINGS, WINDOW_UPDATE, fields, frame,
+    DATA, END_HEADERS, END_STREAM, GOAWAY, HEADERS, PREFACE, RST_STREAM, SETTINGS, WINDOW_UPDATE, fields,
+    frame,
 };
 use crate::support::client::{Connection, get};
 use crate::support::{message::response, origin::Origin, site::Site, wait_until};
@@ -206,19 +207,40 @@ fn request(stream: u32, flags: u8, path: &str) -> Vec<u8> {
     frame(HEADERS, END_HEADERS | flags, stream, &fields(&head))
 }
 
+/// Returns the header and the payload of the next frame.
+fn next_frame(client: &mut TcpStream) -> ([u8; 9], Vec<u8>) {
+    let mut head = [0; 9];
+    client.read_exact(&mut head).unwrap();
+    let mut payload = vec![0; u16::from_be_bytes([head[1], head[2]]).into()];
+    client.read_exact(&mut payload).unwrap();
+    (head, payload)
+}
+
 /// Reads until a stream ends. Returns the error code if it was reset.
 fn next_ending(client: &mut TcpStream) -> Option<u8> {
     loop {
-        let mut head = [0; 9];
-        client.read_exact(&mut head).unwrap();
-        let mut payload = vec![0; u16::from_be_bytes([head[1], head[2]]).into()];
-        client.read_exact(&mut payload).unwrap();
+        let (head, payload) = next_frame(client);
         match head[3] {
             RST_STREAM => return Some(payload[3]),
             DATA | HEADERS if head[4] & END_STREAM != 0 => return None,
             _ => {}
         }
     }
+}
+
+#[test]
+fn a_soft_stop_serves_a_request_that_crosses_its_goaway() {
+    let mut site =
+        Site::running("frontend f\n bind <0>\n timeout client 1h\n http-request return status 200");
+    let mut client = connect(&site);
+    client.write_all(&request(1, END_STREAM, "/")).unwrap();
+    assert_eq!(next_ending(&mut client), None);
+    site.soft_stop();
+    while next_frame(&mut client).0[3] != GOAWAY {}
+    client.write_all(&request(3, END_STREAM, "/")).unwrap();
+    assert_eq!(next_ending(&mut client), None);
+    // A client that stays connected does not hold up the stop.
+    client.read_to_end(&mut Vec::new()).unwrap();
 }
 
 #[test]

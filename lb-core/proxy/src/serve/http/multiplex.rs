@@ -32,8 +32,8 @@ const MAX_FRAME_LEN: usize = 16_384 + 9;
 /// follows a response makes some clients fail the request that they have just queued.
 const GOAWAY_IDLE_TIME: Duration = Duration::from_millis(500);
 
-/// Time for which a multiplexed connection still takes requests after it has noticed a handover of its VIP. The client
-/// may have sent them before it received GOAWAY.
+/// Time for which a multiplexed connection still takes requests after it has noticed a handover of its VIP or,
+/// with HTTP/2, a soft stop. The client may have sent them before it received GOAWAY.
 pub(super) const HANDOVER_GRACE_PERIOD: Duration = Duration::from_secs(2);
 
 /// An HTTP/2 client connection and the state that its streams inherit.
@@ -228,15 +228,13 @@ impl H2Client {
             if phase() == thread::Phase::Stopped {
                 return Poll::Ready(());
             }
-            let is_handing_over = || self.tenure.as_ref().is_some_and(|tenure| tenure.is_draining());
             let is_leaving = || {
                 thread::must_close(self.session.number)
                     || self.session.listener.is_closing()
-                    || is_handing_over()
+                    || self.tenure.as_ref().is_some_and(|tenure| tenure.is_draining())
             };
             if !connection.is_going_away() && is_leaving() {
-                let has_handover_grace = is_handing_over()
-                    && !self.session.listener.is_closing()
+                let has_handover_grace = !self.session.listener.is_closing()
                     && !self.handover_timer.get_or_insert_with(start_handover_timer).poll(cx);
                 if !has_handover_grace && !thread::is_in_grace_period() {
                     connection.go_away();
