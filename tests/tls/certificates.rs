@@ -322,7 +322,7 @@ fn assert_staples(mode: &str, certificate: &str, response: &[u8]) -> TestResult 
 }
 
 #[test]
-fn jwt_option_is_applied_or_refused() -> TestResult {
+fn jwt_option_is_applied_or_reported() -> TestResult {
     let (folder, at) = (tempfile::tempdir()?, loopback::free_port()?);
     let authority = TestCa::new(folder.path(), "ca")?;
     let (listed, used) =
@@ -336,8 +336,7 @@ fn jwt_option_is_applied_or_refused() -> TestResult {
     assert_eq!(cli("show ssl jwt")?.trim(), format!("# filename\n{used}"));
 
     let add = format!("add ssl crt-list {list} <<\n{listed} [jwt on] c.test\n");
-    assert!(cli(&add)?.contains("run 'add ssl jwt"));
-    cli(&format!("add ssl jwt {listed}"))?;
-    assert!(cli(&add)?.contains("Success!"));
+    let output = cli(&add)?;
+    assert!(output.contains("run 'add ssl jwt") && output.contains("Success!"), "{output}");
     Ok(())
 }

@@ -63,9 +63,12 @@ impl Store {
                 "this is a directory, SSL configuration, crt-store keywords and filters are not allowed";
             return Err(refuse(why.into()));
         }
-        if item.allows_jwt() && !self.allows_jwt(&name) {
-            return Err(refuse(format!("'jwt on' cannot be set here; run 'add ssl jwt {name}' first")));
-        }
+        // A cluster replicates this setting with the certificate, so a list entry must not change it.
+        let notice = if item.allows_jwt() && !self.allows_jwt(&name) {
+            format!("'jwt on' has no effect here; run 'add ssl jwt {name}'.\n")
+        } else {
+            String::new()
+        };
         if apply {
             self.updates
                 .register(&name, item.ocsp_update(), self.defaults.updates_ocsp, Precedence::Equal)
@@ -82,7 +85,7 @@ impl Store {
         if apply {
             self.plan_updates();
         }
-        Ok(begun + "Success!")
+        Ok(begun + &notice + "Success!")
     }
 
     pub(super) fn remove_from_list(&self, path: &str, word: &str, apply: bool) -> EditResult {
