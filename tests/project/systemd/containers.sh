@@ -30,7 +30,7 @@ fi
 if [ -z "${LB_PACKAGES:-}" ]; then
     # The same binary can stand in for lb-aws-lc, so these packages must not stay in target/dist.
     export LB_BINARY=${LB_BINARY:-target/release/lb} LB_PACKAGES=$PWD/target/systemd/packages
-    LB_FORMATS="deb rpm" LB_AWS_LC_BINARY=${LB_AWS_LC_BINARY:-$LB_BINARY} packaging/release
+    LB_FORMATS="archive deb rpm" LB_AWS_LC_BINARY=${LB_AWS_LC_BINARY:-$LB_BINARY} packaging/release
     rm -rf "$LB_PACKAGES"
     mv target/dist "$LB_PACKAGES"
 fi
