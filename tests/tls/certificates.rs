@@ -287,6 +287,14 @@ fn ocsp_update_fetches_and_staples_a_response() -> TestResult {
         ("off", format!("crt-list {}", list.display())),
         ("off", format!("crt {directory} crt-list {}", list.display())),
         ("off", format!("\n ssl-f-use crt {directory}/asked.pem ocsp-update on")),
+        (
+            "off",
+            format!(
+                "\n ssl-f-use crt {directory}/asked.pem ocsp-update off\nfrontend g\n bind {} ssl crt-list {}",
+                loopback::free_port()?,
+                list.display()
+            ),
+        ),
         ("on", format!("\n ssl-f-use crt {directory}/asked.pem")),
         ("on", format!("crt {directory}/asked.pem")),
         ("on", format!("crt {directory}")),

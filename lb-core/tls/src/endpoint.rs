@@ -175,9 +175,9 @@ impl Endpoint {
                 _ => match store.find(value, world).map_err(EndpointError::Keyword)? {
                     CrtTarget::Certificates(names) => {
                         for name in &names {
-                            let wanted =
-                                store.updates.register(name, None, defaults.updates_ocsp, Precedence::Equal);
-                            wanted.map_err(EndpointError::Keyword)?;
+                            store
+                                .register_update(name, None, Precedence::Equal)
+                                .map_err(EndpointError::Keyword)?;
                         }
                         Source::Certificates { names, settings: None, is_default: word == "default-crt" }
                     }
@@ -424,13 +424,9 @@ fn load_ssl_f_use(
     let item = super::list::CrtListEntry::read(&text, 0)?.unwrap_or_default();
     let names = store.load_entry(&item, world)?;
     let explicit = item.ocsp_update();
-    let precedence = if explicit.is_some() { Precedence::Inherited } else { Precedence::Fallback };
+    let precedence = if explicit.is_some() { Precedence::Preferred } else { Precedence::Fallback };
     for name in &names {
-        // A conflict is not an error here, because version 0.3 accepts it.
-        if let Err(conflict) = store.updates.register(name, explicit, store.defaults.updates_ocsp, precedence)
-        {
-            store.remark(Severity::Warning, format!("'ssl-f-use' : {conflict}. The first setting applies."));
-        }
+        store.register_update(name, explicit, precedence)?;
     }
     let settings = line.with(item.settings())?;
     store.load_trust_files(&settings, world)?;

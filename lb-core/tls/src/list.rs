@@ -2,6 +2,7 @@
 //! SNI filters.
 
 use super::pair::CompanionFile;
+use super::updates::Precedence;
 
 /// One entry of a crt-list.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -23,6 +24,13 @@ pub(crate) struct CrtList {
     /// Highest line number used so far. Entries added at run time are numbered after it.
     pub(crate) lines: usize,
     pub(crate) items: Vec<CrtListEntry>,
+}
+
+impl CrtList {
+    /// Returns the precedence of the entries' `ocsp-update` settings. A directory has no place to write one.
+    pub(crate) fn update_precedence(&self) -> Precedence {
+        if self.is_directory { Precedence::Fallback } else { Precedence::Equal }
+    }
 }
 
 /// Supported crt-list options in display order, and whether each takes a value.

@@ -26,6 +26,9 @@ pub const OUTCOMES: [&str; 6] = [
 pub(crate) enum Precedence {
     /// It yields to any other line.
     Fallback,
+    /// Later lines that omit `ocsp-update` inherit it, and an `Equal` one that contradicts it wins with a warning.
+    /// HAProxy refuses that contradiction, but version 0.3 accepts it for `ssl-f-use`.
+    Preferred,
     /// The other lines must agree.
     Equal,
     /// Later lines that omit `ocsp-update` inherit it.
@@ -113,7 +116,7 @@ impl Updates {
     }
 
     /// Records whether `ocsp-update` is on for the certificate `name`. `explicit` is the configured value,
-    /// and `default` applies if there is none.
+    /// and `default` applies if there is none. Returns a warning if a `Preferred` setting has lost.
     ///
     /// # Errors
     /// Fails if another configuration line gives the certificate a conflicting setting.
@@ -123,7 +126,7 @@ impl Updates {
         explicit: Option<bool>,
         default: bool,
         precedence: Precedence,
-    ) -> Result<(), String> {
+    ) -> Result<Option<String>, String> {
         let mut wishes = lock(&self.settings);
         let on = explicit.unwrap_or(default);
         let position = wishes.len();
@@ -131,17 +134,28 @@ impl Updates {
         if known.precedence == Precedence::Fallback {
             (known.on, known.precedence) = (on, precedence);
         }
-        let inherits = explicit.is_none() && known.precedence == Precedence::Inherited;
-        if known.on == on || inherits || precedence == Precedence::Fallback {
-            return Ok(());
+        let inherits = explicit.is_none() && known.precedence != Precedence::Equal;
+        if inherits || precedence == Precedence::Fallback {
+            return Ok(None);
+        }
+        let previous = known.on;
+        if (known.precedence, precedence) == (Precedence::Preferred, Precedence::Equal) {
+            (known.on, known.precedence) = (on, Precedence::Inherited);
+        }
+        if previous == on {
+            return Ok(None);
         }
         let text = |on| if on { "on" } else { "off" };
-        Err(format!(
+        let conflict = format!(
             "'{name}' is already defined with incompatible parameters:\n- different parameter 'ocsp-update' : previously '{}' vs \
              '{}'",
-            text(known.on),
+            text(previous),
             text(on)
-        ))
+        );
+        if known.on != on && precedence != Precedence::Preferred {
+            return Err(conflict);
+        }
+        Ok(Some(format!("{conflict}. The setting '{}' applies.", text(known.on))))
     }
 
     /// Returns whether `ocsp-update` is on for a certificate.
@@ -211,6 +225,7 @@ impl Store {
         }
         let files = self.files();
         let mut entries = lock(&self.updates.entries);
+        entries.retain(|name, entry| entry.once || self.updates.is_enabled(name));
         let wanted = files.certificates.iter().filter(|(name, _)| self.updates.is_enabled(name));
         for (name, pair) in wanted.filter_map(|(name, known)| Some((name, known.pair()?))) {
             pair.enable_stapling();
@@ -325,6 +340,20 @@ mod tests {
         updates.register("b", None, false, Precedence::Equal).unwrap();
         assert!(updates.register("b", Some(true), false, Precedence::Equal).is_err());
         assert!(updates.is_enabled("a") && !updates.is_enabled("b") && !updates.is_enabled("c"));
+    }
+
+    #[test]
+    fn a_preferred_setting_loses_with_a_warning_in_either_order() {
+        let (preferred, equal) = ((true, Precedence::Preferred), (false, Precedence::Equal));
+        for order in [[preferred, equal], [equal, preferred]] {
+            let updates = Updates::default();
+            let [first, second] =
+                order.map(|(on, precedence)| updates.register("a", Some(on), false, precedence));
+            assert_eq!(first, Ok(None));
+            assert!(second.unwrap().unwrap().ends_with("The setting 'off' applies."));
+            assert!(!updates.is_enabled("a"));
+            assert!(updates.register("a", Some(true), false, Precedence::Equal).is_err());
+        }
     }
 
     #[test]

@@ -108,6 +108,28 @@ fn replicated_copies_match_direct_edits() {
     assert_eq!(other.store.take(&older, false), Ok(false));
 }
 
+#[test]
+fn a_directory_keeps_the_ocsp_update_setting_of_a_crt_list() {
+    let ((one, dir, _), (other, _, _)) = (compiled("directory"), compiled("directory"));
+    let (name, text) =
+        (format!("{dir}/folder/y.pem"), std::fs::read_to_string(files().join("asked.pem")).unwrap());
+    for edit in [
+        Edit::New(Kind::Certificate, name.clone()),
+        Edit::Set(Kind::Certificate, name.clone(), Secret(text), false),
+        Edit::Commit(Kind::Certificate, name.clone()),
+        Edit::Enlist(format!("{dir}/list"), format!("{name} [ocsp-update on]")),
+        Edit::Enlist(format!("{dir}/folder"), name.clone()),
+    ] {
+        one.store.edit(&edit, true).unwrap();
+        for copy in one.store.copies(&edit) {
+            assert_eq!(other.store.take(&copy, true), Ok(true), "{}", copy.key());
+        }
+    }
+    for plan in [one, other] {
+        assert_eq!(plan.store.updates.due().iter().map(|update| &update.name).collect::<Vec<_>>(), [&name]);
+    }
+}
+
 /// Replays commands recorded from HAProxy and reports every response that differs.
 #[tokio::test]
 async fn certificate_responses_match_haproxy() {

@@ -5,7 +5,6 @@ use super::super::list::CrtListEntry;
 use super::super::table::CertificateTable;
 use super::edit::{EditResult, Kind};
 use super::{Store, StoredCertificate};
-use crate::updates::Precedence;
 use std::sync::Arc;
 
 impl Store {
@@ -64,15 +63,17 @@ impl Store {
             return Err(refuse(why.into()));
         }
         // A cluster replicates this setting with the certificate, so a list entry must not change it.
-        let notice = if item.allows_jwt() && !self.allows_jwt(&name) {
+        let mut notice = if item.allows_jwt() && !self.allows_jwt(&name) {
             format!("'jwt on' has no effect here; run 'add ssl jwt {name}'.\n")
         } else {
             String::new()
         };
         if apply {
-            self.updates
-                .register(&name, item.ocsp_update(), self.defaults.updates_ocsp, Precedence::Equal)
+            let warning = self
+                .updates
+                .register(&name, item.ocsp_update(), self.defaults.updates_ocsp, list.update_precedence())
                 .map_err(refuse)?;
+            notice.extend(warning.map(|text| text + "\n"));
         }
         let changed = Arc::make_mut(&mut list);
         changed.lines += 1;

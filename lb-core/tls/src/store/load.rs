@@ -52,12 +52,7 @@ impl Store {
                 }
                 (Some((_, part)), ..) => named.push((*part, join_base(base.map(String::as_str), value))),
                 (None, "ocsp-update", said) => {
-                    self.updates.register(
-                        &name,
-                        Some(said == "on"),
-                        self.defaults.updates_ocsp,
-                        Precedence::Inherited,
-                    )?;
+                    self.register_update(&name, Some(said == "on"), Precedence::Inherited)?;
                 }
                 (None, "jwt", said) => {
                     if said == "on" {
@@ -165,7 +160,7 @@ impl Store {
                 let files = companion::list_directory(folder, world)?;
                 for file in &files {
                     self.read(file, world)?;
-                    self.updates.register(file, None, self.defaults.updates_ocsp, Precedence::Fallback)?;
+                    self.register_update(file, None, Precedence::Fallback)?;
                 }
                 self.record_list_hash(folder, &files.join("\n"));
                 let items = files
@@ -183,6 +178,24 @@ impl Store {
         }
         files.iter().try_for_each(|file| self.read(file, world))?;
         Ok(CrtTarget::Certificates(files))
+    }
+
+    /// Records a configuration line's `ocsp-update` setting for the certificate `name`.
+    ///
+    /// # Errors
+    /// Fails if another line has a conflicting setting.
+    pub(crate) fn register_update(
+        &self,
+        name: &str,
+        explicit: Option<bool>,
+        precedence: Precedence,
+    ) -> Result<(), String> {
+        if let Some(warning) =
+            self.updates.register(name, explicit, self.defaults.updates_ocsp, precedence)?
+        {
+            self.remark(Severity::Warning, warning);
+        }
+        Ok(())
     }
 
     /// Returns whether the store has a certificate called `name`.
@@ -265,12 +278,7 @@ impl Store {
                 .load_entry(&item, world)
                 .map_err(|why| format!("{} (at line {} of file '{path}')", why.trim_end(), item.line))?;
             for name in &names {
-                self.updates.register(
-                    name,
-                    item.ocsp_update(),
-                    self.defaults.updates_ocsp,
-                    Precedence::Equal,
-                )?;
+                self.register_update(name, item.ocsp_update(), Precedence::Equal)?;
             }
             items.extend(names.into_iter().map(|certificate| CrtListEntry { certificate, ..item.clone() }));
         }

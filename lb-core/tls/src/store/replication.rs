@@ -6,7 +6,6 @@ use super::super::pair::{self, CertificateDraft, CompanionFile};
 use super::super::tickets::Seeds;
 use super::edit::{Edit, Kind, Secret};
 use super::{Store, StoredCertificate, lock};
-use crate::updates::Precedence;
 use openssl::error::ErrorStack;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -265,7 +264,7 @@ impl Store {
                     &item.certificate,
                     item.ocsp_update(),
                     self.defaults.updates_ocsp,
-                    Precedence::Equal,
+                    known.update_precedence(),
                 )
             };
             // A conflict means that this node has missed the removal of an earlier entry for the certificate.
