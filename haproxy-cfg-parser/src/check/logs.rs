@@ -25,7 +25,7 @@ pub(super) fn check(cx: &Cx<'_>) -> Vec<Diagnostic> {
 
 fn check_proxy(proxy: &Proxy) -> Option<Diagnostic> {
     let name = &proxy.name;
-    let algorithm = proxy.balance.as_ref().map_or("roundrobin", |balance| balance.algorithm);
+    let algorithm = proxy.effective_balance().algorithm;
     let (severity, text) = match proxy.mode {
         Mode::LOG if !proxy.kind.is_backend() => (
             Severity::Alert,

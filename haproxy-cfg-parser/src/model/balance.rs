@@ -1,7 +1,8 @@
 //! Server selection: balancing algorithms, hashing, persistence cookies and connection reuse
 //! (manual 4.2).
 
-use super::{Expr, Place};
+use super::{Expr, Mode, Place, Proxy};
+use std::borrow::Cow;
 
 /// A `balance` line, which selects the load balancing algorithm (manual 4.2).
 #[derive(Clone, Debug)]
@@ -14,6 +15,20 @@ pub struct Balance {
     pub expr: Option<Expr>,
     /// Location of the `balance` line.
     pub place: Place,
+}
+
+impl Proxy {
+    /// Returns the `balance` line, or one with the default algorithm of HAProxy 3.3 and later.
+    #[doc(hidden)]
+    pub fn effective_balance(&self) -> Cow<'_, Balance> {
+        let default = || Balance {
+            algorithm: if self.mode == Mode::LOG { "roundrobin" } else { "random" },
+            args: Vec::new(),
+            expr: None,
+            place: self.place.clone(),
+        };
+        self.balance.as_ref().map_or_else(|| Cow::Owned(default()), Cow::Borrowed)
+    }
 }
 
 /// A `hash-type METHOD FUNCTION MODIFIER` line.

@@ -17,11 +17,6 @@ pub(crate) fn is_opaque_filter(name: &str) -> bool {
     !PURE_FILTERS.contains(&name) && !NEUTRAL_FILTERS.contains(&name)
 }
 
-pub(crate) fn algorithm(proxy: &Proxy) -> &'static str {
-    let default = if proxy.mode == Mode::LOG { "roundrobin" } else { "random" };
-    proxy.balance.as_ref().map_or(default, |balance| balance.algorithm)
-}
-
 /// `node` overrides the name that selects the zone.
 pub(crate) fn isolate(mut config: Config, node: Option<String>) -> Config {
     config.modules.is_rehearsal = true;
@@ -69,7 +64,7 @@ fn isolate_proxy(proxy: &mut Proxy) {
     if proxy.kind.is_backend()
         && !proxy.servers.is_empty()
         && !matches!(proxy.mode, Mode::Other(_))
-        && !PREDICTABLE.contains(&algorithm(proxy))
+        && !PREDICTABLE.contains(&proxy.effective_balance().algorithm)
     {
         proxy.balance =
             Some(Balance { algorithm: "first", args: Vec::new(), expr: None, place: proxy.place.clone() });

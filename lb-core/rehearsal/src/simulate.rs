@@ -1,7 +1,7 @@
 //! Passes one request through the real connection loops.
 
 use crate::explanation::{Explanation, header_lines};
-use crate::isolate::{algorithm, is_opaque_filter};
+use crate::isolate::is_opaque_filter;
 use crate::request::{Request, Url, client_hello};
 use crate::stand_in::{SCENE, Scene, StandInService, assume, assume_aliases, supplied};
 use crate::subject::Subject;
@@ -372,7 +372,7 @@ impl Subject {
         // The other hash algorithms fall back to round robin without a key.
         let is_fixed = is_ruled
             || trace.termination.get(2..3) == Some("V")
-            || matches!(algorithm(section), "first" | "source" | "uri");
+            || matches!(section.effective_balance().algorithm, "first" | "source" | "uri");
         let layout = backend.balance.layout(&servers);
         let possible = servers.iter().enumerate().filter(|(index, server)| {
             let is_balanced = match &layout {
@@ -393,7 +393,7 @@ impl Subject {
                 &section.place,
                 format!(
                     "'balance {}' selects {name}, one of {} servers",
-                    algorithm(section),
+                    section.effective_balance().algorithm,
                     result.servers.len()
                 ),
             );

@@ -91,11 +91,7 @@ impl Balance {
         expr: Option<KeyFn>,
         policy: Policy,
     ) -> Result<Self, String> {
-        let algorithm = match &proxy.balance {
-            Some(line) => Algorithm::parse(line, proxy, expr)?,
-            None if proxy.mode == model::Mode::LOG => Algorithm::RoundRobin,
-            None => Algorithm::Random { draws: random::DEFAULT_DRAWS },
-        };
+        let algorithm = Algorithm::parse(&proxy.effective_balance(), proxy, expr)?;
         let factor = proxy.others.iter().rev().find(|(keyword, ..)| *keyword == "hash-balance-factor");
         let balance_factor = match factor.and_then(|(_, args, _)| args.first()) {
             Some(word) => word.parse().ok().filter(|factor| *factor == 0 || *factor > 100).ok_or_else(|| {

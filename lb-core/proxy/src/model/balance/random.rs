@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 /// Number of draws when `random` has no argument.
-pub(super) const DEFAULT_DRAWS: u32 = 2;
+const DEFAULT_DRAWS: u32 = 2;
 
 /// Parses the argument of `random(DRAWS)`.
 pub(super) fn draws(args: &[String]) -> Result<u32, String> {
