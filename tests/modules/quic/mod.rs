@@ -255,6 +255,12 @@ fn downloads_finish_across_reloads_and_soft_stops() {
 }
 
 #[test]
+fn a_soft_stop_serves_a_request_that_crosses_its_goaway() {
+    let mut site = start(2, &format!("listen l\n {BIND}\n http-request return status 200"));
+    scenario("late_request", site.at[0], &[], || site.soft_stop());
+}
+
+#[test]
 fn a_new_process_resets_the_connections_of_a_crashed_one() {
     let config = format!("global\n cluster-secret a\nlisten l\n {BIND}\n http-request return status 200");
     let mut site = start(2, &config);

@@ -60,6 +60,16 @@ def handover(address):
     assert client.data[3].endswith(frame(GOAWAY, varint(2**62 - 4)) + frame(GOAWAY, varint(4))), client.data[3]
 
 
+def late_request(address):
+    """Sends a request after the first GOAWAY, as if both had been in transit at the same time."""
+    client = Client(address)
+    assert client.get() == "200"
+    pause()
+    assert client.wait(lambda: client.goaway() is not None)
+    assert client.get() == "200"
+    assert client.outcome() == "close 0x100" and client.goaway() == 8
+
+
 def early_data(address, is_allowed):
     first = Client(address)
     assert first.get() == "200" and first.wait(lambda: first.tickets)

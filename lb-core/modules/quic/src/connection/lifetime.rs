@@ -26,7 +26,7 @@ pub(super) struct Lifetime {
     progress: Option<(u64, Instant)>,
     pinged_at: Option<Instant>,
     closes_at: Option<Instant>,
-    /// Time until which new requests are served although the VIP has moved.
+    /// Time until which new requests are served although the VIP has moved or the process is stopping.
     handover_deadline: Option<Instant>,
     is_shutdown_announced: bool,
 }

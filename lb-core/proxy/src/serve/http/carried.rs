@@ -227,11 +227,11 @@ impl CarriedClient {
             || self.term.as_ref().is_some_and(|term| term.is_draining())
     }
 
-    /// Returns until when requests are still served, if a handover of the VIP that is noticed `now` ends the connection.
+    /// Returns until when requests are still served, if a soft stop or a handover of the VIP that is noticed `now` ends
+    /// the connection.
     #[doc(hidden)]
     pub fn handover_deadline(&mut self, now: Instant) -> Option<Instant> {
-        let is_handing_over = self.term.as_ref().is_some_and(|term| term.is_draining());
-        (is_handing_over && !self.is_outdated()).then(|| now + super::multiplex::HANDOVER_GRACE_PERIOD)
+        (self.must_leave() && !self.is_outdated()).then(|| now + super::multiplex::HANDOVER_GRACE_PERIOD)
     }
 
     /// Returns the lease term if the client has connected to a VIP. A handover keeps draining while it is held.

@@ -32,8 +32,8 @@ const MAX_FRAME_LEN: usize = 16_384 + 9;
 /// follows a response makes some clients fail the request that they have just queued.
 const GOAWAY_IDLE_TIME: Duration = Duration::from_millis(500);
 
-/// Time for which a multiplexed connection still takes requests after it has noticed a handover of its VIP or,
-/// with HTTP/2, a soft stop. The client may have sent them before it received GOAWAY.
+/// Time for which a multiplexed connection still takes requests after it has noticed a handover of its VIP or
+/// a soft stop. The client may have sent them before it received GOAWAY.
 pub(super) const HANDOVER_GRACE_PERIOD: Duration = Duration::from_secs(2);
 
 /// An HTTP/2 client connection and the state that its streams inherit.
