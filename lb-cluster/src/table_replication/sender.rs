@@ -14,8 +14,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
-/// Delay for batching table updates.
-const BATCH_DELAY: Duration = Duration::from_millis(2);
+/// Minimum interval between two batches of table updates. The first update after a pause is sent at once, because
+/// it counts several times against a limit until it is acknowledged.
+const BATCH_INTERVAL: Duration = Duration::from_millis(2);
 /// Interval between keepalives to a peer. Also used for polling the membership and for retrying an
 /// unreachable peer.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
@@ -80,6 +81,13 @@ pub(crate) async fn run(node: Arc<Node>, shares: TableReplicator, view: watch::R
                 });
             }
         }
+        let settle = || {
+            if is_member {
+                tables.heard.settle(inner.acked_by_all(&peers, !isolated, tables.heard.last_sequence()));
+            }
+        };
+        // An entry awaits one batch at a time, so the new batch counts for it only if the last one is settled.
+        settle();
         // Order matters: read which batches to acknowledge before collecting the local updates. Acknowledging
         // a peer's batch promises that the peer has been sent all local updates made before that batch
         // arrived.
@@ -90,18 +98,16 @@ pub(crate) async fn run(node: Arc<Node>, shares: TableReplicator, view: watch::R
             let progress = Progress { sent, received: received.get(&id).copied().unwrap_or_default() };
             sender.outbox.put(&updates, progress);
         }
-        if is_member {
-            tables.heard.settle(inner.acked_by_all(&peers, !isolated, sent));
-        }
         if !updates.is_empty() {
-            // Wait briefly so that simultaneous updates share a batch.
-            sleep(BATCH_DELAY).await;
+            // Without responsive peers, the batch needs no acknowledgement.
+            settle();
+            sleep(BATCH_INTERVAL).await;
             continue;
         }
         tokio::select! {
             biased;
             () = inner.peer_progress.notified() => {}
-            Ok(()) = counted.changed() => sleep(BATCH_DELAY).await,
+            Ok(()) = counted.changed() => {}
             Some(_) = peers.join_next() => {}
             () = sleep(pace) => {}
         }
