@@ -9,6 +9,8 @@
 %global use_source_date_epoch_as_buildtime 1
 %global clamp_mtime_to_source_date_epoch 1
 %define _rpmfilename %%{NAME}-%%{VERSION}-%%{RELEASE}.%%{ARCH}.rpm
+%global kept /etc/haproxy /etc/sysconfig/haproxy /etc/logrotate.d/haproxy /usr/share/haproxy
+%global saved /var/lib/lb-rpm-trigger
 
 Name: %{lb_name}
 Version: %{lb_version}
@@ -55,6 +57,25 @@ fi
 
 %postun
 [ ! -d /run/systemd/system ] || systemctl daemon-reload || :
+
+# Erasing the haproxy package deletes its files, or renames the edited ones. While lb is in use, they are put back.
+%triggerun -- haproxy
+if [ "$2" -eq 0 ] && { systemctl -q is-enabled lb.service || systemctl -q is-active lb.service; } 2>/dev/null; then
+    rm -rf %{saved}
+    mkdir -m 700 %{saved} || exit 0
+    for path in %{kept}; do
+        [ ! -e $path ] || cp -a --parents $path %{saved} || :
+    done
+fi
+
+%triggerpostun -- haproxy
+if [ "$2" -eq 0 ] && [ -d %{saved} ]; then
+    echo "lb is in use, so the configuration files of the haproxy package are kept."
+    for path in %{kept}; do
+        [ ! -e %{saved}$path ] || cp -anT %{saved}$path $path || :
+    done
+    rm -rf %{saved}
+fi
 
 %files
 %config(noreplace) /etc/default/lb
