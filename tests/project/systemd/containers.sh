@@ -1,6 +1,6 @@
 # shellcheck shell=bash
 # Boots Debian containers with systemd, each with a private network. Source this file in the project's root.
-offline=(haproxy live-build man-db openssl pebble rpm)
+offline=(haproxy live-build man-db needrestart openssl pebble rpm)
 debian=$PWD/target/systemd/debian-$(echo "${offline[@]}" | cksum | cut -d' ' -f1)
 declare -A supervisors=() inits=()
 
