@@ -330,6 +330,24 @@ fn assert_staples(mode: &str, certificate: &str, response: &[u8]) -> TestResult 
 }
 
 #[test]
+fn adding_an_entry_that_overrides_ssl_f_use_warns() -> TestResult {
+    let (folder, at) = (tempfile::tempdir()?, loopback::free_port()?);
+    let authority = TestCa::new(folder.path(), "ca")?;
+    let (listed, used) =
+        (authority.issue("listed", &["a.test"], 2)?, authority.issue("used", &["b.test"], 3)?);
+    let (used, list) = (used.display(), folder.path().join("list"));
+    std::fs::write(&list, format!("{}\n", listed.display()))?;
+    let list = list.display();
+    let sections =
+        format!("frontend f\n bind {at} ssl crt-list {list}\n ssl-f-use crt {used} ocsp-update on\n");
+    let (_proxy, socket) = start_with_socket(folder.path(), "", &sections, at)?;
+    let add = format!("add ssl crt-list {list} <<\n{used} [ocsp-update off] c.test\n");
+    let response = command(&socket, &add, TIMEOUT)?;
+    assert!(response.contains("The setting 'off' applies.\nSuccess!"), "{response}");
+    Ok(())
+}
+
+#[test]
 fn jwt_option_is_applied_or_reported() -> TestResult {
     let (folder, at) = (tempfile::tempdir()?, loopback::free_port()?);
     let authority = TestCa::new(folder.path(), "ca")?;

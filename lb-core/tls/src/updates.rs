@@ -44,6 +44,44 @@ struct UpdateSetting {
     position: usize,
 }
 
+impl UpdateSetting {
+    /// Combines the setting with that of a later line, as [`Updates::register`] describes.
+    fn merge(
+        &mut self,
+        name: &str,
+        explicit: Option<bool>,
+        default: bool,
+        precedence: Precedence,
+    ) -> Result<Option<String>, String> {
+        let on = explicit.unwrap_or(default);
+        if self.precedence == Precedence::Fallback {
+            (self.on, self.precedence) = (on, precedence);
+        }
+        let inherits = explicit.is_none() && self.precedence != Precedence::Equal;
+        if inherits || precedence == Precedence::Fallback {
+            return Ok(None);
+        }
+        let previous = self.on;
+        if (self.precedence, precedence) == (Precedence::Preferred, Precedence::Equal) {
+            (self.on, self.precedence) = (on, Precedence::Inherited);
+        }
+        if previous == on {
+            return Ok(None);
+        }
+        let text = |on| if on { "on" } else { "off" };
+        let conflict = format!(
+            "'{name}' is already defined with incompatible parameters:\n- different parameter 'ocsp-update' : previously '{}' vs \
+             '{}'",
+            text(previous),
+            text(on)
+        );
+        if self.on != on && precedence != Precedence::Preferred {
+            return Err(conflict);
+        }
+        Ok(Some(format!("{conflict}. The setting '{}' applies.", text(self.on))))
+    }
+}
+
 /// Update state of one certificate.
 #[derive(Clone, Debug)]
 struct Entry {
@@ -128,34 +166,21 @@ impl Updates {
         precedence: Precedence,
     ) -> Result<Option<String>, String> {
         let mut wishes = lock(&self.settings);
-        let on = explicit.unwrap_or(default);
-        let position = wishes.len();
+        let (on, position) = (explicit.unwrap_or(default), wishes.len());
         let known = wishes.entry(name.to_owned()).or_insert(UpdateSetting { on, precedence, position });
-        if known.precedence == Precedence::Fallback {
-            (known.on, known.precedence) = (on, precedence);
-        }
-        let inherits = explicit.is_none() && known.precedence != Precedence::Equal;
-        if inherits || precedence == Precedence::Fallback {
-            return Ok(None);
-        }
-        let previous = known.on;
-        if (known.precedence, precedence) == (Precedence::Preferred, Precedence::Equal) {
-            (known.on, known.precedence) = (on, Precedence::Inherited);
-        }
-        if previous == on {
-            return Ok(None);
-        }
-        let text = |on| if on { "on" } else { "off" };
-        let conflict = format!(
-            "'{name}' is already defined with incompatible parameters:\n- different parameter 'ocsp-update' : previously '{}' vs \
-             '{}'",
-            text(previous),
-            text(on)
-        );
-        if known.on != on && precedence != Precedence::Preferred {
-            return Err(conflict);
-        }
-        Ok(Some(format!("{conflict}. The setting '{}' applies.", text(known.on))))
+        known.merge(name, explicit, default, precedence)
+    }
+
+    /// Returns what [`Self::register`] would return, and changes nothing.
+    pub(crate) fn check(
+        &self,
+        name: &str,
+        explicit: Option<bool>,
+        default: bool,
+        precedence: Precedence,
+    ) -> Result<Option<String>, String> {
+        let known = lock(&self.settings).get(name).copied();
+        known.map_or(Ok(None), |mut known| known.merge(name, explicit, default, precedence))
     }
 
     /// Returns whether `ocsp-update` is on for a certificate.

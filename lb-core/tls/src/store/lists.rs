@@ -5,6 +5,7 @@ use super::super::list::CrtListEntry;
 use super::super::table::CertificateTable;
 use super::edit::{EditResult, Kind};
 use super::{Store, StoredCertificate};
+use crate::updates::Updates;
 use std::sync::Arc;
 
 impl Store {
@@ -68,13 +69,16 @@ impl Store {
         } else {
             String::new()
         };
-        if apply {
-            let warning = self
-                .updates
-                .register(&name, item.ocsp_update(), self.defaults.updates_ocsp, list.update_precedence())
-                .map_err(refuse)?;
-            notice.extend(warning.map(|text| text + "\n"));
-        }
+        // The runtime API responds with the text of the dry run.
+        let register = if apply { Updates::register } else { Updates::check };
+        let warning = register(
+            &self.updates,
+            &name,
+            item.ocsp_update(),
+            self.defaults.updates_ocsp,
+            list.update_precedence(),
+        );
+        notice.extend(warning.map_err(refuse)?.map(|text| text + "\n"));
         let changed = Arc::make_mut(&mut list);
         changed.lines += 1;
         changed.items.push(item);
