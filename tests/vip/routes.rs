@@ -240,6 +240,8 @@ fn anycast_flows_are_spread_over_the_healthy_nodes() {
 fn only_the_holder_announces_a_routed_address() {
     let Some(site) = RoutedNetwork::start("rr") else { return };
     let others = |holder| (0..3).filter(|index| *index != holder).collect::<Vec<_>>();
+    // The holder cannot step down until another node has a BGP session.
+    site.wait_for(ANYCAST, &[0, 1, 2]);
     let first = site.holder_among(&[0, 1, 2]);
     assert!(site.command(first, "show cluster").contains("address: 203.0.113.20 (routed)"));
     site.assert_echoes(ROUTED);
