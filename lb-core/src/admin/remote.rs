@@ -11,6 +11,8 @@ use std::time::{Duration, Instant};
 
 /// Limit on the delay that a dead leader adds to a [`Query::Read`].
 const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(700);
+/// Pause before a failed [`Query::CatchUp`] is repeated.
+const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Encoded with postcard, so later versions may only append variants.
 #[derive(Clone, Serialize, Deserialize)]
@@ -26,6 +28,8 @@ pub enum Query {
     Tap(super::tap::Read),
     /// A command that changes nothing, and so waits only briefly for the committed changes.
     Read(Invocation),
+    /// Answered with `()` once the node has applied all committed changes.
+    CatchUp,
 }
 
 /// Handles the requests that the HTTP API of another node forwards.
@@ -63,6 +67,7 @@ async fn answer(context: Arc<Context>, query: Query) -> Result<Vec<u8>, String> 
             context.authority.catch_up(Instant::now() + super::COMMIT_TIMEOUT).await?;
             encode(&command.run(&context).await.map_err(|error| error.output))
         }
+        Query::CatchUp => encode(&context.authority.catch_up(Instant::now() + super::COMMIT_TIMEOUT).await?),
         Query::Tap(read) => encode(&read.run(&context.stage.plan())?),
         Query::Read(mut command) => {
             let mut warning = String::new();
@@ -105,6 +110,18 @@ pub async fn query_all<T: DeserializeOwned + Send + 'static>(
     let names: Vec<String> = peers.nodes().into_iter().filter(wanted).map(|node| node.name).collect();
     let answers = join_all(names.iter().map(|name| query(peers, name, request))).await;
     names.into_iter().zip(answers).collect()
+}
+
+/// Waits until the other nodes have applied all committed changes, or until `limit` has passed. That includes nodes
+/// which seem to be down, because clients may still reach them.
+pub(crate) async fn wait_until_current(peers: &Arc<dyn Peers>, limit: Duration) {
+    let others = peers.nodes().into_iter().filter(|node| !node.is_local && !node.is_witness);
+    let waits = others.map(async |node| {
+        while query::<()>(peers, &node.name, &Query::CatchUp).await.is_err() {
+            tokio::time::sleep(RETRY_INTERVAL).await;
+        }
+    });
+    _ = tokio::time::timeout(limit, join_all(waits)).await;
 }
 
 /// Collects the other nodes' statistics.

@@ -2,13 +2,13 @@
 //! edit a map or replace a certificate.
 
 use crate::admin::console::ProcessConsole;
-use crate::admin::{ActivePlan, Authority, COMMIT_TIMEOUT, Change, Context, PatternEdit, Requester};
+use crate::admin::{ActivePlan, Authority, COMMIT_TIMEOUT, Change, Context, PatternEdit, Requester, remote};
 use crate::compile::Plan;
 use crate::module::scripted::Console;
 use crate::module::{Host, LocalFuture};
 use crate::tls::{Edit, Kind, Secret};
 use std::sync::{Arc, Weak};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 #[derive(Clone)]
 pub(super) struct EngineHost {
@@ -47,6 +47,15 @@ impl Host for EngineHost {
             authority
                 .propose(&stage, Change::Patterns { list: map, edit }, &by, Instant::now() + COMMIT_TIMEOUT)
                 .await
+        })
+    }
+
+    fn wait_for_peers(&self, limit: Duration) -> LocalFuture {
+        let peers = self.authority.peers();
+        Box::pin(async move {
+            if let Some(peers) = peers {
+                remote::wait_until_current(&peers, limit).await;
+            }
         })
     }
 

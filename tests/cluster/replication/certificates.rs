@@ -6,8 +6,10 @@ use crate::tls::acme::server as acme;
 use crate::tls::ca::TestCa;
 use crate::tls::client::Client;
 use lb_harness::{eventually, http_request};
+use nix::sys::signal::Signal;
 use std::net::SocketAddr;
 use std::path::Path;
+use std::sync::Arc;
 
 /// Adds two frontends to each node. One accepts TLS with the certificate in `file`. The other accepts plain
 /// HTTP and forwards it to node 0's TLS frontend. Returns the TLS addresses and the plain addresses.
@@ -92,13 +94,12 @@ fn tls_session_resumes_on_another_node() {
     }));
 }
 
-#[test]
-fn one_node_orders_the_acme_certificate_for_all() {
-    let folder = tempfile::tempdir().unwrap();
+/// Starts nodes that order a certificate from a mock CA, and waits until all of them serve it.
+fn start_with_acme(folder: &Path) -> (Trio, Arc<acme::Server>) {
     let ports = layout::free_ports;
     let (at, http) = (ports(), ports());
-    let server = acme::serve(folder.path(), http.clone()).unwrap();
-    let dir = folder.path().display();
+    let server = acme::serve(folder, http.clone()).unwrap();
+    let dir = folder.display();
     let lines = |index: usize| {
         format!(
             "acme test\n directory http://{}/dir\n account-key {dir}/account{index}.key\n map virt@acme\ncrt-store\n load crt \
@@ -116,6 +117,33 @@ fn one_node_orders_the_acme_certificate_for_all() {
     };
     let all = || at.iter().all(|at| issuer(*at).as_deref() == Some("ca"));
     assert!(eventually(TIMEOUT, all), "{}", ALL.map(|index| trio.stderr(index)).concat());
+    (trio, server)
+}
+
+#[test]
+fn acme_validation_waits_for_a_node_that_lags() {
+    let folder = tempfile::tempdir().unwrap();
+    let (mut trio, server) = start_with_acme(folder.path());
+    let has_challenge = |trio: &Trio, index| trio.command(index, "show map virt@acme").contains("token-1");
+    assert!(eventually(TIMEOUT, || !members().any(|index| has_challenge(&trio, index))));
+    server.state.lock().unwrap().forget_order();
+    let earlier = server.state.lock().unwrap().validations.len();
+
+    let leader = trio.leader();
+    let follower = members().find(|index| *index != leader).unwrap();
+    trio.signal(follower, Signal::SIGSTOP);
+    trio.command(leader, "acme renew @/site");
+    assert!(eventually(TIMEOUT, || has_challenge(&trio, leader)), "{}", trio.stderr(leader));
+    trio.signal(follower, Signal::SIGCONT);
+    let result = || server.state.lock().unwrap().validations.get(earlier).copied();
+    assert!(eventually(TIMEOUT, || result().is_some()), "{}", trio.stderr(leader));
+    assert_eq!(result(), Some(true));
+}
+
+#[test]
+fn one_node_orders_the_acme_certificate_for_all() {
+    let folder = tempfile::tempdir().unwrap();
+    let (_trio, server) = start_with_acme(folder.path());
     let is_stored = |index: usize| folder.path().join(format!("site{index}.pem")).exists();
     assert!(eventually(TIMEOUT, || members().all(is_stored)), "every node writes the certificate");
     // The nodes should share one ACME account. A leader change on a busy machine can register a second one,

@@ -163,6 +163,10 @@ impl Trio {
         assert!(eventually(TIMEOUT, loaded), "{}", node.stderr());
     }
 
+    pub(crate) fn signal(&mut self, index: usize, signal: Signal) {
+        self.nodes[index].as_mut().unwrap().signal(signal).unwrap();
+    }
+
     /// Kills a node with SIGKILL and waits for it to exit.
     pub(crate) fn kill(&mut self, index: usize) {
         let mut node = self.nodes[index].take().unwrap();

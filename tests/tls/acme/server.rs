@@ -36,11 +36,22 @@ pub(crate) struct State {
     thumbprint: String,
     names: Vec<String>,
     validated: bool,
+    /// Whether the current order has failed its HTTP-01 validation.
+    is_invalid: bool,
+    /// The result of each HTTP-01 validation.
+    pub(crate) validations: Vec<bool>,
     chain: Option<String>,
     /// JWK thumbprints of all accounts.
     pub(crate) accounts: HashSet<String>,
     /// Paths of the requests received, in order.
     pub(crate) steps: Vec<String>,
+}
+
+impl State {
+    /// Makes the next order prove control of its domains again.
+    pub(crate) fn forget_order(&mut self) {
+        (self.validated, self.chain) = (false, None);
+    }
 }
 
 type Reply = (u16, String, Vec<(&'static str, String)>);
@@ -137,7 +148,11 @@ impl Server {
             .to_string()
         };
         let challenge = |state: &State| {
-            let status = if state.validated { "valid" } else { "pending" };
+            let status = match (state.validated, state.is_invalid) {
+                (true, _) => "valid",
+                (false, true) => "invalid",
+                (false, false) => "pending",
+            };
             json!({ "identifier": { "type": "dns", "value": "site.test" }, "status": status, "challenges": [
                 { "type": "dns-01", "url": at("record"), "token": "token-2" },
                 { "type": "http-01", "url": at("challenge"), "token": "token-1" } ] })
@@ -176,6 +191,7 @@ impl Server {
             }
             "/order" => {
                 assert_eq!(head["kid"], at("account/1").as_str());
+                state.is_invalid = false;
                 let names = payload["identifiers"].as_array().ok_or("no names")?.iter();
                 state.names = names.filter_map(|name| name["value"].as_str().map(str::to_owned)).collect();
                 (201, order(&state), vec![("Location", at("order/1"))])
@@ -189,7 +205,9 @@ impl Server {
                         lb_harness::http_request(*at, "GET /.well-known/acme-challenge/token-1", &[], "");
                     answer.is_ok_and(|answer| answer.text().trim() == expected)
                 };
-                state.validated = self.http.iter().all(proves);
+                let is_valid = self.http.iter().all(proves);
+                (state.validated, state.is_invalid) = (is_valid, !is_valid);
+                state.validations.push(is_valid);
                 (200, challenge(&state), Vec::new())
             }
             "/record" => {

@@ -23,6 +23,8 @@ use tokio::task::JoinHandle;
 pub(crate) enum AcmeAction {
     /// Adds an `http-01` response: map name, token and account key thumbprint.
     AddChallenge(String, String, String),
+    /// Waits until every node of the cluster serves the `http-01` responses.
+    AwaitChallenges,
     /// Removes an `http-01` response: map name and token.
     RemoveChallenge(String, String),
     /// Installs a certificate: its name and PEM text.
@@ -37,6 +39,13 @@ impl AcmeAction {
             // Replicate the challenge response, since the CA may query any node.
             Self::AddChallenge(map, token, thumbprint) => {
                 return host.edit_map("acme", map, token, Some(thumbprint));
+            }
+            Self::AwaitChallenges => {
+                let wait = host.wait_for_peers(REPLICATION_TIMEOUT);
+                return Box::pin(async {
+                    wait.await;
+                    Ok(())
+                });
             }
             Self::RemoveChallenge(map, token) => return host.edit_map("acme", map, token, None),
             Self::Certificate(name, pem) => host.replace_certificate(name, pem),
@@ -65,6 +74,8 @@ const MAX_CHECK_INTERVAL: u64 = 12 * 3600;
 const TAKEOVER_CHECK_INTERVAL: u64 = 5;
 /// Time for which a poll for renewal information may delay an order that is due.
 const MAX_POLL_DELAY: Duration = Duration::from_secs(5);
+/// Time for which a node that does not confirm the `http-01` responses delays their validation.
+const REPLICATION_TIMEOUT: Duration = Duration::from_secs(10);
 /// Seconds until a failed write of a certificate is repeated.
 const WRITE_RETRY: u64 = 60;
 /// Interval at which an exiting process checks whether its challenge records have been removed.
@@ -478,7 +489,9 @@ impl ChallengeSolver for SectionSolver<'_> {
         // Release the lock that serialises certificate orders, so that other orders can proceed. Deploying
         // this challenge's DNS record may have to wait for an operator.
         drop(self.server_lock.take());
-        if let Some(deployment) = &self.deployment {
+        if matches!(self.section.proof, ChallengeType::Http { .. }) {
+            (self.apply)(AcmeAction::AwaitChallenges).await?;
+        } else if let Some(deployment) = &self.deployment {
             deployment.run(self.section, self.name, &self.records.take()).await?;
         } else {
             self.section.progress.pending_records.wait_all(self.name).await;

@@ -61,6 +61,13 @@ pub trait Host {
         value: Option<String>,
     ) -> LocalFuture<Result<(), String>>;
 
+    /// Waits at most `limit` for the other nodes to apply the edits made so far. An edit itself completes as soon as
+    /// this node has applied it.
+    #[doc(hidden)]
+    fn wait_for_peers(&self, _limit: std::time::Duration) -> LocalFuture {
+        Box::pin(async {})
+    }
+
     /// Returns a handle to the running process that other threads can use.
     #[doc(hidden)]
     fn console(&self) -> Arc<dyn super::scripted::Console>;
