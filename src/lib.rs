@@ -9,6 +9,7 @@ mod cli;
 mod client;
 mod cluster;
 mod condition;
+mod halog;
 mod keywords;
 mod load;
 mod manual;
@@ -30,6 +31,7 @@ use load::{Failure, HostWorld};
 use message::Messages;
 use process::{Invocation, Role, Successor};
 use std::io::Write;
+use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;
 use trace::Trace;
@@ -47,6 +49,7 @@ const SUBCOMMANDS: &[(&str, Subcommand)] = &[
     ("ctl", client::ctl::run),
     ("diff", rehearse::diff),
     ("explain", rehearse::explain),
+    (halog::COMMAND, halog::run),
     ("test", rehearse::test),
     (rehearse::job::COMMAND, rehearse::job::run),
 ];
@@ -57,6 +60,9 @@ pub fn main() -> ExitCode {
     lb_core::clock::start();
     let mut words: Vec<_> =
         std::env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned()).collect();
+    if std::env::args_os().next().is_some_and(|program| Path::new(&program).ends_with(halog::COMMAND)) {
+        return ExitCode::from(halog::run(&words));
+    }
     if let [first, rest @ ..] = words.as_slice()
         && let Some((_, run)) = SUBCOMMANDS.iter().find(|(name, _)| name == first)
     {

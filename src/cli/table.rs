@@ -282,7 +282,7 @@ pub(crate) fn usage(program: &str) -> String {
         }
     }
     text.push_str(&format!(
-        "   or: {program} ctl|diff|explain|test ...   (each has --help)\n   \
+        "   or: {program} ctl|diff|explain|halog|test ...   (each has --help)\n   \
          or: {program} cluster keygen|import|push|init|join|status ...   (see {program} cluster --help)\n"
     ));
     text

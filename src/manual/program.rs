@@ -40,7 +40,7 @@ const FILES: &[(&str, &str)] = &[
 pub(super) fn page() -> String {
     let mut page = Roff::new("lb", 1, "HAProxy-compatible load balancer with built-in failover");
     page.heading("Synopsis");
-    page.code("lb [-f <file|dir>]... [options] [-- <file>...]\nlb ctl [<options>] <command>...\nlb explain [<options>] <url>\nlb test [<options>] <cases>\nlb diff [<options>] <old> <new>\nlb cluster init|invite|join|status [<options>]\nlb cluster keygen <dir> <node>...\nlb cluster import <keepalived.conf>\nlb cluster push [<options>] <file>\nlb cluster history|rollback [<options>] [<version>]");
+    page.code("lb [-f <file|dir>]... [options] [-- <file>...]\nlb ctl [<options>] <command>...\nlb explain [<options>] <url>\nlb test [<options>] <cases>\nlb diff [<options>] <old> <new>\nlb halog <options> < <log>\nlb cluster init|invite|join|status [<options>]\nlb cluster keygen <dir> <node>...\nlb cluster import <keepalived.conf>\nlb cluster push [<options>] <file>\nlb cluster history|rollback [<options>] [<version>]");
     page.heading("Description");
     page.text(
         "lb is a load balancer that runs HAProxy configurations. With a 'cluster' section, several lb nodes \
@@ -48,7 +48,7 @@ pub(super) fn page() -> String {
          that the nodes use to authenticate each other. 'lb cluster import' converts a keepalived.conf to \
          'cluster' sections. 'lb cluster push' loads a configuration on all nodes or on none. 'lb cluster init', \
          'invite' and 'join' form a cluster with tokens, and 'lb cluster status' lists its problems. 'lb ctl' runs a \
-         runtime API command. Each subcommand has --help.",
+         runtime API command, and 'lb halog' summarises request logs. Each subcommand has --help.",
     );
     page.heading("Options");
     for flag in FLAGS {

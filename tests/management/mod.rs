@@ -5,6 +5,7 @@ mod controllers;
 mod counters;
 mod ctl;
 mod diff;
+mod halog;
 mod logging;
 mod monitoring;
 mod operation;

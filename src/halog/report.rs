@@ -1,0 +1,114 @@
+//! Collects the selected lines, and prints them in the requested format.
+
+use super::line::{Field, Line, Unusable, number};
+use super::options::{Format, Options};
+use super::requests::{Order, ServerTotals, Totals};
+use super::timers::{Counts, Distributions, bursts};
+use jiff::civil::Time;
+use std::collections::HashMap;
+use std::io::{self, Write};
+
+/// Each format uses at most one of the tables.
+pub(super) struct Report<'a> {
+    options: &'a Options,
+    /// Statuses, or times of arrival in milliseconds since midnight.
+    numbers: Counts<i64>,
+    codes: Counts<[u8; 2]>,
+    times: Distributions,
+    servers: HashMap<Vec<u8>, ServerTotals>,
+    /// By URL or by client.
+    totals: HashMap<Vec<u8>, Totals>,
+}
+
+impl<'a> Report<'a> {
+    pub(super) fn new(options: &'a Options) -> Self {
+        let (numbers, codes, times, servers, totals) = Default::default();
+        Self { options, numbers, codes, times, servers, totals }
+    }
+
+    /// Records `line`, or appends its output to `printed`. Returns whether it counts towards the limit of `-m`.
+    pub(super) fn add(&mut self, line: &Line<'_>, printed: &mut Vec<u8>) -> Result<bool, Unusable> {
+        let mut print = |text: &[u8]| {
+            printed.extend_from_slice(text);
+            printed.push(b'\n');
+            true
+        };
+        let bytes = || line.field(Field::Bytes).map(number);
+        match self.options.format {
+            Format::Count => return Ok(true),
+            Format::Lines => return Ok(print(line.text)),
+            Format::Capture { block, index } => return line.capture(block, index).map(print),
+            Format::Histogram | Format::Percentiles => return Ok(self.times.add(&line.timers()?)),
+            Format::Bursts => {
+                let time = line.date()?.time().duration_since(Time::midnight());
+                *self.numbers.entry(time.as_millis() as i64).or_default() += 1;
+            }
+            Format::Statuses => *self.numbers.entry(number(line.field(Field::Status)?)).or_default() += 1,
+            Format::TerminationCodes => *self.codes.entry(line.code(0)?).or_default() += 1,
+            Format::CookieCodes => *self.codes.entry(line.code(2)?).or_default() += 1,
+            Format::Servers => {
+                // A server that has only TCP connections is listed too.
+                let server = self.servers.entry(line.field(Field::Server)?.to_vec()).or_default();
+                server.add(&line.timers()?, line.field(Field::Status)?);
+            }
+            Format::Clients => {
+                let (timers, bytes) = (line.timers()?, bytes()?);
+                let is_error = timers.request < 0 || timers.total < 0;
+                let client = self.totals.entry(line.client().to_vec()).or_default();
+                client.add(timers.request, timers.total, is_error, bytes);
+            }
+            Format::Urls(_) => {
+                let (timers, bytes) = (line.timers()?, bytes()?);
+                let url = self.totals.entry(line.url(self.options.keeps_query)?.to_vec()).or_default();
+                url.add(timers.response, timers.total, !timers.are_complete(), bytes);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Prints the summary. `counted` is the number of lines that have counted towards `limit` so far. Returns the
+    /// number of rows that count in addition.
+    pub(super) fn finish(self, counted: usize, limit: usize, output: &mut impl Write) -> io::Result<usize> {
+        let mut print_all =
+            |rows: Vec<String>| rows.iter().try_for_each(|row| writeln!(output, "{row}")).map(|()| 0);
+        let (heading, rows): (_, Vec<Vec<u8>>) = match self.options.format {
+            Format::Lines | Format::Capture { .. } => return Ok(0),
+            Format::Count => return print_all(vec![counted.to_string()]),
+            Format::Histogram => return print_all(self.times.histogram()),
+            Format::Percentiles => return print_all(self.times.percentiles()),
+            Format::Bursts => {
+                (None, bursts(&self.numbers, self.options.burst).into_iter().map(Vec::from).collect())
+            }
+            Format::Statuses => (
+                None,
+                self.numbers.iter().map(|(status, count)| format!("{status} {count}").into()).collect(),
+            ),
+            Format::TerminationCodes | Format::CookieCodes => {
+                (None, self.codes.iter().map(|(code, count)| pair(code, count.to_string())).collect())
+            }
+            Format::Servers => {
+                let mut servers = Vec::from_iter(self.servers);
+                servers.sort_unstable_by(|a, b| a.0.cmp(&b.0));
+                let rows = servers.iter().map(|(name, server)| pair(name, server.columns()));
+                (Some(ServerTotals::HEADING), rows.collect())
+            }
+            Format::Clients => (Some(Totals::HEADING), ranking(self.totals, Order::Requests, limit)),
+            Format::Urls(order) => (Some(Totals::HEADING), ranking(self.totals, order, limit)),
+        };
+        for row in heading.map(str::as_bytes).into_iter().chain(rows.iter().take(limit).map(Vec::as_slice)) {
+            output.write_all(row)?;
+            output.write_all(b"\n")?;
+        }
+        Ok(rows.len().min(limit))
+    }
+}
+
+fn ranking(totals: HashMap<Vec<u8>, Totals>, order: Order, limit: usize) -> Vec<Vec<u8>> {
+    let mut rows = Vec::from_iter(totals);
+    rows.sort_unstable_by(|a, b| (b.1.value(order), &b.0).cmp(&(a.1.value(order), &a.0)));
+    rows.iter().take(limit).map(|(name, totals)| pair(totals.columns(), name)).collect()
+}
+
+fn pair(first: impl AsRef<[u8]>, second: impl AsRef<[u8]>) -> Vec<u8> {
+    [first.as_ref(), second.as_ref()].join(&b' ')
+}
