@@ -10,6 +10,7 @@ use nix::sys::signal::Signal;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// Adds two frontends to each node. One accepts TLS with the certificate in `file`. The other accepts plain
 /// HTTP and forwards it to node 0's TLS frontend. Returns the TLS addresses and the plain addresses.
@@ -134,8 +135,11 @@ fn acme_validation_waits_for_a_node_that_lags() {
     trio.signal(follower, Signal::SIGSTOP);
     trio.command(leader, "acme renew @/site");
     assert!(eventually(TIMEOUT, || has_challenge(&trio, leader)), "{}", trio.stderr(leader));
-    trio.signal(follower, Signal::SIGCONT);
+    // A validation that starts now fails, because the follower does not respond.
+    std::thread::sleep(Duration::from_secs(1));
     let result = || server.state.lock().unwrap().validations.get(earlier).copied();
+    assert_eq!(result(), None);
+    trio.signal(follower, Signal::SIGCONT);
     assert!(eventually(TIMEOUT, || result().is_some()), "{}", trio.stderr(leader));
     assert_eq!(result(), Some(true));
 }

@@ -106,6 +106,21 @@ fn dns_01_challenge_issues_a_certificate() -> TestResult {
 }
 
 #[test]
+fn a_soft_stop_reports_the_order_that_it_cancels() -> TestResult {
+    let folder = tempfile::tempdir()?;
+    let (at, http) = (loopback::free_port()?, loopback::free_port()?);
+    // This CA never responds.
+    let authority = std::net::TcpListener::bind(loopback::free_port()?)?;
+    let sections = acme_config(folder.path(), authority.local_addr()?, http, at, "");
+    let (mut proxy, socket) = start_with_socket(folder.path(), "", &sections, at)?;
+    let status = || command(&socket, "acme status", TIMEOUT).unwrap_or_default();
+    assert!(eventually(TIMEOUT, || status().contains("\tRunning\t")), "{}", status());
+    proxy.signal(nix::sys::signal::Signal::SIGUSR1)?;
+    assert!(eventually(TIMEOUT, || proxy.stderr().contains("has cancelled the order")), "{}", proxy.stderr());
+    Ok(())
+}
+
+#[test]
 fn http_01_challenge_issues_a_certificate_at_startup() -> TestResult {
     let folder = tempfile::tempdir()?;
     let (at, http) = (loopback::free_port()?, loopback::free_port()?);

@@ -7,6 +7,7 @@ mod command;
 mod compile;
 mod dns;
 mod dns_challenge;
+mod leftovers;
 mod metrics;
 mod order;
 mod readiness;

@@ -3,7 +3,7 @@
 use super::dns::deployment::Deployment;
 use super::dns::ledger::Ledger;
 use super::order::{Challenge, ChallengeSolver, OrderParams, order};
-use super::{Certificate, ChallengeType, Section, is_stopping, lock, renewal_info, storage};
+use super::{Certificate, ChallengeType, Section, is_stopping, leftovers, lock, renewal_info, storage};
 use haproxy_cfg_parser::Severity;
 use lb_proxy::compile::Plan;
 use lb_proxy::module::scripted::ModuleEvent;
@@ -92,6 +92,7 @@ pub(crate) struct Tasks {
     sections: Vec<Arc<Section>>,
     /// The challenge records of each section that has a provider, by its name.
     ledgers: HashMap<String, Rc<Ledger>>,
+    sweeper: JoinHandle<()>,
 }
 
 impl Task for Tasks {
@@ -146,7 +147,15 @@ impl Task for Tasks {
 
 impl Tasks {
     pub(crate) fn new(host: Rc<dyn Host>) -> Self {
-        Self { host, generation: None, running: Vec::new(), sections: Vec::new(), ledgers: HashMap::new() }
+        let sweeper = lb_proxy::task::spawn_local(leftovers::sweep(Rc::clone(&host)));
+        Self {
+            host,
+            generation: None,
+            running: Vec::new(),
+            sections: Vec::new(),
+            ledgers: HashMap::new(),
+            sweeper,
+        }
     }
 
     fn update_ledgers(&mut self) {
@@ -180,6 +189,8 @@ impl Tasks {
                 });
                 if !is_wanted {
                     task.abort();
+                    let text = format!("acme: {name}: a reload or a stop has cancelled the order.");
+                    process::report(Severity::Notice, &text);
                     state.pending_records.forget(name);
                 }
                 is_wanted
@@ -191,7 +202,7 @@ impl Tasks {
 impl Drop for Tasks {
     fn drop(&mut self) {
         self.cancel_orders(&[]);
-        self.running.iter().for_each(JoinHandle::abort);
+        self.running.iter().chain([&self.sweeper]).for_each(JoinHandle::abort);
     }
 }
 
