@@ -49,11 +49,8 @@ fn analyse(
     output: &mut impl Write,
     messages: &mut dyn Write,
 ) -> io::Result<()> {
-    for word in &options.ignored {
-        writeln!(
-            messages,
-            "halog: ignoring '{word}': it is not an option, and logs are read from standard input."
-        )?;
+    for warning in &options.warnings {
+        writeln!(messages, "halog: {warning}.")?;
     }
     let mut report = Report::new(options);
     let counts_every_line = options.format == Format::Count && options.filters.is_empty();

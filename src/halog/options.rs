@@ -96,8 +96,8 @@ pub(super) struct Options {
     pub(super) date_field: usize,
     /// The pause in milliseconds, and the number of requests, that make a burst.
     pub(super) burst: (i64, u64),
-    /// Words that are not options. HAProxy's `halog` accepts them, so scripts may contain them.
-    pub(super) ignored: Vec<String>,
+    /// Arguments without an effect. They are no errors, because some versions of HAProxy's `halog` accept them.
+    pub(super) warnings: Vec<String>,
 }
 
 impl Options {
@@ -111,7 +111,7 @@ impl Options {
             max_lines: usize::MAX,
             date_field: DATE_FIELD.unsigned_abs() + 1,
             burst: (0, 0),
-            ignored: Vec::new(),
+            warnings: Vec::new(),
         };
         let mut words = arguments.iter().map(String::as_str);
         while let Some(flag) = words.next() {
@@ -160,8 +160,13 @@ impl Options {
             }
             _ => match FORMATS.iter().find(|(name, _)| *name == flag) {
                 Some((_, known)) => format = *known,
-                None => self.ignored.push(flag.to_owned()),
+                None => self
+                    .warnings
+                    .push(format!("'{flag}' is not an option, and logs are read from standard input")),
             },
+        }
+        if format != self.format && format.max(self.format) != Format::Lines {
+            self.warnings.push(format!("{flag} conflicts with an earlier report, and only one is printed"));
         }
         self.format = self.format.min(format);
         Ok(())
