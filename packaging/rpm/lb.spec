@@ -58,9 +58,9 @@ fi
 %postun
 [ ! -d /run/systemd/system ] || systemctl daemon-reload || :
 
-# Erasing the haproxy package deletes its files, or renames the edited ones. While lb is in use, they are put back.
+# Erasing the haproxy package deletes its files, or renames the edited ones. They are put back for lb.
 %triggerun -- haproxy
-if [ "$2" -eq 0 ] && { systemctl -q is-enabled lb.service || systemctl -q is-active lb.service; } 2>/dev/null; then
+if [ "$2" -eq 0 ]; then
     rm -rf %{saved}
     mkdir -m 700 %{saved} || exit 0
     for path in %{kept}; do
@@ -70,7 +70,7 @@ fi
 
 %triggerpostun -- haproxy
 if [ "$2" -eq 0 ] && [ -d %{saved} ]; then
-    echo "lb is in use, so the configuration files of the haproxy package are kept."
+    echo "lb is installed, so the configuration files of the haproxy package are kept."
     for path in %{kept}; do
         [ ! -e %{saved}$path ] || cp -anT %{saved}$path $path || :
     done
