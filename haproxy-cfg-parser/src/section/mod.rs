@@ -23,6 +23,7 @@ pub(crate) mod peers;
 pub(crate) mod preprocessor;
 pub(crate) mod program;
 pub(crate) mod proxy;
+mod remedy;
 pub(crate) mod resolvers;
 pub(crate) mod ring;
 pub(crate) mod server;

@@ -98,9 +98,12 @@ pub(super) fn require_argument(cx: &mut Cx<'_>, args: &Args<'_>, text: &str) -> 
     good
 }
 
-/// Reports `unknown keyword 'x' in 'y' section`, with an optional suggestion.
+/// Reports `unknown keyword 'x' in 'y' section`, with a remedy or else the optional suggestion.
 pub(super) fn unknown(cx: &mut Cx<'_>, args: &Args<'_>, section: &str, best: Option<&str>) {
     let word = args.get(0);
+    if let Some(remedy) = super::remedy::find(section, word) {
+        return cx.error(args, 0, format!("unknown keyword '{word}' in '{section}' section; {remedy}."));
+    }
     let hint = best.map(|best| format!("; did you mean '{best}' maybe ?")).unwrap_or_default();
     cx.error(args, 0, format!("unknown keyword '{word}' in '{section}' section{hint}"));
     if let Some(best) = best {

@@ -7,6 +7,12 @@ fn errors_name_the_remedy_and_omit_unrelated_differences() {
     let site = Site::new();
     for (lines, remedy) in [
         (" mode udp", "'udp-lb'"),
+        (" dgram-bind <2>", "belongs in a 'udp-lb'"),
+        (" proxy-responses 1", "belongs in a 'udp-lb'"),
+        ("udp-lb u\n bind <2>", "use 'dgram-bind'"),
+        ("udp-lb u\n default_backend l", "put the 'server' lines"),
+        ("global\n track-script true", "belongs in the 'cluster'"),
+        ("cluster c\n priority 100", "with 'prefer'"),
         ("cluster c\n node a <2>\n node b <3>\n data-dir data", "'pair on'"),
         ("cluster c\n node a <2>", "add 'data-dir"),
     ] {
