@@ -117,6 +117,9 @@ impl<'w> Cx<'w> {
         for (name, format) in crate::language::format::DEFAULTS {
             env.set(name, format);
         }
+        for (name, format) in &*crate::language::format::KEY_LOGS {
+            env.preset(name, format);
+        }
         let version = world.version();
         let mut numbers = version.split(['.', '-']);
         let branch = [numbers.next().unwrap_or_default(), numbers.next().unwrap_or_default()].join(".");
@@ -160,6 +163,10 @@ impl<'w> Cx<'w> {
     }
 
     pub(crate) fn finish(mut self) -> (Config, Vec<Diagnostic>) {
+        // These values span several lines, which would break the output of `show env`.
+        for (name, _) in &*crate::language::format::KEY_LOGS {
+            self.env.unset(name);
+        }
         self.config.environment = self.env.into_pairs();
         (self.config, self.diagnostics)
     }

@@ -82,6 +82,28 @@ pub const DEFAULTS: &[(&str, &str)] = &[
     ("HAPROXY_TCP_LOG_FMT", "%ci:%cp [%t] %ft %b/%s %Tw/%Tc/%Tt %B %ts %ac/%fc/%bc/%sc/%rc %sq/%bq"),
 ];
 
+/// Environment variables that hold the format of a TLS key log. Every added server needs them again.
+pub(crate) static KEY_LOGS: std::sync::LazyLock<[(&str, String); 2]> = std::sync::LazyLock::new(|| {
+    [("HAPROXY_KEYLOG_FC_LOG_FMT", key_log("ssl_fc")), ("HAPROXY_KEYLOG_BC_LOG_FMT", key_log("ssl_bc"))]
+});
+
+/// Returns a format with one `SSLKEYLOGFILE` line per secret of the connection whose fetches start with `prefix`.
+fn key_log(prefix: &str) -> String {
+    const TLS13_LABELS: [&str; 7] = [
+        "CLIENT_EARLY_TRAFFIC_SECRET",
+        "CLIENT_HANDSHAKE_TRAFFIC_SECRET",
+        "SERVER_HANDSHAKE_TRAFFIC_SECRET",
+        "CLIENT_TRAFFIC_SECRET_0",
+        "SERVER_TRAFFIC_SECRET_0",
+        "EXPORTER_SECRET",
+        "EARLY_EXPORTER_SECRET",
+    ];
+    let line =
+        |label: &str, secret: &str| format!("{label} %[{prefix}_client_random,hex] %[{prefix}_{secret}]");
+    let tls13 = TLS13_LABELS.map(|label| line(label, &label.to_ascii_lowercase()));
+    format!("{}\n{}", line("CLIENT_RANDOM", "session_key,hex"), tls13.join("\n"))
+}
+
 /// Looks up a log-format alias by name.
 pub(crate) fn alias(name: &str) -> Option<&'static (&'static str, bool, &'static str)> {
     ALIASES.iter().find(|alias| alias.0 == name)

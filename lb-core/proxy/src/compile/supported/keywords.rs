@@ -461,6 +461,7 @@ const IGNORED_GLOBAL: &[&str] = &[
     "quick-exit",
     "shm-stats-file",
     "shm-stats-file-max-objects",
+    "ssl-mode-async",
     "stats calculate-max-counters",
 ];
 
