@@ -1,4 +1,6 @@
 //! Hashes of configuration values, used to compare two versions of a configuration.
+//!
+//! The results change with the types and the compiler. Use the `pinned` module for a hash that is stored or sent.
 
 use std::fmt::Debug;
 use xxhash_rust::xxh3::xxh3_64;
@@ -14,7 +16,7 @@ pub fn canonical_text(lines: &impl Debug) -> String {
     parts.fold(first, |text_so_far, part| text_so_far + &rest(part).unwrap_or_else(|| part.to_owned()))
 }
 
-/// Hashes the location-independent text from [`canonical_text`]. The result is the same in every process.
+/// Hashes the location-independent text from [`canonical_text`]. The result is valid only within one build.
 pub fn fingerprint(lines: &impl Debug) -> u64 {
     xxh3_64(canonical_text(lines).as_bytes())
 }

@@ -27,6 +27,8 @@ pub mod lex;
 pub mod model;
 mod modernise;
 mod parse;
+#[doc(hidden)]
+pub mod pinned;
 mod print;
 pub mod raw;
 mod rebased;

@@ -46,7 +46,7 @@ pub fn dump(sources: &[Source], world: &dyn World, key: Option<u32>) -> String {
             None => out.push_str(line.trim()),
             Some(key) => {
                 out.push_str(keyword);
-                let hash = |word: &str| crate::fingerprint::fingerprint(&(key, word)) & 0xff_ffff;
+                let hash = |word: &str| crate::pinned::hash(&(key, word)) & 0xff_ffff;
                 out.extend(words.map(|word| format!(" ID({:06x})", hash(word))));
             }
         }

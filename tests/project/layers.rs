@@ -17,7 +17,7 @@ const CRATES: &[(&str, &[&str])] = &[
             "rule",
             "expr",
             "context",
-            "directive extension language render setting value",
+            "directive extension language pinned render setting value",
             "diagnostic lex model",
             "environment fingerprint raw source suggest world",
         ],

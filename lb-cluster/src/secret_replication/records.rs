@@ -2,7 +2,9 @@
 
 use crate::messages::secrets::{Body, Record, SyncMessage, Version};
 use crate::state::NodeId;
+use lb_core::compile::pinned;
 use std::collections::BTreeMap;
+use xxhash_rust::xxh3::xxh3_64;
 
 /// Maximum number of records. A sync message may list every record's name and version, and must still fit in
 /// one transport frame together with a batch of records.
@@ -26,10 +28,10 @@ pub struct Records {
     digest: u64,
 }
 
-/// Hashes a record's name and version for inclusion in the digest.
+/// Hashes a record's name and version for inclusion in the digest. The text is part of the wire format.
 fn version_hash(name: &str, version: Version) -> u64 {
     let Version { count, node } = version;
-    lb_core::compile::fingerprint(&(name, count, node))
+    xxh3_64(format!("({}, {count}, NodeId({}))", pinned::text(&name), node.0).as_bytes())
 }
 
 fn length(name: &str, note: &Record) -> usize {

@@ -14,8 +14,8 @@ use crate::model::proxy::{Backend, ProxyStats, Totals};
 use crate::model::sample::RuntimeName;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use haproxy_cfg_parser::fingerprint::fingerprint;
 use haproxy_cfg_parser::model::Scope;
+use haproxy_cfg_parser::pinned;
 use lb_tls::Seeds;
 use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
@@ -95,7 +95,7 @@ impl State {
             let lines = backend
                 .discoveries
                 .iter()
-                .map(|one| DiscoveryRecord { line: fingerprint(&one.line), servers: one.serving() });
+                .map(|one| DiscoveryRecord { line: pinned::hash(&one.line), servers: one.serving() });
             (backend.name.clone(), lines.collect::<Vec<_>>())
         };
         Self {
@@ -275,7 +275,7 @@ fn statistics(plan: &Plan) -> Vec<(String, Arc<ProxyStats>)> {
 /// Gives each `discover` line the servers of the same line, or else of the line that had its position.
 fn restore_discovered(plan: &Plan, backend: &Backend, records: &[DiscoveryRecord]) {
     for (position, discovery) in backend.discoveries.iter().enumerate() {
-        let line = fingerprint(&discovery.line);
+        let line = pinned::hash(&discovery.line);
         let Some(record) = records.iter().find(|record| record.line == line).or(records.get(position)) else {
             continue;
         };

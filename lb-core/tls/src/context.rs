@@ -7,6 +7,7 @@ use super::{ca, capture, verify, versions};
 use crate::sys::{self, library};
 use foreign_types::ForeignTypeRef;
 use haproxy_cfg_parser::World;
+use haproxy_cfg_parser::pinned;
 use openssl::bn::BigNum;
 use openssl::dh::{Dh, DhRef};
 use openssl::error::ErrorStack;
@@ -85,10 +86,12 @@ impl Trust {
             let mut digest = Sha256::new_with_prefix([verify as u8]);
             if verify != Verify::None {
                 let strength = (&settings.client_sigalgs, settings.security_level);
-                digest.update(format!(
-                    "{:?}",
-                    (settings.crt_ignored, settings.ca_ignored, strength, self.checks_revocation)
-                ));
+                digest.update(pinned::text(&(
+                    settings.crt_ignored,
+                    settings.ca_ignored,
+                    strength,
+                    self.checks_revocation,
+                )));
                 let authorities = self
                     .advertised_cas
                     .iter()

@@ -2,6 +2,7 @@
 //! "crt-ignore-err", 7.3.4 "ssl_c_err").
 
 use super::errors;
+use haproxy_cfg_parser::pinned::{Encoder, Pinned};
 use openssl::error::ErrorStack;
 use openssl::ex_data::Index;
 use openssl::ssl::{Ssl, SslRef};
@@ -12,6 +13,14 @@ use std::sync::atomic::{AtomicI32, Ordering::Relaxed};
 /// Bit set of X.509 verification error codes to ignore.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Ignored(u128);
+
+impl Pinned for Ignored {
+    fn encode(&self, out: &mut Encoder) {
+        let Self(bits) = self;
+        out.record("Ignored", &[]);
+        out.tuple(&[bits]);
+    }
+}
 
 impl Ignored {
     fn has(self, error: i32) -> bool {

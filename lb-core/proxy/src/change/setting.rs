@@ -3,7 +3,7 @@
 use super::{Change, find};
 use crate::model::plan::{Plan, Setting};
 use crate::model::server::{Server, ServerSetting, admin};
-use haproxy_cfg_parser::fingerprint::fingerprint;
+use haproxy_cfg_parser::pinned;
 use std::sync::atomic::Ordering::Relaxed;
 
 impl Change {
@@ -59,8 +59,8 @@ impl Change {
                 of_server("health", &|server| server.up().into())
             }
             Self::ServerMaxconn { .. } => of_server("maxconn", &|server| server.maxconn.load(Relaxed).into()),
-            Self::Address { .. } => of_server("addr", &|server| fingerprint(&server.address())),
-            Self::Fqdn { .. } => of_server("fqdn", &|server| fingerprint(&server.hostname())),
+            Self::Address { .. } => of_server("addr", &|server| pinned::hash(&server.address())),
+            Self::Fqdn { .. } => of_server("fqdn", &|server| pinned::hash(&server.hostname())),
             Self::Checks { agent, .. } => of_server(if *agent { "agent" } else { "check" }, &|server| {
                 let probe = if *agent { &server.agent } else { &server.check };
                 probe.as_ref().is_some_and(|probe| probe.enabled.load(Relaxed)).into()
@@ -68,11 +68,11 @@ impl Change {
             Self::Aim { agent, .. } => {
                 of_server(if *agent { "agent-target" } else { "check-target" }, &|server| {
                     let probe = if *agent { &server.agent } else { &server.check };
-                    fingerprint(&probe.as_ref().map(|probe| probe.target().clone()))
+                    pinned::hash(&probe.as_ref().map(|probe| probe.target().clone()))
                 })
             }
             Self::AddServer { .. } | Self::DeleteServer { .. } => {
-                of_server("presence", &|server| fingerprint(&server.added_with))
+                of_server("presence", &|server| pinned::hash(&server.added_with))
             }
             Self::GlobalMaxconn { .. } => number("global maxconn", plan.connections.max()),
             Self::RateLimit { sessions: false, .. } => {

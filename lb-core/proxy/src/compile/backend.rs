@@ -23,8 +23,8 @@ use crate::model::server::cookie::DynamicCookie;
 use crate::model::server::{Server, ServerList, ServerPool};
 use arc_swap::ArcSwap;
 use haproxy_cfg_parser::Severity;
-use haproxy_cfg_parser::fingerprint::fingerprint;
 use haproxy_cfg_parser::model::{self, Address, Directory, FormatPart, Host};
+use haproxy_cfg_parser::pinned;
 use haproxy_cfg_parser::setting;
 use lb_tls::Connector;
 use lb_wire::net::{Probes, ServerAddress};
@@ -120,7 +120,7 @@ pub(super) fn backend(
             discovery_connector(line, context)
         }),
         watches: ArcSwap::from_pointee(watches.into_iter().map(Arc::new).collect()),
-        checks: fingerprint(&proxy.checks),
+        checks: pinned::hash(&proxy.checks),
         announcer,
         farm,
         balance,
@@ -179,7 +179,7 @@ fn servers(
 ) -> Vec<Arc<Server>> {
     let known = registry::servers(previous);
     // On a reload, the existing servers are only reused if the backend's check settings are unchanged.
-    let same_checks = previous.is_some_and(|previous| previous.checks == fingerprint(&proxy.checks));
+    let same_checks = previous.is_some_and(|previous| previous.checks == pinned::hash(&proxy.checks));
     let keeps_changes = keeps_changes(context.config);
     let is_renumbered =
         known.values().any(|known| known.history.is_readdressed()) && registry::moves_servers(proxy, &known);
@@ -301,7 +301,7 @@ fn with_check_section(
     if let (Some(_), Some(section)) =
         (line.get(setting::HEALTHCHECK), context.config.check_section(&line, proxy))
     {
-        let hash = fingerprint(&section.checks).to_string();
+        let hash = pinned::hash(&section.checks).to_string();
         Arc::make_mut(&mut line).others.push(("healthcheck-hash", vec![hash]));
     }
     line

@@ -30,11 +30,8 @@ pub(super) fn watches(
     let mut methods: HashMap<&model::Place, (Option<Method>, u64)> = HashMap::new();
     let mut watches = Vec::new();
     let fingerprint_of = |section: &model::Proxy| {
-        haproxy_cfg_parser::fingerprint::fingerprint(&(
-            &section.checks,
-            proxy.timeouts.check,
-            proxy.timeouts.connect,
-        )) ^ u64::from(section.checks_over_udp())
+        haproxy_cfg_parser::pinned::hash(&(&section.checks, proxy.timeouts.check, proxy.timeouts.connect))
+            ^ u64::from(section.checks_over_udp())
     };
     let backend_fingerprint = fingerprint_of(proxy);
     for server in servers {

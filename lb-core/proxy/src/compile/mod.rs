@@ -59,6 +59,8 @@ pub use vip::Vip;
 
 pub use crate::model::plan::{BindSpec, Context, Directory, Plan, Saved, States, Variables};
 pub use haproxy_cfg_parser::fingerprint::fingerprint;
+#[doc(hidden)]
+pub use haproxy_cfg_parser::pinned;
 
 use crate::base::handle::Cache;
 use crate::base::http::case::Cases;

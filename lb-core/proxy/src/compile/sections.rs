@@ -1,8 +1,8 @@
 //! Per-section hashes with which cluster nodes compare their configurations.
 
 use crate::model::plan::Plan;
-use haproxy_cfg_parser::fingerprint::canonical_text;
 use haproxy_cfg_parser::model::{Config, Holding, ProxyKind};
+use haproxy_cfg_parser::pinned;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// Returns the name and hash of each proxy section, pattern file and VIP, so that cluster nodes can compare
@@ -19,7 +19,7 @@ pub fn sections(plan: &Plan) -> Vec<(String, u64)> {
             ProxyKind::Backend => "backend",
             ProxyKind::Listen => "listen",
         };
-        let text = canonical_text(&own);
+        let text = pinned::text(&own);
         (format!("{kind} {}", proxy.name), xxh3_64(without_names(&text, &nodes).as_bytes()))
     });
     let lists = plan.references.iter().filter_map(|list| Some((list.file.clone()?, list.origin().2)));
@@ -45,7 +45,10 @@ fn vips(config: &Config) -> Vec<(String, u64)> {
                 Holding::BindOnly if options.routed.contains(&address.ip) => "routed",
                 Holding::BindOnly => "bind-only",
             };
-            (address.ip, format!("{kind} {} {identity:?} {mac:?}", address.prefix))
+            (
+                address.ip,
+                format!("{kind} {} {} {}", address.prefix, pinned::text(&identity), pinned::text(&mac)),
+            )
         }));
     }
     entries.into_iter().map(|(ip, text)| (format!("virtual-ip {ip}"), xxh3_64(text.as_bytes()))).collect()

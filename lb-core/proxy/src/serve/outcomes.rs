@@ -7,7 +7,7 @@ use crate::model::exchange::{Cause, Exchange, Phase, Session};
 use crate::model::plan::Plan;
 use crate::model::proxy::{Backend, Frontend, Listener};
 use crate::model::server::{Server, admin};
-use haproxy_cfg_parser::fingerprint::fingerprint;
+use haproxy_cfg_parser::pinned;
 use lb_wire::http::HeaderId;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -81,14 +81,14 @@ impl KnownServers {
     pub fn of(plan: &Plan) -> Self {
         let mut hashes = BTreeSet::new();
         for backend in plan.backends.load().iter() {
-            hashes.extend(backend.servers.load().iter().map(|server| fingerprint(&server.config.address)));
+            hashes.extend(backend.servers.load().iter().map(|server| pinned::hash(&server.config.address)));
         }
         Self(hashes)
     }
 
     /// Returns whether a later configuration has introduced the address of `server`.
     pub fn is_new(&self, server: &Server) -> bool {
-        !server.dynamic && !self.0.contains(&fingerprint(&server.config.address))
+        !server.dynamic && !self.0.contains(&pinned::hash(&server.config.address))
     }
 }
 

@@ -19,6 +19,8 @@ pub enum ServerAddress {
     Reversed,
 }
 
+haproxy_cfg_parser::pin_enums! { ServerAddress { Inet(a), Unix(a), Abstract(a), Unresolved(a), Reversed } }
+
 impl ServerAddress {
     /// Returns the IP address, or `None` for Unix sockets and servers without an address.
     #[inline]

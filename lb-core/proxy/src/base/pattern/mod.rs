@@ -1,6 +1,7 @@
 //! Pattern lists and maps, with their indexes and versions (HAProxy manual 7.1).
 
 mod cidr;
+mod content_hash;
 pub(crate) mod index;
 mod linear_regex;
 mod literals;
@@ -18,6 +19,7 @@ mod words;
 #[doc(hidden)]
 pub use cidr::OFFLINE_RESOLVER;
 pub(crate) use cidr::embedded_ipv4;
+pub(crate) use content_hash::ContentHash;
 pub use map::Map;
 pub use matcher::Matcher;
 pub use reference::{ListObserver, Reference, References};

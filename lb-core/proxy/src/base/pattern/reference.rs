@@ -9,16 +9,15 @@
 //! lookup structure takes time proportional to the size of the list. It is therefore best to send many
 //! changes in one command.
 
+use super::ContentHash;
 use super::versions::{ListEvent, PendingChanges, Versions};
 use super::view::{MapView, View};
 use crate::base::sample::Type;
 use haproxy_cfg_parser::model;
 use std::collections::{HashMap, HashSet};
 use std::fmt;
-use std::hash::{Hash, Hasher};
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
-use xxhash_rust::xxh3::Xxh3;
 
 /// A pattern list, as shown by `show acl` and `show map`.
 pub struct Reference {
@@ -240,10 +239,9 @@ impl Reference {
     }
 
     fn store_content_hash(&self) {
-        // The hash must be deterministic, because cluster nodes compare it.
-        let mut hasher = Xxh3::new();
+        let mut hasher = ContentHash::default();
         for entry in self.versions().entries() {
-            (&entry.key, &entry.value).hash(&mut hasher);
+            hasher.add(&entry.key, entry.value.as_deref());
         }
         self.content_hash.store(hasher.finish(), Ordering::Relaxed);
     }

@@ -3,13 +3,11 @@
 //! An edit that such a version stores in a cluster identifies its list by position and by a hash of the configured
 //! entries. Both must be reproduced where the same configuration now gives other lists or entries.
 
-use crate::base::pattern::Reference;
+use crate::base::pattern::{ContentHash, Reference};
 use crate::model::plan::Context;
 use haproxy_cfg_parser::model::AclTest;
 use haproxy_cfg_parser::raw;
-use std::hash::{Hash, Hasher};
 use std::path::Path;
-use xxhash_rust::xxh3::Xxh3;
 
 /// What the first user of a file kept of each line.
 #[derive(Clone, Copy)]
@@ -37,8 +35,8 @@ pub(super) fn reserve_position(test: &AclTest, context: &Context<'_>) {
 
 pub(super) fn record_inline(list: &Reference, test: &AclTest, context: &Context<'_>) {
     if let Some(patterns) = split_patterns(test, context) {
-        let mut hasher = Xxh3::new();
-        patterns.iter().for_each(|pattern| (pattern, None::<&str>).hash(&mut hasher));
+        let mut hasher = ContentHash::default();
+        patterns.iter().for_each(|pattern| hasher.add(pattern, None));
         list.former_hash.get_or_init(|| hasher.finish());
     } else if test.patterns.is_empty() && test.files.is_empty() {
         list.forget_former_use();
@@ -64,7 +62,7 @@ pub(crate) fn hash_file(list: &Reference, columns: Columns, context: &Context<'_
         _ => name,
     };
     let Ok(content) = context.file(Path::new(path)) else { return };
-    let mut hasher = Xxh3::new();
+    let mut hasher = ContentHash::default();
     for line in raw::text(raw::without_mark(&content)).split('\n') {
         let line = match columns {
             Columns::KeyAndValue => line.trim_ascii(),
@@ -75,14 +73,14 @@ pub(crate) fn hash_file(list: &Reference, columns: Columns, context: &Context<'_
         }
         let kept = match columns {
             Columns::Line => {
-                (line, None::<&str>).hash(&mut hasher);
+                hasher.add(line, None);
                 continue;
             }
             Columns::Key => raw::list::key_and_value(line).0.trim_ascii(),
             Columns::KeyAndValue => line,
         };
         let (key, value) = kept.split_once(|c: char| c.is_ascii_whitespace()).unwrap_or((kept, ""));
-        (key, Some(value.trim_ascii())).hash(&mut hasher);
+        hasher.add(key, Some(value.trim_ascii()));
     }
     list.former_hash.get_or_init(|| hasher.finish());
 }

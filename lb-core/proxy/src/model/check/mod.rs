@@ -37,7 +37,7 @@ use crate::model::exchange::{Exchange, Session, Times};
 use crate::model::proxy::{Frontend, Listener};
 use crate::model::sample::Vars;
 use crate::model::server::Server;
-use haproxy_cfg_parser::fingerprint::fingerprint;
+use haproxy_cfg_parser::pinned;
 use lb_wire::net::ServerAddress;
 use lb_wire::proxy_protocol::Style;
 use std::sync::{Arc, OnceLock};
@@ -76,7 +76,7 @@ impl CheckSpec {
         let line = &self.server.config;
         *self
             .cached_definition
-            .get_or_init(|| fingerprint(&(self.backend_fingerprint, &line.check, &line.others, line.ssl)))
+            .get_or_init(|| pinned::hash(&(self.backend_fingerprint, &line.check, &line.others, line.ssl)))
     }
 
     /// Returns a string that identifies the check's current target address and port.

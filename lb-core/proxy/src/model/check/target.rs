@@ -12,6 +12,8 @@ pub struct CheckTarget {
     pub send: Option<String>,
 }
 
+haproxy_cfg_parser::pin_structs! { CheckTarget { ip, port, send } }
+
 impl CheckTarget {
     /// Overrides the settings that `newer` has.
     pub(crate) fn merge(&mut self, newer: &Self) {

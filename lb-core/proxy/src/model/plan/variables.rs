@@ -7,9 +7,8 @@ use crate::model::check::Settings;
 use crate::model::exchange::Exchange;
 use crate::model::log::{Format, Style};
 use crate::model::sample::{Expr, VarKey, stage_process_variables};
-use haproxy_cfg_parser::fingerprint::{canonical_text, fingerprint};
 use haproxy_cfg_parser::model::{self, ActionArg, Config};
-use haproxy_cfg_parser::{Diagnostic, World};
+use haproxy_cfg_parser::{Diagnostic, World, pinned};
 use std::sync::OnceLock;
 
 /// Process variables with their new values.
@@ -34,9 +33,9 @@ impl Variables {
         let mut context = Context::new(config, None);
         context.read = Some(world);
         let values = lines.iter().filter_map(|line| compile(&line.action, &mut context)).collect();
-        let text = canonical_text(lines);
+        let text = pinned::text(lines);
         let maps: Vec<u64> = context.references.finish().iter().map(|map| map.origin().2).collect();
-        let config_hash = fingerprint(&(named_environment(config, &text), &text, maps));
+        let config_hash = pinned::hash(&(named_environment(config, &text), &text, maps));
         (Self { config_hash, values, adopted: OnceLock::new() }, context.diagnostics)
     }
 
@@ -105,10 +104,10 @@ impl Variables {
     }
 }
 
-/// Returns the environment variables that the lines with this [`canonical_text`] may read.
+/// Returns the environment variables that the lines encoded as `text` may read.
 #[doc(hidden)]
 pub fn named_environment<'a>(config: &'a Config, text: &str) -> Vec<&'a (String, String)> {
-    let is_named = |name: &str| text.contains(&format!("env({name})")) || text.contains(&format!("{name:?}"));
+    let is_named = |name: &str| text.contains(&format!("env({name})")) || text.contains(&pinned::text(&name));
     let mut named: Vec<_> = config.environment.iter().filter(|(name, _)| is_named(name)).collect();
     named.sort_unstable();
     named

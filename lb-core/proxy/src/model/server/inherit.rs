@@ -5,8 +5,8 @@ use super::{Ejection, Operational, Server, ServerSetting, admin};
 use crate::base::tiers::Listing;
 use crate::model::check::{CheckTarget, Probe, ProbeRecord};
 use crate::model::proxy::Totals;
-use haproxy_cfg_parser::fingerprint::fingerprint;
 use haproxy_cfg_parser::model::{Address, Host, ServerLine};
+use haproxy_cfg_parser::pinned;
 use haproxy_cfg_parser::setting;
 use lb_wire::clock;
 use lb_wire::net::ServerAddress;
@@ -76,13 +76,13 @@ pub(crate) struct Heritage {
 impl Configured {
     fn of(line: &ServerLine) -> Self {
         Self {
-            address: fingerprint(&line.address),
+            address: pinned::hash(&line.address),
             resolvers: line.resolve.resolvers.clone(),
             is_disabled: line.disabled,
             weight: line.weight,
             maxconn: line.maxconn,
             minconn: line.minconn,
-            checks: fingerprint(&(&line.check, line.get(setting::HEALTHCHECK_HASH))),
+            checks: pinned::hash(&(&line.check, line.get(setting::HEALTHCHECK_HASH))),
         }
     }
 }
@@ -118,7 +118,7 @@ impl ServerRecord {
 
     /// Returns whether `line` configures another address than the recorded server's line did.
     pub(crate) fn is_moved_by(&self, line: &ServerLine) -> bool {
-        self.configured.address != fingerprint(&line.address)
+        self.configured.address != pinned::hash(&line.address)
     }
 
     fn is_at(&self, address: &ServerAddress) -> bool {
