@@ -183,7 +183,8 @@ impl Applier {
 
     fn edit(&mut self, plan: &Plan, list: &str, run: Vec<(Entry, bool)>) {
         let (counted, superseded): (Vec<_>, Vec<_>) = run.into_iter().partition(|(entry, is_new)| {
-            *is_new && !self.common.was_list_replaced(list, entry.base) || base_matches(plan, entry)
+            *is_new && !self.common.was_list_replaced(list, entry.base)
+                || entry.change.matches_base(plan, entry.base)
         });
         if !superseded.is_empty() {
             let (current, next) = self.common.replica.look(|state, _| state.changes().numbers(list));
@@ -208,7 +209,7 @@ impl Applier {
         if !is_new && change.is_transient(plan) {
             return ApplyResult::Done(Ok(()));
         }
-        if !is_new && !base_matches(plan, entry) {
+        if !is_new && !entry.change.matches_base(plan, entry.base) {
             return ApplyResult::Superseded;
         }
         if is_gone(entry) && !change.targets_added_server(plan) {
@@ -245,12 +246,4 @@ impl Applier {
             self.complaint.record(&entry, &why);
         }
     }
-}
-
-/// Returns whether a replayed runtime API change is still valid for this node's configuration file. For
-/// example, `set weight` is valid if the file has the same `weight` as when the change was proposed. A
-/// change is also valid if the file does not define the setting.
-fn base_matches(plan: &Plan, entry: &Entry) -> bool {
-    let own = if entry.base == 0 { 0 } else { entry.change.base(plan) };
-    own == 0 || own == entry.base || entry.change.former_base(plan) == Some(entry.base)
 }

@@ -4,8 +4,11 @@
 use super::{Change, find, find_list};
 use crate::model::plan::Plan;
 use crate::model::server::Server;
-use haproxy_cfg_parser::fingerprint::fingerprint;
+use haproxy_cfg_parser::pinned;
 use std::sync::Arc;
+
+/// Maximum difference between two values of the automatic `maxconn` that count as the same setting.
+const MAX_AUTOMATIC_DRIFT: u32 = 1024;
 
 impl Change {
     /// Returns a hash of the configured value that this change overrides, such as the `weight` on a `server`
@@ -17,24 +20,24 @@ impl Change {
             found.map_or(0, |server: Arc<Server>| read(&server))
         };
         match self {
-            Self::Weight { .. } => of(|server| fingerprint(&server.config.weight)),
-            Self::State { .. } => of(|server| fingerprint(&server.config.disabled)),
+            Self::Weight { .. } => of(|server| pinned::hash(&server.config.weight)),
+            Self::State { .. } => of(|server| pinned::hash(&server.config.disabled)),
             Self::ServerMaxconn { .. } => {
-                of(|server| fingerprint(&(server.config.maxconn, server.config.minconn)))
+                of(|server| pinned::hash(&(server.config.maxconn, server.config.minconn)))
             }
-            Self::Address { .. } | Self::Fqdn { .. } => of(|server| fingerprint(&server.config.address)),
-            Self::Checks { agent: false, .. } => of(|server| fingerprint(&server.config.check.enabled)),
-            Self::Aim { .. } => of(|server| fingerprint(&server.config.check)),
+            Self::Address { .. } | Self::Fqdn { .. } => of(|server| pinned::hash(&server.config.address)),
+            Self::Checks { agent: false, .. } => of(|server| pinned::hash(&server.config.check.enabled)),
+            Self::Aim { .. } => of(|server| pinned::hash(&server.config.check)),
             // `del server` overrides the whole `server` line, so hash all of it. A server added at runtime
             // has no such line, so use 0.
             Self::DeleteServer { .. } => {
-                of(|server| if server.dynamic { 0 } else { fingerprint(&server.config) })
+                of(|server| if server.dynamic { 0 } else { pinned::hash(&server.config) })
             }
             Self::FrontendMaxconn { frontend, .. } => {
                 let found = plan.frontends.iter().find(|known| known.name == *frontend);
-                found.map_or(0, |frontend| fingerprint(&frontend.maxconn))
+                found.map_or(0, |frontend| pinned::hash(&frontend.maxconn))
             }
-            Self::GlobalMaxconn { .. } => fingerprint(&plan.maxconn),
+            Self::GlobalMaxconn { .. } => pinned::hash(&plan.maxconn),
             Self::Patterns { list, .. } => find_list(plan, list).map_or(0, |list| plan.list_hash(list)),
             Self::Publish { backend, .. } => {
                 let found = plan.backends.find(backend);
@@ -46,7 +49,27 @@ impl Change {
         }
     }
 
-    /// Returns what versions up to 0.3 stored in place of [`Self::base`], for a change where that can differ.
+    /// Returns whether the configured value is still the one for which any version stored `stored` as
+    /// [`Self::base`]. That is also true if either configuration lacks the value.
+    #[doc(hidden)]
+    pub fn matches_base(&self, plan: &Plan, stored: u64) -> bool {
+        if stored == 0 || [0, stored].contains(&self.base(plan)) {
+            return true;
+        }
+        match self {
+            Self::DeleteServer { backend, server } => find(plan, backend, server)
+                .is_ok_and(|server| pinned::former_hashes(&server.config).contains(&stored)),
+            Self::GlobalMaxconn { maxconn } => *maxconn <= plan.maxconn && is_automatic_maxconn(plan, stored),
+            Self::FrontendMaxconn { frontend, .. } => {
+                let mut frontends = plan.config.proxies.iter().filter(|proxy| proxy.kind.is_frontend());
+                frontends.any(|proxy| proxy.name == *frontend && proxy.maxconn.is_none())
+                    && is_automatic_maxconn(plan, stored)
+            }
+            _ => self.former_base(plan) == Some(stored),
+        }
+    }
+
+    /// Returns what versions up to 0.3 stored in place of [`Self::base`] for an edit of a pattern list.
     #[doc(hidden)]
     pub fn former_base(&self, plan: &Plan) -> Option<u64> {
         let Self::Patterns { list, .. } = self else { return None };
@@ -69,4 +92,13 @@ impl Change {
                     .is_ok_and(|server| server.check.is_some() || server.agent.is_some())
             })
     }
+}
+
+/// Returns whether the global `maxconn` is automatic, and `stored` is the hash of a nearby value. The automatic value
+/// varies with the descriptors that a version reserves for threads, listeners and checks. A distant value is more likely
+/// to come from a `maxconn` line that has been removed.
+fn is_automatic_maxconn(plan: &Plan, stored: u64) -> bool {
+    let drift = MAX_AUTOMATIC_DRIFT.min(plan.maxconn / 16);
+    let mut nearby = plan.maxconn - drift..=plan.maxconn.saturating_add(drift);
+    plan.config.global.maxconn.is_none() && nearby.any(|maxconn| pinned::hash(&maxconn) == stored)
 }
