@@ -2,6 +2,7 @@
 //!
 //! This crate is internal to lb, and its items may change in any release.
 
+mod action;
 mod binding;
 mod command;
 mod compile;
@@ -14,6 +15,7 @@ mod readiness;
 mod renewal_info;
 pub(crate) mod run;
 mod schedule;
+mod solver;
 mod storage;
 
 pub(crate) use binding::Binding;

@@ -1,66 +1,23 @@
 //! Background tasks that order certificates when they are due.
 
+use super::action::{AcmeAction, ApplyAction};
 use super::dns::deployment::Deployment;
 use super::dns::ledger::Ledger;
-use super::order::{Challenge, ChallengeSolver, OrderParams, order};
+use super::order::{OrderParams, order};
+use super::solver::SectionSolver;
 use super::{Certificate, ChallengeType, Section, is_stopping, leftovers, lock, renewal_info, storage};
 use haproxy_cfg_parser::Severity;
 use lb_proxy::compile::Plan;
 use lb_proxy::module::scripted::ModuleEvent;
 use lb_proxy::module::{Host, LocalFuture, Task};
-use lb_tls::encode;
 use lb_wire::clock::unix_seconds;
 use lb_wire::process;
-use sha2::{Digest, Sha256};
-use std::cell::{Cell, RefCell};
+use std::cell::Cell;
 use std::collections::HashMap;
 use std::rc::Rc;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::task::JoinHandle;
-
-/// A change that an ACME task applies to the running configuration.
-pub(crate) enum AcmeAction {
-    /// Adds an `http-01` response: map name, token and account key thumbprint.
-    AddChallenge(String, String, String),
-    /// Waits until every node of the cluster serves the `http-01` responses.
-    AwaitChallenges,
-    /// Removes an `http-01` response: map name and token.
-    RemoveChallenge(String, String),
-    /// Installs a certificate: its name and PEM text.
-    Certificate(String, String),
-    /// Publishes an event to external programs, as text, and to scripts.
-    Event(String, ModuleEvent),
-}
-
-impl AcmeAction {
-    fn apply(self, host: &dyn Host) -> LocalFuture<Result<(), String>> {
-        let result = match self {
-            // Replicate the challenge response, since the CA may query any node.
-            Self::AddChallenge(map, token, thumbprint) => {
-                return host.edit_map("acme", map, token, Some(thumbprint));
-            }
-            Self::AwaitChallenges => {
-                let wait = host.wait_for_peers(REPLICATION_TIMEOUT);
-                return Box::pin(async {
-                    wait.await;
-                    Ok(())
-                });
-            }
-            Self::RemoveChallenge(map, token) => return host.edit_map("acme", map, token, None),
-            Self::Certificate(name, pem) => host.replace_certificate(name, pem),
-            Self::Event(text, event) => {
-                event.publish(&host.plan());
-                lb_proxy::log::publish_event(&host.plan().rings, &text);
-                Ok(())
-            }
-        };
-        Box::pin(std::future::ready(result))
-    }
-}
-
-/// Callback that applies an ACME task's change, such as a new certificate, to the running configuration.
-pub(crate) type ApplyAction = Rc<dyn Fn(AcmeAction) -> LocalFuture<Result<(), String>>>;
 
 /// Callback that returns whether this node orders certificates on behalf of the cluster.
 pub(crate) type IsLeader = Rc<dyn Fn() -> bool>;
@@ -74,8 +31,6 @@ const MAX_CHECK_INTERVAL: u64 = 12 * 3600;
 const TAKEOVER_CHECK_INTERVAL: u64 = 5;
 /// Time for which a poll for renewal information may delay an order that is due.
 const MAX_POLL_DELAY: Duration = Duration::from_secs(5);
-/// Time for which a node that does not confirm the `http-01` responses delays their validation.
-const REPLICATION_TIMEOUT: Duration = Duration::from_secs(10);
 /// Seconds until a failed write of a certificate is repeated.
 const WRITE_RETRY: u64 = 60;
 /// Interval at which an exiting process checks whether its challenge records have been removed.
@@ -403,15 +358,7 @@ async fn renew(
     }
     let account = storage::account(section).await?;
     let replaces = renewal_id(section, certificate);
-    let proofs = SectionSolver {
-        records: RefCell::default(),
-        deployment,
-        section,
-        name,
-        apply,
-        server_lock: RefCell::new(Some(turn)),
-        tokens: RefCell::default(),
-    };
+    let proofs = SectionSolver::new(section, name, apply, deployment, turn);
     let wanted = OrderParams {
         directory: &section.directory,
         contact: section.contact.as_deref(),
@@ -442,140 +389,4 @@ async fn renew(
         .await?;
     let event = ModuleEvent { kind: "ACME_NEWCERT", fields: vec![("crtname", name.to_owned())] };
     apply(AcmeAction::Event(format!("acme newcert {name}\n"), event)).await
-}
-
-/// Deploys the challenge responses for one certificate.
-struct SectionSolver<'a> {
-    /// The domain and TXT value of each `dns-01` challenge.
-    records: RefCell<Vec<(String, String)>>,
-    /// Set if lb itself creates the records.
-    deployment: Option<Deployment>,
-    section: &'a Section,
-    /// Name of the certificate.
-    name: &'a str,
-    apply: &'a ApplyAction,
-    /// Exclusive access to the ACME server; released while waiting for DNS records.
-    server_lock: RefCell<Option<tokio::sync::MutexGuard<'a, ()>>>,
-    /// Tokens added to the `http-01` map, to be removed after the order.
-    tokens: RefCell<Vec<String>>,
-}
-
-impl ChallengeSolver for SectionSolver<'_> {
-    async fn deploy(&self, challenge: &Challenge, thumbprint: &str) -> Result<(), String> {
-        match &self.section.proof {
-            ChallengeType::Http { map: Some(map) } => {
-                let token = challenge.token.clone();
-                self.tokens.borrow_mut().push(token.clone());
-                (self.apply)(AcmeAction::AddChallenge(map.clone(), token, thumbprint.to_owned())).await
-            }
-            ChallengeType::Http { map: None } => {
-                Err("the 'acme' section has no 'map' to store challenge responses in".into())
-            }
-            ChallengeType::PersistentDns => {
-                let Challenge { name, token, .. } = challenge;
-                let text = format!(
-                    "acme: {}: dns-persist-01 expects the TXT record \"_validation-persist.{name}\" to be {token:?}",
-                    self.name
-                );
-                process::report(Severity::Notice, &text);
-                Ok(())
-            }
-            ChallengeType::Dns { provider_settings: settings } => {
-                let needs_confirmation = self.section.readiness.needs_confirmation;
-                if needs_confirmation {
-                    self.section.progress.pending_records.add(self.name, &challenge.name);
-                }
-                self.records.borrow_mut().push((challenge.name.clone(), txt_record(challenge, thumbprint)));
-                if self.deployment.is_some() {
-                    return Ok(());
-                }
-                let text = announce(self.name, challenge, thumbprint, settings, needs_confirmation);
-                let event = deploy_event(self.name, challenge, thumbprint, settings);
-                (self.apply)(AcmeAction::Event(text, event)).await
-            }
-        }
-    }
-
-    async fn wait_ready(&self) -> Result<(), String> {
-        // Release the lock that serialises certificate orders, so that other orders can proceed. Deploying
-        // this challenge's DNS record may have to wait for an operator.
-        drop(self.server_lock.take());
-        if matches!(self.section.proof, ChallengeType::Http { .. }) {
-            (self.apply)(AcmeAction::AwaitChallenges).await?;
-        } else if let Some(deployment) = &self.deployment {
-            deployment.run(self.section, self.name, &self.records.take()).await?;
-        } else {
-            self.section.progress.pending_records.wait_all(self.name).await;
-            self.section.readiness.wait(&self.records.take()).await?;
-        }
-        let next = self.section.progress.server_lock.lock().await;
-        self.server_lock.replace(Some(next));
-        Ok(())
-    }
-}
-
-impl SectionSolver<'_> {
-    /// Removes the challenge responses once the order has ended.
-    async fn clean_up(self) {
-        self.section.progress.pending_records.forget(self.name);
-        let ChallengeType::Http { map: Some(map) } = &self.section.proof else { return };
-        for token in self.tokens.take() {
-            // Ignore failure: a runtime API command may already have deleted the challenge's map entry.
-            let _ = (self.apply)(AcmeAction::RemoveChallenge(map.clone(), token)).await;
-        }
-    }
-}
-
-/// Logs the TXT record that a `dns-01` challenge requires, and returns the `acme deploy` event for
-/// external programs.
-fn announce(
-    certificate: &str,
-    challenge: &Challenge,
-    thumbprint: &str,
-    settings: &[(&str, String)],
-    needs_confirmation: bool,
-) -> String {
-    let Challenge { name, authorization, .. } = challenge;
-    let record = txt_record(challenge, thumbprint);
-    let command =
-        format!(" and use the \"acme challenge_ready {certificate} domain {name}\" command over the CLI");
-    let command = if needs_confirmation { &command } else { "" };
-    process::report(
-        Severity::Notice,
-        &format!(
-            "acme: {certificate}: dns-01 requires to set the \"_acme-challenge.{name}\" TXT record to \"{record}\"{command}"
-        ),
-    );
-    let settings = settings.iter().map(|(word, value)| {
-        let value = value.replace('\\', "\\\\").replace('"', "\\\"");
-        format!("{word} \"{value}\"\n")
-    });
-    format!(
-        "acme deploy {certificate} thumbprint {thumbprint}\n{}dns-01-record \"{record}\"\n{authorization}\n",
-        settings.collect::<String>()
-    )
-}
-
-/// Returns the event that requests the TXT record of a `dns-01` challenge from scripts.
-fn deploy_event(
-    certificate: &str,
-    challenge: &Challenge,
-    thumbprint: &str,
-    settings: &[(&str, String)],
-) -> ModuleEvent {
-    let mut fields = vec![
-        ("crtname", certificate.to_owned()),
-        ("domain", challenge.name.clone()),
-        ("thumbprint", thumbprint.to_owned()),
-        ("dns_record", txt_record(challenge, thumbprint)),
-    ];
-    for (keyword, value) in settings {
-        fields.push((if *keyword == "provider-name" { "provider" } else { "vars" }, value.clone()));
-    }
-    ModuleEvent { kind: "ACME_DEPLOY", fields }
-}
-
-/// Returns the value of the TXT record that answers a `dns-01` challenge (RFC 8555 section 8.4).
-fn txt_record(challenge: &Challenge, thumbprint: &str) -> String {
-    encode(&Sha256::digest(format!("{}.{thumbprint}", challenge.token)))
 }

@@ -1,0 +1,52 @@
+//! The changes that orders apply to the running configuration.
+
+use lb_proxy::module::scripted::ModuleEvent;
+use lb_proxy::module::{Host, LocalFuture};
+use std::rc::Rc;
+use std::time::Duration;
+
+/// Time for which a node that does not confirm the `http-01` responses delays their validation.
+const REPLICATION_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// A change that an ACME task applies to the running configuration.
+pub(crate) enum AcmeAction {
+    /// Adds an `http-01` response: map name, token and account key thumbprint.
+    AddChallenge(String, String, String),
+    /// Waits until every node of the cluster serves the `http-01` responses.
+    AwaitChallenges,
+    /// Removes an `http-01` response: map name and token.
+    RemoveChallenge(String, String),
+    /// Installs a certificate: its name and PEM text.
+    Certificate(String, String),
+    /// Publishes an event to external programs, as text, and to scripts.
+    Event(String, ModuleEvent),
+}
+
+impl AcmeAction {
+    pub(crate) fn apply(self, host: &dyn Host) -> LocalFuture<Result<(), String>> {
+        let result = match self {
+            // Replicate the challenge response, since the CA may query any node.
+            Self::AddChallenge(map, token, thumbprint) => {
+                return host.edit_map("acme", map, token, Some(thumbprint));
+            }
+            Self::AwaitChallenges => {
+                let wait = host.wait_for_peers(REPLICATION_TIMEOUT);
+                return Box::pin(async {
+                    wait.await;
+                    Ok(())
+                });
+            }
+            Self::RemoveChallenge(map, token) => return host.edit_map("acme", map, token, None),
+            Self::Certificate(name, pem) => host.replace_certificate(name, pem),
+            Self::Event(text, event) => {
+                event.publish(&host.plan());
+                lb_proxy::log::publish_event(&host.plan().rings, &text);
+                Ok(())
+            }
+        };
+        Box::pin(std::future::ready(result))
+    }
+}
+
+/// Callback that applies an ACME task's change, such as a new certificate, to the running configuration.
+pub(crate) type ApplyAction = Rc<dyn Fn(AcmeAction) -> LocalFuture<Result<(), String>>>;
