@@ -1,5 +1,6 @@
 //! Certificate issuance against a mock ACME server.
 
+mod orders;
 pub(crate) mod server;
 
 use super::certificates::start_with_socket;

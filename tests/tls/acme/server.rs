@@ -45,6 +45,11 @@ pub(crate) struct State {
     pub(crate) accounts: HashSet<String>,
     /// Paths of the requests received, in order.
     pub(crate) steps: Vec<String>,
+    /// Replacements for the next responses to these paths, in order. The requests still take effect. Status 0 closes the
+    /// connection.
+    pub(crate) faults: Vec<(&'static str, Reply)>,
+    /// Whether a second CSR is rejected.
+    pub(crate) finalizes_once: bool,
 }
 
 impl State {
@@ -54,7 +59,7 @@ impl State {
     }
 }
 
-type Reply = (u16, String, Vec<(&'static str, String)>);
+pub(crate) type Reply = (u16, String, Vec<(&'static str, String)>);
 
 /// Verifies an external account binding for `id` and `key`. Returns the bound account key, or
 /// `None` if the binding is invalid.
@@ -103,8 +108,15 @@ impl Server {
         reader.read_exact(&mut body)?;
         let mut words = first.split(' ');
         let (method, path) = (words.next().unwrap_or_default(), words.next().unwrap_or_default());
-        let (status, text, headers) = self.reply(method, path, &body)?;
-        let nonce = self.state.lock().map_err(|_| "poisoned")?.nonce;
+        let reply = self.reply(method, path, &body)?;
+        let mut state = self.state.lock().map_err(|_| "poisoned")?;
+        let is_faulty = state.faults.first().is_some_and(|(faulty, _)| *faulty == path);
+        let (status, text, headers) = if is_faulty { state.faults.remove(0).1 } else { reply };
+        if status == 0 {
+            return Ok(());
+        }
+        let nonce = state.nonce;
+        drop(state);
         let mut answer =
             format!("HTTP/1.1 {status} X\r\nReplay-Nonce: n{nonce}\r\nContent-Length: {}\r\n", text.len());
         headers.iter().for_each(|(name, value)| answer.push_str(&format!("{name}: {value}\r\n")));
@@ -218,6 +230,7 @@ impl Server {
                     records.get("_acme-challenge.site.test") == Some(&URL_SAFE_NO_PAD.encode(record));
                 (200, challenge(&state), Vec::new())
             }
+            "/finalize" if state.finalizes_once && state.chain.is_some() => (403, "{}".into(), Vec::new()),
             "/finalize" => {
                 state.chain = Some(self.ca.sign_csr(&decoded(&payload["csr"])?, &state.names)?);
                 (200, order(&state), Vec::new())

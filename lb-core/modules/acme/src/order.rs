@@ -13,6 +13,12 @@ const POLL_INTERVAL: Duration = Duration::from_secs(2);
 const MAX_POLLS: usize = 60;
 /// Maximum number of attempts for a request that is rejected with `badNonce`.
 const MAX_NONCE_ATTEMPTS: usize = 10;
+/// Delays, in seconds, before the repetitions of a request that has failed with a transient error.
+const RETRY_DELAYS: [u64; 3] = [1, 2, 4];
+/// Longest `Retry-After` for which an attempt waits, and so holds up the section's other orders.
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(30);
+/// Number of further attempts after which an order is abandoned, because the CA may be unable to finish it.
+const MAX_RESUMPTIONS: u32 = 10;
 
 /// Limit on the size of a response, in bytes.
 pub(super) const MAX_RESPONSE: usize = 1 << 20;
@@ -45,9 +51,45 @@ pub(super) struct OrderParams<'a> {
     pub(super) retry_after: &'a Cell<Option<(u16, Duration)>>,
 }
 
+/// The reason why an attempt has failed.
+enum Failure {
+    /// The CA is unreachable, busy or slow. The order remains usable.
+    Transient(String),
+    Permanent(String),
+}
+
+impl<T: Into<String>> From<T> for Failure {
+    fn from(reason: T) -> Self {
+        Self::Permanent(reason.into())
+    }
+}
+
+impl Failure {
+    fn into_reason(self) -> String {
+        let (Self::Transient(reason) | Self::Permanent(reason)) = self;
+        reason
+    }
+}
+
+/// An order that the CA has created. CAs limit the number of certificates, so it outlasts a failed attempt.
+pub(super) struct PlacedOrder {
+    url: String,
+    /// The CSR and its private key as PEM, once the CA may have received the CSR.
+    csr: Option<(Vec<u8>, String)>,
+    resumptions: u32,
+}
+
+impl std::fmt::Debug for PlacedOrder {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("PlacedOrder").field("url", &self.url).finish_non_exhaustive()
+    }
+}
+
 impl OrderParams<'_> {
-    async fn send(&self, request: Request<'_>) -> Result<Response, String> {
-        let response = Request { connector: self.connector, ..request }.send(MAX_RESPONSE).await?;
+    async fn send(&self, request: Request<'_>) -> Result<Response, Failure> {
+        self.retry_after.set(None);
+        let request = Request { connector: self.connector, ..request };
+        let response = request.send(MAX_RESPONSE).await.map_err(Failure::Transient)?;
         self.retry_after
             .set(Some(response.status).filter(|status| *status >= 400).zip(response.retry_after()));
         Ok(response)
@@ -84,17 +126,45 @@ struct AcmeClient<'a> {
     account: Option<String>,
 }
 
-/// Orders a certificate and returns its chain and private key as PEM.
+/// Orders a certificate and returns its chain and private key as PEM. Resumes the order in `placed`, if any, and leaves
+/// the order there for as long as it is usable.
 ///
 /// # Errors
 /// Returns the reason if the CA does not issue the certificate.
-pub(super) async fn order(wanted: &OrderParams<'_>, prover: &impl ChallengeSolver) -> Result<String, String> {
+pub(super) async fn order(
+    wanted: &OrderParams<'_>,
+    prover: &impl ChallengeSolver,
+    placed: &mut Option<PlacedOrder>,
+) -> Result<String, String> {
+    let mut client = connect(wanted).await.map_err(Failure::into_reason)?;
+    let (mut order, object) = match placed.take().filter(|order| order.resumptions < MAX_RESUMPTIONS) {
+        Some(order) => (PlacedOrder { resumptions: order.resumptions + 1, ..order }, None),
+        None => {
+            let (url, object) = place(&mut client).await.map_err(Failure::into_reason)?;
+            (PlacedOrder { url, csr: None, resumptions: 0 }, Some(object))
+        }
+    };
+    let result = complete(&mut client, prover, &mut order, object).await;
+    if !matches!(result, Err(Failure::Permanent(_))) {
+        *placed = Some(order);
+    }
+    result.map_err(Failure::into_reason)
+}
+
+/// Reads the directory and finds the account.
+async fn connect<'a>(wanted: &'a OrderParams<'a>) -> Result<AcmeClient<'a>, Failure> {
     let response = wanted.send(Request::get(wanted.directory)).await?;
     if response.status != 200 {
-        return Err(format!("{} returned status {}", wanted.directory, response.status));
+        return Err(format!("{} returned status {}", wanted.directory, response.status).into());
     }
     let mut client = AcmeClient { wanted, directory: body(&response)?, nonce: None, account: None };
     client.account = Some(client.register().await?);
+    Ok(client)
+}
+
+/// Creates an order, and returns its URL and its object.
+async fn place(client: &mut AcmeClient<'_>) -> Result<(String, Value), Failure> {
+    let wanted = client.wanted;
     // RFC 8738 defines the identifiers for IP addresses.
     let kind = |name: &str| if name.parse::<std::net::IpAddr>().is_ok() { "ip" } else { "dns" };
     let names: Vec<Value> =
@@ -119,12 +189,51 @@ pub(super) async fn order(wanted: &OrderParams<'_>, prover: &impl ChallengeSolve
         None => client.post(&url, &payload.to_string()).await?,
     };
     let order_url = response.header("location").ok_or("the ACME server returned no order URL")?.to_owned();
-    let order = body(&response)?;
+    Ok((order_url, body(&response)?))
+}
+
+/// Performs the steps that an order still needs. `object` is its current state, if that is known.
+async fn complete(
+    client: &mut AcmeClient<'_>,
+    prover: &impl ChallengeSolver,
+    order: &mut PlacedOrder,
+    object: Option<Value>,
+) -> Result<String, Failure> {
+    let wanted = client.wanted;
+    let object = match object {
+        Some(object) => object,
+        None => client.poll_until(&order.url, &["pending", "ready", "processing", "valid"]).await?,
+    };
+    let is_finalized = order.csr.is_some() && is_submitted(&object);
+    let csr = match order.csr.take() {
+        Some(csr) => csr,
+        None => {
+            authorize(client, prover, &object).await?;
+            client.poll_until(&order.url, &["ready", "valid"]).await?;
+            create_csr(wanted.names, wanted.key_type, wanted.key.clone())?
+        }
+    };
+    let (request, key) = &*order.csr.insert(csr);
+    if !is_finalized {
+        let payload = json!({ "csr": encode(request) }).to_string();
+        client.submit(&text(&object, "finalize")?, &payload, &order.url).await?;
+    }
+    let url = text(&client.poll_until(&order.url, &["valid"]).await?, "certificate")?;
+    let chain = client.post_with_retries(&url, "").await?;
+    Ok(format!("{}\n{key}", String::from_utf8_lossy(&chain.body).trim_end()))
+}
+
+/// Responds to the pending challenges of an order, and waits for their validation.
+async fn authorize(
+    client: &mut AcmeClient<'_>,
+    prover: &impl ChallengeSolver,
+    order: &Value,
+) -> Result<(), Failure> {
     let mut open = Vec::new();
     for authorization in order["authorizations"].as_array().into_iter().flatten().filter_map(Value::as_str) {
         open.extend(client.challenge(authorization).await?);
     }
-    let thumbprint = wanted.account.thumbprint()?;
+    let thumbprint = client.wanted.account.thumbprint()?;
     for challenge in &open {
         prover.deploy(challenge, &thumbprint).await?;
     }
@@ -132,16 +241,10 @@ pub(super) async fn order(wanted: &OrderParams<'_>, prover: &impl ChallengeSolve
         prover.wait_ready().await?;
     }
     for Challenge { urls: (challenge, authorization), .. } in open {
-        client.post(&challenge, "{}").await?;
+        client.submit(&challenge, "{}", &challenge).await?;
         client.poll_until(&authorization, &["valid"]).await?;
     }
-    client.poll_until(&order_url, &["ready", "valid"]).await?;
-    let (request, key) = create_csr(wanted.names, wanted.key_type, wanted.key.clone())?;
-    let finalize = text(&order, "finalize")?;
-    client.post(&finalize, &json!({ "csr": encode(&request) }).to_string()).await?;
-    let order = client.poll_until(&order_url, &["valid"]).await?;
-    let chain = client.post(&text(&order, "certificate")?, "").await?;
-    Ok(format!("{}\n{key}", String::from_utf8_lossy(&chain.body).trim_end()))
+    Ok(())
 }
 
 impl AcmeClient<'_> {
@@ -151,7 +254,7 @@ impl AcmeClient<'_> {
     }
 
     /// Registers the account, or finds the existing one, and returns its URL.
-    async fn register(&mut self) -> Result<String, String> {
+    async fn register(&mut self) -> Result<String, Failure> {
         let address = |response: &Response| response.header("location").map(str::to_owned);
         let url = self.directory_url("newAccount")?;
         let contact =
@@ -171,8 +274,36 @@ impl AcmeClient<'_> {
         address(&response).ok_or_else(|| "the ACME server returned no account URL".into())
     }
 
+    /// Starts a validation or an issuance, whose state is at `status_url`.
+    async fn submit(&mut self, url: &str, payload: &str, status_url: &str) -> Result<(), Failure> {
+        let result = self.post_with_retries(url, payload).await;
+        // After a lost response, the CA rejects the repetition of a request that has taken effect.
+        if matches!(result, Err(Failure::Permanent(_))) {
+            let retry_after = self.wanted.retry_after.get();
+            match self.post_with_retries(status_url, "").await.and_then(|response| body(&response)) {
+                Ok(object) if is_submitted(&object) => return Ok(()),
+                Err(failure @ Failure::Transient(_)) => return Err(failure),
+                _ => self.wanted.retry_after.set(retry_after),
+            }
+        }
+        result.map(drop)
+    }
+
+    /// Repeats a request after transient errors, while the challenge responses stay deployed.
+    async fn post_with_retries(&mut self, url: &str, payload: &str) -> Result<Response, Failure> {
+        for delay in RETRY_DELAYS.map(Duration::from_secs) {
+            let result = self.post(url, payload).await;
+            let delay = self.wanted.retry_after.get().map_or(delay, |(_, requested)| requested.max(delay));
+            if !matches!(result, Err(Failure::Transient(_))) || delay > MAX_RETRY_DELAY {
+                return result;
+            }
+            tokio::time::sleep(delay).await;
+        }
+        self.post(url, payload).await
+    }
+
     /// Sends a signed request. An empty payload makes it a POST-as-GET.
-    async fn post(&mut self, url: &str, payload: &str) -> Result<Response, String> {
+    async fn post(&mut self, url: &str, payload: &str) -> Result<Response, Failure> {
         for _ in 0..MAX_NONCE_ATTEMPTS {
             let nonce = match self.nonce.take() {
                 Some(nonce) => nonce,
@@ -181,7 +312,8 @@ impl AcmeClient<'_> {
                         .wanted
                         .send(Request { method: "HEAD", ..Request::get(&self.directory_url("newNonce")?) })
                         .await?;
-                    response.header("replay-nonce").ok_or("the ACME server returned no nonce")?.to_owned()
+                    let missing = || Failure::Transient("the ACME server returned no nonce".into());
+                    response.header("replay-nonce").ok_or_else(missing)?.to_owned()
                 }
             };
             // The URL and nonce are inserted into the signed JSON header unescaped, so prevent
@@ -201,17 +333,21 @@ impl AcmeClient<'_> {
             let kind = problem["type"].as_str().unwrap_or_default();
             if !kind.ends_with(":badNonce") {
                 let detail = problem["detail"].as_str().unwrap_or_default();
-                return Err(format!("{url} returned status {} {kind} {detail}", response.status)
+                let reason = format!("{url} returned status {} {kind} {detail}", response.status)
                     .trim_end()
-                    .to_owned());
+                    .to_owned();
+                return Err(match response.status {
+                    408 | 429 | 500.. => Failure::Transient(reason),
+                    _ => Failure::Permanent(reason),
+                });
             }
         }
-        Err("the ACME server repeatedly rejected its own nonces".into())
+        Err(Failure::Transient("the ACME server repeatedly rejected its own nonces".into()))
     }
 
     /// Fetches an authorisation and returns its challenge, or `None` if it is already valid.
-    async fn challenge(&mut self, url: &str) -> Result<Option<Challenge>, String> {
-        let response = self.post(url, "").await?;
+    async fn challenge(&mut self, url: &str) -> Result<Option<Challenge>, Failure> {
+        let response = self.post_with_retries(url, "").await?;
         let authorization = body(&response)?;
         if authorization["status"] == "valid" {
             return Ok(None);
@@ -248,19 +384,20 @@ impl AcmeClient<'_> {
     }
 
     /// Polls `url` until its status is one of `states`.
-    async fn poll_until(&mut self, url: &str, states: &[&str]) -> Result<Value, String> {
+    async fn poll_until(&mut self, url: &str, states: &[&str]) -> Result<Value, Failure> {
         for _ in 0..MAX_POLLS {
-            let response = self.post(url, "").await?;
+            let response = self.post_with_retries(url, "").await?;
             let found = body(&response)?;
             match found["status"].as_str().unwrap_or_default() {
                 state if states.contains(&state) => return Ok(found),
                 "invalid" => {
                     let all = found["challenges"].as_array().into_iter().flatten();
+                    // An order has its own `error` (RFC 8555, section 7.1.3).
                     let detail = all
-                        .filter_map(|one| one["error"]["detail"].as_str())
-                        .next()
+                        .chain([&found])
+                        .find_map(|one| one["error"]["detail"].as_str().or(one["error"]["type"].as_str()))
                         .unwrap_or("no reason given");
-                    return Err(format!("{url} is invalid: {detail}"));
+                    return Err(format!("{url} is invalid: {detail}").into());
                 }
                 _ => {}
             }
@@ -269,12 +406,18 @@ impl AcmeClient<'_> {
                 .map_or(POLL_INTERVAL, |delay| Duration::from_secs(delay.as_secs().clamp(1, 60)));
             tokio::time::sleep(pause).await;
         }
-        Err(format!("timed out waiting for the final status of {url}"))
+        Err(Failure::Transient(format!("timed out waiting for the final status of {url}")))
     }
 }
 
-fn body(response: &Response) -> Result<Value, String> {
-    serde_json::from_slice(&response.body).map_err(|error| format!("the response is not valid JSON: {error}"))
+/// Returns whether the CA has accepted the response to a challenge, or the CSR of an order.
+fn is_submitted(object: &Value) -> bool {
+    matches!(object["status"].as_str(), Some("processing" | "valid"))
+}
+
+fn body(response: &Response) -> Result<Value, Failure> {
+    serde_json::from_slice(&response.body)
+        .map_err(|error| Failure::Transient(format!("the response is not valid JSON: {error}")))
 }
 
 fn text(value: &Value, name: &str) -> Result<String, String> {

@@ -4,6 +4,7 @@ use super::action::{AcmeAction, ApplyAction};
 use super::dns::deployment::Deployment;
 use super::dns::ledger::Ledger;
 use super::order::{OrderParams, order};
+use super::schedule::Unfinished;
 use super::solver::SectionSolver;
 use super::{Certificate, ChallengeType, Section, is_stopping, leftovers, lock, renewal_info, storage};
 use haproxy_cfg_parser::Severity;
@@ -357,6 +358,7 @@ async fn renew(
         return Err("the server has announced an outage".into());
     }
     let account = storage::account(section).await?;
+    let configured = section.configured_order(certificate);
     let replaces = renewal_id(section, certificate);
     let proofs = SectionSolver::new(section, name, apply, deployment, turn);
     let wanted = OrderParams {
@@ -383,10 +385,17 @@ async fn renew(
         replaces: replaces.as_deref(),
         retry_after,
     };
-    let text = order(&wanted, &proofs).await;
+    let mut placed = section
+        .with_schedule(name, |schedule| schedule.unfinished.take())
+        .filter(|unfinished| unfinished.wanted == configured && unfinished.replaces == replaces)
+        .map(|unfinished| unfinished.order);
+    let text = order(&wanted, &proofs, &mut placed).await;
+    // The order is kept until its certificate is installed, which can also fail.
+    let unfinished =
+        placed.map(|order| Unfinished { order, wanted: configured.clone(), replaces: replaces.clone() });
+    section.with_schedule(name, |schedule| schedule.unfinished = unfinished);
     proofs.clean_up().await;
-    apply(AcmeAction::Certificate(name.to_owned(), section.configured_order(certificate).comment() + &text?))
-        .await?;
+    apply(AcmeAction::Certificate(name.to_owned(), configured.comment() + &text?)).await?;
     let event = ModuleEvent { kind: "ACME_NEWCERT", fields: vec![("crtname", name.to_owned())] };
     apply(AcmeAction::Event(format!("acme newcert {name}\n"), event)).await
 }

@@ -1,5 +1,6 @@
 //! Decides when a certificate is ordered. Times are seconds since 1970.
 
+use super::order::PlacedOrder;
 use lb_tls::Provenance;
 use serde::{Deserialize, Serialize};
 
@@ -50,6 +51,16 @@ pub(super) struct Schedule {
     /// that CA.
     retry_after: Option<(String, i64)>,
     pub(super) suggestion: Option<Suggestion>,
+    pub(super) unfinished: Option<Unfinished>,
+}
+
+/// An order that the next attempt resumes, unless the configuration or the current certificate has changed.
+#[derive(Debug)]
+pub(super) struct Unfinished {
+    pub(super) order: PlacedOrder,
+    pub(super) wanted: Provenance,
+    /// Identifier of the certificate that the order renews.
+    pub(super) replaces: Option<String>,
 }
 
 /// The part of a [`Schedule`] that survives a restart.

@@ -1,0 +1,63 @@
+//! When lb places, resumes and abandons orders.
+
+use super::server::{Reply, Server, serve};
+use super::{acme_config, wait_until_scheduled};
+use crate::support::{site::Site, wait_until};
+use std::sync::Arc;
+
+fn config(site: &Site, server: &Server, settings: &str) -> String {
+    acme_config(site.directory(), server.at, site.at[1], site.at[0], settings)
+}
+
+fn start(faults: Vec<(&'static str, Reply)>) -> (Site, Arc<Server>) {
+    let mut site = Site::new();
+    let server = serve(site.directory(), vec![site.at[1]]).unwrap();
+    server.state.lock().unwrap().finalizes_once = !faults.is_empty();
+    server.state.lock().unwrap().faults = faults;
+    site.start(&config(&site, &server, ""));
+    (site, server)
+}
+
+fn orders(server: &Server) -> usize {
+    server.state.lock().unwrap().steps.iter().filter(|step| *step == "/order").count()
+}
+
+#[test]
+fn requests_are_repeated_after_transient_errors() {
+    let faults = [
+        ("/authorization", 500),
+        ("/challenge", 429),
+        ("/finalize", 0),
+        ("/nonce", 0),
+        ("/order/1", 503),
+        ("/certificate", 502),
+    ];
+    let (site, server) =
+        start(faults.map(|(path, status)| (path, (status, String::new(), Vec::new()))).into());
+    wait_until("the result", || site.path("site.pem").exists() || site.messages().contains("retrying"));
+    assert!(site.path("site.pem").exists(), "{}", site.messages());
+    assert!(server.state.lock().unwrap().faults.is_empty());
+    assert_eq!(orders(&server), 1);
+}
+
+#[test]
+fn the_next_attempt_resumes_an_order_unless_it_is_invalid() {
+    let outage = || (503, String::new(), vec![("Retry-After", "3600".to_owned())]);
+    let page = |text: &str| (200, text.to_owned(), Vec::new());
+    for (path, reply, message, expected) in [
+        ("/authorization", outage(), "retrying in 3600s", 1),
+        ("/finalize", outage(), "retrying in 3600s", 1),
+        ("/certificate", page("maintenance"), "retrying", 1),
+        ("/order/1", page(r#"{"status": "invalid", "error": {"detail": "CAA"}}"#), "is invalid: CAA", 2),
+    ] {
+        let (site, server) = start(vec![(path, reply)]);
+        wait_until(message, || site.messages().contains(message));
+        site.reload(&config(&site, &server, ""));
+        if message.contains("3600") {
+            site.cli(&format!("acme renew {}", site.path("site.pem").display()));
+        }
+        wait_until("the certificate", || site.path("site.pem").exists());
+        wait_until_scheduled(&site.path("admin.sock"));
+        assert_eq!(orders(&server), expected, "{path}");
+    }
+}
