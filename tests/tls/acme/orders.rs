@@ -61,3 +61,20 @@ fn the_next_attempt_resumes_an_order_unless_it_is_invalid() {
         assert_eq!(orders(&server), expected, "{path}");
     }
 }
+
+#[test]
+fn the_check_warns_about_challenges_that_cannot_succeed() {
+    let site = Site::new();
+    let sound = acme_config(site.directory(), site.at[2], site.at[1], site.at[0], "");
+    assert!(!site.check(&sound).unwrap().contains("advisory"));
+    let with_address = sound.replace("www.site.test", "www.site.test ips 192.0.2.1");
+    for (config, warning) in [
+        (sound.replace("www.site", "*.site"), "needs 'challenge dns-01'"),
+        (sound.replace("map virt@acme", "map virt@other"), "no rule uses the map"),
+        (sound.replace("map virt@acme", ""), "needs a 'map'"),
+        (with_address.replace("HTTP-01", "dns-01"), "needs 'challenge http-01'"),
+        (with_address.replace("HTTP-01", "dns-persist-01"), "needs 'challenge http-01'"),
+    ] {
+        assert!(site.check(&config).unwrap().contains(warning), "{warning}");
+    }
+}

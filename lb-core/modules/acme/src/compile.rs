@@ -2,6 +2,7 @@
 
 use crate::dns::{Provider, ledger};
 use crate::{Binding, Certificate, ChallengeType, Section, lock};
+use haproxy_cfg_parser::diagnostic::ADVISORY;
 use haproxy_cfg_parser::model::{Acme, Config, Place};
 use haproxy_cfg_parser::setting;
 use haproxy_cfg_parser::{Rebased, World};
@@ -50,6 +51,9 @@ pub(super) fn sections(
             if domains.is_empty() {
                 context.error(&load.place, "'load' : 'acme' requires a 'domains' list or an 'ips' list.");
             }
+            if let Some(why) = obstacle(acme, &domains) {
+                context.warning(&load.place, format!("'load' : {why}.{ADVISORY}"));
+            }
             let (written_path, key_path) = store.paths_of(known, load);
             let is_shared = |path: &String| {
                 loads().filter(|(of, line)| store.paths_of(of, line).1.as_ref() == Some(path)).count() > 1
@@ -84,6 +88,20 @@ pub(super) fn sections(
         }
     }
     found
+}
+
+/// Returns why the section's challenge cannot validate `domains`, if there is a reason.
+fn obstacle(acme: &Acme, domains: &[String]) -> Option<String> {
+    let name = &acme.name;
+    if acme.challenge.is_some_and(|challenge| challenge != "http-01") {
+        let ip = domains.iter().find(|domain| domain.parse::<std::net::IpAddr>().is_ok())?;
+        return Some(format!("the address {ip} needs 'challenge http-01' in 'acme {name}'"));
+    }
+    if let Some(wildcard) = domains.iter().find(|domain| domain.starts_with("*.")) {
+        return Some(format!("the wildcard '{wildcard}' needs 'challenge dns-01' in 'acme {name}'"));
+    }
+    let lacks_map = acme.texts.iter().all(|(keyword, _)| *keyword != "map");
+    lacks_map.then(|| format!("'acme {name}' needs a 'map' for the responses to http-01 challenges"))
 }
 
 fn section(

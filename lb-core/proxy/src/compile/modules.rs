@@ -6,6 +6,7 @@ use crate::model::filter::FilterEntry;
 use crate::model::module::{self, FilterLine, FilterSpec, Setup, States};
 use crate::model::plan::{Context, Plan};
 use haproxy_cfg_parser::Diagnostic;
+use haproxy_cfg_parser::diagnostic::ADVISORY;
 use haproxy_cfg_parser::model::{Place, Proxy};
 use std::sync::Arc;
 
@@ -44,11 +45,24 @@ pub(super) fn filters(proxy: &Proxy, context: &mut Context<'_>) -> Box<[Arc<Filt
     filters.into()
 }
 
-/// Lets scripts inspect the compiled configuration, and returns their errors.
+/// Lets scripts inspect the compiled configuration, and returns the findings that depend on all proxies.
 pub(super) fn link(plan: &Plan, options: &Options<'_>) -> Vec<Diagnostic> {
     let mut context = Context { read: Some(options.world), ..Context::new(&plan.config, None) };
     for hooks in module::all().iter().filter_map(|module| module.scripted.as_ref()) {
         (hooks.link)(plan, &mut context);
     }
+    check_acme_maps(plan, &mut context);
     context.diagnostics
+}
+
+/// Warns about maps for `http-01` responses that do not exist, because no rule or script uses them.
+fn check_acme_maps(plan: &Plan, context: &mut Context<'_>) {
+    for acme in plan.config.acmes.iter().filter(|acme| matches!(acme.challenge, None | Some("http-01"))) {
+        if let Some((_, map)) = acme.texts.iter().rfind(|(keyword, _)| *keyword == "map")
+            && plan.references.iter().all(|list| list.file.as_ref() != Some(map))
+        {
+            let text = format!("no rule uses the map '{map}', so http-01 challenges get no response");
+            context.warning(&acme.place, format!("acme: section '{}' : {text}.{ADVISORY}", acme.name));
+        }
+    }
 }
