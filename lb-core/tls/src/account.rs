@@ -37,16 +37,30 @@ pub fn encode(bytes: &[u8]) -> String {
     URL_SAFE_NO_PAD.encode(bytes)
 }
 
+/// Returns the curve that `name` selects, and its size in bits.
+fn named_curve(name: &str) -> (Nid, u32) {
+    match name {
+        "P-384" | "secp384r1" => (Nid::SECP384R1, 384),
+        "P-521" | "secp521r1" => (Nid::SECP521R1, 521),
+        _ => (Nid::X9_62_PRIME256V1, 256),
+    }
+}
+
+impl KeyType {
+    /// Returns a name that is the same for all spellings of a curve. It is stored with certificates.
+    pub fn canonical_name(&self) -> String {
+        match self {
+            Self::Curve(name) => format!("P-{}", named_curve(name).1),
+            Self::Rsa(bits) => format!("RSA-{bits}"),
+        }
+    }
+}
+
 fn generate_key(kind: &KeyType) -> Result<PKey<Private>, ErrorStack> {
     match kind {
         KeyType::Rsa(bits) => PKey::from_rsa(Rsa::generate(*bits)?),
         KeyType::Curve(name) => {
-            let curve = match name.as_str() {
-                "P-384" | "secp384r1" => Nid::SECP384R1,
-                "P-521" | "secp521r1" => Nid::SECP521R1,
-                _ => Nid::X9_62_PRIME256V1,
-            };
-            PKey::from_ec_key(EcKey::generate(&*EcGroup::from_curve_name(curve)?)?)
+            PKey::from_ec_key(EcKey::generate(&*EcGroup::from_curve_name(named_curve(name).0)?)?)
         }
     }
 }

@@ -73,7 +73,7 @@ pub use passphrase::{decrypt_key, has_encrypted_key};
 #[doc(hidden)]
 pub use protocols::Protocols;
 #[doc(hidden)]
-pub use provenance::Provenance;
+pub use provenance::{OrderOptions, Provenance};
 pub use session_info::SessionInfo;
 #[doc(hidden)]
 pub use store::decode;

@@ -78,3 +78,31 @@ fn the_check_warns_about_challenges_that_cannot_succeed() {
         assert!(site.check(&config).unwrap().contains(warning), "{warning}");
     }
 }
+
+#[test]
+fn a_changed_profile_or_key_type_places_an_order() {
+    let (mut site, server) = start(Vec::new());
+    let path = site.path("site.pem");
+    let file = || std::fs::read(&path).unwrap_or_default();
+    wait_until("the first certificate", || path.exists());
+    for (settings, restarts, bits) in [
+        ("profile short\n", false, 256),
+        ("", true, 256),
+        ("keytype RSA\n", true, 2048),
+        ("curves P-384\n reuse-key on\n", false, 384),
+    ] {
+        let before = file();
+        let config = config(&site, &server, settings);
+        if restarts {
+            site.start(&config)
+        } else {
+            site.reload(&config)
+        }
+        wait_until(settings, || file() != before);
+        assert_eq!(openssl::pkey::PKey::private_key_from_pem(&file()).unwrap().bits(), bits);
+    }
+    site.start(&config(&site, &server, "curves secp384r1\n"));
+    let status = site.cli("acme status");
+    assert!(status.contains("\tScheduled\t") && !status.contains("\t0d "), "{status}");
+    assert_eq!(orders(&server), 5);
+}

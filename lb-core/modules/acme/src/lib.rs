@@ -25,7 +25,7 @@ use dns_challenge::PendingRecords;
 use lb_proxy::compile::Plan;
 use lb_proxy::module::{Module, TaskSpec};
 use lb_proxy::privileged::{Grants, Operation};
-use lb_tls::{Connector, KeyType, Provenance, Store};
+use lb_tls::{Connector, KeyType, OrderOptions, Provenance, Store};
 use lb_wire::clock::unix_seconds;
 use openssl::x509::X509;
 use schedule::{Current, Schedule};
@@ -198,9 +198,11 @@ impl Section {
         action(lock(&self.progress.schedules).entry(name.to_owned()).or_default())
     }
 
-    /// Returns the ACME directory URL and the domains that the configuration specifies for `certificate`.
+    /// Returns the order that the configuration specifies for `certificate`.
     fn configured_order(&self, certificate: &Certificate) -> Provenance {
-        Provenance::new(&self.directory, &certificate.domains)
+        let options =
+            OrderOptions { key_type: self.key_type.canonical_name(), profile: self.profile.clone() };
+        Provenance { options: Some(options), ..Provenance::new(&self.directory, &certificate.domains) }
     }
 
     /// Returns the time at which `certificate` is next due to be ordered, in seconds since 1970.

@@ -13,6 +13,7 @@ use lb_proxy::module::scripted::ModuleEvent;
 use lb_proxy::module::{Host, LocalFuture, Task};
 use lb_wire::clock::unix_seconds;
 use lb_wire::process;
+use openssl::pkey::{PKey, Private};
 use std::cell::Cell;
 use std::collections::HashMap;
 use std::rc::Rc;
@@ -368,13 +369,7 @@ async fn renew(
         binding: section.binding.as_ref(),
         names: hosts,
         key_type: &section.key_type,
-        // The placeholder that serves until the first order does not have a key of the configured type.
-        key: (section.store.certificate(name))
-            .filter(|pair| {
-                section.reuses_key
-                    && (pair.parts.provenance.is_some() || lock(&certificate.on_disk).is_some())
-            })
-            .map(|pair| pair.key.clone()),
+        key: reusable_key(section, certificate),
         profile: section.profile.as_deref(),
         connector: section.connector.as_deref(),
         challenge: match section.proof {
@@ -398,4 +393,17 @@ async fn renew(
     apply(AcmeAction::Certificate(name.to_owned(), configured.comment() + &text?)).await?;
     let event = ModuleEvent { kind: "ACME_NEWCERT", fields: vec![("crtname", name.to_owned())] };
     apply(AcmeAction::Event(format!("acme newcert {name}\n"), event)).await
+}
+
+/// Returns the current private key if `reuse-key` is set and the configured key type has not changed.
+fn reusable_key(section: &Section, certificate: &Certificate) -> Option<PKey<Private>> {
+    let pair = section.store.certificate(&certificate.name).filter(|_| section.reuses_key)?;
+    let provenance = pair.parts.provenance.as_ref();
+    let is_placeholder = provenance.is_none() && lock(&certificate.on_disk).is_none();
+    let has_same_type = section.with_schedule(&certificate.name, |schedule| {
+        schedule
+            .options_of(provenance)
+            .is_none_or(|options| options.key_type == section.key_type.canonical_name())
+    });
+    (has_same_type && !is_placeholder).then(|| pair.key.clone())
 }

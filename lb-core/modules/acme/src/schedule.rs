@@ -1,7 +1,7 @@
 //! Decides when a certificate is ordered. Times are seconds since 1970.
 
 use super::order::PlacedOrder;
-use lb_tls::Provenance;
+use lb_tls::{OrderOptions, Provenance};
 use serde::{Deserialize, Serialize};
 
 /// Initial and maximum delay, in seconds, of the exponential back-off after a failed order.
@@ -38,9 +38,11 @@ pub(super) struct Schedule {
     /// there is no record of which CA issued the certificate. If the configured URL later differs, a new
     /// certificate is ordered.
     first_directory: Option<String>,
+    /// The options that were configured when lb first checked the certificate.
+    first_options: Option<OrderOptions>,
     /// Set by `acme renew` until an order succeeds.
     is_forced: bool,
-    /// The directory URL and domains of the last order, and the earliest time at which an identical order
+    /// The last order, and the earliest time at which an identical order
     /// may be placed.
     back_off: Option<(Provenance, i64)>,
     failures: u32,
@@ -68,6 +70,8 @@ pub(super) struct Unfinished {
 pub(super) struct BackOff {
     directory: String,
     domains: Vec<String>,
+    key_type: Option<String>,
+    profile: Option<String>,
     not_before: i64,
     failures: u32,
     interval: Option<i64>,
@@ -77,13 +81,15 @@ pub(super) struct BackOff {
 impl Schedule {
     /// Returns the delays that failed or looping orders have caused, if any.
     pub(super) fn back_off(&self) -> Option<BackOff> {
-        let (Provenance { directory, domains }, not_before) = self.back_off.clone()?;
+        let (Provenance { directory, domains, options }, not_before) = self.back_off.clone()?;
         let interval =
             self.interval.map(|(interval, _)| interval).filter(|interval| *interval > MIN_INTERVAL.0);
         let (failures, retry_after) = (self.failures, self.retry_after.as_ref().map(|(_, time)| *time));
         (failures > 0 || interval.is_some()).then_some(BackOff {
             directory,
             domains,
+            key_type: options.as_ref().map(|options| options.key_type.clone()),
+            profile: options.and_then(|options| options.profile),
             not_before,
             failures,
             interval,
@@ -99,18 +105,29 @@ impl Schedule {
         // The limits apply again, because the clock may have been wrong.
         let interval = saved.interval.map(|interval| interval.clamp(MIN_INTERVAL.0, MIN_INTERVAL.1));
         let not_before = saved.not_before.min(now + interval.unwrap_or(0).max(RETRY_DELAY.1));
-        self.back_off = Some((Provenance::new(&saved.directory, &saved.domains), not_before));
+        let options = saved.key_type.map(|key_type| OrderOptions { key_type, profile: saved.profile });
+        self.back_off =
+            Some((Provenance { options, ..Provenance::new(&saved.directory, &saved.domains) }, not_before));
         self.failures = saved.failures;
         self.interval = interval.map(|interval| (interval, not_before));
         self.retry_after = saved.retry_after.map(|time| (saved.directory, time.min(now + MAX_RETRY_AFTER)));
         true
     }
 
+    /// Returns the options with which a certificate was ordered. If it has no record of them, assumes the first ones.
+    pub(super) fn options_of<'a>(&'a self, provenance: Option<&'a Provenance>) -> Option<&'a OrderOptions> {
+        provenance.and_then(|provenance| provenance.options.as_ref()).or(self.first_options.as_ref())
+    }
+
     /// Returns the time at which to order a replacement for the `current` certificate. `wanted` holds the
-    /// configured ACME directory URL and domains.
+    /// configured order.
     pub(super) fn due(&mut self, current: &Current<'_>, wanted: &Provenance) -> i64 {
+        if self.first_options.is_none() {
+            self.first_options.clone_from(&wanted.options);
+        }
+        let has_same_options = self.options_of(current.provenance) == wanted.options.as_ref();
         let is_unchanged = match current.provenance {
-            Some(provenance) => provenance == wanted,
+            Some(provenance) => provenance.matches(wanted),
             None => {
                 *self.first_directory.get_or_insert_with(|| wanted.directory.clone()) == wanted.directory
                     && wanted.domains.iter().all(|domain| covers(current.names, domain))
@@ -119,12 +136,12 @@ impl Schedule {
         let (start, end) = current.validity;
         let suggestion = self.suggestion.as_ref().filter(|one| Some(&one.id) == current.id.as_ref());
         let renewal = match suggestion.and_then(|one| one.window) {
-            _ if self.is_forced || !is_unchanged => 0,
+            _ if self.is_forced || !is_unchanged || !has_same_options => 0,
             Some((_, chosen)) => chosen.min(end - (end - start) / 12),
             None => end - (end - start) / 3,
         };
         let back_off =
-            self.back_off.as_ref().filter(|(order, _)| order == wanted).map_or(0, |(_, time)| *time);
+            self.back_off.as_ref().filter(|(order, _)| order.matches(wanted)).map_or(0, |(_, time)| *time);
         let limit = self.retry_after.as_ref().filter(|(directory, _)| *directory == wanted.directory);
         renewal.max(back_off).max(limit.map_or(0, |(_, time)| *time))
     }
@@ -144,7 +161,7 @@ impl Schedule {
     /// allowed. The delay is then lengthened.
     pub(super) fn succeeded(&mut self, order: Provenance, now: i64) -> bool {
         let is_repeat =
-            !self.is_forced && self.back_off.as_ref().is_some_and(|(previous, _)| *previous == order);
+            !self.is_forced && self.back_off.as_ref().is_some_and(|(previous, _)| previous.matches(&order));
         let hasty = self.interval.filter(|(interval, end)| is_repeat && now < end + interval);
         let interval = hasty.map_or(MIN_INTERVAL.0, |(interval, _)| (interval * 4).min(MIN_INTERVAL.1));
         *self = Self {
@@ -183,6 +200,17 @@ mod tests {
 
     fn current<'a>(names: &'a [String], provenance: Option<&'a Provenance>) -> Current<'a> {
         Current { validity: (1000, 10_000), names, provenance, id: Some("id".into()) }
+    }
+
+    #[test]
+    fn unrecorded_options_cause_an_order_only_when_they_change() {
+        let issued = order("d", "a");
+        let mut schedule = Schedule::default();
+        let due = ["P-256", "RSA-2048"].map(|key_type| {
+            let options = Some(OrderOptions { key_type: key_type.into(), profile: None });
+            schedule.due(&current(&[], Some(&issued)), &Provenance { options, ..issued.clone() })
+        });
+        assert_eq!(due, [7000, 0]);
     }
 
     #[test]
