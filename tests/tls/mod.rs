@@ -10,6 +10,7 @@ mod forwarded;
 mod generated;
 mod library;
 mod rings;
+mod selection;
 mod sni_auto;
 
 use ca::TestCa;

@@ -27,6 +27,12 @@ pub(crate) struct CrtList {
 }
 
 impl CrtList {
+    /// Returns the number of entries that belong to the first certificate: one, or all files of its bundle.
+    pub(crate) fn first_bundle_len(&self) -> usize {
+        let Some(first) = self.items.first().filter(|_| !self.is_directory) else { return 1 };
+        self.items.iter().take_while(|item| item.line == first.line).count()
+    }
+
     /// Returns the precedence of the entries' `ocsp-update` settings. A directory has no place to write one.
     pub(crate) fn update_precedence(&self) -> Precedence {
         if self.is_directory { Precedence::Fallback } else { Precedence::Equal }

@@ -34,7 +34,7 @@ pub(crate) struct ServedCertificate {
     pub(crate) names: Vec<String>,
     /// Whether this certificate is served when no name matches.
     pub(crate) is_default: bool,
-    /// Whether this is the first certificate on the `bind` line. The first is always a default certificate.
+    /// Whether this is the first certificate on the `bind` line, or in its bundle. It is then a default certificate.
     pub(crate) is_first: bool,
     /// Line number of the crt-list entry, if it comes from one.
     pub(crate) line: Option<usize>,
@@ -378,14 +378,20 @@ fn shown(line: &BindLine, files: &Files) -> Result<Vec<Arc<ServedCertificate>>, 
             }
             Source::List(path) => {
                 let list = files.lists.get(path.as_str()).cloned().unwrap_or_default();
-                for item in &list.items {
+                let defaults = if is_first { list.first_bundle_len() } else { 0 };
+                for (index, item) in list.items.iter().enumerate() {
                     let settings = match item.options.is_empty() {
                         true => Arc::clone(&line.settings),
                         false => Arc::new(line.with(item.settings()).map_err(EndpointError::Keyword)?),
                     };
                     let settings = known.get(&settings).cloned().unwrap_or(settings);
                     known.insert(Arc::clone(&settings));
-                    add((&item.certificate, Some(item.line)), &settings, &item.names, (is_first, false));
+                    add(
+                        (&item.certificate, Some(item.line)),
+                        &settings,
+                        &item.names,
+                        (index < defaults, false),
+                    );
                     is_first = false;
                 }
             }

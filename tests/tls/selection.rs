@@ -1,0 +1,51 @@
+//! The certificates that clients without a server name receive.
+
+use crate::support::{client::Tls, compare::on_both, pki::Ca, site::Site};
+use openssl::ssl::{Ssl, SslVersion};
+use openssl::{hash::MessageDigest, pkey::PKey, rsa::Rsa, x509::X509};
+
+fn certificate(site: &Site, file: &str) -> X509 {
+    X509::from_pem(&std::fs::read(site.path(file)).unwrap()).unwrap()
+}
+
+fn served(site: &Site, prepare: impl FnOnce(&mut Ssl)) -> Option<X509> {
+    Tls::new(None).handshake(site.at[0], prepare)?.ssl().peer_certificate()
+}
+
+/// Returns a self-signed copy of `original` with an RSA key.
+fn with_rsa_key(original: &X509) -> Vec<u8> {
+    let key = PKey::from_rsa(Rsa::generate(2048).unwrap()).unwrap();
+    let mut builder = X509::builder().unwrap();
+    builder.set_subject_name(original.subject_name()).unwrap();
+    builder.set_issuer_name(original.subject_name()).unwrap();
+    builder.set_not_before(original.not_before()).unwrap();
+    builder.set_not_after(original.not_after()).unwrap();
+    builder.set_pubkey(&key).unwrap();
+    builder.sign(&key, MessageDigest::sha256()).unwrap();
+    [builder.build().to_pem().unwrap(), key.private_key_to_pem_pkcs8().unwrap()].concat()
+}
+
+#[test]
+fn the_whole_first_bundle_is_the_default() {
+    on_both(|mut site| {
+        let ca = Ca::new(site.directory(), "ca.crt");
+        ca.issue("two", 3);
+        std::fs::rename(ca.issue("one", 2), site.path("one.pem.ecdsa")).unwrap();
+        site.write("one.pem.rsa", with_rsa_key(&certificate(&site, "one.pem.ecdsa")));
+        site.write("list", "one.pem\ntwo.pem\n");
+        for sources in ["crt one.pem crt two.pem", "crt-list list"] {
+            site.start(&format!("frontend f\n bind <0> ssl {sources}"));
+            for (ciphers, file) in [("aECDSA", "one.pem.ecdsa"), ("aRSA", "one.pem.rsa")] {
+                // HAProxy 3.2 takes only the ECDSA certificate from a list.
+                if !site.is_lb() && sources == "crt-list list" && ciphers == "aRSA" {
+                    continue;
+                }
+                let found = served(&site, |ssl| {
+                    ssl.set_max_proto_version(Some(SslVersion::TLS1_2)).unwrap();
+                    ssl.set_cipher_list(ciphers).unwrap();
+                });
+                assert_eq!(found, Some(certificate(&site, file)), "{sources}: {file}");
+            }
+        }
+    });
+}
