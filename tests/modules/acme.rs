@@ -248,7 +248,9 @@ fn certificates_can_cover_ip_addresses() {
     let mut site = Site::new();
     let Some(pebble) = Pebble::start(&site) else { return };
     let ip = site.at[1].ip();
-    site.start(&format!("{}{FRONTEND}", pebble.sections(&format!("a.test ips {ip}"))));
+    Ca::new(site.directory(), "ca.crt").issue("first", 2);
+    let frontend = FRONTEND.replace("crt site.pem", "crt first.pem crt site.pem");
+    site.start(&format!("{}{frontend}", pebble.sections(&format!("a.test ips {ip}"))));
     wait_until("the certificate", || served(site.at[0]).0 == ["a.test"]);
     let certificate = Tls::new(None).handshake(site.at[0], |_| ()).unwrap().ssl().peer_certificate().unwrap();
     let names = certificate.subject_alt_names().unwrap();

@@ -49,3 +49,27 @@ fn the_whole_first_bundle_is_the_default() {
         }
     });
 }
+
+#[test]
+fn the_destination_selects_a_certificate_for_an_address() {
+    let mut site = Site::new();
+    let ca = Ca::new(site.directory(), "ca.crt");
+    ca.issue("first", 2);
+    ca.issue("192.0.2.1", 3);
+    std::fs::rename(ca.issue(&site.at[0].ip().to_string(), 4), site.path("ip.pem")).unwrap();
+    site.write("list", "first.pem [verify optional ca-file ca.crt]\nip.pem\n");
+    let all = "crt first.pem crt 192.0.2.1.pem crt ip.pem";
+    for (options, expected) in [
+        (format!("{all} strict-sni"), None),
+        ("crt-list list".into(), Some("first.pem")),
+        (format!("{all}\n tcp-request connection set-dst ipv4(192.0.2.1)"), Some("192.0.2.1.pem")),
+        (all.into(), Some("ip.pem")),
+    ] {
+        site.start(&format!("frontend f\n bind <0> ssl {options}"));
+        assert_eq!(served(&site, |_| ()), expected.map(|file| certificate(&site, file)), "{options}");
+    }
+    assert_eq!(
+        served(&site, |ssl| ssl.set_hostname("other").unwrap()),
+        Some(certificate(&site, "first.pem"))
+    );
+}

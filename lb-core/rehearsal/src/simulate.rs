@@ -433,7 +433,7 @@ fn handshake(
         return Err("The listener expects TLS.".into());
     }
     let unreadable = endpoint.served_names().into_iter().find(|(_, names)| names.is_none());
-    let mut selected = endpoint.rehearse(request.server_name(url));
+    let mut selected = endpoint.rehearse(request.server_name(url), url.ip());
     if let Some((file, _)) = unreadable {
         assume(
             None,

@@ -13,7 +13,7 @@ use super::settings::{Defaults, Settings};
 use super::store::{CrtTarget, Files, Store};
 use super::table::CertificateTable;
 use super::tickets::{self, SessionTicketKeys, TicketKeys};
-use super::{capture, verify};
+use super::{addresses, capture, verify};
 use crate::quic::QuicHandshake;
 use crate::sys::{self, library};
 use crate::tls_hello;
@@ -25,6 +25,7 @@ use openssl::asn1::Asn1Time;
 use openssl::error::ErrorStack;
 use openssl::ssl::{Ssl, SslContext, SslRef};
 use std::fmt;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -286,8 +287,19 @@ impl Endpoint {
     /// # Errors
     /// Fails if the TLS library runs out of memory.
     pub fn session(&self) -> Result<Ssl, ErrorStack> {
+        self.session_at(None)
+    }
+
+    /// Creates a TLS session for a client that has connected to `destination`.
+    ///
+    /// # Errors
+    /// Fails if the TLS library runs out of memory.
+    pub fn session_at(&self, destination: Option<IpAddr>) -> Result<Ssl, ErrorStack> {
         let mut session = Ssl::new(&self.context)?;
         let table = self.table.load();
+        if let Some(address) = destination.filter(|_| !table.addresses.is_empty()) {
+            addresses::set_destination(&mut session, address)?;
+        }
         if table.verifies {
             verify::record_errors(&mut session)?;
             tickets::limit_lifetime(&mut session, self.line.settings.lifetime)?;
@@ -308,7 +320,7 @@ impl Endpoint {
     /// # Errors
     /// Fails if the TLS library runs out of memory or does not support QUIC.
     pub fn quic_handshake(&self, parameters: Vec<u8>) -> Result<QuicHandshake, ErrorStack> {
-        self.quic_handshake_under(parameters, Vec::new())
+        self.quic_handshake_under(parameters, Vec::new(), None)
     }
 
     /// Starts a handshake like [`Self::quic_handshake`], but resumes only sessions that had the same `limits`.
@@ -317,8 +329,14 @@ impl Endpoint {
         &self,
         parameters: Vec<u8>,
         limits: Vec<u8>,
+        destination: Option<IpAddr>,
     ) -> Result<QuicHandshake, ErrorStack> {
-        QuicHandshake::new(self.session()?, parameters, limits, self.table.load().accepts_early_data)
+        QuicHandshake::new(
+            self.session_at(destination)?,
+            parameters,
+            limits,
+            self.table.load().accepts_early_data,
+        )
     }
 }
 
@@ -360,7 +378,7 @@ fn initial_context(
 fn choose(session: &mut SslRef, table: &CertificateTable) -> Result<bool, ErrorStack> {
     let name = sys::hello_extension(session, SERVER_NAME).and_then(tls_hello::host_name);
     let name = name.and_then(|name| str::from_utf8(name).ok());
-    let Some(choice) = table.choose(name) else { return Ok(false) };
+    let Some(choice) = table.choose(name, addresses::destination(session)) else { return Ok(false) };
     choice.apply_to(session)?;
     Ok(true)
 }

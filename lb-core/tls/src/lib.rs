@@ -7,6 +7,7 @@
 //! crates and may change in any release.
 
 mod account;
+mod addresses;
 mod ca;
 mod capture;
 #[doc(hidden)]

@@ -29,8 +29,8 @@ pub struct Rehearsed {
 #[doc(hidden)]
 impl Endpoint {
     /// Selects the certificate for a server name. Returns `None` if `strict-sni` refuses it.
-    pub fn rehearse(&self, name: Option<&str>) -> Option<Rehearsed> {
-        self.negotiate(&*self.table().choose(name)?, name)
+    pub fn rehearse(&self, name: Option<&str>, destination: Option<std::net::IpAddr>) -> Option<Rehearsed> {
+        self.negotiate(&*self.table().choose(name, destination)?, name)
     }
 
     /// Supposes that the first unreadable certificate has the server name.
@@ -40,7 +40,7 @@ impl Endpoint {
             .certificates
             .iter()
             .find(|served| !served.pair.parts.has_stand_in_key && served.names.is_empty())?;
-        self.negotiate(&*table.choose(Some(placeholder.pair.names.first()?))?, name)
+        self.negotiate(&*table.choose(Some(placeholder.pair.names.first()?), None)?, name)
     }
 
     fn negotiate(&self, choice: &crate::table::CertificateChoice, name: Option<&str>) -> Option<Rehearsed> {

@@ -20,6 +20,7 @@ use sha2::{Digest, Sha256};
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
+use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
 
 /// A certificate as configured on a `bind` line.
@@ -51,6 +52,7 @@ impl ServedCertificate {
 pub(crate) struct CertificateTable {
     pub(crate) certificates: Vec<Arc<ServedCertificate>>,
     names: Arc<SniIndex<u32>>,
+    pub(crate) addresses: HashMap<IpAddr, Vec<u32>>,
     choices: HashMap<Arc<[u32]>, Arc<CertificateChoice>>,
     default: Option<Arc<CertificateChoice>>,
     /// Generates certificates for SNI names that have none (`generate-certificates`).
@@ -131,7 +133,8 @@ impl CertificateTable {
             }
         }
         let mut choices = HashMap::new();
-        for set in names.sets() {
+        let addresses = if is_strict { HashMap::new() } else { crate::addresses::index(&certificates) };
+        for set in names.sets().chain(addresses.values().cloned()) {
             if !choices.contains_key(&set[..])
                 && let Some(choice) = choice(&set)
             {
@@ -151,6 +154,7 @@ impl CertificateTable {
         Ok(Self {
             certificates,
             names: Arc::new(names),
+            addresses,
             choices,
             default,
             generator,
@@ -161,7 +165,7 @@ impl CertificateTable {
     }
 
     /// Fast path for certificate renewal: returns a copy of the table in which `pair` replaces the old
-    /// certificate. Returns `None` if the host names or the key type have changed. The caller must then
+    /// certificate. Returns `None` if the names, addresses or key type have changed. The caller must then
     /// rebuild the table.
     ///
     /// # Errors
@@ -174,7 +178,11 @@ impl CertificateTable {
     ) -> Result<Option<Self>, EndpointError> {
         let mut certificates = self.certificates.clone();
         for one in certificates.iter_mut().filter(|one| one.name == pair.name) {
-            if one.pair.names != pair.names || one.pair.key_type() != pair.key_type() {
+            if one.pair.names != pair.names
+                || one.pair.key_type() != pair.key_type()
+                || one.pair.addresses() != pair.addresses()
+                || one.pair.is_selectable_by_address() != pair.is_selectable_by_address()
+            {
                 return Ok(None);
             }
             let (_, mut trial) = validate_settings(&one.settings, defaults, files)?;
@@ -192,6 +200,7 @@ impl CertificateTable {
         Ok(Some(Self {
             certificates,
             names: Arc::clone(&self.names),
+            addresses: self.addresses.clone(),
             choices,
             default: self.default.as_ref().map(with),
             generator: self.generator.as_ref().map(|maker| maker.with_template(with)),
@@ -201,11 +210,20 @@ impl CertificateTable {
         }))
     }
 
-    /// Selects the certificates for a client's SNI, if it sent one.
-    pub(crate) fn choose(&self, name: Option<&str>) -> Option<Arc<CertificateChoice>> {
+    /// Selects the certificates for a client's SNI or, if it sent none, for its `destination`.
+    pub(crate) fn choose(
+        &self,
+        name: Option<&str>,
+        destination: Option<IpAddr>,
+    ) -> Option<Arc<CertificateChoice>> {
         let set = name.map(|name| self.names.find(name)).unwrap_or_default();
         let made = || self.generator.as_ref()?.choose(name?);
-        self.choices.get(&set[..]).cloned().or_else(made).or_else(|| self.default.clone())
+        let by_address = || {
+            // Some clients send an address as the name.
+            let address = name.map_or(destination, |name| name.parse().ok())?;
+            self.choices.get(self.addresses.get(&address.to_canonical())?.as_slice()).cloned()
+        };
+        self.choices.get(&set[..]).cloned().or_else(made).or_else(by_address).or_else(|| self.default.clone())
     }
 }
 

@@ -1,5 +1,6 @@
 //! HTTP/3 against aioquic, curl and Chromium.
 
+mod handshake;
 mod limits;
 mod servers;
 

@@ -208,9 +208,11 @@ impl Section {
     /// Returns the time at which `certificate` is next due to be ordered, in seconds since 1970.
     fn due(&self, certificate: &Certificate) -> Option<i64> {
         let pair = self.store.certificate(&certificate.name)?;
+        let mut names = pair.names.clone();
+        names.extend(pair.addresses().iter().map(ToString::to_string));
         let current = Current {
             validity: pair.validity()?,
-            names: &pair.names,
+            names: &names,
             provenance: pair.parts.provenance.as_ref(),
             id: renewal_info::certificate_id(&pair.certificate),
         };

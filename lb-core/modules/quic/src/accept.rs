@@ -175,8 +175,14 @@ impl Acceptor {
         now: Instant,
     ) -> Decision {
         let (outcome, timeouts) = (OutcomeSlot::default(), &self.frontend.timeouts);
-        let tls =
-            Tls::new(self.listener.tls.clone(), outcome.clone(), self.settings.limits, self.plan.http2.head);
+        let destination = incoming.local_ip().unwrap_or(self.local.ip());
+        let tls = Tls::new(
+            self.listener.tls.clone(),
+            outcome.clone(),
+            self.settings.limits,
+            self.plan.http2.head,
+            destination,
+        );
         let config = self.config(tls);
         let limit = timeouts.client_hs.or(timeouts.client).filter(|time| !time.is_zero());
         let deadline = now + limit.unwrap_or(MAX_HANDSHAKE_TIME).min(MAX_HANDSHAKE_TIME);

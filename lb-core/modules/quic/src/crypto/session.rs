@@ -16,6 +16,7 @@ use quinn_proto::crypto::{
 use quinn_proto::transport_parameters::TransportParameters;
 use quinn_proto::{ConnectError, ConnectionId, Side, TransportError, TransportErrorCode};
 use std::any::Any;
+use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -82,6 +83,7 @@ pub(crate) struct Tls {
     outcome: OutcomeSlot,
     limits: Limits,
     max_head_size: usize,
+    destination: Option<IpAddr>,
 }
 
 impl Tls {
@@ -90,8 +92,15 @@ impl Tls {
         outcome: OutcomeSlot,
         limits: Limits,
         max_head_size: usize,
+        destination: IpAddr,
     ) -> Self {
-        Self { endpoint: Mutex::new(endpoint), outcome, limits, max_head_size }
+        Self {
+            endpoint: Mutex::new(endpoint),
+            outcome,
+            limits,
+            max_head_size,
+            destination: Some(destination),
+        }
     }
 
     fn start_handshake(&self, parameters: &TransportParameters) -> Option<QuicHandshake> {
@@ -100,7 +109,7 @@ impl Tls {
         // The settings that a client reuses for early data (RFC 9000, section 7.4.1; RFC 9114, section 7.2.4.2).
         let reused = [streams, windows.early(), windows.stream, self.max_head_size as u32];
         let encoded = super::parameters::encode(parameters, windows.unread_stream())?;
-        endpoint.quic_handshake_under(encoded, reused.map(u32::to_be_bytes).concat()).ok()
+        endpoint.quic_handshake_under(encoded, reused.map(u32::to_be_bytes).concat(), self.destination).ok()
     }
 }
 

@@ -17,7 +17,8 @@ pub(super) fn wrap_in_tls(arrival: Arrival, endpoint: &Endpoint) -> Option<Arriv
         return None;
     }
     let Arrival { io, deadline, session, plan, frontend, counted, tenure } = arrival;
-    let tls = endpoint.session().and_then(|ssl| Tls::new(ssl, io));
+    let destination = session.as_ref().and_then(|session| session.dst).map(|address| address.ip());
+    let tls = endpoint.session_at(destination).and_then(|ssl| Tls::new(ssl, io));
     match tls {
         Ok(tls) => {
             let io = Io::Tls(Box::new(tls));

@@ -1,0 +1,55 @@
+//! Selects certificates by the address to which a client connects, because SNI cannot carry one (RFC 6066, section 3).
+
+use crate::pair::CertifiedKey;
+use crate::table::ServedCertificate;
+use openssl::error::ErrorStack;
+use openssl::ex_data::Index;
+use openssl::ssl::{Ssl, SslRef};
+use std::collections::HashMap;
+use std::net::IpAddr;
+use std::sync::{Arc, LazyLock};
+
+static DESTINATION: LazyLock<Result<Index<Ssl, IpAddr>, ErrorStack>> = LazyLock::new(Ssl::new_ex_index);
+
+pub(crate) fn set_destination(session: &mut SslRef, address: IpAddr) -> Result<(), ErrorStack> {
+    session.set_ex_data(DESTINATION.clone()?, address);
+    Ok(())
+}
+
+pub(crate) fn destination(session: &SslRef) -> Option<IpAddr> {
+    session.ex_data(*DESTINATION.as_ref().ok()?).copied()
+}
+
+impl CertifiedKey {
+    /// Returns the IP addresses among the certificate's alternative names.
+    pub fn addresses(&self) -> Vec<IpAddr> {
+        let parse = |octets: &[u8]| {
+            let ipv4 = <[u8; 4]>::try_from(octets).map(IpAddr::from);
+            ipv4.or_else(|_| <[u8; 16]>::try_from(octets).map(IpAddr::from)).ok()
+        };
+        let names = self.certificate.subject_alt_names();
+        names.iter().flatten().filter_map(|name| parse(name.ipaddress()?)).collect()
+    }
+
+    /// Returns whether the certificate's addresses may select it. Many certificates for host names also list addresses,
+    /// and must not displace the default, which HAProxy serves.
+    pub(crate) fn is_selectable_by_address(&self) -> bool {
+        self.parts.provenance.is_some() || self.names.iter().all(|name| name.parse::<IpAddr>().is_ok())
+    }
+}
+
+/// Returns the positions of the certificates for each address that the first certificate does not cover.
+pub(crate) fn index(certificates: &[Arc<ServedCertificate>]) -> HashMap<IpAddr, Vec<u32>> {
+    let mut index: HashMap<IpAddr, Vec<u32>> = HashMap::new();
+    let Some(first) = certificates.first() else { return index };
+    let covered = first.pair.addresses();
+    for (position, one) in (0..).zip(certificates) {
+        // Other settings could admit clients that the default certificate's `verify` rejects.
+        if one.pair.is_selectable_by_address() && one.names.is_empty() && one.settings == first.settings {
+            for address in one.pair.addresses().into_iter().filter(|address| !covered.contains(address)) {
+                index.entry(address).or_default().push(position);
+            }
+        }
+    }
+    index
+}
