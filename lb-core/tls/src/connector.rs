@@ -156,6 +156,9 @@ impl Connector {
             }
         }
         let mut settings = settings.or(store.defaults.for_server(&line.place));
+        if line.is_quic() {
+            crate::quic::retain_usable_suites(&mut settings);
+        }
         // HAProxy has had these defaults for as long as QUIC servers. An SNI would override `verifyhost`.
         let has_automatic_sni = line.is_quic() && host.is_none();
         settings.asks_host = settings.asks_host.or(has_automatic_sni.then_some(true));

@@ -147,6 +147,7 @@ impl Endpoint {
         let mut settings = settings.or(defaults.for_bind(&bind.place));
         let is_quic = bind.options.is_quic();
         if is_quic {
+            crate::quic::retain_usable_suites(&mut settings);
             settings.apply_keyword("alpn", OVER_QUIC).map_err(EndpointError::Keyword)?;
         } else if speaks_http {
             if settings.alpn.is_none() {

@@ -17,6 +17,9 @@ pub fn is_available() -> bool {
     IS_SUPPORTED && crate::sys::quic::has_functions()
 }
 
+/// The TLS 1.3 cipher suites for which QUIC defines no header protection (RFC 9001, section 5.3).
+const UNUSABLE_SUITES: [&str; 3] = ["TLS_AES_128_CCM_8_SHA256", "TLS_SHA256_SHA256", "TLS_SHA384_SHA384"];
+
 /// TLS alerts (RFC 8446, section 6).
 const INTERNAL_ERROR: u8 = 80;
 const NO_APPLICATION_PROTOCOL: u8 = 120;
@@ -73,6 +76,13 @@ pub struct QuicHandshake(Handshake);
 pub(crate) fn store_identity(context: &mut SslContextBuilder, identity: [u8; 32]) -> Result<(), ErrorStack> {
     context.set_ex_data(IDENTITY.clone()?, identity);
     Ok(())
+}
+
+/// Removes the cipher suites that QUIC must not negotiate.
+pub(crate) fn retain_usable_suites(settings: &mut crate::settings::Settings) {
+    if let Some(list) = &mut settings.ciphersuites {
+        *list = list.split(':').filter(|name| !UNUSABLE_SUITES.contains(name)).collect::<Vec<_>>().join(":");
+    }
 }
 
 /// Applies the requirements of QUIC to a session that has just received a certificate's settings.

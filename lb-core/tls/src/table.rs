@@ -437,6 +437,7 @@ impl BindLine {
         if self.is_quic {
             // A list that TCP listeners also use names their protocols.
             own.alpn = None;
+            crate::quic::retain_usable_suites(&mut own);
         } else if self.speaks_http {
             own.retain_alpn(TO_CLIENTS);
         }

@@ -1,7 +1,7 @@
 //! The selection of certificates and cipher suites.
 
-use super::{BIND, certify};
-use crate::support::{pki::Ca, site::Site};
+use super::{BIND, certify, start};
+use crate::support::{client::get, pki::Ca, site::Site};
 use lb_harness::debian::CURL_H3;
 use std::process::Command;
 
@@ -22,4 +22,20 @@ fn the_destination_selects_a_certificate_for_an_address() {
     Ca::new(site.directory(), "ip.crt").issue(&ip, 2);
     site.start(&format!("listen l\n {BIND} crt {ip}.pem\n http-request return"));
     assert_served(&site, &["--cacert", "ip.crt"]);
+}
+
+#[test]
+fn ccm_works_on_both_sides_and_its_short_tag_is_skipped() {
+    for suites in ["TLS_AES_128_CCM_SHA256", "TLS_AES_128_CCM_8_SHA256:TLS_AES_128_GCM_SHA256"] {
+        let options = format!("ciphers DEFAULT:@SECLEVEL=0 ciphersuites {suites}");
+        let site = start(
+            1,
+            &format!(
+                "listen l\n {BIND} {options}\n http-request return\n\
+                 listen front\n bind <1>\n server s quic4@<0> ssl verify none {options}"
+            ),
+        );
+        assert_eq!(get(site.at[1], "/", &[]).status, 200, "{suites}");
+        assert_served(&site, &["-k", "--tls13-ciphers", suites]);
+    }
 }

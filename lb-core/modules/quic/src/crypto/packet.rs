@@ -58,7 +58,16 @@ impl Aead {
     pub(super) fn seal(&self, number: u64, header: &[u8], buffer: &mut [u8]) -> Result<(), CryptoError> {
         let (payload, tag) = buffer.split_last_chunk_mut::<TAG_SIZE>().ok_or(CryptoError)?;
         self.context.with(|context| {
-            context.encrypt_init(None, None, Some(&self.nonce(number)))?;
+            if self.suite == Suite::Aes128Ccm {
+                // CCM needs the direction and both sizes before the key, and the payload's length before the header.
+                context.encrypt_init(None, None, None)?;
+                context.set_iv_length(IV_SIZE)?;
+                context.set_tag_length(TAG_SIZE)?;
+                context.encrypt_init(None, Some(&self.context.key), Some(&self.nonce(number)))?;
+                context.set_data_len(payload.len())?;
+            } else {
+                context.encrypt_init(None, None, Some(&self.nonce(number)))?;
+            }
             context.cipher_update(header, None)?;
             context.cipher_update_inplace(payload, payload.len())?;
             context.cipher_final(&mut [])?;
@@ -75,8 +84,16 @@ impl Aead {
     ) -> Result<&'a mut [u8], CryptoError> {
         let (payload, tag) = buffer.split_last_chunk_mut::<TAG_SIZE>().ok_or(CryptoError)?;
         self.context.with(|context| {
-            context.decrypt_init(None, None, Some(&self.nonce(number)))?;
-            context.set_tag(tag)?;
+            if self.suite == Suite::Aes128Ccm {
+                context.decrypt_init(None, None, None)?;
+                context.set_iv_length(IV_SIZE)?;
+                context.set_tag(tag)?;
+                context.decrypt_init(None, Some(&self.context.key), Some(&self.nonce(number)))?;
+                context.set_data_len(payload.len())?;
+            } else {
+                context.decrypt_init(None, None, Some(&self.nonce(number)))?;
+                context.set_tag(tag)?;
+            }
             context.cipher_update(header, None)?;
             context.cipher_update_inplace(payload, payload.len())?;
             context.cipher_final(&mut [])
@@ -106,11 +123,19 @@ impl PacketKey for Aead {
 
     /// RFC 9001, section 6.6.
     fn confidentiality_limit(&self) -> u64 {
-        if self.suite == Suite::ChaCha20 { 1 << 62 } else { 1 << 23 }
+        match self.suite {
+            Suite::Aes128 | Suite::Aes256 => 1 << 23,
+            Suite::ChaCha20 => 1 << 62,
+            Suite::Aes128Ccm => 1 << 21,
+        }
     }
 
     fn integrity_limit(&self) -> u64 {
-        if self.suite == Suite::ChaCha20 { 1 << 36 } else { 1 << 52 }
+        match self.suite {
+            Suite::Aes128 | Suite::Aes256 => 1 << 52,
+            Suite::ChaCha20 => 1 << 36,
+            Suite::Aes128Ccm => 1 << 21,
+        }
     }
 }
 

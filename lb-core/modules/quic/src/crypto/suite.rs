@@ -17,6 +17,7 @@ pub(super) enum Suite {
     Aes128,
     Aes256,
     ChaCha20,
+    Aes128Ccm,
 }
 
 /// Returns the HMAC of the concatenation of `parts`.
@@ -33,20 +34,23 @@ pub(super) fn hmac_sha256(key: &[u8], parts: &[&[u8]]) -> Vec<u8> {
 
 impl Suite {
     pub(super) fn from_number(number: u16) -> Option<Self> {
-        [Self::Aes128, Self::Aes256, Self::ChaCha20].get(usize::from(number.checked_sub(0x1301)?)).copied()
+        [Self::Aes128, Self::Aes256, Self::ChaCha20, Self::Aes128Ccm]
+            .get(usize::from(number.checked_sub(0x1301)?))
+            .copied()
     }
 
     /// Returns the ciphers for payloads and for headers. The numbers are those of ChaCha20-Poly1305 and ChaCha20.
     pub(super) fn ciphers(self) -> (Nid, Nid) {
         match self {
             Self::Aes128 => (Nid::AES_128_GCM, Nid::AES_128_ECB),
+            Self::Aes128Ccm => (Nid::AES_128_CCM, Nid::AES_128_ECB),
             Self::Aes256 => (Nid::AES_256_GCM, Nid::AES_256_ECB),
             Self::ChaCha20 => (Nid::from_raw(1018), Nid::from_raw(1019)),
         }
     }
 
     fn key_size(self) -> usize {
-        if self == Self::Aes128 { 16 } else { 32 }
+        if matches!(self, Self::Aes128 | Self::Aes128Ccm) { 16 } else { 32 }
     }
 
     /// `HKDF-Expand-Label` (RFC 8446, section 7.1), for outputs of at most one hash.
@@ -97,7 +101,7 @@ mod tests {
 
     #[test]
     fn every_suite_restores_packets_and_detects_changes() {
-        for suite in [Suite::Aes128, Suite::Aes256, Suite::ChaCha20] {
+        for suite in [Suite::Aes128, Suite::Aes256, Suite::ChaCha20, Suite::Aes128Ccm] {
             let (sender, receiver) = (suite.keys(&[1; 32], &[2; 32]), suite.keys(&[2; 32], &[1; 32]));
             for number in 0..3 {
                 let mut packet = [&[0x41, 9, 0, number][..], b"payload", &[0; 16]].concat();
@@ -106,6 +110,7 @@ mod tests {
                 receiver.header.remote.decrypt(2, &mut packet);
                 let (header, sealed) = packet.split_at(4);
                 let mut payload = sealed.into();
+                assert!(receiver.packet.remote.decrypt(7, header, &mut sealed[..16].into()).is_err());
                 assert!(receiver.packet.remote.decrypt(7, header, &mut sealed.into()).is_err());
                 receiver.packet.remote.decrypt(number.into(), header, &mut payload).unwrap();
                 assert_eq!((header, &payload[..]), (&[0x41, 9, 0, number][..], &b"payload"[..]));
