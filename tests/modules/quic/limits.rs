@@ -93,6 +93,21 @@ fn unread_uploads_do_not_block_their_connection() {
 }
 
 #[test]
+fn stalled_uploads_do_not_block_their_connection() {
+    let origin = Origin::start(|_| response(200, "", ""));
+    let site = start(
+        1,
+        &format!(
+            "global\n tune.sndbuf.server 65536\nlisten l\n {BIND}\n timeout client 5m\n timeout server 5m\n \
+             use-server stalled if {{ path /hold }}\n server stalled <1> weight 0\n server s {}",
+            origin.address
+        ),
+    );
+    let _stalled = std::net::TcpListener::bind(site.at[1]).unwrap();
+    scenario("stalled_uploads", site.at[0], &[], || ());
+}
+
+#[test]
 fn early_data_is_declined_after_its_limits_have_changed() {
     let config = |setting: &str| {
         format!("global\n {setting}\nlisten l\n {BIND} allow-0rtt tls-ticket-keys keys\n http-request return")

@@ -211,6 +211,15 @@ def held_uploads(address, count, size):
         assert client.get() == "200"
 
 
+def stalled_uploads(address):
+    """Fills the whole windows of uploads that the proxy has begun to read, and then sends another."""
+    client = Client(address)
+    for number in range(20):
+        held = client.quic._streams[upload(client, "/hold", 2_000_000)]
+        assert client.wait(lambda: held.sender.highest_offset >= max(500_000, held.max_stream_data_remote)), number
+    assert client.outcome(upload(client, "/", 700_000), 6 * TIMEOUT) == "200"
+
+
 def body_with_head(address, pid):
     """Sends a request of nine datagrams while the proxy is suspended."""
     client = Client(address)

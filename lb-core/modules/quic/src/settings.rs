@@ -74,6 +74,8 @@ pub(crate) struct Limits {
     pub(crate) idle_timeout: Duration,
     pub(crate) streams: u32,
     pub(crate) windows: ReceiveWindows,
+    /// Whether the connection's receive window grows with the number of started uploads.
+    pub(crate) grows_window: bool,
     /// Maximum amount of unacknowledged data.
     pub(crate) send_window: u64,
     /// Maximum number of requests.
@@ -137,13 +139,15 @@ impl Settings {
         let idle_timeout = read(global, &IDLE_TIMEOUT, millis, 1..=u64::from(u32::MAX), 30_000)?;
         let streams = read(global, &STREAMS, u64::from, 1..=65_535, 100)?;
         let size = read(global, &RECEIVE_WINDOW, u64::from, any.clone(), 0)?;
-        let windows = ReceiveWindows::new(streams, size, read(global, &DATA_RATIO, u64::from, 1..=100, 0)?);
+        let ratio = read(global, &DATA_RATIO, u64::from, 1..=100, 0)?;
+        let windows = ReceiveWindows::new(streams, size, ratio);
         let (algorithm, send_window) =
             congestion_control(options.get(setting::QUIC_CC_ALGO).unwrap_or("cubic"))?;
         let limits = Limits {
             idle_timeout: Duration::from_millis(idle_timeout),
             streams: streams as u32,
             windows,
+            grows_window: size == 0 && ratio == 0,
             send_window: send_window.unwrap_or(read(
                 global,
                 &SEND_WINDOW,

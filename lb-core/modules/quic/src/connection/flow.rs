@@ -20,6 +20,8 @@ pub(super) struct Flow {
     pub(super) has_consumed: bool,
     /// Number of STREAM and RESET_STREAM frames that had arrived when credit was last announced.
     received_frames: u64,
+    /// Number of uploads for which the receive window has grown.
+    uploads: u32,
 }
 
 impl State {
@@ -35,6 +37,21 @@ impl State {
     pub(super) fn frame_size(&self) -> usize {
         let writers = if self.requests.is_congested { self.requests.active.max(1) } else { 1 };
         (self.flow.flight_size as usize / writers).clamp(MIN_FRAME_SIZE, MAX_FRAME_SIZE)
+    }
+
+    /// Makes room for each upload that has been granted a whole stream window, because it may stall and hold all of it.
+    ///
+    /// The window never shrinks: credit cannot be withdrawn, and quinn-proto would add it again at the next growth.
+    fn grow_receive_window(&mut self) {
+        if !self.limits.grows_window {
+            return;
+        }
+        let windows = &mut self.limits.windows;
+        let uploads = self.requests.count_uploads((windows.stream / 8).into()) as u32;
+        let added = uploads.min(self.limits.streams).saturating_sub(self.flow.uploads);
+        self.flow.uploads += added;
+        let growth = added.saturating_mul(windows.stream - windows.unread_stream());
+        windows.connection = windows.connection.saturating_add(growth);
     }
 
     /// Sends MAX_STREAMS and MAX_DATA early if waiting requests may hold nearly all of a limit.
@@ -54,7 +71,8 @@ impl State {
             let has_received = std::mem::replace(&mut self.flow.received_frames, frames) != frames;
             if std::mem::take(&mut self.flow.has_consumed) || has_received {
                 self.quic.set_receive_window((windows.connection - 1).into());
-                self.quic.set_receive_window(windows.connection.into());
+                self.grow_receive_window();
+                self.quic.set_receive_window(self.limits.windows.connection.into());
             }
         }
     }

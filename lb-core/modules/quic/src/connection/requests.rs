@@ -69,6 +69,12 @@ impl Requests {
         count as u64
     }
 
+    /// Returns the number of running requests of which at least `size` bytes, but not all, have been read.
+    pub(super) fn count_uploads(&self, size: u64) -> usize {
+        let running = self.streams.values().filter(|stream| stream.stage == Stage::Active);
+        running.filter(|stream| !stream.has_ended && stream.received >= size).count()
+    }
+
     /// Handles the end of a stream's exchange.
     pub(super) fn release(&mut self, quic: &mut Quic, id: StreamId) {
         self.active -= 1;

@@ -29,6 +29,8 @@ pub(super) struct Stream {
     /// Received bytes, of which the first `body_available` belong to the body.
     input: Bytes,
     pub(super) body_available: usize,
+    /// Number of bytes taken from QUIC.
+    pub(super) received: u64,
     /// The encoded head, until it is decoded.
     pub(super) head: Option<Vec<u8>>,
     pub(super) trailers: Vec<u8>,
@@ -56,6 +58,7 @@ impl Stream {
             max_fields_size,
             input: Bytes::new(),
             body_available: 0,
+            received: 0,
             head: None,
             trailers: Vec::new(),
             has_ended: false,
@@ -87,7 +90,10 @@ impl Stream {
                     let mut stream = quic.recv_stream(self.id);
                     let mut chunks = stream.read(true).map_err(|_| Error::Stream(Code::RequestCancelled))?;
                     match chunks.next(MAX_READ_AHEAD) {
-                        Ok(Some(chunk)) => self.input = chunk.bytes,
+                        Ok(Some(chunk)) => {
+                            self.received += chunk.bytes.len() as u64;
+                            self.input = chunk.bytes;
+                        }
                         Ok(None) => self.has_ended = self.parser.finish().map(|()| true)?,
                         Err(ReadError::Blocked) => break,
                         Err(ReadError::Reset(_)) => return Err(Error::Stream(Code::RequestCancelled)),
