@@ -331,3 +331,19 @@ fn mistakes_are_reported() {
         assert!(error.contains(message), "{lines}: {error}");
     }
 }
+
+#[test]
+fn slow_clients_leave_room_in_the_send_buffer() {
+    let probe = Command::new("unshare").args("-n tc qdisc add dev lo root htb".split(' ')).output();
+    if !probe.is_ok_and(|output| output.status.success()) {
+        lb_harness::skip::missing_tool("needs a network namespace and tc");
+        return;
+    }
+    let site = Site::new();
+    site.configure("udp-lb u\n dgram-bind :53\n timeout client 5m\n server s 127.0.0.1:54");
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/modules/udp_shaped.py");
+    let mut command = Command::new("unshare");
+    command.args(["-n", "python3", script, crate::lb(), "-db", "-f", "haproxy.cfg"]);
+    let output = command.current_dir(site.directory()).output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+}

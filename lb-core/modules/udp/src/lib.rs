@@ -7,6 +7,7 @@
 
 mod relay;
 mod section;
+mod send_buffer;
 mod task;
 
 use haproxy_cfg_parser::model::Mode;

@@ -1,6 +1,7 @@
 //! The session table of one listening socket, and the forwarding of datagrams through it.
 
 use crate::section::{self, Fate, Section};
+use crate::send_buffer::SendBuffer;
 use lb_proxy::datagram::{DatagramSession, Entrance, Refusal};
 use lb_proxy::exchange::Cause;
 use lb_proxy::lease::ListenLease;
@@ -60,6 +61,7 @@ pub(crate) struct Relay {
     by_flow: HashMap<Flow, usize>,
     /// Sockets for short sessions that expect no response, by server and destination.
     shared_sockets: Vec<(usize, ServerAddress, Arc<Socket>)>,
+    send_buffer: SendBuffer,
     next_sweep: Option<Instant>,
 }
 
@@ -76,6 +78,7 @@ impl Relay {
             sessions: Slab::new(),
             by_flow: HashMap::new(),
             shared_sockets: Vec::new(),
+            send_buffer: SendBuffer::default(),
             next_sweep: None,
         })
     }
@@ -349,7 +352,7 @@ impl Relay {
                 self.close(key, Cause::Normal, now);
             }
         }
-        let sent = batch.send(socket, replies.iter().copied());
+        let sent = self.send_buffer.send(socket, batch, &replies, now);
         self.section.count(Fate::ToClient, sent);
         self.section.count(Fate::SocketError, replies.len() - sent);
         has_more

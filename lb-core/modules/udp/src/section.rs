@@ -24,7 +24,7 @@ pub(crate) enum Fate {
     NoServer,
     /// The frontend is disabled, or the datagram is for a VIP that this node does not hold.
     NotServing,
-    /// A socket could not be opened, or its send buffer is full.
+    /// A socket could not be opened, or its send buffer or the client's share of it is full.
     SocketError,
 }
 
