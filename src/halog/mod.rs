@@ -1,5 +1,6 @@
 //! `lb halog`: filters and summarises request logs, with the options and the output of HAProxy's `halog`.
 
+mod budget;
 mod filter;
 mod line;
 mod options;
@@ -7,6 +8,7 @@ mod report;
 mod requests;
 mod timers;
 
+use budget::Budget;
 use line::{Line, Unusable};
 use options::{Format, Options};
 use report::Report;
@@ -17,6 +19,8 @@ pub(crate) const COMMAND: &str = "halog";
 /// Longer lines are cut to this many bytes. lb itself logs at most 65,535.
 const MAX_LINE: u64 = 1 << 20;
 const BUFFER_SIZE: usize = 64 << 10;
+/// Limit on the size of a report's tables, in bytes.
+const MAX_TABLES_SIZE: usize = 1 << 30;
 
 pub(crate) fn run(arguments: &[String]) -> u8 {
     if arguments.iter().any(|word| word == "-h" || word == "--help") {
@@ -34,7 +38,7 @@ pub(crate) fn run(arguments: &[String]) -> u8 {
     let mut output = BufWriter::with_capacity(BUFFER_SIZE, io::stdout().lock());
     let (mut sink, mut stderr) = (io::sink(), io::stderr());
     let messages: &mut dyn Write = if options.is_quiet { &mut sink } else { &mut stderr };
-    match analyse(&options, &mut input, &mut output, messages) {
+    match analyse(&options, Budget::new(MAX_TABLES_SIZE), &mut input, &mut output, messages) {
         Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
             _ = writeln!(io::stderr(), "halog: {error}");
             1
@@ -45,6 +49,7 @@ pub(crate) fn run(arguments: &[String]) -> u8 {
 
 fn analyse(
     options: &Options,
+    budget: Budget,
     input: &mut BufReader<impl Read>,
     output: &mut impl Write,
     messages: &mut dyn Write,
@@ -52,7 +57,7 @@ fn analyse(
     for warning in &options.warnings {
         writeln!(messages, "halog: {warning}.")?;
     }
-    let mut report = Report::new(options);
+    let mut report = Report::new(options, budget);
     let counts_every_line = options.format == Format::Count && options.filters.is_empty();
     let (mut lines_in, mut lines_out, mut errors) = (0_u64, 0, 0_u64);
     let (mut text, mut printed) = (Vec::new(), Vec::new());
@@ -81,10 +86,16 @@ fn analyse(
             output.flush()?;
         }
     }
+    let skipped = report.budget.skipped;
     lines_out += report.finish(lines_out, options.max_lines, output)?;
     output.flush()?;
     if options.format != Format::Count {
         writeln!(messages, "{lines_in} lines in, {lines_out} lines out, {errors} parsing errors")?;
+    }
+    if skipped > 0 {
+        return Err(io::Error::other(format!(
+            "the report is full and omits {skipped} lines; filter or split the log."
+        )));
     }
     Ok(())
 }
@@ -97,4 +108,34 @@ fn read_line(input: &mut impl BufRead, text: &mut Vec<u8>) -> io::Result<bool> {
         input.skip_until(b'\n')?;
     }
     Ok(length > 0)
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_full_report_counts_only_the_rows_that_it_has() {
+        let line = |n: u32| {
+            format!(
+                "Mar  7 10:00:00 lb1 haproxy[1]: 192.0.2.{n}:5000 [07/Mar/2026:10:00:00.00{n}] web app/{n} \
+                 {n}/0/{n}/{n}/90 20{n} 5 - - ---- 1/1/0/0/0 0/0 \"GET /{n} HTTP/1.1\"\n"
+            )
+        };
+        for (arguments, size) in
+            [("-u", 150), ("-ic", 150), ("-srv", 150), ("-pct", 150), ("-st", 40), ("-ac 1", 40)]
+        {
+            let options = Options::parse(&Vec::from_iter(arguments.split(' ').map(String::from))).unwrap();
+            let report = |log: String| {
+                let mut output = Vec::new();
+                let mut input = BufReader::new(log.as_bytes());
+                let result = analyse(&options, Budget::new(size), &mut input, &mut output, &mut io::sink());
+                (output, result.err().map(|error| error.to_string()))
+            };
+            let (output, error) = report([1, 2, 3, 1].map(line).concat());
+            assert!(error.unwrap().contains("omits 2 lines"), "{arguments}");
+            assert_eq!(report(line(1).repeat(2)), (output, None), "{arguments}");
+        }
+    }
 }

@@ -1,5 +1,6 @@
 //! Collects the selected lines, and prints them in the requested format.
 
+use super::budget::Budget;
 use super::line::{Field, Line, Unusable, number};
 use super::options::{Format, Options};
 use super::requests::{Order, ServerTotals, Totals};
@@ -11,6 +12,7 @@ use std::io::{self, Write};
 /// Each format uses at most one of the tables.
 pub(super) struct Report<'a> {
     options: &'a Options,
+    pub(super) budget: Budget,
     /// Statuses, or times of arrival in milliseconds since midnight.
     numbers: Counts<i64>,
     codes: Counts<[u8; 2]>,
@@ -21,9 +23,9 @@ pub(super) struct Report<'a> {
 }
 
 impl<'a> Report<'a> {
-    pub(super) fn new(options: &'a Options) -> Self {
+    pub(super) fn new(options: &'a Options, budget: Budget) -> Self {
         let (numbers, codes, times, servers, totals) = Default::default();
-        Self { options, numbers, codes, times, servers, totals }
+        Self { options, budget, numbers, codes, times, servers, totals }
     }
 
     /// Records `line`, or appends its output to `printed`. Returns whether it counts towards the limit of `-m`.
@@ -38,28 +40,34 @@ impl<'a> Report<'a> {
             Format::Count => return Ok(true),
             Format::Lines => return Ok(print(line.text)),
             Format::Capture { block, index } => return line.capture(block, index).map(print),
-            Format::Histogram | Format::Percentiles => return Ok(self.times.add(&line.timers()?)),
+            Format::Histogram | Format::Percentiles => {
+                return Ok(self.times.add(&line.timers()?, &mut self.budget));
+            }
             Format::Bursts => {
                 let time = line.date()?.time().duration_since(Time::midnight());
-                *self.numbers.entry(time.as_millis() as i64).or_default() += 1;
+                self.budget.count(&mut self.numbers, time.as_millis() as i64);
             }
-            Format::Statuses => *self.numbers.entry(number(line.field(Field::Status)?)).or_default() += 1,
+            Format::Statuses => self.budget.count(&mut self.numbers, number(line.field(Field::Status)?)),
             Format::TerminationCodes => *self.codes.entry(line.code(0)?).or_default() += 1,
             Format::CookieCodes => *self.codes.entry(line.code(2)?).or_default() += 1,
             Format::Servers => {
                 // A server that has only TCP connections is listed too.
-                let server = self.servers.entry(line.field(Field::Server)?.to_vec()).or_default();
+                let Some(server) = self.budget.row(&mut self.servers, line.field(Field::Server)?) else {
+                    return Ok(false);
+                };
                 server.add(&line.timers()?, line.field(Field::Status)?);
             }
             Format::Clients => {
                 let (timers, bytes) = (line.timers()?, bytes()?);
                 let is_error = timers.request < 0 || timers.total < 0;
-                let client = self.totals.entry(line.client().to_vec()).or_default();
+                let Some(client) = self.budget.row(&mut self.totals, line.client()) else { return Ok(false) };
                 client.add(timers.request, timers.total, is_error, bytes);
             }
             Format::Urls(_) => {
                 let (timers, bytes) = (line.timers()?, bytes()?);
-                let url = self.totals.entry(line.url(self.options.keeps_query)?.to_vec()).or_default();
+                let Some(url) = self.budget.row(&mut self.totals, line.url(self.options.keeps_query)?) else {
+                    return Ok(false);
+                };
                 url.add(timers.response, timers.total, !timers.are_complete(), bytes);
             }
         }

@@ -1,5 +1,6 @@
 //! Distributions of the times that requests take, and of the times at which they arrive.
 
+use super::budget::{Budget, COUNT_SIZE};
 use super::line::Timers;
 use std::collections::BTreeMap;
 
@@ -18,15 +19,21 @@ pub(super) struct Distributions {
 }
 
 impl Distributions {
-    /// Returns whether the request completed every step.
-    pub(super) fn add(&mut self, timers: &Timers) -> bool {
+    /// Returns whether the request completed every step and was recorded.
+    pub(super) fn add(&mut self, timers: &Timers, budget: &mut Budget) -> bool {
         let &Timers { request, queue, connect, response, total } = timers;
         if !timers.are_complete() {
-            *self.failed.entry(total).or_default() += 1;
+            budget.count(&mut self.failed, total);
             return false;
         }
         let data = [request, queue, connect, response].into_iter().fold(total, i64::saturating_sub);
-        for (counts, time) in self.steps.iter_mut().zip([request, connect, response, data]) {
+        let times = [request, connect, response, data];
+        let missing =
+            self.steps.iter().zip(times).filter(|(counts, time)| !counts.contains_key(time)).count();
+        if !budget.reserve(missing * COUNT_SIZE) {
+            return false;
+        }
+        for (counts, time) in self.steps.iter_mut().zip(times) {
             *counts.entry(time).or_default() += 1;
         }
         true

@@ -1,0 +1,54 @@
+//! Bounds the memory of a report's tables, whose keys come from the log and so from clients.
+
+use std::collections::hash_map::Entry;
+use std::collections::{BTreeMap, HashMap};
+
+/// Approximate size of a count in a tree, in bytes.
+pub(super) const COUNT_SIZE: usize = 32;
+/// Approximate size of a row in a hash table, apart from its name.
+const ROW_SIZE: usize = 128;
+
+pub(super) struct Budget {
+    /// Remaining bytes.
+    left: usize,
+    /// Number of lines for which there was no room.
+    pub(super) skipped: u64,
+}
+
+impl Budget {
+    pub(super) fn new(size: usize) -> Self {
+        Self { left: size, skipped: 0 }
+    }
+
+    /// Reserves `size` bytes for a line, or counts the line as skipped and returns false.
+    pub(super) fn reserve(&mut self, size: usize) -> bool {
+        let fits = size <= self.left;
+        if fits {
+            self.left -= size;
+        } else {
+            self.skipped += 1;
+        }
+        fits
+    }
+
+    /// Counts an occurrence of `value`, unless it is new and there is no room.
+    pub(super) fn count(&mut self, counts: &mut BTreeMap<i64, u64>, value: i64) {
+        if let Some(count) = counts.get_mut(&value) {
+            *count += 1;
+        } else if self.reserve(COUNT_SIZE) {
+            counts.insert(value, 1);
+        }
+    }
+
+    /// Returns the row for `name`, unless it is new and there is no room.
+    pub(super) fn row<'a, T: Default>(
+        &mut self,
+        table: &'a mut HashMap<Vec<u8>, T>,
+        name: &[u8],
+    ) -> Option<&'a mut T> {
+        match table.entry(name.to_vec()) {
+            Entry::Occupied(row) => Some(row.into_mut()),
+            Entry::Vacant(row) => self.reserve(ROW_SIZE + name.len()).then(|| row.insert(T::default())),
+        }
+    }
+}
