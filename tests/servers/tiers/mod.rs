@@ -84,6 +84,26 @@ fn hashes_move_only_the_keys_of_failed_servers() {
 }
 
 #[test]
+fn the_keys_of_a_failed_server_spread_over_all_others() {
+    let origin = origin();
+    for (lines, failed, expected) in [
+        ("server-template a 2 @\n server-template b 2 @ tier 1", "a1", "a2 b1 b2"),
+        ("server-template a 4 @\n server b @ tier 1", "a1 a3", "a2 a4 b"),
+        (
+            "server-template a 2 @\n server-template b 2 @ tier 1\n server-template c 2 @ tier 2",
+            "a1 a2 b1",
+            "b2 c1 c2",
+        ),
+    ] {
+        let site = Site::running(&config(&origin, &format!("balance uri\n {lines}")));
+        let healthy = servers(site.at[0], 150);
+        set(&site, failed, "health down");
+        let moved = healthy.iter().zip(servers(site.at[0], 150)).filter(|(old, _)| *old == "a1");
+        assert_eq!(Vec::from_iter(BTreeSet::from_iter(moved.map(|(_, new)| new))).join(" "), expected);
+    }
+}
+
+#[test]
 fn tiers_rank_before_zones_and_backups_come_last() {
     let origin = origin();
     let lines = "cookie S insert\n server f @ backup tier 1\n server e @ backup\n server d @ tier 7 cookie d\n \

@@ -17,6 +17,11 @@ use xxhash_rust::xxh32::xxh32;
 /// 2^32 divided by the golden ratio. Its multiples spread evenly over any number of requests.
 const GOLDEN_STEP: u32 = 0x9e37_79b9;
 
+/// Seeds that make the decisions about a key independent of each other. The lower bits identify the group.
+const KEEP_SEED: u32 = 0;
+const HOME_SEED: u32 = 1 << 20;
+const DISPLACED_SEED: u32 = 2 << 20;
+
 /// A group with at least one eligible server.
 #[derive(Debug)]
 pub(super) struct GroupTable {
@@ -26,6 +31,9 @@ pub(super) struct GroupTable {
     intact: Option<Table>,
     /// The position in the group's rotation. The first group uses the balancer's.
     cursor: Option<AtomicU32>,
+    /// Whether the group maps a second hash of each key. The keys that spill from one server of a map have the same
+    /// remainder, so their first hash would select few servers here.
+    rehashes: bool,
 }
 
 impl Balance {
@@ -43,7 +51,8 @@ impl Balance {
             self.arrange(&mut all, servers, &self.cursor);
             return all;
         }
-        for group in layout.groups.into_iter().filter(|group| group.eligible().next().is_some()) {
+        let ranked = layout.groups.into_iter().enumerate();
+        for (rank, group) in ranked.filter(|(_, group)| group.eligible().next().is_some()) {
             // A random start keeps frequent rebuilds from favouring the first server.
             let cursor = (!all.groups.is_empty()).then(|| AtomicU32::new(random::next_random() as u32));
             let mut table =
@@ -57,7 +66,8 @@ impl Balance {
                     self.arrange(&mut intact, servers, &self.cursor);
                     intact
                 });
-            all.groups.push(GroupTable { group, table, intact, cursor });
+            let rehashes = rank > 0 && !self.is_dynamic();
+            all.groups.push(GroupTable { group, table, intact, cursor, rehashes });
         }
         all
     }
@@ -121,6 +131,9 @@ impl Balance {
         {
             return servers.get(home.index as usize);
         }
+        let is_displaced = !self.is_dynamic() && one.intact.is_some();
+        let hash = hash
+            .map(|hash| if is_displaced { one.rehash(hash, DISPLACED_SEED) } else { one.home_hash(hash) });
         let picked =
             self.pick_from(&one.table, servers, one.cursor.as_ref().unwrap_or(&self.cursor), || hash, avoid);
         match self.algorithm {
@@ -134,20 +147,30 @@ impl Balance {
 }
 
 impl GroupTable {
+    fn rehash(&self, hash: u32, seed: u32) -> u32 {
+        let key = self.group.key;
+        xxh32(&hash.to_le_bytes(), seed + u32::from(key.tier) * 2 + u32::from(key.is_remote))
+    }
+
+    /// Returns the hash that places a key while the group is at full health.
+    fn home_hash(&self, hash: u32) -> u32 {
+        if self.rehashes { self.rehash(hash, HOME_SEED) } else { hash }
+    }
+
     /// Returns the server that would own `hash` at full health, if the group has lost capacity.
     fn home(&self, hash: u32) -> Option<&Capacity> {
-        let (index, servers) = (super::hash::owner(self.intact.as_ref()?, hash)?, &self.group.servers);
+        let index = super::hash::owner(self.intact.as_ref()?, self.home_hash(hash))?;
+        let servers = &self.group.servers;
         servers.get(servers.binary_search_by_key(&index, |one| one.index).ok()?)
     }
 
     /// Returns whether the key `hash` stays in this group. `offered` is the traffic that better groups have left.
     fn keeps(&self, hash: u32, offered: u64) -> bool {
         let Some(home) = self.home(hash) else { return true };
-        let Group { key, health, share, .. } = self.group;
+        let Group { health, share, .. } = self.group;
         // The key's server retains `own` of its keys, and the group absorbs `absorbed` of all displaced keys.
         let own = u64::from(home.usable) * WHOLE / u64::from(home.nominal * STEPS);
         let absorbed = (share * WHOLE / offered.max(1)).saturating_sub(health) * WHOLE / (WHOLE - health);
-        let seed = u32::from(key.tier) * 2 + u32::from(key.is_remote);
-        u64::from(xxh32(&hash.to_le_bytes(), seed)) % WHOLE < own + (WHOLE - own) * absorbed / WHOLE
+        u64::from(self.rehash(hash, KEEP_SEED)) % WHOLE < own + (WHOLE - own) * absorbed / WHOLE
     }
 }
