@@ -163,6 +163,35 @@ fn a_redispatch_leaves_a_tier_without_another_server() {
 }
 
 #[test]
+fn retries_leave_groups_that_fail_between_checks() {
+    let (origin, busy) = (origin(), Origin::start(|_| response(503, "", "")));
+    let dead = "server-template a 6 <1>\n server-template b 6 <1> tier 1";
+    let algorithms =
+        ["roundrobin", "leastconn", "first", "random", "ewma", "uri", "uri\n hash-type consistent"];
+    let others = [
+        format!("retries 2\n server-template a 6 {}\n retry-on 503", busy.address),
+        "retries 1\n server-template a 6 <1>".to_owned(),
+        "retries 2\n server a <1>\n server b <1> tier 1".to_owned(),
+    ];
+    for lines in algorithms.map(|name| format!("balance {name}\n {dead}")).into_iter().chain(others) {
+        let lines = format!("option redispatch 1\n {lines}\n server c @ tier 2");
+        assert_eq!(used(&Site::running(&config(&origin, &lines))), "c", "{lines}");
+    }
+    let site = Site::running(&format!(
+        "listen l\n mode tcp\n bind <0>\n option redispatch\n {dead}\n server c {} tier 2",
+        origin.address
+    ));
+    assert_eq!(get(site.at[0], "/", &[]).status, 200);
+}
+
+#[test]
+fn one_failure_does_not_leave_a_group() {
+    let origin = origin();
+    let lines = "option redispatch 1\n server a1 <1>\n server a2 @\n server b @ tier 1";
+    assert_eq!(used(&Site::running(&config(&origin, lines))), "a2");
+}
+
+#[test]
 fn panic_uses_all_enabled_servers_and_keeps_persistence() {
     let origin = origin();
     let lines = "panic-threshold 50\n cookie S insert\n default-server on-marked-down shutdown-sessions\n server a1 @ cookie a1\n \

@@ -2,7 +2,7 @@
 //! `maxconn`. Persistence or the balancing algorithm selects the server. If no slot is free, the request is
 //! queued.
 
-use crate::model::balance::{Balance, Choice};
+use crate::model::balance::{Balance, Choice, Failures};
 use crate::model::exchange::Exchange;
 use crate::model::proxy::{Backend, Persist};
 use crate::model::server::{Priority, Server, Slot, Turn, Waiting};
@@ -57,6 +57,16 @@ pub fn admit(
     exchange: &Exchange,
     direct: Option<&Arc<Server>>,
     avoid: Option<&Server>,
+) -> Admission {
+    admit_after(backend, exchange, direct, avoid.map(Failures::only).as_ref())
+}
+
+/// Like [`admit`], with all failed attempts of the request.
+pub(crate) fn admit_after(
+    backend: &Backend,
+    exchange: &Exchange,
+    direct: Option<&Arc<Server>>,
+    avoid: Option<&Failures<'_>>,
 ) -> Admission {
     let redispatch = backend.options.redispatch.is_some_and(|interval| interval != 0)
         && exchange.persist != Persist::Forced;
@@ -116,7 +126,7 @@ pub(crate) fn admit_with(
     servers: &[Arc<Server>],
     hash: impl Fn() -> Option<u32>,
     direct: Option<&Arc<Server>>,
-    avoid: Option<&Server>,
+    avoid: Option<&Failures<'_>>,
     redispatch: bool,
     priority: Priority,
 ) -> Admission {
@@ -126,7 +136,7 @@ pub(crate) fn admit_with(
     for _ in 0..servers.len() + 2 {
         let mut server = match direct {
             Some(server) => server.clone(),
-            None => match balance.choose(servers, &hash, avoid) {
+            None => match balance.choose_after(servers, &hash, avoid) {
                 Choice::Server(server) => server,
                 Choice::Nobody => return Admission::Refused(Refusal::NoServer),
                 Choice::Full => break,

@@ -1,10 +1,14 @@
 //! Retry state of a request's connection attempts (manual 4.2 "retries", "option redispatch").
 
+use crate::model::balance::Failures;
 use crate::model::proxy::Backend;
 use crate::model::server::Server;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
+
+/// Number of failed servers that a request remembers.
+const MAX_EARLIER_FAILURES: usize = 32;
 
 /// The remaining retries and the target of the next attempt.
 #[derive(Debug, Default)]
@@ -13,6 +17,8 @@ pub struct Attempts {
     pub left: u32,
     /// The server of the last failed attempt.
     pub failed: Option<Arc<Server>>,
+    /// The [`Server::uid`] of the failed attempts before the last.
+    earlier: Vec<usize>,
     /// Whether the next attempt avoids the failed server (`option redispatch`).
     pub redispatch: bool,
     /// Whether the server was chosen by a cookie or rule and no redispatch has happened yet.
@@ -44,6 +50,13 @@ impl Attempts {
         self.failed.clone().filter(|_| self.redispatch)
     }
 
+    /// Returns the failed attempts if the next one is a redispatch.
+    #[inline]
+    pub(crate) fn failures(&self) -> Option<Failures<'_>> {
+        let latest = self.failed.as_deref().filter(|_| self.redispatch)?;
+        Some(Failures { latest, earlier: &self.earlier, is_last_retry: self.left == 0 })
+    }
+
     /// Updates the statistics for a connection attempt on `server`. Returns `true` if the attempt is a
     /// redispatch, meaning that the previous attempt failed on a different server. `now` is the current time
     /// from [`lb_wire::clock`].
@@ -71,7 +84,11 @@ impl Attempts {
     /// server. `retries` is the number of failures so far, including this one.
     pub fn fail(&mut self, server: Arc<Server>, retries: u32, backend: &Backend) {
         server.count_other_failure();
-        self.failed = Some(server);
+        if let Some(previous) = self.failed.replace(server)
+            && self.earlier.len() < MAX_EARLIER_FAILURES
+        {
+            self.earlier.push(previous.uid);
+        }
         self.left = self.left.saturating_sub(1);
         let spreads = || {
             backend.balance.varies_on_retry()

@@ -2,11 +2,12 @@
 //! connecting and retries.
 
 use crate::base::check::Event;
+use crate::model::balance::Failures;
 use crate::model::connect::{ConnectFailure, OpenError};
 use crate::model::exchange::{Cause, Exchange, Phase};
 use crate::model::proxy::{Backend, Persist};
 use crate::model::server::{KillHandle, Server, Slot, Turn};
-use crate::upstream::admission::{Admission, Refusal, admit};
+use crate::upstream::admission::{Admission, Refusal, admit_after};
 use crate::upstream::attempts::Attempts;
 use crate::upstream::connection::Upstream;
 use crate::upstream::opening::ConnectParams;
@@ -153,8 +154,8 @@ pub(crate) async fn connect_to_server<W: Waiter>(
     first: &[u8],
 ) -> Result<(Box<Upstream<W::ServerConnection>>, usize), NoConnection> {
     loop {
-        let (wanted, avoid) = (attempts.direct(direct), attempts.avoid());
-        let slot = acquire_slot(waiter, backend, wanted.as_ref(), avoid.as_deref()).await?;
+        let (wanted, avoid) = (attempts.direct(direct), attempts.failures());
+        let slot = acquire_slot(waiter, backend, wanted.as_ref(), avoid.as_ref()).await?;
         let Some(server) = slot.server() else {
             return Err(refuse(Refusal::NoServer, backend, None));
         };
@@ -328,11 +329,11 @@ async fn acquire_slot<W: Waiter>(
     waiter: &mut W,
     backend: &Backend,
     direct: Option<&Arc<Server>>,
-    avoid: Option<&Server>,
+    avoid: Option<&Failures<'_>>,
 ) -> Result<Slot, NoConnection> {
     let mut direct = direct;
     loop {
-        let mut waiting = match admit(backend, waiter.exchange(), direct, avoid) {
+        let mut waiting = match admit_after(backend, waiter.exchange(), direct, avoid) {
             Admission::Slot(slot) => return Ok(slot),
             Admission::Refused(refusal) => return Err(refuse(refusal, backend, None)),
             Admission::Wait(waiting) => waiting,

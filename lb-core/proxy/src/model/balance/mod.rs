@@ -19,6 +19,7 @@ mod table;
 pub(crate) use ewma::PeakEwma;
 pub(crate) use key::log_key_of;
 pub use key::{KeyFn, key_of};
+pub(crate) use spill::Failures;
 
 use crate::base::tiers::Policy;
 use crate::model::exchange::Exchange;
@@ -143,6 +144,16 @@ impl Balance {
         hash: impl Fn() -> Option<u32>,
         avoid: Option<&Server>,
     ) -> Choice {
+        self.choose_after(servers, hash, avoid.map(Failures::only).as_ref())
+    }
+
+    /// Like [`Balance::choose`], with all failed attempts of the request.
+    pub(crate) fn choose_after(
+        &self,
+        servers: &[Arc<Server>],
+        hash: impl Fn() -> Option<u32>,
+        failures: Option<&Failures<'_>>,
+    ) -> Choice {
         let Some(farm) = servers.first().map(|server| &server.farm) else { return Choice::Nobody };
         let mut table = self.table.load();
         let has_expired = table.expires_at.is_some_and(|until| clock::millis() >= until);
@@ -164,9 +175,9 @@ impl Balance {
             return Choice::Full;
         }
         let chosen = if table.groups.is_empty() {
-            self.pick_from(&table, servers, &self.cursor, hash, avoid)
+            self.pick_from(&table, servers, &self.cursor, hash, failures.map(|failures| failures.latest))
         } else {
-            self.pick_grouped(&table.groups, servers, hash(), avoid)
+            self.pick_grouped(&table.groups, servers, hash(), failures)
         };
         chosen.map_or(Choice::Full, |server| Choice::Server(server.clone()))
     }

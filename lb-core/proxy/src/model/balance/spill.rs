@@ -22,6 +22,36 @@ const KEEP_SEED: u32 = 0;
 const HOME_SEED: u32 = 1 << 20;
 const DISPLACED_SEED: u32 = 2 << 20;
 
+/// Number of failed servers after which a request leaves a group.
+const MAX_GROUP_FAILURES: usize = 2;
+
+/// The failed attempts of a request that is being redispatched.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Failures<'a> {
+    /// The server of the latest attempt.
+    pub(crate) latest: &'a Server,
+    /// The [`Server::uid`] of each earlier attempt.
+    pub(crate) earlier: &'a [usize],
+    pub(crate) is_last_retry: bool,
+}
+
+impl<'a> Failures<'a> {
+    pub(crate) fn only(latest: &'a Server) -> Self {
+        Self { latest, earlier: &[], is_last_retry: false }
+    }
+
+    fn includes(&self, server: &Server) -> bool {
+        self.latest.uid == server.uid || self.earlier.contains(&server.uid)
+    }
+
+    /// Returns whether the request should leave `group`, whose servers may all have failed since their last checks.
+    fn rules_out(&self, group: &Group, servers: &[Arc<Server>]) -> bool {
+        let members = group.servers.iter().filter_map(|one| servers.get(one.index as usize));
+        let limit = if self.is_last_retry { 1 } else { MAX_GROUP_FAILURES };
+        members.filter(|server| self.includes(server)).count() >= limit
+    }
+}
+
 /// A group with at least one eligible server.
 #[derive(Debug)]
 pub(super) struct GroupTable {
@@ -72,25 +102,30 @@ impl Balance {
         all
     }
 
-    /// Selects a server in the request's group. Tries the others in order if that group is full or offers only `avoid`.
+    /// Selects a server in the request's group. Tries the others in order if that group is full or has failed the
+    /// request.
     #[inline(never)]
     pub(super) fn pick_grouped<'a>(
         &self,
         groups: &[GroupTable],
         servers: &'a [Arc<Server>],
         hash: Option<u32>,
-        avoid: Option<&Server>,
+        failures: Option<&Failures<'_>>,
     ) -> Option<&'a Arc<Server>> {
         let first = self.select_group(groups, hash)?;
         let others = groups.iter().filter(|other| other.group.key != first.group.key);
-        let (mut full, mut avoided) = (None, None);
+        let avoid = failures.map(|failures| failures.latest);
+        let is_latest = |server: &Server| avoid.is_some_and(|avoid| avoid.uid == server.uid);
+        let (mut full, mut avoided) = (None, None::<&Arc<Server>>);
         for one in std::iter::once(first).chain(others) {
             if one.group.share == 0 && !self.policy.spills_when_full && avoided.is_none() {
                 break;
             }
             let Some(server) = self.pick_in_group(one, servers, hash, avoid) else { continue };
-            if avoid.is_some_and(|avoid| avoid.uid == server.uid) {
-                avoided = Some(server);
+            if failures
+                .is_some_and(|failures| failures.includes(server) || failures.rules_out(&one.group, servers))
+            {
+                avoided = avoided.filter(|known| !is_latest(known)).or(Some(server));
             } else if self.policy.spills_when_full && !server.has_room() {
                 full = full.or(Some(server));
             } else {
