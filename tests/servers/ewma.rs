@@ -1,7 +1,10 @@
 //! `balance ewma`.
 
 use crate::support::client::{Connection, get};
+use crate::support::compare::{connect, read_until};
 use crate::support::{message::response, origin::Origin, site::Site, wait_until};
+use std::io::Write;
+use std::net::{Shutdown, TcpListener};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -16,6 +19,13 @@ fn server(name: &'static str, status: u16, delay: Duration) -> Origin {
 fn share(site: &Site, is_http2: bool, count: usize, name: &str) -> usize {
     let mut connection = Connection::open(site.at[0], is_http2, None).unwrap();
     (0..count).filter(|_| connection.get("/", &[]).unwrap().text() == name).count()
+}
+
+/// Gives the server `a` its first sample, without which only the weights decide.
+fn measure_first_server(site: &Site) {
+    site.cli("disable server l/b");
+    assert_eq!(get(site.at[0], "/", &[]).status, 200);
+    site.cli("enable server l/b");
 }
 
 #[test]
@@ -47,6 +57,51 @@ fn fast_errors_attract_no_requests() {
         );
         let count = share(&Site::running(&config), false, 100, "bad");
         assert!(count < 80, "{count} of 100 got {status}; round robin would give 50");
+    });
+}
+
+#[test]
+fn failures_after_a_fast_start_attract_no_requests() {
+    const CUT: &str = "HTTP/1.1 200 OK\r\ncontent-length: 9\r\n\r\nx";
+    let good = server("good", 200, Duration::from_millis(150));
+    let cases = [
+        ("<1>", CUT),
+        ("<2> proto h2\nlisten http2\n bind <2> proto h2\n server s <1>", CUT),
+        ("<1> proto fcgi\n use-fcgi-app a\nfcgi-app a\n docroot /", "\x01\x06\0\x01\0\x09\0\0a: b\r\n\r\nx"),
+        (
+            "<1>",
+            "HTTP/1.1 200 OK\r\nconnection: close\r\ntransfer-encoding: chunked\r\n\r\n0\r\ngrpc-status: 14\r\n\r\n",
+        ),
+        ("<1> weight 100\n mode tcp", ""),
+    ];
+    lb_harness::in_threads(cases, |(bad, output)| {
+        let site = Site::running(&format!(
+            "listen l\n bind <0>\n balance ewma\n server a {}\n server b {bad}",
+            good.address
+        ));
+        measure_first_server(&site);
+        let listener = TcpListener::bind(site.at[1]).unwrap();
+        lb_harness::spawn_detached(move || {
+            for mut stream in listener.incoming().flatten() {
+                let mut start = [0; 4];
+                _ = stream.peek(&mut start);
+                let mut output = output.as_bytes().to_vec();
+                if bad.contains("fcgi") {
+                    // A record repeats the request's ID.
+                    output[2..4].copy_from_slice(&start[2..]);
+                }
+                _ = stream.write_all(&output);
+                _ = stream.shutdown(Shutdown::Write);
+                _ = std::io::copy(&mut stream, &mut std::io::sink());
+            }
+        });
+        let is_served = || {
+            let mut client = connect(site.at[0]);
+            client.write_all(b"GET / HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n").unwrap();
+            read_until(&mut client, "good").ends_with("good")
+        };
+        let count = (0..50).filter(|_| !is_served()).count();
+        assert!(count < 35, "{count} of 50 failed with {bad}");
     });
 }
 

@@ -28,7 +28,7 @@ pub enum Outcome {
     NoBackend,
     NoServer,
     ConnectFailed,
-    /// A 5xx status, an invalid response or none.
+    /// A 5xx status, an invalid or truncated response, or none.
     ServerError,
     Denied,
     /// An error status from a rule, or a backend whose servers were all taken out of service.
@@ -202,6 +202,7 @@ fn classify(exchange: &Exchange) -> Option<Outcome> {
         (Cause::Server | Cause::ServerTimeout, Phase::Request | Phase::Headers) | (Cause::Internal, _) => {
             Outcome::ServerError
         }
+        (Cause::Server, Phase::Data) if server_status >= 200 => Outcome::ServerError,
         (Cause::Proxy, Phase::Headers) if server_status == 0 && exchange.server.is_some() => {
             (exchange.status() >= 500).then_some(Outcome::ServerError)?
         }
@@ -244,4 +245,26 @@ fn hash_route(exchange: &Exchange) -> u32 {
     let position = if target.starts_with(b"/") { 1 } else { 3 };
     let segment = target.split(|byte| matches!(byte, b'/' | b'?')).nth(position).unwrap_or_default();
     xxh3_64_with_seed(segment, xxh3_64(request.headers.first_of(HeaderId::Host).unwrap_or_default())) as u32
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::{exchange, http_frontend};
+
+    #[test]
+    fn only_a_server_that_cuts_a_body_has_failed() {
+        let mut exchange = exchange(http_frontend(""), b"GET / HTTP/1.1\r\nhost: a\r\n\r\n");
+        exchange.termination.phase = Phase::Data;
+        for (cause, status, expected) in [
+            (Cause::Server, 200, Some(Outcome::ServerError)),
+            (Cause::Server, 101, Some(Outcome::Served)),
+            (Cause::Client, 200, Some(Outcome::Served)),
+            (Cause::Client, 0, None),
+        ] {
+            exchange.termination.cause = cause;
+            exchange.server_connection.status = status;
+            assert_eq!(classify(&exchange), expected);
+        }
+    }
 }

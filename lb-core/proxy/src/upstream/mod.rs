@@ -10,6 +10,7 @@ pub(crate) mod connection;
 pub mod detached;
 #[doc(hidden)]
 pub mod http_client;
+pub(crate) mod judgement;
 pub(crate) mod opening;
 pub mod persistence;
 pub mod pool;

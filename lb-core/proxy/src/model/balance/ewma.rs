@@ -11,7 +11,7 @@ use lb_wire::clock;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU8, AtomicU64};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// Time constant of the average, in milliseconds.
 const DECAY_TIME: f32 = 5000.0;
@@ -33,7 +33,7 @@ const NOISY_LATENCY: f32 = 50e3;
 const NOISY_RISE: f32 = 1.15;
 const NOISY_FALL: f32 = 0.5;
 
-/// Number of errors, among the last eight responses, by which a server must exceed another to count as failing.
+/// Number of errors, among the last eight attempts, by which a server must exceed another to count as failing.
 const ERROR_MARGIN: u32 = 2;
 
 /// A server's recent performance. Concurrent updates may lose a sample.
@@ -42,7 +42,7 @@ pub(crate) struct PeakEwma {
     /// The average latency: microseconds as an `f32` in the upper half, and the time of the last sample in wrapping
     /// milliseconds in the lower half.
     average: AtomicU64,
-    /// One bit for each of the last responses, set if its status was an error.
+    /// One bit for each of the last attempts, set if it failed or had an error status.
     errors: AtomicU8,
 }
 
@@ -56,13 +56,29 @@ impl PeakEwma {
         (f32::from_bits((bits >> 32) as u32), (-(age as f32) / DECAY_TIME).exp())
     }
 
-    pub(super) fn record_status(&self, status: u16) {
-        self.errors.store(self.errors.load(Relaxed) << 1 | u8::from(status >= 400), Relaxed);
+    pub(super) fn record_outcome(&self, is_error: bool) {
+        self.errors.store(self.errors.load(Relaxed) << 1 | u8::from(is_error), Relaxed);
+    }
+
+    /// Turns the latest success into a failure.
+    pub(crate) fn revoke_success(&self, now: u64) {
+        let errors = self.errors.load(Relaxed);
+        self.errors.store(errors | errors.wrapping_add(1), Relaxed);
+        if self.load(now).0 < NOISY_LATENCY {
+            // The success may have halved the average.
+            self.record(Duration::ZERO, true, now);
+        }
+        self.record(Duration::ZERO, true, now);
+    }
+
+    pub(super) fn record_since(&self, since: Instant, has_failed: bool) {
+        let now = Instant::now();
+        self.record(now.saturating_duration_since(since), has_failed, clock::at(now));
     }
 
     /// Adds a sample. A failure counts as at least twice the average, so that a server cannot attract requests
     /// by failing quickly.
-    pub(super) fn record(&self, latency: Duration, has_failed: bool, now: u64) {
+    fn record(&self, latency: Duration, has_failed: bool, now: u64) {
         let (stored, decay) = self.load(now);
         let floor =
             if has_failed { (2.0 * (stored * decay).max(MIN_LATENCY)).min(MAX_PENALTY) } else { MIN_LATENCY };

@@ -229,16 +229,16 @@ impl Balance {
     #[inline(never)]
     pub(crate) fn record_latency(&self, server: &Server, since: Instant, has_failed: bool) {
         if self.uses_latency() {
-            let now = Instant::now();
-            server.latency.record(now.saturating_duration_since(since), has_failed, clock::at(now));
+            server.latency.record_outcome(has_failed);
+            server.latency.record_since(since, has_failed);
         }
     }
 
     /// Like [`Self::record_latency`], for an HTTP response with `status`.
     pub(crate) fn record_response(&self, server: &Server, since: Instant, status: u16) {
         if self.uses_latency() {
-            server.latency.record_status(status);
-            self.record_latency(server, since, matches!(status, 429 | 500 | 502..=504 | 506..));
+            server.latency.record_outcome(status >= 400);
+            server.latency.record_since(since, matches!(status, 429 | 500 | 502..=504 | 506..));
         }
     }
 

@@ -322,10 +322,9 @@ impl Stream {
             for counters in [backend, server].into_iter().flatten() {
                 counters.eresp.inc();
             }
-        } else if relay.is_unanswered()
-            && let Some(server) = &self.exchange.server
-        {
-            server.count_other_failure();
+            self.exchange.revoke_success();
+        } else if relay.is_unanswered() {
+            self.exchange.count_late_failure();
         }
         let Some(incident) = relay.incident else { return };
         match incident.cause {

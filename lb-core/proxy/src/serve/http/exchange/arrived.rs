@@ -175,8 +175,12 @@ impl Run<'_> {
         self.set_stage(Stage::Data);
         match self.buffer(Some(time), at_least, Some(source)).await {
             Buffered::TimedOut if self.was_killed() => return Err(self.finish_killed()),
-            Buffered::TimedOut => return Err(self.fail(Cause::ServerTimeout, Phase::Headers, 504)),
+            Buffered::TimedOut => {
+                self.exchange.count_late_failure();
+                return Err(self.fail(Cause::ServerTimeout, Phase::Headers, 504));
+            }
             Buffered::Broken => {
+                self.exchange.count_late_failure();
                 self.exchange.times.response = None;
                 return Err(self.fail(Cause::Proxy, Phase::Headers, 502));
             }

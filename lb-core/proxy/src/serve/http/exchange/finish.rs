@@ -127,7 +127,7 @@ impl Run<'_> {
                 && response.status == 200
                 && grpc::head_has_failure(&response.headers)
             {
-                server.count_other_failure();
+                self.exchange.count_late_failure();
             }
         }
         self.exchange.count_fault();

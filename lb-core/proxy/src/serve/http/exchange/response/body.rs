@@ -129,11 +129,8 @@ impl Run<'_> {
         self.close |= ended.is_err() || !upload.is_done();
         if let Err(abort) = ended {
             self.record_abort(abort);
-        } else if download.has_grpc_failure
-            && self.exchange.server_connection.status == 200
-            && let Some(server) = &self.exchange.server
-        {
-            server.count_other_failure();
+        } else if download.has_grpc_failure && self.exchange.server_connection.status == 200 {
+            self.exchange.count_late_failure();
         }
         self.work.out = download.into_head();
         relayed
@@ -256,10 +253,11 @@ impl Run<'_> {
             Cause::Client | Cause::ClientTimeout => both(&|counters| counters.cli_abrt.inc()),
             _ => both(&|counters| counters.srv_abrt.inc()),
         }
-        if let (Cause::ServerTimeout, Some(server)) = (cause, &server) {
-            server.count_other_failure();
+        if cause == Cause::ServerTimeout {
+            self.exchange.count_late_failure();
         }
         if let (true, Some(backend)) = (blamed, &backend) {
+            self.exchange.revoke_success();
             backend.stats.counters.mine().eresp.inc();
             if let Some(server) = &server {
                 server.counters.mine().eresp.inc();
