@@ -1,7 +1,7 @@
 //! `balance ewma`.
 
 use crate::support::client::{Connection, get};
-use crate::support::compare::{connect, read_until};
+use crate::support::compare::{GET, connect, read_until};
 use crate::support::{message::response, origin::Origin, site::Site, wait_until};
 use std::io::Write;
 use std::net::{Shutdown, TcpListener};
@@ -103,6 +103,25 @@ fn failures_after_a_fast_start_attract_no_requests() {
         let count = (0..50).filter(|_| !is_served()).count();
         assert!(count < 35, "{count} of 50 failed with {bad}");
     });
+}
+
+#[test]
+fn a_server_whose_clients_give_up_gets_few_requests() {
+    let (good, hung) = (server("good", 200, Duration::ZERO), Origin::start(|_| Vec::new()));
+    let site = Site::running(&format!(
+        "listen l\n bind <0>\n balance ewma\n server a {}\n server b {} weight 100",
+        good.address, hung.address
+    ));
+    measure_first_server(&site);
+    for _ in 0..20 {
+        let mut client = connect(site.at[0]);
+        client.set_read_timeout(Some(Duration::from_secs(1))).unwrap();
+        client.write_all(GET.as_bytes()).unwrap();
+        _ = client.peek(&mut [0]);
+        drop(client);
+        wait_until("the end", || site.stat("l", "b", "scur") == "0");
+    }
+    assert!(hung.requests("/").len() < 10);
 }
 
 #[test]

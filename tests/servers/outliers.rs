@@ -184,6 +184,72 @@ fn stalled_bodies_and_unanswered_tcp_sessions_are_failures() {
     }
 }
 
+/// Clients that send a request and leave after about 0.8 s.
+#[derive(Default)]
+struct Impatient(Vec<TcpStream>);
+
+impl Impatient {
+    fn send(&mut self, site: &Site, path: &str) {
+        sleep(Duration::from_millis(40));
+        let mut client = connect(site.at[0]);
+        client.write_all(format!("GET {path} HTTP/1.1\r\nhost: a\r\n\r\n").as_bytes()).unwrap();
+        self.0.push(client);
+        self.0.drain(..self.0.len().saturating_sub(20));
+    }
+}
+
+#[test]
+fn a_server_that_hangs_is_ejected_although_its_clients_leave_first() {
+    const STALLED: &str = "HTTP/1.1 200 OK\r\ncontent-length: 9\r\n\r\nx";
+    let good = good();
+    let cases = [
+        ("@", ""),
+        ("@", STALLED),
+        ("@", "HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n"),
+        ("@\n http-response wait-for-body time 300ms", STALLED),
+        ("@\n mode tcp", ""),
+        ("<1> proto h2", ""),
+        ("<1> ssl verify none", ""),
+        ("<1> proto fcgi\n use-fcgi-app a\nfcgi-app a\n docroot /", ""),
+    ];
+    lb_harness::in_threads(cases, |(server, output)| {
+        let bad = Origin::start(move |_| output.into());
+        let server = server.replace('@', &bad.address.to_string());
+        let site = Site::running(&config("outlier-ejection base-time 1h max-ejected 100%", &good, &server));
+        let _unaccepted = TcpListener::bind(site.at[1]).unwrap();
+        let mut clients = Impatient::default();
+        wait_until(&format!("{server} {output}"), || {
+            clients.send(&site, "/");
+            site.messages().contains("l/bad is DOWN, ejected")
+        });
+        assert_eq!(site.stat("l", "BACKEND", "act"), "4");
+    });
+}
+
+#[test]
+fn impatient_clients_eject_no_healthy_server() {
+    let origin =
+        Origin::start(
+            |request| if request.target.starts_with("/slow") { Vec::new() } else { response(200, "", "") },
+        );
+    // With four quick requests in between, round robin gives one server only the slow ones.
+    let cases = [
+        ("", "/slow?", 4),
+        ("", "/slow/", 5),
+        ("balance uri depth 1", "/slow/", 5),
+        ("balance leastconn\n use-server bad if { path_beg /slow }", "/slow/", 5),
+    ];
+    lb_harness::in_threads(cases, |(lines, prefix, quick)| {
+        let site = Site::running(&config(&format!("outlier-ejection\n {lines}"), &origin, origin.address));
+        let mut clients = Impatient::default();
+        for round in 0..60 {
+            clients.send(&site, &format!("{prefix}{round}"));
+            (0..quick).for_each(|key| assert_eq!(get(site.at[0], &format!("/{key}"), &[]).status, 200));
+        }
+        assert!(!site.messages().contains("ejected"), "{lines}: {}", site.messages());
+    });
+}
+
 #[test]
 fn grpc_statuses_that_blame_the_server_are_failures() {
     let origin = |status: u8| {

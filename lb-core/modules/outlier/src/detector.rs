@@ -2,6 +2,7 @@
 
 use crate::evidence::{Counts, Evidence};
 use crate::settings::Settings;
+use crate::silence::{self, Silence};
 use crate::standby::{self, Record};
 use haproxy_cfg_parser::Severity;
 use lb_proxy::outcomes::is_ejection_deferred;
@@ -48,6 +49,18 @@ struct Watch {
     totals: Counts,
     evidence: Evidence,
     record: Record,
+    /// The server's `lbtot`.
+    balanced: u64,
+    silence: Silence,
+}
+
+/// The traffic of one server since the previous sample.
+struct Sample<'a> {
+    server: &'a Arc<Server>,
+    own: Counts,
+    /// The requests that were served or abandoned.
+    ended: Counts,
+    balanced: u64,
 }
 
 /// The observations of one backend. Servers are known by name, so that a reload loses no evidence.
@@ -69,7 +82,14 @@ impl Detector {
                 totals: totals(server),
                 evidence: Evidence::default(),
                 record: Record::default(),
+                balanced: server
+                    .counters
+                    .iter()
+                    .map(|thread| thread.lbtot.get())
+                    .fold(0, u64::saturating_add),
+                silence: Silence::default(),
             };
+            let ended = silence::counts(server.take_endings());
             let (name, known) = previous.remove_entry(&server.name).unzip();
             match known {
                 Some(known) if known.address != watch.address => {
@@ -77,7 +97,9 @@ impl Detector {
                 }
                 Some(known) if server.usable() => {
                     (watch.evidence, watch.record) = (known.evidence, known.record);
-                    serving.push((server, watch.totals.minus(known.totals)));
+                    watch.silence = known.silence;
+                    let balanced = watch.balanced.saturating_sub(known.balanced);
+                    serving.push(Sample { server, own: watch.totals.minus(known.totals), ended, balanced });
                 }
                 _ => {}
             }
@@ -88,7 +110,7 @@ impl Detector {
             let (ejected, limit) = ejected_and_limit(&servers, is_backup, settings);
             limit.saturating_sub(ejected.len())
         });
-        if outliers.is_empty() && serving.iter().any(|(_, own)| own.failures > 0) {
+        if outliers.is_empty() && serving.iter().any(|sample| sample.own.failures > 0) {
             outliers = self.failed_groups(backend, &servers, settings, room).unwrap_or_default();
         }
         outliers
@@ -108,21 +130,22 @@ impl Detector {
     }
 
     /// Adds one sample to the evidence, and returns the outliers, worst first.
-    fn outliers(
-        &mut self,
-        serving: &[(&Arc<Server>, Counts)],
-        settings: &Settings,
-    ) -> Vec<(Arc<Server>, Evidence)> {
-        let all = serving.iter().fold(Counts::default(), |sum, (_, own)| sum.plus(*own));
+    fn outliers(&mut self, serving: &[Sample<'_>], settings: &Settings) -> Vec<(Arc<Server>, Evidence)> {
+        let all = serving.iter().fold(Counts::default(), |sum, sample| sum.plus(sample.own));
+        let all_ended = serving.iter().fold(Counts::default(), |sum, sample| sum.plus(sample.ended));
         let mut outliers = Vec::new();
-        for &(server, own) in serving {
+        for &Sample { server, own, ended, balanced } in serving {
             let Some(watch) = self.watches.get_mut(&server.name) else { continue };
             watch.record.add(own, *settings);
             watch.evidence.record(own, all.minus(own), settings);
-            if own.failures > 0
-                && watch.evidence.is_conclusive(settings, settings.streak(server.ejection()) > 0)
-            {
+            watch.silence.record(ended, balanced, all_ended.minus(ended), settings);
+            let was_ejected = || settings.streak(server.ejection()) > 0;
+            if own.failures > 0 && watch.evidence.is_conclusive(settings, was_ejected()) {
                 outliers.push((Arc::clone(server), std::mem::take(&mut watch.evidence)));
+            } else if ended.failures > 0
+                && let Some(evidence) = watch.silence.conclude(serving.len() - 1, settings, was_ejected())
+            {
+                outliers.push((Arc::clone(server), evidence));
             }
         }
         outliers.sort_by(|one, other| other.1.rate().total_cmp(&one.1.rate()));

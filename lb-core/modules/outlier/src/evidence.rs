@@ -44,6 +44,10 @@ impl Counts {
         Self { attempts: self.attempts.max(self.failures), ..self }
     }
 
+    pub(crate) fn successes(self) -> u64 {
+        self.attempts.saturating_sub(self.failures)
+    }
+
     pub(crate) fn rate(self) -> f64 {
         self.failures as f64 / self.completed().attempts.max(1) as f64
     }
@@ -96,6 +100,10 @@ impl Evidence {
 
     pub(crate) fn attempts(&self) -> u64 {
         self.own.attempts
+    }
+
+    pub(crate) fn peer_successes(&self) -> u64 {
+        self.peers.successes()
     }
 
     pub(crate) fn without_peers(self) -> Self {

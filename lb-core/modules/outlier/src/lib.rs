@@ -7,6 +7,7 @@ mod detector;
 mod evidence;
 mod management;
 mod settings;
+mod silence;
 mod standby;
 mod task;
 

@@ -2,7 +2,40 @@
 //! server.
 
 use crate::model::exchange::Exchange;
+use crate::model::proxy::Backend;
+use crate::model::server::{RequestKey, Server};
 use lb_wire::clock;
+use std::time::Instant;
+
+/// Records that a client has given up after waiting for `server` from `since`.
+#[cold]
+pub(crate) fn record_abandoned(backend: &Backend, server: &Server, key: RequestKey, since: Instant) {
+    let waited = since.elapsed();
+    server.count_abandoned(key, waited);
+    if backend.balance.uses_latency() {
+        server.latency.record_lower_bound(waited, clock::millis());
+    }
+}
+
+/// A wait for a server, which counts as abandoned if it is dropped before [`Self::end`].
+pub(super) struct Wait<'a> {
+    pub(super) backend: &'a Backend,
+    pub(super) server: &'a Server,
+    pub(super) key: RequestKey,
+    pub(super) since: Instant,
+}
+
+impl Wait<'_> {
+    pub(super) fn end(self) {
+        std::mem::forget(self);
+    }
+}
+
+impl Drop for Wait<'_> {
+    fn drop(&mut self) {
+        record_abandoned(self.backend, self.server, self.key, self.since);
+    }
+}
 
 impl Exchange {
     /// Reports a failure after the response head, or after the connection in TCP mode, to the balancing algorithm.

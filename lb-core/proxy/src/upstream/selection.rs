@@ -6,10 +6,11 @@ use crate::model::balance::Failures;
 use crate::model::connect::{ConnectFailure, OpenError};
 use crate::model::exchange::{Cause, Exchange, Phase};
 use crate::model::proxy::{Backend, Persist};
-use crate::model::server::{KillHandle, Server, Slot, Turn};
+use crate::model::server::{KillHandle, RequestKey, Server, Slot, Turn};
 use crate::upstream::admission::{Admission, Refusal, admit_after};
 use crate::upstream::attempts::Attempts;
 use crate::upstream::connection::Upstream;
+use crate::upstream::judgement::record_abandoned;
 use crate::upstream::opening::ConnectParams;
 use crate::upstream::{pool, quic};
 use haproxy_cfg_parser::model::Mode;
@@ -208,7 +209,9 @@ pub(crate) async fn connect_to_server<W: Waiter>(
         let first = if server.way.speech.requires_h2(waiter.exchange()) == Some(false) { first } else { b"" };
         let opened = if let Some(dialer) = server.way.speech.quic.as_deref() {
             let waited = Box::pin(quic::connect(waiter, dialer, backend, server, limit)).await;
-            match waited.inspect_err(|_| server.observe_abandoned_connect(now))? {
+            match waited
+                .inspect_err(|reason| abandon_connect(*reason, waiter.exchange(), backend, server, now))?
+            {
                 Ok(io) => return Ok((upstream(waiter.exchange(), io, false, in_use, slot), 0)),
                 Err(failure) => Some(Err(failure)),
             }
@@ -218,7 +221,7 @@ pub(crate) async fn connect_to_server<W: Waiter>(
             // function `wait_watching_client` would reserve space for a second copy.
             let opened = pin!(opening.connect(first, &mut never));
             let waited = waiter.wait_watching_client(backend, Phase::Connect, limit, opened).await;
-            waited.inspect_err(|_| server.observe_abandoned_connect(now))?
+            waited.inspect_err(|reason| abandon_connect(*reason, waiter.exchange(), backend, server, now))?
         };
         let failure = match opened.unwrap_or(Err(OpenError::Connection(ConnectError::Timeout))) {
             Ok((io, sent)) => {
@@ -271,6 +274,21 @@ pub(crate) async fn connect_to_server<W: Waiter>(
         if !at_once && pauses && !pause.is_zero() {
             waiter.wait_watching_client(backend, Phase::Connect, Some(pause), pending::<()>()).await?;
         }
+    }
+}
+
+/// Records that an exchange has ended during the connection attempt that began at `since`.
+#[cold]
+fn abandon_connect(
+    reason: NoConnection,
+    exchange: &Exchange,
+    backend: &Backend,
+    server: &Server,
+    since: Instant,
+) {
+    server.observe_abandoned_connect(since);
+    if matches!(reason, NoConnection::Aborted(_)) {
+        record_abandoned(backend, server, RequestKey::of(exchange), since);
     }
 }
 

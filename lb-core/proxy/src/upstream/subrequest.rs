@@ -3,9 +3,10 @@
 use crate::base::http::connection_auth;
 use crate::model::connect::idle::Wanted;
 use crate::model::exchange::Exchange;
-use crate::model::server::Server;
+use crate::model::server::{RequestKey, Server};
 use crate::upstream::connection::Upstream;
 use crate::upstream::detached::Detached;
+use crate::upstream::judgement::Wait;
 use crate::upstream::proxy_header::reuse_key;
 use crate::upstream::{pool, shared};
 use haproxy_cfg_parser::model::HttpReuse;
@@ -69,7 +70,10 @@ impl Detached {
             let new = new.or_else(|| self.stream.take().map(Link::Stream));
             let mut link = new.or(pooled).ok_or(Failure::Unreachable)?;
             let sent_at = clock::now();
+            let key = RequestKey::of(&self.exchange);
+            let wait = Wait { backend: &self.backend, server, key, since: sent_at };
             let result = round_trip(&mut link, &mut self.exchange, body, limits).await;
+            wait.end();
             let is_reusable = match result {
                 Err(Failure::Closed) if reused && is_repeatable => {
                     may_reuse = false;
@@ -91,6 +95,9 @@ impl Detached {
                 counters.count_status(self.exchange.response.status);
             }
             server.counters.mine().req_tot.inc();
+            if self.exchange.response.status < 500 {
+                server.count_served(&self.exchange);
+            }
             // A connection that NTLM or Negotiate may have authenticated must not serve another client.
             let is_bound = connection_auth::is_used(&self.exchange.request, &self.exchange.response);
             match link {

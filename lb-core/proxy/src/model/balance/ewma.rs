@@ -71,6 +71,15 @@ impl PeakEwma {
         self.record(Duration::ZERO, true, now);
     }
 
+    /// Adds the time for which a client waited in vain. The latency is at least that, so the average can only rise.
+    pub(crate) fn record_lower_bound(&self, waited: Duration, now: u64) {
+        let (stored, decay) = self.load(now);
+        // A short wait must not make a server without samples look fast.
+        if waited.as_secs_f32() * 1e6 > (stored * decay).max(NOISY_LATENCY) {
+            self.record(waited, false, now);
+        }
+    }
+
     pub(super) fn record_since(&self, since: Instant, has_failed: bool) {
         let now = Instant::now();
         self.record(now.saturating_duration_since(since), has_failed, clock::at(now));
@@ -194,6 +203,15 @@ mod tests {
         }
         (0..30).for_each(|_| average.record(Duration::from_millis(20), false, 1));
         assert_eq!(average.load(1).0.round(), 20e3);
+    }
+
+    #[test]
+    fn abandoned_requests_only_raise_the_average() {
+        let average = PeakEwma::default();
+        for (waited, expected) in [(1, 0.0), (500, 500e3), (100, 500e3)] {
+            average.record_lower_bound(Duration::from_millis(waited), 1);
+            assert_eq!(average.load(1).0.round(), expected);
+        }
     }
 
     #[test]

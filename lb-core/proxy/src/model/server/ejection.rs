@@ -6,11 +6,66 @@
 use super::events::{Event, publish};
 use super::{Cause, Operational, Server};
 use crate::model::check::{Announcer, Moved};
+use crate::model::exchange::Exchange;
 use lb_wire::clock;
 use serde::{Deserialize, Serialize};
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
+use std::time::Duration;
+use xxhash_rust::xxh32::xxh32;
+
+/// Limit of each count in [`Endings`]. At the limit, and so without `outlier-ejection`, requests only read the count.
+const MAX_ENDINGS: u32 = 64;
+/// Time that a client must wait before its departure counts against the server.
+const MIN_PATIENCE: Duration = Duration::from_millis(500);
+
+/// The numbers of requests or TCP sessions that have ended since the last [`Server::take_endings`].
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Endings {
+    pub served: u32,
+    /// Those whose client gave up waiting for the server.
+    pub abandoned: u32,
+}
+
+/// Identifies similar requests by their path, and TCP sessions by their client.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct RequestKey(u32);
+
+impl RequestKey {
+    #[inline(never)]
+    pub(crate) fn of(exchange: &Exchange) -> Self {
+        Self(match exchange.src().filter(|_| exchange.has_no_request()).map(|address| address.ip()) {
+            Some(IpAddr::V4(ip)) => xxh32(&ip.octets(), 0),
+            Some(IpAddr::V6(ip)) => xxh32(&ip.octets(), 0),
+            None => xxh32(exchange.request.path(), 0),
+        })
+    }
+}
+
+/// The requests that were abandoned in a backend, and that none of its servers has served since. They may be slow by
+/// design, and `balance leastconn` sends each repetition to the same server.
+#[derive(Debug, Default)]
+pub(super) struct Unserved([AtomicU32; 32]);
+
+impl Unserved {
+    fn slot(&self, key: RequestKey) -> &AtomicU32 {
+        &self.0[key.0 as usize % self.0.len()]
+    }
+
+    /// Returns whether `key` is new.
+    fn insert(&self, key: RequestKey) -> bool {
+        self.slot(key).swap(key.0, Relaxed) != key.0
+    }
+
+    fn remove(&self, key: RequestKey) {
+        if self.slot(key).load(Relaxed) == key.0 {
+            self.slot(key).store(0, Relaxed);
+        }
+    }
+}
 
 /// A snapshot of a server's ejections. It is part of the state that a new worker inherits.
 #[doc(hidden)]
@@ -38,6 +93,8 @@ pub(super) struct EjectionCell {
     changed: AtomicU64,
     streak: AtomicU32,
     total: AtomicU32,
+    served: AtomicU32,
+    abandoned: AtomicU32,
 }
 
 impl EjectionCell {
@@ -59,6 +116,31 @@ impl Server {
     #[cold]
     pub(crate) fn count_other_failure(&self) {
         self.other_failures.fetch_add(1, Relaxed);
+    }
+
+    #[inline]
+    pub(crate) fn count_served(&self, exchange: &Exchange) {
+        if self.ejection.served.load(Relaxed) < MAX_ENDINGS {
+            self.ejection.served.fetch_add(1, Relaxed);
+            self.farm.unserved.remove(RequestKey::of(exchange));
+        }
+    }
+
+    #[cold]
+    pub(crate) fn count_abandoned(&self, key: RequestKey, waited: Duration) {
+        if waited >= MIN_PATIENCE
+            && self.ejection.abandoned.load(Relaxed) < MAX_ENDINGS
+            && self.farm.unserved.insert(key)
+        {
+            self.ejection.abandoned.fetch_add(1, Relaxed);
+        }
+    }
+
+    pub fn take_endings(&self) -> Endings {
+        Endings {
+            served: self.ejection.served.swap(0, Relaxed),
+            abandoned: self.ejection.abandoned.swap(0, Relaxed),
+        }
     }
 
     pub fn ejection(&self) -> Ejection {

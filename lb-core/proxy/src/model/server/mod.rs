@@ -25,8 +25,9 @@ pub mod tiers;
 mod transition;
 mod uid;
 
+pub(crate) use ejection::RequestKey;
 #[doc(hidden)]
-pub use ejection::Ejection;
+pub use ejection::{Ejection, Endings};
 pub(crate) use history::ServerSetting;
 pub(crate) use inherit::{Heritage, ServerRecord};
 pub use kill::{KillHandle, KillRegistry, KillStatus};

@@ -29,6 +29,7 @@ pub struct ServerPool {
     queues: Mutex<Queues>,
     relieved: OnceLock<Box<Mutex<ChangeLog>>>,
     pub(super) tiers: super::tiers::PoolTiers,
+    pub(super) unserved: super::ejection::Unserved,
     /// Reporter of server state changes.
     announcer: ArcSwapOption<Announcer>,
 }
@@ -45,6 +46,7 @@ impl ServerPool {
             queues: Mutex::default(),
             relieved: OnceLock::new(),
             tiers: Default::default(),
+            unserved: Default::default(),
             announcer: ArcSwapOption::empty(),
         })
     }

@@ -10,6 +10,7 @@ use crate::model::filter;
 use crate::model::plan::Plan;
 use crate::model::plan::current::on_plan;
 use crate::model::proxy::{Backend, Frontend, InBackend};
+use crate::model::server::RequestKey;
 use crate::serve::arrival::{Arrival, admit_boxed};
 use crate::serve::http::client::{Client, InheritedState};
 use crate::serve::trace;
@@ -325,6 +326,11 @@ impl Stream {
             self.exchange.revoke_success();
         } else if relay.is_unanswered() {
             self.exchange.count_late_failure();
+        } else if let (Some(server), Some(since)) = (&self.exchange.server, self.exchange.times.connected) {
+            match relay.down.flow.total {
+                0 => server.count_abandoned(RequestKey::of(&self.exchange), since.elapsed()),
+                _ => server.count_served(&self.exchange),
+            }
         }
         let Some(incident) = relay.incident else { return };
         match incident.cause {

@@ -81,6 +81,11 @@ impl Run<'_> {
             let counters = server.counters.mine();
             traffic(counters);
             spent.count(counters);
+            if matches!(exchange.termination.cause, Cause::Normal | Cause::Local | Cause::Proxy)
+                && (1..500).contains(&exchange.server_connection.status)
+            {
+                server.count_served(exchange);
+            }
         }
         // Decrement the backend's session count before logging, so that the logged connection counts
         // exclude this exchange.

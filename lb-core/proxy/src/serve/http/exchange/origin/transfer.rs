@@ -8,10 +8,12 @@ use crate::base::http::connection_auth;
 use crate::model::exchange::{Cause, Exchange, Phase};
 use crate::model::filter::ServerOutcome;
 use crate::model::proxy::Backend;
+use crate::model::server::RequestKey;
 use crate::serve::http::exchange::buffering::scan_body;
 use crate::serve::http::exchange::{RequestBody, Run, Stop};
 use crate::serve::http::relay::{Pump, PumpError, Waiting};
 use crate::upstream::connection::Upstream;
+use crate::upstream::judgement::record_abandoned;
 use lb_wire::clock;
 use lb_wire::http::h1::{Body, Connection, Lenience, Parsed, add_accept, is_accepted, parse_response_with};
 use lb_wire::http::h2::Unanswered;
@@ -98,6 +100,9 @@ impl Run<'_> {
         }
         if backend.balance.uses_latency() {
             self.record_latency(&backend, &got, upload.last_progress, upstream.reused);
+        }
+        if let (Err(NoResponse::Aborted | NoResponse::Reset), Some(server)) = (&got, &self.exchange.server) {
+            record_abandoned(&backend, server, RequestKey::of(&self.exchange), upload.last_progress);
         }
         let retry_on = &backend.retry_on;
         let refused = matches!(got, Err(NoResponse::Refused)) && retry.left;

@@ -2,9 +2,11 @@
 
 use crate::model::exchange::{Cause, Phase};
 use crate::model::filter::Side;
+use crate::model::server::RequestKey;
 use crate::serve::http::exchange::Run;
 use crate::serve::http::exchange::origin::{Peer, Source, aborts_on_close};
 use crate::serve::http::relay::{FilteredBody, Pump, PumpError, Waiting, use_chunks};
+use crate::upstream::judgement::record_abandoned;
 use lb_wire::clock;
 use lb_wire::http::HeaderId;
 use lb_wire::http::h1::FramingHeader;
@@ -128,6 +130,9 @@ impl Run<'_> {
         };
         self.close |= ended.is_err() || !upload.is_done();
         if let Err(abort) = ended {
+            if !P::IS_LOCAL && matches!(abort, Abort::ClientClosed | Abort::Stopped(PumpError::WriteFailed)) {
+                self.record_departure(upload, &download);
+            }
             self.record_abort(abort);
         } else if download.has_grpc_failure && self.exchange.server_connection.status == 200 {
             self.exchange.count_late_failure();
@@ -218,6 +223,22 @@ impl Run<'_> {
         self.meter.update(exchange, exchange.bytes_in, exchange.bytes_out + download.counted_size);
         exchange.poll_filters(cx, last_progress);
         Poll::Pending
+    }
+
+    /// Judges the server of a response whose client has left during the body.
+    #[cold]
+    fn record_departure(&self, upload: &Pump, download: &Pump) {
+        let exchange = &self.exchange;
+        let (Some(backend), Some(server)) = (&exchange.backend, &exchange.server) else { return };
+        let is_waiting = upload.is_done() && download.waiting == Waiting::Read && !download.is_throttled();
+        let since = download.last_progress.max(upload.last_progress);
+        let key = RequestKey::of(exchange);
+        match exchange.response.framing {
+            Framing::Length(_) if is_waiting => record_abandoned(backend, server, key, since),
+            // A body without a length may be a stream of events, whose pauses are no latency.
+            _ if is_waiting && download.received_size() == 0 => server.count_abandoned(key, since.elapsed()),
+            _ => server.count_served(exchange),
+        }
     }
 
     /// Sets the termination state and counters for an aborted response.

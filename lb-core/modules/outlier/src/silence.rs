@@ -1,0 +1,51 @@
+//! Detects a server that serves nobody, while its clients give up before any timeout.
+//!
+//! Any client can abandon requests, so they are not failures by themselves. They count only for as long as the server
+//! completes no request at all, and its peers do.
+
+use crate::evidence::{Counts, Evidence};
+use crate::settings::Settings;
+use lb_proxy::server::Endings;
+
+/// Average number of requests that each peer must serve during the silence, so that a lull is not taken for one.
+const MIN_SERVED_PER_PEER: u64 = 10;
+
+/// The traffic of a server and of its peers since it last served a request.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Silence {
+    evidence: Evidence,
+    /// Requests that the algorithm has assigned and that have not been counted as abandoned. Persistent requests add
+    /// none: their client could otherwise load a server until `balance leastconn` sends it no other request.
+    balanced: u64,
+}
+
+/// Counts the abandoned requests as failures.
+pub(crate) fn counts(endings: Endings) -> Counts {
+    Counts { attempts: u64::from(endings.served + endings.abandoned), failures: endings.abandoned.into() }
+}
+
+impl Silence {
+    /// Adds a sample in which the algorithm selected the server `balanced` times.
+    pub(crate) fn record(&mut self, own: Counts, balanced: u64, peers: Counts, settings: &Settings) {
+        if own.successes() > 0 {
+            *self = Self::default();
+            return;
+        }
+        let available = self.balanced.saturating_add(balanced);
+        let failures = own.failures.min(available);
+        self.balanced = available - failures;
+        self.evidence.record(Counts { attempts: failures, failures }, peers, settings);
+    }
+
+    /// Takes the evidence if it shows that the server hangs.
+    pub(crate) fn conclude(
+        &mut self,
+        peer_count: usize,
+        settings: &Settings,
+        was_ejected: bool,
+    ) -> Option<Evidence> {
+        let is_conclusive = self.evidence.peer_successes() >= MIN_SERVED_PER_PEER * peer_count as u64
+            && self.evidence.is_conclusive(settings, was_ejected);
+        is_conclusive.then(|| std::mem::take(&mut self.evidence))
+    }
+}
