@@ -5,4 +5,5 @@ mod filters;
 pub(crate) mod http2;
 mod message_path;
 mod reverse;
+mod trailers;
 mod tuning;

@@ -27,7 +27,7 @@ pub(crate) const LATE: (&str, &str) = ("x-late", "1");
 const LATE_DELAY: Duration = Duration::from_millis(40);
 
 /// Has one thread, so that the frames that a task queues without waiting are written together.
-static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| {
+pub(crate) static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| {
     tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap()
 });
 

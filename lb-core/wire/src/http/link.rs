@@ -193,9 +193,16 @@ impl Link {
     #[doc(hidden)]
     #[inline]
     pub fn poll_send_head(&self, cx: &mut Context<'_>, request: &Request) -> Poll<bool> {
+        self.poll_start_request(cx, request, Body::new(request.framing).is_done())
+    }
+
+    /// Like [`Self::poll_send_head`]. `ends` means that neither a body nor trailers follow.
+    #[doc(hidden)]
+    #[inline]
+    pub fn poll_start_request(&self, cx: &mut Context<'_>, request: &Request, ends: bool) -> Poll<bool> {
         let Self::Stream(stream) = self else { return Poll::Ready(true) };
         let ready = stream.poll_ready(cx, request);
-        ready.map(|()| stream.send_request(request, Body::new(request.framing).is_done()))
+        ready.map(|()| stream.send_request(request, ends))
     }
 
     /// Polls for a response head.

@@ -126,7 +126,8 @@ impl Carrier for RequestCarrier {
 
     fn take_trailers(&self) -> Vec<u8> {
         let mut state = self.connection.lock();
-        state.requests.get(self.id).map(|stream| std::mem::take(&mut stream.trailers)).unwrap_or_default()
+        // A retry needs the trailers again.
+        state.requests.get(self.id).map(|stream| stream.trailers.clone()).unwrap_or_default()
     }
 
     fn poll_gone(&self, cx: &mut Context<'_>) -> Poll<()> {

@@ -157,7 +157,8 @@ impl RequestBuilder {
             _ if is_tunnel => Framing::None,
             // The stream ends although `content-length` announces a body.
             Some(1..) if ends => return RequestOutcome::Malformed,
-            Some(0) => Framing::None,
+            // Trailers can follow an empty body, unless the stream ends here.
+            Some(0) if ends => Framing::None,
             Some(length) => Framing::Length(length),
             None if ends => Framing::None,
             None => Framing::UntilClose,

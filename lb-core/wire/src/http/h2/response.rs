@@ -99,7 +99,8 @@ impl ResponseBuilder {
             _ if is_head || matches!(status, 204 | 304) => (Framing::None, Follows::Data(Some(0))),
             // Malformed: the HEADERS frame ends the stream although `content-length` announces a body.
             Some(1..) if ends => return None,
-            Some(0) => (Framing::None, Follows::Data(Some(0))),
+            // Trailers can follow an empty body, unless the stream ends here.
+            Some(0) if ends => (Framing::None, Follows::Data(Some(0))),
             Some(length) => (Framing::Length(length), Follows::Data(Some(length))),
             None if ends => (Framing::None, Follows::Data(Some(0))),
             None => (Framing::UntilClose, Follows::Data(None)),

@@ -394,7 +394,8 @@ impl Stream {
         }
     }
 
-    /// Takes the received trailers as HTTP/1 lines. Valid once the peer has ended the stream.
+    /// Takes the received trailers as HTTP/1 lines. Valid once the peer has ended the stream. Those of a request
+    /// remain available for a retry.
     pub fn take_trailers(&self) -> Vec<u8> {
         if let Some(carrier) = self.carrier() {
             return carrier.take_trailers();
@@ -403,7 +404,10 @@ impl Stream {
         connection
             .streams
             .get_mut(self.slot)
-            .map(|state| std::mem::take(&mut state.trailers))
+            .map(|state| match state.sent_request {
+                Some(_) => std::mem::take(&mut state.trailers),
+                None => state.trailers.clone(),
+            })
             .unwrap_or_default()
     }
 

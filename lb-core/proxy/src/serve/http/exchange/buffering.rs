@@ -116,11 +116,10 @@ fn join_chunks(buffer: &mut Buffer) -> bool {
 }
 
 /// Returns a framing for the complete payload in `buffer`. If there are `trailers` and they fit, the body is
-/// rewritten in chunked encoding, which can carry them.
+/// rewritten in chunked encoding, which can carry them. Otherwise the relay takes them from the stream.
 pub(super) fn delimit(buffer: &mut Buffer, trailers: &[u8]) -> Framing {
-    let length = Framing::Length(buffer.len() as u64);
     if trailers.is_empty() {
-        return length;
+        return Framing::Length(buffer.len() as u64);
     }
     let mut body = Vec::new();
     if !buffer.is_empty() {
@@ -129,7 +128,7 @@ pub(super) fn delimit(buffer: &mut Buffer, trailers: &[u8]) -> Framing {
     }
     body.extend([b"0\r\n", trailers, b"\r\n"].concat());
     if body.len() > buffer.capacity() {
-        return length;
+        return Framing::UntilClose;
     }
     buffer.clear();
     buffer.fill(&body);
@@ -173,6 +172,7 @@ mod tests {
         let mut buffer = Buffer::new(32);
         buffer.fill(b"abc");
         assert_eq!(delimit(&mut buffer, b""), Framing::Length(3));
+        assert_eq!(delimit(&mut buffer, &b"x: y\r\n".repeat(5)), Framing::UntilClose);
         assert_eq!(delimit(&mut buffer, b"x: y\r\n"), Framing::Chunked);
         assert_eq!(buffer.filled(), b"3\r\nabc\r\n0\r\nx: y\r\n\r\n");
     }

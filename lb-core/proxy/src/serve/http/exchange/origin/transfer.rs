@@ -74,6 +74,10 @@ impl Run<'_> {
             head.clear();
         }
         let chunked = matches!(framing, Framing::Chunked | Framing::UntilClose) && !is_multiplexed;
+        // Only HTTP/2 and HTTP/3 can carry trailers after a body with a length.
+        let takes_trailers = is_multiplexed
+            && upstream.slot.server().is_some_and(|server| server.way.speech.gateway.is_none());
+        let framing = if takes_trailers { self.framing_with_trailers(framing) } else { framing };
         let mut upload = Pump::new(framing, chunked, head, clock::now()).keeping_surplus().already_sent(sent);
         // Keep a copy of the body if a retry may need it. When an HTTP/2 server refuses the stream, the
         // request is retried regardless of `retry-on`.
@@ -248,7 +252,10 @@ impl Run<'_> {
             let bufsize = client.plan.bufsize;
             stream_head = poll_fn(|cx| {
                 work.ensure_buffers(bufsize);
-                if !is_head_sent && let Poll::Ready(is_valid) = server.poll_send_head(cx, &exchange.request) {
+                if !is_head_sent
+                    && let Poll::Ready(is_valid) =
+                        server.poll_start_request(cx, &exchange.request, upload.is_done())
+                {
                     is_head_sent = true;
                     if let Some(connection) = &exchange.server_connection.shared {
                         exchange.server_connection.stream_id = connection.lock().newest_stream_id();

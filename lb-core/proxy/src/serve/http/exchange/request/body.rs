@@ -33,7 +33,8 @@ impl Run<'_> {
             }
             self.exchange.request.framing = use_chunks(&mut self.exchange.request.headers);
         }
-        let body = Some(FilteredBody::new(framing, pipeline, self.client.plan.bufsize));
+        let body =
+            Some(FilteredBody::new(self.framing_with_trailers(framing), pipeline, self.client.plan.bufsize));
         self.upload = Some(Box::new(FilteredUpload { framing, body }));
         Ok(())
     }
@@ -51,6 +52,15 @@ impl Run<'_> {
     /// Returns the framing of the request body as the client sends it.
     pub(crate) fn request_framing(&self) -> Framing {
         self.upload.as_ref().map_or(self.exchange.request.framing, |upload| upload.framing)
+    }
+
+    /// Returns how to read a request body with `framing` so as to receive its trailers. On a stream, they can follow
+    /// a body with a length, which the stream checks itself.
+    pub(crate) fn framing_with_trailers(&self, framing: Framing) -> Framing {
+        match framing {
+            Framing::Length(_) => self.client.link.read_framing(framing),
+            _ => framing,
+        }
     }
 
     /// Returns whether the whole request body is buffered.

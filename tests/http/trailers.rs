@@ -1,0 +1,106 @@
+//! Trailers after bodies with and without a length.
+
+use crate::modules::quic::certify;
+use crate::support::compare::on_both;
+use crate::support::{RUNTIME, TIMEOUT, site::Site};
+use bytes::Bytes;
+use http::{HeaderMap, Request, Response};
+use std::net::SocketAddr;
+use tokio::net::{TcpListener, TcpStream};
+
+/// Reads a body and its trailers.
+async fn receive(mut stream: h2::RecvStream) -> Option<(Bytes, HeaderMap)> {
+    let mut body = Vec::new();
+    while let Some(data) = stream.data().await {
+        body.extend(data.ok()?);
+    }
+    Some((body.into(), stream.trailers().await.ok()?.unwrap_or_default()))
+}
+
+fn send(mut stream: h2::SendStream<Bytes>, body: Bytes, trailers: HeaderMap) -> Option<()> {
+    if !body.is_empty() {
+        stream.send_data(body, false).ok()?;
+    }
+    stream.send_trailers(trailers).ok()
+}
+
+/// Starts an HTTP/2 server that echoes the body, with a length, and the trailers, with a `grpc-status`. It first
+/// refuses `refusals` complete requests on each connection.
+fn start_echo(address: SocketAddr, refusals: usize) {
+    let listener = RUNTIME.block_on(TcpListener::bind(address)).unwrap();
+    RUNTIME.spawn(async move {
+        while let Ok((stream, _)) = listener.accept().await {
+            tokio::spawn(echo(stream, refusals));
+        }
+    });
+}
+
+async fn echo(stream: TcpStream, mut refusals: usize) -> Option<()> {
+    let mut connection = h2::server::handshake(stream).await.ok()?;
+    loop {
+        let (request, mut respond) = connection.accept().await?.ok()?;
+        let is_refused = refusals > 0;
+        refusals = refusals.saturating_sub(1);
+        tokio::spawn(async move {
+            let (body, mut trailers) = receive(request.into_body()).await?;
+            if is_refused {
+                respond.send_reset(h2::Reason::REFUSED_STREAM);
+                return None;
+            }
+            trailers.insert("grpc-status", http::HeaderValue::from_static("5"));
+            let head = Response::builder()
+                .header("content-type", "application/grpc")
+                .header("content-length", body.len());
+            send(respond.send_response(head.body(()).ok()?, false).ok()?, body, trailers)
+        });
+    }
+}
+
+/// Checks that trailers reach the server of [`start_echo`] and return from it.
+fn assert_echoed(site: &Site) {
+    for (body, has_length) in [("", true), ("abc", true), ("", false), ("abc", false)] {
+        let call = async {
+            let (mut sender, connection) =
+                h2::client::handshake(TcpStream::connect(site.at[0]).await.ok()?).await.ok()?;
+            tokio::spawn(connection);
+            let head = Request::post("http://site.test/");
+            let head = if has_length { head.header("content-length", body.len()) } else { head };
+            let (response, upload) = sender.send_request(head.body(()).ok()?, false).ok()?;
+            let mut trailers = HeaderMap::new();
+            trailers.insert("sum", http::HeaderValue::from_static("1"));
+            send(upload, body.into(), trailers)?;
+            receive(response.await.ok()?.into_body()).await
+        };
+        let (echoed, trailers) =
+            RUNTIME.block_on(async { tokio::time::timeout(TIMEOUT, call).await }).unwrap().unwrap();
+        assert!(echoed == body && trailers.len() == 2, "{body:?} {has_length}: {echoed:?} {trailers:?}");
+    }
+}
+
+#[test]
+fn trailers_follow_any_body_in_http2() {
+    on_both(|mut site| {
+        start_echo(site.at[1], 0);
+        for lines in [
+            "",
+            "option http-buffer-request",
+            "filter bwlim-in b default-limit 1m default-period 1s\n http-request set-bandwidth-limit b",
+        ] {
+            site.start(&format!("listen l\n bind <0>\n {lines}\n server s <1> proto h2"));
+            assert_echoed(&site);
+        }
+    });
+}
+
+#[test]
+fn trailers_survive_http3_and_retries() {
+    let mut site = Site::new();
+    certify(&site);
+    start_echo(site.at[1], 1);
+    for hop in
+        ["", "server s quic4@<2> ssl verify none\nlisten h3\n bind quic4@<2> ssl crt site.test.pem alpn h3"]
+    {
+        site.start(&format!("listen l\n bind <0>\n {hop}\n http-reuse always\n server s <1> proto h2"));
+        assert_echoed(&site);
+    }
+}
