@@ -1,7 +1,7 @@
 //! Trailers after bodies with and without a length.
 
 use crate::modules::quic::certify;
-use crate::support::compare::on_both;
+use crate::support::compare::{connect, exchange, on_both, read_until};
 use crate::support::{RUNTIME, TIMEOUT, site::Site};
 use bytes::Bytes;
 use http::{HeaderMap, Request, Response};
@@ -103,4 +103,26 @@ fn trailers_survive_http3_and_retries() {
         site.start(&format!("listen l\n bind <0>\n {hop}\n http-reuse always\n server s <1> proto h2"));
         assert_echoed(&site);
     }
+}
+
+#[test]
+fn grpc_web_reports_the_status_of_an_empty_response() {
+    let site = Site::running(
+        "listen l\n bind <0>\n filter grpc-web\n use-server h1 if { path /h1 }\n server s <1> proto h2\n server h1 <1> weight 0",
+    );
+    start_echo(site.at[1], 0);
+    let call = |start: &str, kind: &str, body: &str| {
+        let mut client = connect(site.at[0]);
+        let request = format!(
+            "POST {start}\r\nhost: a\r\nconnection: close\r\ncontent-type: application/{kind}\r\n\
+             content-length: {}\r\n\r\n{body}",
+            body.len()
+        );
+        exchange(&mut client, &request) + read_until(&mut client, "the end").as_str()
+    };
+    for start in ["/ HTTP/1.1", "/ HTTP/1.0"] {
+        assert!(call(start, "grpc-web", "").contains("grpc-status:5"));
+        assert!(call(start, "grpc-web-text", "AAAAAAA=").contains("gAAAAA9ncnBjLXN0YXR1czo1DQo="));
+    }
+    assert!(call("/h1 HTTP/1.0", "grpc-web-text", "AAAAAAA=").starts_with("HTTP/1.1 500"));
 }

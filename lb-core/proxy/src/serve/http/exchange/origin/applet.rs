@@ -117,7 +117,7 @@ impl Run<'_> {
     ) -> Result<Local, Stop> {
         self.intercept(name);
         if self.exchange.filters.is_some() {
-            self.filter_request()?;
+            self.filter_request();
         }
         let framing = self.request_framing();
         if framing != Framing::None && self.connection.expect_continue && self.send_continue().await.is_err()

@@ -79,7 +79,7 @@ impl Run<'_> {
         source: &mut Source,
     ) -> Result<Origin, Stop> {
         if self.exchange.filters.is_some() {
-            self.filter_request()?;
+            self.filter_request();
         }
         self.capture_cookie();
         let mut direct = self.direct_server(&backend);
@@ -102,13 +102,16 @@ impl Run<'_> {
             // A head that names the server must be serialised after the server is selected.
             let name_header = backend.extras.as_ref().and_then(|extras| extras.name_header.as_ref());
             let head = std::mem::take(&mut self.work.out);
-            let early: &[u8] = if name_header.is_some() { b"" } else { &head };
+            let early: &[u8] = if name_header.is_some() || self.needs_stream() { b"" } else { &head };
             let reached = connect_to_server(self, &backend, direct.as_ref(), &mut attempts, early).await;
             self.work.out = head;
             let (upstream, sent) = match reached {
                 Ok(reached) => reached,
                 Err(reason) => return self.no_connection(reason, source),
             };
+            if self.needs_stream() && !upstream.io.is_multiplexed() {
+                return Err(self.fail(Cause::Proxy, Phase::Request, 500));
+            }
             let mut original = None;
             if let Some(header) = name_header {
                 original = Some(name_server(header, &mut self.exchange));

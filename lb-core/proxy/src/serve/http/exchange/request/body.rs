@@ -1,6 +1,5 @@
 //! The request body: its transfer to the origin, or its disposal if nothing reads it.
 
-use crate::model::exchange::{Cause, Phase};
 use crate::model::filter::Side;
 use crate::model::rule::Verdict;
 use crate::serve::http::exchange::buffering::{copy_data, drain_buffered, scan_body};
@@ -22,21 +21,28 @@ pub(crate) struct FilteredUpload {
 impl Run<'_> {
     /// Passes the request head to the filters, and sets up filtering of the body if any filter needs it.
     #[inline(never)]
-    pub(crate) fn filter_request(&mut self) -> Result<(), Stop> {
+    pub(crate) fn filter_request(&mut self) {
         let framing = self.exchange.request.framing;
         let pipeline = self.exchange.filter_head(Side::Request);
-        let Some(pipeline) = pipeline.filter(|_| framing != Framing::None) else { return Ok(()) };
+        let Some(pipeline) = pipeline.filter(|_| framing != Framing::None) else { return };
         if pipeline.rewrites() {
-            // A rewritten body needs chunked encoding, which HTTP/1.0 lacks.
-            if self.exchange.request.version == Version::Http10 && self.exchange.service.is_none() {
-                return Err(self.fail(Cause::Proxy, Phase::Request, 500));
-            }
             self.exchange.request.framing = use_chunks(&mut self.exchange.request.headers);
         }
         let body =
             Some(FilteredBody::new(self.framing_with_trailers(framing), pipeline, self.client.plan.bufsize));
         self.upload = Some(Box::new(FilteredUpload { framing, body }));
-        Ok(())
+    }
+
+    /// Returns whether the request cannot go to an HTTP/1 server. A rewritten body needs chunked encoding there,
+    /// which HTTP/1.0 lacks.
+    #[inline]
+    pub(crate) fn needs_stream(&self) -> bool {
+        self.exchange.request.version == Version::Http10
+            && self
+                .upload
+                .as_ref()
+                .and_then(|upload| upload.body.as_ref())
+                .is_some_and(|body| body.rewrites())
     }
 
     /// Applies the verdict with which a filter has aborted the request body, if there is one.
