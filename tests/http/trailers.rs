@@ -2,7 +2,7 @@
 
 use crate::modules::quic::certify;
 use crate::support::compare::{connect, exchange, on_both, read_until};
-use crate::support::{RUNTIME, TIMEOUT, site::Site};
+use crate::support::{RUNTIME, TIMEOUT, origin::Origin, site::Site, wait_until};
 use bytes::Bytes;
 use http::{HeaderMap, Request, Response};
 use std::net::SocketAddr;
@@ -125,4 +125,40 @@ fn grpc_web_reports_the_status_of_an_empty_response() {
         assert!(call(start, "grpc-web-text", "AAAAAAA=").contains("gAAAAA9ncnBjLXN0YXR1czo1DQo="));
     }
     assert!(call("/h1 HTTP/1.0", "grpc-web-text", "AAAAAAA=").starts_with("HTTP/1.1 500"));
+}
+
+#[test]
+fn cached_responses_keep_their_trailers() {
+    on_both(|mut site| {
+        let origin = Origin::start(|request| {
+            let age = if request.target == "/short" { 2 } else { 600 };
+            let chunk = if request.target == "/empty" { "" } else { "1\r\nx\r\n" };
+            match request.header("if-none-match") {
+                Some(_) => b"HTTP/1.1 304 Same\r\ncache-control: max-age=600\r\n\r\n".to_vec(),
+                None => format!(
+                    "HTTP/1.1 200 OK\r\ncache-control: max-age={age}\r\netag: \"a\"\r\n\
+                     transfer-encoding: chunked\r\n\r\n{chunk}0\r\nsum: 1\r\n\r\n"
+                )
+                .into_bytes(),
+            }
+        });
+        site.start(&format!(
+            "cache c\n total-max-size 1\n max-age 600\n {}\nlisten l\n bind <0>\n http-request cache-use c\n \
+             http-response cache-store c\n server s {}\nlisten http2\n bind <1>\n server s <0> proto h2",
+            if site.is_lb() { "revalidate on" } else { "" },
+            origin.address
+        ));
+        let fetch = |at: usize, path: &str| {
+            let mut client = connect(site.at[at]);
+            exchange(&mut client, &format!("GET {path} HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n"));
+            let body = read_until(&mut client, "the end");
+            assert!(body.ends_with("0\r\nsum: 1\r\n\r\n"), "{path}: {body:?}");
+            origin.requests(path).len()
+        };
+        for (at, path) in [(0, "/page"), (0, "/empty"), (1, "/http2")] {
+            assert_eq!([fetch(at, path), fetch(at, path)], [1, 1]);
+        }
+        wait_until("the renewal", || fetch(0, "/short") > 1);
+        fetch(0, "/short");
+    });
 }

@@ -24,6 +24,7 @@ use lb_wire::clock;
 use pingora_cache::lock::LockStatus;
 use refresh::Refresh;
 use std::sync::Arc;
+use std::task::{Context, Poll};
 use std::time::Instant;
 
 /// Name that logs show instead of a server for a response from a cache.
@@ -218,6 +219,7 @@ impl Lookup {
     fn respond(&self, object: &Object, exchange: &mut Exchange) -> LocalResponse {
         let ranges = self.cache.settings.options.range_requests;
         let body = object.respond(&exchange.request, &mut exchange.response, ranges, clock::now());
+        object.add_trailers(exchange);
         LocalResponse { name: SERVICE_NAME, body }
     }
 
@@ -388,6 +390,23 @@ impl FilterState for Lookup {
             Some(true) | None => {}
         }
         Flow::Pass
+    }
+
+    fn poll_data(
+        &mut self,
+        _: &mut Context<'_>,
+        chunk: Chunk<'_>,
+        trailers: &mut Vec<u8>,
+        out: &mut Vec<u8>,
+        exchange: &mut Exchange,
+    ) -> Poll<Flow> {
+        if chunk.boundary == Boundary::End
+            && !trailers.is_empty()
+            && let Some((draft, _)) = self.miss.as_mut().and_then(|miss| miss.draft.as_mut())
+        {
+            draft.trailers = Some(trailers.as_slice().into());
+        }
+        Poll::Ready(self.on_data(chunk, out, exchange))
     }
 
     fn on_end(&mut self, exchange: &mut Exchange) {

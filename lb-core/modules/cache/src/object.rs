@@ -11,8 +11,10 @@ use crate::range::{self, Selected};
 use crate::store::{ENTRY_OVERHEAD, Entry, allocated};
 use crate::vary::Vary;
 use bytes::Bytes;
+use lb_proxy::exchange::Exchange;
 use lb_proxy::handle;
 use lb_proxy::http::{Headers, Method, Request, Response, Version};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
@@ -22,6 +24,7 @@ pub(crate) struct Draft {
     pub(crate) vary: Vary,
     pub(crate) headers: StoredHeaders,
     pub(crate) original: Option<StoredHeaders>,
+    pub(crate) trailers: Option<Arc<[u8]>>,
     pub(crate) lifetime: Lifetime,
     pub(crate) version: fetch::Version,
     pub(crate) received_at: Instant,
@@ -38,6 +41,8 @@ pub(crate) struct Object {
     /// this copy, so that `http-response` rules are not applied twice.
     original: Option<StoredHeaders>,
     pub(crate) body: Bytes,
+    /// The trailers, as HTTP/1 lines.
+    pub(crate) trailers: Option<Arc<[u8]>>,
     /// The version of the request that fetched the response.
     pub(crate) version: fetch::Version,
     /// The arrival of the response head. The response ages from then on, however long its body takes.
@@ -54,7 +59,7 @@ pub(crate) struct Object {
 
 impl Draft {
     pub(crate) fn finish(self, body: Bytes) -> Object {
-        let Self { key, vary, headers, original, lifetime, version, received_at } = self;
+        let Self { key, vary, headers, original, trailers, lifetime, version, received_at } = self;
         let expires_at = received_at + lifetime.ttl;
         Object {
             key,
@@ -62,6 +67,7 @@ impl Draft {
             headers,
             original,
             body,
+            trailers,
             received_at,
             expires_at,
             lifetime,
@@ -82,7 +88,8 @@ impl Entry for Object {
         let headers = self.headers.size() + self.original.as_ref().map_or(0, StoredHeaders::size);
         let fixed = ENTRY_OVERHEAD + allocated(size_of::<Self>() + 16) + allocated(self.key.as_bytes().len());
         let body = BODY_OVERHEAD + allocated(self.body.len());
-        (fixed + self.vary.size() + headers + body).next_multiple_of(BLOCK_SIZE)
+        let trailers = self.trailers.as_ref().map_or(0, |lines| allocated(lines.len() + 16));
+        (fixed + self.vary.size() + headers + body + trailers).next_multiple_of(BLOCK_SIZE)
     }
 }
 
@@ -172,6 +179,14 @@ impl Object {
             headers.append(b"accept-ranges", b"bytes");
         }
         body
+    }
+
+    /// Adds the trailers to the response whose head is in `exchange`, if it carries the whole body.
+    #[inline]
+    pub(crate) fn add_trailers(&self, exchange: &mut Exchange) {
+        if let Some(trailers) = self.trailers.as_ref().filter(|_| exchange.response.status == 200) {
+            exchange.set_local_trailers(Arc::clone(trailers));
+        }
     }
 
     /// Adds this object's validators to a request (RFC 9111 4.3.1). Returns `false` if it has none.

@@ -38,6 +38,7 @@ fn finish(cache: &Cache, url: &str, fetch: &Fetch) {
         stale_if_error: zero,
     };
     let draft = Draft {
+        trailers: None,
         key: key(url),
         vary: Vary::default(),
         headers: StoredHeaders::default(),

@@ -64,6 +64,9 @@ impl Lookup {
             miss.original =
                 Some(StoredHeaders::of_response(&response.headers, &miss.connection_options, b"set-cookie"));
         }
+        if let Some(stale) = miss.stale.as_ref().filter(|_| renewed.is_some()) {
+            stale.add_trailers(exchange);
+        }
         renewed
     }
 
@@ -116,11 +119,14 @@ impl Lookup {
         let is_renewal = miss.stage == Stage::Revalidated || miss.refresh.is_some();
         let omitted: &[u8] = if is_renewal { b"set-cookie" } else { b"" };
         miss.connection_options.extend(head::connection_options(&response.headers));
+        let renewed = miss.stale.as_ref().filter(|_| miss.stage == Stage::Revalidated);
+        let trailers = renewed.and_then(|stale| stale.trailers.clone());
         let draft = Draft {
             key: self.key.clone(),
             vary,
             headers: StoredHeaders::of_response(&response.headers, &miss.connection_options, omitted),
             original: miss.original.take(),
+            trailers,
             lifetime,
             version: miss.fetch.version,
             received_at: exchange.times.response.unwrap_or_else(Instant::now),
@@ -162,7 +168,9 @@ impl Lookup {
         let is_bounded = match response.framing {
             Framing::None => true,
             Framing::Length(length) => length <= self.cache.settings.max_object_size as u64,
-            Framing::Chunked | Framing::UntilClose => miss.body.is_some(),
+            Framing::Chunked | Framing::UntilClose => {
+                miss.body.is_some() || exchange.service == Some(SERVICE_NAME)
+            }
         };
         if response.status == 200
             && is_bounded

@@ -41,6 +41,8 @@ pub struct Chain {
     pub(crate) tolerates_half_close: bool,
     /// Set by `Exchange::drop_request_trailers`.
     pub(crate) drops_trailers: bool,
+    /// Set by `Exchange::set_local_trailers`.
+    pub(super) local_trailers: Option<Arc<[u8]>>,
     /// Set by `Exchange::abort_with`.
     pub(super) abort_verdict: Option<Box<Verdict>>,
     fork: Option<Box<Fork>>,

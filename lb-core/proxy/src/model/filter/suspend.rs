@@ -4,6 +4,7 @@ use crate::base::sample::Sample;
 use crate::model::exchange::Exchange;
 use crate::model::rule::{Verdict, Wait};
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::{Mutex, PoisonError};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
@@ -57,6 +58,16 @@ impl Exchange {
 
     pub(crate) fn take_abort_verdict(&mut self) -> Option<Verdict> {
         self.filters.as_mut()?.abort_verdict.take().map(|verdict| *verdict)
+    }
+
+    /// Adds trailers, as HTTP/1 lines, to the `LocalResponse` that the calling filter is about to return.
+    #[doc(hidden)]
+    pub fn set_local_trailers(&mut self, trailers: Arc<[u8]>) {
+        self.filters.get_or_insert_default().local_trailers = Some(trailers);
+    }
+
+    pub(crate) fn take_local_trailers(&mut self) -> Option<Arc<[u8]>> {
+        self.filters.as_mut()?.local_trailers.take()
     }
 
     /// Discards the request's trailers, in which a client could repeat a header that a rule has removed.

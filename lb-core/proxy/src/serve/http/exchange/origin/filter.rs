@@ -5,6 +5,7 @@ use crate::model::exchange::{Cause, Phase};
 use crate::model::filter::Event;
 use crate::model::filter::{LocalResponse, ServerOutcome, Side};
 use crate::serve::http::exchange::{Run, Stop};
+use crate::serve::http::relay::use_chunks;
 use crate::upstream::shared;
 use lb_wire::http::message::Framing;
 use lb_wire::http::{HeaderId, HeaderKey, Link};
@@ -62,7 +63,13 @@ impl Run<'_> {
         source: &mut Source,
     ) -> Origin {
         self.exchange.service = Some(name);
+        let trailers = self.exchange.take_local_trailers();
         let response = &mut self.exchange.response;
+        if let Some(trailers) = trailers {
+            response.framing = use_chunks(&mut response.headers);
+            *source = Source::Local(Local::with_trailers(body, trailers));
+            return Origin::Service;
+        }
         response.headers.remove_of(HeaderId::TransferEncoding);
         response.headers.remove_of(HeaderId::ContentLength);
         if !matches!(response.status, ..200 | 204 | 304) {

@@ -9,6 +9,7 @@ use bytes::{Buf, Bytes};
 use lb_wire::http::End;
 use std::io::{self, IoSlice};
 use std::pin::pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
 /// Number of reads after which other connections get a turn. Neither these reads nor writes to a fast client block.
@@ -34,11 +35,20 @@ pub(crate) struct LocalBody {
 enum Producer {
     Pieces(Box<dyn Pieces>),
     Applet(Box<Running>),
+    /// Only trailers follow.
+    Trailers(Arc<[u8]>),
 }
 
 impl Local {
     pub(crate) fn whole(ready: Bytes) -> Self {
         Self { body: LocalBody { ready, producer: None, reads: 0 }, upload: None }
+    }
+
+    pub(crate) fn with_trailers(ready: Bytes, trailers: Arc<[u8]>) -> Self {
+        Self {
+            body: LocalBody { ready, producer: Some(Producer::Trailers(trailers)), reads: 0 },
+            upload: None,
+        }
     }
 
     pub(crate) fn pieces(pieces: Box<dyn Pieces>) -> Self {
@@ -88,7 +98,7 @@ impl End for LocalBody {
         loop {
             match &mut self.producer {
                 _ if !self.ready.is_empty() => {}
-                None => return Poll::Ready(Ok(0)),
+                None | Some(Producer::Trailers(_)) => return Poll::Ready(Ok(0)),
                 Some(Producer::Applet(running)) => return running.poll_read(cx, space),
                 Some(Producer::Pieces(pieces)) => {
                     let mut piece = String::with_capacity(2 * PIECE);
@@ -130,6 +140,9 @@ impl End for LocalBody {
     fn acknowledge(&self) {}
 
     fn take_trailers(&mut self) -> Vec<u8> {
+        if let Some(Producer::Trailers(trailers)) = &self.producer {
+            return trailers.to_vec();
+        }
         self.applet().map(Running::take_trailers).unwrap_or_default()
     }
 
