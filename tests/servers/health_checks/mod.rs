@@ -6,6 +6,7 @@ mod email;
 mod killed;
 mod many;
 mod protocols;
+mod violations;
 
 use lb_harness::debian;
 use std::error::Error;

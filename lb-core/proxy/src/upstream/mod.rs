@@ -16,6 +16,7 @@ pub mod persistence;
 pub mod pool;
 pub(crate) mod proxy_header;
 pub(crate) mod quic;
+mod response_reader;
 pub(crate) mod selection;
 #[doc(hidden)]
 pub mod shared;

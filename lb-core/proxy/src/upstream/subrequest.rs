@@ -8,30 +8,17 @@ use crate::upstream::connection::Upstream;
 use crate::upstream::detached::Detached;
 use crate::upstream::judgement::Wait;
 use crate::upstream::proxy_header::reuse_key;
+use crate::upstream::response_reader::{ReadError, ResponseReader};
 use crate::upstream::{pool, shared};
 use haproxy_cfg_parser::model::HttpReuse;
 use lb_wire::clock;
-use lb_wire::http::h1::{
-    Body, Connection, ConnectionHeader, Parsed, Progress, parse_response, write_request,
-};
-use lb_wire::http::message::Framing;
+use lb_wire::http::h1::{ConnectionHeader, write_request};
 use lb_wire::http::{End, Link};
-use lb_wire::net::{Buffer, Deadline};
+use lb_wire::net::Deadline;
 use std::future::poll_fn;
 use std::sync::Arc;
 
-/// Limits on the response to a subrequest.
-#[derive(Clone, Copy, Debug)]
-pub struct Limits {
-    /// Maximum size of the head, in bytes.
-    pub head: usize,
-    /// Maximum number of headers.
-    pub headers: usize,
-    /// Maximum size of the body, in bytes.
-    pub body: usize,
-    /// Whether the body is read without being stored, in which case it may have any size.
-    pub discards_body: bool,
-}
+pub use super::response_reader::Limits;
 
 /// Reason why a subrequest has no response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,6 +43,12 @@ impl Detached {
     pub async fn send(&mut self, body: &[u8], limits: Limits, is_repeatable: bool) -> Result<(), Failure> {
         let policy = self.backend.http_reuse;
         self.backend.stats.counters.mine().req_tot.inc();
+        let reader = ResponseReader {
+            method: self.exchange.request.method,
+            limits,
+            accepts_violations: self.backend.options.accept_invalid_response,
+            idle: None,
+        };
         let mut may_reuse = policy != HttpReuse::Never;
         loop {
             let mut pooled = None;
@@ -72,7 +65,7 @@ impl Detached {
             let sent_at = clock::now();
             let key = RequestKey::of(&self.exchange);
             let wait = Wait { backend: &self.backend, server, key, since: sent_at };
-            let result = round_trip(&mut link, &mut self.exchange, body, limits).await;
+            let result = round_trip(&mut link, &mut self.exchange, body, &reader).await;
             wait.end();
             let is_reusable = match result {
                 Err(Failure::Closed) if reused && is_repeatable => {
@@ -134,7 +127,7 @@ async fn round_trip(
     link: &mut Link,
     exchange: &mut Exchange,
     body: &[u8],
-    limits: Limits,
+    reader: &ResponseReader,
 ) -> Result<bool, Failure> {
     let (mut head, mut never) = (Vec::new(), Deadline::default());
     if !link.is_multiplexed() {
@@ -146,64 +139,10 @@ async fn round_trip(
     if !body.is_empty() {
         link.finish(b"");
     }
-    let mut buffer = Buffer::new(limits.head);
-    let connection = read_head(link, exchange, &mut buffer, limits.headers).await?;
-    let framing = link.read_framing(exchange.response.framing);
-    let mut decoder = Body::new(framing);
-    while !decoder.is_done() {
-        match decoder.step(buffer.filled()).map_err(|_| Failure::Invalid)? {
-            Progress::Skip(length) => buffer.consume(length),
-            Progress::Data(length) if limits.discards_body => buffer.consume(length),
-            Progress::Data(length) if exchange.response_body.len() + length > limits.body => {
-                return Err(Failure::Invalid);
-            }
-            Progress::Data(length) => {
-                exchange.response_body.extend_from_slice(buffer.slice(0..length));
-                buffer.consume(length);
-            }
-            Progress::End(trailers, blank) => {
-                buffer.consume(trailers + blank);
-                break;
-            }
-            Progress::More if buffer.is_full() => return Err(Failure::Invalid),
-            Progress::More => match link.read(&mut buffer, &mut never).await {
-                Ok(0) if decoder.ends_at_close() => break,
-                Ok(1..) => {}
-                _ => return Err(Failure::Invalid),
-            },
-        }
-    }
-    Ok(!connection.close && !connection.doubtful && framing != Framing::UntilClose && buffer.is_empty())
-}
-
-/// Reads the final response head into `exchange.response`.
-async fn read_head(
-    link: &mut Link,
-    exchange: &mut Exchange,
-    buffer: &mut Buffer,
-    max_headers: usize,
-) -> Result<Connection, Failure> {
-    const MAX_INTERIM_RESPONSES: usize = 8;
-    let (method, response, mut interim) = (exchange.request.method, &mut exchange.response, 0);
-    loop {
-        response.clear();
-        let mut connection = Connection::default();
-        match parse_response(buffer.filled(), max_headers, method, response, &mut connection) {
-            Parsed::Complete(length) => buffer.consume(length),
-            Parsed::Partial if !buffer.is_full() => {
-                let failure = if buffer.is_empty() { Failure::Closed } else { Failure::Invalid };
-                match poll_fn(|cx| link.poll_response(cx, buffer, response)).await.map_err(|_| failure)? {
-                    Some(decoded) => connection = decoded,
-                    None => continue,
-                }
-            }
-            Parsed::Partial | Parsed::Invalid(..) => return Err(Failure::Invalid),
-        }
-        match response.status {
-            _ if connection.upgrade => return Err(Failure::Invalid),
-            200.. => return Ok(connection),
-            _ if interim == MAX_INTERIM_RESPONSES => return Err(Failure::Invalid),
-            _ => interim += 1,
-        }
-    }
+    reader.read(link, &mut exchange.response, &mut exchange.response_body).await.map_err(
+        |error| match error {
+            ReadError::Closed => Failure::Closed,
+            ReadError::Invalid | ReadError::Inactive => Failure::Invalid,
+        },
+    )
 }

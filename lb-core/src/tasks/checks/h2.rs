@@ -1,7 +1,7 @@
 //! HTTP checks over HTTP/2. Requests and responses are translated from and to HTTP/1 text.
 
 use crate::connect::H2Io;
-use crate::http::h1::{Connection, ConnectionHeader, Parsed, parse_request, write_response};
+use crate::http::h1::{Connection, ConnectionHeader, Lenience, Parsed, parse_request_with, write_response};
 use crate::http::h2::{Limits, Shared, Stream};
 use crate::http::message::{Framing, Request, Response};
 use crate::net::{Buffer, Deadline, Fail, Io};
@@ -48,8 +48,10 @@ impl H2Check {
         let invalid = || Fail::Io(io::ErrorKind::InvalidInput.into());
         let text = &as_http11(text);
         let max_headers = text.len();
+        // As over HTTP/1, the target may hold bytes that a client may not send.
+        let lenience = &mut Lenience::new(true);
         let Parsed::Complete(head) =
-            parse_request(text, max_headers, &mut request, &mut Connection::default())
+            parse_request_with(text, max_headers, &mut request, &mut Connection::default(), lenience)
         else {
             return Err(invalid());
         };

@@ -12,6 +12,7 @@ use crate::plan::Plan;
 use crate::proxy::Backend;
 use crate::server::{Operational, Server, ServerState};
 use agent::Administrative;
+use haproxy_cfg_parser::model::Mode;
 use script::CheckTarget;
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -253,6 +254,7 @@ impl Driver<'_> {
             inter: self.probe.pace.inter,
             bufsize: plan.bufsize,
             max_headers: plan.max_headers,
+            accepts_violations: backend.mode == Mode::Http && backend.options.accept_invalid_response,
             exchange,
         };
         script::run(script, subject, on_report).await

@@ -44,6 +44,8 @@ pub(crate) struct CheckTarget<'a> {
     pub(crate) bufsize: usize,
     /// Maximum number of headers in an HTTP response (`tune.http.maxhdr`).
     pub(crate) max_headers: usize,
+    /// `option accept-unsafe-violations-in-http-response`.
+    pub(crate) accepts_violations: bool,
     /// Context for evaluating expressions.
     pub(crate) exchange: Option<Box<Exchange>>,
 }
@@ -440,7 +442,13 @@ impl Run<'_> {
 
     fn evaluate_http(&mut self, step: &Step, expect: &Expect) -> (Verdict, i32) {
         let view = self.view(0);
-        match read(view.input, view.is_complete, self.method, self.subject.max_headers) {
+        match read(
+            view.input,
+            view.is_complete,
+            self.method,
+            self.subject.max_headers,
+            self.subject.accepts_violations,
+        ) {
             ParseOutcome::More => (Verdict::Wait, 0),
             ParseOutcome::Invalid => (Verdict::Done(Report::new(Status::SocketError, "")), 0),
             ParseOutcome::BadBody => (self.script.bad_body(step, expect, &view), 0),

@@ -1,6 +1,6 @@
 //! Parses a possibly incomplete HTTP check response.
 
-use lb_wire::http::h1::{Body, Connection, Parsed, Progress, parse_response};
+use lb_wire::http::h1::{Body, Connection, Lenience, Parsed, Progress, parse_response, parse_response_with};
 use lb_wire::http::{Method, Response};
 
 /// Borrowed view of a response, for evaluating `expect` steps.
@@ -40,10 +40,19 @@ pub enum ParseOutcome {
 
 /// Parses the response to a `method` request. `last` means that the input is complete.
 #[doc(hidden)]
-pub fn read(input: &[u8], last: bool, method: Method, max_headers: usize) -> ParseOutcome {
+pub fn read(
+    input: &[u8],
+    last: bool,
+    method: Method,
+    max_headers: usize,
+    accepts_violations: bool,
+) -> ParseOutcome {
     let mut answer = Box::new(Received::default());
     let mut connection = Connection::default();
-    let head = match parse_response(input, max_headers, method, &mut answer.response, &mut connection) {
+    let lenience = &mut Lenience::new(accepts_violations);
+    let parsed =
+        parse_response_with(input, max_headers, method, &mut answer.response, &mut connection, lenience);
+    let head = match parsed {
         Parsed::Complete(length) => length,
         Parsed::Partial if !last => return ParseOutcome::More,
         Parsed::Partial | Parsed::Invalid(..) => return ParseOutcome::Invalid,
@@ -56,7 +65,7 @@ pub fn read(input: &[u8], last: bool, method: Method, max_headers: usize) -> Par
     ParseOutcome::Answer(answer)
 }
 
-/// Returns whether `input` is exactly one final response, after which the connection can serve any client.
+/// Returns whether `input` is exactly one valid, final response, after which the connection can serve any client.
 #[doc(hidden)]
 pub fn leaves_connection_reusable(input: &[u8], method: Method, max_headers: usize) -> bool {
     let (mut response, mut connection) = (Response::default(), Connection::default());
@@ -105,7 +114,7 @@ mod tests {
     use super::*;
 
     fn answer(input: &[u8], last: bool) -> (u16, Vec<u8>, bool) {
-        match read(input, last, Method::Get, 101) {
+        match read(input, last, Method::Get, 101, false) {
             ParseOutcome::Answer(answer) => (answer.response.status, answer.body, answer.done),
             ParseOutcome::More => (0, b"more".to_vec(), false),
             ParseOutcome::Invalid => (0, b"invalid".to_vec(), true),
