@@ -1,6 +1,7 @@
 //! Lua scripts, compared with HAProxy where it behaves the same.
 
 mod content;
+mod http_client;
 mod limits;
 mod reference;
 mod streaming;

@@ -6,9 +6,9 @@ use super::{Args, Deferred, Environment, Immediate, Outcome, in_frame};
 use crate::shared::lock;
 use crate::value::Datum;
 use lb_proxy::connect::{ConnectParams, Route, TlsParams};
-use lb_proxy::http_client::{self, Request};
+use lb_proxy::http_client::{self, Destination, VerbatimRequest};
 use lb_proxy::sample::parse_address;
-use lb_wire::net::{Deadline, Io, ServerAddress};
+use lb_wire::net::{Deadline, Io, ServerAddress, marked_name};
 use std::future::poll_fn;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex};
@@ -99,13 +99,17 @@ impl Socket {
     }
 }
 
-/// Interprets an address as `server` lines write it. Returns `None` if its name does not resolve.
-async fn destination(text: &str, port: Option<u16>) -> Result<Option<ServerAddress>, String> {
-    let text = match text.split_once('@') {
-        Some(("abns", name)) => return Ok(Some(ServerAddress::Abstract(name.into()))),
-        Some(("unix", path)) => return Ok(Some(ServerAddress::Unix(path.into()))),
-        Some(("ipv4" | "ipv6" | "tcp" | "tcp4" | "tcp6", rest)) => rest,
-        _ if text.starts_with('/') => return Ok(Some(ServerAddress::Unix(text.into()))),
+/// Parses an address as `server` lines write it. Returns `None` if it needs a port and has none.
+fn parse_destination(text: &str, port: Option<u16>) -> Option<Destination> {
+    let text = match text.split_once('@').map(|(family, rest)| (family.trim_start_matches("stream+"), rest)) {
+        Some((family @ ("abns" | "abnsz"), name)) => {
+            return Some(Destination::Abstract(marked_name(name, family == "abnsz")));
+        }
+        Some(("unix" | "uxst", path)) => return Some(Destination::Unix(path.into())),
+        _ if text.starts_with('/') => return Some(Destination::Unix(text.into())),
+        Some(("ip" | "ipv4" | "ipv6" | "tcp" | "tcp4" | "tcp6" | "mptcp" | "mptcp4" | "mptcp6", rest)) => {
+            rest
+        }
         _ => text,
     };
     let (host, port) = match text.rsplit_once(':') {
@@ -114,12 +118,21 @@ async fn destination(text: &str, port: Option<u16>) -> Result<Option<ServerAddre
         }
         _ => (text, port),
     };
-    let (host, port) = (host.trim_matches(['[', ']']), port.ok_or("connect: port missing")?);
-    let ip = match parse_address(host.as_bytes()) {
-        Some(ip) => Some(ip),
-        None => http_client::resolve(host).await.first().copied(),
-    };
-    Ok(ip.map(|ip| ServerAddress::Inet(SocketAddr::new(ip, port))))
+    Some(Destination::Host(host.trim_matches(['[', ']']).to_ascii_lowercase(), port?))
+}
+
+async fn resolve(destination: Destination) -> Option<ServerAddress> {
+    Some(match destination {
+        Destination::Unix(path) => ServerAddress::Unix(path.into()),
+        Destination::Abstract(name) => ServerAddress::Abstract(name.into()),
+        Destination::Host(host, port) => {
+            let ip = match parse_address(host.as_bytes()) {
+                Some(ip) => ip,
+                None => *http_client::resolve(&host).await.first()?,
+            };
+            ServerAddress::Inet(SocketAddr::new(ip, port))
+        }
+    })
 }
 
 /// Selects the active configuration's client settings. They apply to the whole thread, so a replaced configuration's
@@ -134,7 +147,9 @@ fn configure_client(environment: &Environment) -> Result<(), String> {
 /// Takes an address, a port, whether to use TLS and a timeout. Returns `nil` if the connection fails.
 async fn connect(environment: Arc<Environment>, args: Args) -> Outcome {
     configure_client(&environment)?;
-    let Some(address) = destination(&args.word(0)?, args.optional(1, Args::int)?).await? else {
+    let destination =
+        parse_destination(&args.word(0)?, args.optional(1, Args::int)?).ok_or("connect: port missing")?;
+    let Some(address) = resolve(destination).await else {
         return Ok(Datum::Nil);
     };
     let connector = args
@@ -162,46 +177,37 @@ async fn connect(environment: Arc<Environment>, args: Args) -> Outcome {
 /// Takes a method, a URL, a list of header names and values, a body, a destination and an inactivity timeout.
 async fn http_request(environment: Arc<Environment>, args: Args) -> Outcome {
     configure_client(&environment)?;
-    let (method, url, destination) = (args.word(0)?, args.word(1)?, args.optional(4, Args::word)?);
-    if !http_client::is_url(&url) {
-        return Err("Can't generate the HTTP request".to_owned());
+    let (method, url) = (args.bytes(0)?.to_vec(), args.bytes(1)?.to_vec());
+    let mut request = VerbatimRequest::new(&method, &url).ok_or("Can't generate the HTTP request")?;
+    request.headers =
+        args.pairs(2)?.into_iter().map(|(name, value)| (name, field_value(&value).into_owned())).collect();
+    request.body = args.optional(3, Args::bytes)?.map(|body| body.to_vec());
+    if let Some(text) = args.optional(4, Args::word)? {
+        let default_port = (!text.contains(':') || text.ends_with(']')).then_some(80);
+        let Some(destination) = parse_destination(&text, default_port) else { return Ok(failure(503)) };
+        request.destination = Some(destination);
     }
-    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-    let fields: Vec<(String, String)> =
-        args.pairs(2)?.iter().map(|(name, value)| (text(name), text(&field_value(value)))).collect();
-    let headers: Vec<(&str, &str)> =
-        fields.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
-    let body = args.optional(3, Args::bytes)?.map(|body| body.to_vec());
-    let destination = destination.as_deref().map(|text| text.split_once('@').map_or(text, |(_, rest)| rest));
-    let (socket, address) =
-        (destination.filter(|text| text.starts_with('/')), destination.filter(|text| !text.starts_with('/')));
-    let request = Request {
-        method: &method,
-        headers: &headers,
-        body: body.as_deref().map(|body| ("", body)),
-        socket,
-        ..Request::get(&url)
-    };
     let timeout = args.time(5)?.filter(|time| !time.is_zero());
     let max_body = MAX_RESPONSE_BODY.min(environment.shared.settings.max_memory);
-    let failure = |status: u16| {
-        let reason = lb_wire::http::reason::reason(status).into();
-        Datum::record([
-            ("status", Datum::int(status)),
-            ("reason", reason),
-            ("headers", Datum::list([])),
-            ("body", "".into()),
-        ])
-    };
-    Ok(match request.send_verbatim(address, max_body, timeout).await {
-        Ok(mut response) => Datum::record([
+    Ok(match request.send(max_body, timeout).await {
+        Ok((response, body)) => Datum::record([
             ("status", Datum::int(response.status)),
             ("reason", response.reason().into()),
-            ("headers", Datum::headers(response.fields().filter(|(name, _)| *name != b"connection"))),
-            ("body", Datum::Bytes(std::mem::take(&mut response.body))),
+            ("headers", Datum::headers(response.headers.iter().filter(|(name, _)| *name != b"connection"))),
+            ("body", Datum::Bytes(body)),
         ]),
         Err(status) => failure(status),
     })
+}
+
+/// Returns the response that stands for a failed request.
+fn failure(status: u16) -> Datum {
+    Datum::record([
+        ("status", Datum::int(status)),
+        ("reason", lb_wire::http::reason::reason(status).into()),
+        ("headers", Datum::list([])),
+        ("body", "".into()),
+    ])
 }
 
 impl Network {

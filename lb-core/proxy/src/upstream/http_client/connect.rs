@@ -21,27 +21,52 @@ const KEEPALIVE: TcpKeepalive = TcpKeepalive::new()
 /// Delay before retrying once connecting has failed for every address of the host.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
-pub(super) async fn open(settings: &Settings, url: &Url, request: &Request<'_>) -> Result<Io, String> {
-    open_at(settings, url, url, request).await
+/// The address to which a connection is opened.
+#[doc(hidden)]
+pub enum Destination {
+    /// A host name or an IP address without brackets, and a port.
+    Host(String, u16),
+    /// The path of a Unix socket.
+    Unix(String),
+    /// The name of an abstract Unix socket.
+    Abstract(String),
 }
 
-/// Connects to the host and port of `destination`, with the TLS settings that `url` requires.
+pub(super) async fn open(settings: &Settings, url: &Url, request: &Request<'_>) -> Result<Io, String> {
+    let destination = match request.socket {
+        Some(path) => Destination::Unix(path.to_owned()),
+        None => Destination::Host(url.host.clone(), url.port),
+    };
+    open_at(settings, url, &destination, request.connector).await
+}
+
+/// Connects to `destination`, with the TLS settings that `url` requires.
 pub(super) async fn open_at(
     settings: &Settings,
     url: &Url,
-    destination: &Url,
-    request: &Request<'_>,
+    destination: &Destination,
+    connector: Option<&Connector>,
 ) -> Result<Io, String> {
-    let connector = match request.connector.or(settings.connector.as_deref()) {
+    let connector = match connector.or(settings.connector.as_deref()) {
         _ if !url.is_https => None,
         None => return Err(format!("no CA certificates are loaded for https://{}", url.authority())),
         connector => connector,
     };
     let dial =
         async |address: ServerAddress| dial(address, &url.host, connector, settings.connect_timeout).await;
-    if let Some(path) = request.socket {
-        return dial(ServerAddress::Unix(path.into())).await.map_err(|error| describe(path, &error));
-    }
+    let destination = match destination {
+        Destination::Host(host, port) => Url { host: host.clone(), port: *port, ..url.clone() },
+        Destination::Unix(path) => {
+            return dial(ServerAddress::Unix(path.as_str().into()))
+                .await
+                .map_err(|error| describe(path, &error));
+        }
+        Destination::Abstract(name) => {
+            return dial(ServerAddress::Abstract(name.as_str().into()))
+                .await
+                .map_err(|error| describe(name, &error));
+        }
+    };
     let families = match settings.names.prefer {
         Lookup::Ipv4First => [Lookup::Ipv4First, Lookup::Ipv6First],
         Lookup::Ipv6First => [Lookup::Ipv6First, Lookup::Ipv4First],

@@ -11,17 +11,22 @@ mod connect;
 mod response;
 mod stream;
 mod url;
+mod verbatim;
 
+#[doc(hidden)]
+pub use connect::Destination;
 #[doc(hidden)]
 pub use response::{Lines, Response};
 #[doc(hidden)]
 pub use url::{encode_query, is_url};
+#[doc(hidden)]
+pub use verbatim::VerbatimRequest;
 
 use crate::model::plan::http_client::Settings;
 use lb_tls::Connector;
 use pingora_core::protocols::http::v1::client::HttpSession;
 use pingora_http::RequestHeader;
-use response::{Head, INACTIVE, describe};
+use response::{Head, describe};
 use std::cell::RefCell;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -32,8 +37,6 @@ use url::Url;
 /// Limit for a whole request, from name resolution to the last byte of a buffered response.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 const MAX_REDIRECTS: usize = 5;
-/// Size of the parts in which a request body is written. An inactivity timeout applies to each.
-const WRITE_SIZE: usize = 16 << 10;
 
 thread_local! {
     static SETTINGS: RefCell<Arc<Settings>> = RefCell::default();
@@ -122,53 +125,6 @@ impl<'a> Request<'a> {
         }
     }
 
-    /// Sends the request with exactly its own headers, follows no redirect and reads a response body of at most
-    /// `max_body` bytes. `address` replaces the URL's host and port for the connection. `idle` limits the time to
-    /// connect, and each period in which the server neither reads nor sends.
-    ///
-    /// # Errors
-    /// Returns the status with which a gateway reports the failure: 502, 503 or 504.
-    pub async fn send_verbatim(
-        self,
-        address: Option<&str>,
-        max_body: usize,
-        idle: Option<Duration>,
-    ) -> Result<Response, u16> {
-        const UNREACHABLE: u16 = 503;
-        let url = Url::parse(self.url).ok_or(UNREACHABLE)?;
-        let destination = address.map(|address| Url::parse(&format!("http://{address}/")).ok_or(UNREACHABLE));
-        let destination = destination.transpose()?;
-        let header = self.verbatim_header(&url).map_err(|_| UNREACHABLE)?;
-        // As in HAProxy, the `Host` header supplies the TLS server name, so that a URL can name an IP address.
-        let host = self.headers.iter().find(|(name, _)| name.eq_ignore_ascii_case("host"));
-        let named = host.and_then(|(_, host)| Url::parse(&format!("https://{host}/")));
-        let named = Url { host: named.map_or_else(|| url.host.clone(), |named| named.host), ..url.clone() };
-        let settings = settings();
-        let opening = connect::open_at(&settings, &named, destination.as_ref().unwrap_or(&url), &self);
-        let Ok(Ok(io)) = timeout(idle.unwrap_or(Duration::MAX), opening).await else {
-            return Err(UNREACHABLE);
-        };
-        let status = |reason: String| if reason == INACTIVE { 504_u16 } else { 502 };
-        let (head, session) = self.round_trip(io, header, idle).await.map_err(status)?;
-        Response::read(head, session, max_body).await.map_err(status)
-    }
-
-    fn verbatim_header(&self, url: &Url) -> pingora_core::Result<RequestHeader> {
-        let mut header = RequestHeader::build(self.method, url.target.as_bytes(), None)?;
-        for (name, value) in self.headers {
-            header.append_header(name.to_ascii_lowercase(), *value)?;
-        }
-        if !header.headers.contains_key("host") {
-            header.insert_header("host", url.authority())?;
-        }
-        header.remove_header("transfer-encoding");
-        header.remove_header("content-length");
-        if let Some((_, content)) = self.body {
-            header.insert_header("content-length", content.len())?;
-        }
-        Ok(header)
-    }
-
     async fn follow_redirects(self) -> Result<(Head, HttpSession), String> {
         let mut is_foreign = false;
         let mut url = Url::parse(self.url).ok_or_else(|| format!("'{}' is not a valid URL", self.url))?;
@@ -204,22 +160,11 @@ impl<'a> Request<'a> {
             .map(|url| url.ok_or("the proxy's address is invalid or the URL is not 'http'"))
             .transpose()?;
         let io = connect::open(&settings(), proxy.as_ref().unwrap_or(url), self).await?;
-        self.round_trip(io, header, None).await
-    }
-
-    async fn round_trip(
-        &self,
-        io: lb_wire::net::Io,
-        header: RequestHeader,
-        idle: Option<Duration>,
-    ) -> Result<(Head, HttpSession), String> {
         let mut session = HttpSession::new(Box::new(stream::Stream(io)));
-        (session.read_timeout, session.write_timeout) = (idle, idle);
         let exchange = async {
             session.write_request_header(Box::new(header)).await?;
-            let (_, content) = self.body.unwrap_or_default();
-            for part in content.chunks(WRITE_SIZE) {
-                session.write_body(part).await?;
+            if let Some((_, content @ [_, ..])) = self.body {
+                session.write_body(content).await?;
             }
             session.finish_body().await?;
             loop {

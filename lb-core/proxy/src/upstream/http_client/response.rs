@@ -30,16 +30,6 @@ impl Head {
         format!("{:?} {} {reason}\r\n{}\r\n", self.header.version, self.status, fields.collect::<String>())
     }
 
-    /// Returns the reason phrase.
-    pub fn reason(&self) -> &str {
-        self.header.get_reason_phrase().unwrap_or_default()
-    }
-
-    /// Iterates over the headers, as lower-case name and value.
-    pub fn fields(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
-        self.header.headers.iter().map(|(name, value)| (name.as_str().as_bytes(), value.as_bytes()))
-    }
-
     /// Returns the first value of a header, if it is ASCII.
     pub fn header(&self, name: &str) -> Option<&str> {
         self.header.headers.get(name)?.to_str().ok()
@@ -124,9 +114,6 @@ impl Lines {
     }
 }
 
-/// The description of an inactivity timeout.
-pub(super) const INACTIVE: &str = "the server was inactive for too long";
-
 /// Describes a Pingora error for the log. Pingora's own message is not used, because it may contain raw bytes
 /// from the server.
 pub(super) fn describe(error: &Error) -> String {
@@ -134,7 +121,6 @@ pub(super) fn describe(error: &Error) -> String {
         ErrorType::ConnectionClosed => {
             "the server closed the connection before the end of the response".into()
         }
-        ErrorType::ReadTimedout | ErrorType::WriteTimedout => INACTIVE.into(),
         ErrorType::ReadError | ErrorType::WriteError => {
             match error.root_cause().downcast_ref::<std::io::Error>() {
                 Some(cause) => format!("the connection failed: {cause}"),

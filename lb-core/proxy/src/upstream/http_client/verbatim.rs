@@ -1,0 +1,123 @@
+//! Requests whose bytes a script supplies.
+//!
+//! Scripts pass on the targets and headers of clients. Pingora's types reject some bytes that lb accepts in traffic,
+//! so these requests do not use its session.
+
+use super::connect::{self, Destination};
+use super::url::Url;
+use crate::upstream::response_reader::{Limits, ReadError, ResponseReader};
+use lb_wire::http::header::is_token;
+use lb_wire::http::{Link, Method, Response};
+use lb_wire::net::Deadline;
+use std::time::Duration;
+use tokio::time::timeout;
+
+const MAX_RESPONSE_HEAD: usize = 64 << 10;
+const MAX_RESPONSE_HEADERS: usize = 256;
+/// Size of the parts in which a request is written. The inactivity timeout applies to each.
+const WRITE_SIZE: usize = 16 << 10;
+
+const BAD_GATEWAY: u16 = 502;
+const UNAVAILABLE: u16 = 503;
+const GATEWAY_TIMEOUT: u16 = 504;
+
+/// A request that is sent with exactly its own target and headers, and follows no redirect.
+#[doc(hidden)]
+pub struct VerbatimRequest<'a> {
+    method: &'a [u8],
+    origin: Url,
+    /// The part of the URL after the authority.
+    target: &'a [u8],
+    /// Names and values. `Content-Length` and `Transfer-Encoding` are ignored, because `body` sets the framing.
+    pub headers: Vec<(Vec<u8>, Vec<u8>)>,
+    pub body: Option<Vec<u8>>,
+    /// The address that replaces the URL's host and port for the connection.
+    pub destination: Option<Destination>,
+}
+
+impl<'a> VerbatimRequest<'a> {
+    /// Returns `None` if the method or the origin is invalid, or if the target has a space or a control character,
+    /// at which a server could end it.
+    pub fn new(method: &'a [u8], url: &'a [u8]) -> Option<Self> {
+        let authority = memchr::memmem::find(url, b"://")? + 3;
+        let length = memchr::memchr3(b'/', b'?', b'#', &url[authority..]);
+        let (origin, target) = url.split_at(length.map_or(url.len(), |length| authority + length));
+        let origin = Url::parse(str::from_utf8(origin).ok()?)?;
+        if !is_token(method) || target.iter().any(|byte| *byte == b' ' || byte.is_ascii_control()) {
+            return None;
+        }
+        Some(Self { method, origin, target, headers: Vec::new(), body: None, destination: None })
+    }
+
+    /// Sends the request, and returns the response with a body of at most `max_body` bytes. `idle` limits the time to
+    /// connect, and each period in which the server neither reads nor sends.
+    ///
+    /// # Errors
+    /// Returns the status with which a gateway reports the failure: 502, 503 or 504.
+    pub async fn send(self, max_body: usize, idle: Option<Duration>) -> Result<(Response, Vec<u8>), u16> {
+        let head = self.head().ok_or(UNAVAILABLE)?;
+        let limit = idle.unwrap_or(Duration::MAX);
+        let mut link = timeout(limit, self.connect()).await.ok().flatten().ok_or(UNAVAILABLE)?;
+        let mut never = Deadline::default();
+        for part in head.chunks(WRITE_SIZE).chain(self.body.as_deref().unwrap_or_default().chunks(WRITE_SIZE))
+        {
+            let written = timeout(limit, link.write_all(part, &mut never)).await;
+            written.map_err(|_| GATEWAY_TIMEOUT)?.map_err(|_| BAD_GATEWAY)?;
+        }
+        let limits = Limits {
+            head: MAX_RESPONSE_HEAD,
+            headers: MAX_RESPONSE_HEADERS,
+            body: max_body,
+            discards_body: false,
+        };
+        let reader =
+            ResponseReader { method: Method::of(self.method), limits, accepts_violations: false, idle };
+        let (mut response, mut body) = (Response::default(), Vec::new());
+        match reader.read(&mut link, &mut response, &mut body).await {
+            Ok(_) => Ok((response, body)),
+            Err(ReadError::Inactive) => Err(GATEWAY_TIMEOUT),
+            Err(ReadError::Closed | ReadError::Invalid) => Err(BAD_GATEWAY),
+        }
+    }
+
+    fn host(&self) -> Option<&[u8]> {
+        self.headers.iter().find(|(name, _)| name.eq_ignore_ascii_case(b"host")).map(|(_, host)| &host[..])
+    }
+
+    /// Serialises the head. Returns `None` if a header is invalid.
+    fn head(&self) -> Option<Vec<u8>> {
+        let root: &[u8] = if self.target.starts_with(b"/") { b"" } else { b"/" };
+        let mut head = [self.method, b" ", root, self.target, b" HTTP/1.1\r\n"].concat();
+        let mut add = |name: &[u8], value: &[u8]| head.extend([name, b": ", value, b"\r\n"].concat());
+        for (name, value) in &self.headers {
+            if !is_token(name) || memchr::memchr3(b'\r', b'\n', 0, value).is_some() {
+                return None;
+            }
+            let name = name.to_ascii_lowercase();
+            if name != b"content-length" && name != b"transfer-encoding" {
+                add(&name, value);
+            }
+        }
+        if self.host().is_none() {
+            add(b"host", self.origin.authority().as_bytes());
+        }
+        if let Some(body) = &self.body {
+            add(b"content-length", body.len().to_string().as_bytes());
+        }
+        head.extend_from_slice(b"\r\n");
+        Some(head)
+    }
+
+    async fn connect(&self) -> Option<Link> {
+        // As in HAProxy, the `Host` header supplies the TLS server name, so that a URL can name an IP address.
+        let mut url = self.origin.clone();
+        if let Some(named) =
+            self.host().and_then(|host| Url::parse(&format!("https://{}/", str::from_utf8(host).ok()?)))
+        {
+            url.host = named.host;
+        }
+        let own = Destination::Host(self.origin.host.clone(), self.origin.port);
+        let destination = self.destination.as_ref().unwrap_or(&own);
+        connect::open_at(&super::settings(), &url, destination, None).await.ok().map(Link::Own)
+    }
+}
