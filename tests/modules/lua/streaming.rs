@@ -1,8 +1,8 @@
 //! Commands, filters and the HTTP client while data is under way.
 
 use super::{echo, post, start};
-use crate::support::client::get;
-use crate::support::compare::{on_both, read_until};
+use crate::support::client::{Connection, get};
+use crate::support::compare::{connect, exchange, on_both, read_until};
 use crate::support::site::Site;
 use lb_harness::loopback;
 use std::io::Write;
@@ -52,6 +52,35 @@ fn a_filter_replies_because_of_the_request_body() {
         let statuses =
             ["fine", "payload", "end"].map(|body| post(&site, "/", body.as_bytes()).unwrap().status);
         assert_eq!(statuses, [200, 403, 409]);
+    });
+}
+
+#[test]
+fn a_filter_sees_with_the_headers_whether_a_message_is_complete() {
+    let origin = echo();
+    let script = r#"
+        local Probe = { id = "probe", flags = filter.FLT_CFG_FL_HTX }
+        Probe.__index = Probe
+        function Probe:new() return setmetatable({}, Probe) end
+        function Probe:http_headers(txn, message)
+          if not message:eom() then txn:done({ status = 409 }) end
+        end
+        core.register_filter("probe", Probe, function(class) return class end)"#;
+    on_both(|mut site| {
+        let proxy = "listen l\n bind <0>\n filter lua.probe\n http-request wait-for-body time 1m if { path /wait }\n \
+            http-response wait-for-body time 1m";
+        start(&mut site, script, &format!("{proxy}\n server s {}", origin.address));
+        for (rest, status) in [
+            ("content-length: 1\r\n\r\na", " 200 "),
+            ("content-length: 2\r\n\r\na", " 409 "),
+            ("transfer-encoding: chunked\r\n\r\n1\r\na\r\n0\r\n\r\n", " 200 "),
+            ("transfer-encoding: chunked\r\n\r\n1\r\na\r\n", " 409 "),
+        ] {
+            let head = exchange(&mut connect(site.at[0]), &format!("POST / HTTP/1.1\r\nhost: a\r\n{rest}"));
+            assert!(head.contains(status), "{rest}: {head}");
+        }
+        let mut http2 = Connection::open(site.at[0], true, None).unwrap();
+        assert_eq!(http2.send("POST", "/wait", &[], "a").unwrap().status, 200);
     });
 }
 

@@ -147,6 +147,7 @@ impl State {
     }
 
     fn start(&mut self, side: Side, exchange: &mut Exchange) -> Verdict {
+        exchange.track_bodies();
         let verdict = if self.sides[side as usize].has_started {
             Verdict::Continue
         } else {
@@ -160,7 +161,7 @@ impl State {
         let framing =
             if side == Side::Request { exchange.request.framing } else { exchange.response.framing };
         let before = framing_headers(side, exchange);
-        self.sides[side as usize].payload.has_ended = framing == Framing::None;
+        self.sides[side as usize].payload.has_ended = framing == Framing::None || exchange.has_whole_body();
         let verdict = self.decide("http_headers", side, exchange);
         let direction = &mut self.sides[side as usize];
         direction.changes_length |= framing_headers(side, exchange) != before;

@@ -43,6 +43,8 @@ pub struct Chain {
     pub(crate) drops_trailers: bool,
     /// Set by `Exchange::set_local_trailers`.
     pub(super) local_trailers: Option<Arc<[u8]>>,
+    /// `None` until `Exchange::track_bodies` is called.
+    pub(crate) has_whole_body: Option<bool>,
     /// Set by `Exchange::abort_with`.
     pub(super) abort_verdict: Option<Box<Verdict>>,
     fork: Option<Box<Fork>>,

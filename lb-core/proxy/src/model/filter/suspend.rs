@@ -70,6 +70,18 @@ impl Exchange {
         self.filters.as_mut()?.local_trailers.take()
     }
 
+    /// Enables [`Self::has_whole_body`] for the checkpoints that follow.
+    #[doc(hidden)]
+    pub fn track_bodies(&mut self) {
+        self.filters.get_or_insert_default().has_whole_body = Some(false);
+    }
+
+    /// Returns, at the checkpoint of a head, whether all of that message has arrived.
+    #[doc(hidden)]
+    pub fn has_whole_body(&self) -> bool {
+        self.filters.as_ref().is_some_and(|chain| chain.has_whole_body == Some(true))
+    }
+
     /// Discards the request's trailers, in which a client could repeat a header that a rule has removed.
     #[doc(hidden)]
     pub fn drop_request_trailers(&mut self) {

@@ -93,9 +93,10 @@ impl Run<'_> {
         polled
     }
 
-    /// Updates the view without waiting.
-    pub(super) async fn show_arrived(&mut self, mut source: Option<&mut Source>) {
-        _ = poll_fn(|cx| Poll::Ready(self.poll_arrived(cx, source.as_deref_mut()))).await;
+    /// Updates the view without waiting. Returns whether the whole body has arrived.
+    pub(super) async fn show_arrived(&mut self, mut source: Option<&mut Source>) -> bool {
+        let polled = poll_fn(|cx| Poll::Ready(self.poll_arrived(cx, source.as_deref_mut()))).await;
+        polled == Poll::Ready(Buffered::Whole)
     }
 
     /// Waits until the view is complete or, if `at_least` is not 0, has that many bytes.

@@ -76,7 +76,13 @@ impl Run<'_> {
         checkpoint: Checkpoint,
         mut source: Option<&mut Source>,
     ) -> Result<Verdict, Stop> {
+        let tracks_body = matches!(checkpoint, Checkpoint::RequestHead | Checkpoint::ResponseHead)
+            && self.exchange.filters.as_ref().is_some_and(|chain| chain.has_whole_body.is_some());
         loop {
+            if tracks_body {
+                let is_whole = self.show_arrived(source.as_deref_mut()).await;
+                self.exchange.filters.get_or_insert_default().has_whole_body = Some(is_whole);
+            }
             match self.exchange.pass_checkpoint(checkpoint) {
                 Verdict::Wait(wait) => match self.wait(wait, source.as_deref_mut()).await? {
                     Verdict::Continue => {}
