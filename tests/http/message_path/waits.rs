@@ -38,6 +38,23 @@ fn the_log_names_a_rule_that_denies_after_a_wait() {
 }
 
 #[test]
+fn the_log_names_a_rule_whose_wait_times_out() {
+    let origin = Origin::start(|_| b"HTTP/1.1 200 OK\r\ncontent-length: 1\r\n\r\n".to_vec());
+    on_both(|mut site| {
+        let log = Collector::on(site.at[1]);
+        site.start(&format!(
+            "listen l\n bind <0>\n log <1> format raw local0\n log-format %ST:%[last_rule_line]\n \
+             http-request wait-for-body time 10ms\n http-response wait-for-body time 10ms\n server s {}",
+            origin.address
+        ));
+        exchange(&mut connect(site.at[0]), "POST / HTTP/1.1\r\nhost: a\r\ncontent-length: 1\r\n\r\n");
+        assert_eq!(log.next(), "408:13");
+        exchange(&mut connect(site.at[0]), GET);
+        assert_eq!(log.next(), "504:14");
+    });
+}
+
+#[test]
 fn heads_that_outgrow_the_buffer_fail_for_every_origin() {
     let origin = Origin::start(|_| response(200, "", ""));
     for rule in ["http-request early-hint", "http-response add-header", "http-after-response add-header"] {

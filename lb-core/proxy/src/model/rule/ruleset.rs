@@ -211,8 +211,13 @@ impl Ruleset {
     /// Records the rule that waited at `next` as the last rule, if its `verdict` ends the ruleset.
     pub(crate) fn record_waited(&self, next: usize, verdict: &Verdict, exchange: &mut Exchange) {
         if !matches!(verdict, Verdict::Continue) {
-            exchange.ended_by(self.rules.get(next.wrapping_sub(1)).and_then(|rule| rule.place.as_ref()));
+            self.record_last(next, exchange);
         }
+    }
+
+    /// Records the rule that waited at `next` as the last rule.
+    pub(crate) fn record_last(&self, next: usize, exchange: &mut Exchange) {
+        exchange.ended_by(self.rules.get(next.wrapping_sub(1)).and_then(|rule| rule.place.as_ref()));
     }
 
     /// Compiles rules. Invalid ones are reported in `context` and omitted.

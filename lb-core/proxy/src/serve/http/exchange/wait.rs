@@ -106,7 +106,7 @@ impl Run<'_> {
     }
 
     /// Performs the wait of the rule before `next`. The rule becomes `waiting_entity` if the exchange ends
-    /// meanwhile, and `last_entity` if its verdict ends the ruleset.
+    /// meanwhile, and `last_entity` if its verdict or its error page ends the ruleset.
     async fn wait_in_rule(
         &mut self,
         wait: Wait,
@@ -116,7 +116,11 @@ impl Run<'_> {
     ) -> Result<Verdict, Stop> {
         let rule = rules.waiting_rule(next).map(|place| Sample::owned(place.into_bytes()));
         self.exchange.vars.set(VarKey::WAITING_RULE, rule);
-        let verdict = self.wait(wait, source).await?;
+        let result = self.wait(wait, source).await;
+        if matches!(result, Err(Stop::Reply(_))) {
+            rules.record_last(next, &mut self.exchange);
+        }
+        let verdict = result?;
         self.exchange.vars.set(VarKey::WAITING_RULE, None);
         rules.record_waited(next, &verdict, &mut self.exchange);
         Ok(verdict)
