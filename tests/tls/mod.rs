@@ -12,6 +12,7 @@ mod library;
 mod rings;
 mod selection;
 mod sni_auto;
+mod versions;
 
 use ca::TestCa;
 use client::Client;

@@ -195,6 +195,12 @@ impl Connector {
         })
     }
 
+    /// Returns whether a TLS version stays enabled although a `no-...` keyword names it.
+    #[doc(hidden)]
+    pub fn enables_excluded_version(&self) -> bool {
+        self.settings.versions.enables_excluded()
+    }
+
     /// Returns whether `other`, which was compiled from the same `server` line, has the same settings and file
     /// contents. Connections that one connector has opened are then valid for both.
     #[doc(hidden)]

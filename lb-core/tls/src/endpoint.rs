@@ -213,6 +213,11 @@ impl Endpoint {
         })
     }
 
+    /// Returns whether a TLS version stays enabled although a `no-...` keyword names it.
+    pub fn enables_excluded_version(&self) -> bool {
+        !self.line.is_quic && self.line.settings.versions.enables_excluded()
+    }
+
     /// Returns a warning for each expired certificate.
     pub fn expiry_warnings(&self) -> Vec<String> {
         let Ok(now) = Asn1Time::days_from_now(0) else { return Vec::new() };

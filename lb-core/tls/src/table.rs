@@ -441,6 +441,7 @@ impl BindLine {
         } else if self.speaks_http {
             own.retain_alpn(TO_CLIENTS);
         }
+        own.versions = own.versions.within(self.settings.versions);
         Ok(own.or(&self.settings))
     }
 }

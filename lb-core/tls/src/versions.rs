@@ -1,6 +1,7 @@
 //! Allowed TLS protocol versions (manual 5.1 "ssl-min-ver", "force-tlsv12", "no-tlsv13").
 
 use openssl::ssl::SslVersion;
+use std::ops::RangeInclusive;
 
 /// A TLS version: its `ssl-min-ver` name, its suffix in `no-...` and `force-...`, and the library's
 /// constant.
@@ -67,15 +68,37 @@ impl Versions {
         Self { min: self.min.or(default.min), max: self.max.or(default.max), without }
     }
 
+    /// Completes a certificate's single limit with the one that follows from the `no-...` keywords of its `bind` line,
+    /// which the single limit would otherwise cancel.
+    pub(crate) fn within(self, bind: Self) -> Self {
+        if self.min.is_some() == self.max.is_some() || bind.min.is_some() || bind.max.is_some() {
+            return self;
+        }
+        let allowed = || (DEFAULT_MIN_VERSION..VERSIONS.len()).filter(|at| !bind.without[*at]);
+        let min = allowed().next().filter(|min| *min > DEFAULT_MIN_VERSION);
+        let max = allowed().next_back().filter(|max| *max < VERSIONS.len() - 1);
+        let completed = Self { min: self.min.or(min), max: self.max.or(max), ..self };
+        // A certificate that allows only excluded versions overrides the line.
+        if completed.range().is_some() { completed } else { self }
+    }
+
+    /// Returns whether a version stays enabled although a `no-...` keyword names it.
+    pub(crate) fn enables_excluded(self) -> bool {
+        self.range().is_some_and(|range| range.ignored) && self.limits().any(|at| self.without[at])
+    }
+
+    fn limits(self) -> RangeInclusive<usize> {
+        let highest = self.max.unwrap_or(VERSIONS.len() - 1);
+        self.min.unwrap_or(DEFAULT_MIN_VERSION.min(highest))..=highest
+    }
+
     /// Computes the effective range, or `None` if every version is disabled.
     pub(crate) fn range(self) -> Option<Range> {
         let forbids = self.without.contains(&true);
         let ignored = forbids && (self.min.is_some() || self.max.is_some());
-        let lowest = self.min.unwrap_or(DEFAULT_MIN_VERSION.min(self.max.unwrap_or(DEFAULT_MIN_VERSION)));
-        let highest = self.max.unwrap_or(VERSIONS.len() - 1);
         let allowed = |at: &usize| ignored || !self.without[*at];
-        let min = (lowest..=highest).find(allowed)?;
-        let max = (min..=highest).rev().find(allowed)?;
+        let min = self.limits().find(allowed)?;
+        let max = self.limits().rev().find(allowed)?;
         Some(Range {
             min: VERSIONS[min].2,
             max: VERSIONS[max].2,

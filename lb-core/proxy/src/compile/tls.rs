@@ -72,6 +72,9 @@ pub(super) fn endpoint(
             for text in endpoint.expiry_warnings() {
                 context.found(Severity::Notice, &line.place, text);
             }
+            if endpoint.enables_excluded_version() {
+                warn_of_ignored_exclusions(&format!("bind '{title}'"), &line.place, context);
+            }
             context.store.register_endpoint(&endpoint);
             return Some(endpoint);
         }
@@ -170,9 +173,18 @@ pub(super) fn build_connector(
     let keeps = needs_captured_data(context);
     let connector = Connector::compile(line, names, spoken, keeps, &context.store, world)
         .map_err(|reason| split_cause(&reason, context))?;
+    // The HTTP client's line has no name, and is not in the configuration.
+    if !line.name.is_empty() && !line.is_quic() && connector.enables_excluded_version() {
+        warn_of_ignored_exclusions(&format!("server '{}'", line.name), &line.place, context);
+    }
     let connector = Arc::new(connector);
     context.store.register_connector(&connector);
     Ok(connector)
+}
+
+fn warn_of_ignored_exclusions(subject: &str, place: &model::Place, context: &mut Context<'_>) {
+    let remedy = "Use only 'ssl-min-ver' and 'ssl-max-ver' to fix.";
+    context.warning(place, format!("no-sslv3/no-tlsv1x are ignored for {subject}. {remedy}"));
 }
 
 /// Returns the first line of an error. Any further lines hold the cause and are recorded as a
