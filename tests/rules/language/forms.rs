@@ -1,7 +1,7 @@
 //! Less common argument forms of keywords.
 
 use crate::support::client::{Tls, get};
-use crate::support::compare::{on_both, on_newer};
+use crate::support::compare::{Collector, on_both, on_newer};
 use crate::support::message::{Message, response};
 use crate::support::{TIMEOUT, origin::Origin, pki::Ca, site::Site};
 use std::collections::HashSet;
@@ -118,6 +118,7 @@ fn documented_forms_are_accepted() {
             "option forwardfor except localhost",
             "http-request set-var(txn.a) fc_pp_tlv(SSL_CN)",
             "global\n cpu-map auto:1/even 0-31",
+            "global\n ssl-mode-async",
             "stick-table type ip size 1\n stick on src, ipmask(8) if TRUE",
             "source localhost\n server s <1> source localhost",
             "ring r\n server s <1> maxconn 3 weight 2",
@@ -136,6 +137,25 @@ fn documented_forms_are_accepted() {
             ))
             .unwrap();
         }
+    });
+}
+
+#[test]
+fn both_key_log_formats_yield_the_secrets_of_a_connection() {
+    on_newer(|mut site| {
+        Ca::new(site.directory(), "ca.crt").issue("site.test", 2);
+        let logs = [site.at[2], site.at[3]].map(Collector::on);
+        site.start(
+            "global\n tune.ssl.keylog on\n\
+             listen l\n bind <0>\n log <2> len 4096 format raw local0\n log-format \"${HAPROXY_KEYLOG_BC_LOG_FMT}\"\n \
+             server s <1> ssl verify none\n\
+             frontend f\n bind <1> ssl crt site.test.pem\n log <3> len 4096 format raw local0\n \
+             log-format \"${HAPROXY_KEYLOG_FC_LOG_FMT}\"\n http-request return",
+        );
+        get(site.at[0], "/", &[]);
+        let [client, server] = logs.map(|log| log.next().lines().nth(4).unwrap().to_owned());
+        assert!(client.starts_with("CLIENT_TRAFFIC_SECRET_0 ") && !client.contains('-'), "{client}");
+        assert_eq!(client, server);
     });
 }
 
