@@ -135,7 +135,7 @@ fn a_large_token_is_copied_to_an_upload() {
 fn renewed_cookies_reach_only_their_client() {
     let application = Origin::start(|request| match &*request.target {
         "/logout" => response(200, "Set-Cookie: a=\n", ""),
-        _ => response(200, "Cache-Control: max-age=600\n", "page"),
+        _ => response(200, "Cache-Control: public, max-age=600\n", "page"),
     });
     let service = Origin::start(|request| match request.header("x-user") {
         Some(user) => response(200, &format!("Set-Cookie: a={user}\nSet-Cookie: b={user}\nX-Left: 5\n"), ""),

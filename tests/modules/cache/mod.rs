@@ -3,6 +3,7 @@
 
 mod access;
 mod consistency;
+mod users;
 
 use crate::cluster::replication::trio::{ALL, Trio, socket_command};
 use crate::http::http2::rfc9113::frame::{

@@ -39,6 +39,9 @@ struct Rule {
     cache: Arc<Cache>,
     filter: FilterId,
     sends_hints: bool,
+    /// Whether the configuration can pass a client certificate's identity to a rule or a server. Otherwise a certificate,
+    /// such as a CDN's, cannot make a response personal.
+    reads_certificates: bool,
 }
 
 impl Rule {
@@ -51,13 +54,19 @@ impl Rule {
             .and_then(|caches| Some((caches.find(name)?, caches.filter)));
         let (cache, filter) = found.ok_or_else(|| format!("unable to find the cache '{name}'"))?;
         let sends_hints = cache.settings.options.hints_percent > 0 && !build.has("no-early-hints");
-        Ok(Self { cache, filter, sends_hints })
+        let reads_certificates = ["ssl_c_", "send-proxy-v2-ssl", "proxy-v2-options"]
+            .iter()
+            .any(|prefix| build.context.uses_fetch_prefix(prefix));
+        Ok(Self { cache, filter, sends_hints, reads_certificates })
     }
 }
 
 /// Looks up the request in the cache. A hit is not served until the remaining `http-request` rules have run,
 /// because one of them may still deny or redirect the request.
 fn look_up(rule: &Rule, exchange: &mut Exchange) -> Verdict {
+    if rule.reads_certificates && exchange.session.tls.as_ref().is_some_and(|tls| tls.peer.is_some()) {
+        exchange.mark_authenticated();
+    }
     let repeat = |earlier: &mut Lookup, exchange: &mut Exchange| earlier.repeat(&rule.cache, exchange);
     if exchange.with_filter_state(rule.filter, repeat) != Some(true)
         && let Some(lookup) = Lookup::start(&rule.cache, rule.filter, rule.sends_hints, exchange)

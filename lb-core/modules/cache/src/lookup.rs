@@ -139,6 +139,11 @@ fn has_body(exchange: &Exchange) -> bool {
     !matches!(exchange.request.framing, Framing::None | Framing::Length(0))
 }
 
+/// Discards an object that was stored for anonymous clients if the request is authenticated.
+fn withhold(object: &mut Option<Arc<Object>>, exchange: &Exchange) {
+    object.take_if(|object| !object.lifetime.is_shared_with(exchange));
+}
+
 impl Lookup {
     /// Looks up the request in `cache`. Returns `None` if the request has no host.
     pub(crate) fn start(
@@ -150,6 +155,7 @@ impl Lookup {
         let (key, permissions) = (Key::of(&exchange.request)?, policy::permissions(&exchange.request));
         let (headers, now) = (&exchange.request.headers, clock::now());
         let mut found = if permissions.lookup { cache.find(&key, headers, now) } else { None };
+        withhold(&mut found, exchange);
         let hit = found.take_if(|object| object.is_fresh(now));
         if permissions.lookup {
             count_lookup(exchange, hit.is_some());
@@ -209,7 +215,8 @@ impl Lookup {
         let now = Instant::now();
         // Since the lookup, the object may have been replaced, invalidated or merely evicted.
         let evicted = || miss.stale.clone().filter(|_| !self.cache.is_outdated(&self.key, &miss.fetch));
-        let object = self.cache.find(&self.key, &miss.selectors, now).or_else(evicted)?;
+        let object = self.cache.find(&self.key, &miss.selectors, now).or_else(evicted);
+        let object = object.filter(|object| object.lifetime.is_shared_with(exchange))?;
         object.serves_on_error(policy::accepted_staleness(&exchange.request), now).then(|| {
             self.cache.counters.mine().stale.inc();
             object
@@ -236,6 +243,7 @@ impl Lookup {
         let now = Instant::now();
         // The URL may have been purged or invalidated while a rule waited.
         miss.stale.take_if(|_| self.cache.is_outdated(&self.key, &miss.fetch));
+        withhold(&mut miss.stale, exchange);
         if let Some(stale) = miss.stale.take_if(|object| object.serves_while_revalidating(now)) {
             self.start_refresh(&stale, exchange);
             self.cache.counters.mine().stale.inc();
@@ -262,6 +270,7 @@ impl Lookup {
         };
         // Look again, because another request may have stored the object since the last lookup.
         miss.stale = self.cache.find(&self.key, &miss.selectors, now);
+        withhold(&mut miss.stale, exchange);
         if let Some(fresh) = miss.stale.take_if(|object| object.is_fresh(now)) {
             if let Role::Filler(lock) = role {
                 lock.release(Fill::Stored);
@@ -309,6 +318,7 @@ impl Lookup {
         else {
             return;
         };
+        withhold(&mut miss.stale, exchange);
         // A failed revalidation is repeated without validators, which is impossible once a body has been sent.
         let revalidates =
             self.cache.settings.options.revalidate && self.permissions.store && !has_body(exchange);
@@ -333,6 +343,8 @@ fn count_lookup(exchange: &Exchange, is_hit: bool) {
 
 impl FilterState for Lookup {
     fn on_request(&mut self, exchange: &mut Exchange) -> Routing {
+        // A rule after `cache-use` may have authenticated the request.
+        withhold(&mut self.hit, exchange);
         match &self.hit {
             Some(object) => Routing::Respond(self.respond(object, exchange)),
             None => self.route_miss(exchange),

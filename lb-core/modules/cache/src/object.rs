@@ -48,7 +48,7 @@ pub(crate) struct Object {
     /// The arrival of the response head. The response ages from then on, however long its body takes.
     received_at: Instant,
     expires_at: Instant,
-    lifetime: Lifetime,
+    pub(crate) lifetime: Lifetime,
     /// Whether a background request is renewing the object.
     pub(crate) is_refreshing: AtomicBool,
     /// Whether the server has since sent a different response, so that this one must not be served stale.

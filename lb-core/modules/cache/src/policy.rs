@@ -45,6 +45,16 @@ pub(crate) struct Lifetime {
     pub(crate) ttl: Duration,
     pub(crate) stale_while_revalidate: Duration,
     pub(crate) stale_if_error: Duration,
+    /// Whether the response declares itself the same for all users (RFC 9111 3.5). `must-revalidate` does not count,
+    /// because frameworks add it to personal pages.
+    pub(crate) is_for_all_users: bool,
+}
+
+impl Lifetime {
+    /// Returns whether the client of `exchange` may share the response with others, in either direction.
+    pub(crate) fn is_shared_with(&self, exchange: &Exchange) -> bool {
+        self.is_for_all_users || !exchange.is_authenticated()
+    }
 }
 
 /// Splits a `Cache-Control` or `Pragma` value at every comma, semicolon and space, even inside quotes. A
@@ -187,6 +197,7 @@ fn lifetime(headers: &Headers, max_age: Duration, options: &CacheOptions, now: i
     (!ttl.is_zero()).then(|| Lifetime {
         age: Duration::from_secs(age),
         ttl,
+        is_for_all_users: directives.has_any(&["public", "s-maxage"]),
         stale_while_revalidate: directives.stale_period(
             &DirectiveKey::StaleWhileRevalidate,
             options.stale_while_revalidate,

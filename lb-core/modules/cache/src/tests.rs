@@ -36,6 +36,7 @@ fn finish(cache: &Cache, url: &str, fetch: &Fetch) {
         ttl: Duration::from_secs(600),
         stale_while_revalidate: zero,
         stale_if_error: zero,
+        is_for_all_users: false,
     };
     let draft = Draft {
         trailers: None,

@@ -121,6 +121,7 @@ fn run(rule: &Arc<Rule>, exchange: &mut Exchange) -> Verdict {
     exchange.tolerate_half_close();
     exchange.suspend(rule.timeout, ask(detached, rule.limits), move |answer, exchange| match answer {
         Some(Ok(answer)) if answer.status / 100 == 2 => {
+            exchange.mark_authenticated();
             response::save(&rule, &answer, exchange);
             headers::copy(&rule, &answer, exchange)
         }

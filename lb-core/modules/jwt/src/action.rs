@@ -83,6 +83,7 @@ impl Rule {
 
     /// Publishes the claims of an authentic token, and admits the request if it has the required scopes.
     fn authorise(&self, token: Token, exchange: &mut Exchange) -> Verdict {
+        exchange.mark_authenticated();
         exchange.set_var(self.variables.claims, Some(Sample::owned(token.payload)));
         // Without the claims, a later rule that denies by a claim would admit the request.
         if exchange.var(self.variables.claims).is_none() {

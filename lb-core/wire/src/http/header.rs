@@ -99,6 +99,10 @@ pub struct Headers {
     /// One bit for each header ID added so far. Most lookups are for an absent header, and a clear bit
     /// answers them without a search.
     ids: u32,
+    /// The value of `ids` at [`Self::mark_received`].
+    received_ids: u32,
+    /// The length of the arena at [`Self::mark_received`].
+    received_len: u32,
 }
 
 /// Returns whether `name` is a valid header name (RFC 9110 5.6.2).
@@ -117,7 +121,29 @@ impl Headers {
     pub fn clear(&mut self) {
         self.arena.truncate(0);
         self.slots.clear();
-        self.ids = 0;
+        (self.ids, self.received_ids, self.received_len) = (0, 0, 0);
+    }
+
+    /// Records that the current headers are the peer's, and that all later ones come from rules.
+    #[doc(hidden)]
+    #[inline]
+    pub fn mark_received(&mut self) {
+        (self.received_ids, self.received_len) = (self.ids, self.arena.len() as u32);
+    }
+
+    /// Returns whether the peer sent a well-known header, even if a rule has removed it since.
+    #[doc(hidden)]
+    #[inline]
+    pub fn was_received(&self, id: HeaderId) -> bool {
+        self.received_ids & id.bit() != 0
+    }
+
+    /// Removes the peer's headers whose lower-case name `matches`, and keeps those that rules have added.
+    #[doc(hidden)]
+    pub fn remove_received(&mut self, matches: impl Fn(&[u8]) -> bool) {
+        self.slots.retain(|slot| {
+            slot.name.start >= self.received_len || !matches(self.arena.get(slot.name.range()))
+        });
     }
 
     /// Frees the memory that is reserved for further headers.

@@ -45,10 +45,10 @@ impl Application {
                 (format!("{headers}Set-Cookie: id=secret-of-{user}\n"), format!("secret-of-{user} "))
             }
             None if path == "/members" => {
-                ("Cache-Control: max-age=600\n".to_owned(), "members-only ".to_owned())
+                ("Cache-Control: s-maxage=600\n".to_owned(), "members-only ".to_owned())
             }
             None if path.starts_with("/public") => {
-                ("Cache-Control: max-age=600\nETag: \"1\"\n".to_owned(), "public ".to_owned())
+                ("Cache-Control: s-maxage=600\nETag: \"1\"\n".to_owned(), "public ".to_owned())
             }
             None => (
                 "Cache-Control: no-store\n".to_owned(),

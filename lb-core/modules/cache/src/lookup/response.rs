@@ -108,7 +108,8 @@ impl Lookup {
             return;
         }
         let response = &exchange.response;
-        let Some(lifetime) = policy::lifetime_of(response, &cache.settings) else { return };
+        let lifetime = policy::lifetime_of(response, &cache.settings);
+        let Some(lifetime) = lifetime.filter(|lifetime| lifetime.is_shared_with(exchange)) else { return };
         // A response with `Vary` needs `process-vary` in both the `cache-use` and the `cache-store` cache.
         // Without it, `cache-use` does not save the request headers that `Vary` refers to.
         let may_vary = cache.settings.process_vary && self.cache.settings.process_vary;

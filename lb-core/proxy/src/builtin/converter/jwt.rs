@@ -28,20 +28,20 @@ pub(super) const ROWS: &[ConverterSpec] = &[
     convert("jwt_verify_cert", Type::Bin, Type::Int, verify_by_certificate),
     convert("jwt_decrypt_secret", Type::Bin, Type::Bin, |args, context| {
         let secret = Secret::read(args, 0, "secret")?;
-        with((secret, Allowed::of(&context.config.global)?), |(secret, allowed), input, exchange| {
+        with_token((secret, Allowed::of(&context.config.global)?), |(secret, allowed), input, exchange| {
             decrypt(&DecryptionKey::Secret(secret.bytes(exchange)?.into_owned()), input, allowed)
         })
     }),
     convert("jwt_decrypt_jwk", Type::Bin, Type::Bin, |args, context| {
         let (text, allowed) = (args.required(0)?, Allowed::of(&context.config.global)?);
         if let Some(key) = VarKey::parse(text) {
-            return with((key, allowed), |(key, allowed), input, exchange| {
+            return with_token((key, allowed), |(key, allowed), input, exchange| {
                 decrypt(&DecryptionKey::from_jwk(&exchange.var(*key)?.into_bytes())?, input, allowed)
             });
         }
         let opener = DecryptionKey::from_jwk(text.as_bytes())
             .ok_or("expects a JSON Web Key of type 'oct', 'RSA' or 'EC'")?;
-        with((opener, allowed), |(opener, allowed), input, _| decrypt(opener, input, allowed))
+        with_token((opener, allowed), |(opener, allowed), input, _| decrypt(opener, input, allowed))
     }),
     convert("jwt_decrypt_cert", Type::Bin, Type::Bin, |args, context| {
         let given = (
@@ -49,7 +49,7 @@ pub(super) const ROWS: &[ConverterSpec] = &[
             Arc::clone(&context.store),
             Allowed::of(&context.config.global)?,
         );
-        with(given, |(name, store, allowed), input, exchange| {
+        with_token(given, |(name, store, allowed), input, exchange| {
             decrypt(
                 &DecryptionKey::Private(store.for_jwt(&name.text(exchange)?)?.key.clone()),
                 input,
@@ -58,6 +58,18 @@ pub(super) const ROWS: &[ConverterSpec] = &[
         })
     }),
 ];
+
+/// Creates a converter whose input is a token, which identifies the client wherever the request carries it.
+fn with_token<T, F>(data: T, apply: F) -> Built
+where
+    T: Send + Sync + 'static,
+    F: for<'a> Fn(&'a T, Sample<'a>, &'a Exchange) -> Option<Sample<'a>> + Send + Sync + 'static,
+{
+    with(data, move |data, input, exchange| {
+        exchange.mark_authenticated();
+        apply(data, input, exchange)
+    })
+}
 
 fn decrypt(opener: &DecryptionKey, token: Sample<'_>, allowed: &Allowed) -> Option<Sample<'static>> {
     opener.decrypt(&token.into_bytes(), allowed).map(|content| Sample::Bin(content.into()))
@@ -92,7 +104,7 @@ const UNAVAILABLE_CERTIFICATE: i64 = -7;
 /// for the header, 1 for the payload. The number of parts is not checked, because signed tokens have three
 /// and encrypted tokens have five.
 fn part(args: &Args<'_>, index: usize) -> Built {
-    with(Query::new(args, 0)?, move |query, input, _| {
+    with_token(Query::new(args, 0)?, move |query, input, _| {
         let token = input.into_bytes();
         let decoded = BASE64_URL.decode(token.split(|byte| *byte == b'.').nth(index)?).ok()?;
         match query {
@@ -144,7 +156,7 @@ fn verify_by_certificate(args: &Args<'_>, context: &mut Context<'_>) -> Built {
         context.store.allow_jwt(name);
     }
     let given = (algorithm(args)?, name, Arc::clone(&context.store));
-    with(given, |(algorithm, name, store), input, exchange| {
+    with_token(given, |(algorithm, name, store), input, exchange| {
         let algorithm = match algorithm.of(exchange)? {
             Ok(algorithm) => algorithm,
             Err(code) => return Some(Sample::Int(code)),
@@ -178,7 +190,7 @@ fn verify(args: &Args<'_>, context: &mut Context<'_>) -> Built {
     // An algorithm in a variable usually comes from the token itself, whose sender must not be able to choose `none`.
     let allows_none =
         matches!(algorithm, Operand::Fixed(_)) || context.config.global.has(setting::JWT_ALLOW_NONE_ALG);
-    with((algorithm, key), move |(algorithm, key), input, exchange| {
+    with_token((algorithm, key), move |(algorithm, key), input, exchange| {
         let algorithm = match algorithm.of(exchange)? {
             Ok(Algorithm::None) if !allows_none => return Some(Sample::Int(DISABLED_ALGORITHM)),
             Ok(algorithm) => algorithm,

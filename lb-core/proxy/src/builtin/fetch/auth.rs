@@ -45,6 +45,7 @@ fn bearer(args: &crate::model::sample::fetch::Args<'_>) -> Built {
             None => exchange.request.headers.first_of(HeaderId::Authorization)?,
         };
         let (scheme, token) = split(value)?;
+        exchange.mark_authenticated();
         scheme.eq_ignore_ascii_case(b"bearer").then(|| Sample::str(token))
     })
 }

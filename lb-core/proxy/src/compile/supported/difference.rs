@@ -1,8 +1,8 @@
 //! Cases in which lb accepts a configuration but behaves differently from HAProxy 3.2 and earlier.
 
-use haproxy_cfg_parser::model::{Config, Level, Mode, Place, Proxy};
+use haproxy_cfg_parser::model::{ActionArg, Config, Level, Mode, Place, Proxy, Rule};
 
-/// A behaviour in which lb follows HAProxy 3.3 and later rather than earlier versions.
+/// A behaviour in which lb differs from HAProxy 3.2, mostly by following later versions.
 pub(super) struct Difference {
     /// The heading in the `lb -c` report.
     pub(super) subject: &'static str,
@@ -32,6 +32,24 @@ pub(super) const DIFFERENCES: &[Difference] = &[
                does, set 'no option abortonclose'",
         places: |config| {
             backends(config, |proxy| proxy.mode == Mode::Http && proxy.options.abortonclose.is_none())
+        },
+    },
+    Difference {
+        subject: "Cache",
+        text: "authenticated requests share only responses with 'public' or 's-maxage' in Cache-Control; to share \
+               others as HAProxy does, add 'public' before 'cache-store'",
+        places: |config| {
+            let is_credential = |name: &str| {
+                ["http_auth", "jwt", "forward-auth", "ssl_c_"].iter().any(|prefix| name.starts_with(prefix))
+            };
+            let edits_header = |rule: &Rule| matches!(rule.action.args.first(), Some(ActionArg::Str(name)) if name.eq_ignore_ascii_case("authorization"));
+            let authenticates = config.uses.first(|word| is_credential(word.name)).is_some()
+                || config.proxies.iter().flat_map(|proxy| &proxy.http_request).any(edits_header);
+            let rules = config.proxies.iter().flat_map(|proxy| &proxy.http_response);
+            rules
+                .filter(|rule| authenticates && rule.action.name == "cache-store")
+                .map(|rule| rule.place.clone())
+                .collect()
         },
     },
     Difference {

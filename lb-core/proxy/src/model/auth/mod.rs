@@ -16,6 +16,22 @@ use lb_wire::http::HeaderId;
 use password::Password;
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+impl Exchange {
+    /// Records that a rule has used the client's credentials, so that the response may be personal.
+    #[doc(hidden)]
+    pub fn mark_authenticated(&self) {
+        self.vars.is_authenticated.store(true, Relaxed);
+    }
+
+    /// Returns whether the request arrived with `Authorization`, or a rule has used other credentials.
+    #[doc(hidden)]
+    #[inline]
+    pub fn is_authenticated(&self) -> bool {
+        self.request.headers.was_received(HeaderId::Authorization) || self.vars.is_authenticated.load(Relaxed)
+    }
+}
 
 /// Splits the first element of an authorization header into scheme and credentials.
 pub(crate) fn split(value: &[u8]) -> Option<(&[u8], &[u8])> {
@@ -30,7 +46,7 @@ pub(crate) fn scheme(exchange: &Exchange) -> Option<(&[u8], &[u8])> {
     let proxied = exchange.frontend.options.http_use_proxy_header
         && !matches!(exchange.request.target().first(), Some(b'/' | b'*'));
     let id = if proxied { HeaderId::ProxyAuthorization } else { HeaderId::Authorization };
-    split(exchange.request.headers.first_of(id)?)
+    split(exchange.request.headers.first_of(id)?).inspect(|_| exchange.mark_authenticated())
 }
 
 /// Decodes the user name and password of basic authentication (RFC 7617).

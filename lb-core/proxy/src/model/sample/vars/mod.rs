@@ -17,6 +17,7 @@ use lb_wire::tuning;
 use std::cell::Cell;
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, LazyLock, Mutex, MutexGuard, OnceLock, PoisonError};
 use undeclared::Undeclared;
 
@@ -211,6 +212,8 @@ pub struct Vars {
     values: Values,
     /// Undeclared variables and writes through a shared reference, which override `values`. After [`Self::share`], all variables.
     locked: OnceLock<Arc<Mutex<Locked>>>,
+    /// Set by [`Exchange::mark_authenticated`]. It passes to copies of a request like a variable, but has no size limit.
+    pub(crate) is_authenticated: AtomicBool,
 }
 
 impl Clone for Vars {
@@ -222,6 +225,7 @@ impl Clone for Vars {
         Self {
             values: self.values.clone(),
             locked: self.locked.get().map(copy).map_or_else(OnceLock::new, OnceLock::from),
+            is_authenticated: AtomicBool::new(self.is_authenticated.load(Relaxed)),
         }
     }
 }
@@ -300,6 +304,7 @@ impl Vars {
     /// Removes all variables.
     pub fn clear(&mut self) {
         self.values.clear();
+        *self.is_authenticated.get_mut() = false;
         if self.locked.get().is_some() {
             self.locked = OnceLock::new();
         }

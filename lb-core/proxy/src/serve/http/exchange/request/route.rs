@@ -24,6 +24,9 @@ impl Run<'_> {
     pub(crate) async fn route(&mut self) -> Result<Arc<Backend>, Target> {
         self.count_request();
         self.capture_request();
+        if !matches!(self.skipped, Skipped::Fork(_)) {
+            self.exchange.request.headers.mark_received();
+        }
         self.exchange.request_room = self.room(self.exchange.bytes_in, &self.work.client);
         if self.client.plan.shows_bodies && self.exchange.request.framing != Framing::None {
             self.show_arrived(None).await;

@@ -1,0 +1,108 @@
+//! The cache and authenticated requests.
+
+use crate::modules::jwt::issuer::{Issuer, Key};
+use crate::support::client::{Connection, Tls, get};
+use crate::support::{message::response, origin::Origin, pki::Ca, site::Site, wait_until};
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+
+const LOOKUP: &str = "http-request cache-use c";
+
+/// Starts a server whose responses all differ, and have the query as their `Cache-Control`.
+fn origin() -> Origin {
+    let count = AtomicUsize::new(0);
+    Origin::start(move |request| {
+        let headers = format!("ETag: \"1\"\nCache-Control: {}\n", request.target.split_once('?').unwrap().1);
+        response(200, &headers, &count.fetch_add(1, Relaxed).to_string())
+    })
+}
+
+fn config(bind: &str, frontend: &str, backend: &str, origin: &Origin) -> String {
+    format!(
+        "cache c\n total-max-size 1\n max-age 600\n collapse-requests on\n stale-while-revalidate 10m\n \
+         stale-if-error 10m\nfrontend f\n bind <0> {bind}\n {frontend}\n default_backend b\n\
+         backend b\n {backend}\n http-response cache-store c\n server s {}\n\
+         backend auth\n http-request return status 200",
+        origin.address
+    )
+}
+
+#[test]
+fn authenticated_requests_share_only_public_responses() {
+    let (key, origin) = (Key::new("a"), origin());
+    let issuer = Issuer::start(&key);
+    let [bearer, cookie] = ["Bearer ", "t="].map(|prefix| prefix.to_owned() + &key.token());
+    let (bearer, cookie) = (bearer.as_str(), ("cookie", cookie.as_str()));
+    let from_cookie = format!("http-request set-var(txn.t) req.cook(t)\n {} token-var txn.t", issuer.rule());
+    for (rule, credentials) in [
+        ("http-request del-header authorization", ("authorization", bearer)),
+        ("http-request set-header x-user %[http_auth_bearer(x-token)]", ("x-token", bearer)),
+        ("http-request set-header authorization %[req.cook(t)]", cookie),
+        ("http-request set-var(txn.ok) req.cook(t),jwt_verify(HS256,secret)", cookie),
+        ("http-request forward-auth auth", cookie),
+        (from_cookie.as_str(), cookie),
+    ] {
+        let rule = format!("{rule} if {{ req.hdr({}) -m found }}", credentials.0);
+        let late = format!("{LOOKUP}\n {rule}");
+        for (frontend, backend) in [(rule.as_str(), LOOKUP), ("", late.as_str()), (LOOKUP, rule.as_str())] {
+            let site = Site::running(&config("", frontend, backend, &origin));
+            for is_http2 in [false, true] {
+                let mut client = Connection::open(site.at[0], is_http2, None).unwrap();
+                let mut page = |directive: &str, header| {
+                    client.get(&format!("/{is_http2}?{directive}"), &[header]).unwrap().text()
+                };
+                let [ann, bob, guest, other_guest, ann_again] =
+                    [credentials, credentials, ("a", "b"), ("a", "b"), credentials]
+                        .map(|header| page("max-age=600", header));
+                assert!(ann != bob && bob != guest && guest == other_guest, "{frontend}|{backend}");
+                // A hit in the frontend precedes the backend's rule.
+                assert!(ann_again != guest || frontend == LOOKUP, "{frontend}|{backend}");
+                if !rule.contains("authorization") {
+                    for directive in ["public", "s-maxage=600"] {
+                        assert_eq!(page(directive, credentials), page(directive, credentials), "{rule}");
+                    }
+                }
+            }
+        }
+    }
+}
+
+#[test]
+fn a_client_certificate_counts_if_the_configuration_reads_it() {
+    let (mut site, origin) = (Site::new(), origin());
+    let certificate = Ca::new(site.directory(), "ca.pem").issue("ann", 2);
+    for rule in ["", "tcp-request session set-var(sess.user) ssl_c_s_dn(cn)"] {
+        site.start(&config("ssl crt ann.pem ca-file ca.pem verify required", rule, LOOKUP, &origin));
+        let mut client = Connection::open(site.at[0], false, Some(&Tls::new(Some(&certificate)))).unwrap();
+        let [first, second] = [(); 2].map(|()| client.get("/?max-age=600", &[]).unwrap().text());
+        assert_eq!(first == second, rule.is_empty());
+    }
+}
+
+#[test]
+fn a_credential_that_all_clients_share_is_not_personal() {
+    let origin = origin();
+    for value in ["%[str(a:b),base64]", "%[var(proc.token)]"] {
+        let rules = format!("{LOOKUP}\n http-request set-header authorization {value}");
+        let site = Site::running(&config("", "", &rules, &origin));
+        let [first, second] = [(); 2].map(|()| get(site.at[0], "/?max-age=600", &[]).text());
+        assert_eq!(first, second, "{value}");
+    }
+}
+
+#[test]
+fn a_background_refresh_does_not_store_a_page_that_has_become_personal() {
+    let origin = Origin::start(|request| match request.header("x-user") {
+        Some(user) => response(200, "Cache-Control: max-age=600\n", user),
+        None => response(200, "Cache-Control: public, max-age=1\n", "guest"),
+    });
+    for (rule, name) in [
+        ("http-request del-header authorization", "authorization"),
+        ("http-request forward-auth auth if { req.hdr(cookie) -m found }", "cookie"),
+    ] {
+        let site = Site::running(&config("", rule, LOOKUP, &origin));
+        let headers = [("x-user", "ann"), (name, "x")];
+        get(site.at[0], "/", &[]);
+        wait_until("the refresh", || get(site.at[0], "/", &headers).text() == "ann");
+        assert_eq!(get(site.at[0], "/", &[]).text(), "guest");
+    }
+}
