@@ -202,3 +202,26 @@ fn a_cache_in_front_of_the_rule_is_reported() {
         assert_eq!(site.check(&config).unwrap().contains("hits of cache 'c'"), is_reported, "{config}");
     }
 }
+
+#[test]
+fn a_request_that_skips_the_rule_cannot_claim_an_identity() {
+    let application = application("x-user");
+    let rules = "http-request set-header x-user robot if { path /robot }\n http-request allow if { path /allowed }\n \
+                 http-request forward-auth auth copy-headers x-user if { path /first }\n \
+                 http-request forward-auth auth copy-headers x-u*,authorization if { path /second }";
+    for (frontend, backend) in [(rules, ""), ("", rules)] {
+        let site = Site::running(&format!(
+            "frontend f\n bind <0>\n {frontend}\n default_backend b\nbackend b\n {backend}\n server s {}\n\
+             backend auth\n http-request return status 200 hdr x-user ann",
+            application.address
+        ));
+        for is_http2 in [false, true] {
+            let mut client = Connection::open(site.at[0], is_http2, None).unwrap();
+            let forged = [("x-user", "root"), ("authorization", "own"), ("x_user", "root")];
+            let users = ["/open", "/allowed", "/robot", "/first", "/second"]
+                .map(|path| client.get(path, &forged).unwrap().text());
+            assert_eq!(users, ["", "", "robot", "ann", "ann"]);
+        }
+    }
+    assert_eq!(application.requests("/open")[0].header("authorization"), Some("own"));
+}

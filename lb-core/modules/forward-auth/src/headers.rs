@@ -37,6 +37,10 @@ fn starts_like(name: &[u8], prefix: &[u8]) -> bool {
 }
 
 impl NameList {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     /// Adds the names in a comma-separated list.
     pub(crate) fn add(&mut self, list: &str) -> Result<(), String> {
         for name in list.split(',').map(str::trim) {
@@ -59,6 +63,18 @@ impl NameList {
     }
 }
 
+/// Returns whether the application trusts the header `name` to come from the service. It verifies credentials itself.
+fn is_identity(rule: &Rule, name: &[u8]) -> bool {
+    rule.copied_headers.covers(name) && !matches!(name, b"authorization" | b"cookie")
+}
+
+/// Removes the identity that a client claims in a request that skips the rule.
+pub(crate) fn remove_forged(rule: &Rule, exchange: &mut Exchange) -> Verdict {
+    exchange.drop_request_trailers();
+    exchange.request.headers.remove_received(|name| is_identity(rule, name));
+    Verdict::Continue
+}
+
 /// Fills in the subrequest for the request of `exchange`.
 pub(crate) fn write_subrequest(rule: &Rule, exchange: &Exchange, subrequest: &mut Request) {
     let request = &exchange.request;
@@ -78,8 +94,7 @@ pub(crate) fn write_subrequest(rule: &Rule, exchange: &Exchange, subrequest: &mu
             || FRAMING.contains(&name)
             || DESCRIPTIVE.iter().any(|prefix| starts_like(name, prefix));
         // A service may echo a header that it does not set itself, so only credentials are both sent and copied.
-        let is_identity = rule.copied_headers.covers(name) && !matches!(name, b"authorization" | b"cookie");
-        if !is_own && rule.sent_headers.as_ref().map_or(!is_identity, |list| list.covers(name)) {
+        if !is_own && rule.sent_headers.as_ref().map_or(!is_identity(rule, name), |list| list.covers(name)) {
             headers.append(name, value);
         }
     }

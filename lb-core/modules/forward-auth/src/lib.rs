@@ -14,6 +14,7 @@ use lb_proxy::filter::FilterId;
 use lb_proxy::http::subrequest::{Failure, Limits};
 use lb_proxy::module::{ActionBuilder, BuildResult, Module, act, action};
 use lb_proxy::plan::Directory;
+use lb_proxy::rule::action::Action;
 use lb_proxy::rule::{Kind, Message, Reply, Verdict, error_reply};
 use lb_proxy::server::detached::Detached;
 use std::sync::Arc;
@@ -107,7 +108,22 @@ fn build(build: &mut ActionBuilder<'_, '_>) -> BuildResult {
     }
     build.context.referred.push((rule.backend.clone(), String::new()));
     lb_proxy::rule::action::warn_about_caches("forward-auth", build);
-    act(Arc::new(rule), run)
+    Ok(Box::new(ForwardAuth(Arc::new(rule))))
+}
+
+struct ForwardAuth(Arc<Rule>);
+
+impl Action for ForwardAuth {
+    fn run(&self, exchange: &mut Exchange) -> Verdict {
+        run(&self.0, exchange)
+    }
+
+    fn safeguard(&self) -> Option<Box<dyn Action>> {
+        if self.0.copied_headers.is_empty() {
+            return None;
+        }
+        act(Arc::clone(&self.0), |rule, exchange| headers::remove_forged(rule, exchange)).ok()
+    }
 }
 
 fn run(rule: &Arc<Rule>, exchange: &mut Exchange) -> Verdict {

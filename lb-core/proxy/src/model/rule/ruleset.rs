@@ -185,7 +185,9 @@ struct Rule {
 impl Rule {
     /// Runs the action, and reports it to the exchange's recorder, if any.
     fn run_recorded(&self, exchange: &mut Exchange) -> Verdict {
-        let Some(recorder) = exchange.recorder.clone().filter(|_| self.name != HASH_PASSWORD) else {
+        let Some(recorder) =
+            exchange.recorder.clone().filter(|_| ![HASH_PASSWORD, SAFEGUARD].contains(&self.name))
+        else {
             return self.action.run(exchange);
         };
         self.unconditional.iter().for_each(|place| recorder.reach(place));
@@ -195,6 +197,8 @@ impl Rule {
 
 /// Name of the implicit rules that wait for a password hash.
 const HASH_PASSWORD: &str = "hash-password";
+/// Name of the implicit rules that run an [`Action::safeguard`].
+const SAFEGUARD: &str = "safeguard";
 
 impl fmt::Debug for Rule {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -225,7 +229,8 @@ impl Ruleset {
         let mut compiled = take_hash_rules(kind, context);
         for rule in rules {
             let rule = compile(rule, kind, context);
-            compiled.extend(take_hash_rules(kind, context).into_iter().chain(rule));
+            let safeguard = rule.as_ref().and_then(|rule| add_safeguards(rule, &mut compiled));
+            compiled.extend(take_hash_rules(kind, context).into_iter().chain(rule).chain(safeguard));
         }
         let rules: Arc<[Rule]> = compiled.into();
         let selector = Selector::new(rules.iter().map(|rule| rule.condition.as_ref())).map(Arc::from);
@@ -354,6 +359,36 @@ impl Ruleset {
         }
         Some(Verdict::Continue)
     }
+}
+
+/// Adds the [`Action::safeguard`] of `rule` to the `earlier` rules that can skip it. Returns the implicit rule that must
+/// follow `rule` if its own condition can.
+fn add_safeguards(rule: &Rule, earlier: &mut Vec<Rule>) -> Option<Rule> {
+    struct Sequence(Box<dyn Action>, Box<dyn Action>);
+    impl Action for Sequence {
+        fn run(&self, exchange: &mut Exchange) -> Verdict {
+            self.0.run(exchange);
+            self.1.run(exchange)
+        }
+    }
+    let action = rule.action.safeguard()?;
+    for mut other in std::mem::take(earlier) {
+        if other.name == "allow"
+            && let Some(safeguard) = rule.action.safeguard()
+        {
+            other.action = Box::new(Sequence(safeguard, other.action));
+        }
+        earlier.push(other);
+    }
+    rule.condition.as_ref()?;
+    Some(Rule {
+        condition: None,
+        action,
+        name: SAFEGUARD,
+        preserves_samples: false,
+        place: None,
+        unconditional: None,
+    })
 }
 
 /// Takes the implicit rules that wait for password hashes, if a ruleset of this kind can run them.
