@@ -82,3 +82,34 @@ fn later_rules_read_the_claims() {
     site.reload(&format!("{config}global\n tune.vars.txn-max-size 4000"));
     assert_eq!(send(json!({"sub": "a".repeat(2000)})).status, 500);
 }
+
+#[test]
+fn a_boolean_claim_works_as_text_and_as_a_number() {
+    let key = Key::new("a");
+    let issuer = Issuer::start(&key);
+    let tests = [
+        "jwt.claim(a) -m bool",
+        "jwt.claim(a) -m int 1",
+        "jwt.claim(a) true",
+        "jwt.claim(a),bool",
+        "jwt.claim(a),iif(y,n) y",
+        "var(txn.a) -m bool",
+        "var(txn.a) -m str true",
+        "var(txn.b),not -m int 0",
+    ];
+    let rules: Vec<_> = tests
+        .iter()
+        .enumerate()
+        .map(|(n, test)| format!("http-request deny if {{ jwt.claim(sub) {n} }} {{ {test} }}"))
+        .collect();
+    let site = Site::running(&config(&format!(
+        "{}\n http-request set-var(txn.a) jwt.claim(a)\n http-request set-var-fmt(txn.b) %[jwt.claim(a)]\n {}",
+        issuer.rule(),
+        rules.join("\n ")
+    )));
+    for (n, test) in tests.iter().enumerate() {
+        let statuses = [json!(true), json!("true"), json!([true]), json!(false), json!(null)]
+            .map(|value| present(&site, &key.sign(json!({}), json!({"sub": n, "a": value}))).status);
+        assert_eq!(statuses, [403, 403, 403, 200, 200], "{test}");
+    }
+}

@@ -88,6 +88,7 @@ impl Acl {
                 }
             },
         };
+        let expr = if matches!(name, "bool" | "int") { expr.into_numeric(&test.expr, context) } else { expr };
         let is_version =
             matches!(test.expr.fetch.name, "req.ssl_ver" | "req_ssl_ver") && test.expr.converters.is_empty();
         let name = if is_version && name == "int" { matcher::DOTTED } else { name };

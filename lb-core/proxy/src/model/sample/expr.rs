@@ -1,5 +1,6 @@
 //! Compiled sample expressions: a fetch followed by converters.
 
+use super::claim::{ParseTrue, is_claim};
 use super::converter::{self, Converter};
 use super::fetch;
 use super::fetch::Fetch;
@@ -21,6 +22,13 @@ pub struct Expr {
 struct Step {
     input: Type,
     converter: Box<dyn Converter>,
+}
+
+impl Step {
+    /// Returns the step that the values of `expr` need before a cast to a boolean or an integer, if any.
+    fn before_number(expr: &model::Expr, context: &Context<'_>) -> Option<Self> {
+        is_claim(expr, context).then(|| Self { input: Type::Any, converter: Box::new(ParseTrue) })
+    }
 }
 
 impl fmt::Debug for Expr {
@@ -102,6 +110,9 @@ impl Expr {
                 context.error(&expr.place, format!("converter '{name}' cannot be applied."));
                 return None;
             }
+            if matches!(row.input, Type::Bool | Type::Int) {
+                converters.extend(Step::before_number(expr, context));
+            }
             let args = fetch::Args { list: &call.args, place };
             match (stand_ins.converter)(call, &expr.place, &mut || (row.build)(&args, context)) {
                 Ok(converter) => converters.push(Step { input: row.input, converter }),
@@ -116,6 +127,13 @@ impl Expr {
             };
         }
         Some(Self { fetch, converters: converters.into(), output, text: expr.text.as_str().into() })
+    }
+
+    /// Prepares the expression, compiled from `source`, for a caller that casts its values to booleans or integers.
+    pub(crate) fn into_numeric(self, source: &model::Expr, context: &Context<'_>) -> Self {
+        let mut converters = self.converters.into_vec();
+        converters.extend(Step::before_number(source, context));
+        Self { converters: converters.into(), ..self }
     }
 
     /// Returns the output type, as far as it is known at load time.

@@ -5,6 +5,7 @@
 //! evaluation involves no name lookups. The parser's tables define each keyword's name and
 //! arguments; [`fetch::rows`] and [`converter::rows`] list the implementations.
 
+mod claim;
 mod conditions;
 pub mod converter;
 mod expr;
