@@ -129,7 +129,7 @@ pub mod rule {
     /// The interface of rule actions, and their lookup by name.
     pub mod action {
         #[doc(hidden)]
-        pub use crate::builtin::action::cache_bypass::warn_about_caches;
+        pub use crate::builtin::action::cache_bypass::{can_select, warn_about_caches};
         #[doc(hidden)]
         pub use crate::builtin::action::header::replace_elements;
         #[doc(hidden)]

@@ -128,3 +128,25 @@ fn rehearsals_check_claims_without_a_download() {
     assert!(output.contains("Authorization") && output.contains("401"), "{output}");
     assert_eq!(issuer.downloads(), 0);
 }
+
+#[test]
+fn a_claim_that_is_read_too_early_is_reported() {
+    let site = Site::new();
+    for (frontend, backend, is_reported) in [
+        ("DENY\n AUTH", "", true),
+        ("DENY", "AUTH", true),
+        ("", "DENY\n AUTH", true),
+        ("", "DENY", true),
+        ("AUTH\n tcp-request content reject if banned", "", true),
+        ("AUTH if banned", "", true),
+        ("acl nested acl(!banned)\n use_backend b if nested", "AUTH", true),
+        ("http-request set-header x %[jwt.claim(sub)]", "AUTH", true),
+        ("AUTH\n DENY\n use_backend b if banned", "DENY\n AUTH", false),
+        ("http-response deny if banned", "AUTH\n DENY", false),
+    ] {
+        let config = format!("frontend f\n bind <0>\n acl banned jwt.claim(sub) a\n {frontend}\n default_backend b\nbackend b\n {backend}")
+            .replace("DENY", "http-request deny if { jwt.claim(sub) a }")
+            .replace("AUTH", "http-request jwt-auth jwks http://<1>/ issuer a audience b algorithm RS256");
+        assert_eq!(site.check(&config).unwrap().contains("has no value here"), is_reported, "{config}");
+    }
+}

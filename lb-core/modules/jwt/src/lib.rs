@@ -9,6 +9,7 @@ mod fetches;
 mod key_set;
 mod metrics;
 mod options;
+mod order;
 mod provider;
 mod registry;
 mod rejection;

@@ -27,7 +27,8 @@ struct Registry {
     inherited: Vec<(String, Arc<Provider>)>,
 }
 
-pub(crate) fn compile(_: &mut Context<'_>, setup: &Setup<'_>) -> State {
+pub(crate) fn compile(context: &mut Context<'_>, setup: &Setup<'_>) -> State {
+    crate::order::check(context);
     let previous = setup.previous.map(sources).unwrap_or_default();
     let inherited =
         previous.iter().map(|source| (source.url.clone(), Arc::clone(&source.provider))).collect();

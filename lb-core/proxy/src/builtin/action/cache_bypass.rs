@@ -33,7 +33,7 @@ pub fn warn_about_caches(action: &'static str, build: &mut ActionBuilder<'_, '_>
 }
 
 /// Returns whether `frontend` is another section that can send requests to `backend`.
-fn can_select(frontend: &Proxy, backend: &Proxy) -> bool {
+pub fn can_select(frontend: &Proxy, backend: &Proxy) -> bool {
     let can_name = |rule: &UseBackend| match &rule.target.parts[..] {
         [FormatPart::Text(name)] => *name == backend.name,
         [FormatPart::Text(prefix), ..] => backend.name.starts_with(prefix),

@@ -1,0 +1,87 @@
+//! Warns about lines that read `jwt.claim` before any `jwt-auth` rule can have run.
+
+use haproxy_cfg_parser::diagnostic::ADVISORY;
+use haproxy_cfg_parser::model::{Arg, Condition, Expr, Place, Proxy, Rule, Test};
+use lb_proxy::plan::Context;
+use lb_proxy::rule::action::can_select;
+use std::collections::{BTreeSet, HashSet};
+
+pub(crate) fn check(context: &mut Context<'_>) {
+    let config = context.config;
+    let readers: HashSet<Place> =
+        config.uses.of(|word| word.name == "jwt.claim").map(|used| used.place).collect();
+    if readers.is_empty() {
+        return;
+    }
+    // A line of `defaults` is reported once.
+    let mut places = BTreeSet::new();
+    for proxy in config.proxies.iter().filter(|proxy| !proxy.disabled) {
+        let acls = reading_acls(proxy, &readers);
+        for (place, condition) in early_lines(proxy, &config.proxies) {
+            let mut terms = condition.into_iter().flat_map(|condition| &condition.any_of).flatten();
+            let uses_acl = terms.any(|term| match &term.test {
+                Test::Named(name) => acls.contains(name.as_str()),
+                Test::Anonymous(test) => refers_to(&test.expr, &acls),
+            });
+            if uses_acl || readers.contains(place) {
+                places.insert(place);
+            }
+        }
+    }
+    for place in places {
+        let text = "'jwt.claim' has no value here, because no 'jwt-auth' rule has run yet, so a condition on it never \
+                    matches. Move this line after 'jwt-auth'.";
+        context.warning(place, format!("{text}{ADVISORY}"));
+    }
+}
+
+fn first_check(proxy: &Proxy) -> Option<usize> {
+    proxy.http_request.iter().position(|rule| rule.action.name == "jwt-auth")
+}
+
+/// Returns the lines of `proxy` that a request reaches without claims.
+fn early_lines<'a>(proxy: &'a Proxy, all: &[Proxy]) -> Vec<(&'a Place, Option<&'a Condition>)> {
+    // For each way into the section, whether a request can bring claims along.
+    let frontends = all.iter().filter(|other| proxy.kind.is_backend() && can_select(other, proxy));
+    let direct = (!proxy.binds.is_empty()).then_some(false);
+    let entries: Vec<bool> = frontends.map(|other| first_check(other).is_some()).chain(direct).collect();
+    let line = |rule: &'a Rule| (&rule.place, rule.condition.as_ref());
+    let mut lines: Vec<_> =
+        proxy.tcp_request_connection.iter().chain(&proxy.tcp_request_session).map(line).collect();
+    let count = match (first_check(proxy), entries.contains(&true)) {
+        _ if !entries.contains(&false) => return lines,
+        // The section serves both authenticated and anonymous frontends.
+        (None, true) => return lines,
+        // The rule's condition may test whether a frontend has already checked the token.
+        (Some(index), true) => index,
+        (Some(index), false) => index + 1,
+        (None, false) => {
+            lines.extend(proxy.redirects.iter().map(line));
+            lines.extend(proxy.use_backend.iter().map(|rule| (&rule.place, rule.condition.as_ref())));
+            lines.extend(proxy.use_server.iter().map(|rule| (&rule.place, rule.condition.as_ref())));
+            proxy.http_request.len()
+        }
+    };
+    lines.extend(proxy.tcp_request_content.iter().chain(proxy.http_request.iter().take(count)).map(line));
+    lines
+}
+
+/// Returns the names of the ACLs that have a line among `readers`, or evaluate such an ACL.
+fn reading_acls<'a>(proxy: &'a Proxy, readers: &HashSet<Place>) -> HashSet<&'a str> {
+    let mut names = HashSet::new();
+    for acl in &proxy.acls {
+        if readers.contains(&acl.test.expr.place) || refers_to(&acl.test.expr, &names) {
+            names.insert(acl.name.as_str());
+        }
+    }
+    names
+}
+
+fn refers_to(expr: &Expr, acls: &HashSet<&str>) -> bool {
+    expr.fetch.name == "acl"
+        && expr
+            .fetch
+            .args
+            .iter()
+            .any(|arg| matches!(arg, Arg::Str(name) if acls.contains(name.trim_start_matches('!'))))
+}
