@@ -52,7 +52,7 @@ impl Key {
 
 pub(crate) struct Issuer {
     pub(super) origin: Origin,
-    reply: Arc<Mutex<Vec<u8>>>,
+    pub(super) reply: Arc<Mutex<Vec<u8>>>,
     /// While this is locked, the server delays the responses that it has already chosen.
     pub(super) gate: Arc<Mutex<()>>,
 }

@@ -3,8 +3,10 @@
 use super::issuer::{Issuer, Key, encode, patched};
 use super::{config, present};
 use crate::support::client::{Connection, Pending};
-use crate::support::{compare::metric, pki::Ca, site::Site, wait_until};
+use crate::support::{compare::metric, message::response, pki::Ca, site::Site, wait_until};
+use flate2::{Compression, read::GzEncoder};
 use serde_json::json;
+use std::io::Read;
 
 /// Starts a request for each token, and returns when lb has received them.
 fn start_requests(site: &Site, tokens: &[String]) -> (Connection, Vec<Pending>) {
@@ -129,4 +131,56 @@ fn the_certificate_of_the_provider_is_always_verified() {
     assert_eq!(present(&site, &key.token()).status, 503);
     site.reload(&with("ca-file ca.pem"));
     assert_eq!(present(&site, &key.token()).status, 200);
+}
+
+#[test]
+fn a_key_signs_only_for_its_issuer() {
+    let key = Key::new("a");
+    let issuer = Issuer::start(&key);
+    let [tenant, other] = ["1", "2"].map(|digit| digit.repeat(36));
+    let names = [format!("https://login.test/{tenant}/v2.0"), format!("https://sts.test/{tenant}/")];
+    for (owner, status) in [(tenant.as_str(), 200), ("{tenantid}", 200), (other.as_str(), 401)] {
+        let jwk = patched(key.jwk(), json!({"issuer": format!("https://login.test/{owner}/v2.0")}));
+        issuer.respond(200, &json!({"keys": [jwk]}).to_string());
+        let site = Site::running(&config(&format!("{} issuer {}", issuer.rule(), names.join(" issuer "))));
+        for name in &names {
+            assert_eq!(present(&site, &key.sign(json!({}), json!({"iss": name}))).status, status, "{owner}");
+        }
+        assert_eq!(present(&site, &key.token()).header("x-error"), Some("issuer"));
+    }
+}
+
+#[test]
+fn a_set_may_need_a_password_and_be_compressed() {
+    let key = Key::new("a");
+    let issuer = Issuer::start(&key);
+    for (padding, status) in [(1_usize << 20, 503), (0, 200)] {
+        let set = json!({"keys": [key.jwk()]}).to_string() + &" ".repeat(padding);
+        let mut body = Vec::new();
+        GzEncoder::new(set.as_bytes(), Compression::fast()).read_to_end(&mut body).unwrap();
+        let head =
+            format!("HTTP/1.1 200 OK\r\nContent-Encoding: gzip\r\nContent-Length: {}\r\n\r\n", body.len());
+        *issuer.reply.lock().unwrap() = [head.into_bytes(), body].concat();
+        let site = Site::running(&config(&issuer.rule().replace("://", "://a:%62@")));
+        assert_eq!(present(&site, &key.token()).status, status);
+        assert_eq!(
+            metric(&site, &format!("lb_jwks_keys{{jwks=\"{}\"}}", issuer.url())),
+            u64::from(status == 200)
+        );
+    }
+    assert_eq!(issuer.origin.requests("/keys")[0].header("authorization"), Some("Basic YTpi"));
+}
+
+#[test]
+fn retry_after_pauses_the_downloads_until_a_reload() {
+    let (old, new) = (Key::new("a"), Key::new("b"));
+    let issuer = Issuer::start(&old);
+    let site = Site::running(&config(&issuer.rule()));
+    assert_eq!(present(&site, &old.token()).status, 200);
+    *issuer.reply.lock().unwrap() = response(429, &format!("Retry-After: {}\n", u64::MAX), "");
+    assert_eq!(present(&site, &new.token()).status, 503);
+    issuer.publish(&new);
+    assert_eq!([&new, &old].map(|key| present(&site, &key.token()).status), [503, 200]);
+    site.reload(&config(&issuer.rule()));
+    wait_until("the new key", || present(&site, &new.token()).status == 200);
 }

@@ -1,8 +1,10 @@
 //! The checks of a token, the responses and the claims.
 
-use super::issuer::{Issuer, Key, now};
+use super::issuer::{Issuer, Key, encode, now};
 use super::{config, present};
-use crate::support::{client::get, compare::metric, site::Site};
+use crate::support::client::{Connection, Tls, get};
+use crate::support::{compare::metric, pki::Ca, site::Site};
+use openssl::{hash::MessageDigest, x509::X509};
 use serde_json::json;
 
 #[test]
@@ -14,6 +16,7 @@ fn every_part_of_a_token_is_checked() {
     for token in [
         header(json!({"kid": null, "typ": "application/AT+JWT"})),
         claims(json!({"aud": ["other", "api"], "scope": null, "scp": ["read"]})),
+        claims(json!({"aud": null, "token_use": "access", "client_id": "api"})),
         claims(json!({"exp": now() as f64 - 10.5, "nbf": now() + 300})),
     ] {
         assert_eq!(present(&site, &token).text(), "ann", "{token}");
@@ -28,6 +31,9 @@ fn every_part_of_a_token_is_checked() {
         (claims(json!({"iss": "idp/"})), "issuer"),
         (claims(json!({"iss": null})), "issuer"),
         (claims(json!({"aud": ["apis"]})), "audience"),
+        (claims(json!({"aud": null, "client_id": "api"})), "audience"),
+        (claims(json!({"aud": "other", "token_use": "access", "client_id": "api"})), "audience"),
+        (claims(json!({"cnf": {"jkt": "a"}})), "binding"),
         (claims(json!({"aud": null})), "audience"),
         (claims(json!({"exp": now() - 700})), "expired"),
         (claims(json!({"exp": null})), "expired"),
@@ -60,7 +66,7 @@ fn every_part_of_a_token_is_checked() {
     let count = |result| {
         metric(&site, &format!("lb_jwt_requests_total{{jwks=\"{}\",result=\"{result}\"}}", issuer.url()))
     };
-    assert_eq!(["accepted", "missing", "invalid_request", "scope"].map(count), [3, 2, 1, 1]);
+    assert_eq!(["accepted", "missing", "invalid_request", "scope"].map(count), [4, 2, 1, 1]);
 }
 
 #[test]
@@ -112,4 +118,23 @@ fn a_boolean_claim_works_as_text_and_as_a_number() {
             .map(|value| present(&site, &key.sign(json!({}), json!({"sub": n, "a": value}))).status);
         assert_eq!(statuses, [403, 403, 403, 200, 200], "{test}");
     }
+}
+
+#[test]
+fn a_bound_token_needs_its_certificate() {
+    let (mut site, key) = (Site::new(), Key::new("a"));
+    let (issuer, ca) = (Issuer::start(&key), Ca::new(site.directory(), "ca.pem"));
+    let (ann, bob) = (ca.issue("ann", 2), ca.issue("bob", 3));
+    site.start(&config(&format!(
+        "bind <2> ssl crt ann.pem ca-file ca.pem verify optional\n {}",
+        issuer.rule()
+    )));
+    let digest =
+        X509::from_pem(&std::fs::read(&ann).unwrap()).unwrap().digest(MessageDigest::sha256()).unwrap();
+    let value = format!("Bearer {}", key.sign(json!({}), json!({"cnf": {"x5t#S256": encode(digest)}})));
+    let statuses = [Some(ann), Some(bob), None].map(|pem| {
+        let mut client = Connection::open(site.at[2], false, Some(&Tls::new(pem.as_deref()))).unwrap();
+        client.get("/", &[("authorization", &value)]).unwrap().status
+    });
+    assert_eq!(statuses, [200, 401, 401]);
 }

@@ -75,7 +75,8 @@ fn rehearse(rule: &Rule, exchange: &mut Exchange) -> Verdict {
 
 impl Rule {
     fn read_token(&self, exchange: &Exchange) -> Result<Token, Rejection> {
-        let check = |text: &[u8]| self.options.policy.check(text, crate::unix_time());
+        let certificate = exchange.session.tls.as_ref().and_then(|tls| tls.peer.as_ref());
+        let check = |text: &[u8]| self.options.policy.check(text, certificate, crate::unix_time());
         let Some(variable) = self.options.token_var else { return check(bearer_token(exchange)?) };
         let text = exchange.var(variable).map(|value| value.into_bytes()).filter(|text| !text.is_empty());
         check(&text.ok_or(Rejection::Missing)?)

@@ -2,13 +2,16 @@
 
 use crate::key_set::KeySet;
 use crate::registry::{self, Source};
+use flate2::read::MultiGzDecoder;
 use haproxy_cfg_parser::Severity;
-use lb_proxy::http_client::Request;
+use lb_proxy::http_client::{Request, Response};
 use lb_proxy::module::Task;
 use lb_proxy::plan::Plan;
 use std::cell::{Cell, RefCell};
+use std::io::Read;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep_until, timeout};
@@ -77,37 +80,70 @@ impl Downloader {
         loop {
             let (source, start) = (self.source(), Instant::now());
             source.provider.start_download();
-            let result = download(&source).await;
+            let response = download(&source).await;
+            let refusal = response.as_ref().ok().filter(|response| matches!(response.status, 429 | 503));
+            let pause = refusal.and_then(|response| response.retry_after()).unwrap_or_default();
+            source.provider.is_paused.store(!pause.is_zero(), SeqCst);
+            let result = response.and_then(read_keys);
             health = report_change(&source.url, health, &result);
             source.provider.finish_download(result.ok());
             let refresh = source.options.refresh;
+            // A reload ends the pause.
+            let end = Instant::now() + pause.min(refresh);
+            wait_until(|| if Arc::ptr_eq(&source, &self.source()) { end } else { start }).await;
+            source.provider.is_paused.store(false, SeqCst);
             let delay = if health == Health::Good { refresh } else { refresh.min(RETRY_DELAY) };
             while timeout(delay, source.provider.download_requested()).await.is_err() && self.is_retired.get()
             {
             }
             // A reload may shorten `min-refresh` during the wait.
-            let earliest = || start + self.source().options.min_refresh;
-            while Instant::now() < earliest() {
-                sleep_until(earliest().min(Instant::now() + Duration::from_secs(1))).await;
-            }
+            wait_until(|| start + self.source().options.min_refresh).await;
         }
     }
 }
 
-async fn download(source: &Source) -> Result<KeySet, String> {
-    let headers =
-        [("Accept", "application/jwk-set+json, application/json, */*;q=0.1"), ("Cache-Control", "no-cache")];
+/// Waits for a `deadline` that may change.
+async fn wait_until(deadline: impl Fn() -> Instant) {
+    while Instant::now() < deadline() {
+        sleep_until(deadline().min(Instant::now() + Duration::from_secs(1))).await;
+    }
+}
+
+async fn download(source: &Source) -> Result<Response, String> {
+    let mut headers = vec![
+        ("Accept", "application/jwk-set+json, application/json, */*;q=0.1"),
+        ("Cache-Control", "no-cache"),
+        ("Accept-Encoding", "gzip"),
+    ];
+    headers.extend(source.options.authorization.as_deref().map(|value| ("Authorization", value)));
     let request =
         Request { headers: &headers, connector: source.connector.as_deref(), ..Request::get(&source.url) };
     let limit = source.options.timeout;
     let response = timeout(limit, request.send(MAX_DOCUMENT_SIZE)).await;
-    let response =
-        response.map_err(|_| format!("no complete response within {} ms", limit.as_millis()))??;
+    response.map_err(|_| format!("no complete response within {} ms", limit.as_millis()))?
+}
+
+fn read_keys(response: Response) -> Result<KeySet, String> {
     if response.status != 200 {
         return Err(format!("status {}", response.status));
     }
-    let document = String::from_utf8(response.body).map_err(|_| "the response is not UTF-8")?;
+    let is_gzip = |coding: &str| ["gzip", "x-gzip"].iter().any(|name| coding.eq_ignore_ascii_case(name));
+    let body = if response.header("content-encoding").is_some_and(is_gzip) {
+        gunzip(&response.body)?
+    } else {
+        response.body
+    };
+    let document = String::from_utf8(body).map_err(|_| "the response is not UTF-8")?;
     KeySet::parse(document, crate::unix_time())
+}
+
+fn gunzip(compressed: &[u8]) -> Result<Vec<u8>, String> {
+    let mut body = Vec::new();
+    match MultiGzDecoder::new(compressed).take(MAX_DOCUMENT_SIZE as u64 + 1).read_to_end(&mut body) {
+        Ok(..=MAX_DOCUMENT_SIZE) => Ok(body),
+        Ok(_) => Err(format!("the response is larger than {MAX_DOCUMENT_SIZE} bytes")),
+        Err(_) => Err("the response is not valid gzip".into()),
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]

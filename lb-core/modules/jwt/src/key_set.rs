@@ -10,8 +10,25 @@ const MAX_KEYS: usize = 1000;
 /// Maximum number of keys that are tried on one token, such as one without `kid`.
 const MAX_CANDIDATES: usize = 8;
 
+pub(crate) struct Key {
+    jwk: Jwk,
+    /// The issuer for which the key may sign. Microsoft Entra ID publishes the keys of several in one set.
+    issuer: Option<String>,
+}
+
+impl Key {
+    fn signs_for(&self, issuer: &str) -> bool {
+        const GUID_LENGTH: usize = 36;
+        let Some(own) = &self.issuer else { return true };
+        let tenant = issuer.split('/').nth(3).unwrap_or_default();
+        let own = own.replace("{tenantid}", tenant);
+        // An Entra ID tenant has a different issuer for each token version. All their paths start with its GUID.
+        own == issuer || (tenant.len() == GUID_LENGTH && own.split('/').nth(3) == Some(tenant))
+    }
+}
+
 pub(crate) struct KeySet {
-    pub(crate) keys: Vec<Jwk>,
+    pub(crate) keys: Vec<Key>,
     /// The provider's response, which a new worker inherits.
     pub(crate) document: String,
     /// Seconds since the Unix epoch.
@@ -38,27 +55,28 @@ impl KeySet {
     }
 
     pub(crate) fn verify(&self, token: &Token) -> Result<(), Rejection> {
-        let candidates = self.keys.iter().filter(|key| {
+        let candidates = self.keys.iter().filter(|Key { jwk: key, .. }| {
             (key.id == token.key_id || key.id.is_none() || token.key_id.is_none())
                 && key.allows(token.algorithm)
         });
         let mut rejection = Rejection::UnknownKey;
         for key in candidates.take(MAX_CANDIDATES) {
-            if key.verify(token.algorithm, &token.signed, &token.signature) {
-                return Ok(());
-            }
-            rejection = Rejection::Signature;
+            rejection = match key.jwk.verify(token.algorithm, &token.signed, &token.signature) {
+                true if key.signs_for(&token.issuer) => return Ok(()),
+                true => Rejection::Issuer,
+                false => Rejection::Signature,
+            };
         }
         Err(rejection)
     }
 }
 
 /// Parses a key whose numbers are in base64url, or in the standard base64 that some providers publish.
-fn parse_key(jwk: &mut Value) -> Option<Jwk> {
+fn parse_key(jwk: &mut Value) -> Option<Key> {
     for name in ["n", "e", "x", "y"] {
         if let Some(Value::String(text)) = jwk.get_mut(name) {
             *text = text.replace('+', "-").replace('/', "_");
         }
     }
-    Jwk::parse(jwk)
+    Some(Key { jwk: Jwk::parse(jwk)?, issuer: jwk.get("issuer").and_then(Value::as_str).map(str::to_owned) })
 }

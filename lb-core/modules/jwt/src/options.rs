@@ -1,9 +1,12 @@
 //! Parses the arguments of `jwt-auth`.
 
 use crate::token::Policy;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use haproxy_cfg_parser::parse_time;
 use lb_proxy::http_client::is_url;
 use lb_proxy::sample::{Jwk, VarKey};
+use percent_encoding::percent_decode_str;
 use std::time::Duration;
 
 const REQUIRED: [&str; 4] = ["jwks", "issuer", "audience", "algorithm"];
@@ -13,6 +16,7 @@ const MAX_TIME: Duration = Duration::from_secs(24 * 86_400);
 
 #[derive(Default)]
 pub(crate) struct Options {
+    /// The URL without its credentials, which must stay out of logs and metrics.
     pub(crate) url: String,
     pub(crate) download: DownloadOptions,
     pub(crate) policy: Policy,
@@ -24,6 +28,8 @@ pub(crate) struct Options {
 /// The options that all rules with one URL share.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct DownloadOptions {
+    /// The `Authorization` header for the credentials in the URL.
+    pub(crate) authorization: Option<String>,
     pub(crate) ca_file: Option<String>,
     pub(crate) refresh: Duration,
     /// Minimum time between the starts of two downloads.
@@ -36,6 +42,7 @@ pub(crate) struct DownloadOptions {
 impl Default for DownloadOptions {
     fn default() -> Self {
         Self {
+            authorization: None,
             ca_file: None,
             refresh: Duration::from_secs(300),
             min_refresh: Duration::from_secs(1),
@@ -92,7 +99,12 @@ impl Options {
         let is_quotable =
             value.bytes().all(|byte| matches!(byte, b' '..=b'~') && !matches!(byte, b'"' | b'\\'));
         match name {
-            "jwks" => self.url = text(is_url(value), "an http or https URL without a user name")?,
+            "jwks" => {
+                (self.url, self.download.authorization) = split_credentials(value);
+                if !is_url(&self.url) {
+                    return Err("'jwks' expects an http or https URL".into());
+                }
+            }
             "issuer" => self.policy.issuers.push(text(true, "the value of the 'iss' claim")?),
             "audience" => self.policy.audiences.push(text(true, "a value of the 'aud' claim")?),
             "algorithm" => {
@@ -137,4 +149,13 @@ impl Options {
             || host == "localhost"
             || host.parse::<std::net::Ipv4Addr>().is_ok_and(|address| address.is_loopback())
     }
+}
+
+/// Returns `url` without `USER:PASSWORD@`, and the value of `Authorization` for that part (RFC 7617).
+fn split_credentials(url: &str) -> (String, Option<String>) {
+    let authority = url.split(['/', '?', '#']).nth(2).unwrap_or_default();
+    let Some((credentials, host)) = authority.rsplit_once('@') else { return (url.to_owned(), None) };
+    let (user, password) = credentials.split_once(':').unwrap_or((credentials, ""));
+    let pair: Vec<u8> = percent_decode_str(&format!("{user}:{password}")).collect();
+    (url.replacen(authority, host, 1), Some(format!("Basic {}", STANDARD.encode(pair))))
 }

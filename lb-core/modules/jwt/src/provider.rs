@@ -4,8 +4,8 @@ use crate::key_set::KeySet;
 use crate::rejection::Rejection;
 use crate::token::Token;
 use arc_swap::ArcSwapOption;
-use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
 
@@ -13,6 +13,8 @@ use tokio::sync::{Notify, watch};
 pub(crate) struct Provider {
     pub(crate) keys: ArcSwapOption<KeySet>,
     pub(crate) counters: Counters,
+    /// Whether `Retry-After` holds back the next download, for which requests then do not wait.
+    pub(crate) is_paused: AtomicBool,
     /// Number of the last download that has started.
     started: AtomicU64,
     /// Number of the last download that was requested.
@@ -35,6 +37,7 @@ impl Default for Provider {
         Self {
             keys: ArcSwapOption::empty(),
             counters: Counters::default(),
+            is_paused: AtomicBool::new(false),
             started: AtomicU64::new(0),
             requested: AtomicU64::new(0),
             on_request: Notify::new(),
@@ -63,7 +66,7 @@ impl Provider {
         loop {
             let (number, has_succeeded) = *finished.borrow_and_update();
             match self.verify(token, max_age) {
-                Err(_) if number < decisive => {}
+                Err(_) if number < decisive && (has_succeeded || !self.is_paused.load(SeqCst)) => {}
                 Err(Rejection::UnknownKey) if !has_succeeded => return Err(Rejection::Unavailable),
                 result => return result,
             }

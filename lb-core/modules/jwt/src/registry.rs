@@ -48,8 +48,8 @@ pub(crate) fn register(options: &Options, context: &mut Context<'_>) -> Result<A
     if let Some(known) = used.iter().find(|known| known.url == url) {
         if known.options != options.download {
             return Err(format!(
-                "the rule at [{}] has the same 'jwks' URL, so 'ca-file', 'refresh', 'min-refresh', 'max-age' and \
-                 'timeout' must be the same too",
+                "the rule at [{}] has the same 'jwks' URL, so its credentials, 'ca-file', 'refresh', 'min-refresh', \
+                 'max-age' and 'timeout' must be the same too",
                 known.place
             ));
         }

@@ -18,11 +18,13 @@ pub(crate) enum Rejection {
     Unavailable,
     /// The claims exceed a `tune.vars.*` limit.
     TooLarge,
+    /// The token is bound to a key (RFC 7800) that the client has not proved to hold.
+    Binding,
 }
 
 impl Rejection {
     /// The names for logs and metrics, in the order of the variants.
-    pub(crate) const NAMES: [&'static str; 14] = [
+    pub(crate) const NAMES: [&'static str; 15] = [
         "missing",
         "invalid_request",
         "malformed",
@@ -37,6 +39,7 @@ impl Rejection {
         "scope",
         "unavailable",
         "too_large",
+        "binding",
     ];
 
     pub(crate) fn name(self) -> &'static str {
@@ -74,6 +77,7 @@ impl Rejection {
             Self::Expired => "The token has expired or has no expiry time",
             Self::NotYetValid => "The token is not valid yet",
             Self::UnknownKey => "The signing key is unknown",
+            Self::Binding => "The token is bound to a key that was not presented",
             Self::Signature => "The signature is invalid",
         };
         let code = if self == Self::InvalidRequest { "invalid_request" } else { "invalid_token" };

@@ -3,6 +3,8 @@
 use crate::rejection::Rejection;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use openssl::hash::MessageDigest;
+use openssl::x509::X509;
 use serde_json::{Map, Value};
 use std::time::Duration;
 
@@ -24,6 +26,7 @@ pub(crate) struct Policy {
 pub(crate) struct Token {
     pub(crate) algorithm: &'static str,
     pub(crate) key_id: Option<String>,
+    pub(crate) issuer: String,
     /// The encoded header and payload, which the signature covers.
     pub(crate) signed: Vec<u8>,
     pub(crate) signature: Vec<u8>,
@@ -35,8 +38,13 @@ pub(crate) struct Token {
 
 impl Policy {
     /// Checks a token at `now`, in seconds since the Unix epoch. Header members that supply keys (`jwk`, `jku`, `x5u`,
-    /// `x5c`) are never read.
-    pub(crate) fn check(&self, text: &[u8], now: f64) -> Result<Token, Rejection> {
+    /// `x5c`) are never read. `certificate` is the client's.
+    pub(crate) fn check(
+        &self,
+        text: &[u8],
+        certificate: Option<&X509>,
+        now: f64,
+    ) -> Result<Token, Rejection> {
         let parts: Vec<&[u8]> = text.splitn(4, |byte| *byte == b'.').collect();
         let &[header, payload, signature] = parts.as_slice() else { return Err(Rejection::Malformed) };
         let signed = [header, payload].join(&b'.');
@@ -44,10 +52,12 @@ impl Policy {
         let claims = object(&payload)?;
         let algorithm = self.check_header(&header)?;
         self.check_claims(&claims, now)?;
+        require(claims.get("cnf").is_none_or(|keys| is_confirmed(keys, certificate)), Rejection::Binding)?;
         let granted = || strings(claims.get("scope").or(claims.get("scp"))).flat_map(|list| list.split(' '));
         let has_scopes = self.scopes.iter().all(|scope| granted().any(|one| one == scope.as_str()));
         let key_id = string(&header, "kid").map(str::to_owned);
-        Ok(Token { algorithm, key_id, signed, signature, payload, has_scopes })
+        let issuer = string(&claims, "iss").unwrap_or_default().to_owned();
+        Ok(Token { algorithm, key_id, issuer, signed, signature, payload, has_scopes })
     }
 
     /// Returns the token's algorithm.
@@ -69,13 +79,26 @@ impl Policy {
     fn check_claims(&self, claims: &Object, now: f64) -> Result<(), Rejection> {
         let is_among = |list: &[String], value: &str| list.iter().any(|one| one == value);
         require(string(claims, "iss").is_some_and(|name| is_among(&self.issuers, name)), Rejection::Issuer)?;
-        require(strings(claims.get("aud")).any(|name| is_among(&self.audiences, name)), Rejection::Audience)?;
+        // The access tokens of Amazon Cognito have no `aud`.
+        let client = claims.get("client_id").filter(|_| string(claims, "token_use") == Some("access"));
+        require(
+            strings(claims.get("aud").or(client)).any(|name| is_among(&self.audiences, name)),
+            Rejection::Audience,
+        )?;
         let time =
             |name: &str| claims.get(name).map(|value| value.as_f64().ok_or(Rejection::Malformed)).transpose();
         let leeway = self.leeway.as_secs_f64();
         require(time("exp")?.is_some_and(|end| now < end + leeway), Rejection::Expired)?;
         require(time("nbf")?.is_none_or(|start| start <= now + leeway), Rejection::NotYetValid)
     }
+}
+
+/// Returns whether the client holds the `keys` of a `cnf` claim. Only a certificate can prove that (RFC 8705 3.1).
+fn is_confirmed(keys: &Value, certificate: Option<&X509>) -> bool {
+    let Some(keys) = keys.as_object() else { return keys.is_null() };
+    let digest = certificate.and_then(|certificate| certificate.digest(MessageDigest::sha256()).ok());
+    let thumbprint = digest.map(|digest| Value::String(URL_SAFE_NO_PAD.encode(digest)));
+    keys.iter().all(|(method, value)| method == "x5t#S256" && thumbprint.as_ref() == Some(value))
 }
 
 fn require(holds: bool, otherwise: Rejection) -> Result<(), Rejection> {
