@@ -13,6 +13,9 @@ const HASHES: &[&str] = &[
     "abSlkOqLhXyf2",
     "_J9..saltjIORMenfWzM",
     "$1$saltsalt$b3L2xqe5bN1C5FL31WyVD.",
+    "$1$a_b-c=@$0Q4hk56q61S883rqkrG6f/",
+    "$1$a+b$NEd/nZ8ZCgQjxjcCu2Kta/",
+    "$1$$.si5dN.BNR.XpwCY4nkO4.",
     "$2a$04$0123456789abcdefghijkety0g0LpHi18xH9JAPAgnD5nPeHj2VWy",
     "$2b$04$0123456789abcdefghijkety0g0LpHi18xH9JAPAgnD5nPeHj2VWy",
     "$2y$04$0123456789abcdefghijkety0g0LpHi18xH9JAPAgnD5nPeHj2VWy",
@@ -53,6 +56,15 @@ fn every_usual_scheme_is_verified() {
         }
         assert_eq!(["locked", "cut"].map(|user| status(&site, "/", user, PASSWORD)), [401; 2]);
     });
+}
+
+#[test]
+fn an_apache_hash_may_have_any_salt() {
+    let site = Site::running(
+        "userlist l\n user u password $apr1$a+b$62xTSFluE8TJMA/Wr2eDx/\n\
+         frontend f\n bind <0>\n http-request auth unless { http_auth(l) }\n http-request return",
+    );
+    assert_eq!(status(&site, "/", "u", b"0123456789abcdefghijklmnopqrstuvwxyz"), 200);
 }
 
 #[test]

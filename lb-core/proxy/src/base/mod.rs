@@ -10,6 +10,7 @@ pub(crate) mod http;
 #[doc(hidden)]
 pub mod lease;
 pub(crate) mod log;
+pub(crate) mod md5_crypt;
 pub(crate) mod pattern;
 pub(crate) mod peeked;
 #[doc(hidden)]

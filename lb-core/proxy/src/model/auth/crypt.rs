@@ -2,6 +2,7 @@
 //!
 //! The system's libcrypt is not used, so that a configuration means the same on every machine.
 
+use crate::base::md5_crypt;
 use base64ct::{Base64ShaCrypt, Encoding};
 use sha_crypt::{ROUNDS_DEFAULT, Sha256Params, Sha512Params};
 
@@ -9,6 +10,7 @@ use sha_crypt::{ROUNDS_DEFAULT, Sha256Params, Sha512Params};
 const MAX_MEMORY: u128 = 1 << 30;
 /// Limit on the length of a yescrypt salt, in bytes.
 const MAX_SALT: usize = 64;
+const MAX_MD5_SALT: usize = 8;
 /// The digits of crypt's Base64, in the order of their values.
 const DIGITS: &[u8] = b"./0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
 
@@ -19,11 +21,15 @@ pub(super) struct Hash {
 }
 
 enum Scheme {
+    Md5 {
+        prefix: String,
+        salt: Box<[u8]>,
+    },
     Sha256(Sha256Params, Box<[u8]>),
     Sha512(Sha512Params, Box<[u8]>),
     /// yescrypt, or scrypt, which is one of its modes.
     Yescrypt(yescrypt::Params, Box<[u8]>),
-    /// bcrypt, and the schemes that are based on DES, MD5 or SHA-1.
+    /// bcrypt, and the schemes that are based on DES or SHA-1.
     Classic(crypt3_rs::Hash),
 }
 
@@ -51,7 +57,10 @@ impl Hash {
                 .and_then(|(rounds, salt)| Some(Scheme::Sha512(Sha512Params::new(rounds).ok()?, salt))),
             "7" => settings(43).and_then(scrypt_settings),
             "y" => settings(43).and_then(yescrypt_settings),
-            "" | "1" | "apr1" | "2a" | "2b" | "2y" | "sha1" => {
+            "1" | "apr1" => settings(22)
+                .filter(|salt| salt.len() <= MAX_MD5_SALT && !salt.contains('$'))
+                .map(|salt| Scheme::Md5 { prefix: format!("${id}$"), salt: salt.as_bytes().into() }),
+            "" | "2a" | "2b" | "2y" | "sha1" => {
                 let digits = text.strip_prefix('_').unwrap_or(text);
                 let is_encoded = digits.bytes().all(|byte| byte == b'$' || DIGITS.contains(&byte));
                 is_encoded.then(|| text.parse().ok()).flatten().map(Scheme::Classic)
@@ -73,6 +82,7 @@ impl Hash {
     /// Returns whether this is a hash of `password`. Takes up to seconds, depending on the hash's cost.
     pub(super) fn matches(&self, password: &[u8]) -> bool {
         let computed = match &self.scheme {
+            Scheme::Md5 { prefix, salt } => md5_crypt::checksum(password, prefix.as_bytes(), salt),
             Scheme::Sha256(params, salt) => sha_crypt::sha256_crypt_b64(password, salt, params).ok(),
             Scheme::Sha512(params, salt) => sha_crypt::sha512_crypt_b64(password, salt, params).ok(),
             Scheme::Yescrypt(params, salt) => {
