@@ -206,3 +206,28 @@ fn explain_shows_a_metric_by_country() {
         .unwrap();
     assert!(String::from_utf8_lossy(&output.stdout).contains("+ hits_total{in=\"CH\"} 1"), "{output:?}");
 }
+
+#[test]
+fn an_update_must_keep_the_fields_in_use() {
+    let mut site = Site::new();
+    site.write("geo.mmdb", repeated(b"\xe1\x47country\xe1\x48iso_code\x42CH", 2));
+    site.start(&COUNTRY.replace("%[", "%[src,geoip(geo.mmdb,never)]%["));
+    site.write("geo.mmdb", repeated(b"\xe1\x47country\x42FR", 2));
+    wait_until("the warning", || site.messages().contains("lost the field 'country.iso_code'"));
+    assert_eq!(country(&site), "CH");
+    site.write("geo.mmdb", repeated(b"\xe1\x47country\xe1\x48iso_code\x42IT", 2));
+    wait_until("the update", || country(&site) == "IT");
+    site.write("geo.mmdb", repeated(b"\xe1\x47country\x42FR", 2));
+    site.reload(&COUNTRY.replace(".iso_code", ""));
+    assert_eq!(country(&site), "FR");
+}
+
+#[test]
+fn an_update_must_keep_ipv6() {
+    let (Some(content), mut site) = (database("CH", "t", 0), Site::new()) else { return };
+    site.write("geo.mmdb", content);
+    site.start(COUNTRY);
+    site.write("geo.mmdb", repeated(b"\xe1\x47country\xe1\x48iso_code\x42FR", 2));
+    wait_until("the warning", || site.messages().contains("lost its IPv6 networks"));
+    assert_eq!(country(&site), "CH");
+}

@@ -7,6 +7,7 @@ use std::fmt;
 
 const MAX_DEPTH: usize = 8;
 
+#[derive(PartialEq, Eq)]
 pub(crate) struct Field {
     pub(crate) text: String,
     /// Each step's text, and its value if it is an array index.

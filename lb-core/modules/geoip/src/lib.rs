@@ -57,6 +57,7 @@ fn build(args: &Args<'_>, context: &mut Context<'_>) -> Built {
     if !has_field {
         context.warning(&place, format!("'geoip' : no record of '{path}' has a value at '{}'.", field.text));
     }
+    let field = source.require(field);
     converter::with((source, field, default), |(source, field, default), input, _| {
         let found = source.lookup(input.to_ip()?, field);
         found.map(Sample::owned).or_else(|| default.as_deref().map(Sample::str))

@@ -74,7 +74,7 @@ impl Registry {
                 let running =
                     self.inherited.iter().filter_map(Weak::upgrade).find(|source| source.path == path);
                 let source = running.unwrap_or_else(|| Source::new(path, None));
-                source.update(&file)?.map_or(source, |other_type| Source::new(path, Some(other_type)))
+                source.update(&file)?.map_or(source, |new| Source::new(path, Some(new.database)))
             }
         };
         has_field(&source, field).map(|is_present| (source, is_present))

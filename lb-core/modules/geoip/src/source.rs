@@ -8,7 +8,7 @@ use std::fs::File;
 use std::io;
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
 /// Time for running lookups to end, so that no traffic thread has to free a replaced database.
@@ -22,8 +22,14 @@ pub(crate) struct Source {
     /// The reason why the file on the disk is not in use.
     pub(crate) error: ArcSwapOption<String>,
     pub(crate) failures: AtomicU64,
-    /// Keeps a reload and the watcher from loading a copy each.
-    loading: Mutex<()>,
+    /// The fields that rules read. The lock also keeps a reload and the watcher from loading a copy each.
+    fields: Mutex<Vec<Weak<Field>>>,
+}
+
+/// A valid version of the file that would break the running rules.
+pub(crate) struct Incompatible {
+    pub(crate) database: Database,
+    pub(crate) reason: String,
 }
 
 impl Source {
@@ -41,14 +47,27 @@ impl Source {
         self.database.load_full()?.stamp
     }
 
-    /// Switches to the content of `file`, if it has changed. A database of another type is returned instead, because
-    /// it may lack the fields that the running rules read.
-    pub(crate) fn update(&self, file: &File) -> io::Result<Option<Database>> {
-        let _loading = self.loading.lock().unwrap_or_else(PoisonError::into_inner);
+    /// Keeps updates from removing `field`, for as long as the result lives.
+    pub(crate) fn require(&self, field: Field) -> Arc<Field> {
+        let mut fields = self.fields.lock().unwrap_or_else(PoisonError::into_inner);
+        fields.retain(|known| known.strong_count() > 0);
+        let known = fields.iter().filter_map(Weak::upgrade).find(|known| **known == field);
+        known.unwrap_or_else(|| {
+            let field = Arc::new(field);
+            fields.push(Arc::downgrade(&field));
+            field
+        })
+    }
+
+    /// Switches to the content of `file`, if it has changed. An incompatible database is returned instead.
+    pub(crate) fn update(&self, file: &File) -> io::Result<Option<Incompatible>> {
+        let fields = self.fields.lock().unwrap_or_else(PoisonError::into_inner);
         if self.stamp() != Some(Stamp::of(file)?) {
             let new = Database::from_file(file)?;
-            if self.database.load_full().is_some_and(|old| old.kind() != new.kind()) {
-                return Ok(Some(new));
+            if let Some(old) = self.database.load_full()
+                && let Some(reason) = incompatibility(&old, &new, &fields)?
+            {
+                return Ok(Some(Incompatible { database: new, reason }));
             }
             if let Some(_old) = self.database.swap(Some(Arc::new(new))) {
                 report(Severity::Notice, &format!("GeoIP database '{}' was updated.", self.path));
@@ -72,4 +91,20 @@ impl Source {
             self.error.store(Some(why));
         }
     }
+}
+
+/// Returns why rules that read `fields` cannot switch from `old` to `new`, if there is a reason.
+fn incompatibility(old: &Database, new: &Database, fields: &[Weak<Field>]) -> io::Result<Option<String>> {
+    if old.kind() != new.kind() {
+        return Ok(Some(format!("its type has changed to '{}'", new.kind())));
+    }
+    if new.metadata().ip_version < old.metadata().ip_version {
+        return Ok(Some("it has lost its IPv6 networks".into()));
+    }
+    for field in fields.iter().filter_map(Weak::upgrade) {
+        if !new.has_field(&field)? && old.has_field(&field)? {
+            return Ok(Some(format!("it has lost the field '{}'", field.text)));
+        }
+    }
+    Ok(None)
 }

@@ -70,11 +70,9 @@ impl History {
             return Ok(());
         }
         let is_new = source.stamp() != stamp;
-        let result = source.update(&file).and_then(|other_type| match other_type {
+        let result = source.update(&file).and_then(|incompatible| match incompatible {
             None => Ok(()),
-            Some(new) => {
-                Err(invalid(format!("its type has changed to '{}', which needs a reload", new.kind())))
-            }
+            Some(new) => Err(invalid(format!("{}, which needs a reload", new.reason))),
         });
         if result.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::InvalidData) {
             self.rejected = stamp;
