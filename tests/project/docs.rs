@@ -12,7 +12,8 @@
 //! For `lb -c`, paths under `/etc`, `/run` and `/var` are redirected into the directory, and the certificates
 //! and pattern files that a block names are created there. A tutorial runs on loopback networks of its own.
 
-use lb_harness::debian::Tool;
+use crate::support::{client::get, program::Program, site::Site};
+use lb_harness::debian::{NGINX, Tool};
 use lb_harness::eventually;
 use lb_harness::loopback::Network;
 use nix::sys::signal::{Signal, kill};
@@ -197,6 +198,55 @@ fn configuration_examples_are_valid() {
     }
     assert!(checked > 0, "found no `haproxy` blocks");
     assert_no_failures(&failures);
+}
+
+#[test]
+fn path_guards_cover_the_spellings_that_nginx_accepts() {
+    let (Some(nginx), mut site) = (NGINX.require(), Site::new()) else { return };
+    let temporary = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"]
+        .map(|kind| format!("{kind}_temp_path tmp;"))
+        .concat();
+    site.write(
+        "nginx.conf",
+        format!(
+            "daemon off; master_process off; pid nginx.pid; events {{}}\n\
+             http {{ access_log off; {temporary} server {{ listen {}; return 200 $uri; }} }}",
+            site.at[1]
+        ),
+    );
+    let _server = Program::start(
+        Command::new(nginx).args(["-e", "stderr", "-c", "nginx.conf", "-p"]).arg(site.directory()),
+        site.at[1],
+    );
+    let is_guard = |line: &&str| {
+        line.contains("{ path")
+            && ["http-request deny", "http-request auth"].iter().any(|rule| line.trim().starts_with(rule))
+    };
+    let mut checked = 0;
+    for page in markdown_files(Path::new("docs")) {
+        for block in Page::read(&page).blocks {
+            // The exception for privileged clients is left out.
+            let rules: Vec<_> = block
+                .text
+                .lines()
+                .filter(is_guard)
+                .map(|line| line.split_once("} !").map_or(line.to_owned(), |(rule, _)| format!("{rule}}}")))
+                .collect();
+            let Some(last) = rules.last() else { continue };
+            let name = last.rsplit_once(" /").unwrap().1.trim_end_matches(['/', ' ', '}']);
+            site.start(&format!("listen l\n bind <0>\n{}\n server s <1>", rules.join("\n")));
+            assert_eq!(get(site.at[0], "/.well-known/a%20b?c=//", &[]).status, 200);
+            let encoded = format!("%{:x}{}", name.as_bytes()[0], &name[1..]);
+            for prefix in ["/", "//", "/./", "/a/../", "/%2f", "/a/%2E%2e%2f", "/a%3f/../", "/%ff%0a/../"] {
+                for target in [format!("{prefix}{name}/x"), format!("{prefix}{encoded}%2fx")] {
+                    assert_eq!(get(site.at[1], &target, &[]).text(), format!("/{name}/x"));
+                    assert_ne!(get(site.at[0], &target, &[]).status, 200, "{}: {target}", page.display());
+                }
+            }
+            checked += 1;
+        }
+    }
+    assert!(checked > 0, "found no guards");
 }
 
 /// Runs `lb -c` on the configuration example in `block`. First writes the files that are shown in the
