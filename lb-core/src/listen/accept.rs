@@ -6,7 +6,7 @@ use super::{Arrival, LeaseTerm, ListenLease, Sockets, reverse};
 use crate::admin;
 use crate::clock;
 use crate::http::client;
-use crate::net::{Deadline, Io, TcpAcceptor};
+use crate::net::{Closing, Deadline, Io, TcpAcceptor};
 use crate::plan::{Plan, current};
 use crate::proxy::{Frontend, Listener};
 use crate::thread::{Phase, RateLimit, is_superseded, phase, watch_phase};
@@ -341,7 +341,7 @@ fn poll_connection(
 /// Spawns the task that serves an accepted connection. Drops the connection instead if, for example, it is
 /// lb's own test connection. Returns true if the new session counts against a session rate limit.
 #[inline]
-fn start_session(listener: &mut Arc<Listener>, io: Io, source: Option<SocketAddr>) -> bool {
+fn start_session(listener: &mut Arc<Listener>, mut io: Io, source: Option<SocketAddr>) -> bool {
     let frontend = Listener::current(listener);
     let (Some(frontend), Some(plan)) = (frontend, current::plan()) else { return false };
     // Find the address that the client connected to. It is the bound address, except on a
@@ -365,6 +365,9 @@ fn start_session(listener: &mut Arc<Listener>, io: Io, source: Option<SocketAddr
     }
     if let Some(probes) = &frontend.probes {
         probes.apply(&io);
+    }
+    if frontend.options.nolinger {
+        io.set_closing(Closing::Brief);
     }
     let mode = frontend.mode;
     let is_rated = frontend.rate_limit != 0 || plan.session_rate.max() != 0;

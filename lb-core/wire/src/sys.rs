@@ -31,6 +31,14 @@ pub(crate) fn set_tcp_bytes(socket: &impl AsFd, name: libc::c_int, value: &[u8])
     set_option(socket, libc::IPPROTO_TCP, name, value)
 }
 
+/// Returns the number of bytes written to a TCP socket that the peer has not acknowledged yet.
+pub(crate) fn unacknowledged_bytes(socket: &impl AsFd) -> io::Result<libc::c_int> {
+    let mut count: libc::c_int = 0;
+    // SAFETY: the kernel writes one integer to `count`, which outlives the call; the descriptor is borrowed.
+    let done = unsafe { libc::ioctl(socket.as_fd().as_raw_fd(), libc::TIOCOUTQ, &raw mut count) };
+    if done == 0 { Ok(count) } else { Err(io::Error::last_os_error()) }
+}
+
 /// Restores the automatic sizing of a socket's buffers, which setting a size disables. Requires Linux 5.15.
 #[doc(hidden)]
 pub fn unlock_buffer_sizes(socket: &impl AsFd) -> io::Result<()> {

@@ -88,7 +88,7 @@ fn a_waiting_request_or_check_frees_another_backends_process() {
         } else {
             clients[1].write_all(GET.as_bytes()).unwrap();
         }
-        assert_eq!(stream.read(&mut [0]).unwrap(), 0);
+        assert_eq!(stream.read(&mut [0]).unwrap_err().kind(), std::io::ErrorKind::ConnectionReset);
     }
 }
 

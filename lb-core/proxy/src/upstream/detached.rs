@@ -8,7 +8,7 @@ use crate::upstream::connection::Upstream;
 use crate::upstream::selection::{NoConnection, ServerConnection, Waiter, connect_to_server};
 use lb_wire::clock;
 use lb_wire::http::h2::Stream;
-use lb_wire::net::Io;
+use lb_wire::net::{Closing, Io};
 use lb_wire::sessions::Entry;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -119,7 +119,8 @@ impl Waiter for Unwatched<'_> {
         (self.reuse)(server, self.exchange).then_some(None)
     }
 
-    fn wrap_connection(&mut self, _: &Backend, _: &Arc<Server>, io: Io) -> Option<Io> {
+    fn wrap_connection(&mut self, _: &Backend, _: &Arc<Server>, mut io: Io) -> Option<Io> {
+        io.set_closing(Closing::Brief);
         Some(io)
     }
 

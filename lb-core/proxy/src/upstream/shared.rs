@@ -14,7 +14,7 @@ use crate::upstream::proxy_header::reuse_key;
 use haproxy_cfg_parser::model::HttpReuse;
 use lb_wire::http::Link;
 use lb_wire::http::h2::{IdlePing, Liveness, Shared, Stream};
-use lb_wire::net::{Deadline, Io, Marking, ServerAddress};
+use lb_wire::net::{Closing, Deadline, Io, Marking, ServerAddress};
 use std::cell::RefCell;
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -380,7 +380,8 @@ impl Drop for Driver {
 /// Prepares the new server connection `io` for `exchange`. For HTTP/2, starts the protocol and returns a
 /// stream. Otherwise returns the connection itself.
 #[inline]
-pub(crate) fn into_link(server: &Arc<Server>, io: Io, exchange: &Exchange, reuse: HttpReuse) -> Link {
+pub(crate) fn into_link(server: &Arc<Server>, mut io: Io, exchange: &Exchange, reuse: HttpReuse) -> Link {
+    io.set_closing(Closing::Reset);
     if let Some(gateway) = &server.way.speech.gateway {
         Link::Stream(Stream::carried_by(Arc::clone(gateway).open(io, server, Some(exchange))))
     } else if server.way.speech.is_h2(&io, exchange) {

@@ -1,6 +1,7 @@
 //! Addressing and socket options of one server connection.
 
 use crate::net::ServerAddress;
+use nix::sys::socket::{setsockopt, sockopt::IpBindAddressNoPort};
 use socket2::Socket;
 use std::io;
 use std::net::SocketAddr;
@@ -100,6 +101,10 @@ impl Origin<'_> {
             transparent?;
         } else if let Some(ports) = self.ports {
             address.set_port(ports.next());
+        }
+        if shares_port && address.port() == 0 {
+            // Let `connect` select the port, so that each server has the whole range. Failure is harmless.
+            let _ = setsockopt(socket, IpBindAddressNoPort, &true);
         }
         socket.bind(&address.into())
     }

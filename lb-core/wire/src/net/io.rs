@@ -4,7 +4,7 @@
 //! proxy library, which would cost about 0.3 µs per request and one more system call per close. lb has no
 //! need for that wrapper's boxing, metadata and buffering.
 
-use super::{Buffer, Deadline, Lazy, Tls};
+use super::{Buffer, Closing, Deadline, Lazy, Tls};
 use nix::sys::socket::MsgFlags;
 use socket2::Socket;
 use std::future::poll_fn;
@@ -325,6 +325,17 @@ impl Io {
     pub fn peer_address(&self) -> Option<SocketAddr> {
         let fd = self.fd();
         socket2::SockRef::from(&fd).peer_addr().ok()?.as_socket()
+    }
+
+    /// Selects how an accepted or dialled TCP connection closes. Has no effect on other connections.
+    #[doc(hidden)]
+    #[inline]
+    pub fn set_closing(&mut self, closing: Closing) {
+        match self {
+            Self::Lazy(lazy) => lazy.closing = closing,
+            Self::Tls(tls) => tls.transport_mut().set_closing(closing),
+            Self::Tcp(_) | Self::Unix(_) => {}
+        }
     }
 
     /// Makes the next close a TCP reset.

@@ -1,5 +1,6 @@
 //! A TCP connection that is only registered with the event loop once it has to wait.
 
+use super::Closing;
 use crate::sys;
 use nix::sys::socket::MsgFlags;
 use socket2::SockRef;
@@ -27,20 +28,47 @@ pub struct Lazy {
     has_read: bool,
     /// Whether the send buffer was ever full. Until then, writes skip the readiness check.
     has_blocked: bool,
+    pub(super) closing: Closing,
+    /// Whether the options for `closing` are set. A shutdown is then omitted, because it would lead to TIME_WAIT.
+    is_closing: bool,
+}
+
+impl Drop for Lazy {
+    #[inline]
+    fn drop(&mut self) {
+        self.begin_close();
+    }
 }
 
 impl Lazy {
     /// Wraps an accepted non-blocking socket, which may already have data.
     #[inline]
     pub fn accepted(socket: TcpStream) -> Self {
-        Self { watch: None, socket: Arc::new(socket), has_read: false, has_blocked: false }
+        Self {
+            watch: None,
+            socket: Arc::new(socket),
+            has_read: false,
+            has_blocked: false,
+            closing: Closing::Graceful,
+            is_closing: false,
+        }
     }
 
     /// Wraps a non-blocking socket to a server. The first read waits for the event loop, because the
     /// response is unlikely to have arrived yet.
     #[inline]
     pub fn dialled(socket: TcpStream) -> Self {
-        Self { has_read: true, ..Self::accepted(socket) }
+        let mut stream = Self::accepted(socket);
+        stream.has_read = true;
+        stream
+    }
+
+    /// Prepares the socket for being dropped. Data that is written afterwards may be lost.
+    #[inline]
+    pub(super) fn begin_close(&mut self) {
+        if self.closing != Closing::Graceful && !std::mem::replace(&mut self.is_closing, true) {
+            self.closing.prepare(&self.socket);
+        }
     }
 
     #[inline]
@@ -212,7 +240,7 @@ impl Lazy {
     /// Shuts down the write side.
     #[inline]
     pub fn shutdown(&self) -> io::Result<()> {
-        self.socket.shutdown(Shutdown::Write)
+        if self.is_closing { Ok(()) } else { self.socket.shutdown(Shutdown::Write) }
     }
 
     /// Returns a weak reference to the socket, valid while this connection exists.

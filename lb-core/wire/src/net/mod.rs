@@ -4,6 +4,7 @@ mod abstract_name;
 mod address;
 mod buffer;
 pub mod checksum;
+mod closing;
 mod deadline;
 mod fault;
 mod io;
@@ -27,6 +28,6 @@ pub use probes::Probes;
 pub use tls::Tls;
 #[doc(hidden)]
 pub use {
-    abstract_name::marked_name, socket_options::Namespace, socket_options::SocketOptions,
+    abstract_name::marked_name, closing::Closing, socket_options::Namespace, socket_options::SocketOptions,
     socket_options::is_dual_stack_by_default,
 };

@@ -130,6 +130,10 @@ impl Tls {
         library::poll_write_early(Pin::new(&mut self.stream), cx, bytes)
     }
 
+    pub(super) fn transport_mut(&mut self) -> &mut Io {
+        self.stream.get_mut()
+    }
+
     /// Returns whether unread early data remains.
     pub fn has_early(&self) -> bool {
         self.early.is_some()
@@ -274,6 +278,9 @@ impl Drop for Tls {
     fn drop(&mut self) {
         live().tls_now.fetch_sub(1, Relaxed);
         if !*self.silent.get_mut() {
+            if let Io::Lazy(transport) = self.transport_mut() {
+                transport.begin_close();
+            }
             // Try once to send `close_notify`. If the socket buffer is full it is not sent, because a
             // destructor cannot wait for space.
             let _ = self.poll_shutdown(&mut Context::from_waker(Waker::noop()));

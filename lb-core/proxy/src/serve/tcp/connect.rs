@@ -7,7 +7,7 @@ use crate::model::server::Server;
 use crate::upstream::attempts::Attempts;
 use crate::upstream::connection::Upstream;
 use crate::upstream::selection::{NoConnection, Waiter, connect_to_server};
-use lb_wire::net::{Deadline, Io};
+use lb_wire::net::{Closing, Deadline, Io};
 use lb_wire::sessions::Entry;
 use std::future::{Future, poll_fn};
 use std::pin::pin;
@@ -61,7 +61,10 @@ impl Stream {
 impl Waiter for Stream {
     type ServerConnection = Io;
 
-    fn wrap_connection(&mut self, _backend: &Backend, _server: &Arc<Server>, io: Io) -> Io {
+    fn wrap_connection(&mut self, backend: &Backend, _server: &Arc<Server>, mut io: Io) -> Io {
+        if backend.options.nolinger {
+            io.set_closing(Closing::Reset);
+        }
         io
     }
 

@@ -119,6 +119,8 @@ pub(super) struct Relay {
     /// Whether the server connection failed. Set even if that was not the session's first error.
     pub(super) server_failed: bool,
     server_closed_first: bool,
+    /// Whether the client's EOF closes the server connection instead of half-closing it (`option nolinger`).
+    pub(super) closes_with_client: bool,
     /// Set by `on-marked-down` or `on-marked-up` when it shuts down the server connection. The relay then
     /// ends in both directions.
     pub(super) severed: Option<Arc<KillStatus>>,
@@ -136,6 +138,7 @@ impl Relay {
             incident: None,
             server_failed: false,
             server_closed_first: false,
+            closes_with_client: false,
             severed: None,
         }
     }
@@ -290,8 +293,12 @@ impl Relay {
     fn propagate_shutdowns(&mut self, cx: &mut Context<'_>, client: &mut Io, server: &mut Io) {
         for _ in 0..2 {
             if self.up.flow.ended && !self.up.flow.shut && !self.up.flow.is_pending() {
-                // If the shutdown fails, the peer is gone and the next read reports that.
-                let _ = server.poll_shutdown(cx);
+                if self.closes_with_client {
+                    self.down.flow.ended = true;
+                } else {
+                    // If the shutdown fails, the peer is gone and the next read reports that.
+                    let _ = server.poll_shutdown(cx);
+                }
                 self.shut(Side::Server);
             }
             let held = self.down.flow.held;

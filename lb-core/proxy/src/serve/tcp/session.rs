@@ -263,13 +263,6 @@ impl Stream {
             .await;
         self.exchange.frontend.log.record_server_info(&upstream.io, &mut self.exchange.server_connection);
         self.record_relay_end(&relay);
-        let options = &self.exchange.frontend.options;
-        if options.nolinger {
-            self.io.reset_on_close();
-        }
-        if backend.options.nolinger {
-            upstream.io.reset_on_close();
-        }
     }
 
     /// Creates the relay from the data received so far. Inside [`Self::forward`], these variables would enlarge the task.
@@ -295,6 +288,7 @@ impl Stream {
         }
         let timeouts = self.relay_timeouts(backend);
         let mut relay = Relay::new(up, down, timeouts, Instant::now());
+        relay.closes_with_client = backend.options.nolinger;
         relay.severed.clone_from(&self.exchange.severed);
         Some(relay)
     }

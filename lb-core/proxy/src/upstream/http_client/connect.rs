@@ -8,7 +8,7 @@ use crate::model::resolve::Lookup;
 use crate::upstream::opening::{ConnectParams, TlsParams};
 use lb_tls::Connector;
 use lb_wire::connect::{ConnectError, Route};
-use lb_wire::net::{Deadline, Io, ServerAddress};
+use lb_wire::net::{Closing, Deadline, Io, ServerAddress};
 use socket2::{SockRef, TcpKeepalive};
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -117,7 +117,9 @@ async fn dial(
     let tls =
         connector.map(|connector| TlsParams { connector, name, protocols: None, allow_early_data: false });
     let opening = ConnectParams { tls, ..ConnectParams::plain(Route::direct(address)) };
-    opening.connect(b"", &mut deadline).await.map(|(io, _)| io)
+    let (mut io, _) = opening.connect(b"", &mut deadline).await?;
+    io.set_closing(Closing::Brief);
+    Ok(io)
 }
 
 fn describe(peer: &str, error: &OpenError) -> String {

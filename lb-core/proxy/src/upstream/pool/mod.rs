@@ -228,8 +228,6 @@ pub(crate) fn release_named(
                 None => pool.fresh.push_back(idle),
             }
             server.idle.fetch_add(1, Ordering::Relaxed);
-        } else {
-            io.abandon();
         }
     });
 }

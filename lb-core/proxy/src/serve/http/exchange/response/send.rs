@@ -8,8 +8,10 @@ use crate::serve::http::exchange::{After, RequestBody, Run};
 use crate::serve::http::relay::{FilteredBody, Pump};
 use lb_wire::clock;
 use lb_wire::http::End;
+use lb_wire::http::Link;
 use lb_wire::http::h1::FramingHeader;
 use lb_wire::http::message::{Framing, Version};
+use lb_wire::net::Closing;
 
 /// Maximum size of a local body that is sent within one `timeout client`, without the relay.
 const MAX_WHOLE_BODY: usize = 128 * 1024;
@@ -25,6 +27,10 @@ impl Run<'_> {
             return After::Close;
         };
         if connection.upgrade {
+            if let Link::Own(io) = &mut upstream.io {
+                // The new protocol may distinguish a close from a reset.
+                io.set_closing(Closing::Brief);
+            }
             if let Source::Server(server) = std::mem::take(source) {
                 self.switched = Some(server.upstream);
             }
@@ -135,7 +141,9 @@ impl Run<'_> {
         let read = self.body != RequestBody::MustDrain
             || (!self.connection.expect_continue && self.skip_body().await);
         if self.close || !read {
-            self.linger().await;
+            if !(self.exchange.frontend.options.nolinger && read && self.work.client.is_empty()) {
+                self.linger().await;
+            }
             return After::Close;
         }
         After::KeepAlive
