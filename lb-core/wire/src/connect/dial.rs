@@ -3,14 +3,20 @@
 use super::route::Route;
 use super::socks4;
 use crate::net::{Deadline, Io, Lazy, ServerAddress, abstract_name};
-use socket2::{Domain, Protocol, Socket, Type};
+use socket2::{Domain, Protocol, SockAddr, Socket, Type};
+use std::ffi::OsStr;
 use std::fmt;
 use std::future::poll_fn;
 use std::io;
 use std::net::SocketAddr;
-use std::os::linux::net::SocketAddrExt;
+use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
 use std::task::Poll;
+use std::time::Duration;
 use tokio::net::UnixStream;
+use tokio::time::timeout;
+
+const MAX_BACKLOG_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Reason why a connection attempt failed.
 #[derive(Debug)]
@@ -116,15 +122,10 @@ async fn connect(
 ) -> Result<(Io, usize), ConnectError> {
     match address {
         ServerAddress::Inet(to) => connect_tcp(*to, route, options, deadline).await,
-        ServerAddress::Unix(path) => {
-            let connected = std::os::unix::net::UnixStream::connect(&**path);
-            connected.and_then(wrap_unix).map_err(classify)
-        }
+        ServerAddress::Unix(path) => Box::pin(connect_unix(Path::new(&**path), deadline)).await,
         ServerAddress::Abstract(name) => {
-            let address = std::os::unix::net::SocketAddr::from_abstract_name(abstract_name(name));
-            let connected =
-                address.and_then(|address| std::os::unix::net::UnixStream::connect_addr(&address));
-            connected.and_then(wrap_unix).map_err(classify)
+            let path = [&[0], &abstract_name(name)[..]].concat();
+            Box::pin(connect_unix(Path::new(OsStr::from_bytes(&path)), deadline)).await
         }
         // There is no address to connect to. A server without an address is in maintenance mode, but
         // `force-persist` can still select it.
@@ -248,11 +249,25 @@ pub fn dial_datagram(route: &Route<'_>) -> io::Result<Socket> {
     Ok(socket)
 }
 
-/// Wraps a connected Unix socket for asynchronous I/O. Connecting a Unix socket never blocks for long: it
-/// succeeds, or fails immediately if the backlog is full.
-fn wrap_unix(stream: std::os::unix::net::UnixStream) -> io::Result<(Io, usize)> {
-    stream.set_nonblocking(true)?;
-    Ok((Io::Unix(UnixStream::from_std(stream)?), 0))
+/// Connects to a Unix socket, waiting while its backlog is full. An abstract name starts with a NUL byte.
+async fn connect_unix(path: &Path, deadline: &mut Deadline) -> Result<(Io, usize), ConnectError> {
+    let address = SockAddr::unix(path).map_err(classify)?;
+    let socket = Socket::new(Domain::UNIX, Type::STREAM.nonblocking(), None).map_err(classify)?;
+    let mut delay = Duration::from_millis(1);
+    while let Err(error) = socket.connect(&address) {
+        if error.kind() != io::ErrorKind::WouldBlock {
+            return Err(classify(error));
+        }
+        // No event reports that the backlog has room again.
+        if timeout(delay, poll_fn(|cx| if deadline.poll(cx) { Poll::Ready(()) } else { Poll::Pending }))
+            .await
+            .is_ok()
+        {
+            return Err(ConnectError::Timeout);
+        }
+        delay = MAX_BACKLOG_POLL_INTERVAL.min(2 * delay);
+    }
+    Ok((Io::Unix(UnixStream::from_std(socket.into()).map_err(classify)?), 0))
 }
 
 /// Classifies an error as local resource exhaustion or as a network or server failure.
