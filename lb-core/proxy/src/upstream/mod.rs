@@ -1,5 +1,6 @@
 //! Reaching servers: selection, queueing, connections, pools, check scripts and lb's own requests.
 
+pub(crate) mod abandoned;
 pub mod admission;
 pub(crate) mod attempts;
 #[doc(hidden)]

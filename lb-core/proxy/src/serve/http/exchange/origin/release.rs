@@ -1,11 +1,12 @@
 //! Gives up an origin, and keeps its server connection for reuse where that is safe.
 
 use super::{Forwarded, Source};
+use crate::model::exchange::Cause;
 use crate::model::proxy::Backend;
 use crate::serve::http::exchange::Run;
 use crate::serve::http::exchange::buffering::drain_buffered;
 use crate::upstream::connection::{Private, Upstream};
-use crate::upstream::{pool, shared};
+use crate::upstream::{abandoned, pool, shared};
 use haproxy_cfg_parser::model::HttpReuse;
 use lb_wire::clock;
 use lb_wire::http::Link;
@@ -39,13 +40,17 @@ impl Run<'_> {
     /// Closes the server connection, or keeps it if the request was sent and the response `is_whole`.
     #[inline]
     pub(crate) fn release_server(&mut self, source: &mut Source, is_whole: bool) {
-        if let Source::Server(Forwarded { backend, upstream, upload, connection, .. }) =
-            std::mem::take(source)
-            && is_whole
+        let Source::Server(Forwarded { backend, upstream, upload, connection, .. }) = std::mem::take(source)
+        else {
+            return;
+        };
+        if is_whole
             && upload.is_done()
             && !(connection.close || connection.upgrade || self.connection.doubtful)
         {
             self.keep_server(&backend, *upstream);
+        } else if self.exchange.termination.cause == Cause::Client {
+            abandoned::release(upstream, &self.exchange, self.client.plan.generation, clock::now(), false);
         }
     }
 

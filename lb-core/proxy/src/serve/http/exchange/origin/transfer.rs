@@ -12,6 +12,7 @@ use crate::model::server::RequestKey;
 use crate::serve::http::exchange::buffering::scan_body;
 use crate::serve::http::exchange::{RequestBody, Run, Stop};
 use crate::serve::http::relay::{Pump, PumpError, Waiting};
+use crate::upstream::abandoned;
 use crate::upstream::connection::Upstream;
 use crate::upstream::judgement::record_abandoned;
 use lb_wire::clock;
@@ -161,9 +162,20 @@ impl Run<'_> {
             }
             Err(reason) => {
                 let client_retries = upstream.reused && !(retry.repeatable && retry_on.empty_response);
-                // Release the server connection before logging, so that the logged connection counts
-                // exclude this exchange.
-                drop(upstream);
+                if reason.is_client_error() {
+                    let generation = self.client.plan.generation;
+                    abandoned::release(
+                        upstream,
+                        &self.exchange,
+                        generation,
+                        upload.last_progress,
+                        upload.is_done(),
+                    );
+                } else {
+                    // Release the server connection before logging, so that the logged connection counts
+                    // exclude this exchange.
+                    drop(upstream);
+                }
                 self.no_response(reason, client_retries, source).map(Attempt::Done)
             }
         }

@@ -1,0 +1,68 @@
+//! Requests whose client has left while the server works on them.
+//!
+//! Most servers finish such a request regardless. `maxconn` protects them only if the request keeps its slot until the
+//! server sends something or closes. That limit also bounds the number of these tasks.
+
+use crate::model::exchange::Exchange;
+use crate::upstream::connection::Upstream;
+use lb_wire::http::{Link, Response};
+use lb_wire::net::{Buffer, Deadline};
+use lb_wire::sessions::{Entry, Stage};
+use lb_wire::thread::{Phase, phase, watch_phase};
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::{Duration, Instant};
+
+/// Maximum time for which a request keeps its slot if the backend has no `timeout server`.
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Closes `upstream`, but under a `maxconn` only once the server is done. `timeout server` runs from `since`.
+///
+/// An HTTP/1 server receives the close at once, as a half-close. A cancelled stream gives no sign of when its work ends,
+/// so one that `awaits_head` of a complete request stays open, unless `option abortonclose` is set explicitly.
+#[cold]
+pub(crate) fn release(
+    mut upstream: Box<Upstream>,
+    exchange: &Exchange,
+    generation: u64,
+    since: Instant,
+    awaits_head: bool,
+) {
+    let (Some(backend), Some(server)) = (exchange.backend.clone(), upstream.slot.server().map(Arc::clone))
+    else {
+        return;
+    };
+    let must_cancel =
+        upstream.io.is_multiplexed() && (!awaits_head || backend.options.abortonclose == Some(true));
+    if server.limit() == 0 || must_cancel {
+        return;
+    }
+    let timeout = exchange.server_timeout(&backend).filter(|timeout| !timeout.is_zero());
+    let row = exchange.row(generation);
+    crate::base::task::spawn(async move {
+        let woken = poll_fn(|cx| Poll::Ready(watch_phase(cx.waker()))).await;
+        // The entry lets `show sess` explain the occupied slot, and `shutdown sessions` free it.
+        let entry = Entry::of(row, &woken);
+        entry.in_backend(&backend);
+        entry.at_server(&server, 0);
+        entry.enter(Stage::Answer);
+        let mut deadline = Deadline::default();
+        deadline.watch(entry.mark());
+        deadline.after(since, timeout.or(Some(DEFAULT_TIMEOUT)));
+        if let Link::Own(io) = &mut upstream.io {
+            // The read below reports a failure.
+            let _ = poll_fn(|cx| io.poll_shutdown(cx)).await;
+        }
+        let mut first_byte = Buffer::new(1);
+        let mut head = Response::default();
+        poll_fn(|cx| {
+            if phase() >= Phase::Draining || deadline.poll(cx) {
+                return Poll::Ready(());
+            }
+            upstream.io.poll_response(cx, &mut first_byte, &mut head).map(drop)
+        })
+        .await;
+        drop(upstream);
+    });
+}
