@@ -50,6 +50,7 @@ pub(crate) const OPTIONS: &[ProxyOption] = &[
     option("option accept-invalid-http-response", BE, Switch(|o, on| o.accept_invalid_response = on), "Accepts certain malformed HTTP responses.", "option accept-invalid-http-response"),
     option("option accept-unsafe-violations-in-http-request", FE, Switch(|o, on| o.accept_invalid_request = on), "Accepts certain malformed HTTP requests.", "option accept-unsafe-violations-in-http-request"),
     option("option accept-unsafe-violations-in-http-response", BE, Switch(|o, on| o.accept_invalid_response = on), "Accepts certain malformed HTTP responses.", "option accept-unsafe-violations-in-http-response"),
+    option("option adaptive-lifo", BE, Untyped, "Serves the newest requests of a long queue first, and refuses stale ones.", "option adaptive-lifo"),
     option("option allbackups", BE, Switch(|o, on| o.allbackups = on), "Balances over all backup servers instead of using only the first.", "option allbackups"),
     option("option checkcache", BE, Untyped, "Blocks cacheable responses that set a cookie.", "option checkcache"),
     option("option clitcpka", FE, Switch(|o, on| o.tcpka.0 = on), "Enables TCP keep-alive on client connections.", "option clitcpka"),

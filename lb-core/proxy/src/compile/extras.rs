@@ -68,6 +68,7 @@ pub(super) fn of_backend(proxy: &Proxy, context: &mut Context<'_>) -> Option<Box
         name_header: name_header(proxy, context),
         // A negative value means no limit.
         max_keep_alive_queue: proxy.get(setting::MAX_KEEP_ALIVE_QUEUE),
+        has_adaptive_lifo: has_option(proxy, "option adaptive-lifo"),
         checks_cache: has_option(proxy, "option checkcache"),
         drops_trailers: has_option(proxy, "option http-drop-request-trailers"),
         starts_unpublished: proxy.has(setting::BE_UNPUBLISHED),
@@ -77,6 +78,7 @@ pub(super) fn of_backend(proxy: &Proxy, context: &mut Context<'_>) -> Option<Box
     let is_used = !extras.persist_rules.is_empty()
         || extras.name_header.is_some()
         || extras.max_keep_alive_queue.is_some()
+        || extras.has_adaptive_lifo
         || extras.checks_cache
         || !extras.observers.is_empty()
         || extras.drops_trailers

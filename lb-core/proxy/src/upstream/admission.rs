@@ -100,13 +100,13 @@ pub async fn acquire(
             Admission::Wait(waiting) => waiting,
         };
         let turn = match deadline {
-            None => waiting.turn().await,
-            Some(deadline) => tokio::time::timeout_at(deadline, waiting.turn())
-                .await
-                .map_err(|_elapsed| Refusal::QueueTimeout)?,
+            None => waiting.turn_unless_stale().await,
+            Some(deadline) => {
+                tokio::time::timeout_at(deadline, waiting.turn_unless_stale()).await.ok().flatten()
+            }
         };
         let passed = if waiting.server().is_some() { &mut server_queue } else { &mut backend_queue };
-        match turn {
+        match turn.ok_or(Refusal::QueueTimeout)? {
             Turn::Slot(slot, position) => {
                 *passed += position;
                 return Ok(Acquired { slot, server_queue, backend_queue });

@@ -359,12 +359,12 @@ async fn acquire_slot<W: Waiter>(
         set_stage(waiter, Stage::Queue);
         let limit = waiter.exchange().queue_timeout(backend);
         let turn = {
-            let turn = pin!(waiting.turn());
-            waiter.wait_watching_client(backend, Phase::Queue, limit, turn).await
+            let turn = pin!(waiting.turn_unless_stale());
+            waiter.wait_watching_client(backend, Phase::Queue, limit, turn).await.map(Option::flatten)
         };
         let position = match &turn {
             Ok(Some(Turn::Slot(_, position) | Turn::Again(position))) => *position,
-            _ => waiting.position(),
+            _ => waiting.position().max(1),
         };
         let exchange = waiter.exchange();
         if waiting.server().is_some() {

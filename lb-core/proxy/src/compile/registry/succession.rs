@@ -178,6 +178,7 @@ fn configure(plan: &Plan) {
 pub(crate) fn configure_backend(backend: &Backend) {
     let redispatch = backend.options.redispatch.is_some_and(|interval| interval != 0);
     backend.farm.set_policy(&backend.balance.policy);
+    backend.farm.set_adaptive_lifo(backend.extras.as_ref().is_some_and(|extras| extras.has_adaptive_lifo));
     backend.farm.configure(backend.fullconn, redispatch, &backend.announcer);
 }
 

@@ -268,6 +268,7 @@ const PROXY: &[&str] = &[
     "log-steps",
     "max-keep-alive-queue",
     "max-session-srv-conns",
+    "option adaptive-lifo",
     "option checkcache",
     "option http-drop-request-trailers",
     "option http-drop-response-trailers",

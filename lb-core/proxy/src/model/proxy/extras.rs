@@ -42,6 +42,8 @@ pub struct Extras {
     pub log_forward: Option<Box<LogForward>>,
     /// `max-session-srv-conns`: number of idle server connections that one client connection may keep.
     pub(crate) max_private_connections: Option<usize>,
+    /// `option adaptive-lifo`: serve the newest requests of a long queue first.
+    pub(crate) has_adaptive_lifo: bool,
     /// `option checkcache`: block cacheable responses that set a cookie.
     pub(crate) checks_cache: bool,
     /// `option http-drop-request-trailers` in a backend, `option http-drop-response-trailers` in a frontend.

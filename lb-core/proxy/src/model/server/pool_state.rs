@@ -61,6 +61,11 @@ impl ServerPool {
         self.changed();
     }
 
+    /// Applies `option adaptive-lifo`, also to the requests that are already queued.
+    pub(crate) fn set_adaptive_lifo(&self, is_enabled: bool) {
+        self.lock().set_adaptive(is_enabled);
+    }
+
     /// Returns the object that logs and sends alerts when a server changes state, if one has been set.
     pub fn announcer(&self) -> Option<Arc<Announcer>> {
         self.announcer.load_full()
@@ -158,7 +163,7 @@ impl ServerPool {
 
     /// Removes a request from its queue. Returns `None` if it has already been dequeued.
     pub(crate) fn leave(&self, place: &QueueId, rank: Rank) -> Option<QueueEntry> {
-        let waiter = self.lock().queue(place)?.waiters.remove(&rank)?;
+        let waiter = self.lock().queue(place)?.remove(rank)?;
         self.count_leave(place);
         Some(waiter)
     }
@@ -205,13 +210,20 @@ impl ServerPool {
         let mut count = 0;
         let takes_any = server.serves_backend_queue();
         let mut queues = self.lock();
-        while let Some(place) = queues.first(server, takes_any) {
+        while let Some((place, rank)) = queues.next(server, takes_any) {
             let Some(slot) = Slot::take(server) else { break };
-            let Some((waiter, position)) = queues.pop(&place) else {
+            let Some((waiter, position)) = queues.pop(&place, rank) else {
                 slot.release_without_dispatch();
                 break;
             };
             self.count_leave(&place);
+            if queues.is_adaptive() {
+                for place in
+                    [QueueId::Server(server.clone())].into_iter().chain(takes_any.then_some(QueueId::Backend))
+                {
+                    (0..queues.refuse_stale(&place, rank)).for_each(|_| self.count_leave(&place));
+                }
+            }
             count += 1;
             if let Err(Turn::Slot(slot, _)) = waiter.tell.send(Turn::Slot(slot, position)) {
                 // The queued request was aborted just before it could receive the connection slot. Release
@@ -240,7 +252,9 @@ impl ServerPool {
     fn flush_queue(&self, place: &QueueId) -> u32 {
         let mut count = 0;
         let mut queues = self.lock();
-        while let Some((waiter, position)) = queues.pop(place) {
+        while let Some(rank) = queues.queue(place).and_then(|queue| queue.first())
+            && let Some((waiter, position)) = queues.pop(place, rank)
+        {
             self.count_leave(place);
             // Ignore a send error, which means that the queued request has just been aborted.
             let _ = waiter.tell.send(Turn::Again(position));

@@ -3,9 +3,11 @@
 //! Each running request holds one of the server's `maxconn` slots. Taking a free slot costs one atomic
 //! operation. A lock is needed only to queue a request, or to release a slot while requests are queued.
 
+mod adaptive;
+
 use super::{Server, ServerPool};
 use lb_wire::clock;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use tokio::sync::oneshot;
@@ -104,6 +106,7 @@ pub(crate) struct Rank {
     class: i32,
     due: i64,
     ticket: u64,
+    offset: i32,
 }
 
 /// A queued request's entry.
@@ -116,12 +119,24 @@ pub(crate) struct QueueEntry {
 /// A queue of requests, sorted by rank.
 #[derive(Debug, Default)]
 pub(crate) struct Queue {
-    pub(crate) waiters: BTreeMap<Rank, QueueEntry>,
-    /// Wrapping count of the requests dequeued from the front.
+    waiters: BTreeMap<Rank, QueueEntry>,
+    /// The same requests in the order for overload. Empty without `option adaptive-lifo`.
+    by_recency: BTreeSet<adaptive::Recency>,
+    /// Wrapping count of the requests dequeued.
     advanced: u32,
 }
 
 impl Queue {
+    /// Removes a request without advancing the queue.
+    pub(crate) fn remove(&mut self, rank: Rank) -> Option<QueueEntry> {
+        self.by_recency.remove(&rank.into());
+        self.waiters.remove(&rank)
+    }
+
+    pub(crate) fn first(&self) -> Option<Rank> {
+        self.waiters.first_key_value().map(|(rank, _)| *rank)
+    }
+
     /// Returns the queue position to log for the request identified by `rank`: the number of requests
     /// dequeued while it waited, plus one. Returns 0 if the request is not in the queue.
     pub(crate) fn position(&self, rank: Rank) -> u32 {
@@ -133,6 +148,8 @@ impl Queue {
 #[derive(Debug, Default)]
 pub(crate) struct Queues {
     next_ticket: u64,
+    /// Whether `option adaptive-lifo` is set.
+    is_adaptive: bool,
     /// Latest arrival time of any queued request, in milliseconds. Threads' clocks can differ slightly, so a
     /// new request's arrival time is raised to at least this value.
     now: i64,
@@ -159,12 +176,15 @@ impl Queues {
         self.next_ticket += 1;
         self.now = self.now.max(i64::try_from(clock::millis()).unwrap_or(i64::MAX));
         let due = self.now.saturating_add(i64::from(priority.offset));
-        let rank = Rank { class: priority.class, due, ticket: self.next_ticket };
+        let rank = Rank { class: priority.class, due, ticket: self.next_ticket, offset: priority.offset };
         let line = match place {
             QueueId::Backend => &mut self.backend,
             QueueId::Server(server) => self.servers.entry(server.uid).or_default(),
         };
         line.waiters.insert(rank, QueueEntry { tell: sender, start: line.advanced });
+        if self.is_adaptive {
+            line.by_recency.insert(rank.into());
+        }
         rank
     }
 
@@ -178,25 +198,24 @@ impl Queues {
         self.servers.retain(|_, line| !line.waiters.is_empty());
     }
 
-    /// Returns the queue that holds the highest-priority request eligible for `server`.
-    pub(crate) fn first(&self, server: &Arc<Server>, takes_any: bool) -> Option<QueueId> {
-        let first = |line: &Queue| line.waiters.first_key_value().map(|(rank, _)| *rank);
-        let own = self.servers.get(&server.uid).and_then(first);
+    /// Returns the request that `server` takes next, with its queue.
+    pub(crate) fn next(&self, server: &Arc<Server>, takes_any: bool) -> Option<(QueueId, Rank)> {
+        let own = self.servers.get(&server.uid);
         let limit = server.history.ticket_limit.load(Ordering::Relaxed);
-        let any = first(&self.backend).filter(|rank| takes_any && (limit == 0 || rank.ticket < limit));
-        match (own, any) {
-            (None, None) => None,
-            (Some(own), Some(any)) if any < own => Some(QueueId::Backend),
-            (None, Some(_)) => Some(QueueId::Backend),
-            _ => Some(QueueId::Server(server.clone())),
+        let any = self.backend.first().filter(|rank| takes_any && (limit == 0 || rank.ticket < limit));
+        let mut rank = own.and_then(Queue::first).into_iter().chain(any).min()?;
+        if self.is_adaptive && limit == 0 {
+            rank = adaptive::select(rank, own.into_iter().chain(any.map(|_| &self.backend)), self.now);
         }
+        let is_own = own.is_some_and(|queue| queue.waiters.contains_key(&rank));
+        Some((if is_own { QueueId::Server(server.clone()) } else { QueueId::Backend }, rank))
     }
 
-    /// Dequeues the first request. Also returns the queue position to log for it: one more than the number of
+    /// Dequeues a request. Also returns the queue position to log for it: one more than the number of
     /// other requests dequeued while it waited.
-    pub(crate) fn pop(&mut self, place: &QueueId) -> Option<(QueueEntry, u32)> {
+    pub(crate) fn pop(&mut self, place: &QueueId, rank: Rank) -> Option<(QueueEntry, u32)> {
         let line = self.queue(place)?;
-        let (_, waiter) = line.waiters.pop_first()?;
+        let waiter = line.remove(rank)?;
         line.advanced = line.advanced.wrapping_add(1);
         let position = line.advanced.wrapping_sub(waiter.start);
         Some((waiter, position))
@@ -238,9 +257,12 @@ impl Waiting {
 
     /// Waits until the request is dequeued. Cancel safe.
     pub async fn turn(&mut self) -> Turn {
-        // The channel cannot close before a value arrives: the queue holds the sender until it sends, and
-        // `self` keeps the queue alive.
-        (&mut self.receiver).await.unwrap_or(Turn::Again(0))
+        self.turn_unless_stale().await.unwrap_or(Turn::Again(0))
+    }
+
+    /// Like [`Self::turn`], but returns `None` if `option adaptive-lifo` has refused the request.
+    pub(crate) async fn turn_unless_stale(&mut self) -> Option<Turn> {
+        (&mut self.receiver).await.ok()
     }
 }
 

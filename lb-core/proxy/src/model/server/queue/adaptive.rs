@@ -1,0 +1,75 @@
+//! `option adaptive-lifo`: the order of a queue that stays long.
+//!
+//! In overload, the oldest request is the one whose client is about to give up, so serving in order of arrival
+//! finishes nothing useful. Ages are measured against later arrivals and not against the clock: a single burst has
+//! nothing newer to make way for, and is served whole and in order.
+
+use super::{Queue, QueueId, Queues, Rank};
+use std::cmp::Reverse;
+
+/// Age of the first request above which the newest is served instead, in milliseconds.
+const MAX_FIFO_AGE: i64 = 200;
+/// Age at which an overtaken request is refused, in milliseconds.
+const STALE_AGE: i64 = 1000;
+/// Number of later arrivals before a request can be stale. This spares the short queues of slow servers.
+const MIN_LATER_ARRIVALS: u64 = 16;
+
+/// Sorts by priority class, then newest first. A negative priority offset makes a request count as newer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Recency {
+    class: i32,
+    time: Reverse<i64>,
+    rank: Rank,
+}
+
+impl From<Rank> for Recency {
+    fn from(rank: Rank) -> Self {
+        Self { class: rank.class, time: Reverse(arrival(rank).saturating_sub(rank.offset.into())), rank }
+    }
+}
+
+fn arrival(rank: Rank) -> i64 {
+    rank.due.saturating_sub(rank.offset.into())
+}
+
+/// Selects the next request of `queues`. `first` is the next in the normal order.
+pub(super) fn select<'a>(first: Rank, queues: impl Iterator<Item = &'a Queue>, last_arrival: i64) -> Rank {
+    if last_arrival - arrival(first) <= MAX_FIFO_AGE {
+        return first;
+    }
+    queues.filter_map(|queue| queue.by_recency.first()).min().map_or(first, |newest| newest.rank)
+}
+
+impl Queues {
+    pub(crate) fn set_adaptive(&mut self, is_adaptive: bool) {
+        self.is_adaptive = is_adaptive;
+        for queue in self.servers.values_mut().chain([&mut self.backend]) {
+            queue.by_recency =
+                queue.waiters.keys().filter(|_| is_adaptive).map(|rank| (*rank).into()).collect();
+        }
+    }
+
+    pub(crate) fn is_adaptive(&self) -> bool {
+        self.is_adaptive
+    }
+
+    /// Refuses the stale requests that `served` has overtaken, and returns their number.
+    pub(crate) fn refuse_stale(&mut self, place: &QueueId, served: Rank) -> usize {
+        let Some(queue) = self.queue(place) else { return 0 };
+        let before = queue.waiters.len();
+        let mut next = queue.by_recency.last().copied();
+        while let Some(oldest) = next.filter(|oldest| *oldest > served.into()) {
+            let is_stale = arrival(served) - arrival(oldest.rank) >= STALE_AGE
+                && served.ticket >= oldest.rank.ticket + MIN_LATER_ARRIVALS;
+            let end = if is_stale {
+                queue.remove(oldest.rank);
+                oldest
+            } else {
+                // Skip the rest of this class.
+                Recency { time: Reverse(i64::MAX), ..oldest }
+            };
+            next = queue.by_recency.range(..end).next_back().copied();
+        }
+        before - queue.waiters.len()
+    }
+}
