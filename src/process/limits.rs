@@ -2,6 +2,7 @@
 //! `ulimit-n`).
 
 use haproxy_cfg_parser::model::{Config, Mode, Proxy};
+use lb_core::process::shortage::SPARE_DESCRIPTORS;
 use nix::sys::resource::{Resource, getrlimit, rlim_t, setrlimit};
 use std::fmt;
 use std::os::unix::process::CommandExt;
@@ -30,6 +31,8 @@ pub(crate) struct Limits {
     pub(crate) descriptors: u64,
     /// Minimum descriptor limit to set: `ulimit-n` if configured, otherwise `descriptors`.
     pub(crate) wanted: u64,
+    /// Descriptors beyond `wanted` that traffic leaves free. The limit includes them if the system allows it.
+    pub(crate) spare: u64,
     /// Upper bound for the descriptor limit (`fd-hard-limit`).
     pub(crate) ceiling: u64,
 }
@@ -80,8 +83,7 @@ impl fmt::Display for FdLimitError {
 /// Returns the number of file descriptors needed for everything except proxied connections, such as
 /// listeners and health checks.
 pub(crate) fn reserved(config: &Config, threads: u64) -> u64 {
-    let relays = config.log_forwards.iter().map(|section| listening(&section.to_frontend(), threads));
-    let sockets: u64 = config.proxies.iter().map(|proxy| listening(proxy, threads)).chain(relays).sum();
+    let sockets = listening_sockets(config, threads);
     let stats: u64 =
         config.global.stats_sockets.iter().map(|socket| socket.bind.addresses.len() as u64).sum();
     let checks = config.proxies.iter().flat_map(|proxy| &proxy.servers).filter(|server| server.check.enabled);
@@ -91,6 +93,11 @@ pub(crate) fn reserved(config: &Config, threads: u64) -> u64 {
         sum.saturating_add(listening(proxy, threads) + proxy.maxconn.unwrap_or(0))
     });
     (BASE_FDS + FDS_PER_THREAD * threads + sockets + stats + checks.count() as u64).saturating_add(udp)
+}
+
+fn listening_sockets(config: &Config, threads: u64) -> u64 {
+    let relays = config.log_forwards.iter().map(|section| listening(&section.to_frontend(), threads));
+    config.proxies.iter().map(|proxy| listening(proxy, threads)).chain(relays).sum()
 }
 
 /// Returns the number of descriptors that the listeners of `proxy` need.
@@ -111,9 +118,16 @@ pub(crate) fn plan(config: &Config, maxconn: Option<u64>, threads: u64, present:
     let reserved = reserved(config, threads);
     let ceiling = config.global.fd_hard_limit.unwrap_or(DEFAULT_HARD_LIMIT);
     let available = present.soft.max(present.hard).min(ceiling);
-    let maxconn = maxconn.unwrap_or_else(|| (available.saturating_sub(reserved) / 2).max(MIN_AUTO_MAXCONN));
+    let spare = if config.global.ulimit_n.is_some() {
+        0
+    } else {
+        2 * SPARE_DESCRIPTORS + listening_sockets(config, threads)
+    };
+    let maxconn = maxconn.unwrap_or_else(|| {
+        (available.saturating_sub(reserved + spare.min(available / 4)) / 2).max(MIN_AUTO_MAXCONN)
+    });
     let descriptors = maxconn.saturating_mul(2).saturating_add(reserved);
-    Limits { maxconn, descriptors, wanted: config.global.ulimit_n.unwrap_or(descriptors), ceiling }
+    Limits { maxconn, descriptors, wanted: config.global.ulimit_n.unwrap_or(descriptors), spare, ceiling }
 }
 
 /// Returns the current soft and hard descriptor limits.
@@ -127,7 +141,10 @@ impl Limits {
     /// # Errors
     /// Fails if the requested limit is not allowed, after raising the limit as far as possible.
     pub(crate) fn raise(&self, FdLimit { soft, hard }: FdLimit) -> Result<(), FdLimitError> {
-        if soft >= self.wanted {
+        let ample = self.wanted.saturating_add(self.spare).min(self.ceiling);
+        let is_raised_to =
+            |limit: u64| limit > soft.max(self.wanted) && set_descriptors(limit, hard.max(limit)).is_ok();
+        if self.wanted > hard && is_raised_to(ample) || is_raised_to(ample.min(hard)) || soft >= self.wanted {
             return Ok(());
         }
         if self.wanted <= self.ceiling && set_descriptors(self.wanted, hard.max(self.wanted)).is_ok() {
@@ -200,8 +217,8 @@ mod tests {
     #[test]
     fn default_maxconn_fills_the_descriptor_limit() {
         let limits = plan(&config(|_| {}), None, 2, FdLimit { soft: 1024, hard: 20_000 });
-        assert_eq!(limits.descriptors, 20_000);
-        assert_eq!(limits.maxconn, (20_000 - BASE_FDS - 2 * FDS_PER_THREAD) / 2);
+        assert_eq!(limits.descriptors + limits.spare, 20_000);
+        assert_eq!(limits.maxconn, (20_000 - limits.spare - BASE_FDS - 2 * FDS_PER_THREAD) / 2);
         assert_eq!(
             plan(
                 &config(|c| c.global.fd_hard_limit = Some(1000)),
@@ -210,7 +227,7 @@ mod tests {
                 FdLimit { soft: 1024, hard: 20_000 }
             )
             .descriptors,
-            1000
+            1000 - limits.spare
         );
         assert_eq!(plan(&config(|_| {}), None, 2, FdLimit { soft: 10, hard: 10 }).maxconn, MIN_AUTO_MAXCONN);
     }
@@ -248,7 +265,7 @@ mod tests {
 
     #[test]
     fn low_ulimit_is_reported() {
-        let limits = Limits { maxconn: 5000, descriptors: 10_028, wanted: 500, ceiling: 1_000_000 };
+        let limits = Limits { maxconn: 5000, descriptors: 10_028, wanted: 500, spare: 0, ceiling: 1_000_000 };
         let error = limits.check_sufficient(1024).map_err(|error| error.to_string());
         assert_eq!(
             error,

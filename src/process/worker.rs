@@ -66,6 +66,9 @@ pub(crate) fn serve(
     let messages = &*messages;
     let ended = watch(Arc::clone(&engine))?;
     let mut signals = Signals::install(SIGNALS)?;
+    if let Some(mib) = reloader.options.memory_mib {
+        crate::sys::memory::reserve::create(mib);
+    }
     messages.started();
     tracing::info!(threads = engine.plan().threads, "started");
     ready();

@@ -1,5 +1,7 @@
 //! The global allocator.
 
+pub(crate) mod reserve;
+
 use libmimalloc_sys::{mi_free, mi_malloc, mi_realloc, mi_zalloc};
 use mimalloc::MiMalloc;
 use std::alloc::{GlobalAlloc, Layout};
@@ -42,22 +44,22 @@ unsafe fn alloc_aligned(layout: Layout) -> *mut u8 {
 unsafe impl GlobalAlloc for Allocator {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        match fits_default_align(layout) {
+        reserve::backing(layout.size(), move || match fits_default_align(layout) {
             // SAFETY: `mi_malloc` accepts any size.
             true => unsafe { mi_malloc(layout.size()) }.cast(),
             // SAFETY: the caller upholds the contract of `GlobalAlloc::alloc`.
             false => unsafe { alloc_aligned(layout) },
-        }
+        })
     }
 
     #[inline]
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
-        match fits_default_align(layout) {
+        reserve::backing(layout.size(), move || match fits_default_align(layout) {
             // SAFETY: `mi_zalloc` accepts any size.
             true => unsafe { mi_zalloc(layout.size()) }.cast(),
             // SAFETY: the caller upholds the contract of `GlobalAlloc::alloc_zeroed`.
             false => unsafe { MiMalloc.alloc_zeroed(layout) },
-        }
+        })
     }
 
     #[inline]
@@ -68,13 +70,13 @@ unsafe impl GlobalAlloc for Allocator {
 
     #[inline]
     unsafe fn realloc(&self, memory: *mut u8, layout: Layout, size: usize) -> *mut u8 {
-        match fits_default_align(layout) && layout.align() <= size {
+        reserve::backing(size, move || match fits_default_align(layout) && layout.align() <= size {
             // SAFETY: `memory` was allocated by mimalloc through this allocator, and `mi_realloc`
             // accepts any size.
             true => unsafe { mi_realloc(memory.cast(), size) }.cast(),
             // SAFETY: the caller upholds the contract of `GlobalAlloc::realloc`.
             false => unsafe { MiMalloc.realloc(memory, layout, size) },
-        }
+        })
     }
 }
 

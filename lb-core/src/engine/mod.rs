@@ -6,9 +6,11 @@
 //! Traffic threads receive the phase (running, paused, draining or stopped) through a watch channel
 //! and wake their connections, so that idle ones can close.
 
+mod alert;
 mod control;
 mod host;
 mod local;
+mod resources;
 mod server;
 mod succession;
 mod threads;

@@ -1,11 +1,10 @@
 //! The traffic threads, each with its own runtime and thread-local state.
 
-use super::Shared;
 use super::server::Running;
+use super::{Shared, resources};
 use crate::activity::ActivityReporter;
 use crate::admin;
 use crate::connect::{pool, shared};
-use crate::http::work;
 use crate::listen::{self, Acceptors};
 use crate::plan::current;
 use crate::process;
@@ -14,7 +13,6 @@ use crate::service::{self, BuiltInServices, Service};
 use crate::sessions;
 use crate::stats::page::PageService;
 use crate::stats::prometheus::Exporter;
-use crate::tcp;
 use crate::thread::{self, Phase, phase, phase_watchers, wake_all};
 use async_trait::async_trait;
 use pingora_core::server::{ListenFds, ShutdownWatch};
@@ -115,6 +113,7 @@ async fn event_loop(index: usize, shared: &Arc<Shared>, acceptors: &mut Acceptor
     let mut reloads = shared.reloads.subscribe();
     reloads.mark_unchanged();
     current::attach(Arc::clone(&shared.plan));
+    resources::maintain(&shared.plan.load());
     take_sockets(index, shared, acceptors);
     let mut tick = tokio::time::interval(Duration::from_secs(1));
     // Pending `hard-stop-after` deadlines, one per reload, each with a configuration generation. At the
@@ -135,57 +134,50 @@ async fn event_loop(index: usize, shared: &Arc<Shared>, acceptors: &mut Acceptor
         let mut entrances = shared.plan.load().frontend_changes.subscribe();
         let permits = shared.plan.load().permits.clone();
         tokio::select! {
-                    changed = phases.changed() => match changed {
-                        Ok(()) => {
-                            set_phase(*phases.borrow_and_update());
-                            let has_successor = thread::is_superseded() || process::live().handed_over.load(Ordering::Relaxed);
-                            if phase() >= Phase::Draining && has_successor {
-                                acceptors.close_stats_sockets();
-                            }
-                        }
-                        Err(_) => return,
-                    },
-                    changed = reloads.changed() => match changed {
-                        Ok(()) => {
-                            shared.plan.load().tuning.install();
-        take_sockets(index, shared, acceptors); end_before(shared.min_generation.load(Ordering::Acquire));
-                            if let Some(plan) = current::plan()
-                                && let Some(after) = plan.hard_stop_after
-                            {
-                                hard_stops.push_back((tokio::time::Instant::now() + after, plan.generation));
-                            }
-                            wake_all();
-                        }
-                        Err(_) => return,
-                    },
-                    Some(generation) = async {
-                        let (at, generation) = end?;
-                        tokio::time::sleep_until(at).await;
-                        Some(generation)
-                    } => {
-                        hard_stops.pop_front();
-                        end_before(generation);
-                    }
-                    Ok(()) = entrances.changed() => wake_all(),
-                    turned = permits.terms_changed(&tenures) => {
-                        tenures = turned;
-                        wake_all();
-                    }
-                    Some(errand) = async { errands.as_mut()?.recv().await } => errand(),
-                    Some(visitor) = async { visitors.as_mut()?.recv().await } => {
-                        listen::serve_forwarded(visitor, &shared.admin);
-                    }
-                    _ = tick.tick() => {
-                thread::ring_alarms(Instant::now() + 2 * tick.period());
-                        beat.update(&shared.plan.load());
-                        // A replaced worker's idle connections would occupy servers that the new worker needs.
-                        pool::purge(Instant::now() + Duration::from_secs(86_400) * u32::from(thread::is_superseded()));
-                        work::trim();
-                        tcp::trim();
-                        process::trimming::trim_if_due();
-                    }
-                    () = wait_while(is_needed), if phase() == Phase::Draining => return,
+            changed = phases.changed() => {
+                let Ok(()) = changed else { return };
+                set_phase(*phases.borrow_and_update());
+                let has_successor = thread::is_superseded() || process::live().handed_over.load(Ordering::Relaxed);
+                if phase() >= Phase::Draining && has_successor {
+                    acceptors.close_stats_sockets();
                 }
+            }
+            changed = reloads.changed() => {
+                let Ok(()) = changed else { return };
+                shared.plan.load().tuning.install();
+                take_sockets(index, shared, acceptors);
+                end_before(shared.min_generation.load(Ordering::Acquire));
+                if let Some(plan) = current::plan()
+                    && let Some(after) = plan.hard_stop_after
+                {
+                    hard_stops.push_back((tokio::time::Instant::now() + after, plan.generation));
+                }
+                wake_all();
+            }
+            Some(generation) = async {
+                let (at, generation) = end?;
+                tokio::time::sleep_until(at).await;
+                Some(generation)
+            } => {
+                hard_stops.pop_front();
+                end_before(generation);
+            }
+            Ok(()) = entrances.changed() => wake_all(),
+            turned = permits.terms_changed(&tenures) => {
+                tenures = turned;
+                wake_all();
+            }
+            Some(errand) = async { errands.as_mut()?.recv().await } => errand(),
+            Some(visitor) = async { visitors.as_mut()?.recv().await } => {
+                listen::serve_forwarded(visitor, &shared.admin);
+            }
+            _ = tick.tick() => {
+                thread::ring_alarms(Instant::now() + 2 * tick.period());
+                beat.update(&shared.plan.load());
+                resources::maintain(&shared.plan.load());
+            }
+            () = wait_while(is_needed), if phase() == Phase::Draining => return,
+        }
         if phase() == Phase::Stopped {
             return hard_stop().await;
         }

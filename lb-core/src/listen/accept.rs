@@ -8,6 +8,7 @@ use crate::clock;
 use crate::http::client;
 use crate::net::{Closing, Deadline, Io, TcpAcceptor};
 use crate::plan::{Plan, current};
+use crate::process::shortage::{self, Resource};
 use crate::proxy::{Frontend, Listener};
 use crate::thread::{Phase, RateLimit, is_superseded, phase, watch_phase};
 use crate::{syslog, tcp};
@@ -36,6 +37,9 @@ thread_local! {
 
 /// Maximum number of queued connections that a superseded worker still accepts on one socket.
 const MAX_FINAL_ACCEPTS: usize = 1024;
+
+/// Interval between attempts to accept while descriptors or memory are short.
+const SHORTAGE_RETRY_DELAY: Duration = Duration::from_millis(20);
 
 /// Returns whether the calling thread still runs an accept loop for a frontend.
 pub(crate) fn is_accepting() -> bool {
@@ -276,7 +280,7 @@ async fn accept_loop(mut listener: Arc<Listener>, acceptor: Acceptor) {
                     tokio::task::yield_now().await;
                 }
             }
-            Some(Err(error)) => on_accept_error(&listener, &error).await,
+            Some(Err(error)) => on_accept_error(&error).await,
         }
     }
 }
@@ -333,6 +337,12 @@ fn poll_connection(
             {
                 return Poll::Pending;
             }
+            while shortage::is_any() && !shortage::may_accept(acceptor.fd()) {
+                pause.after(Instant::now(), Some(SHORTAGE_RETRY_DELAY));
+                if !pause.poll(cx) {
+                    return Poll::Pending;
+                }
+            }
             acceptor.poll_accept(cx).map(Some)
         }
     }
@@ -344,6 +354,7 @@ fn poll_connection(
 fn start_session(listener: &mut Arc<Listener>, mut io: Io, source: Option<SocketAddr>) -> bool {
     let frontend = Listener::current(listener);
     let (Some(frontend), Some(plan)) = (frontend, current::plan()) else { return false };
+    shortage::record_accepted(io.fd());
     // Find the address that the client connected to. It is the bound address, except on a
     // wildcard socket, which needs a system call.
     let reached = listener.bound.or_else(|| source.and_then(|_| io.local_address()));
@@ -405,7 +416,7 @@ async fn peers_loop(mut listener: Arc<Listener>, acceptor: Acceptor) {
                 }
             }
             (Ok(_), None) => return,
-            (Err(error), _) => on_accept_error(&listener, &error).await,
+            (Err(error), _) => on_accept_error(&error).await,
         }
     }
 }
@@ -492,10 +503,10 @@ fn has_lease(listener: &Listener) -> bool {
 
 /// Handles a failed `accept`. If descriptors or memory ran out, sleeps briefly, because an immediate retry
 /// would fail again. Other errors affect only one connection and are ignored.
-pub(super) async fn on_accept_error(listener: &Listener, error: &io::Error) {
-    if matches!(error.raw_os_error(), Some(libc::EMFILE | libc::ENFILE | libc::ENOBUFS | libc::ENOMEM)) {
-        tracing::warn!(address = listener.address, %error, "temporarily unable to accept connections");
-        tokio::time::sleep(Duration::from_millis(100)).await;
+pub(super) async fn on_accept_error(error: &io::Error) {
+    if let Some(resource) = Resource::of(error) {
+        resource.record();
+        tokio::time::sleep(SHORTAGE_RETRY_DELAY).await;
     } else if error.raw_os_error() == Some(libc::EINVAL) {
         // Another thread or process that shares the socket has stopped listening on it.
         tokio::time::sleep(Duration::from_millis(1)).await;

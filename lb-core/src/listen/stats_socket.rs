@@ -166,7 +166,7 @@ pub(super) async fn admin_loop(
                     drop(tracked);
                 });
             }
-            Err(error) => on_accept_error(&listener, &error).await,
+            Err(error) => on_accept_error(&error).await,
         }
     }
 }

@@ -13,6 +13,7 @@
 use crate::clock::whole_millis;
 #[doc(hidden)]
 pub use crate::compat::sessions::*;
+use crate::process::shortage;
 use crate::thread::{self, PhaseWatch};
 use slab::Slab;
 use std::cell::{Cell, RefCell};
@@ -311,7 +312,8 @@ impl KillWatch {
             && SESSIONS.with_borrow_mut(|sessions| {
                 let Some(record) = sessions.get_mut(self.0 as usize) else { return false };
                 update(record);
-                let is_requested = record.kill_state == KillState::Requested;
+                let is_requested = record.kill_state == KillState::Requested
+                    || shortage::is_overdrawn() && record.row.stage != Stage::Commands;
                 if is_requested {
                     record.kill_state = KillState::Ending;
                 }

@@ -15,6 +15,7 @@ use lb_proxy::filter::FilterId;
 use lb_proxy::handle;
 use lb_proxy::http::Headers;
 use lb_proxy::module::{Setup, State};
+use lb_wire::process::shortage;
 use lb_wire::thread::PerThread;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, PoisonError, RwLock, Weak};
@@ -204,6 +205,11 @@ impl Cache {
     /// Evicts the oldest objects until the cache is within its size. Returns `false` if that is impossible,
     /// because clients are still downloading the evicted bodies.
     fn make_room(&self) -> bool {
+        if shortage::memory() != shortage::Memory::Sufficient {
+            // Close to the process's memory limit, each attempt to grow shrinks the cache instead.
+            self.objects.evict_oldest();
+            return false;
+        }
         while self.memory.used().max(self.objects.used()) + self.incoming.load(Relaxed)
             > self.objects.capacity()
         {

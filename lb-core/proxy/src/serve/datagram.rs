@@ -11,6 +11,7 @@ use crate::serve::outcomes::{Outcome, record_datagram, without_server};
 use crate::upstream::admission::{Admission, admit};
 use crate::upstream::attempts::Attempts;
 use lb_wire::connect::Route;
+use lb_wire::process::shortage::{self, Memory};
 use lb_wire::sessions::{Entry, Stage};
 use lb_wire::thread::{Limit, PhaseWatch};
 use lb_wire::{clock, process};
@@ -139,7 +140,10 @@ impl Entrance<'_> {
         counters.conn_tot.inc();
         counters.conn_rate.add(1, millis);
         self.listener.count(|counters| counters.conn_tot.inc());
-        if previous.is_none() && (self.frontend.connections.is_full() || self.listener.connections.is_full())
+        if previous.is_none()
+            && (self.frontend.connections.is_full()
+                || self.listener.connections.is_full()
+                || shortage::memory() == Memory::Critical)
         {
             return Err(Refusal::Full);
         }

@@ -19,6 +19,7 @@ use lb_wire::connect::ConnectError;
 use lb_wire::http::Link;
 use lb_wire::http::h2::Stream;
 use lb_wire::net::{Deadline, Io};
+use lb_wire::process::shortage::Resource;
 use lb_wire::sessions::{Entry, Stage};
 use std::future::{Future, pending};
 use std::pin::pin;
@@ -254,8 +255,11 @@ pub(crate) async fn connect_to_server<W: Waiter>(
         };
         let server = Arc::clone(server);
         drop((in_use, slot));
-        server.observe(Event::NotConnected);
-        backend.balance.record_latency(&server, now, true);
+        // A lack of descriptors or memory affects all servers alike.
+        if !matches!(&failure, ConnectError::Resource(error) if Resource::of(error).is_some()) {
+            server.observe(Event::NotConnected);
+            backend.balance.record_latency(&server, now, true);
+        }
         if attempts.left == 0 || !backend.retry_on.conn_failure {
             server.counters.mine().econ.inc();
             backend.stats.counters.mine().econ.inc();

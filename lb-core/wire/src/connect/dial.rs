@@ -3,6 +3,7 @@
 use super::route::Route;
 use super::socks4;
 use crate::net::{Deadline, Io, Lazy, ServerAddress, abstract_name};
+use crate::process::shortage::{self, Resource};
 use socket2::{Domain, Protocol, SockAddr, Socket, Type};
 use std::ffi::OsStr;
 use std::fmt;
@@ -141,7 +142,8 @@ async fn connect_tcp(
     options: DialOptions<'_>,
     deadline: &mut Deadline,
 ) -> Result<(Io, usize), ConnectError> {
-    let (socket, at_once) = start(to, route, options).map_err(classify)?;
+    let (socket, at_once) =
+        start(to, route, options).inspect_err(|error| record_shortage(error, to)).map_err(classify)?;
     let sent = match options {
         DialOptions { first: b"", lazy: true, .. } if !at_once => check_connected(&socket, to),
         DialOptions { first: b"", .. } if at_once => Ok(0),
@@ -197,6 +199,7 @@ fn attempt(to: SocketAddr, route: &Route<'_>, options: DialOptions<'_>) -> io::R
         None => Socket::new(domain, kind, Some(Protocol::TCP))?,
         Some(options) => options.open(domain, kind)?,
     };
+    shortage::check_dialled(&socket)?;
     socket.set_tcp_nodelay(true)?;
     if options.delay_ack {
         // Piggyback the final handshake ACK on the request, which saves a packet and a server
@@ -229,11 +232,16 @@ fn attempt(to: SocketAddr, route: &Route<'_>, options: DialOptions<'_>) -> io::R
 #[doc(hidden)]
 pub fn dial_datagram(route: &Route<'_>) -> io::Result<Socket> {
     let ServerAddress::Inet(to) = route.to else { return Err(io::ErrorKind::AddrNotAvailable.into()) };
+    connect_udp(to, route).inspect_err(|error| record_shortage(error, to))
+}
+
+fn connect_udp(to: SocketAddr, route: &Route<'_>) -> io::Result<Socket> {
     let (domain, kind) = (Domain::for_address(to), Type::DGRAM.nonblocking().cloexec());
     let socket = match route.socket {
         None => Socket::new_raw(domain, kind, None)?,
         Some(options) => options.open(domain, kind)?,
     };
+    shortage::check_dialled(&socket)?;
     if let Some(interface) = route.from.interface {
         socket.bind_device(Some(interface.as_bytes()))?;
     }
@@ -252,7 +260,10 @@ pub fn dial_datagram(route: &Route<'_>) -> io::Result<Socket> {
 /// Connects to a Unix socket, waiting while its backlog is full. An abstract name starts with a NUL byte.
 async fn connect_unix(path: &Path, deadline: &mut Deadline) -> Result<(Io, usize), ConnectError> {
     let address = SockAddr::unix(path).map_err(classify)?;
-    let socket = Socket::new(Domain::UNIX, Type::STREAM.nonblocking(), None).map_err(classify)?;
+    let socket = Socket::new(Domain::UNIX, Type::STREAM.nonblocking(), None)
+        .and_then(|socket| shortage::check_dialled(&socket).map(|()| socket))
+        .inspect_err(|error| Resource::of(error).into_iter().for_each(Resource::record))
+        .map_err(classify)?;
     let mut delay = Duration::from_millis(1);
     while let Err(error) = socket.connect(&address) {
         if error.kind() != io::ErrorKind::WouldBlock {
@@ -268,6 +279,16 @@ async fn connect_unix(path: &Path, deadline: &mut Deadline) -> Result<(Io, usize
         delay = MAX_BACKLOG_POLL_INTERVAL.min(2 * delay);
     }
     Ok((Io::Unix(UnixStream::from_std(socket.into()).map_err(classify)?), 0))
+}
+
+/// Records the resource, if any, for lack of which no socket to `to` could be opened.
+#[cold]
+fn record_shortage(error: &io::Error, to: SocketAddr) {
+    let lacks_port =
+        matches!(error.raw_os_error(), Some(libc::EADDRNOTAVAIL | libc::EADDRINUSE | libc::EAGAIN));
+    if let Some(resource) = Resource::of(error).or(lacks_port.then_some(Resource::Ports(to))) {
+        resource.record();
+    }
 }
 
 /// Classifies an error as local resource exhaustion or as a network or server failure.

@@ -40,6 +40,7 @@ use foldhash::fast::RandomState;
 use haproxy_cfg_parser::model::StickTable;
 use journal::Journal;
 use lb_wire::clock;
+use lb_wire::process::shortage::{self, Memory};
 use names::Names;
 use partition::Partition;
 use shard::Shards;
@@ -345,6 +346,12 @@ impl Table {
     /// Reserves capacity for a new entry, evicting the oldest one if the table is full.
     fn make_room(&self, first: usize, now: Timestamp) -> Option<()> {
         let size = usize::try_from(self.spec.size).unwrap_or(usize::MAX);
+        // Close to the memory limit, the table counts as full.
+        let size = if shortage::memory() == Memory::Critical {
+            size.min(self.used.load(Relaxed).max(1))
+        } else {
+            size
+        };
         let room = |used: usize| (used < size).then_some(used + 1);
         loop {
             if self.used.fetch_update(Relaxed, Relaxed, room).is_ok() {

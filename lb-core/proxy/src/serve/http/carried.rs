@@ -31,6 +31,7 @@ pub fn has_room(plan: &Plan, frontend: &Frontend, listener: &Listener) -> bool {
         && [&plan.connection_rate, &plan.session_rate, &plan.tls_rate]
             .iter()
             .all(|rate| rate.delay().is_none())
+        && process::shortage::has_memory_for_client()
         && RateLimit::delay_at(frontend.rate_limit, session_rate).is_none()
 }
 

@@ -12,12 +12,16 @@ use crate::model::service::Choice;
 use crate::serve::http::exchange::stage::Stage;
 use crate::serve::http::exchange::{RequestBody, Run, Skipped, Stop};
 use haproxy_cfg_parser::model::{Mode, UnusualNames};
-use lb_wire::clock;
 use lb_wire::http::message::Framing;
+use lb_wire::process::shortage::{self, Memory};
+use lb_wire::{clock, sessions};
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
+
+/// Number of sessions that a thread admits even if memory is short, because long-lived state may be the cause.
+const MIN_SESSIONS: usize = 8;
 
 impl Run<'_> {
     /// Runs the frontend's rules, selects the backend and runs the backend's rules.
@@ -35,6 +39,12 @@ impl Run<'_> {
         self.exchange.start_filters(&frontend.filters);
         if self.is_monitor() {
             return Err(self.reply_to_monitor().into());
+        }
+        if shortage::memory() != Memory::Sufficient && sessions::count().0 > MIN_SESSIONS {
+            self.close = true;
+            // Waiting for the body would keep the buffers.
+            self.body = RequestBody::Read;
+            return Err(self.fail(Cause::Resource, Phase::Request, 503).into());
         }
         if frontend.options.http_buffer_request {
             self.wait_for_request_body(None, 0).await?;

@@ -1,0 +1,76 @@
+//! A traffic thread's periodic upkeep of its pools, which shrink faster while descriptors or memory are short.
+
+use super::alert;
+use crate::connect::pool;
+use crate::http::work;
+use crate::plan::Plan;
+use crate::process::shortage::{self, Event, Memory, Resource};
+use crate::process::{self, Severity};
+use crate::{tcp, thread};
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::{Duration, Instant};
+
+/// An idle time that exceeds any `pool-purge-delay`.
+const EXPIRED: Duration = Duration::from_secs(86_400);
+
+/// Frees what the calling thread no longer needs, and logs shortages. Called about once a second.
+pub(super) fn maintain(plan: &Plan) {
+    let sockets = plan.binds.iter().map(|spec| if spec.listener.has_one_socket { 1 } else { plan.threads });
+    shortage::reserve_descriptors(sockets.sum());
+    let lacks_memory = shortage::memory() != Memory::Sufficient;
+    // A replaced worker's idle connections would occupy servers that the new worker needs.
+    let closes_idle = thread::is_superseded() || lacks_memory || Resource::Descriptors.is_short();
+    pool::purge(Instant::now() + if closes_idle { EXPIRED } else { Duration::ZERO });
+    work::trim();
+    tcp::trim();
+    process::trimming::trim_if_due();
+    if lacks_memory {
+        Resource::Memory.record();
+        // A second pass empties the pools.
+        work::trim();
+        shortage::recover_memory();
+    }
+    while let Some(event) = shortage::take_event() {
+        match event {
+            Event::Began(resource) => {
+                alert::send(
+                    plan,
+                    Severity::Warning,
+                    &format!("Out of {}: {}.", name(resource), advice(resource)),
+                );
+            }
+            Event::Ended(resource) => {
+                alert::send(plan, Severity::Notice, &format!("No longer out of {}.", name(resource)))
+            }
+        }
+    }
+}
+
+fn name(resource: Resource) -> &'static str {
+    match resource {
+        Resource::Ports(_) => "source ports",
+        Resource::Descriptors => "file descriptors",
+        Resource::SystemDescriptors => "system file descriptors",
+        Resource::Memory => "memory",
+        Resource::SystemMemory => "socket memory",
+    }
+}
+
+fn advice(resource: Resource) -> String {
+    match resource {
+        Resource::Ports(to) => format!(
+            "no free ports, or no usable source address, for connections to {to}. Widen \
+             net.ipv4.ip_local_port_range, or check 'source'"
+        ),
+        Resource::Descriptors => format!(
+            "reached process FD limit (maxsock={}), so new connections wait or fail. Raise 'ulimit-n', or lower 'maxconn'",
+            shortage::descriptor_limit()
+        ),
+        Resource::SystemDescriptors => "reached system FD limit. Raise fs.file-max".to_owned(),
+        Resource::Memory => format!(
+            "close to the limit of {} MB, so new connections wait and new requests get 503. Raise -m, or lower 'maxconn'",
+            process::live().memory.load(Relaxed)
+        ),
+        Resource::SystemMemory => "reached system memory limit. Lower 'maxconn', or add memory".to_owned(),
+    }
+}

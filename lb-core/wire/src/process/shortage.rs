@@ -1,0 +1,216 @@
+//! Shortages of source ports, file descriptors and memory.
+//!
+//! Traffic stops short of each limit, so that running requests, health checks, the runtime API and reloads still have
+//! what they need. The kernel always assigns the lowest free descriptor, so a descriptor's number shows how many are
+//! in use.
+
+use super::live;
+use crate::{clock, sys};
+use nix::sys::resource::{Resource as Limit, getrlimit};
+use std::cell::Cell;
+use std::io;
+use std::net::SocketAddr;
+use std::os::fd::{AsRawFd, BorrowedFd, RawFd};
+use std::sync::atomic::{AtomicU8, Ordering::Relaxed};
+use std::sync::{Mutex, OnceLock, PoisonError};
+use std::time::{Duration, Instant};
+
+/// Descriptors that traffic leaves free, besides one per listening socket. As many again are left to the server
+/// connections of clients that have already been accepted.
+pub const SPARE_DESCRIPTORS: u64 = 32;
+/// Number of connections that are accepted even if memory is short, because long-lived state may be the cause.
+const MIN_CONNECTIONS: u32 = 32;
+/// Time for which a thread ends its active sessions after it has drawn on the last reserve of memory.
+const OVERDRAFT_TIME: Duration = Duration::from_millis(50);
+/// Time without a failure after which a shortage is over.
+const QUIET_TIME: Duration = Duration::from_secs(10);
+
+// The bits of `STATE`.
+const DESCRIPTORS_LOW: u8 = 1;
+const MEMORY_LOW: u8 = 2;
+const MEMORY_CRITICAL: u8 = 4;
+
+static STATE: AtomicU8 = AtomicU8::new(0);
+/// At most one entry per kind of resource.
+static EPISODES: Mutex<Vec<Episode>> = Mutex::new(Vec::new());
+static MEMORY_RECOVERY: OnceLock<fn()> = OnceLock::new();
+
+thread_local! {
+    /// The descriptor numbers from which this thread stops accepting, and stops connecting.
+    static CEILINGS: Cell<(RawFd, RawFd)> = const { Cell::new((RawFd::MAX, RawFd::MAX)) };
+    static OVERDRAWN_AT: Cell<Option<Instant>> = const { Cell::new(None) };
+}
+
+/// Something that has run out.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Resource {
+    /// Source ports for connections to this address.
+    Ports(SocketAddr),
+    Descriptors,
+    SystemDescriptors,
+    /// Memory under `-m`.
+    Memory,
+    SystemMemory,
+}
+
+impl Resource {
+    /// Returns the resource that a system call has lacked.
+    pub fn of(error: &io::Error) -> Option<Self> {
+        match error.raw_os_error()? {
+            libc::EMFILE => Some(Self::Descriptors),
+            libc::ENFILE => Some(Self::SystemDescriptors),
+            libc::ENOBUFS | libc::ENOMEM => Some(Self::SystemMemory),
+            _ => None,
+        }
+    }
+
+    /// Starts or prolongs a shortage.
+    #[cold]
+    pub fn record(self) {
+        let mut episodes = EPISODES.lock().unwrap_or_else(PoisonError::into_inner);
+        let kind = std::mem::discriminant(&self);
+        match episodes.iter_mut().find(|known| std::mem::discriminant(&known.resource) == kind) {
+            Some(known) => known.last_failure = clock::now(),
+            None => episodes.push(Episode { resource: self, last_failure: clock::now(), is_reported: false }),
+        }
+    }
+
+    /// Returns whether a shortage of this resource is under way.
+    pub fn is_short(self) -> bool {
+        EPISODES.lock().unwrap_or_else(PoisonError::into_inner).iter().any(|known| known.resource == self)
+    }
+}
+
+struct Episode {
+    resource: Resource,
+    last_failure: Instant,
+    is_reported: bool,
+}
+
+/// The start or the end of a shortage.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Event {
+    Began(Resource),
+    Ended(Resource),
+}
+
+/// Returns the next event to log. Each is returned once.
+pub fn take_event() -> Option<Event> {
+    let mut episodes = EPISODES.lock().unwrap_or_else(PoisonError::into_inner);
+    if let Some(new) = episodes.iter_mut().find(|episode| !episode.is_reported) {
+        new.is_reported = true;
+        return Some(Event::Began(new.resource));
+    }
+    let over = episodes.iter().position(|episode| episode.last_failure.elapsed() >= QUIET_TIME)?;
+    Some(Event::Ended(episodes.remove(over).resource))
+}
+
+/// Returns the process's limit on descriptors.
+pub fn descriptor_limit() -> u64 {
+    getrlimit(Limit::RLIMIT_NOFILE).map_or(u64::MAX, |(soft, _)| soft)
+}
+
+/// Makes the calling thread leave descriptors free, including enough to pass on its process's `listening_sockets`.
+pub fn reserve_descriptors(listening_sockets: usize) {
+    let limit = descriptor_limit();
+    let connecting = limit - (SPARE_DESCRIPTORS + listening_sockets as u64).min(limit / 8);
+    let accepting = connecting - SPARE_DESCRIPTORS.min(limit / 16);
+    CEILINGS.set([accepting, connecting].map(|number| RawFd::try_from(number).unwrap_or(RawFd::MAX)).into());
+}
+
+/// Fails if a new socket to a server occupies a reserved descriptor.
+#[inline]
+pub(crate) fn check_dialled(socket: &impl AsRawFd) -> io::Result<()> {
+    if socket.as_raw_fd() < CEILINGS.get().1 {
+        Ok(())
+    } else {
+        Err(io::Error::from_raw_os_error(libc::EMFILE))
+    }
+}
+
+/// Suspends accepting if a client's socket shows that few descriptors are left.
+#[inline]
+pub fn record_accepted(socket: BorrowedFd<'_>) {
+    if socket.as_raw_fd() >= CEILINGS.get().0 {
+        STATE.fetch_or(DESCRIPTORS_LOW, Relaxed);
+    }
+}
+
+/// Returns whether [`may_accept`] must be consulted.
+#[inline]
+pub fn is_any() -> bool {
+    STATE.load(Relaxed) != 0
+}
+
+/// Returns whether there are descriptors and memory for another client of `listener`.
+#[cold]
+pub fn may_accept(listener: BorrowedFd<'_>) -> bool {
+    if !sys::descriptors::duplicate(listener.as_raw_fd())
+        .is_ok_and(|free| free.as_raw_fd() < CEILINGS.get().0)
+    {
+        Resource::Descriptors.record();
+        return false;
+    }
+    STATE.fetch_and(!DESCRIPTORS_LOW, Relaxed);
+    has_memory_for_client()
+}
+
+/// Returns whether there is memory for another client connection.
+pub fn has_memory_for_client() -> bool {
+    memory() == Memory::Sufficient || live().connections.load(Relaxed) < MIN_CONNECTIONS
+}
+
+/// How much memory is left under `-m`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Memory {
+    Sufficient,
+    /// New work is refused.
+    Low,
+    /// The running work has grown nevertheless.
+    Critical,
+}
+
+#[inline]
+pub fn memory() -> Memory {
+    match STATE.load(Relaxed) {
+        ..MEMORY_LOW => Memory::Sufficient,
+        MEMORY_LOW..MEMORY_CRITICAL => Memory::Low,
+        MEMORY_CRITICAL.. => Memory::Critical,
+    }
+}
+
+/// Sets the level of memory. `Critical` also makes the calling thread end its active sessions for a moment. The
+/// allocator calls this function, so it must not allocate.
+pub fn set_memory(level: Memory) {
+    let bits = match level {
+        Memory::Sufficient => 0,
+        Memory::Low => MEMORY_LOW,
+        Memory::Critical => {
+            OVERDRAWN_AT.set(Some(Instant::now()));
+            MEMORY_CRITICAL
+        }
+    };
+    let _ = STATE.fetch_update(Relaxed, Relaxed, |state| Some(state & DESCRIPTORS_LOW | bits));
+}
+
+/// Returns whether the session that is running must end to free memory.
+#[inline]
+pub(crate) fn is_overdrawn() -> bool {
+    #[cold]
+    fn is_recent() -> bool {
+        OVERDRAWN_AT.get().is_some_and(|at| at.elapsed() < OVERDRAFT_TIME)
+    }
+    memory() == Memory::Critical && is_recent()
+}
+
+/// Installs the allocator's function for [`recover_memory`]. Only the first call has an effect.
+pub fn set_memory_recovery(recover: fn()) {
+    let _ = MEMORY_RECOVERY.set(recover);
+}
+
+/// Returns the calling thread's free memory to the kernel, and updates the level of [`memory`].
+pub fn recover_memory() {
+    if let Some(recover) = MEMORY_RECOVERY.get() {
+        recover();
+    }
+}

@@ -1,0 +1,99 @@
+//! Memory that is set aside under `-m`, because a failed allocation would abort the process.
+//!
+//! The reserve is a mapping that is never touched: it counts against `RLIMIT_DATA`, but occupies no RAM. The first failed
+//! allocation releases half of it, and the proxy stops taking new work. The other half goes in small steps, at each of
+//! which the proxy ends running sessions. Nothing here may allocate.
+
+use lb_core::process::shortage::{self, Memory};
+use std::ptr::null_mut;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+/// Number of steps in the whole reserve.
+const STEPS: usize = 64;
+/// Number of steps that must be free besides the reserve before it is restored, so that the level does not flap.
+const MARGIN: usize = 8;
+const MAX_RESERVE: usize = 256 << 20;
+
+static RESERVE: Mutex<Reserve> = Mutex::new(Reserve { address: 0, step_size: 0, steps: 0 });
+
+struct Reserve {
+    address: usize,
+    step_size: usize,
+    /// The size of the mapping. At zero there is none.
+    steps: usize,
+}
+
+impl Reserve {
+    /// Changes the size to `steps`, which must not be zero. Returns false if the limit does not allow that.
+    fn resize(&mut self, steps: usize) -> bool {
+        let size = steps * self.step_size;
+        // SAFETY: the kernel chooses a free address range. The old one belongs to this value, and is never accessed.
+        let address = unsafe {
+            if self.steps == 0 {
+                let flags = libc::MAP_PRIVATE | libc::MAP_ANONYMOUS | libc::MAP_NORESERVE;
+                libc::mmap(null_mut(), size, libc::PROT_WRITE, flags, -1, 0)
+            } else {
+                let old = std::ptr::without_provenance_mut(self.address);
+                libc::mremap(old, self.steps * self.step_size, size, libc::MREMAP_MAYMOVE)
+            }
+        };
+        let is_resized = address != libc::MAP_FAILED;
+        if is_resized {
+            (self.address, self.steps) = (address.addr(), steps);
+        }
+        is_resized
+    }
+
+    /// Grows to `steps` if that leaves `margin` steps free.
+    fn grow(&mut self, steps: usize, margin: usize) -> bool {
+        self.steps < steps && self.resize(steps + margin) && self.resize(steps)
+    }
+}
+
+fn lock() -> MutexGuard<'static, Reserve> {
+    RESERVE.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Sets aside a quarter of the limit of `mib` MiB, but at most half of what is still free.
+pub(crate) fn create(mib: u64) {
+    shortage::set_memory_recovery(restore);
+    let mut reserve = lock();
+    reserve.step_size =
+        usize::try_from(mib.saturating_mul(1 << 20) / 4).unwrap_or(MAX_RESERVE).min(MAX_RESERVE) / STEPS;
+    while reserve.step_size > 0 && !reserve.grow(STEPS, STEPS) {
+        reserve.step_size = reserve.step_size * 3 / 4;
+    }
+}
+
+fn restore() {
+    super::release_freed();
+    let mut reserve = lock();
+    if reserve.grow(STEPS, MARGIN) {
+        shortage::set_memory(Memory::Sufficient);
+    } else if reserve.grow(STEPS / 2, MARGIN) {
+        shortage::set_memory(Memory::Low);
+    }
+}
+
+/// Calls `allocate` for `size` bytes, and draws on the reserve if that fails.
+#[inline(always)]
+pub(super) fn backing(size: usize, allocate: impl Fn() -> *mut u8) -> *mut u8 {
+    let block = allocate();
+    if block.is_null() { draw(size, allocate) } else { block }
+}
+
+#[cold]
+#[inline(never)]
+fn draw(size: usize, allocate: impl Fn() -> *mut u8) -> *mut u8 {
+    let mut reserve = lock();
+    let may_fit = size <= reserve.steps * reserve.step_size;
+    loop {
+        // Another thread may have made room already.
+        let block = allocate();
+        let steps = reserve.steps.saturating_sub(1).min(STEPS / 2);
+        if !block.is_null() || !may_fit || steps == 0 || !reserve.resize(steps) {
+            return block;
+        }
+        shortage::set_memory(if steps == STEPS / 2 { Memory::Low } else { Memory::Critical });
+    }
+}
