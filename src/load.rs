@@ -20,6 +20,9 @@ use std::sync::{Arc, OnceLock};
 /// The name and content of a configuration file.
 pub(crate) type SavedFile = (String, Vec<u8>);
 
+/// Size above which the configuration files of a single node are not kept in memory.
+const MAX_SAVED_BYTES: usize = 32 << 20;
+
 /// A valid configuration and everything derived from it.
 pub(crate) struct Loaded {
     /// The parsed configuration, with command-line overrides applied.
@@ -36,9 +39,9 @@ pub(crate) struct Loaded {
     pub(crate) renewed_credentials: Option<lb_cluster::transport::Identity>,
     /// Whether the process is a cluster witness, which only votes.
     pub(crate) is_witness: bool,
-    /// On a cluster node, the configuration files. If the node stops for a new worker that
-    /// then fails, the master restarts it from these.
-    pub(crate) cluster_sources: Vec<SavedFile>,
+    /// The configuration files, from which the master replaces a stuck worker, or restarts a cluster node that has
+    /// stopped for a new worker that then fails.
+    pub(crate) sources: Vec<SavedFile>,
 }
 
 impl Loaded {
@@ -136,7 +139,7 @@ pub(crate) fn prepare(options: &Options) -> Result<(), Failure> {
 pub(crate) struct Parsed {
     pub(crate) config: Config,
     diagnostics: Vec<Diagnostic>,
-    cluster_sources: Vec<SavedFile>,
+    sources: Vec<SavedFile>,
 }
 
 impl Parsed {
@@ -157,9 +160,11 @@ pub(crate) fn parse(options: &Options, mut sources: Vec<parser::Source>, world: 
     export_stats_sockets(&mut config);
     apply_overrides(&mut config, options);
     cluster::enrollment::complete(&mut config, world);
-    let files = sources.iter().skip(options.skips_verification.into()).filter(|_| config.cluster.is_some());
-    let cluster_sources = files.map(|file| (file.name.to_string(), file.bytes.clone())).collect();
-    Parsed { config, diagnostics, cluster_sources }
+    let is_kept = config.cluster.is_some()
+        || sources.iter().map(|file| file.bytes.len()).sum::<usize>() <= MAX_SAVED_BYTES;
+    let files = sources.into_iter().skip(options.skips_verification.into()).filter(|_| is_kept);
+    let sources = files.map(|file| (file.name.to_string(), file.bytes)).collect();
+    Parsed { config, diagnostics, sources }
 }
 
 /// Validates and compiles a configuration, printing all diagnostics.
@@ -174,7 +179,7 @@ pub(crate) fn compile(
     stage: Stage<'_>,
 ) -> Result<Loaded, Failure> {
     let is_valid = parsed.is_valid();
-    let Parsed { mut config, mut diagnostics, cluster_sources } = parsed;
+    let Parsed { mut config, mut diagnostics, sources } = parsed;
     messages.set_quiet(config.global.quiet && !options.verbose && !options.debug);
     if is_valid && matches!(stage, Stage::Start) {
         sys::replace_environment(&config.environment).map_err(|error| Failure::Fatal(error.to_string()))?;
@@ -284,7 +289,7 @@ pub(crate) fn compile(
         membership,
         renewed_credentials,
         is_witness,
-        cluster_sources,
+        sources,
     })
 }
 

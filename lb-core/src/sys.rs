@@ -39,3 +39,11 @@ fn read_clock(clock: libc::clockid_t) -> i64 {
     unsafe { libc::clock_gettime(clock, &raw mut time) };
     time.tv_sec * 1_000_000_000 + time.tv_nsec
 }
+
+/// Returns a clock of the calling thread's CPU time that other threads can read.
+pub(crate) fn thread_cpu_clock() -> Option<nix::time::ClockId> {
+    let mut clock = 0;
+    // SAFETY: the calling thread exists, and `clock` outlives the call.
+    let status = unsafe { libc::pthread_getcpuclockid(libc::pthread_self(), &raw mut clock) };
+    (status == 0).then(|| nix::time::ClockId::from_raw(clock))
+}

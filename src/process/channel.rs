@@ -27,7 +27,7 @@ const SEND_TIMEOUT: i64 = 30;
 pub(crate) struct Channel {
     socket: OwnedFd,
     /// A request that arrived while this side was waiting for a reply.
-    deferred: Cell<Option<Envelope>>,
+    deferred: Cell<Option<Box<Envelope>>>,
 }
 
 /// The sender's PID and a serial number. The master shares a later worker's channel with that worker's monitor.
@@ -92,7 +92,7 @@ impl Channel {
                 continue;
             }
             match self.read().map_err(failed)?.ok_or(EXITED)? {
-                request if !request.is_reply => self.deferred.set(Some(request)),
+                request if !request.is_reply => self.deferred.set(Some(Box::new(request))),
                 late if late.id != id => {}
                 Envelope { message: Message::Failed(why), .. } => return Err(why),
                 reply => return Ok(reply),
@@ -103,7 +103,7 @@ impl Channel {
 
     /// Returns the request that arrived during a [`Self::call`], if any.
     pub(crate) fn take_deferred(&self) -> Option<Envelope> {
-        self.deferred.take()
+        self.deferred.take().map(|request| *request)
     }
 
     fn write(&self, envelope: &Envelope) -> io::Result<()> {

@@ -41,6 +41,7 @@ mod reload;
 mod report;
 pub(crate) mod scheduling;
 mod signals;
+mod stuck;
 mod successor;
 mod supervisor;
 mod vacate;

@@ -28,9 +28,6 @@ use std::time::Duration;
 /// Number of old workers above which the oldest is terminated, unless `mworker-max-reloads` is set.
 const MAX_FORMER_WORKERS: usize = 50;
 
-/// Time after which a worker that does not respond counts as hung.
-const PING_TIMEOUT: Duration = Duration::from_secs(10);
-
 /// Signals that the monitor handles.
 pub(super) const SIGNALS: &[Signal] = &[
     Signal::SIGCHLD,
@@ -113,6 +110,9 @@ impl Monitor<'_> {
                     self.master = Some(master);
                 }
                 self.serve_pushes();
+                if self.current.requests_replacement() && !self.is_stopping() {
+                    self.replace_stuck_worker();
+                }
             }
             if let Some(code) = self.programs.reap(self.messages).filter(|_| !self.is_stopping()) {
                 self.on_program_failure(code);
@@ -135,8 +135,8 @@ impl Monitor<'_> {
     /// Blocks until there is something to do.
     fn wait(&self, is_worker_starting: bool, is_worker_ready: bool) -> io::Result<()> {
         let read = |fd| (fd, PollFlags::POLLIN);
-        // After `Ready` a worker only sends replies, which the code that made the request reads.
-        let worker = is_worker_starting.then(|| read(self.current.channel.as_fd()));
+        let is_polled = is_worker_starting || is_worker_ready && self.current.is_connected;
+        let worker = is_polled.then(|| read(self.current.channel.as_fd()));
         let mut sources = vec![Some(read(self.signals.as_fd())), worker];
         if is_worker_ready {
             sources.extend(self.workers().map(|worker| worker.pushes().map(read)));
@@ -224,9 +224,7 @@ impl Monitor<'_> {
 
     /// Reloads in place if that gives the result of a start, and otherwise with a new worker.
     fn load(&mut self, hard: bool) -> Result<MasterSettings, String> {
-        let ping = self.current.channel.call(Message::Ping, Vec::new(), PING_TIMEOUT, &mut self.signals);
-        self.current.is_hung = ping.is_err();
-        let attempt = if let Err(why) = ping {
+        let attempt = if let Err(why) = self.current.ping(&mut self.signals) {
             if !hard {
                 return Err(why);
             }

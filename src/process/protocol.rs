@@ -24,7 +24,7 @@ pub(crate) enum Message {
         level: Level,
         buffered: Vec<u8>,
     },
-    /// To a worker: reply at once.
+    /// To a worker (any file, to test for a free descriptor): reply at once.
     Ping,
     /// To a worker: reply with the listening sockets.
     OfferSockets,
@@ -47,7 +47,7 @@ pub(crate) enum Message {
     Start,
     /// To a monitor whose cluster node has stopped: reply when the privileged helpers have finished.
     JoinHelpers,
-    /// From a monitor to the master: a push has replaced the configuration file.
+    /// From a monitor to the master: a push has replaced the configuration file. From a worker: a thread stays stuck.
     ReloadWanted,
 
     /// The reply to a request that has no other result.
@@ -56,7 +56,7 @@ pub(crate) enum Message {
     Failed(String),
     /// The reply to `Start` (the channel to the worker).
     Started { worker: i32, version: String, settings: MasterSettings },
-    /// A monitor's reply to `Reload`, with the messages that it has printed.
+    /// A monitor's reply to `Reload`, with the messages that it has printed. Also that of a worker that declines.
     Attempted { result: Result<Attempt, String>, logs: String },
     /// The reply to `ReloadWanted`.
     Reloaded { success: bool, logs: String },
@@ -88,21 +88,31 @@ pub(crate) struct MasterSettings {
     pub(super) no_exit_on_failure: bool,
     /// `mworker-max-reloads`.
     pub(super) max_reloads: Option<u32>,
-    /// See [`Loaded::cluster_sources`].
+    /// [`Loaded::sources`] of a cluster node.
     pub(super) cluster_sources: Vec<SavedFile>,
+    /// [`Loaded::sources`] without a cluster.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    standalone_sources: Vec<SavedFile>,
 }
 
 impl MasterSettings {
     pub(super) fn of(loaded: &Loaded) -> Self {
         let (config, global) = (&loaded.config, &loaded.config.global);
+        let sources_if = |is_wanted: bool| if is_wanted { loaded.sources.clone() } else { Vec::new() };
         Self {
             programs: config.programs.iter().map(ProgramSettings::from).collect(),
             environment: config.environment.clone(),
             pidfile: global.pidfile.clone(),
             no_exit_on_failure: global.master_worker.as_ref().is_some_and(|mode| mode.no_exit_on_failure),
             max_reloads: global.get(setting::MWORKER_MAX_RELOADS),
-            cluster_sources: loaded.cluster_sources.clone(),
+            cluster_sources: sources_if(config.cluster.is_some()),
+            standalone_sources: sources_if(config.cluster.is_none()),
         }
+    }
+
+    /// Returns the running configuration's files, or nothing if they were not kept.
+    pub(super) fn sources(&self) -> Vec<SavedFile> {
+        [&self.cluster_sources[..], &self.standalone_sources].concat()
     }
 }
 

@@ -8,7 +8,7 @@
 //! that a reload does not add latency to requests.
 
 use super::bundle::{Bundle, Recorder, Replay};
-use super::channel::Channel;
+use super::channel::{Channel, Envelope};
 use super::fixed::FixedSettings;
 use super::helpers::VipReload;
 use super::identity::Identity as Privileges;
@@ -263,6 +263,7 @@ impl Reloader {
         self.broker.as_mut().map_or(Ok(()), |broker| broker.extend(&grants)).map_err(failed)?;
         match channel.call(Message::Reload { hard }, fds, LOAD_TIMEOUT, signals) {
             Err(why) if why == NEEDS_PRIVILEGES => return Ok(Attempt::NeedsWorker(why)),
+            Ok(Envelope { message: Message::Attempted { result, .. }, .. }) => return result,
             reply => drop(reply?),
         }
         files.commit();

@@ -6,10 +6,11 @@ use super::config_writer::{ConfigHost, ConfigWriter};
 use super::inheritance::Increments;
 use super::master_cli::ReloadOutcome;
 use super::postponed_stop::PostponedStop;
-use super::protocol::Message;
+use super::protocol::{Attempt, Message};
 use super::reclaimer::PlanReclaimer;
 use super::reload::Reloader;
 use super::signals::{Signals, die_by, wait};
+use super::stuck::StuckThreads;
 use super::vacate::{await_turn, vacate};
 use super::{cannot, inheritance, report};
 use crate::message::Messages;
@@ -88,11 +89,19 @@ pub(crate) fn serve(
         ends_by: None,
         push_state: Vec::new(),
         increments,
+        stuck: StuckThreads::new(Arc::clone(&engine)),
     };
     loop {
+        worker.stuck.check(worker.monitor, !matches!(worker.stopping, Stopping::No));
+        let next_check = worker.stuck.watchdog.next_check();
         let next_send = worker.send_increments();
-        let deadline =
-            postponed.next_check().or(worker.stopping.deadline()).into_iter().chain(next_send).min();
+        let deadline = postponed
+            .next_check()
+            .or(worker.stopping.deadline())
+            .into_iter()
+            .chain(next_send)
+            .chain([next_check])
+            .min();
         let increments_fd = worker.increments.as_ref().and_then(Increments::source);
         let monitor_fd = worker.monitor.map(|channel| channel.as_fd());
         let clerk_fd = worker.clerk.as_ref().map(|clerk| clerk.as_fd());
@@ -138,6 +147,7 @@ struct Worker<'a> {
     /// The state of a configuration push at the time when the cluster node stopped for a successor.
     push_state: Vec<u8>,
     increments: Option<Increments>,
+    stuck: StuckThreads,
 }
 
 impl Worker<'_> {
@@ -146,6 +156,11 @@ impl Worker<'_> {
         let Some(monitor) = self.monitor else { return true };
         let Ok(Some(Envelope { id, message, mut fds, .. })) = monitor.read() else { return false };
         let result = match message {
+            Message::Reload { .. } if self.stuck.watchdog.has_stuck_thread() => {
+                let result = Ok(Attempt::NeedsWorker("a thread is stuck".to_owned()));
+                let _ = monitor.reply(id, Message::Attempted { result, logs: String::new() }, Vec::new());
+                return true;
+            }
             Message::Reload { hard } if !fds.is_empty() => {
                 let outcome = self.reloader.reload_in_worker(self.engine, fds.remove(0), fds, hard);
                 trace_reload(&outcome);
@@ -161,7 +176,10 @@ impl Worker<'_> {
                 .iter()
                 .try_for_each(|cluster| await_turn(cluster, hard, signals))
                 .map(|()| Vec::new()),
-            Message::Ping => Ok(Vec::new()),
+            Message::Ping => {
+                self.stuck.on_ping();
+                Ok(Vec::new())
+            }
             Message::OfferSockets => {
                 self.engine.offer_sockets().map_err(|error| cannot("pass the sockets", &error))
             }

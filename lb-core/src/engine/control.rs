@@ -6,6 +6,7 @@
 
 use super::host::EngineHost;
 use super::server::Running;
+use super::watchdog::{Role, WatchList};
 use super::{Mailboxes, Phase, Shared, Yielding, local};
 use crate::admin::Change;
 use crate::check::ProbePolicy;
@@ -127,6 +128,7 @@ impl Control {
             alive: Arc::clone(&shared.alive),
             is_superseded: Arc::clone(&shared.is_superseded),
             flush_rx,
+            watched: shared.watched.clone(),
         };
         *shared.handover.lock().unwrap_or_else(PoisonError::into_inner) = Some(handover);
         *self.flush_tx.lock().unwrap_or_else(PoisonError::into_inner) = Some(calls);
@@ -147,6 +149,7 @@ struct ControlThread {
     alive: Arc<AtomicU32>,
     is_superseded: Arc<AtomicBool>,
     flush_rx: UnboundedReceiver<FlushRequest>,
+    watched: WatchList,
 }
 
 impl ControlThread {
@@ -154,6 +157,7 @@ impl ControlThread {
     /// HAProxy, health checks stop when the process starts draining connections. DNS resolution continues
     /// until exit because active requests may need it.
     async fn run(mut self) {
+        self.watched.enrol(Role::Control);
         let mut checks = Drivers::new(Arc::clone(&self.probes));
         let mut sections = ResolverTasks::default();
         let mut outlets = Outlets::default();

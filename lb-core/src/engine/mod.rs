@@ -14,10 +14,13 @@ mod resources;
 mod server;
 mod succession;
 mod threads;
+mod watchdog;
 mod yielding;
 
 use control::Control;
 pub use threads::admin;
+#[doc(hidden)]
+pub use watchdog::Watchdog;
 pub use yielding::Yielding;
 
 pub use crate::activity::{ThreadActivity, thread_activity};
@@ -94,6 +97,9 @@ pub(crate) struct Shared {
     /// Lets an exiting process wait until its stick tables have been sent to the new process. The control
     /// thread closes this channel when it has sent them. `None` if the control thread was never started.
     handover: Mutex<Option<mpsc::Receiver<Infallible>>>,
+    watched: watchdog::WatchList,
+    /// The indexes of the traffic threads that are stuck.
+    stuck: watch::Sender<Vec<usize>>,
     /// Whether a reload has replaced this worker.
     is_superseded: Arc<std::sync::atomic::AtomicBool>,
 }
@@ -160,6 +166,8 @@ impl Engine {
             reloads: watch::Sender::new(0),
             min_generation: AtomicU64::new(0),
             handover: Mutex::default(),
+            watched: Default::default(),
+            stuck: Default::default(),
             is_superseded: Arc::default(),
             threads,
             stage,

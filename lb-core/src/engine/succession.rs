@@ -71,7 +71,7 @@ impl Engine {
         });
     }
 
-    /// Runs `step` on all traffic threads until it returns true on each.
+    /// Runs `step` on all traffic threads that are not stuck, until it returns true on each.
     fn repeat_on_threads(&self, step: impl Fn() -> bool + Clone + Send + 'static) {
         let deadline = Instant::now() + THREAD_TIMEOUT;
         let remaining = || deadline.checked_duration_since(Instant::now());
@@ -80,7 +80,8 @@ impl Engine {
             // The jobs are queued at once. The returned future would need a runtime.
             drop(self.shared.admin.errands.query_all(move || sender.send(step())));
             let results = std::iter::from_fn(|| results.recv_timeout(remaining()?).ok());
-            if results.filter(|is_done| *is_done).count() == self.shared.threads {
+            let running = self.shared.threads - self.shared.stuck.borrow().len();
+            if results.take(running).filter(|is_done| *is_done).count() == running {
                 return;
             }
             std::thread::sleep(POLL_INTERVAL);

@@ -1,6 +1,7 @@
 //! The traffic threads, each with its own runtime and thread-local state.
 
 use super::server::Running;
+use super::watchdog::Role;
 use super::{Shared, resources};
 use crate::activity::ActivityReporter;
 use crate::admin;
@@ -13,7 +14,7 @@ use crate::service::{self, BuiltInServices, Service};
 use crate::sessions;
 use crate::stats::page::PageService;
 use crate::stats::prometheus::Exporter;
-use crate::thread::{self, Phase, phase, phase_watchers, wake_all};
+use crate::thread::{self, Phase, Progress, phase, phase_watchers, wake_all};
 use async_trait::async_trait;
 use pingora_core::server::{ListenFds, ShutdownWatch};
 use std::cell::RefCell;
@@ -75,6 +76,7 @@ impl pingora_core::services::Service for TrafficThread {
     async fn start_service(&mut self, _fds: Option<ListenFds>, _shutdown: ShutdownWatch, _listeners: usize) {
         thread::set_index(self.index);
         (self.shared.thread_start)(self.index);
+        self.shared.watched.enrol(Role::Traffic(self.index));
         let mut acceptors = Acceptors::default();
         event_loop(self.index, &self.shared, &mut acceptors).await;
         // The runtime runs until all threads have finished, so this thread's stats sockets need closing.
@@ -123,11 +125,13 @@ async fn event_loop(index: usize, shared: &Arc<Shared>, acceptors: &mut Acceptor
     let mut errands = shared.mailboxes.get(index).and_then(|slot| slot.lock().ok()?.take());
     let mut beat = ActivityReporter::default();
     let mut tenures = Vec::new();
+    let mut stuck = shared.stuck.subscribe();
     let serves_master = visitors.is_some();
     let is_needed = || {
         phase_watchers() > 0
             || thread::is_superseded() && listen::has_sessions()
-            || serves_master && shared.alive.load(Ordering::Acquire) > 1
+            || serves_master
+                && shared.alive.load(Ordering::Acquire) as usize > 1 + shared.stuck.borrow().len()
     };
     loop {
         let end = hard_stops.front().copied();
@@ -162,6 +166,7 @@ async fn event_loop(index: usize, shared: &Arc<Shared>, acceptors: &mut Acceptor
                 hard_stops.pop_front();
                 end_before(generation);
             }
+            Ok(()) = stuck.changed() => stand_in(index, shared, acceptors),
             Ok(()) = entrances.changed() => wake_all(),
             turned = permits.terms_changed(&tenures) => {
                 tenures = turned;
@@ -172,6 +177,7 @@ async fn event_loop(index: usize, shared: &Arc<Shared>, acceptors: &mut Acceptor
                 listen::serve_forwarded(visitor, &shared.admin);
             }
             _ = tick.tick() => {
+                Progress::advance();
                 thread::ring_alarms(Instant::now() + 2 * tick.period());
                 beat.update(&shared.plan.load());
                 resources::maintain(&shared.plan.load());
@@ -208,6 +214,14 @@ fn take_sockets(index: usize, shared: &Shared, acceptors: &mut Acceptors) {
     let sockets =
         shared.sockets.get(index).and_then(|slot| slot.lock().ok().map(|mut own| std::mem::take(&mut *own)));
     acceptors.take(&shared.admin, sockets.unwrap_or_default());
+}
+
+/// Accepts the connections of the stuck threads, which are divided among the others.
+fn stand_in(index: usize, shared: &Shared, acceptors: &mut Acceptors) {
+    let stuck = shared.stuck.borrow().clone();
+    let running = (0..shared.threads).filter(|thread| !stuck.contains(thread));
+    let assigned = stuck.iter().zip(running.cycle()).filter(|(_, substitute)| *substitute == index);
+    acceptors.stand_in(&shared.admin, &shared.plan.load(), assigned.map(|(thread, _)| *thread));
 }
 
 /// Waits until this thread has no connections or accept loops left.

@@ -2,7 +2,7 @@
 
 use super::lease_binding::LeaseBinding;
 use super::stats_socket::{admin_loop, is_held};
-use super::{Arrival, LeaseTerm, ListenLease, Sockets, reverse};
+use super::{Arrival, LeaseTerm, ListenLease, Sockets, inventory, reverse};
 use crate::admin;
 use crate::clock;
 use crate::http::client;
@@ -51,12 +51,15 @@ pub(crate) fn is_accepting() -> bool {
 pub struct Acceptors {
     /// Accept loops of the stats sockets. They keep running during a soft stop.
     admin: Vec<(Arc<Listener>, AbortHandle)>,
+    /// Accept loops on the sockets of stuck threads.
+    borrowed: Vec<AbortHandle>,
 }
 
 impl Acceptors {
     /// Stops accepting runtime API sessions because another process has taken over the sockets.
     pub fn close_stats_sockets(&mut self) {
         self.admin.drain(..).for_each(|(_, task)| task.abort());
+        self.borrowed.drain(..).for_each(|task| task.abort());
     }
 
     /// Spawns an accept loop for each socket, and aborts the accept loops of stats sockets that a reload
@@ -83,26 +86,51 @@ impl Acceptors {
                     }
                     continue;
                 }
-                match Acceptor::new(socket) {
-                    Ok(acceptor) if listener.level.is_some() => {
-                        let task = crate::task::spawn(admin_loop(
-                            Arc::clone(admin),
-                            Arc::clone(&listener),
-                            acceptor,
-                        ));
-                        self.admin.push((listener, task.abort_handle()));
-                    }
-                    Ok(acceptor) if listener.peers.is_some() => {
-                        crate::task::spawn(peers_loop(listener, acceptor));
-                    }
-                    Ok(acceptor) => {
-                        tokio::spawn(accept_loop(listener, acceptor));
-                    }
-                    Err(error) => tracing::error!(address = listener.address, %error, "cannot listen"),
+                inventory::claim(&socket);
+                if let Some(task) = spawn_loop(admin, Arc::clone(&listener), socket)
+                    && listener.level.is_some()
+                {
+                    self.admin.push((listener, task));
                 }
             }
         }
     }
+
+    /// Accepts on the stream sockets of `threads` too, instead of those of the previous call.
+    pub(crate) fn stand_in(
+        &mut self,
+        admin: &Arc<admin::Context>,
+        plan: &Plan,
+        threads: impl Iterator<Item = usize>,
+    ) {
+        self.borrowed.drain(..).for_each(|task| task.abort());
+        for thread in threads.filter(|_| phase() < Phase::Draining) {
+            for listener in
+                plan.binds.iter().map(|spec| &spec.listener).filter(|listener| !listener.is_datagram)
+            {
+                // Without descriptors, the connections wait for the new worker.
+                for socket in inventory::sockets_of(thread, listener).unwrap_or_default() {
+                    self.borrowed.extend(spawn_loop(admin, Arc::clone(listener), socket));
+                }
+            }
+        }
+    }
+}
+
+/// Spawns the accept loop for a stream socket.
+fn spawn_loop(admin: &Arc<admin::Context>, listener: Arc<Listener>, socket: Socket) -> Option<AbortHandle> {
+    let task = match Acceptor::new(socket) {
+        Ok(acceptor) if listener.level.is_some() => {
+            crate::task::spawn(admin_loop(Arc::clone(admin), listener, acceptor))
+        }
+        Ok(acceptor) if listener.peers.is_some() => crate::task::spawn(peers_loop(listener, acceptor)),
+        Ok(acceptor) => tokio::spawn(accept_loop(listener, acceptor)),
+        Err(error) => {
+            tracing::error!(address = listener.address, %error, "cannot listen");
+            return None;
+        }
+    };
+    Some(task.abort_handle())
 }
 
 /// Passes a datagram socket to the module that implements the mode of its frontend.

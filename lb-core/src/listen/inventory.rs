@@ -11,6 +11,9 @@ use std::io;
 use std::os::fd::{AsRawFd, RawFd};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
+/// The traffic thread that last accepted on each descriptor number.
+static OWNERS: Mutex<BTreeMap<RawFd, usize>> = Mutex::new(BTreeMap::new());
+
 struct Entry {
     /// Keeps the listener's memory address, which is the entry's key, from being reused.
     listener: Weak<Listener>,
@@ -56,8 +59,24 @@ pub(super) fn transfer(old: &Arc<Listener>, new: &Arc<Listener>) {
 /// # Errors
 /// Fails at the descriptor limit.
 pub(super) fn sockets(listener: &Arc<Listener>) -> io::Result<Vec<Socket>> {
+    duplicates(listener, |_| true)
+}
+
+/// Records that the calling traffic thread accepts on `socket`.
+pub(super) fn claim(socket: &Socket) {
+    OWNERS.lock().unwrap_or_else(PoisonError::into_inner).insert(socket.as_raw_fd(), crate::thread::index());
+}
+
+/// Like [`sockets`], but only returns those that `thread` has claimed.
+pub(super) fn sockets_of(thread: usize, listener: &Arc<Listener>) -> io::Result<Vec<Socket>> {
+    let owners = OWNERS.lock().unwrap_or_else(PoisonError::into_inner);
+    duplicates(listener, |number| owners.get(number) == Some(&thread))
+}
+
+fn duplicates(listener: &Arc<Listener>, is_wanted: impl Fn(&RawFd) -> bool) -> io::Result<Vec<Socket>> {
     let (entries, mut sockets) = (entries(), Vec::new());
-    for (inode, number) in entries.get(&key(listener)).into_iter().flat_map(|entry| &entry.descriptors) {
+    let descriptors = entries.get(&key(listener)).into_iter().flat_map(|entry| &entry.descriptors);
+    for (inode, number) in descriptors.filter(|(_, number)| is_wanted(number)) {
         match duplicate(*number) {
             Ok(fd) if socket_inode(&fd).is_ok_and(|found| found == *inode) => sockets.push(Socket::from(fd)),
             Err(error) if error.raw_os_error() != Some(libc::EBADF) => return Err(error),

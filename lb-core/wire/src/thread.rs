@@ -6,6 +6,7 @@
 mod limit;
 mod mailbox;
 mod phase;
+mod progress;
 mod rate;
 mod rate_limit;
 
@@ -17,6 +18,8 @@ pub(crate) use phase::set_alarm;
 pub use phase::{Phase, PhaseWatch, phase, phase_watchers, set_phase, wake, wake_all, watch_phase};
 #[doc(hidden)]
 pub use phase::{is_in_grace_period, is_superseded, must_close, ring_alarms, supersede};
+#[doc(hidden)]
+pub use progress::{Label, Progress};
 pub use rate::Rate;
 pub use rate_limit::RateLimit;
 

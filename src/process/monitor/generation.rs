@@ -5,15 +5,19 @@ use crate::process::channel::{Channel, Envelope};
 use crate::process::exit::WorkerExit;
 use crate::process::invocation::FileId;
 use crate::process::master_cli::WorkerInfo;
+use crate::process::memory_file;
 use crate::process::protocol::{Attempt, Message};
 use crate::process::reload::LOAD_TIMEOUT;
-use crate::process::signals::Signals;
+use crate::process::signals::{Signals, is_readable};
 use crate::process::supervisor::Supervisor;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
-use std::time::Instant;
+use std::time::{Duration, Instant};
+
+/// Time after which a worker that does not respond counts as hung.
+const PING_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A worker with its privileged side.
 pub(in crate::process) struct Generation {
@@ -30,6 +34,10 @@ pub(in crate::process) struct Generation {
     pub(super) has_left_cluster: bool,
     /// Whether the worker failed to respond at the start of the last reload.
     pub(super) is_hung: bool,
+    /// Whether the worker has reported a thread that stays stuck.
+    pub(super) is_stuck: bool,
+    /// Whether `channel` is still open.
+    pub(super) is_connected: bool,
     pub(super) exit: Option<WorkerExit>,
     started: Instant,
 }
@@ -61,6 +69,8 @@ impl Generation {
             reloads: 0,
             has_left_cluster: false,
             is_hung: false,
+            is_stuck: false,
+            is_connected: true,
             exit: None,
             started: Instant::now(),
         }
@@ -108,11 +118,34 @@ impl Generation {
         }
     }
 
+    /// Tests whether the worker responds and can receive a descriptor, and updates `is_hung`.
+    pub(super) fn ping(&mut self, signals: &mut Signals) -> Result<(), String> {
+        let reply = self.channel.call(
+            Message::Ping,
+            memory_file::create(&[]).into_iter().collect(),
+            PING_TIMEOUT,
+            signals,
+        );
+        self.is_hung = reply.is_err();
+        reply.map(drop)
+    }
+
+    /// Reads a pending message of the worker, and returns whether it reports a stuck thread.
+    pub(super) fn requests_replacement(&mut self) -> bool {
+        if !self.is_connected || !is_readable(self.channel.as_fd()) {
+            return false;
+        }
+        let received = self.channel.read().ok().flatten();
+        self.is_connected = received.is_some();
+        self.is_stuck = received.is_some_and(|envelope| matches!(envelope.message, Message::ReloadWanted));
+        self.is_stuck
+    }
+
     /// Returns the monitor's request for a reload, if there is one.
     pub(super) fn take_request(&mut self) -> Option<Envelope> {
         let Privileged::Remote(monitor) = &self.privileged else { return None };
         let mut request = monitor.take_deferred();
-        if request.is_none() && crate::process::signals::is_readable(monitor.as_fd()) {
+        if request.is_none() && is_readable(monitor.as_fd()) {
             request = monitor.read().ok().flatten();
             if request.is_none() {
                 self.privileged = Privileged::Gone;

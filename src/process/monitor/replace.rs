@@ -13,6 +13,7 @@ use crate::process::exit::WorkerExit;
 use crate::process::invocation::file_id;
 use crate::process::protocol::{MasterSettings, Message};
 use crate::process::reload::LOAD_TIMEOUT;
+use crate::process::worker::VIP_DRAIN_TIMEOUT;
 use crate::process::{cannot, limits, memory_file};
 use nix::sys::signal::{Signal, kill};
 use nix::sys::wait::waitpid;
@@ -30,9 +31,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(2);
 impl Monitor<'_> {
     /// Replaces the worker with one that runs the binary and the configuration on the disk.
     pub(super) fn replace_worker(&mut self, hard: bool) -> Result<MasterSettings, String> {
-        let running_pid =
-            if self.current.child == self.current.worker { Pid::this() } else { self.current.child };
-        let (running, running_id) = (PathBuf::from(format!("/proc/{running_pid}/exe")), self.current.binary);
+        let (running, running_id) = (self.running_program(), self.current.binary);
         let installed_id = file_id(&self.invocation.program);
         let program = installed_id.map_or(&running, |_| &self.invocation.program).clone();
         let result = self.hand_over_to(&program, Vec::new(), hard);
@@ -40,8 +39,7 @@ impl Monitor<'_> {
             self.current.binary = installed_id.or(running_id);
         } else if self.current.has_left_cluster && !self.signals.has_stop_signal() {
             self.messages.warning("Restarting the cluster node with the previous configuration.");
-            let program = if installed_id == running_id { program } else { running };
-            match self.hand_over_to(&program, self.settings.cluster_sources.clone(), false) {
+            match self.hand_over_to(&running, self.settings.cluster_sources.clone(), false) {
                 Ok(_) => self.current.binary = running_id,
                 Err(why) => self
                     .messages
@@ -49,6 +47,35 @@ impl Monitor<'_> {
             }
         }
         result
+    }
+
+    /// Replaces a worker that has a stuck thread. Nobody has requested a reload, so the binary and the configuration
+    /// stay the same, whatever is on the disk.
+    pub(super) fn replace_stuck_worker(&mut self) {
+        self.messages.warning("Starting a new worker, because a thread is stuck.");
+        let (program, binary) = (self.running_program(), self.current.binary);
+        let responds = self.current.ping(&mut self.signals).is_ok();
+        let mut result = self.hand_over_to(&program, self.settings.sources(), false);
+        // The handover hangs if the stuck thread holds a lock on the state. A hung worker is killed instead.
+        if result.is_err() && responds && self.current.ping(&mut self.signals).is_err() {
+            result = self.hand_over_to(&program, self.settings.sources(), false);
+        }
+        match result {
+            Ok(_) => {
+                self.current.binary = binary;
+                self.messages.notice("The stuck worker has been replaced.");
+            }
+            Err(why) => self.messages.alert(&format!("Cannot replace the stuck worker. {why}")),
+        }
+    }
+
+    /// Returns a path to the current worker's binary, even if an upgrade has replaced the file.
+    fn running_program(&self) -> PathBuf {
+        if file_id(&self.invocation.program).is_some_and(|id| Some(id) == self.current.binary) {
+            return self.invocation.program.clone();
+        }
+        let pid = if self.current.child == self.current.worker { Pid::this() } else { self.current.child };
+        format!("/proc/{pid}/exe").into()
     }
 
     fn hand_over_to(
@@ -114,7 +141,8 @@ impl Monitor<'_> {
         successor.call(Message::Bind, sockets.fds, LOAD_TIMEOUT, signals)?;
         old.channel.call(Message::AwaitTurn { hard }, Vec::new(), LOAD_TIMEOUT, signals)?;
         old.has_left_cluster = !self.settings.cluster_sources.is_empty();
-        let state = old.channel.call(Message::Release { hard }, Vec::new(), LOAD_TIMEOUT, signals)?;
+        let timeout = if old.is_stuck { VIP_DRAIN_TIMEOUT + REPLY_TIMEOUT } else { LOAD_TIMEOUT };
+        let state = old.channel.call(Message::Release { hard }, Vec::new(), timeout, signals)?;
         old.join_helpers(signals)?;
         successor.call(Message::Start, state.fds, LOAD_TIMEOUT, signals)
     }

@@ -111,6 +111,7 @@ impl State {
             instance,
             args,
             Call { place, ..definition.call },
+            definition.constructor.label,
         );
         let payload =
             (callback != "start_analyze" && callback != "end_analyze").then_some(&mut direction.payload);

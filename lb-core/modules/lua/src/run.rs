@@ -12,6 +12,7 @@ use lb_proxy::plan;
 use lb_proxy::rule::{Kind, Verdict};
 use lb_proxy::sample::Place;
 use lb_proxy::service::AppletIo;
+use lb_wire::thread::Label;
 use mlua::thread::AsyncThread;
 use mlua::{Error, Function, MultiValue, Thread, Value, Variadic};
 use std::pin::Pin;
@@ -138,6 +139,7 @@ pub(crate) struct Frame<'a> {
 pub(crate) struct Run {
     future: AsyncThread<MultiValue>,
     thread: Thread,
+    label: Label,
     call: Call,
     pub(crate) effects: Effects,
     spent: Duration,
@@ -153,15 +155,17 @@ impl Run {
         function: Function,
         args: Vec<Datum>,
         call: Call,
+        label: Label,
     ) -> Result<Self, String> {
         let create = || {
             let thread = vm.take_thread(function)?;
             Ok((thread.clone().into_async(Variadic::from(args))?, thread))
         };
         let (future, thread) =
-            vm.lua.exec_raw_lua(|_| create()).map_err(|error: Error| describe(&error, None))?;
+            label.run(|| vm.lua.exec_raw_lua(|_| create())).map_err(|error: Error| describe(&error, None))?;
         Ok(Self {
             future,
+            label,
             thread,
             call,
             effects: Effects::default(),
@@ -196,7 +200,7 @@ impl Run {
     ) -> Poll<Result<MultiValue, String>> {
         // The lock is held throughout, so that waiting for it does not count as running, and so that no other thread
         // runs in the middle of a call that cannot wait.
-        Arc::clone(&self.vm).lua.exec_raw_lua(|_| self.poll_locked(waker, inputs))
+        self.label.run(|| Arc::clone(&self.vm).lua.exec_raw_lua(|_| self.poll_locked(waker, inputs)))
     }
 
     fn poll_locked(

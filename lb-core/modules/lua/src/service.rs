@@ -12,6 +12,7 @@ use lb_proxy::plan::{Context, Plan};
 use lb_proxy::rule::{Kind, Message};
 use lb_proxy::sample::Place;
 use lb_proxy::service::{Answer, Applet, AppletIo, Service};
+use lb_wire::thread::Label;
 use mlua::Table;
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
@@ -142,6 +143,7 @@ pub(crate) fn command(plan: &Plan, words: &[String]) -> Option<RunningCommand> {
         command.get("run").ok()?,
         args,
         Call::background(scripts.shared.settings.service_timeout),
+        Label::new("a Lua command of the runtime API"),
     );
     Some(Box::new(move |cx, io| {
         let polled = match &mut run {

@@ -11,6 +11,7 @@ use lb_proxy::log::LEVEL_ERR;
 use lb_proxy::module::{Host, Task, TaskSpec};
 use lb_proxy::plan::Plan;
 use lb_proxy::task::{boxed_local, spawn_local};
+use lb_wire::thread::Label;
 use mlua::Function;
 use std::future::poll_fn;
 use std::rc::Rc;
@@ -93,7 +94,13 @@ async fn run_tasks(shared: Arc<Shared>, vms: Vec<Arc<Vm>>) {
 
 async fn run_task(vm: Arc<Vm>, function: Function) {
     let shared = &vm.environment.shared;
-    let result = match Run::new(&vm, function, Vec::new(), Call::background(shared.settings.task_timeout)) {
+    let result = match Run::new(
+        &vm,
+        function,
+        Vec::new(),
+        Call::background(shared.settings.task_timeout),
+        Label::new("a Lua task"),
+    ) {
         Ok(mut run) => poll_fn(|cx| run.poll(Some(cx.waker()), Inputs::default())).await.map(drop),
         Err(reason) => Err(reason),
     };

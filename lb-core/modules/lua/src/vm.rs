@@ -7,7 +7,7 @@ use crate::shared::{Shared, lock};
 use crate::sys::{self, PRELUDE_PREFIX};
 use crate::value::Datum;
 use lb_proxy::plan::Context;
-use lb_wire::thread;
+use lb_wire::thread::{self, Label};
 use mlua::{Function, Lua, MultiValue, Table, Thread, Value};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
@@ -83,7 +83,7 @@ impl Vm {
     /// Calls a function of the prelude while the configuration loads.
     pub(crate) fn call(self: &Arc<Self>, name: &str, args: Vec<Datum>) -> Result<MultiValue, String> {
         let function = self.exports.get(name).map_err(|error| error.to_string())?;
-        Run::new(self, function, args, Call::LOADING)?.finish(Inputs::default())
+        Run::new(self, function, args, Call::LOADING, Label::default())?.finish(Inputs::default())
     }
 }
 
@@ -104,6 +104,7 @@ impl Drop for Scripts {
 pub(crate) struct Callback {
     /// The name with its `lua.` prefix.
     pub(crate) name: String,
+    pub(crate) label: Label,
     functions: Vec<(Arc<Vm>, Function)>,
     pub(crate) scripts: Arc<Scripts>,
 }
@@ -141,14 +142,19 @@ impl Callback {
             count if !is_shared && count < scripts.shared.threads => {
                 Err(format!("Lua {kind} '{name}' is not registered in all threads"))
             }
-            _ => Ok(Self { name: name.to_owned(), functions, scripts }),
+            _ => Ok(Self {
+                name: name.to_owned(),
+                label: Label::new(&format!("the Lua {kind} '{name}'")),
+                functions,
+                scripts,
+            }),
         }
     }
 
     /// Prepares a call in the interpreter that the calling thread uses.
     pub(crate) fn start(&self, args: Vec<Datum>, call: Call) -> Result<Run, String> {
         let (vm, function) = self.of_thread();
-        Run::new(vm, function.clone(), args, call)
+        Run::new(vm, function.clone(), args, call, self.label)
     }
 
     pub(crate) fn of_thread(&self) -> &(Arc<Vm>, Function) {

@@ -7,6 +7,7 @@ use crate::admin::{Change, suggest};
 use crate::compile::Plan;
 use crate::extension;
 use crate::module::{CommandOutput, CommandSpec};
+use crate::thread::Label;
 use std::io;
 use std::time::Instant;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -132,7 +133,7 @@ impl Session<'_> {
         if is_broadcast && !self.cluster_write {
             return Outcome::Error(format!("{NEEDS_CLUSTER_WRITE} {LOCAL_HINT}"));
         }
-        let output = (spec.run)(&self.context.stage.plan(), args);
+        let output = label(spec.words).run(|| (spec.run)(&self.context.stage.plan(), args));
         let outcome = match output {
             CommandOutput::Dump(text) => Outcome::Dump(text),
             CommandOutput::Chunks(pieces) => Outcome::Chunks(pieces),
@@ -172,7 +173,7 @@ impl Session<'_> {
             payload,
             totals: self.totals.as_ref(),
         };
-        let (changes, output) = match (command.run)(&call) {
+        let (changes, output) = match label(command.words).run(|| (command.run)(&call)) {
             Outcome::Change(change) => (vec![change], Outcome::Dump(String::new())),
             Outcome::ChangeWithMessage(change, text) => (vec![change], Outcome::Info(text)),
             Outcome::ChangeWithOutput(change, output) => (vec![change], *output),
@@ -273,4 +274,9 @@ impl Session<'_> {
             crate::timeline::record(crate::timeline::Kind::Audit, crate::process::Severity::Notice, &text);
         }
     }
+}
+
+/// Names a command for the watchdog.
+fn label(words: &[&str]) -> Label {
+    Label::new(&format!("the command '{}'", words.join(" ")))
 }

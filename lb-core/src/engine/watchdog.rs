@@ -1,0 +1,228 @@
+//! Detects threads that make no progress.
+//!
+//! A thread that has shown no sign of life is sent a task. tokio runs tasks from other threads within 31 polls, however
+//! long its own queue is, so an overloaded thread responds, and requests pay nothing. Until then, the watchdog counts the
+//! time for which the thread runs or is blocked, but hardly the time for which it waits for a CPU.
+
+use super::{Engine, alert};
+use crate::process::Severity;
+use crate::sys;
+use crate::thread::Progress;
+use nix::time::ClockId;
+use nix::unistd::{Pid, gettid};
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+use tokio::runtime::Handle;
+
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// Longest time between two checks that counts. After more, the machine was paused or starved, or a reload was running.
+const MAX_INTERVAL: Duration = Duration::from_millis(1500);
+/// Part of the time that counts for a thread that hardly runs. It may be starved, but also polling in a loop.
+const STARVED_DIVISOR: u32 = 10;
+/// Time for which the watchdog waits for its message to be written. The log may be what blocks the threads.
+const LOG_TIMEOUT: Duration = Duration::from_millis(200);
+
+/// The kind of a watched thread.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Role {
+    Traffic(usize),
+    Control,
+}
+
+impl Role {
+    /// Returns the times without progress after which the thread is stuck, and after which it is given up.
+    fn limits(self) -> (Duration, Duration) {
+        let seconds = match self {
+            Self::Traffic(_) => [2, 15],
+            // No client waits for this thread, and scripts' tasks may block on purpose.
+            Self::Control => [10, 60],
+        };
+        seconds.map(Duration::from_secs).into()
+    }
+
+    fn name(self) -> String {
+        match self {
+            Self::Traffic(index) => format!("Thread {}", index + 1),
+            Self::Control => "The thread for health checks and tasks".to_owned(),
+        }
+    }
+}
+
+/// The threads of an engine.
+#[derive(Clone, Default)]
+pub(super) struct WatchList(Arc<Mutex<Vec<Watched>>>);
+
+impl WatchList {
+    /// Adds the calling thread, which must be inside its runtime.
+    pub(super) fn enrol(&self, role: Role) {
+        let Some(clock) = sys::thread_cpu_clock() else { return };
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).push(Watched {
+            role,
+            id: gettid(),
+            clock,
+            runtime: Handle::current(),
+            progress: Progress::of_this_thread(),
+            steps: 0,
+            cpu_time: Duration::ZERO,
+            stall: Duration::ZERO,
+            is_probed: false,
+        });
+    }
+}
+
+struct Watched {
+    role: Role,
+    id: Pid,
+    clock: ClockId,
+    runtime: Handle,
+    progress: Arc<Progress>,
+    /// The thread's steps and CPU time at the last check.
+    steps: u64,
+    cpu_time: Duration,
+    /// The time without progress.
+    stall: Duration,
+    is_probed: bool,
+}
+
+impl Watched {
+    fn is_stuck(&self) -> bool {
+        self.stall >= self.role.limits().0
+    }
+
+    /// Accounts for the `interval` since the last check. Returns a message if the thread's state has changed.
+    fn check(&mut self, interval: Duration) -> Option<(Severity, String)> {
+        let was_stuck = self.is_stuck();
+        // The clock of a thread that has exited is invalid.
+        let cpu_time = self.clock.now().ok().map(Duration::from);
+        let used = cpu_time.map(|time| time.saturating_sub(std::mem::replace(&mut self.cpu_time, time)));
+        let has_advanced = std::mem::replace(&mut self.steps, self.progress.steps()) != self.steps;
+        let Some(used) = used.filter(|_| !has_advanced) else {
+            (self.stall, self.is_probed) = (Duration::ZERO, false);
+            return was_stuck.then(|| (Severity::Notice, format!("{} is running again.", self.role.name())));
+        };
+        self.stall += stalled_time(interval, used, self.is_probed && self.is_runnable());
+        if self.stall >= self.role.limits().0 / 4 && !std::mem::replace(&mut self.is_probed, true) {
+            self.runtime.spawn(async { Progress::advance() });
+        }
+        (self.is_stuck() && !was_stuck).then(|| (Severity::Warning, self.describe(used)))
+    }
+
+    /// Reads one of the thread's files in `/proc`, which a `chroot` hides.
+    fn read_proc(&self, name: &str) -> Option<String> {
+        std::fs::read_to_string(format!("/proc/self/task/{}/{name}", self.id)).ok()
+    }
+
+    fn is_runnable(&self) -> bool {
+        self.read_proc("stat").is_some_and(|status| status.contains(") R "))
+    }
+
+    fn describe(&self, used: Duration) -> String {
+        let state = match self.read_proc("wchan").filter(|function| function.len() > 1) {
+            Some(function) => format!("blocked ({function})"),
+            None if used.is_zero() => "blocked".to_owned(),
+            None => "spinning".to_owned(),
+        };
+        let activity = self.progress.activity().unwrap_or_else(|| "native code".to_owned());
+        format!(
+            "{} (TID {}) is stuck: {state} for {} s in {activity}.",
+            self.role.name(),
+            self.id,
+            self.stall.as_secs()
+        )
+    }
+}
+
+/// Returns how much of an `interval` without progress counts against a thread that has `used` this much CPU time.
+fn stalled_time(interval: Duration, used: Duration, is_runnable: bool) -> Duration {
+    match () {
+        () if interval > MAX_INTERVAL => Duration::ZERO,
+        () if is_runnable => used.min(interval),
+        () if used.is_zero() => interval,
+        () => used.clamp(interval / STARVED_DIVISOR, interval),
+    }
+}
+
+/// Watches an engine's threads. It reports stuck ones, and has the other traffic threads accept their connections.
+pub struct Watchdog {
+    engine: Arc<Engine>,
+    last_check: Instant,
+}
+
+impl Watchdog {
+    /// Creates a watchdog, which the caller must drive from a thread outside the engine.
+    pub fn new(engine: Arc<Engine>) -> Self {
+        Self { engine, last_check: Instant::now() }
+    }
+
+    /// Returns the time at which [`Self::check`] must be called.
+    pub fn next_check(&self) -> Instant {
+        self.last_check + CHECK_INTERVAL
+    }
+
+    /// Checks all threads. Returns whether one has been stuck for so long that the process should end.
+    pub fn check(&mut self) -> bool {
+        let interval = std::mem::replace(&mut self.last_check, Instant::now()).elapsed();
+        let shared = &self.engine.shared;
+        let mut threads = shared.watched.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let messages: Vec<_> = threads.iter_mut().filter_map(|thread| thread.check(interval)).collect();
+        if !messages.is_empty() {
+            let is_stuck =
+                |index: &usize| threads.iter().any(|one| one.role == Role::Traffic(*index) && one.is_stuck());
+            shared.stuck.send_replace((0..shared.threads).filter(is_stuck).collect());
+            self.log(messages);
+        }
+        threads.iter().any(|thread| thread.stall >= thread.role.limits().1)
+    }
+
+    /// Returns whether the last check found a stuck thread.
+    pub fn has_stuck_thread(&self) -> bool {
+        self.engine
+            .shared
+            .watched
+            .0
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .iter()
+            .any(Watched::is_stuck)
+    }
+
+    /// Returns whether every traffic thread has finished or is stuck.
+    pub fn is_out_of_threads(&self) -> bool {
+        let shared = &self.engine.shared;
+        shared.alive.load(Ordering::Acquire) as usize <= shared.stuck.borrow().len()
+    }
+
+    /// Logs `messages`, without waiting for long.
+    pub fn log(&self, messages: Vec<(Severity, String)>) {
+        let plan = self.engine.plan();
+        let (done, finished) = std::sync::mpsc::channel::<()>();
+        let write = move || {
+            messages.iter().for_each(|(severity, text)| alert::send(&plan, *severity, text));
+            drop(done);
+        };
+        match std::thread::Builder::new().name("lb-watchdog".into()).spawn(write) {
+            Ok(_) => _ = finished.recv_timeout(LOG_TIMEOUT),
+            Err(error) => tracing::error!(%error, "cannot log the watchdog's message"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_running_and_blocked_time_counts_in_full() {
+        let counted = |interval, used, is_runnable| {
+            stalled_time(Duration::from_millis(interval), Duration::from_millis(used), is_runnable)
+                .as_millis()
+        };
+        assert_eq!(counted(1000, 0, false), 1000, "blocked");
+        assert_eq!(counted(1000, 990, true), 990, "spinning");
+        assert_eq!(counted(1000, 0, true), 0, "starved");
+        assert_eq!(counted(1000, 3, false), 100, "starved in a chroot, or polling");
+        assert_eq!(counted(60_000, 0, false), 0, "stopped");
+        assert_eq!(counted(60_000, 60_000, true), 0, "in a paused virtual machine");
+    }
+}
