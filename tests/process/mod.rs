@@ -6,6 +6,7 @@
 
 mod daemon;
 mod drain;
+mod exhaustion;
 mod flags;
 mod handover;
 mod identity;
@@ -24,3 +25,4 @@ mod socket;
 mod stats_file;
 mod tables;
 mod threads;
+mod watchdog;

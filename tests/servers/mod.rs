@@ -1,9 +1,11 @@
 //! Reaching servers: health checks, DNS, balancing and connections.
 
+mod closing;
 mod dns;
 mod ewma;
 mod health_checks;
 mod outliers;
+mod overload;
 mod settings;
 pub(crate) mod sockets;
 mod third_party;

@@ -1,0 +1,127 @@
+//! Without ports, descriptors or memory, lb sheds new work, names the resource once, and recovers.
+
+use crate::process::program::open_files;
+use crate::support::client::{Connection, get};
+use crate::support::compare::{Collector, GET, connect, exchange};
+use crate::support::{site::Site, wait_until};
+use std::io::Write;
+use std::net::{TcpListener, TcpStream};
+use std::process::Command;
+
+const ORIGIN: &str = "frontend o\n bind <1>\n http-request return\n";
+
+fn await_shortage(site: &Site, resource: &str) {
+    wait_until("the warning", || site.messages().contains(&format!("Out of {resource}")));
+}
+
+fn assert_recovers(site: &Site, resource: &str) {
+    wait_until("the recovery", || site.messages().contains(&format!("No longer out of {resource}")));
+    assert_eq!(get(site.at[0], "/", &[]).status, 200);
+    assert_eq!(site.messages().matches("Out of").count(), 1, "{}", site.messages());
+}
+
+#[test]
+fn source_ports() {
+    let site = Site::running(&format!(
+        "global\n log <3> local0\n{ORIGIN}listen l\n bind <0>\n http-reuse never\n server s <1> source <2>"
+    ));
+    let log = Collector::on(site.at[3]);
+    let mut holder = connect(site.at[0]);
+    assert!(exchange(&mut holder, GET).starts_with("HTTP/1.1 200"));
+    (0..5).for_each(|_| assert_eq!(get(site.at[0], "/", &[]).status, 503));
+    assert!(log.next().contains("no free ports"));
+    drop(holder);
+    assert_recovers(&site, "source ports");
+}
+
+/// Starts lb with 200 descriptors, and occupies all that clients can have.
+fn without_descriptors(config: &str) -> (Site, Vec<TcpStream>) {
+    let mut site = Site::new();
+    site.write("limited", format!("#!/bin/sh\nulimit -Sn 200\nexec '{}' \"$@\"\n", site.program.display()));
+    site.program = site.path("limited");
+    assert!(Command::new("chmod").arg("+x").arg(&site.program).status().unwrap().success());
+    site.start(config);
+    assert_eq!(open_files(site.pid_of("worker")).unwrap().0, 200);
+    let clients = (0..250).map(|_| connect(site.at[0])).collect();
+    await_shortage(&site, "file descriptors");
+    (site, clients)
+}
+
+const FEW_DESCRIPTORS: &str = "global\n no strict-limits\n ulimit-n 200\n maxconn 400\nlisten l\n bind <0>\n";
+
+#[test]
+fn descriptors() {
+    let server = lb_harness::OkServer::start().unwrap();
+    let config = format!("{FEW_DESCRIPTORS} server s {}", server.address());
+    let (site, mut clients) = without_descriptors(&config);
+    assert!(exchange(&mut clients[0], GET).starts_with("HTTP/1.1 200"), "accepted clients are still served");
+    assert_eq!(site.stat("l", "s", "econ"), "0");
+    site.reload(&config);
+    drop(clients);
+    assert_recovers(&site, "file descriptors");
+}
+
+#[test]
+fn a_worker_without_descriptors_can_be_replaced() {
+    let config = format!("{FEW_DESCRIPTORS} http-request return");
+    let (site, mut clients) = without_descriptors(&config);
+    site.reload(&config.replace("ulimit-n 200", "ulimit-n 1000"));
+    assert!(
+        clients.iter_mut().rev().take(20).all(|client| exchange(client, GET).starts_with("HTTP/1.1 200"))
+    );
+}
+
+/// Starts lb with room for about 150 pairs of buffers.
+fn with_little_memory(proxies: &str) -> Site {
+    let mut site = Site::new();
+    site.start_with(&format!("global\n maxconn 500\n tune.bufsize 262144\n{proxies}"), |launch| {
+        launch.arg("-m").arg("100")
+    });
+    site
+}
+
+const BUFFERING: &str = "frontend f\n bind <0>\n option http-buffer-request\n http-request return";
+const UNFINISHED: &[u8] = b"POST / HTTP/1.1\r\nhost: a\r\ncontent-length: 9000\r\n\r\nx";
+
+#[test]
+fn memory_for_new_connections() {
+    let site = with_little_memory(BUFFERING);
+    let upload = |_| {
+        let mut client = connect(site.at[0]);
+        client.write_all(UNFINISHED).unwrap();
+        client
+    };
+    let clients: Vec<_> = (0..450).map(upload).collect();
+    await_shortage(&site, "memory");
+    drop(clients);
+    assert_recovers(&site, "memory");
+}
+
+#[test]
+fn memory_for_new_streams() {
+    let site = with_little_memory(
+        "frontend f\n bind <0>\n http-request pause 3s if { path /slow }\n http-request return",
+    );
+    let mut clients = [(); 8].map(|()| Connection::open(site.at[0], true, None).unwrap());
+    let streams: Vec<_> = (0..720).map(|n| clients[n % 8].start("GET", "/slow", &[])).collect();
+    let statuses: Vec<_> = streams.into_iter().filter_map(|stream| Some(stream.wait()?.status)).collect();
+    assert!(statuses.contains(&200) && statuses.contains(&503), "{statuses:?}");
+    assert_recovers(&site, "memory");
+}
+
+#[test]
+fn memory_for_sessions_that_grow() {
+    let site = with_little_memory(&format!(
+        "global\n tune.sndbuf.server 4096\n{BUFFERING}\nlisten t\n mode tcp\n bind <1>\n server s <2>"
+    ));
+    let listener = TcpListener::bind(site.at[2]).unwrap();
+    nix::sys::socket::setsockopt(&listener, nix::sys::socket::sockopt::RcvBuf, &4096).unwrap();
+    let mut sessions: Vec<_> = (0..450).map(|_| (connect(site.at[1]), listener.accept().unwrap())).collect();
+    for (client, _) in &mut sessions {
+        // lb ends some of the sessions.
+        let _ = client.write_all(&[0; 60_000]);
+    }
+    await_shortage(&site, "memory");
+    drop(sessions);
+    assert_recovers(&site, "memory");
+}

@@ -1,0 +1,126 @@
+//! Threads that make no progress.
+
+use crate::process::program::{Exit, Sandbox, exists};
+use crate::support::client::get;
+use crate::support::compare::{connect, jail};
+use crate::support::{site::Site, wait_until};
+use nix::sys::signal::{Signal, kill};
+use nix::sys::stat::Mode;
+use nix::unistd::{Pid, mkfifo};
+use std::io::Write;
+use std::net::TcpStream;
+use std::time::Duration;
+
+const SCRIPT: &str = r#"
+core.register_action("block", { "http-req" }, function() io.open("pipe") end)
+core.register_action("spin", { "http-req" }, function() ("a"):rep(200):find(("a-"):rep(20) .. "b") end)
+core.register_action("task", { "http-req" }, function() core.register_task(function() io.open("pipe") end) end)
+"#;
+
+const CONFIG: &str = "global\n lua-load-per-thread stuck.lua\nlisten l\n bind <0>\n \
+    http-request lua.block if { path /block }\n http-request lua.spin if { path /spin }\n \
+    http-request lua.task if { path /task }\n http-request return\n server s <1>\n";
+
+fn start(threads: usize, config: impl Fn(&Site) -> String) -> Site {
+    let mut site = Site::new();
+    site.threads = threads;
+    site.write("stuck.lua", SCRIPT);
+    site.write("jail/.keep", "");
+    for name in ["pipe", "jail/pipe"] {
+        mkfifo(&site.path(name), Mode::from_bits_truncate(0o644)).unwrap();
+    }
+    site.start(&config(&site));
+    site
+}
+
+fn await_message(site: &Site, text: &str) {
+    wait_until(text, || site.messages().contains(text));
+}
+
+fn stick(site: &Site, how: &str) -> TcpStream {
+    let mut client = connect(site.at[0]);
+    write!(client, "GET /{how} HTTP/1.0\r\n\r\n").unwrap();
+    await_message(site, "is stuck");
+    client
+}
+
+fn assert_serves(site: &Site) {
+    (0..40).for_each(|_| assert_eq!(get(site.at[0], "/", &[]).status, 200));
+}
+
+#[test]
+fn other_threads_accept_for_a_blocked_one_until_it_resumes() {
+    let site = start(4, |_| CONFIG.into());
+    let _client = stick(&site, "block");
+    await_message(&site, "in the Lua action 'lua.block'");
+    assert_serves(&site);
+    site.write("pipe", "");
+    await_message(&site, "is running again");
+    assert_serves(&site);
+    assert!(!site.messages().contains("Starting a new worker"));
+}
+
+#[test]
+fn a_reload_replaces_a_worker_with_a_spinning_thread() {
+    let site = start(2, |_| CONFIG.into());
+    let (worker, _client) = (site.pid_of("worker"), stick(&site, "spin"));
+    await_message(&site, "is stuck: spinning");
+    assert!(site.master("hard-reload").starts_with("Success=1"));
+    wait_until("the old worker exits", || !exists(worker));
+    assert_serves(&site);
+}
+
+#[test]
+fn a_stuck_worker_is_replaced_with_its_state_and_its_configuration() {
+    lb_harness::in_threads([(1, "lua-load"), (2, "lua-load-per-thread")], |(threads, keyword)| {
+        let site = start(threads, |site| {
+            format!("{}{}", jail(site), CONFIG.replace("lua-load-per-thread", keyword))
+        });
+        site.cli("disable server l/s");
+        site.configure("an unfinished edit");
+        let (worker, _client) = (site.pid_of("worker"), stick(&site, "block"));
+        await_message(&site, "The stuck worker has been replaced");
+        assert_serves(&site);
+        assert_eq!(site.stat("l", "s", "status"), "MAINT");
+        wait_until("the old worker exits", || !exists(worker));
+        site.reload(&format!("{}{CONFIG}", jail(&site)));
+    });
+}
+
+#[test]
+fn a_blocked_task_is_reported() {
+    let site = start(1, |_| CONFIG.replace("-per-thread", ""));
+    let _client = stick(&site, "task");
+    await_message(&site, "in a Lua task");
+}
+
+#[test]
+fn a_single_process_aborts() {
+    let sandbox = Sandbox::new();
+    sandbox.write("stuck.lua", SCRIPT);
+    mkfifo(&sandbox.path("pipe"), Mode::S_IRWXU).unwrap();
+    let front = sandbox.front;
+    sandbox.write(
+        "lb.cfg",
+        &format!(
+            "global\n lua-load stuck.lua\nfrontend f\n mode http\n bind {front}\n http-request lua.block\n"
+        ),
+    );
+    let mut running = sandbox.start(["-f", "lb.cfg"]);
+    let mut client = connect(front);
+    client.write_all(b"GET / HTTP/1.0\r\n\r\n").unwrap();
+    wait_until("the exit", || running.has_ended());
+    assert_eq!(running.wait(), Exit::Signal(Signal::SIGABRT as i32));
+}
+
+#[test]
+fn a_paused_process_is_not_stuck() {
+    let site = start(2, |_| CONFIG.into());
+    let worker = Pid::from_raw(site.pid_of("worker"));
+    for signal in [Signal::SIGSTOP, Signal::SIGCONT] {
+        kill(worker, signal).unwrap();
+        std::thread::sleep(Duration::from_secs(4));
+    }
+    assert_serves(&site);
+    assert!(!site.messages().contains("is stuck"), "{}", site.messages());
+}

@@ -1,0 +1,89 @@
+//! Closed connections free their ports at once, and lose no data.
+
+use super::sockets::{SS, sockets};
+use crate::support::client::get;
+use crate::support::compare::{GET, connect, exchange, on_both, read_until};
+use crate::support::{pki::Ca, site::Site, wait_until};
+use std::io::{Read, Write};
+use std::net::{SocketAddr, TcpListener};
+
+const VISITS: usize = 20;
+
+/// Waits until the connections with `address` as their `end` have closed, and counts those in TIME_WAIT.
+fn held(end: &str, address: SocketAddr) -> usize {
+    let list = |states: &str| sockets("-t", &format!("{states} {end} {address}"));
+    wait_until("the connections close", || list("state connected exclude time-wait").is_empty());
+    list("state time-wait").lines().count()
+}
+
+#[test]
+fn http_servers_hold_no_source_ports() {
+    let Some(_) = SS.require() else { return };
+    for (option, server, bind) in [
+        ("", "send-proxy", "accept-proxy"),
+        ("", "send-proxy-v2 ssl verify none", "accept-proxy ssl crt a.pem"),
+        ("", "send-proxy proto h2 pool-purge-delay 100ms", "accept-proxy proto h2"),
+        ("", "pool-purge-delay 100ms", ""),
+        ("http-reuse never", "", ""),
+        ("option http-server-close\n option http-pretend-keepalive", "", ""),
+    ] {
+        let mut site = Site::new();
+        Ca::new(site.directory(), "ca.pem").issue("a", 1);
+        site.start(&format!(
+            "listen l\n bind <0>\n {option}\n server s <1> {server}\nfrontend o\n bind <1> {bind}\n http-request return"
+        ));
+        (0..VISITS).for_each(|_| assert_eq!(get(site.at[0], "/", &[]).status, 200));
+        assert_eq!(held("dst", site.at[1]), 0, "{option} {server}");
+    }
+}
+
+#[test]
+fn nolinger_frees_the_ports_of_tcp_sessions() {
+    let Some(_) = SS.require() else { return };
+    on_both(|mut site| {
+        site.start("listen l\n mode tcp\n option nolinger\n bind <0>\n server s <1>\nfrontend o\n bind <1>\n http-request return");
+        (0..VISITS).for_each(|_| assert_eq!(get(site.at[0], "/", &[]).status, 200));
+        assert_eq!(held("dst", site.at[1]), 0);
+    });
+}
+
+#[test]
+fn nolinger_leaves_no_client_in_time_wait() {
+    let Some(_) = SS.require() else { return };
+    let site =
+        Site::running("frontend f\n bind <0>\n option nolinger\n option httpclose\n http-request return");
+    for _ in 0..VISITS {
+        let mut client = connect(site.at[0]);
+        assert!(exchange(&mut client, GET).starts_with("HTTP/1.1 200"));
+        assert_eq!(client.read(&mut [0]).unwrap(), 0);
+    }
+    assert_eq!(held("src", site.at[0]), 0);
+}
+
+#[test]
+fn closing_delivers_what_the_peer_has_not_read_yet() {
+    // More than the receiver's buffer, and less than the sender's.
+    const SIZE: usize = 400_000;
+    let body = vec![b'x'; SIZE];
+    for (lines, is_upload) in [
+        ("default-server pool-max-conn 0", true),
+        ("option http-server-close", true),
+        ("mode tcp\n option nolinger", true),
+        ("option nolinger\n option httpclose", false),
+    ] {
+        let site = Site::running(&format!("listen l\n bind <0>\n {lines}\n server s <1>"));
+        let listener = TcpListener::bind(site.at[1]).unwrap();
+        let (up, down) = if is_upload { (SIZE, 0) } else { (0, SIZE) };
+        let mut client = connect(site.at[0]);
+        write!(client, "POST / HTTP/1.1\r\nhost: a\r\ncontent-length: {up}\r\n\r\n").unwrap();
+        let mut server = listener.accept().unwrap().0;
+        read_until(&mut server, "\r\n\r\n");
+        write!(server, "HTTP/1.1 202 Accepted\r\ncontent-length: {down}\r\n\r\n").unwrap();
+        read_until(&mut client, "\r\n\r\n");
+        let (mut sender, mut receiver) = if is_upload { (client, server) } else { (server, client) };
+        sender.write_all(&body).unwrap();
+        drop(sender);
+        wait_until("the session ends", || site.stat("l", "FRONTEND", "scur") == "0");
+        assert_eq!(receiver.read_to_end(&mut Vec::new()).ok(), Some(SIZE), "{lines}");
+    }
+}
