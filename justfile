@@ -45,6 +45,11 @@ balancing *SCENARIOS:
     cargo build -p lb --release
     tests/benchmarks/performance/balancing target/release/lb {{SCENARIOS}}
 
+# Compare with HAProxy in overload, and when ports, descriptors or memory run out (needs root; ten minutes).
+pressure *SCENARIOS:
+    cargo build -p lb --release
+    tests/benchmarks/performance/pressure target/release/lb {{SCENARIOS}}
+
 # Compare CPU time, idle memory and throughput under packet loss with HAProxy over HTTP/3.
 http3 *SCENARIOS:
     cargo build -p lb --release
