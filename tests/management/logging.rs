@@ -268,3 +268,31 @@ fn proxies_share_the_descriptors_of_their_log_targets() {
     let descriptors = std::fs::read_dir(format!("/proc/{pid}/fd")).unwrap().count();
     assert!(descriptors < BACKENDS, "{descriptors}");
 }
+
+#[test]
+fn log_global_adds_its_targets_once() {
+    let cases = [
+        ("log global", "log global", 1),
+        ("", "log global\n log global", 1),
+        ("log global\ndefaults derived from base\n log global", "", 1),
+        ("log global", "no log\n log global", 1),
+        ("log global", "log <1> format raw local0\n log global", 2),
+        ("log <1> format raw local0", "log <1> format raw local0", 2),
+    ];
+    on_both(|mut site| {
+        for (inherited, own, copies) in cases {
+            site.start(&format!(
+                "global\n log <1> format raw local0\nlog-forward relay\n dgram-bind <2>\n log global\n log global
+                 defaults base\n mode http\n {inherited}
+                 frontend f\n bind <0>\n {own}\n log-format %HP\n http-request return"
+            ));
+            let collector = Collector::on(site.at[1]);
+            for text in ["/first", "/second"] {
+                get(site.at[0], text, &[]);
+                (0..copies).for_each(|_| assert_eq!(collector.next(), text, "{inherited}, {own}"));
+                send_datagram(site.at[2], "<14>relayed");
+                assert_eq!(collector.next(), "relayed", "{inherited}, {own}");
+            }
+        }
+    });
+}

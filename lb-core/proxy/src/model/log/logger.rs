@@ -44,14 +44,16 @@ pub fn resolve(proxy: &Proxy, global: &Global) -> Vec<LogTarget> {
     resolve_targets(&proxy.logs, global)
 }
 
-/// Replaces each `log global` among `logs` with the targets of the `global` section.
+/// Replaces the first `log global` among `logs` with the targets of the `global` section, and skips later
+/// ones. As in HAProxy, a repeated address remains a separate target.
 #[doc(hidden)]
 pub fn resolve_targets(logs: &[LogTarget], global: &Global) -> Vec<LogTarget> {
     let mut targets = Vec::new();
+    let mut remaining_globals = global.logs.iter();
     for log in logs {
         match log.address {
             Some(_) => targets.push(log.clone()),
-            None => targets.extend(global.logs.iter().cloned()),
+            None => targets.extend(remaining_globals.by_ref().cloned()),
         }
     }
     targets
