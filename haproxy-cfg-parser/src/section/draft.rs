@@ -34,6 +34,8 @@ pub(crate) struct Draft {
     pub(crate) bind_ids: HashMap<u32, (String, Place)>,
     /// Tracks which `http-check` and `tcp-check` rules and options the section has declared or inherited.
     pub(crate) checks: super::proxy::check::Checks,
+    /// The lists of the statistics page that still come from `defaults`.
+    pub(crate) inherited_stats: super::proxy::stats::Inherited,
 }
 
 impl Draft {
@@ -78,6 +80,7 @@ impl Draft {
             server_ids: HashMap::new(),
             bind_ids: HashMap::new(),
             checks: Default::default(),
+            inherited_stats: Default::default(),
         }
     }
 }
@@ -228,6 +231,7 @@ fn start_from(base: &Draft, kind: ProxyKind, is_defaults: bool, place: Place) ->
     draft.server_ids = HashMap::new();
     draft.bind_ids = HashMap::new();
     draft.checks.inherit();
+    draft.inherited_stats = super::proxy::stats::Inherited { auth: !is_defaults, scope: !is_defaults };
     draft
 }
 

@@ -24,7 +24,8 @@ pub(crate) fn cookie(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
         maxidle: None,
         maxlife: None,
         dynamic: false,
-        attrs: Vec::new(),
+        // As in HAProxy, only the attributes of an inherited or earlier line remain.
+        attrs: draft.proxy.cookie.as_ref().map(|earlier| earlier.attrs.clone()).unwrap_or_default(),
         place: cx.place.clone(),
     };
     let here = cx.location_prefix();

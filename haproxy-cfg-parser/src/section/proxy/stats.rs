@@ -10,6 +10,14 @@ use crate::section::draft::Draft;
 use crate::value::{self, TimeError};
 use std::time::Duration;
 
+/// The inherited lists that a proxy's first line of the same kind replaces, because adding to them would widen
+/// access. HAProxy discards the whole inherited page at any `stats` line, including its passwords.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Inherited {
+    pub(crate) auth: bool,
+    pub(crate) scope: bool,
+}
+
 fn page(draft: &mut Draft) -> &mut StatsPage {
     draft.proxy.stats.get_or_insert_with(StatsPage::default)
 }
@@ -40,6 +48,9 @@ pub(crate) fn auth(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
         return;
     }
     let (user, password) = args.get(2).split_once(':').unwrap_or((args.get(2), ""));
+    if std::mem::take(&mut draft.inherited_stats.auth) {
+        page(draft).auth.clear();
+    }
     page(draft).auth.push((user.into(), password.into()));
 }
 
@@ -47,6 +58,9 @@ pub(crate) fn scope(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     if args.get(2).is_empty() {
         cx.error(args, 1, "'scope' needs a proxy name.");
         return;
+    }
+    if std::mem::take(&mut draft.inherited_stats.scope) {
+        page(draft).scope.clear();
     }
     page(draft).scope.push(args.get(2).into());
 }
