@@ -296,3 +296,24 @@ fn log_global_adds_its_targets_once() {
         }
     });
 }
+
+#[test]
+fn cookie_flags_are_logged_without_a_response_from_a_server() {
+    on_both(|mut site| {
+        let collector = Collector::on(site.at[1]);
+        site.start(
+            "listen l\n bind <0>\n log <1> format raw local0\n log-format '%tsc %B'\n cookie id insert\n retries 0
+             http-request deny if { path /deny }\n use_backend passive if { path /passive }\n server s <2> cookie s
+             backend passive\n cookie id",
+        );
+        for (path, cookie, state) in [
+            ("/", "a=b", "SCNN"),
+            ("/", "id=s", "SCVN"),
+            ("/deny", "id=s", "PRNN"),
+            ("/passive", "a=b", "SC--"),
+        ] {
+            get(site.at[0], path, &[("cookie", cookie)]);
+            assert_eq!(&collector.next()[..4], state);
+        }
+    });
+}

@@ -51,10 +51,7 @@ const TEXT_ALIASES: &[AliasSpec] = rows! { AliasType::Text;
         let end = &r.exchange.termination;
         out.extend_from_slice(&[end.cause as u8, end.phase as u8]);
     };
-    "tsc" => |r, out| {
-        let end = &r.exchange.termination;
-        out.extend_from_slice(&[end.cause as u8, end.phase as u8, end.request_cookie, end.response_cookie]);
-    };
+    "tsc" => |r, out| out.extend_from_slice(&r.exchange.termination_state());
     "r" => |r, out| line(r, out, |line| line);
     "HM" => |r, out| line(r, out, |line| word(line, 0).unwrap_or_default());
     "HU" => |r, out| line(r, out, uri);

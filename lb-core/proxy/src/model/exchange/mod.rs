@@ -24,7 +24,7 @@ use crate::model::proxy::{Backend, Frontend, Listener, Persist, ProxyCounters};
 use crate::model::rule::Room;
 use crate::model::sample::{VarKey, Vars};
 use crate::model::server::{KillStatus, Priority, Server};
-use haproxy_cfg_parser::model::Place as RulePlace;
+use haproxy_cfg_parser::model::{Mode, Place as RulePlace};
 use lb_tls::SessionInfo;
 use lb_wire::http::{Request, Response, h2};
 use lb_wire::net::{Fault, Marking};
@@ -540,6 +540,20 @@ impl Exchange {
             return (stand_in >> 16) as u16;
         }
         self.response.status
+    }
+
+    /// Returns the four characters of `%tsc`. In a backend that manages a cookie, a message that was never
+    /// examined counts as having none.
+    pub(crate) fn termination_state(&self) -> [u8; 4] {
+        let is_managed = self
+            .responding_backend()
+            .filter(|backend| backend.mode == Mode::Http)
+            .and_then(|backend| backend.cookie.as_ref())
+            .is_some_and(|cookie| cookie.mode.is_some() || cookie.indirect)
+            && !self.request.original_line().is_empty();
+        let flag = |flag| if is_managed && flag == b'-' { b'N' } else { flag };
+        let end = &self.termination;
+        [end.cause as u8, end.phase as u8, flag(end.request_cookie), flag(end.response_cookie)]
     }
 
     /// Returns whether the exchange has no HTTP request: either it is a TCP session, or the client sent

@@ -28,7 +28,6 @@ pub struct Trace {
 
 impl Trace {
     pub(super) fn new(recording: Recording, exchange: &Exchange) -> Self {
-        let end = exchange.termination;
         Self {
             client: exchange.session.src,
             frontend: exchange.frontend.name.clone(),
@@ -41,10 +40,7 @@ impl Trace {
             service: exchange.service.map(|name| name.trim_matches(['<', '>']).to_lowercase()),
             forwarded: recording.forwarded,
             status: Some(exchange.response.status).filter(|status| *status != 0),
-            termination: [end.cause as u8, end.phase as u8, end.request_cookie, end.response_cookie]
-                .into_iter()
-                .map(char::from)
-                .collect(),
+            termination: exchange.termination_state().into_iter().map(char::from).collect(),
             reason: recording.reason.unwrap_or_else(|| super::reason::termination(exchange)),
         }
     }
