@@ -317,3 +317,19 @@ fn cookie_flags_are_logged_without_a_response_from_a_server() {
         }
     });
 }
+
+#[test]
+fn dontlog_normal_keeps_the_default_line() {
+    let origin = Origin::start(|_| response(200, "", ""));
+    on_both(|mut site| {
+        for mode in ["http", "tcp"] {
+            site.start(&format!(
+                "listen l\n mode {mode}\n bind <0>\n log <1> format raw local0\n option dontlog-normal\n server s {}",
+                origin.address
+            ));
+            let collector = Collector::on(site.at[1]);
+            get(site.at[0], "/", &[]);
+            assert!(collector.next().starts_with("Connect from"));
+        }
+    });
+}

@@ -79,6 +79,8 @@ pub(super) fn frontend(
         probes: proxy.options.tcpka.0.then(|| Probes::new(&proxy.client_probes)),
         options: model::Options {
             logasap: proxy.options.logasap && log_steps.is_none(),
+            dontlog_normal: proxy.options.dontlog_normal
+                && (log_steps.is_some() || !logs_only_arrivals(proxy)),
             ..proxy.options.clone()
         },
         forwardfor: proxy.options.forwardfor.as_ref().map(forward_for),
@@ -246,6 +248,14 @@ fn logging(proxy: &model::Proxy, context: &mut Context<'_>) -> Logging {
         readable_only,
         ..Logging::default()
     }
+}
+
+/// Returns whether the proxy logs the default `Connect from` line, which does not depend on the outcome.
+fn logs_only_arrivals(proxy: &model::Proxy) -> bool {
+    let options = &proxy.options;
+    let has_format =
+        proxy.log_format.is_some() || options.httplog.is_some() || options.httpslog || options.tcplog;
+    !has_format && matches!(proxy.mode, Mode::Http | Mode::Tcp)
 }
 
 /// Returns true if the format uses any of `aliases`.
