@@ -1,10 +1,11 @@
-//! Tests process-wide statistics: the uptime and the protocol counters.
+//! Tests the uptime and individual counters.
 
-use crate::support::site::Site;
+use crate::support::compare::{GET, connect, exchange, on_both, read_until};
+use crate::support::{client::get, site::Site, wait_until};
 use lb_harness::{Launch, command, eventually, http_request, loopback};
 use openssl::ssl::{SslConnector, SslMethod, SslVerifyMode, StatusType};
 use std::io::{Read, Write};
-use std::net::TcpStream;
+use std::net::{TcpListener, TcpStream};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -70,4 +71,44 @@ fn ocsp_columns_count_stapled_and_missing_responses() {
     site.start("frontend f\n bind <0> ssl crt vouched.pem\n http-request return");
     _ = [true, false].map(|requests_status| handshake(&site, requests_status));
     assert_eq!(counts(&site), ["0", "1"]);
+}
+
+#[test]
+fn a_redispatch_to_the_same_server_is_not_a_new_selection() {
+    on_both(|mut site| {
+        site.start("listen l\n bind <0>\n timeout connect 10\n option redispatch 1\n server s <1>");
+        assert_eq!(get(site.at[0], "/", &[]).status, 503);
+        assert_eq!(["s", "BACKEND"].map(|row| site.stat("l", row, "lbtot")), ["1", "1"]);
+    });
+}
+
+#[test]
+fn a_tcp_frontend_counts_the_requests_of_an_http_backend() {
+    on_both(|mut site| {
+        site.start("frontend f\n mode tcp\n bind <0>\n default_backend b\nbackend b\n http-request return");
+        get(site.at[0], "/", &[]);
+        assert_eq!(["h1req", "req_other"].map(|name| site.stat("f", "FRONTEND", name)), ["1", "0"]);
+    });
+}
+
+#[test]
+fn a_request_lost_on_a_reused_connection_is_counted() {
+    on_both(|mut site| {
+        let listener = TcpListener::bind(site.at[1]).unwrap();
+        site.start("listen l\n bind <0>\n http-reuse never\n server s <1>");
+        let server = std::thread::spawn(move || {
+            let (mut stream, _) = listener.accept().unwrap();
+            read_until(&mut stream, "\r\n\r\n");
+            exchange(&mut stream, "HTTP/1.1 204 No Content\r\n\r\n");
+        });
+        let mut client = connect(site.at[0]);
+        assert!(exchange(&mut client, GET).contains(" 204 "));
+        assert_eq!(exchange(&mut client, GET), "");
+        server.join().unwrap();
+        wait_until("the end of the session", || site.stat("l", "FRONTEND", "scur") == "0");
+        for row in ["s", "BACKEND"] {
+            assert_eq!(site.stat("l", row, "srv_abrt"), "1");
+            assert!(site.stat("l", row, "bin").parse::<usize>().unwrap() >= 2 * GET.len());
+        }
+    });
 }

@@ -308,7 +308,9 @@ fn values_match_haproxy() {
 }
 
 /// Columns that later versions of HAProxy print and 2.6 does not.
-const NEWER: [&str; 8] = [
+const NEWER: [&str; 10] = [
+    ".srid.1:MGP:u32:0",
+    ".req_other.1:MCP:u64:0",
     ".h3sess.1:MCP:u64:0",
     ".h3req.1:MCP:u64:0",
     ".cache_hint_hits.1:MCP:u64:0",

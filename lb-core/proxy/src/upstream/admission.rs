@@ -51,7 +51,7 @@ pub struct Acquired {
 
 /// Selects a server of the backend for a request and reserves a connection slot on it, or queues the
 /// request. `direct` is the server required by persistence or `use-server`; `avoid` is the one that has
-/// just failed. Increments `lbtot` if the balancing algorithm selected the server.
+/// just failed. Increments `lbtot` if the balancing algorithm selected a server other than `avoid`.
 pub fn admit(
     backend: &Backend,
     exchange: &Exchange,
@@ -76,6 +76,7 @@ pub(crate) fn admit_after(
         admit_with(&backend.balance, &servers, hash, direct, avoid, redispatch, exchange.priority);
     if let (Admission::Slot(slot), None) = (&admission, direct)
         && let Some(server) = slot.server()
+        && avoid.is_none_or(|failures| failures.latest.uid != server.uid)
     {
         server.counters.mine().lbtot.inc();
         backend.stats.counters.mine().lbtot.inc();

@@ -104,6 +104,23 @@ impl Run<'_> {
         Stop::Closed
     }
 
+    /// Ends an exchange that the client may repeat, because a reused server connection has closed. As in HAProxy,
+    /// only the default `Connect from` line is logged.
+    #[cold]
+    pub(super) fn finish_unanswered(&mut self) -> Stop {
+        let exchange = &self.exchange;
+        self.meter.flush(exchange, exchange.bytes_in, exchange.bytes_out);
+        exchange.count(|counters| counters.srv_abrt.inc());
+        if let Some(server) = &exchange.server {
+            server.counters.mine().srv_abrt.inc();
+        }
+        if exchange.frontend.log.readable_only {
+            crate::model::log::emit(exchange, clock::now(), &mut self.work.out);
+        }
+        self.close = true;
+        Stop::Closed
+    }
+
     /// Ends an exchange whose client disconnected.
     pub(super) fn finish_aborted(&mut self, phase: Phase) -> Stop {
         self.count_client_abort();

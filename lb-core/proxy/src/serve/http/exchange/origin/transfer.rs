@@ -436,10 +436,8 @@ impl Run<'_> {
                     return Ok(self.substitute(response, source));
                 }
                 // The server may have closed the reused connection just as the request was sent. Close the
-                // client connection without a response, so that the client can retry if that is safe. As in
-                // HAProxy, nothing is logged.
-                self.close = true;
-                return Err(Stop::Closed);
+                // client connection without a response, so that the client can retry if that is safe.
+                return Err(self.finish_unanswered());
             }
             NoResponse::Client(PumpError::Malformed | PumpError::Aborted) => {
                 (Cause::Proxy, Phase::Headers, 400)
