@@ -69,6 +69,11 @@ oracle:
 conversations COUNT="50000" SEED=`date +%s`:
     LB_DEMAND_TOOLS=1 LB_SEED={{SEED}} LB_CONVERSATIONS={{COUNT}} {{optimised}} --test suites -- --nocapture conformance::conversations::
 
+# Compare responses, log lines and counters with HAProxy 3.2 on CORPUS/cases/*/haproxy.cfg (needs root).
+corpus CORPUS *NAMES:
+    [ -n "${LB_PROGRAM:-}" ] || cargo build -p lb --release
+    set -f; tests/conformance/corpus/compare "${LB_PROGRAM:-target/release/lb}" {{quote(CORPUS)}} {{NAMES}}
+
 # micromamba installs consul, etcd and kube-apiserver from conda-forge if they are not on the PATH.
 # Test service discovery against real Consul and Kubernetes servers.
 registries:

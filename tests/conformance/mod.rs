@@ -1,4 +1,5 @@
 //! Recorded and random exchanges, compared with HAProxy.
 
 mod conversations;
+mod corpus;
 mod wire;

@@ -18,6 +18,7 @@ VARYING_ALIAS = re.compile(r"%(\{[^}]*\})?(T[a-zA-Z]?|t|tr[gl]?|ms|[cb]p|pid|rt|
 MASKS = {
     r"(?<=>)\w{3} [ \d]\d [\d:]{8} (.*?)\[\d+\]": r"DATE \1[PID]",
     r"\d\d/\w{3}/\d{4}:[\d:.]+": "DATE",
+    r"(?<=>1 )\d{4}-\S+ (\S+ \S+) \d+": r"DATE \1 PID",
     # A captured Date header, as text or in base64.
     r"\w{3}, \d\d \w{3} \d{4} [\d:]{8} GMT|\w{34}BHTVQ=": "DATE",
     r":\d{5}\b": ":PORT",
@@ -46,12 +47,12 @@ def deterministic(config: str) -> str:
     """Replaces the times, ports and random values in a configuration's own log formats with a constant, and the
     balancing algorithms whose choices vary from run to run with round robin. Adds a log if there is none."""
     config = re.sub(r"\bbalance\s+(leastconn|random)\S*", "balance roundrobin", config)
-    if not re.search(r"(?m)^\s*defaults\b", config):
+    if re.findall(r"(?m)^\s*(defaults|frontend|backend|listen)\b", config)[:1] != ["defaults"]:
         config = re.sub(r"(?m)^\s*(frontend|backend|listen)\b", r"defaults\n\1", config, count=1)
     log = "" if f":{LOG_PORT} " in config else f"\n log 127.0.0.1:{LOG_PORT} local0\n option httplog"
     config = re.sub(r"(?m)^\s*defaults\b(?!.* from ).*", rf"\g<0>\n balance roundrobin{log}", config)
     # The point at which a long line is cut would depend on the digits of its timers.
-    config = config.replace(f":{LOG_PORT} ", f":{LOG_PORT} len 8192 ")
+    config = re.sub(rf":{LOG_PORT} (len \d+ )?", f":{LOG_PORT} len 8192 ", config)
     return re.sub(r"(?m)^.*(log-format|unique-id-format|setenv).*", lambda line: VARYING_ALIAS.sub("0", line[0]), config)
 
 
@@ -103,11 +104,11 @@ class Recorder:
                         break
         return responses
 
-    def records(self) -> Records:
+    def records(self, columns: re.Pattern[str] = COUNTERS) -> Records:
         self.settle()
         return Records(self.lines.copy(), {
             f"{column} of {row['# pxname']}/{row['svname']}": value
-            for row in self.stats() for column, value in row.items() if COUNTERS.fullmatch(column)})
+            for row in self.stats() for column, value in row.items() if columns.fullmatch(column)})
 
 
 def differences(ours: Records, theirs: Records) -> Iterator[str]:

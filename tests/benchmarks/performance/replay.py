@@ -18,6 +18,8 @@ from scenarios import BROWSER, LOG_PORT, STATS_PORT, nginx_config
 ORIGIN_PORT = 60999
 MIX_SIZE = 40
 BODY = "a" * 2000
+# The server responds with these on receiving X-Status. For 444, nginx closes the connection instead.
+FAULTS = 404, 500, 444
 
 
 @dataclass(frozen=True)
@@ -29,13 +31,16 @@ class Case:
 
 
 def launch(
-    stack: contextlib.ExitStack, program: Path, threads: int, edit: Callable[[str], str] = str
+    stack: contextlib.ExitStack, program: Path, threads: int, edit: Callable[[str], str] = str,
+    origin: contextlib.ExitStack | None = None,
 ) -> tuple[int, Recorder]:
+    """Starts the current directory's case in a new network namespace. Closing `origin` stops only the server."""
     isolate_network()
     make_all_addresses_local()
     recorder = Recorder(stack, "127.0.0.1")
-    server = f"server {{ listen 127.0.0.1:{ORIGIN_PORT}; default_type text/html; return 200 {BODY}; }}"
-    start_nginx(stack, LOAD_CPU, "127.0.0.1", nginx_config(server), ORIGIN_PORT)
+    faults = " ".join(f"if ($http_x_status = {status}) {{ return {status}; }}" for status in FAULTS)
+    server = f"server {{ listen 127.0.0.1:{ORIGIN_PORT}; default_type text/html; {faults} return 200 {BODY}; }}"
+    start_nginx(origin or stack, LOAD_CPU, "127.0.0.1", nginx_config(server), ORIGIN_PORT)
     text = Path("haproxy.cfg").read_text("latin-1")
     text = with_mocks(text, lambda _: f"127.0.0.1:{ORIGIN_PORT}", threads, f"127.0.0.1:{LOG_PORT}")
     Path("live.cfg").write_text(f"global\n stats socket 127.0.0.1:{STATS_PORT}\n{edit(text)}", "latin-1")

@@ -10,7 +10,8 @@ from pathlib import Path
 def copy_cases(directory: Path) -> list[Path]:
     """Copies the corpus into the current directory, creates its certificates, and returns its configurations."""
     cases = Path(shutil.copytree(directory / "cases", "cases")).resolve()
-    runpy.run_path(str(directory / "score"))["make_certificates"](cases / "_pki")
+    if (directory / "score").exists():
+        runpy.run_path(str(directory / "score"))["make_certificates"](cases / "_pki")
     return sorted(cases.glob("*/haproxy.cfg"))
 
 
@@ -38,7 +39,7 @@ def with_mocks(text: str, mock: Callable[[str], str], threads: int = 1, log: str
         if words[0] in ("global", "defaults", "frontend", "backend", "listen", "peers", "ring", "program"):
             kind, section = (words + [""])[:2]
         if log and words[0] == "log":
-            result.append(" log global" if words[1] == "global" else f" log {log} local0")
+            result.append(" log global" if words[1] == "global" else f" log {log} {' '.join(words[2:])}")
         if kind == "program" or re.match(dropped, " ".join(words)):
             continue
         options = " ".join(re.findall(r"(?<= )(?:(?:cookie|weight|redir|id) \S+|backup\b|disabled\b)", " ".join(words[1:]).join("  ")))
