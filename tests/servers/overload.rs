@@ -53,6 +53,20 @@ fn an_abandoned_request_keeps_its_slot_until_the_response() {
 }
 
 #[test]
+fn an_abandoned_subrequest_keeps_its_slot() {
+    let (origin, gate) = gated_origin();
+    let closed = gate.write();
+    let site = Site::running(&format!(
+        "listen l\n bind <0>\n http-request forward-auth auth timeout 500ms\nbackend auth\n server s {} maxconn 1",
+        origin.address
+    ));
+    assert_eq!(status(&mut send(&site, "/")), 504);
+    assert_eq!(site.stat("auth", "s", "scur"), "1");
+    drop(closed);
+    wait_until("the response", || site.stat("auth", "s", "scur") == "0");
+}
+
+#[test]
 fn the_server_learns_of_the_close_and_the_slot_is_freed_in_the_end() {
     for (sent, end) in [
         ("", "close"),

@@ -4,6 +4,7 @@
 //! server sends something or closes. That limit also bounds the number of these tasks.
 
 use crate::model::exchange::Exchange;
+use crate::model::plan::current;
 use crate::upstream::connection::Upstream;
 use lb_wire::http::{Link, Response};
 use lb_wire::net::{Buffer, Deadline};
@@ -22,24 +23,18 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
 /// An HTTP/1 server receives the close at once, as a half-close. A cancelled stream gives no sign of when its work ends,
 /// so one that `awaits_head` of a complete request stays open, unless `option abortonclose` is set explicitly.
 #[cold]
-pub(crate) fn release(
-    mut upstream: Box<Upstream>,
-    exchange: &Exchange,
-    generation: u64,
-    since: Instant,
-    awaits_head: bool,
-) {
+pub(crate) fn release(mut upstream: Box<Upstream>, exchange: &Exchange, since: Instant, awaits_head: bool) {
     let (Some(backend), Some(server)) = (exchange.backend.clone(), upstream.slot.server().map(Arc::clone))
     else {
         return;
     };
     let must_cancel =
         upstream.io.is_multiplexed() && (!awaits_head || backend.options.abortonclose == Some(true));
-    if server.limit() == 0 || must_cancel {
+    if server.limit() == 0 || must_cancel || phase() >= Phase::Draining {
         return;
     }
     let timeout = exchange.server_timeout(&backend).filter(|timeout| !timeout.is_zero());
-    let row = exchange.row(generation);
+    let row = exchange.row(current::plan().map_or(0, |plan| plan.generation));
     crate::base::task::spawn(async move {
         let woken = poll_fn(|cx| Poll::Ready(watch_phase(cx.waker()))).await;
         // The entry lets `show sess` explain the occupied slot, and `shutdown sessions` free it.

@@ -17,26 +17,6 @@ pub(crate) fn record_abandoned(backend: &Backend, server: &Server, key: RequestK
     }
 }
 
-/// A wait for a server, which counts as abandoned if it is dropped before [`Self::end`].
-pub(super) struct Wait<'a> {
-    pub(super) backend: &'a Backend,
-    pub(super) server: &'a Server,
-    pub(super) key: RequestKey,
-    pub(super) since: Instant,
-}
-
-impl Wait<'_> {
-    pub(super) fn end(self) {
-        std::mem::forget(self);
-    }
-}
-
-impl Drop for Wait<'_> {
-    fn drop(&mut self) {
-        record_abandoned(self.backend, self.server, self.key, self.since);
-    }
-}
-
 impl Exchange {
     /// Reports a failure after the response head, or after the connection in TCP mode, to the balancing algorithm.
     #[cold]

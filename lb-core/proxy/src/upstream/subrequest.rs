@@ -6,10 +6,10 @@ use crate::model::exchange::Exchange;
 use crate::model::server::{RequestKey, Server};
 use crate::upstream::connection::Upstream;
 use crate::upstream::detached::Detached;
-use crate::upstream::judgement::Wait;
+use crate::upstream::judgement::record_abandoned;
 use crate::upstream::proxy_header::reuse_key;
 use crate::upstream::response_reader::{ReadError, ResponseReader};
-use crate::upstream::{pool, shared};
+use crate::upstream::{abandoned, pool, shared};
 use haproxy_cfg_parser::model::HttpReuse;
 use lb_wire::clock;
 use lb_wire::http::h1::{ConnectionHeader, write_request};
@@ -17,6 +17,7 @@ use lb_wire::http::{End, Link};
 use lb_wire::net::Deadline;
 use std::future::poll_fn;
 use std::sync::Arc;
+use std::time::Instant;
 
 pub use super::response_reader::Limits;
 
@@ -61,12 +62,14 @@ impl Detached {
             let server = slot.server().ok_or(Failure::Unreachable)?;
             let new = io.map(|io| shared::into_link(server, io, &self.exchange, policy));
             let new = new.or_else(|| self.stream.take().map(Link::Stream));
-            let mut link = new.or(pooled).ok_or(Failure::Unreachable)?;
+            let io = new.or(pooled).ok_or(Failure::Unreachable)?;
             let sent_at = clock::now();
-            let key = RequestKey::of(&self.exchange);
-            let wait = Wait { backend: &self.backend, server, key, since: sent_at };
-            let result = round_trip(&mut link, &mut self.exchange, body, &reader).await;
-            wait.end();
+            let mut running = Running { upstream: None, exchange: &mut self.exchange, sent_at };
+            let upstream = running.upstream.insert(Upstream { tie: None, io, in_use, slot, reused });
+            let result = round_trip(&mut upstream.io, running.exchange, body, &reader).await;
+            let Upstream { io: link, in_use, slot, .. } = running.upstream.take().ok_or(Failure::Closed)?;
+            drop(running);
+            let server = slot.server().ok_or(Failure::Unreachable)?;
             let is_reusable = match result {
                 Err(Failure::Closed) if reused && is_repeatable => {
                     may_reuse = false;
@@ -104,6 +107,25 @@ impl Detached {
                 Link::Own(_) => {}
             }
             return Ok(());
+        }
+    }
+}
+
+/// A subrequest at its server. It counts as abandoned if it is dropped with its connection.
+struct Running<'a> {
+    upstream: Option<Upstream>,
+    exchange: &'a mut Exchange,
+    sent_at: Instant,
+}
+
+impl Drop for Running<'_> {
+    fn drop(&mut self) {
+        let exchange = &*self.exchange;
+        if let (Some(upstream), Some(backend), Some(server)) =
+            (self.upstream.take(), &exchange.backend, &exchange.server)
+        {
+            record_abandoned(backend, server, RequestKey::of(exchange), self.sent_at);
+            abandoned::release(Box::new(upstream), exchange, self.sent_at, exchange.response.status == 0);
         }
     }
 }

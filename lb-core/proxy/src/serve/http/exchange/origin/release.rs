@@ -50,7 +50,7 @@ impl Run<'_> {
         {
             self.keep_server(&backend, *upstream);
         } else if self.exchange.termination.cause == Cause::Client {
-            abandoned::release(upstream, &self.exchange, self.client.plan.generation, clock::now(), false);
+            abandoned::release(upstream, &self.exchange, clock::now(), false);
         }
     }
 

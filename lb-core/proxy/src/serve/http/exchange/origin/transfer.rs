@@ -163,14 +163,7 @@ impl Run<'_> {
             Err(reason) => {
                 let client_retries = upstream.reused && !(retry.repeatable && retry_on.empty_response);
                 if reason.is_client_error() {
-                    let generation = self.client.plan.generation;
-                    abandoned::release(
-                        upstream,
-                        &self.exchange,
-                        generation,
-                        upload.last_progress,
-                        upload.is_done(),
-                    );
+                    abandoned::release(upstream, &self.exchange, upload.last_progress, upload.is_done());
                 } else {
                     // Release the server connection before logging, so that the logged connection counts
                     // exclude this exchange.
