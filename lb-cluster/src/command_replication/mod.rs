@@ -428,4 +428,6 @@ impl SharedState {
 }
 
 #[cfg(test)]
+mod released_tests;
+#[cfg(test)]
 mod tests;

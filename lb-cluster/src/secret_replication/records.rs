@@ -175,4 +175,9 @@ mod tests {
         assert_eq!(notes.write(NodeId(1), 5, "7".into(), body(1)), Ok(()));
         assert!(notes.size < MAX_TOTAL_SIZE);
     }
+
+    #[test]
+    fn digest_keeps_its_released_value() {
+        assert_eq!(version_hash("a", Version { count: 1, node: NodeId(2) }), 0xb17d_3ee1_4d49_857f);
+    }
 }

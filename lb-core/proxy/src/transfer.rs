@@ -295,6 +295,7 @@ mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
     use crate::testing::plan;
+    use haproxy_cfg_parser::{Source, SystemWorld, parse};
 
     #[test]
     fn other_versions_and_damaged_data_are_tolerated_or_rejected() {
@@ -314,5 +315,22 @@ mod tests {
             let _ = new.tables.all()[0].import(&table[..length]);
             assert_eq!(new.tables.all()[0].used(), usize::from(length == table.len()));
         }
+    }
+
+    /// The values are from the state that a worker of 0.4 sent to its successor.
+    #[test]
+    fn hashes_equal_those_of_0_4() {
+        let text = "global\n set-var proc.pinned str(red)\nbackend b\n option httpchk GET /ready\n \
+                    http-check expect status 200\n server s 127.0.0.1:1 check inter 1h\n";
+        let state = serde_json::to_value(State::capture(&plan(text, None).unwrap(), b"")).unwrap();
+        let server = &state["settings"]["backends"]["b"]["servers"]["s"];
+        assert_eq!(server["backend_checks"], 4532724054095442377_u64);
+        assert_eq!(server["configured"]["address"], 17740129608303227806_u64);
+        assert_eq!(server["configured"]["checks"], 14329260899477363906_u64);
+        assert_eq!(state["assignments"], 4259668338296297063_u64);
+        // Compiling this line needs the discovery module.
+        let source = Source::new("test.cfg", "backend b\n discover file servers\n");
+        let (config, _) = parse(&[source], &SystemWorld::default());
+        assert_eq!(pinned::hash(&config.proxies[0].discover[0]), 8967651319427425315);
     }
 }

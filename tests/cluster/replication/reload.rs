@@ -106,3 +106,19 @@ fn stored_acl_edits_survive_the_changed_reading_of_lists() {
     trio.settle();
     assert_eq!(["/b1", "/b2"].map(|path| get(trio.front(1), path, &[]).status), [404, 410]);
 }
+
+/// Each check reserves a descriptor, and so lowers the automatic `maxconn`, as an upgrade may.
+#[test]
+fn stored_limits_survive_a_change_of_the_automatic_maxconn() {
+    let mut trio = Trio::start();
+    trio.command(1, "set maxconn global 77");
+    trio.command(1, "set maxconn frontend own 66");
+    trio.set_backend_lines(1, " server c1 127.0.0.1:4 check\n server c2 127.0.0.1:5 check\n");
+    trio.kill(1);
+    trio.start_node(1);
+    trio.settle();
+    assert!(trio.command(1, "show info").contains("\nMaxconn: 77\n"));
+    let statistics = trio.command(1, "show stat");
+    let frontend = statistics.lines().find(|row| row.starts_with("own,FRONTEND,")).unwrap();
+    assert_eq!(frontend.split(',').nth(6), Some("66"));
+}

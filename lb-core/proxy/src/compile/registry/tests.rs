@@ -72,7 +72,7 @@ fn changed_settings_override_runtime_state() {
 
 #[test]
 fn check_fingerprints_are_stable_across_builds() {
-    assert_eq!(haproxy_cfg_parser::fingerprint::fingerprint(&"a"), 0x06c8_8f6f_46b0_473b);
+    assert_eq!(haproxy_cfg_parser::pinned::hash(&"a"), 0x06c8_8f6f_46b0_473b);
     let definition = |text: &str| compile(text, None).backends.load()[0].watches.load()[0].definition();
     assert_eq!(definition(TWO), definition(&format!("\n{TWO}")), "line numbers are excluded");
     assert_eq!(
