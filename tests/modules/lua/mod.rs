@@ -452,3 +452,22 @@ fn scripts_load_on_a_system_without_ca_certificates() {
         assert_eq!(output.status.success(), is_valid, "{}", String::from_utf8_lossy(&output.stderr));
     }
 }
+
+#[test]
+fn a_script_that_skips_forward_auth_admits_no_forged_identity() {
+    let origin = Origin::start(|request| response(200, "", request.header("x-user").unwrap_or("nobody")));
+    let proxies = format!(
+        "listen f\n bind <0>\n http-request lua.a\n http-request forward-auth auth copy-headers x-user\n \
+         server s {}\nbackend auth\n http-request deny",
+        origin.address
+    );
+    for body in ["return act.STOP", "core.msleep(1) return act.STOP"] {
+        let mut site = Site::new();
+        start(
+            &mut site,
+            &format!("core.register_action('a', {{'http-req'}}, function() {body} end)"),
+            &proxies,
+        );
+        assert_eq!(get(site.at[0], "/", &[("x-user", "root")]).text(), "nobody", "{body}");
+    }
+}

@@ -165,6 +165,8 @@ pub struct Ruleset {
     rules: Arc<[Rule]>,
     /// Index that skips rules that cannot match. Only built for long rule lists.
     selector: Option<Arc<Selector>>,
+    /// The implicit rules that run when any rule accepts the request, and thereby skips the others.
+    safeguards: Option<Arc<[Rule]>>,
 }
 
 struct Rule {
@@ -183,6 +185,18 @@ struct Rule {
 }
 
 impl Rule {
+    /// Returns an implicit rule that runs the [`Action::safeguard`] of this rule.
+    fn safeguard(&self) -> Option<Self> {
+        Some(Self {
+            condition: None,
+            action: self.action.safeguard()?,
+            name: SAFEGUARD,
+            preserves_samples: false,
+            place: None,
+            unconditional: None,
+        })
+    }
+
     /// Runs the action, and reports it to the exchange's recorder, if any.
     fn run_recorded(&self, exchange: &mut Exchange) -> Verdict {
         let Some(recorder) =
@@ -212,9 +226,10 @@ impl Ruleset {
         self.rules.get(next.checked_sub(1)?)?.place.as_ref().map(ToString::to_string)
     }
 
-    /// Records the rule that waited at `next` as the last rule, if its `verdict` ends the ruleset.
+    /// Concludes the ruleset if the `verdict` of the rule that waited at `next` ends it.
     pub(crate) fn record_waited(&self, next: usize, verdict: &Verdict, exchange: &mut Exchange) {
         if !matches!(verdict, Verdict::Continue) {
+            self.run_safeguards(verdict, exchange);
             self.record_last(next, exchange);
         }
     }
@@ -229,12 +244,21 @@ impl Ruleset {
         let mut compiled = take_hash_rules(kind, context);
         for rule in rules {
             let rule = compile(rule, kind, context);
-            let safeguard = rule.as_ref().and_then(|rule| add_safeguards(rule, &mut compiled));
+            let safeguard = rule.as_ref().filter(|rule| rule.condition.is_some()).and_then(Rule::safeguard);
             compiled.extend(take_hash_rules(kind, context).into_iter().chain(rule).chain(safeguard));
         }
         let rules: Arc<[Rule]> = compiled.into();
         let selector = Selector::new(rules.iter().map(|rule| rule.condition.as_ref())).map(Arc::from);
-        Self { rules, selector }
+        let safeguards: Vec<Rule> = rules.iter().filter_map(Rule::safeguard).collect();
+        Self { rules, selector, safeguards: (!safeguards.is_empty()).then(|| safeguards.into()) }
+    }
+
+    fn run_safeguards(&self, verdict: &Verdict, exchange: &mut Exchange) {
+        if let (Verdict::Accept, Some(safeguards)) = (verdict, &self.safeguards) {
+            for rule in safeguards.iter() {
+                rule.action.run(exchange);
+            }
+        }
     }
 
     /// Returns whether the rules certainly admit an open connection that keeps its sticky counters. Runs no action.
@@ -304,6 +328,7 @@ impl Ruleset {
                     Verdict::Continue => walk.forget(),
                     wait @ Verdict::Wait(_) => return wait,
                     verdict => {
+                        self.run_safeguards(&verdict, exchange);
                         exchange.ended_by(rule.place.as_ref());
                         return verdict;
                     }
@@ -359,36 +384,6 @@ impl Ruleset {
         }
         Some(Verdict::Continue)
     }
-}
-
-/// Adds the [`Action::safeguard`] of `rule` to the `earlier` rules that can skip it. Returns the implicit rule that must
-/// follow `rule` if its own condition can.
-fn add_safeguards(rule: &Rule, earlier: &mut Vec<Rule>) -> Option<Rule> {
-    struct Sequence(Box<dyn Action>, Box<dyn Action>);
-    impl Action for Sequence {
-        fn run(&self, exchange: &mut Exchange) -> Verdict {
-            self.0.run(exchange);
-            self.1.run(exchange)
-        }
-    }
-    let action = rule.action.safeguard()?;
-    for mut other in std::mem::take(earlier) {
-        if other.name == "allow"
-            && let Some(safeguard) = rule.action.safeguard()
-        {
-            other.action = Box::new(Sequence(safeguard, other.action));
-        }
-        earlier.push(other);
-    }
-    rule.condition.as_ref()?;
-    Some(Rule {
-        condition: None,
-        action,
-        name: SAFEGUARD,
-        preserves_samples: false,
-        place: None,
-        unconditional: None,
-    })
 }
 
 /// Takes the implicit rules that wait for password hashes, if a ruleset of this kind can run them.
