@@ -100,6 +100,8 @@ fn a_boolean_claim_works_as_text_and_as_a_number() {
         "jwt.claim(a),bool",
         "jwt.claim(a),iif(y,n) y",
         "var(txn.a) -m bool",
+        "var(txn.c) -m bool",
+        "var(txn.d) -m bool",
         "var(txn.a) -m str true",
         "var(txn.b),not -m int 0",
     ];
@@ -109,7 +111,8 @@ fn a_boolean_claim_works_as_text_and_as_a_number() {
         .map(|(n, test)| format!("http-request deny if {{ jwt.claim(sub) {n} }} {{ {test} }}"))
         .collect();
     let site = Site::running(&config(&format!(
-        "{}\n http-request set-var(txn.a) jwt.claim(a)\n http-request set-var-fmt(txn.b) %[jwt.claim(a)]\n {}",
+        "{}\n http-request set-var(txn.a) jwt.claim(a)\n http-request set-var-fmt(txn.b) %[jwt.claim(a)]\n \
+         http-request set-var(txn.c) var(txn.b)\n http-request set-var(txn.c) var(txn.c),set-var(txn.d)\n {}",
         issuer.rule(),
         rules.join("\n ")
     )));

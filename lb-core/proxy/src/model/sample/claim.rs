@@ -3,31 +3,51 @@
 //! `jwt.claim` returns text, so that headers and string patterns see `true`. An ordinary cast turns that word into 0.
 
 use super::converter::Converter;
+use super::scan;
 use crate::base::sample::Sample;
 use crate::model::exchange::Exchange;
 use crate::model::plan::Context;
-use haproxy_cfg_parser::model::{ActionArg, Arg, Expr, FormatPart};
+use haproxy_cfg_parser::model::{ActionArg, Arg, Call, Expr, Proxy, VarName};
+use std::collections::HashSet;
 
 const FETCH: &str = "jwt.claim";
 
-/// Returns whether `expr` reads a claim, or a variable that a rule sets to one.
-pub(super) fn is_claim(expr: &Expr, context: &Context<'_>) -> bool {
-    let ("var", Some(Arg::Var(variable))) = (expr.fetch.name, expr.fetch.args.first()) else {
-        return expr.fetch.name == FETCH;
-    };
-    let mut rules =
-        context.config.proxies.iter().flat_map(|proxy| proxy.http_request.iter().chain(&proxy.http_response));
-    context.uses(|name| name == FETCH)
-        && rules.any(|rule| match &rule.action.args[..] {
-            [ActionArg::Var(name), ActionArg::Expr(value), ..] => {
-                name == variable && value.fetch.name == FETCH
-            }
-            [ActionArg::Var(name), ActionArg::Format(value), ..] => {
-                name == variable
-                    && matches!(&value.parts[..], [FormatPart::Expr { expr, .. }] if expr.fetch.name == FETCH)
-            }
-            _ => false,
-        })
+/// Returns whether `expr` reads a claim, directly or through any number of variables.
+pub(crate) fn is_claim(expr: &Expr, context: &Context<'_>) -> bool {
+    let mut pending = vec![expr];
+    let mut visited = HashSet::new();
+    while let Some(expr) = pending.pop() {
+        if expr.fetch.name == FETCH {
+            return true;
+        }
+        if let Some(variable) = variable_of(&expr.fetch, "var")
+            && context.uses(|name| name == FETCH)
+            && visited.insert(variable)
+        {
+            pending.extend(context.config.proxies.iter().flat_map(|proxy| sources(proxy, variable)));
+        }
+    }
+    false
+}
+
+/// Returns the first argument of `call`, if it calls `keyword` with a variable.
+fn variable_of<'a>(call: &'a Call, keyword: &str) -> Option<&'a VarName> {
+    match call.args.first() {
+        Some(Arg::Var(name)) if call.name == keyword => Some(name),
+        _ => None,
+    }
+}
+
+/// Returns the expressions that an action or a converter in `proxy` stores in `variable`.
+fn sources<'a>(proxy: &'a Proxy, variable: &VarName) -> Vec<&'a Expr> {
+    let mut sources = scan::expressions(proxy);
+    sources.retain(|expr| expr.converters.iter().any(|call| variable_of(call, "set-var") == Some(variable)));
+    for rule in scan::rules(proxy) {
+        if matches!(rule.action.args.first(), Some(ActionArg::Var(name)) if name == variable) {
+            sources.extend(rule.action.args.iter().flat_map(scan::in_argument));
+        }
+    }
+    sources
 }
 
 /// An implicit converter that turns the text `true` into a boolean. Some providers also send booleans as strings.

@@ -5,11 +5,12 @@
 //! evaluation involves no name lookups. The parser's tables define each keyword's name and
 //! arguments; [`fetch::rows`] and [`converter::rows`] list the implementations.
 
-mod claim;
+pub(crate) mod claim;
 mod conditions;
 pub mod converter;
 mod expr;
 pub mod fetch;
+pub(crate) mod scan;
 mod vars;
 
 pub(crate) use conditions::Conditions;
