@@ -135,6 +135,8 @@ pub mod rule {
         #[doc(hidden)]
         pub use crate::compat::rule_action::*;
         pub use crate::model::rule::action::*;
+        #[doc(hidden)]
+        pub use crate::model::sample::scan::expressions;
     }
 }
 

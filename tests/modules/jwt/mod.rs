@@ -147,6 +147,9 @@ fn a_claim_that_is_read_too_early_is_reported() {
         let config = format!("frontend f\n bind <0>\n acl banned jwt.claim(sub) a\n {frontend}\n default_backend b\nbackend b\n {backend}")
             .replace("DENY", "http-request deny if { jwt.claim(sub) a }")
             .replace("AUTH", "http-request jwt-auth jwks http://<1>/ issuer a audience b algorithm RS256");
-        assert_eq!(site.check(&config).unwrap().contains("has no value here"), is_reported, "{config}");
+        for reader in ["jwt.claim(sub)", "var(txn.jwt_auth.claims),lower"] {
+            let config = config.replace("jwt.claim(sub)", reader);
+            assert_eq!(site.check(&config).unwrap().contains("has no value here"), is_reported, "{config}");
+        }
     }
 }

@@ -1,15 +1,17 @@
-//! Warns about lines that read `jwt.claim` before any `jwt-auth` rule can have run.
+//! Warns about lines that read claims before any `jwt-auth` rule can have run.
 
 use haproxy_cfg_parser::diagnostic::ADVISORY;
-use haproxy_cfg_parser::model::{Arg, Condition, Expr, Place, Proxy, Rule, Test};
+use haproxy_cfg_parser::model::{Arg, Condition, Expr, Place, Proxy, Rule, Scope, Test};
 use lb_proxy::plan::Context;
-use lb_proxy::rule::action::can_select;
+use lb_proxy::rule::action::{can_select, expressions};
 use std::collections::{BTreeSet, HashSet};
 
 pub(crate) fn check(context: &mut Context<'_>) {
     let config = context.config;
-    let readers: HashSet<Place> =
+    let mut readers: HashSet<Place> =
         config.uses.of(|word| word.name == "jwt.claim").map(|used| used.place).collect();
+    let all = config.proxies.iter().flat_map(expressions);
+    readers.extend(all.filter(|expr| reads_variable(expr)).map(|expr| expr.place.clone()));
     if readers.is_empty() {
         return;
     }
@@ -29,10 +31,20 @@ pub(crate) fn check(context: &mut Context<'_>) {
         }
     }
     for place in places {
-        let text = "'jwt.claim' has no value here, because no 'jwt-auth' rule has run yet, so a condition on it never \
-                    matches. Move this line after 'jwt-auth'.";
+        let text = "'jwt.claim' or 'txn.jwt_auth.claims' has no value here, because no 'jwt-auth' rule has run yet, \
+                    so a condition on it never matches. Move this line after 'jwt-auth'.";
         context.warning(place, format!("{text}{ADVISORY}"));
     }
+}
+
+fn reads_variable(expr: &Expr) -> bool {
+    let mut args = std::iter::once(&expr.fetch).chain(&expr.converters).flat_map(|call| &call.args);
+    args.any(|arg| match arg {
+        Arg::Var(variable) => variable.scope == Scope::Txn && variable.name == "jwt_auth.claims",
+        // Converters such as `concat` take the name as text.
+        Arg::Str(name) => name == "txn.jwt_auth.claims",
+        _ => false,
+    })
 }
 
 fn first_check(proxy: &Proxy) -> Option<usize> {
