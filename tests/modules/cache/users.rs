@@ -106,3 +106,27 @@ fn a_background_refresh_does_not_store_a_page_that_has_become_personal() {
         assert_eq!(get(site.at[0], "/", &[]).text(), "guest");
     }
 }
+
+#[test]
+fn credentials_that_depend_on_the_client_are_personal() {
+    let (mut site, origin) = (Site::new(), origin());
+    site.write(
+        "s.lua",
+        "core.register_action('set', {'http-req'}, function(t) t.http:req_set_header('authorization', 'a') end)\n\
+         core.register_action('rep', {'http-req'}, function(t) t.http:req_rep_header('authorization', 'x', 'a') end)",
+    );
+    for rule in [
+        "set-header authorization ann if { src 127.0.0.0/8 }",
+        "del-header authorization if { src 127.0.0.0/8 }",
+        "replace-header authorization .* %[src]",
+        "replace-value authorization .* %[src]",
+        "set-headers-bin req.hdrs_bin",
+        "lua.set",
+        "lua.rep",
+    ] {
+        let rules = format!("http-request set-header authorization x\n http-request {rule}");
+        site.start(&format!("global\n lua-load s.lua\n{}", config("", LOOKUP, &rules, &origin)));
+        let [first, second] = [(); 2].map(|()| get(site.at[0], "/?max-age=600", &[]).text());
+        assert_ne!(first, second, "{rule}");
+    }
+}

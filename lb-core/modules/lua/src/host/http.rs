@@ -132,6 +132,17 @@ fn field_name(name: &[u8]) -> Result<HeaderKey, String> {
         .ok_or_else(|| format!("invalid header name '{}'", name.escape_ascii()))
 }
 
+fn on_header_changed(exchange: &mut Exchange, kind: Kind, key: &HeaderKey) {
+    match key.id() {
+        _ if kind.is_response() => {}
+        HeaderId::Host => {
+            exchange.request.follow_host();
+        }
+        HeaderId::Authorization if exchange.request.headers.contains(key) => exchange.mark_authenticated(),
+        _ => {}
+    }
+}
+
 fn write_header(frame: &mut Frame<'_>, args: &Args, write: fn(&mut Headers, &HeaderKey, &[u8])) -> Outcome {
     let ((exchange, kind), key, value) =
         (editable(frame, args.flag(0))?, field_name(&args.bytes(1)?)?, args.bytes(2)?);
@@ -143,9 +154,7 @@ fn write_header(frame: &mut Frame<'_>, args: &Args, write: fn(&mut Headers, &Hea
         return Ok(false.into());
     }
     write(headers(exchange, kind), &key, &value);
-    if key.id() == HeaderId::Host && !kind.is_response() {
-        exchange.request.follow_host();
-    }
+    on_header_changed(exchange, kind, &key);
     Ok(true.into())
 }
 
@@ -158,9 +167,7 @@ fn replace_header(_: &super::Environment, frame: &mut Frame<'_>, args: &Args) ->
             if args.flag(4) { replace_elements(&pattern, line, &with) } else { pattern.compose(line, &with) };
         new.inspect(|new| growth += new.len().saturating_sub(line.len()))
     });
-    if key.id() == HeaderId::Host && !kind.is_response() {
-        exchange.request.follow_host();
-    }
+    on_header_changed(exchange, kind, &key);
     if !exchange.reserve_rewrite_space(kind, growth) {
         frame.effects.verdict = Some(crate::rule::internal_error(kind, exchange));
     }

@@ -5,17 +5,15 @@ use super::{HTTP, RESPONSES, headers};
 use crate::base::pattern::{Matcher, Pattern};
 use crate::base::sample::Sample;
 use crate::model::exchange::Exchange;
-use crate::model::rule::action::{
-    Action, ActionBuilder, ActionSpec, BuildResult, Error, act, action, with_text,
-};
+use crate::model::rule::action::{ActionBuilder, ActionSpec, BuildResult, Error, act, action, with_text};
 use crate::model::rule::{Kind, Verdict};
-use haproxy_cfg_parser::model::{ActionArg, Arg, FormatPart, Scope};
+use haproxy_cfg_parser::model::ActionArg;
 use haproxy_cfg_parser::raw;
 use lb_wire::http::{HeaderId, HeaderKey};
 
 pub(super) const ROWS: &[ActionSpec] = &[
     action("set-header", HTTP, |build| {
-        let write = act((key(build)?, build.format(1)?, build.kind), |(key, format, kind), exchange| {
+        act((key(build)?, build.format(1)?, build.kind), |(key, format, kind), exchange| {
             with_text(format, exchange, |value, exchange| {
                 if !exchange.reserve_rewrite_space(*kind, key.name().len() + value.len()) {
                     return exchange.rewrite_failed(*kind);
@@ -24,11 +22,10 @@ pub(super) const ROWS: &[ActionSpec] = &[
                 on_header_changed(*kind, key, exchange);
                 Verdict::Continue
             })
-        })?;
-        mark_credentials(write, build)
+        })
     }),
     action("add-header", HTTP, |build| {
-        let write = act((key(build)?, build.format(1)?, build.kind), |(key, format, kind), exchange| {
+        act((key(build)?, build.format(1)?, build.kind), |(key, format, kind), exchange| {
             with_text(format, exchange, |value, exchange| {
                 if !exchange.reserve_rewrite_space(*kind, key.name().len() + value.len()) {
                     return exchange.rewrite_failed(*kind);
@@ -37,8 +34,7 @@ pub(super) const ROWS: &[ActionSpec] = &[
                 on_header_changed(*kind, key, exchange);
                 Verdict::Continue
             })
-        })?;
-        mark_credentials(write, build)
+        })
     }),
     action("del-header", HTTP, del_header),
     action("replace-header", HTTP, |build| replace(build, false)),
@@ -64,30 +60,6 @@ fn key(build: &ActionBuilder<'_, '_>) -> Result<HeaderKey, Error> {
     } else {
         Ok(HeaderKey::new(&raw::bytes(name)))
     }
-}
-
-/// Makes the action `write` mark its request as authenticated if it computes `Authorization`, as from a cookie. A value
-/// that is the same for all clients is lb's own credential.
-fn mark_credentials(write: Box<dyn Action>, build: &ActionBuilder<'_, '_>) -> BuildResult {
-    let is_constant = |part: &FormatPart| match part {
-        FormatPart::Text(_) => true,
-        FormatPart::Alias { .. } => false,
-        FormatPart::Expr { expr, .. } => {
-            let mut args = std::iter::once(&expr.fetch).chain(&expr.converters).flat_map(|call| &call.args);
-            matches!(expr.fetch.name, "str" | "env" | "var")
-                && expr.converters.iter().all(|call| call.name != "concat")
-                && args.all(|arg| !matches!(arg, Arg::Var(name) if name.scope != Scope::Proc))
-        }
-    };
-    let is_computed =
-        matches!(build.args.get(1), Some(ActionArg::Format(format)) if !format.parts.iter().all(is_constant));
-    if !is_computed || build.kind.is_response() || key(build)?.id() != HeaderId::Authorization {
-        return Ok(write);
-    }
-    act(write, |write, exchange| {
-        exchange.mark_authenticated();
-        write.run(exchange)
-    })
 }
 
 /// Compiles `del-header NAME [-m METHOD]`.

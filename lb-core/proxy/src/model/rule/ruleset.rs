@@ -6,6 +6,7 @@ use crate::base::http::message::Message;
 use crate::base::sample::Place;
 use crate::model::acl::selector::{self, Walk};
 use crate::model::acl::{Condition, Outcome, Selector};
+use crate::model::auth::credentials;
 use crate::model::exchange::{Cause, Exchange, Phase};
 use crate::model::plan::Context;
 use crate::model::recorder::StandIns;
@@ -417,7 +418,11 @@ fn compile(rule: &model::Rule, kind: Kind, context: &mut Context<'_>) -> Option<
     context.here = rule.place.clone();
     let first = context.hash_rules.pending.len();
     let mut build = action::ActionBuilder { args: &rule.action.args, kind, place, context };
-    match (StandIns::of(build.context.config).action)(rule, kind, &mut || (row.build)(&mut build)) {
+    let mut built = (StandIns::of(build.context.config).action)(rule, kind, &mut || (row.build)(&mut build));
+    if kind == Kind::HttpRequest {
+        built = built.and_then(|action| credentials::track(rule, action));
+    }
+    match built {
         Ok(action) => {
             context.hash_rules.restrict(first, || condition.as_ref()?.pure_copy());
             let place = context.reports_rules().then(|| rule.place.clone());

@@ -1,0 +1,45 @@
+//! Recognises the rules that can make a response personal.
+
+use crate::model::rule::action::{Action, BuildResult, act};
+use haproxy_cfg_parser::model::{ActionArg, Arg, FormatPart, Rule, Scope};
+use lb_wire::http::HeaderId;
+
+fn edits_authorization(rule: &Rule) -> bool {
+    matches!(
+        rule.action.name,
+        "set-header" | "add-header" | "del-header" | "replace-header" | "replace-value"
+    ) && matches!(rule.action.args.first(), Some(ActionArg::Str(name)) if name.eq_ignore_ascii_case("authorization"))
+}
+
+/// Returns whether the effect of `rule` on `Authorization` can depend on the client. A value that is the same for all
+/// clients is lb's own credential.
+fn selects_credentials(rule: &Rule) -> bool {
+    let is_constant = |part: &FormatPart| match part {
+        FormatPart::Text(_) => true,
+        FormatPart::Alias { .. } => false,
+        FormatPart::Expr { expr, .. } => {
+            let mut args = std::iter::once(&expr.fetch).chain(&expr.converters).flat_map(|call| &call.args);
+            matches!(expr.fetch.name, "str" | "env" | "var")
+                && expr.converters.iter().all(|call| call.name != "concat")
+                && args.all(|arg| !matches!(arg, Arg::Var(name) if name.scope != Scope::Proc))
+        }
+    };
+    let is_computed =
+        |arg: &ActionArg| matches!(arg, ActionArg::Format(format) if !format.parts.iter().all(is_constant));
+    edits_authorization(rule) && (rule.condition.is_some() || rule.action.args.iter().any(is_computed))
+}
+
+/// Makes the `action` of an `http-request` rule mark its request as authenticated if it selects the credentials.
+pub(crate) fn track(rule: &Rule, action: Box<dyn Action>) -> BuildResult {
+    if !selects_credentials(rule) && !matches!(rule.action.name, "set-headers-bin" | "add-headers-bin") {
+        return Ok(action);
+    }
+    act(action, |action, exchange| {
+        let had_credentials = exchange.request.headers.first_of(HeaderId::Authorization).is_some();
+        let verdict = action.run(exchange);
+        if had_credentials || exchange.request.headers.first_of(HeaderId::Authorization).is_some() {
+            exchange.mark_authenticated();
+        }
+        verdict
+    })
+}
