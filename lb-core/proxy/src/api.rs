@@ -134,6 +134,8 @@ pub mod rule {
         pub use crate::builtin::action::header::replace_elements;
         #[doc(hidden)]
         pub use crate::compat::rule_action::*;
+        #[doc(hidden)]
+        pub use crate::model::auth::credentials::handles_credentials;
         pub use crate::model::rule::action::*;
         #[doc(hidden)]
         pub use crate::model::sample::scan::expressions;

@@ -130,3 +130,36 @@ fn credentials_that_depend_on_the_client_are_personal() {
         assert_ne!(first, second, "{rule}");
     }
 }
+
+#[test]
+fn authentication_in_a_chained_section_counts() {
+    let (mut site, origin) = (Site::new(), origin());
+    let cache = "http-request cache-use c\n http-response cache-store c";
+    let auth = "http-request forward-auth auth";
+    for link in ["<1>", "unix@link.sock"] {
+        for (outer, inner, is_shared) in [
+            (auth, cache, false),
+            ("http-request del-header authorization", cache, false),
+            (cache, auth, false),
+            (cache, "http-request set-header x %[req.cook(t),jwt_payload_query]", false),
+            ("", cache, true),
+            (cache, "", true),
+        ] {
+            let config = format!(
+                "cache c\n total-max-size 1\n max-age 600\nfrontend outer\n bind <0>\n {outer}\n default_backend out\n\
+                 backend out\n server s {link}\nlisten middle\n mode tcp\n bind {link}\n server s <2>\n\
+                 frontend in\n bind <2>\n default_backend inner\nbackend inner\n {inner}\n server s {}\n\
+                 frontend unrelated\n bind <3>\n {auth}\n default_backend inner\n\
+                 backend auth\n http-request return status 200",
+                origin.address
+            );
+            site.start(&config);
+            let shares = |target| {
+                let [first, second] = [(); 2].map(|()| get(site.at[0], target, &[]).text());
+                first == second
+            };
+            assert_eq!(["/?max-age=600", "/?public"].map(shares), [is_shared, true], "{config}");
+            assert_eq!(site.check(&config).unwrap().contains("is chained"), !is_shared, "{config}");
+        }
+    }
+}

@@ -1,6 +1,7 @@
 //! The `cache-use` and `cache-store` actions (HAProxy manual 6.2.2), and the `res.cache_*` fetches.
 
 use crate::cache::{Cache, Caches};
+use crate::chain::Chains;
 use crate::key::Key;
 use crate::lookup::{self, Lookup};
 use crate::policy;
@@ -42,6 +43,7 @@ struct Rule {
     /// Whether the configuration can pass a client certificate's identity to a rule or a server. Otherwise a certificate,
     /// such as a CDN's, cannot make a response personal.
     reads_certificates: bool,
+    chains: Option<Arc<Chains>>,
 }
 
 impl Rule {
@@ -51,13 +53,13 @@ impl Rule {
             .context
             .modules
             .get::<Caches>()
-            .and_then(|caches| Some((caches.find(name)?, caches.filter)));
-        let (cache, filter) = found.ok_or_else(|| format!("unable to find the cache '{name}'"))?;
+            .and_then(|caches| Some((caches.find(name)?, caches.filter, caches.chains.clone())));
+        let (cache, filter, chains) = found.ok_or_else(|| format!("unable to find the cache '{name}'"))?;
         let sends_hints = cache.settings.options.hints_percent > 0 && !build.has("no-early-hints");
         let reads_certificates = ["ssl_c_", "send-proxy-v2-ssl", "proxy-v2-options"]
             .iter()
             .any(|prefix| build.context.uses_fetch_prefix(prefix));
-        Ok(Self { cache, filter, sends_hints, reads_certificates })
+        Ok(Self { cache, filter, sends_hints, reads_certificates, chains })
     }
 }
 
@@ -66,6 +68,9 @@ impl Rule {
 fn look_up(rule: &Rule, exchange: &mut Exchange) -> Verdict {
     if rule.reads_certificates && exchange.session.tls.as_ref().is_some_and(|tls| tls.peer.is_some()) {
         exchange.mark_authenticated();
+    }
+    if let Some(chains) = &rule.chains {
+        chains.mark(exchange);
     }
     let repeat = |earlier: &mut Lookup, exchange: &mut Exchange| earlier.repeat(&rule.cache, exchange);
     if exchange.with_filter_state(rule.filter, repeat) != Some(true)
@@ -78,6 +83,9 @@ fn look_up(rule: &Rule, exchange: &mut Exchange) -> Verdict {
 }
 
 fn store(rule: &Rule, exchange: &mut Exchange) -> Verdict {
+    if let Some(chains) = &rule.chains {
+        chains.mark(exchange);
+    }
     let store = |lookup: &mut Lookup, exchange: &mut Exchange| lookup.store_in(&rule.cache, exchange);
     // An unsafe request has no lookup if `cache-use` has a condition such as `METH_GET`.
     if exchange.with_filter_state(rule.filter, store).is_none()

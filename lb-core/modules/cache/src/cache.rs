@@ -1,5 +1,6 @@
 //! One `cache` section: its settings and contents.
 
+use crate::chain::Chains;
 use crate::collapse::Collapser;
 use crate::fetch::{Fetch, Fetches, Version};
 use crate::hints::Hints;
@@ -33,6 +34,7 @@ pub(crate) struct Caches {
     pub(crate) all: Vec<Arc<Cache>>,
     /// The filter ID under which each request stores the result of its cache lookup.
     pub(crate) filter: FilterId,
+    pub(crate) chains: Option<Arc<Chains>>,
 }
 
 impl Caches {
@@ -53,7 +55,8 @@ impl Caches {
             context.caches.push(Arc::new(handle::Cache::new(section.clone(), list)));
             all.push(cache);
         }
-        Arc::new(Self { all, filter: previous.map_or_else(FilterId::unique, |caches| caches.filter) })
+        let chains = Chains::find(context).map(Arc::new);
+        Arc::new(Self { all, chains, filter: previous.map_or_else(FilterId::unique, |caches| caches.filter) })
     }
 
     pub(crate) fn find(&self, name: &str) -> Option<Arc<Cache>> {

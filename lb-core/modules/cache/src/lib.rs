@@ -11,6 +11,7 @@
 
 mod action;
 mod cache;
+mod chain;
 mod collapse;
 mod command;
 mod conditional;

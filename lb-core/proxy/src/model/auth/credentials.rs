@@ -1,7 +1,8 @@
 //! Recognises the rules that can make a response personal.
 
 use crate::model::rule::action::{Action, BuildResult, act};
-use haproxy_cfg_parser::model::{ActionArg, Arg, FormatPart, Rule, Scope};
+use crate::model::sample::scan;
+use haproxy_cfg_parser::model::{ActionArg, Arg, FormatPart, Proxy, Rule, Scope};
 use lb_wire::http::HeaderId;
 
 fn edits_authorization(rule: &Rule) -> bool {
@@ -42,4 +43,19 @@ pub(crate) fn track(rule: &Rule, action: Box<dyn Action>) -> BuildResult {
         }
         verdict
     })
+}
+
+/// Returns whether a rule of `proxy` can check, read, select or remove a client's credentials.
+pub fn handles_credentials(proxy: &Proxy) -> bool {
+    let handles = |rule: &Rule| match rule.action.name {
+        "jwt-auth" | "forward-auth" => true,
+        "del-header" => edits_authorization(rule),
+        _ => selects_credentials(rule),
+    };
+    let mut calls = scan::expressions(proxy)
+        .into_iter()
+        .flat_map(|expr| std::iter::once(&expr.fetch).chain(&expr.converters));
+    proxy.http_request.iter().any(handles)
+        || calls
+            .any(|call| ["http_auth", "jwt_", "ssl_c_"].iter().any(|prefix| call.name.starts_with(prefix)))
 }

@@ -1,0 +1,125 @@
+//! Finds authentication in chained sections, where a `server` line connects to a `bind` line of the same configuration.
+//!
+//! A request loses its authenticated mark on such a connection, so all requests that take the route count as
+//! authenticated.
+
+use haproxy_cfg_parser::diagnostic::ADVISORY;
+use haproxy_cfg_parser::model::{Address, Host, Proxy};
+use lb_proxy::compile::Context;
+use lb_proxy::exchange::Exchange;
+use lb_proxy::rule::action::{can_select, handles_credentials};
+use std::collections::HashSet;
+
+/// The names of the sections whose requests may be authenticated at the other end of a connection.
+pub(crate) struct Chains {
+    frontends: HashSet<String>,
+    backends: HashSet<String>,
+}
+
+impl Chains {
+    /// Analyses the configuration, and warns about each affected `cache-use` rule.
+    pub(crate) fn find(context: &mut Context<'_>) -> Option<Self> {
+        let config = context.config;
+        if config.caches.is_empty() {
+            return None;
+        }
+        let all: Vec<&Proxy> = config.proxies.iter().filter(|proxy| !proxy.disabled).collect();
+        let guards: Vec<&Proxy> = all.iter().copied().filter(|proxy| handles_credentials(proxy)).collect();
+        let mut listeners = all.iter().filter(|proxy| !proxy.binds.is_empty());
+        if guards.is_empty() || !listeners.any(|to| all.iter().any(|from| connects(from, to))) {
+            return None;
+        }
+        let frontends = across_connections(&all, &guards, selects, connects);
+        let backends =
+            across_connections(&all, &guards, |to, from| selects(from, to), |to, from| connects(from, to));
+        for proxy in all {
+            if let Some(rule) = proxy.http_request.iter().find(|rule| rule.action.name == "cache-use")
+                && let Some(link) = (frontends.iter().find(|from| selects(from, proxy)))
+                    .or_else(|| backends.iter().find(|to| selects(proxy, to)))
+            {
+                let text = format!(
+                    "'{}' is chained to a section that handles credentials, so its requests share only responses \
+                     with 'public' or 's-maxage', and cache hits skip the rules of later sections. Put 'cache-use' \
+                     in the section that authenticates.{ADVISORY}",
+                    link.name
+                );
+                context.warning(&rule.place, text);
+            }
+        }
+        let names = |proxies: &[&Proxy]| -> HashSet<String> {
+            proxies.iter().map(|proxy| proxy.name.clone()).collect()
+        };
+        Some(Self { frontends: names(&frontends), backends: names(&backends) })
+    }
+
+    /// Marks the request as authenticated if its route, as far as it is known, is part of such a chain.
+    pub(crate) fn mark(&self, exchange: &Exchange) {
+        if self.frontends.contains(&exchange.frontend.name[..])
+            || exchange.backend.as_ref().is_some_and(|backend| self.backends.contains(&backend.name[..]))
+        {
+            exchange.mark_authenticated();
+        }
+    }
+}
+
+type Relation = fn(&Proxy, &Proxy) -> bool;
+
+/// Returns the sections at the far end of every connection on the routes from `starts`.
+fn across_connections<'a>(
+    all: &[&'a Proxy],
+    starts: &[&'a Proxy],
+    shares_request: Relation,
+    is_connected: Relation,
+) -> Vec<&'a Proxy> {
+    let mut pending = starts.to_vec();
+    let mut unvisited = all.to_vec();
+    let mut found = Vec::new();
+    while let Some(start) = pending.pop() {
+        unvisited.retain(|near| {
+            let is_on_route = shares_request(start, near);
+            if is_on_route {
+                for far in all.iter().copied().filter(|far| is_connected(near, far)) {
+                    pending.push(far);
+                    found.push(far);
+                }
+            }
+            !is_on_route
+        });
+    }
+    found
+}
+
+fn selects(frontend: &Proxy, backend: &Proxy) -> bool {
+    std::ptr::eq(frontend, backend) || (backend.kind.is_backend() && can_select(frontend, backend))
+}
+
+fn connects(backend: &Proxy, frontend: &Proxy) -> bool {
+    frontend.binds.iter().flat_map(|bind| &bind.addresses).any(|(bind, _)| {
+        let mut servers = backend.servers.iter().map(|server| &server.address).chain(&backend.dispatch);
+        servers.any(|server| reaches(server, bind))
+    })
+}
+
+fn reaches(server: &Address, bind: &Address) -> bool {
+    match (server, bind) {
+        (Address::Inet { host, ports: (port, _), offset }, Address::Inet { host: bound, ports, .. }) => {
+            let is_same_host = match (host, bound) {
+                (Host::Ip(one), Host::Ip(other)) if !other.is_unspecified() => one == other,
+                _ => host == bound || (is_local(host) && is_local(bound)),
+            };
+            is_same_host && (*port == 0 || offset.is_some() || (ports.0..=ports.1).contains(port))
+        }
+        // `chroot` shortens the server's path, and `unix-bind prefix` the listener's.
+        (Address::Unix(one), Address::Unix(other)) => one.rsplit('/').next() == other.rsplit('/').next(),
+        (Address::Sockpair(_), Address::Sockpair(_)) => true,
+        _ => server == bind,
+    }
+}
+
+fn is_local(host: &Host) -> bool {
+    match host {
+        Host::Any | Host::AnyV4 | Host::AnyV6 => true,
+        Host::Ip(address) => address.is_loopback() || address.is_unspecified(),
+        Host::Name(name) => name == "localhost",
+    }
+}
