@@ -141,3 +141,20 @@ fn a_bound_token_needs_its_certificate() {
     });
     assert_eq!(statuses, [200, 401, 401]);
 }
+
+#[test]
+fn a_header_with_a_claim_replaces_its_other_spellings() {
+    let key = Key::new("a");
+    let issuer = Issuer::start(&key);
+    let bearer = format!("Bearer {}", key.token());
+    for value in ["%[jwt.claim(iss)]", "id=%[var(txn.a)]"] {
+        let site = Site::running(&config(&format!(
+            "{}\n http-request set-var(txn.a) jwt.claim(iss)\n http-request set-header X-User {value}\n \
+             http-request deny if {{ req.hdrs -m sub forged }} || !{{ req.hdr(x-user) -m found }}",
+            issuer.rule()
+        )));
+        let statuses = ["X_User", "x.user", "x_other"]
+            .map(|name| get(site.at[0], "/", &[("authorization", bearer.as_str()), (name, "forged")]).status);
+        assert_eq!(statuses, [200, 200, 403], "{value}");
+    }
+}

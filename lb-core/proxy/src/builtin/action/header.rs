@@ -5,15 +5,18 @@ use super::{HTTP, RESPONSES, headers};
 use crate::base::pattern::{Matcher, Pattern};
 use crate::base::sample::Sample;
 use crate::model::exchange::Exchange;
-use crate::model::rule::action::{ActionBuilder, ActionSpec, BuildResult, Error, act, action, with_text};
+use crate::model::rule::action::{
+    Action, ActionBuilder, ActionSpec, BuildResult, Error, act, action, with_text,
+};
 use crate::model::rule::{Kind, Verdict};
+use crate::model::sample::{claim::is_claim, scan};
 use haproxy_cfg_parser::model::ActionArg;
 use haproxy_cfg_parser::raw;
 use lb_wire::http::{HeaderId, HeaderKey};
 
 pub(super) const ROWS: &[ActionSpec] = &[
     action("set-header", HTTP, |build| {
-        act((key(build)?, build.format(1)?, build.kind), |(key, format, kind), exchange| {
+        let write = act((key(build)?, build.format(1)?, build.kind), |(key, format, kind), exchange| {
             with_text(format, exchange, |value, exchange| {
                 if !exchange.reserve_rewrite_space(*kind, key.name().len() + value.len()) {
                     return exchange.rewrite_failed(*kind);
@@ -22,7 +25,8 @@ pub(super) const ROWS: &[ActionSpec] = &[
                 on_header_changed(*kind, key, exchange);
                 Verdict::Continue
             })
-        })
+        })?;
+        protect_claim(write, build)
     }),
     action("add-header", HTTP, |build| {
         act((key(build)?, build.format(1)?, build.kind), |(key, format, kind), exchange| {
@@ -60,6 +64,24 @@ fn key(build: &ActionBuilder<'_, '_>) -> Result<HeaderKey, Error> {
     } else {
         Ok(HeaderKey::new(&raw::bytes(name)))
     }
+}
+
+/// Makes a `set-header` action that passes a claim to the server remove the client's other spellings of the name. CGI
+/// and its descendants merge `X_User` with `X-User`.
+fn protect_claim(write: Box<dyn Action>, build: &ActionBuilder<'_, '_>) -> BuildResult {
+    let mut values = build.args.iter().flat_map(scan::in_argument);
+    if build.kind.is_response() || !values.any(|value| is_claim(value, &*build.context)) {
+        return Ok(write);
+    }
+    act((write, key(build)?), |(write, key), exchange| {
+        let verdict = write.run(exchange);
+        let fold = |byte: &u8| byte.is_ascii_alphanumeric().then_some(byte.to_ascii_lowercase());
+        exchange
+            .request
+            .headers
+            .remove_received(|name| name.iter().map(fold).eq(key.name().iter().map(fold)));
+        verdict
+    })
 }
 
 /// Compiles `del-header NAME [-m METHOD]`.
