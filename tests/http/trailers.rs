@@ -2,7 +2,7 @@
 
 use crate::modules::quic::certify;
 use crate::support::compare::{connect, exchange, on_both, read_until};
-use crate::support::{RUNTIME, TIMEOUT, origin::Origin, site::Site, wait_until};
+use crate::support::{RUNTIME, TIMEOUT, client::get, origin::Origin, site::Site, wait_until};
 use bytes::Bytes;
 use http::{HeaderMap, Request, Response};
 use std::net::SocketAddr;
@@ -160,5 +160,51 @@ fn cached_responses_keep_their_trailers() {
         }
         wait_until("the renewal", || fetch(0, "/short") > 1);
         fetch(0, "/short");
+    });
+}
+
+/// Starts an HTTP/2 server that responds with the query and its length. Returns the streams, which are still open.
+fn start_unfinished(address: SocketAddr) -> std::sync::mpsc::Receiver<h2::SendStream<Bytes>> {
+    let (sender, streams) = std::sync::mpsc::channel();
+    let listener = RUNTIME.block_on(TcpListener::bind(address)).unwrap();
+    RUNTIME.spawn(async move {
+        while let Ok((stream, _)) = listener.accept().await {
+            let sender = sender.clone();
+            tokio::spawn(async move {
+                let mut connection = h2::server::handshake(stream).await.ok()?;
+                while let Some(Ok((request, mut respond))) = connection.accept().await {
+                    let body = request.uri().query().unwrap_or_default().to_owned();
+                    let head = Response::builder().header("content-length", body.len());
+                    let mut stream = respond.send_response(head.body(()).ok()?, false).ok()?;
+                    if !body.is_empty() {
+                        stream.send_data(Bytes::from(body), false).ok()?;
+                    }
+                    sender.send(stream).ok()?;
+                }
+                Some(())
+            });
+        }
+    });
+    streams
+}
+
+#[test]
+fn an_http1_client_with_its_whole_response_does_not_abort() {
+    on_both(|mut site| {
+        let streams = start_unfinished(site.at[1]);
+        for lines in [
+            "",
+            "filter bwlim-out b default-limit 1m default-period 1s\n http-response set-bandwidth-limit b",
+        ] {
+            site.start(&format!("listen l\n bind <0>\n {lines}\n server s <1> proto h2"));
+            for target in ["/", "/?abc"] {
+                assert_eq!(get(site.at[0], target, &[]).status, 200);
+                // The server is slow to end its stream.
+                std::thread::sleep(std::time::Duration::from_millis(50));
+                streams.recv_timeout(TIMEOUT).unwrap().send_data(Bytes::new(), true).expect("an open stream");
+                wait_until("the end of the exchange", || site.stat("l", "s", "scur") == "0");
+                assert_eq!(site.stat("l", "s", "cli_abrt"), "0", "{lines} {target}");
+            }
+        }
     });
 }

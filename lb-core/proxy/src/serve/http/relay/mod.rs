@@ -210,6 +210,13 @@ impl Pump {
         self.finished && !self.has_output()
     }
 
+    /// Returns whether the head and the whole length that `sent` announces are written. The sender's stream may still
+    /// be open, since trailers can follow.
+    #[inline]
+    pub(crate) fn has_written_length(&self, sent: Framing) -> bool {
+        matches!(sent, Framing::Length(length) if self.counted_size == length) && !self.has_output()
+    }
+
     #[inline]
     fn has_output(&self) -> bool {
         self.before_at < self.before.len() || self.data > 0 || !self.after.is_empty()

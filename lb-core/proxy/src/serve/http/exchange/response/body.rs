@@ -111,7 +111,7 @@ impl Run<'_> {
         }
         self.set_stage(Stage::Data);
         let mut is_over = [upload.is_done(), false];
-        let ended = poll_fn(|cx| self.poll_bodies(cx, peer, upload, &mut download, &mut is_over)).await;
+        let ended = poll_fn(|cx| self.poll_bodies(cx, peer, upload, &mut download, sent, &mut is_over)).await;
         self.exchange.bytes_in += upload.take_uncounted();
         self.exchange.bytes_out += self.exchange.response.head_size() + download.counted_size;
         if self.exchange.filters.is_some() {
@@ -149,6 +149,7 @@ impl Run<'_> {
         peer: &mut P,
         upload: &mut Pump,
         download: &mut Pump,
+        sent: Framing,
         [upload_over, download_over]: &mut [bool; 2],
     ) -> Poll<Result<(), Abort>> {
         let (link, work, exchange) = (&mut self.client.link, &mut *self.work, &mut self.exchange);
@@ -188,7 +189,14 @@ impl Run<'_> {
             true => *upload_over || upload.waiting == Waiting::Write,
             false => *upload_over && exchange.backend.as_deref().is_some_and(aborts_on_close),
         };
-        if watches_client && download.waiting == Waiting::Read && self.poll_client_gone(cx, !P::IS_LOCAL) {
+        // An HTTP/1 client that has its whole response may close before the server ends its stream.
+        let framing = if sent == Framing::None { exchange.response.framing } else { sent };
+        let is_served = !P::IS_LOCAL && !link.is_multiplexed() && download.has_written_length(framing);
+        if watches_client
+            && !is_served
+            && download.waiting == Waiting::Read
+            && self.poll_client_gone(cx, !P::IS_LOCAL)
+        {
             return Poll::Ready(Err(Abort::ClientClosed));
         }
         let last_progress = download.last_progress.max(upload.last_progress);
