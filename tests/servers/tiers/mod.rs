@@ -185,6 +185,22 @@ fn retries_leave_groups_that_fail_between_checks() {
 }
 
 #[test]
+fn retries_prefer_untried_zones_and_servers() {
+    let origin = origin();
+    for algorithm in
+        ["roundrobin", "leastconn", "first", "random", "ewma", "uri", "uri\n hash-type consistent"]
+    {
+        for servers in [
+            "server-template a 2 <1> zone a\n server-template b 4 <1> zone b\n server c @ zone c\nglobal\n zone a",
+            "server-template a 4 <1>\n server b <1> tier 1\n server c @ tier 1",
+        ] {
+            let lines = format!("balance {algorithm}\n option redispatch 1\n {servers}");
+            assert_eq!(used(&Site::running(&config(&origin, &lines))), "c", "{lines}");
+        }
+    }
+}
+
+#[test]
 fn one_failure_does_not_leave_a_group() {
     let origin = origin();
     let lines = "option redispatch 1\n server a1 <1>\n server a2 @\n server b @ tier 1";

@@ -5,6 +5,7 @@
 //! lock-free.
 
 mod ewma;
+mod failures;
 mod first;
 mod hash;
 mod key;
@@ -17,9 +18,9 @@ mod sticky;
 mod table;
 
 pub(crate) use ewma::PeakEwma;
+pub(crate) use failures::Failures;
 pub(crate) use key::log_key_of;
 pub use key::{KeyFn, key_of};
-pub(crate) use spill::Failures;
 
 use crate::base::tiers::Policy;
 use crate::model::exchange::Exchange;

@@ -3,6 +3,7 @@
 //! A group's share is never below its healthy fraction. A hash algorithm can therefore spill only keys that have lost
 //! their server, and leave all others in place.
 
+use super::failures::{Failures, Risk};
 use super::table::{Member, Table};
 use super::{Algorithm, Balance, random};
 use crate::base::tiers::WHOLE;
@@ -21,36 +22,7 @@ const GOLDEN_STEP: u32 = 0x9e37_79b9;
 const KEEP_SEED: u32 = 0;
 const HOME_SEED: u32 = 1 << 20;
 const DISPLACED_SEED: u32 = 2 << 20;
-
-/// Number of failed servers after which a request leaves a group.
-const MAX_GROUP_FAILURES: usize = 2;
-
-/// The failed attempts of a request that is being redispatched.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Failures<'a> {
-    /// The server of the latest attempt.
-    pub(crate) latest: &'a Server,
-    /// The [`Server::uid`] of each earlier attempt.
-    pub(crate) earlier: &'a [usize],
-    pub(crate) is_last_retry: bool,
-}
-
-impl<'a> Failures<'a> {
-    pub(crate) fn only(latest: &'a Server) -> Self {
-        Self { latest, earlier: &[], is_last_retry: false }
-    }
-
-    fn includes(&self, server: &Server) -> bool {
-        self.latest.uid == server.uid || self.earlier.contains(&server.uid)
-    }
-
-    /// Returns whether the request should leave `group`, whose servers may all have failed since their last checks.
-    fn rules_out(&self, group: &Group, servers: &[Arc<Server>]) -> bool {
-        let members = group.servers.iter().filter_map(|one| servers.get(one.index as usize));
-        let limit = if self.is_last_retry { 1 } else { MAX_GROUP_FAILURES };
-        members.filter(|server| self.includes(server)).count() >= limit
-    }
-}
+const RETRY_SEED: u32 = 3 << 20;
 
 /// A group with at least one eligible server.
 #[derive(Debug)]
@@ -115,24 +87,27 @@ impl Balance {
         let first = self.select_group(groups, hash)?;
         let others = groups.iter().filter(|other| other.group.key != first.group.key);
         let avoid = failures.map(|failures| failures.latest);
-        let is_latest = |server: &Server| avoid.is_some_and(|avoid| avoid.uid == server.uid);
-        let (mut full, mut avoided) = (None, None::<&Arc<Server>>);
+        let mut full = None;
+        let mut avoided: Option<(Risk, &Arc<Server>)> = None;
         for one in std::iter::once(first).chain(others) {
             if one.group.share == 0 && !self.policy.spills_when_full && avoided.is_none() {
                 break;
             }
             let Some(server) = self.pick_in_group(one, servers, hash, avoid) else { continue };
-            if failures
-                .is_some_and(|failures| failures.includes(server) || failures.rules_out(&one.group, servers))
-            {
-                avoided = avoided.filter(|known| !is_latest(known)).or(Some(server));
+            let (risk, server) = failures.map_or((Risk::Low, server), |failures| {
+                let draw =
+                    hash.map_or_else(random::next_random, |hash| u64::from(one.rehash(hash, RETRY_SEED)));
+                failures.safest(&one.group, servers, server, draw)
+            });
+            if risk > Risk::Low {
+                avoided = avoided.filter(|(known, _)| *known <= risk).or(Some((risk, server)));
             } else if self.policy.spills_when_full && !server.has_room() {
                 full = full.or(Some(server));
             } else {
                 return Some(server);
             }
         }
-        full.or(avoided)
+        full.or(avoided.map(|(_, server)| server))
     }
 
     fn select_group<'a>(&self, groups: &'a [GroupTable], hash: Option<u32>) -> Option<&'a GroupTable> {

@@ -68,6 +68,8 @@ pub struct GroupKey {
 pub(crate) struct Capacity {
     /// The index among the backend's servers.
     pub(crate) index: u32,
+    /// A hash of the name of the server's zone.
+    pub(crate) zone: Option<u32>,
     /// The weight at full health; at least 1.
     pub(crate) nominal: u32,
     pub(crate) weight: u32,
@@ -98,6 +100,7 @@ impl Capacity {
             && server.state() != Operational::Stopping;
         (nominal > 0 && !is_spare).then_some(Self {
             index,
+            zone: listing.locate(&server.config).1.map(|name| xxhash_rust::xxh32::xxh32(name.as_bytes(), 0)),
             nominal,
             weight,
             usable,
