@@ -3,6 +3,7 @@
 //! uses the full ones.
 
 mod email;
+mod interim;
 mod killed;
 mod many;
 mod protocols;

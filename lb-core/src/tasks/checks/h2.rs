@@ -18,6 +18,7 @@ pub(super) struct H2Check {
     stream: Option<Stream>,
     /// Unread part of the response head, serialised as HTTP/1.
     head: Vec<u8>,
+    /// Whether the final response head has arrived.
     has_response: bool,
 }
 
@@ -105,12 +106,12 @@ impl H2Check {
             loop {
                 // Flush pending WINDOW_UPDATE frames and SETTINGS acknowledgements.
                 let _ = poll_flush(wire, cx);
-                if !*has_response {
+                if !*has_response && head.is_empty() {
                     let mut response = Response::default();
                     match stream.poll_response(cx, &mut response) {
                         Poll::Ready(Ok(_)) => {
                             write_response(&response, ConnectionHeader::None, head);
-                            *has_response = true;
+                            *has_response = !matches!(response.status, 100 | 102..=199);
                         }
                         Poll::Ready(Err(_)) => {
                             return Poll::Ready(Err(Fail::Io(io::ErrorKind::ConnectionReset.into())));

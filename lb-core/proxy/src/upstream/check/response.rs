@@ -57,12 +57,29 @@ pub fn read(
         Parsed::Partial if !last => return ParseOutcome::More,
         Parsed::Partial | Parsed::Invalid(..) => return ParseOutcome::Invalid,
     };
-    // An interim (1xx) response is treated as final, because health checks never request one.
-    match collect(input.get(head..).unwrap_or_default(), &answer.response, &mut answer.body) {
+    // As in HAProxy, the status and headers are those of the first head, even an interim (1xx) one. The body is that
+    // of the final response.
+    let mut rest = input.get(head..).unwrap_or_default();
+    let mut later: Option<Response> = None;
+    while is_interim(later.as_ref().unwrap_or(&answer.response)) {
+        let next = later.insert(Response::default());
+        match parse_response_with(rest, max_headers, method, next, &mut Connection::default(), lenience) {
+            Parsed::Complete(length) => rest = rest.get(length..).unwrap_or_default(),
+            parsed => {
+                answer.done = last || matches!(parsed, Parsed::Invalid(..));
+                return ParseOutcome::Answer(answer);
+            }
+        }
+    }
+    match collect(rest, later.as_ref().unwrap_or(&answer.response), &mut answer.body) {
         Some(whole) => answer.done = whole || last,
         None => return ParseOutcome::BadBody,
     }
     ParseOutcome::Answer(answer)
+}
+
+fn is_interim(response: &Response) -> bool {
+    matches!(response.status, 100 | 102..=199)
 }
 
 /// Returns whether `input` is exactly one valid, final response, after which the connection can serve any client.

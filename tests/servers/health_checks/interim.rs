@@ -1,0 +1,24 @@
+//! HTTP checks of a server that sends interim (1xx) responses.
+
+use crate::support::compare::on_both;
+use crate::support::{message::response, origin::Origin, wait_until};
+
+#[test]
+fn a_check_tests_the_first_status_and_the_final_body() {
+    let origin = Origin::start(|_| {
+        [b"HTTP/1.1 103 Early Hints\r\n\r\nHTTP/1.1 102 Processing\r\n\r\n".to_vec(), response(200, "", "ok")]
+            .concat()
+    });
+    on_both(|mut site| {
+        for (rule, expected) in [("string ok", "L7OK"), ("string other", "L7RSP"), ("status 103", "L7OK")] {
+            site.start(&format!(
+                "listen hop\n bind <0>\n server s {0}\nbackend b\n option httpchk GET /\n http-check expect {rule}\n \
+                 default-server check inter 300ms\n server h1 {0}\n server h2 <0> proto h2",
+                origin.address
+            ));
+            for server in ["h1", "h2"] {
+                wait_until(rule, || site.stat("b", server, "check_status").ends_with(expected));
+            }
+        }
+    });
+}
