@@ -41,12 +41,24 @@ fn requests_are_repeated_after_transient_errors() {
 }
 
 #[test]
+fn requests_are_repeated_while_replicas_lag() {
+    let paths = ["/authorization", "/order/1", "/certificate"];
+    let (site, server) = start(paths.map(|path| (path, (404, String::new(), Vec::new()))).into());
+    wait_until("the result", || site.path("site.pem").exists() || site.messages().contains("retrying"));
+    assert!(site.path("site.pem").exists(), "{}", site.messages());
+    assert_eq!(orders(&server), 1);
+}
+
+#[test]
 fn the_next_attempt_resumes_an_order_unless_it_is_invalid() {
     let outage = || (503, String::new(), vec![("Retry-After", "3600".to_owned())]);
+    let missing = || (404, String::new(), outage().2);
     let page = |text: &str| (200, text.to_owned(), Vec::new());
     for (path, reply, message, expected) in [
         ("/authorization", outage(), "retrying in 3600s", 1),
         ("/finalize", outage(), "retrying in 3600s", 1),
+        ("/authorization", missing(), "retrying in 3600s", 2),
+        ("/certificate", missing(), "retrying in 3600s", 1),
         ("/certificate", page("maintenance"), "retrying", 1),
         ("/order/1", page(r#"{"status": "invalid", "error": {"detail": "CAA"}}"#), "is invalid: CAA", 2),
     ] {

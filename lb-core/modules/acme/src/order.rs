@@ -19,6 +19,8 @@ const RETRY_DELAYS: [u64; 3] = [1, 2, 4];
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(30);
 /// Number of further attempts after which an order is abandoned, because the CA may be unable to finish it.
 const MAX_RESUMPTIONS: u32 = 10;
+/// The lower limit for a finalised order after status 404, which can also mean that the CA has deleted it.
+const MAX_NOT_FOUND_RESUMPTIONS: u32 = 4;
 
 /// Limit on the size of a response, in bytes.
 pub(super) const MAX_RESPONSE: usize = 1 << 20;
@@ -55,6 +57,8 @@ pub(super) struct OrderParams<'a> {
 enum Failure {
     /// The CA is unreachable, busy or slow. The order remains usable.
     Transient(String),
+    /// Status 404. The resource is gone, or has not reached all of the CA's replicas yet.
+    NotFound(String),
     Permanent(String),
 }
 
@@ -66,7 +70,7 @@ impl<T: Into<String>> From<T> for Failure {
 
 impl Failure {
     fn into_reason(self) -> String {
-        let (Self::Transient(reason) | Self::Permanent(reason)) = self;
+        let (Self::Transient(reason) | Self::NotFound(reason) | Self::Permanent(reason)) = self;
         reason
     }
 }
@@ -145,7 +149,12 @@ pub(super) async fn order(
         }
     };
     let result = complete(&mut client, prover, &mut order, object).await;
-    if !matches!(result, Err(Failure::Permanent(_))) {
+    let is_usable = match &result {
+        Ok(_) | Err(Failure::Transient(_)) => true,
+        Err(Failure::NotFound(_)) => order.csr.is_some() && order.resumptions < MAX_NOT_FOUND_RESUMPTIONS,
+        Err(Failure::Permanent(_)) => false,
+    };
+    if is_usable {
         *placed = Some(order);
     }
     result.map_err(Failure::into_reason)
@@ -282,7 +291,7 @@ impl AcmeClient<'_> {
             let retry_after = self.wanted.retry_after.get();
             match self.post_with_retries(status_url, "").await.and_then(|response| body(&response)) {
                 Ok(object) if is_submitted(&object) => return Ok(()),
-                Err(failure @ Failure::Transient(_)) => return Err(failure),
+                Err(failure @ (Failure::Transient(_) | Failure::NotFound(_))) => return Err(failure),
                 _ => self.wanted.retry_after.set(retry_after),
             }
         }
@@ -294,7 +303,7 @@ impl AcmeClient<'_> {
         for delay in RETRY_DELAYS.map(Duration::from_secs) {
             let result = self.post(url, payload).await;
             let delay = self.wanted.retry_after.get().map_or(delay, |(_, requested)| requested.max(delay));
-            if !matches!(result, Err(Failure::Transient(_))) || delay > MAX_RETRY_DELAY {
+            if matches!(result, Ok(_) | Err(Failure::Permanent(_))) || delay > MAX_RETRY_DELAY {
                 return result;
             }
             tokio::time::sleep(delay).await;
@@ -337,6 +346,7 @@ impl AcmeClient<'_> {
                     .trim_end()
                     .to_owned();
                 return Err(match response.status {
+                    404 => Failure::NotFound(reason),
                     408 | 429 | 500.. => Failure::Transient(reason),
                     _ => Failure::Permanent(reason),
                 });
