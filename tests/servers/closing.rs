@@ -22,7 +22,8 @@ fn http_servers_hold_no_source_ports() {
     for (option, server, bind) in [
         ("", "send-proxy", "accept-proxy"),
         ("", "send-proxy-v2 ssl verify none", "accept-proxy ssl crt a.pem"),
-        ("", "send-proxy proto h2 pool-purge-delay 100ms", "accept-proxy proto h2"),
+        ("", "send-proxy proto h2 pool-purge-delay 1h", "accept-proxy proto h2"),
+        ("http-reuse never", "proto h2 pool-purge-delay 1h", "proto h2"),
         ("", "pool-purge-delay 100ms", ""),
         ("http-reuse never", "", ""),
         ("option http-server-close\n option http-pretend-keepalive", "", ""),
@@ -35,6 +36,15 @@ fn http_servers_hold_no_source_ports() {
         (0..VISITS).for_each(|_| assert_eq!(get(site.at[0], "/", &[]).status, 200));
         assert_eq!(held("dst", site.at[1]), 0, "{option} {server}");
     }
+}
+
+#[test]
+fn idle_http2_connections_follow_the_demand() {
+    let site = Site::running(
+        "listen l\n bind <0>\n server s <1> proto h2 pool-purge-delay 1h\nfrontend o\n bind <1> proto h2\n timeout client 1h\n http-request return",
+    );
+    (0..100).for_each(|_| assert_eq!(get(site.at[0], "/", &[]).status, 200));
+    wait_until("the surplus closes", || site.stat("o", "FRONTEND", "scur").parse::<u32>().unwrap() < 40);
 }
 
 #[test]

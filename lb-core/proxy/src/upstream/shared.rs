@@ -4,6 +4,10 @@
 //! thread for a connection with the right destination, source address, PROXY header and pool name. If there
 //! is none, the thread may take over an idle connection from another thread.
 
+mod retirement;
+
+pub(crate) use retirement::ClientBinding;
+
 use crate::base::http::connection_auth;
 use crate::base::http::h2_io::H2Io;
 use crate::model::connect::offers::Offer;
@@ -48,6 +52,8 @@ struct Pooled {
     reuse_key: Box<[u8]>,
     marking: Marking,
     may_use: Sharing,
+    /// The number of the client connection with which this one closes.
+    client: Option<u64>,
     /// Value of the connection's takeover counter when this thread acquired it. If the counter has increased
     /// since, another thread has taken the connection over.
     takeovers: u32,
@@ -137,6 +143,7 @@ fn take_over(server: &Arc<Server>, exchange: &Exchange) -> Option<Stream> {
         reuse_key: key.into(),
         marking,
         may_use: Sharing::All,
+        client: None,
         takeovers: connection.lock().moves(),
     };
     with_pool(server, |all| all.push(pooled));
@@ -163,13 +170,17 @@ pub(crate) fn begin(server: &Arc<Server>, io: Io, exchange: &Exchange, reuse: Ht
             HttpReuse::Always => Sharing::All,
         },
         takeovers: 0,
+        client: None,
     };
     // If no stream can be opened on the new connection, return a dummy stream that never receives data.
     let stream = connection.open().unwrap_or_else(|| connection.stream(usize::MAX));
     if pooled.may_use == Sharing::All {
         pooled.offer();
     }
-    with_pool(server, |all| all.push(pooled));
+    with_pool(server, |all| {
+        retirement::close_surplus(server, all);
+        all.push(pooled);
+    });
     tokio::spawn(Driver::new(connection, Arc::clone(server)).run());
     stream
 }

@@ -4,6 +4,8 @@
 use crate::model::proxy::Backend;
 use crate::model::server::Server;
 use crate::upstream::connection::Private;
+use crate::upstream::shared::ClientBinding;
+use lb_wire::http::h2::Stream;
 use lb_wire::net::Io;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -15,7 +17,14 @@ const DEFAULT_MAX_CONNECTIONS: usize = 5;
 /// Idle server connections reserved for one client, most recently used last. The streams of an HTTP/2
 /// client connection share one list; they run on one thread, so the lock is never contended.
 #[derive(Clone, Default)]
-pub(super) struct PrivatePool(Arc<Mutex<Vec<PrivateEntry>>>);
+pub(super) struct PrivatePool(Arc<Mutex<Connections>>);
+
+#[derive(Default)]
+struct Connections {
+    idle: Vec<PrivateEntry>,
+    /// HTTP/2 connections stay in their thread's pool.
+    multiplexed: Vec<ClientBinding>,
+}
 
 struct PrivateEntry {
     connection: Private,
@@ -27,9 +36,15 @@ struct PrivateEntry {
 }
 
 impl PrivatePool {
-    fn lock(&self) -> MutexGuard<'_, Vec<PrivateEntry>> {
+    fn lock(&self) -> MutexGuard<'_, Connections> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
+
+    /// Makes the HTTP/2 connection of `stream` close with this client, whose connection number is `client`.
+    pub(super) fn bind(&self, client: u64, server: &Server, stream: &Stream) {
+        ClientBinding::add(&mut self.lock().multiplexed, client, server, stream);
+    }
+
     /// Stores a connection, closing the least recently used one if the list is full.
     pub(super) fn put(
         &self,
@@ -38,7 +53,7 @@ impl PrivatePool {
         name: Box<[u8]>,
         limit: Option<usize>,
     ) {
-        let mut all = self.lock();
+        let all = &mut self.lock().idle;
         all.push(PrivateEntry { connection, name, has_connection_auth });
         let excess = all.len().saturating_sub(limit.unwrap_or(DEFAULT_MAX_CONNECTIONS));
         all.drain(..excess);
@@ -48,7 +63,7 @@ impl PrivatePool {
     /// authentication or `option prefer-last-server`.
     pub(super) fn preferred(&self, backend: &Backend) -> Option<Arc<Server>> {
         let wanted = backend.options.prefer_last_server && backend.balance.varies_on_retry();
-        let all = self.lock();
+        let all = &self.lock().idle;
         let entry = all.iter().rfind(|entry| {
             let server = &entry.connection.server;
             let may_queue = || {
@@ -68,7 +83,7 @@ impl PrivatePool {
     pub(super) fn take(&self, server: &Arc<Server>, name: &[u8]) -> Option<(Io, bool)> {
         let suits =
             |entry: &PrivateEntry| Arc::ptr_eq(&entry.connection.server, server) && *entry.name == *name;
-        let mut all = self.lock();
+        let all = &mut self.lock().idle;
         while let Some(at) = all.iter().rposition(suits) {
             let PrivateEntry { connection: Private { mut io, moves, .. }, has_connection_auth, .. } =
                 all.remove(at);

@@ -91,6 +91,11 @@ impl Demand {
     }
 }
 
+/// Returns how many connections or streams to `server` this thread has recently used at once.
+pub(super) fn demand(server: &Arc<Server>) -> usize {
+    with_demand(server, |need| need.target.max(need.peak))
+}
+
 /// Returns the number of idle connections on this thread.
 #[doc(hidden)]
 pub fn idle() -> usize {

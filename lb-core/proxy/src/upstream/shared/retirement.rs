@@ -1,0 +1,61 @@
+//! Closes HTTP/2 connections that will not be reused. Until `pool-purge-delay`, they would use up the source ports.
+
+use super::{POOL, Pooled, Sharing, with_pool};
+use crate::model::server::Server;
+use crate::upstream::pool;
+use lb_wire::http::h2::Stream;
+use std::sync::Arc;
+
+/// Number of idle connections that a thread may keep even at low load. Each reuse key needs its own.
+const MIN_IDLE: usize = 32;
+
+fn close(pooled: &Pooled) {
+    let mut connection = pooled.connection.lock();
+    connection.go_away();
+    connection.wake_task();
+}
+
+/// Closes the oldest idle connections beyond the recent demand, except those that belong to a client.
+pub(super) fn close_surplus(server: &Arc<Server>, all: &[Pooled]) {
+    let limit = pool::demand(server).max(MIN_IDLE).max(server.config.pool_low_conn.unwrap_or(0) as usize);
+    let is_spare = |pooled: &&Pooled| {
+        pooled.client.is_none()
+            && !matches!(pooled.may_use, Sharing::Authenticated(_))
+            && pooled.connection.lock().is_idle()
+    };
+    all.iter().rev().filter(is_spare).skip(limit).for_each(close);
+}
+
+/// Closes one client's own connections to a server when it is dropped.
+pub(crate) struct ClientBinding {
+    server: usize,
+    client: u64,
+}
+
+impl ClientBinding {
+    /// Makes the connection of `stream` close when the `bindings` of the client connection `client` are dropped.
+    pub(crate) fn add(bindings: &mut Vec<Self>, client: u64, server: &Server, stream: &Stream) {
+        with_pool(server, |all| {
+            if let Some(pooled) = all.iter_mut().find(|pooled| pooled.connection.is(stream.shared())) {
+                pooled.client = Some(client);
+            }
+        });
+        if bindings.iter().all(|known| known.server != server.uid) {
+            bindings.push(Self { server: server.uid, client });
+        }
+    }
+}
+
+impl Drop for ClientBinding {
+    fn drop(&mut self) {
+        // The pool no longer exists if the thread is exiting.
+        let _ = POOL.try_with(|pool| {
+            let pool = pool.borrow();
+            pool.get(self.server)
+                .into_iter()
+                .flatten()
+                .filter(|pooled| pooled.client == Some(self.client))
+                .for_each(close);
+        });
+    }
+}
