@@ -3,7 +3,7 @@
 use super::sockets::{SS, sockets};
 use crate::support::client::get;
 use crate::support::compare::{GET, connect, exchange, on_both, read_until};
-use crate::support::{pki::Ca, site::Site, wait_until};
+use crate::support::{message::response, origin::Origin, pki::Ca, site::Site, wait_until};
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener};
 
@@ -95,5 +95,30 @@ fn closing_delivers_what_the_peer_has_not_read_yet() {
         drop(sender);
         wait_until("the session ends", || site.stat("l", "FRONTEND", "scur") == "0");
         assert_eq!(receiver.read_to_end(&mut Vec::new()).ok(), Some(SIZE), "{lines}");
+    }
+}
+
+#[test]
+fn late_bytes_from_a_slow_client_do_not_truncate_its_response() {
+    const SIZE: usize = 400_000;
+    // The preface, large windows for the stream and the connection, and `GET /`.
+    const HTTP2: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\x06\x04\0\0\0\0\0\0\x04\x10\0\0\0\
+        \0\0\x04\x08\0\0\0\0\0\x10\0\0\0\0\0\x06\x01\x05\0\0\0\x01\x82\x86\x84\x01\x01a";
+    let Some(_) = SS.require() else { return };
+    let origin = Origin::start(|_| response(200, "", &"~".repeat(SIZE)));
+    for request in [b"GET / HTTP/1.0\r\n\r\n", HTTP2] {
+        let site = Site::running(&format!(
+            "listen l\n bind <0>\n timeout http-keep-alive 100ms\n server s {}",
+            origin.address
+        ));
+        let mut client = connect(site.at[0]);
+        client.write_all(request).unwrap();
+        wait_until("the close", || {
+            !sockets("-t", &format!("state fin-wait-1 src {}", site.at[0])).is_empty()
+        });
+        client.write_all(b"\r\n").unwrap();
+        let mut received = Vec::new();
+        client.read_to_end(&mut received).unwrap();
+        assert!(received.iter().filter(|byte| **byte == b'~').count() >= SIZE);
     }
 }

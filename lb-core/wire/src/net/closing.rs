@@ -3,10 +3,19 @@
 //! The side that closes first keeps the connection in TIME_WAIT for 60 s. Towards one server, Linux's 28,232 source
 //! ports therefore allow only 470 such closes per second.
 
+use super::Io;
 use crate::sys;
 use socket2::SockRef;
+use std::future::poll_fn;
 use std::net::TcpStream;
 use std::time::Duration;
+use tokio::time::timeout;
+
+/// Number of unacknowledged bytes that is not worth a wait, because they are already on their way.
+const MAX_BYTES_IN_FLIGHT: i32 = 4096;
+/// Maximum time for which a closed connection waits for its peer.
+const DELIVERY_TIMEOUT: Duration = Duration::from_secs(30);
+const DELIVERY_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// How a connection closes when it is dropped. No variant discards data that has been written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,5 +38,33 @@ impl Closing {
             }
             Self::Reset | Self::Brief => sys::set_tcp_option(socket, libc::TCP_LINGER2, -1),
         };
+    }
+}
+
+impl Io {
+    /// Returns whether the kernel still holds data that a close could lose.
+    #[doc(hidden)]
+    pub fn is_delivering(&self) -> bool {
+        !matches!(self, Self::Unix(_))
+            && sys::unacknowledged_bytes(&self.fd()).is_ok_and(|count| count > MAX_BYTES_IN_FLIGHT)
+    }
+
+    /// Shuts down the write side, and discards input until the peer has received the rest or closes. On a closed socket,
+    /// any input would make the kernel drop that rest (RFC 9112 9.6).
+    #[doc(hidden)]
+    pub async fn finish_delivery(&mut self, limit: Option<Duration>) {
+        let limit = limit
+            .filter(|limit| !limit.is_zero())
+            .map_or(DELIVERY_TIMEOUT, |limit| limit.min(DELIVERY_TIMEOUT));
+        let deliver = async {
+            let mut is_open = poll_fn(|cx| self.poll_shutdown(cx)).await.is_ok();
+            while is_open && self.is_delivering() {
+                let read =
+                    timeout(DELIVERY_POLL_INTERVAL, poll_fn(|cx| self.poll_read(cx, &mut [0; 4096]))).await;
+                is_open = !matches!(read, Ok(Ok(0) | Err(_)));
+            }
+        };
+        // After the timeout, the kernel keeps sending for as long as the peer is silent.
+        let _ = timeout(limit, deliver).await;
     }
 }

@@ -186,6 +186,11 @@ impl H2Client {
             if this.input.capacity() > MAX_FRAME_LEN {
                 give_large(std::mem::replace(&mut this.input, Buffer::none()));
             }
+            if this.has_ended_cleanly() && this.io.is_delivering() {
+                // The client sends WINDOW_UPDATE frames while it reads.
+                let delivery = Box::pin(this.io.finish_delivery(None));
+                on_plan(this.plan.generation, this.tenure.as_deref(), delivery).await;
+            }
             let Self { io, shared, _woken, .. } = this;
             shared.lock().mark_lost();
             if let Some(ttl) = shared.lock().vanishes {
@@ -204,6 +209,14 @@ impl H2Client {
             })
             .await;
         }
+    }
+
+    fn has_ended_cleanly(&self) -> bool {
+        let connection = self.shared.lock();
+        connection.is_over()
+            && connection.is_idle()
+            && connection.vanishes.is_none()
+            && self.stalled.is_none()
     }
 
     /// Drives the connection. Returns `Ready` when it must be closed.

@@ -148,6 +148,9 @@ struct Persistence {
 /// The future that serves an active HTTP/1 connection.
 pub(super) type Serving<'a> = Pin<Box<dyn Future<Output = Served<'a>> + Send + 'a>>;
 
+/// Number of bytes that TCP sends without waiting for an acknowledgement (RFC 6928).
+const INITIAL_WINDOW: u64 = 14_600;
+
 /// Result of a [`Serving`] future.
 pub(super) enum Served<'a> {
     Done(After),
@@ -210,6 +213,9 @@ async fn exchange(client: &mut Client, work: &mut Work, wake: Wake) -> Ended {
     }
     // Notify the filters that the exchange has ended. `finish` normally does so, but some exit paths skip it.
     run.exchange.end_filters();
+    if run.close && run.exchange.bytes_out > INITIAL_WINDOW {
+        Box::pin(run.finish_delivery()).await;
+    }
     // Extract the request, response and variables, so that the next request can reuse their allocations. This
     // is done inline, because moving the large `Run` into a function would cost more than clearing them.
     let Run { client, work, exchange, close, .. } = run;

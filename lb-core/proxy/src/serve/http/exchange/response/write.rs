@@ -1,12 +1,13 @@
 //! Writes response heads in the client's protocol, and closes its connection.
 
-use crate::model::exchange::Phase;
+use crate::model::exchange::{Cause, Phase};
 use crate::serve::http::exchange::{Run, Stop};
 use lb_wire::clock;
-use lb_wire::http::HeaderId;
 use lb_wire::http::h1::{ConnectionHeader, FramingHeader, message_weight, write_framed};
 use lb_wire::http::message::{Framing, Method, Version};
+use lb_wire::http::{HeaderId, Link};
 use lb_wire::net::Fail;
+use lb_wire::sessions::KillWatch;
 use std::time::Duration;
 
 impl Run<'_> {
@@ -95,6 +96,19 @@ impl Run<'_> {
     pub(crate) async fn send_out(&mut self) -> Result<(), Fail> {
         self.client.deadline.after(clock::now(), self.exchange.client_timeout());
         self.client.link.write_all(&self.work.out, &mut self.client.deadline).await
+    }
+
+    /// Keeps the connection open until a slow client has received the end of its last response.
+    pub(crate) async fn finish_delivery(&mut self) {
+        if let Link::Own(io) = &mut self.client.link
+            && matches!(self.exchange.termination.cause, Cause::Normal | Cause::Local)
+            && !self.exchange.frontend.options.nolinger
+            && io.is_delivering()
+        {
+            self.client.deadline.watch(KillWatch::default());
+            self.entry = None;
+            io.finish_delivery(self.exchange.client_timeout()).await;
+        }
     }
 
     /// Shuts down the write side and briefly keeps reading. Otherwise data still in flight would
