@@ -53,6 +53,22 @@ fn an_abandoned_request_keeps_its_slot_until_the_response() {
 }
 
 #[test]
+fn a_reset_tcp_session_keeps_its_slot() {
+    let site = Site::running("listen l\n mode tcp\n bind <0>\n server s <1> maxconn 1");
+    let listener = TcpListener::bind(site.at[1]).unwrap();
+    let client = send(&site, "/");
+    let mut server = listener.accept().unwrap().0;
+    // Closing with unread data sends a reset.
+    server.write_all(b"x").unwrap();
+    client.peek(&mut [0]).unwrap();
+    drop(client);
+    wait_until("the abort", || site.stat("l", "FRONTEND", "scur") == "0");
+    assert_eq!(site.stat("l", "s", "scur"), "1");
+    drop(server);
+    wait_until("the close", || site.stat("l", "s", "scur") == "0");
+}
+
+#[test]
 fn an_abandoned_subrequest_keeps_its_slot() {
     let (origin, gate) = gated_origin();
     let closed = gate.write();

@@ -7,7 +7,7 @@ use crate::model::exchange::Exchange;
 use crate::model::plan::current;
 use crate::upstream::connection::Upstream;
 use lb_wire::http::{Link, Response};
-use lb_wire::net::{Buffer, Deadline};
+use lb_wire::net::{Buffer, Deadline, Io};
 use lb_wire::sessions::{Entry, Stage};
 use lb_wire::thread::{Phase, phase, watch_phase};
 use std::future::poll_fn;
@@ -60,4 +60,16 @@ pub(crate) fn release(mut upstream: Box<Upstream>, exchange: &Exchange, since: I
         .await;
         drop(upstream);
     });
+}
+
+/// Like [`release`], for a TCP session whose client has reset its connection.
+#[cold]
+pub(crate) fn release_session(upstream: Upstream<Io>, exchange: &Exchange) {
+    let Upstream { tie, io, in_use, slot, reused } = upstream;
+    release(
+        Box::new(Upstream { tie, io: Link::Own(io), in_use, slot, reused }),
+        exchange,
+        Instant::now(),
+        false,
+    );
 }

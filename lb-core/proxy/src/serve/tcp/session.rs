@@ -14,6 +14,7 @@ use crate::model::server::RequestKey;
 use crate::serve::arrival::{Arrival, admit_boxed};
 use crate::serve::http::client::{Client, InheritedState};
 use crate::serve::trace;
+use crate::upstream::abandoned;
 use haproxy_cfg_parser::model::{Mode, Options, OtelEvent as Event};
 use lb_wire::net::{Buffer, Deadline, Io};
 use lb_wire::sessions::{Entry, KillWatch, Stage};
@@ -263,6 +264,10 @@ impl Stream {
             .await;
         self.exchange.frontend.log.record_server_info(&upstream.io, &mut self.exchange.server_connection);
         self.record_relay_end(&relay);
+        if relay.incident.is_some_and(|incident| incident.cause == Cause::Client) && !backend.options.nolinger
+        {
+            abandoned::release_session(*upstream, &self.exchange);
+        }
     }
 
     /// Creates the relay from the data received so far. Inside [`Self::forward`], these variables would enlarge the task.
