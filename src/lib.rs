@@ -102,6 +102,8 @@ fn run_action(options: &Arc<Options>, master: Option<&str>) -> u8 {
 fn load_and_run(options: &Arc<Options>, master: Option<&str>, messages: &Arc<Messages>) -> u8 {
     if options.memory_mib.is_some() {
         process::limits::start_without_reserve();
+        #[cfg(not(feature = "aws-lc"))]
+        sys::memory::openssl::share_allocator();
     }
     let all = (options.debug || options.verbose).then_some(Trace::ALL);
     if let Some(trace) = options.trace.or(all) {

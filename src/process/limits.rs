@@ -195,13 +195,17 @@ pub(crate) fn start_without_reserve() {
     let _ = command.arg0(name).args(words).env(ARENA_RESERVE_VAR, "0").exec();
 }
 
+/// Address space beyond `-m` that the allocator may use, instead of aborting, while lb ends sessions.
+const MAX_OVERDRAFT: u64 = 64 << 20;
+
 /// Limits the process's data segment to `mib` MiB (`-m`).
 ///
 /// # Errors
 /// Returns the error from `setrlimit`.
 pub(crate) fn limit_memory(mib: u64) -> nix::Result<()> {
     let bytes = mib.saturating_mul(1024 * 1024);
-    setrlimit(Resource::RLIMIT_DATA, bytes, bytes)
+    let (_, hard) = getrlimit(Resource::RLIMIT_DATA)?;
+    setrlimit(Resource::RLIMIT_DATA, bytes, bytes.saturating_add(MAX_OVERDRAFT).min(hard).max(bytes))
 }
 
 #[cfg(test)]

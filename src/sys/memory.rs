@@ -1,5 +1,7 @@
 //! The global allocator.
 
+#[cfg(not(feature = "aws-lc"))]
+pub(crate) mod openssl;
 pub(crate) mod reserve;
 
 use libmimalloc_sys::{mi_free, mi_malloc, mi_realloc, mi_zalloc};

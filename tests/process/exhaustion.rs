@@ -125,3 +125,23 @@ fn memory_for_sessions_that_grow() {
     drop(sessions);
     assert_recovers(&site, "memory");
 }
+
+#[test]
+fn memory_for_http2_uploads() {
+    let mut site = Site::new();
+    let config = "global\n maxconn 500\nfrontend f\n bind <0>\n http-request pause 5s if METH_POST\n http-request return";
+    site.start_with(config, |launch| launch.arg("-m").arg("100"));
+    let frame = |kind: u8, flags: u8, stream: u32, payload: &[u8]| {
+        [&(payload.len() as u32).to_be_bytes()[1..], &[kind, flags], &stream.to_be_bytes(), payload].concat()
+    };
+    let mut bytes = [&b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"[..], &frame(4, 0, 0, b"")].concat();
+    let streams = (1..100).step_by(2);
+    bytes.extend(streams.clone().flat_map(|id| frame(1, 4, id, b"\x83\x86\x84\x01\x01a")));
+    bytes.extend(streams.flat_map(|id| frame(0, 0, id, &[0; 16_000]).repeat(4)));
+    let clients = [(); 40].map(|()| connect(site.at[0]));
+    // lb closes some of the connections.
+    lb_harness::in_threads(&clients, |mut client| _ = client.write_all(&bytes));
+    await_shortage(&site, "memory");
+    drop(clients);
+    assert_recovers(&site, "memory");
+}

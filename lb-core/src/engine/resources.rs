@@ -26,6 +26,8 @@ pub(super) fn maintain(plan: &Plan) {
     process::trimming::trim_if_due();
     if lacks_memory {
         Resource::Memory.record();
+        // Counting the entries removes the expired ones.
+        plan.tables.all().iter().for_each(|table| _ = table.used());
         // A second pass empties the pools.
         work::trim();
         shortage::recover_memory();

@@ -2,10 +2,14 @@
 //!
 //! The reserve is a mapping that is never touched: it counts against `RLIMIT_DATA`, but occupies no RAM. The first failed
 //! allocation releases half of it, and the proxy stops taking new work. The other half goes in small steps, at each of
-//! which the proxy ends running sessions. Nothing here may allocate.
+//! which the proxy ends running sessions. The allocator maps up to 4 MiB at a time, mostly untouched, so that may not be enough:
+//! further steps then raise the soft limit until the next recovery. Nothing here may allocate.
 
+use lb_core::process::live;
 use lb_core::process::shortage::{self, Memory};
+use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use std::ptr::null_mut;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// Number of steps in the whole reserve.
@@ -44,10 +48,21 @@ impl Reserve {
         is_resized
     }
 
+    /// Raises the soft limit by a step. Returns false at the hard limit.
+    fn overdraw(&self) -> bool {
+        set_soft_limit(|soft| soft.saturating_add(self.step_size as u64))
+    }
+
     /// Grows to `steps` if that leaves `margin` steps free.
     fn grow(&mut self, steps: usize, margin: usize) -> bool {
         self.steps < steps && self.resize(steps + margin) && self.resize(steps)
     }
+}
+
+fn set_soft_limit(change: impl FnOnce(u64) -> u64) -> bool {
+    getrlimit(Resource::RLIMIT_DATA)
+        .and_then(|(soft, hard)| setrlimit(Resource::RLIMIT_DATA, change(soft), hard))
+        .is_ok()
 }
 
 fn lock() -> MutexGuard<'static, Reserve> {
@@ -68,6 +83,7 @@ pub(crate) fn create(mib: u64) {
 fn restore() {
     super::release_freed();
     let mut reserve = lock();
+    set_soft_limit(|_| live().memory.load(Relaxed).saturating_mul(1 << 20));
     if reserve.grow(STEPS, MARGIN) {
         shortage::set_memory(Memory::Sufficient);
     } else if reserve.grow(STEPS / 2, MARGIN) {
@@ -86,12 +102,15 @@ pub(super) fn backing(size: usize, allocate: impl Fn() -> *mut u8) -> *mut u8 {
 #[inline(never)]
 fn draw(size: usize, allocate: impl Fn() -> *mut u8) -> *mut u8 {
     let mut reserve = lock();
-    let may_fit = size <= reserve.steps * reserve.step_size;
+    let may_fit = size <= STEPS * reserve.step_size;
     loop {
         // Another thread may have made room already.
         let block = allocate();
         let steps = reserve.steps.saturating_sub(1).min(STEPS / 2);
-        if !block.is_null() || !may_fit || steps == 0 || !reserve.resize(steps) {
+        if !block.is_null()
+            || !may_fit
+            || !(if steps == 0 { reserve.overdraw() } else { reserve.resize(steps) })
+        {
             return block;
         }
         shortage::set_memory(if steps == STEPS / 2 { Memory::Low } else { Memory::Critical });

@@ -1,6 +1,7 @@
 //! Accounting of the memory that bodies in progress keep for compression (`maxzlibmem`).
 
 use lb_wire::process::live;
+use lb_wire::process::shortage::{self, Memory};
 use lb_wire::tuning;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -32,5 +33,8 @@ impl Drop for Charge {
 }
 
 fn limit() -> u64 {
+    if shortage::memory() != Memory::Sufficient {
+        return 0;
+    }
     tuning::current().compression_megabytes.map_or(u64::MAX, |megabytes| megabytes.saturating_mul(1 << 20))
 }

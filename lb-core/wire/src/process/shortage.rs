@@ -195,7 +195,7 @@ pub fn set_memory(level: Memory) {
 
 /// Returns whether the session that is running must end to free memory.
 #[inline]
-pub(crate) fn is_overdrawn() -> bool {
+pub fn is_overdrawn() -> bool {
     #[cold]
     fn is_recent() -> bool {
         OVERDRAWN_AT.get().is_some_and(|at| at.elapsed() < OVERDRAFT_TIME)

@@ -18,6 +18,7 @@ use haproxy_cfg_parser::model::Timeouts;
 use lb_wire::http::h2::{IdlePing, Liveness, Shared};
 use lb_wire::http::{Link, h1};
 use lb_wire::net::{Buffer, Deadline, Io};
+use lb_wire::process::shortage;
 use lb_wire::thread::{self, PhaseWatch, phase, watch_phase};
 use std::future::{Future, poll_fn};
 use std::pin::{Pin, pin};
@@ -280,6 +281,8 @@ impl H2Client {
             }
             match self.io.poll_read(cx, self.input.space()) {
                 Poll::Ready(Ok(0) | Err(_)) => return Poll::Ready(()),
+                // Frames allocate streams and buffers, which the client could not be stopped from filling.
+                Poll::Ready(Ok(_)) if shortage::is_overdrawn() => return Poll::Ready(()),
                 Poll::Ready(Ok(length)) => {
                     self.input.advance(length);
                     self.process_frames();
