@@ -37,7 +37,7 @@ fn stored(text: &str) -> Vec<(String, Change, u64)> {
 
 #[test]
 fn commands_of_every_release_apply() {
-    for release in ["0.1 ", "0.2 ", "0.4 "] {
+    for release in ["0.1 ", "0.2 ", "0.3 ", "0.4 "] {
         let plan = plan(CONFIG, AUTOMATIC_MAXCONN);
         for (title, change, base) in stored(release) {
             assert!(change.matches_base(&plan, base), "{title}");
