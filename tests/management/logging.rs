@@ -309,7 +309,8 @@ fn cookie_flags_are_logged_without_a_response_from_a_server() {
         for (path, cookie, state) in [
             ("/", "a=b", "SCNN"),
             ("/", "id=s", "SCVN"),
-            ("/deny", "id=s", "PRNN"),
+            ("/deny", "a=b", "PRNN"),
+            ("/deny", "id=s", "PRVN"),
             ("/passive", "a=b", "SC--"),
         ] {
             get(site.at[0], path, &[("cookie", cookie)]);

@@ -19,6 +19,9 @@ impl Run<'_> {
     pub(crate) fn reply(&mut self, reply: Reply) -> Stop {
         if reply.denied {
             self.capture_cookie();
+            if reply.phase != Phase::Headers {
+                self.read_denied_cookie();
+            }
             self.count_denied(reply.phase);
         } else {
             self.exchange.frontend.stats.counters.mine().intercepted.inc();

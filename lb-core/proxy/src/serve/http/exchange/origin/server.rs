@@ -14,7 +14,7 @@ use crate::upstream::connection::Upstream;
 use crate::upstream::proxy_header::reuse_key;
 use crate::upstream::selection::{NoConnection, Waiter, connect_to_server};
 use crate::upstream::{persistence, pool, shared};
-use haproxy_cfg_parser::model::{HttpReuse, KeepAlive};
+use haproxy_cfg_parser::model::{Cookie, HttpReuse, KeepAlive};
 use lb_wire::clock;
 use lb_wire::http::h1::{Connection, ConnectionHeader, write_request};
 use lb_wire::http::h2::Stream;
@@ -159,7 +159,25 @@ impl Run<'_> {
     fn direct_server(&mut self, backend: &Backend) -> Option<Arc<Server>> {
         let ruled = backend.server_by_rules(&self.exchange);
         let Some(cookie) = &backend.cookie else { return backend.sticky_server(ruled, &mut self.exchange) };
-        let is_decided = ruled.is_some() || self.exchange.persist == Persist::Ignored;
+        let found = self.read_cookie(backend, cookie, ruled.is_some());
+        let direct = ruled.or_else(|| found.server.clone());
+        let direct = backend.sticky_server(direct, &mut self.exchange);
+        self.persistence = Some(Persistence { found, direct: direct.clone() });
+        direct
+    }
+
+    /// Reads the persistence cookie of a denied request, for the log.
+    pub(super) fn read_denied_cookie(&mut self) {
+        if let Some(backend) = self.exchange.responding_backend().filter(|one| one.cookie.is_some()).cloned()
+            && let Some(cookie) = &backend.cookie
+        {
+            self.read_cookie(&backend, cookie, false);
+        }
+    }
+
+    /// Reads the persistence cookie and records its flag. `has_server` means that a rule has selected the server.
+    fn read_cookie(&mut self, backend: &Backend, cookie: &Cookie, has_server: bool) -> persistence::Found {
+        let is_decided = has_server || self.exchange.persist == Persist::Ignored;
         let uses_down_servers = backend.uses_down_servers(&self.exchange);
         let found = persistence::from_request(
             cookie,
@@ -170,10 +188,7 @@ impl Run<'_> {
             unix_seconds(self.exchange.times.began_at + self.exchange.times.idle),
         );
         self.exchange.termination.request_cookie = found.flag;
-        let direct = ruled.or_else(|| found.server.clone());
-        let direct = backend.sticky_server(direct, &mut self.exchange);
-        self.persistence = Some(Persistence { found, direct: direct.clone() });
-        direct
+        found
     }
 
     /// Serialises the request head for the server.
