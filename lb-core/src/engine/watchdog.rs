@@ -18,8 +18,8 @@ use tokio::runtime::Handle;
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Longest time between two checks that counts. After more, the machine was paused or starved, or a reload was running.
 const MAX_INTERVAL: Duration = Duration::from_millis(1500);
-/// Part of the time that counts for a thread that hardly runs. It may be starved, but also polling in a loop.
-const STARVED_DIVISOR: u32 = 10;
+/// Part of the time that counts for a thread that is probably not stuck: it is starved, or waits for a large change.
+const DOUBT_DIVISOR: u32 = 10;
 /// Time for which the watchdog waits for its message to be written. The log may be what blocks the threads.
 const LOG_TIMEOUT: Duration = Duration::from_millis(200);
 
@@ -101,7 +101,8 @@ impl Watched {
             (self.stall, self.is_probed) = (Duration::ZERO, false);
             return was_stuck.then(|| (Severity::Notice, format!("{} is running again.", self.role.name())));
         };
-        self.stall += stalled_time(interval, used, self.is_probed && self.is_runnable());
+        let stalled = stalled_time(interval, used, self.is_probed && self.is_runnable());
+        self.stall += if self.progress.is_waiting() { stalled / DOUBT_DIVISOR } else { stalled };
         if self.stall >= self.role.limits().0 / 4 && !std::mem::replace(&mut self.is_probed, true) {
             self.runtime.spawn(async { Progress::advance() });
         }
@@ -139,7 +140,7 @@ fn stalled_time(interval: Duration, used: Duration, is_runnable: bool) -> Durati
         () if interval > MAX_INTERVAL => Duration::ZERO,
         () if is_runnable => used.min(interval),
         () if used.is_zero() => interval,
-        () => used.clamp(interval / STARVED_DIVISOR, interval),
+        () => used.clamp(interval / DOUBT_DIVISOR, interval),
     }
 }
 

@@ -102,6 +102,7 @@ fn ten_thousand_servers_are_added_reloaded_and_removed() {
     wait_until("all servers", || site.servers("b").len() == 10_000);
     site.reload(config);
     assert_eq!(site.servers("b").len(), 10_000);
+    assert!(!site.messages().contains("is stuck"), "{}", site.messages());
     site.write("servers", "s7 127.0.0.1:1\n");
     wait_until("one server", || site.servers("b") == ["s7"]);
 }

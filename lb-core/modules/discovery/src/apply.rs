@@ -45,6 +45,7 @@ fn apply(plan: &Plan, backend: &Backend, line: &Discovery, steps: Vec<ServerChan
         list.iter().map(|server| (server.name.as_str(), server)).collect();
     let mut deletions = Vec::new();
     let apply_step = |step: ServerChange| {
+        lb_wire::thread::Progress::advance();
         let is_done = match &step {
             ServerChange::Add(found) => match added.next() {
                 Some(Err(why)) => {

@@ -25,6 +25,7 @@ impl Change {
     /// # Errors
     /// Fails if the target does not exist or the change is not allowed.
     pub fn apply(&self, plan: &Plan) -> Applied {
+        lb_wire::thread::Progress::advance();
         match self {
             Self::Weight { backend, server, weight } => find(plan, backend, server)?.set_weight(*weight),
             Self::State { backend, server, state } => {

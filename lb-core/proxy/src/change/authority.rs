@@ -5,6 +5,7 @@ use crate::model::plan::Plan;
 use arc_swap::ArcSwap;
 use async_trait::async_trait;
 use lb_tls::FileCopy;
+use lb_wire::thread::Progress;
 use serde::{Deserialize, Serialize};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -176,7 +177,7 @@ impl ActivePlan {
 
     /// Runs `change` on the active plan (the compiled configuration), blocking reloads until it returns.
     pub fn with<T>(&self, change: impl FnOnce(&Plan) -> T) -> T {
-        let _guard = self.write_lock.lock().unwrap_or_else(PoisonError::into_inner);
+        let _guard = Progress::wait_for(|| self.write_lock.lock()).unwrap_or_else(PoisonError::into_inner);
         let plan = self.plan.load();
         plan.tuning.install();
         change(&plan)

@@ -100,6 +100,7 @@ fn build_server(
     discovered: bool,
     taken: &mut NamesInUse,
 ) -> Result<PendingServer, String> {
+    lb_wire::thread::Progress::advance();
     if !backend.balance.is_dynamic() {
         // Tools match the first sentence of HAProxy up to 3.3, or the second of later versions.
         return Err(format!(
@@ -246,6 +247,7 @@ pub fn add_discovered(
         return vec![Err(why); all.len()];
     }
     for server in added {
+        lb_wire::thread::Progress::advance();
         // Requests in the backend's queue can use the new server.
         backend.farm.dispatch(&server);
     }
@@ -486,6 +488,7 @@ pub fn delete_servers(plan: &Plan, backend: &Backend, servers: &[Arc<Server>]) {
 /// registrations.
 fn retire(plan: &Plan, backend: &Backend, servers: &[Arc<Server>]) {
     for gone in servers {
+        lb_wire::thread::Progress::advance();
         gone.retired.store(true, Relaxed);
         events::publish(gone, events::Event::Deleted);
         gone.way.tls.iter().for_each(|connector| plan.store.unregister_connector(connector));

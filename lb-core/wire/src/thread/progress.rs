@@ -1,6 +1,6 @@
 //! What a thread publishes for the watchdog: a sign of life, and the work that it is running.
 
-use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError};
 
 /// Maximum number of distinct labels. Further work goes unnamed.
@@ -18,6 +18,7 @@ thread_local! {
 pub struct Progress {
     steps: super::Counter,
     label: AtomicU32,
+    is_waiting: AtomicBool,
 }
 
 impl Progress {
@@ -29,6 +30,19 @@ impl Progress {
     /// Records that the calling thread is alive.
     pub fn advance() {
         OWN.with(|own| own.steps.inc());
+    }
+
+    /// Runs `acquire`, which waits for a lock that another thread may rightly hold for long.
+    pub fn wait_for<T>(acquire: impl FnOnce() -> T) -> T {
+        OWN.with(|own| own.is_waiting.store(true, Relaxed));
+        let guard = acquire();
+        OWN.with(|own| own.is_waiting.store(false, Relaxed));
+        guard
+    }
+
+    /// Returns whether the thread is inside [`Self::wait_for`].
+    pub fn is_waiting(&self) -> bool {
+        self.is_waiting.load(Relaxed)
     }
 
     /// Returns a number that changes whenever the thread advances.
