@@ -87,6 +87,7 @@ fn a_tcp_frontend_counts_the_requests_of_an_http_backend() {
     on_both(|mut site| {
         site.start("frontend f\n mode tcp\n bind <0>\n default_backend b\nbackend b\n http-request return");
         get(site.at[0], "/", &[]);
+        assert_eq!(["h1sess", "sess_other"].map(|name| site.stat("f", "FRONTEND", name)), ["1", "0"]);
         assert_eq!(["h1req", "req_other"].map(|name| site.stat("f", "FRONTEND", name)), ["1", "0"]);
     });
 }

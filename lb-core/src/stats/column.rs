@@ -171,6 +171,18 @@ fn multiplexed(counters: &ProxyCounters) -> (u64, u64) {
     (counters.h2sess.get() + sessions, counters.h2req.get() + requests)
 }
 
+fn http_upgrades(counters: &ProxyCounters) -> u64 {
+    counters.protocols.get().map_or(0, |protocols| protocols.http_upgrades.get())
+}
+
+fn http1_sessions(frontend: &Frontend) -> Value {
+    Value::U64(frontend.stats.counters.sum(|counters| {
+        let http =
+            if frontend.mode == Mode::Http { counters.sess_tot.get() } else { http_upgrades(counters) };
+        http.saturating_sub(multiplexed(counters).0)
+    }))
+}
+
 /// Sums a counter over the servers to which lb has spoken only HTTP/1.
 fn http1_server_sum(backend: &Backend, read: fn(&ProxyCounters) -> u64) -> u64 {
     let servers = backend.servers.load();
@@ -476,9 +488,9 @@ pub static COLUMNS: &[Column] = &[
     column("agg_server_check_status", b"MGP", "Servers by state, for Prometheus; deprecated").b(|_| Value::U32(0)),
     column("agg_check_status", b"MGP", "Servers by result of the last health check, for Prometheus").b(|_| Value::U32(0)),
     column("srid", b"MGP", "Revision of the server's configuration").s(|_, s| if s.dynamic { Value::None } else { Value::U32(0) }),
-    column("sess_other", b"MCP", "Sessions using any other protocol").f(|f| protocol_count(f, f.mode != Mode::Http, |c| c.sess_tot.get())),
-    column("h1sess", b"MCP", "HTTP/1 sessions").f(|f| protocol_count(f, f.mode == Mode::Http, |c| c.sess_tot.get().saturating_sub(multiplexed(c).0))),
-    column("h2sess", b"MCP", "HTTP/2 sessions").f(|f| protocol_count(f, f.mode == Mode::Http, |c| c.h2sess.get())),
+    column("sess_other", b"MCP", "Sessions using any other protocol").f(|f| protocol_count(f, f.mode != Mode::Http, |c| c.sess_tot.get().saturating_sub(http_upgrades(c)))),
+    column("h1sess", b"MCP", "HTTP/1 sessions").f(http1_sessions),
+    column("h2sess", b"MCP", "HTTP/2 sessions").f(|f| protocol_count(f, matches!(f.mode, Mode::Http | Mode::Tcp), |c| c.h2sess.get())),
     column("h3sess", b"MCP", "HTTP/3 sessions").f(|f| Value::U64(protocol_sum(&f.stats.counters, |c| c.h3sess.get()))),
     column("req_other", b"MCP", "Requests using any other protocol").f(|_| Value::U64(0)),
     column("h1req", b"MCP", "HTTP/1 requests").f(|f| protocol_count(f, matches!(f.mode, Mode::Http | Mode::Tcp), |c| c.req_tot.get().saturating_sub(multiplexed(c).1))),

@@ -75,6 +75,8 @@ pub struct ProtocolCounters {
     pub h3_open_connections: Counter,
     pub h3sess: Counter,
     pub h3req: Counter,
+    /// The sessions of a TCP frontend that have switched to HTTP.
+    pub http_upgrades: Counter,
     /// The parts of a frontend's `bin` and `bout` that HTTP/2 and HTTP/3 have carried.
     pub multiplexed_bytes: [Counter; 2],
     #[doc(hidden)]
@@ -112,6 +114,7 @@ impl ProtocolCounters {
             .into_iter()
             .chain(staples)
             .chain(http3)
+            .chain([&self.http_upgrades])
             .chain(&self.h2_events)
             .for_each(|counter| counter.set(0));
     }

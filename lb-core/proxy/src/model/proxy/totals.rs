@@ -147,7 +147,7 @@ fn thread_cells(counters: &ProxyCounters, visit: Visitor<'_>) {
     array("times_max", &counters.times_max, Cell::Highest, visit);
     if let Some(protocols) = counters.protocols.get() {
         fields!(Sum, protocols: ssl_sess ssl_reused_sess ssl_failed_handshake ssl_ocsp_staple);
-        fields!(Sum, protocols: ssl_failed_ocsp_staple h3sess h3req);
+        fields!(Sum, protocols: ssl_failed_ocsp_staple h3sess h3req http_upgrades);
         array("protocols.multiplexed_bytes", &protocols.multiplexed_bytes, Cell::Sum, visit);
         array("protocols.h2_events", &protocols.h2_events, Cell::Sum, visit);
     }

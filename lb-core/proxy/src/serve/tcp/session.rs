@@ -156,6 +156,7 @@ impl Stream {
     fn into_client(self) -> Client {
         let Self { io, mut deadline, plan, mut exchange, woken, .. } = self;
         deadline.watch(KillWatch::default());
+        exchange.frontend.stats.counters.mine().protocols().http_upgrades.inc();
         let received = exchange.peeked.take().map(|peeked| peeked.request);
         let (session, prelude) = InheritedState::of(exchange);
         Client::of(io, deadline, session, plan, woken, received).with_inherited_state(prelude)
