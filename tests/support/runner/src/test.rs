@@ -26,6 +26,8 @@ const CPU_BOUND: &[&str] = &[
     "lb_cluster::health::tests::simulation::",
     "lb_cluster::sim::tests::",
     "http::message_path::matrix::",
+    "modules::discovery::edge_cases::ten_thousand",
+    "modules::quic::limits::stalled_uploads",
 ];
 
 /// Name prefixes of the tests that need a mostly idle machine:
