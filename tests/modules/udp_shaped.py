@@ -1,5 +1,8 @@
 """Usage: udp_shaped.py COMMAND... Runs the proxy in a new network namespace, and floods clients behind a slow link."""
-import select, socket, subprocess, sys
+import select
+import socket
+import subprocess
+import sys
 
 PROXY = ("127.0.0.1", 53)
 
