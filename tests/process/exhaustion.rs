@@ -8,7 +8,7 @@ use std::io::Write;
 use std::net::{TcpListener, TcpStream};
 use std::process::Command;
 
-const ORIGIN: &str = "frontend o\n bind <1>\n http-request return\n";
+const ORIGIN: &str = "frontend o\n bind <1>\n http-request pause 1h if METH_POST\n http-request return\n";
 
 fn await_shortage(site: &Site, resource: &str) {
     wait_until("the warning", || site.messages().contains(&format!("Out of {resource}")));
@@ -28,6 +28,9 @@ fn source_ports() {
     let log = Collector::on(site.at[3]);
     let mut holder = connect(site.at[0]);
     assert!(exchange(&mut holder, GET).starts_with("HTTP/1.1 200"));
+    assert_eq!(get(site.at[0], "/", &[]).status, 200, "an idle connection gives up its port");
+    holder.write_all(UNFINISHED).unwrap();
+    wait_until("the only port is in use", || site.stat("o", "FRONTEND", "req_tot") == "3");
     (0..5).for_each(|_| assert_eq!(get(site.at[0], "/", &[]).status, 503));
     assert!(log.next().contains("no free ports"));
     drop(holder);

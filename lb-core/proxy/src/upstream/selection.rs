@@ -120,6 +120,9 @@ pub(crate) trait Waiter {
     /// Called when `server` is selected for the next attempt.
     fn on_server_selected(&mut self, _server: &Arc<Server>) {}
 
+    /// Called when an attempt has lacked a local resource.
+    fn on_shortage(&self) {}
+
     /// Returns whether the client must be redirected instead of being connected to `server` (`redir`).
     fn is_redirected(&self, _server: &Server) -> bool {
         false
@@ -259,6 +262,10 @@ pub(crate) async fn connect_to_server<W: Waiter>(
         if !matches!(&failure, ConnectError::Resource(error) if Resource::of(error).is_some()) {
             server.observe(Event::NotConnected);
             backend.balance.record_latency(&server, now, true);
+        }
+        if matches!(failure, ConnectError::Resource(_)) {
+            pool::close_idle_while(&server, || true);
+            waiter.on_shortage();
         }
         if attempts.left == 0 || !backend.retry_on.conn_failure {
             server.counters.mine().econ.inc();

@@ -7,12 +7,28 @@ use crate::upstream::connection::Private;
 use crate::upstream::shared::ClientBinding;
 use lb_wire::http::h2::Stream;
 use lb_wire::net::Io;
+use std::cell::RefCell;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 /// Maximum number of idle server connections reserved for one client. Equals the default of HAProxy's
 /// `max-session-srv-conns`.
 const DEFAULT_MAX_CONNECTIONS: usize = 5;
+
+thread_local! {
+    /// The pools of this thread's clients that may hold an idle connection.
+    static HOLDERS: RefCell<Vec<Weak<Mutex<Connections>>>> = const { RefCell::new(Vec::new()) };
+}
+
+/// Frees ports and descriptors by closing this thread's idle private connections, except authenticated ones.
+#[cold]
+pub(super) fn close_idle() {
+    for pool in HOLDERS.take().iter().filter_map(Weak::upgrade).map(PrivatePool) {
+        let mut connections = pool.lock();
+        connections.is_listed = false;
+        connections.idle.retain(|entry| entry.has_connection_auth);
+    }
+}
 
 /// Idle server connections reserved for one client, most recently used last. The streams of an HTTP/2
 /// client connection share one list; they run on one thread, so the lock is never contended.
@@ -22,6 +38,8 @@ pub(super) struct PrivatePool(Arc<Mutex<Connections>>);
 #[derive(Default)]
 struct Connections {
     idle: Vec<PrivateEntry>,
+    /// Whether the pool is in [`HOLDERS`].
+    is_listed: bool,
     /// HTTP/2 connections stay in their thread's pool.
     multiplexed: Vec<ClientBinding>,
 }
@@ -53,7 +71,17 @@ impl PrivatePool {
         name: Box<[u8]>,
         limit: Option<usize>,
     ) {
-        let all = &mut self.lock().idle;
+        let mut connections = self.lock();
+        if !std::mem::replace(&mut connections.is_listed, true) {
+            HOLDERS.with_borrow_mut(|holders| {
+                if holders.len() == holders.capacity() {
+                    holders.retain(|pool| pool.strong_count() > 0);
+                    holders.reserve(holders.len());
+                }
+                holders.push(Arc::downgrade(&self.0));
+            });
+        }
+        let all = &mut connections.idle;
         all.push(PrivateEntry { connection, name, has_connection_auth });
         let excess = all.len().saturating_sub(limit.unwrap_or(DEFAULT_MAX_CONNECTIONS));
         all.drain(..excess);

@@ -279,7 +279,7 @@ pub(crate) fn close_excess(server: &Arc<Server>) {
 }
 
 /// Closes idle connections of any thread, as long as `is_needed` returns `true`.
-fn close_idle_while(server: &Server, mut is_needed: impl FnMut() -> bool) {
+pub(super) fn close_idle_while(server: &Server, mut is_needed: impl FnMut() -> bool) {
     for pool in server.idle_connections.all(server).iter() {
         pool.lock().unwrap_or_else(PoisonError::into_inner).close_while(server, &mut is_needed);
     }

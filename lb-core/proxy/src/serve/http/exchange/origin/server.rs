@@ -8,6 +8,7 @@ use crate::model::proxy::{Backend, Persist};
 use crate::model::server::Server;
 use crate::serve::http::client::Client;
 use crate::serve::http::exchange::{Persistence, Run, Stop};
+use crate::serve::http::private;
 use crate::serve::http::relay::Pump;
 use crate::upstream::attempts::Attempts;
 use crate::upstream::connection::Upstream;
@@ -238,6 +239,10 @@ impl Waiter for Run<'_> {
 
     fn wrap_stream(&mut self, stream: Stream) -> Option<Link> {
         Some(Link::Stream(stream))
+    }
+
+    fn on_shortage(&self) {
+        private::close_idle();
     }
 
     fn is_redirected(&self, server: &Server) -> bool {
