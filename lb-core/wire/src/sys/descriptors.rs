@@ -39,10 +39,11 @@ pub fn receive(socket: BorrowedFd<'_>, max_bytes: usize, max_fds: usize) -> io::
     let room = u32::try_from(max_fds * size_of::<RawFd>()).map_err(io::Error::other)?;
     // SAFETY: `CMSG_SPACE` is pure arithmetic.
     let space = unsafe { libc::CMSG_SPACE(room) } as usize;
-    let mut bytes = vec![0_u8; max_bytes];
+    // Most messages are far below the limit, so zeroing the buffer would cost more than receiving.
+    let mut bytes = Vec::<u8>::with_capacity(max_bytes);
     // Use `u64` elements, so that the buffer is aligned for `cmsghdr`.
     let mut control = vec![0_u64; space.div_ceil(size_of::<u64>())];
-    let mut part = libc::iovec { iov_base: bytes.as_mut_ptr().cast(), iov_len: bytes.len() };
+    let mut part = libc::iovec { iov_base: bytes.as_mut_ptr().cast(), iov_len: max_bytes };
     // SAFETY: all zeros is a valid `msghdr`.
     let mut message: libc::msghdr = unsafe { std::mem::zeroed() };
     message.msg_iov = &mut part;
@@ -52,7 +53,10 @@ pub fn receive(socket: BorrowedFd<'_>, max_bytes: usize, max_fds: usize) -> io::
     // SAFETY: `message` points to one `iovec` and one control buffer, which outlive the call and
     // have the stated lengths.
     let length = unsafe { libc::recvmsg(socket.as_raw_fd(), &mut message, libc::MSG_CMSG_CLOEXEC) };
-    bytes.truncate(usize::try_from(length).map_err(|_| io::Error::last_os_error())?);
+    let length = usize::try_from(length).map_err(|_| io::Error::last_os_error())?;
+    // SAFETY: the kernel has written `length` bytes, and the capacity is at least `max_bytes`.
+    unsafe { bytes.set_len(length.min(max_bytes)) };
+
     let mut fds = Vec::new();
     // SAFETY: the kernel has filled the control buffer and set its length in `message`. The result
     // is null or points into that buffer.
