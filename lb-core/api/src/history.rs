@@ -31,6 +31,8 @@ record! {
         requests: u64,
         errors: u64,
         latency: [u64; BUCKETS],
+        /// The total of the response times that `latency` counts. The buckets are too wide to estimate a mean from.
+        latency_sum_us: u64,
     }
 }
 
@@ -93,8 +95,8 @@ fn totals(plan: &Plan) -> Totals {
         let (counters, mut sample) = (&backend.stats.counters, Sample::default());
         match backend.mode {
             Mode::Http => {
-                sample.latency =
-                    Latency::total(counters.iter().filter_map(|own| own.latency.get()), RESPONSE_STAGE).0
+                (sample.latency, sample.latency_sum_us) =
+                    Latency::total(counters.iter().filter_map(|own| own.latency.get()), RESPONSE_STAGE);
             }
             _ => sample.errors = counters.sum(|own| own.econ.get()),
         }
@@ -111,6 +113,7 @@ fn increase(before: &Totals, now: &Totals, time: u64) -> Sample {
     for (before, now) in now.iter().filter_map(|(key, now)| Some((before.get(key)?, now))) {
         sum.requests += now.requests.saturating_sub(before.requests);
         sum.errors += now.errors.saturating_sub(before.errors);
+        sum.latency_sum_us += now.latency_sum_us.saturating_sub(before.latency_sum_us);
         (0..BUCKETS)
             .for_each(|index| sum.latency[index] += now.latency[index].saturating_sub(before.latency[index]));
     }
@@ -133,5 +136,19 @@ async fn run(host: Rc<dyn Host>) {
             samples.push_back(increase(&before, &now, time));
         }
         (before, previous) = (now, time);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sample_has_the_response_time_of_its_own_interval() {
+        let totals = |latency_sum_us| {
+            let sample = Sample { latency_sum_us, ..Sample::default() };
+            Totals::from([((false, "app".to_owned()), sample)])
+        };
+        assert_eq!(increase(&totals(1_000), &totals(4_001_000), 2).latency_sum_us, 4_000_000);
     }
 }
