@@ -264,6 +264,24 @@ fn search_for_a_backend_needs_its_whole_name() {
 }
 
 #[test]
+fn dead_and_named_servers_reach_the_first_page() {
+    let site = Site::running(&format!(
+        "{USERS}
+frontend api
+    bind <0>
+    http-request use-service api
+backend app
+    server-template s 60 <1>"
+    ));
+    site.cli("set server app/s60 health down");
+
+    let page = Client::new(&site, "viewer").get("/lb/v1/servers?first=state:down%20app/s55%20app/gone");
+    for (index, name) in ["app/s60", "app/s55", "app/s1"].into_iter().enumerate() {
+        assert_eq!(page["servers"][index]["load"]["name"], name);
+    }
+}
+
+#[test]
 fn poll_of_a_removed_user_gets_no_challenge() {
     let (site, _ca) = super::start();
     let refusal =

@@ -8,6 +8,7 @@ use crate::shape::Shape;
 use crate::shape::Shape::{Choice, Text};
 use lb_core::compile::Plan;
 use lb_core::problems::Problem;
+use lb_core::server::Server;
 use lb_core::status::{self, Report, Settings, load, load::History, load::Load};
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -33,7 +34,7 @@ record! {
         silenced: Vec<Entry>,
     }
 
-    struct Row {
+    pub(super) struct Row {
         name: String,
         /// Requests and errors per second.
         rate: f64,
@@ -101,6 +102,11 @@ impl Row {
         }
     }
 
+    pub(super) fn of_server(server: &Server, history: &History) -> Self {
+        let name = format!("{}/{}", server.backend, server.name);
+        Self::new(name, &history.of_server(server), server.queued.load(Relaxed), server.served.load(Relaxed))
+    }
+
     fn key(&self, sort: &str) -> f64 {
         match sort {
             "latency" => self.latency_ms.unwrap_or(0.0),
@@ -155,13 +161,7 @@ fn each_row(plan: &Plan, history: &History, kind: &str, mut visit: impl FnMut(Ro
             continue;
         }
         for server in backend.servers.load().iter() {
-            let (queued, sessions) = (server.queued.load(Relaxed), server.served.load(Relaxed));
-            visit(Row::new(
-                format!("{}/{}", backend.name, server.name),
-                &history.of_server(server),
-                queued,
-                sessions,
-            ));
+            visit(Row::of_server(server, history));
         }
     }
 }

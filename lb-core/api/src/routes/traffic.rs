@@ -1,5 +1,6 @@
 //! Views of the traffic whose size does not grow with the configuration.
 
+use super::problems::Row;
 use crate::call::{Call, text};
 use crate::history;
 use crate::message::{Result, reply};
@@ -11,7 +12,9 @@ use lb_core::clock;
 use lb_core::proxy::{Backend, Frontend, latency};
 use lb_core::server::Server;
 use lb_core::status::load::{has_computed_targets, targets};
-use std::collections::BTreeSet;
+use lb_core::status::with_history;
+use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 /// Frontends and backends in the map.
@@ -34,6 +37,7 @@ record! {
         check_age: Option<u64>,
         /// Whether it is the only usable server of its backend.
         is_last: Option<bool>,
+        load: Option<Row>,
     }
 
     struct ServerPage {
@@ -89,7 +93,7 @@ pub(super) const ROUTES: &[Route] = &[
     read("GET /lb/v1/servers", "Search all servers by backend, name, address or state", |call| {
         Box::pin(servers(call))
     })
-    .query(&[("search", Text), ("offset", UpTo(u32::MAX as u64))])
+    .query(&[("search", Text), ("first", Text), ("offset", UpTo(u32::MAX as u64))])
     .replies::<ServerPage>(),
 ];
 
@@ -135,7 +139,21 @@ fn describe_server(server: &Server) -> ServerView {
         check,
         check_age: server.check.as_ref().and_then(|probe| probe.age()).map(|age| age.as_secs()),
         is_last: None,
+        load: None,
     }
+}
+
+/// Moves the servers that `first` lists to the front, in its order. Each word is `BACKEND/SERVER` or `state:STATE`.
+///
+/// The client chooses the order, because nodes that sorted by their own load would return different pages.
+fn move_to_front(servers: &mut [Arc<Server>], first: &str) {
+    let ranks: HashMap<&str, usize> = first.split_whitespace().zip(0..).collect();
+    let rank = |word: String| ranks.get(word.as_str()).copied().unwrap_or(usize::MAX);
+    servers.sort_by_cached_key(|server| {
+        let by_name = rank(format!("{}/{}", server.backend, server.name));
+        let by_state = rank(format!("state:{}", state(server)));
+        by_name.min(by_state)
+    });
 }
 
 async fn servers(call: &Call) -> Result {
@@ -156,12 +174,15 @@ async fn servers(call: &Call) -> Result {
             backend.servers.load().iter().filter(|server| search.is_empty() || is_wanted(server)).cloned(),
         );
     }
+    move_to_front(&mut found, text(&call.query, "first"));
+
     let page = Vec::from_iter(found.iter().skip(offset).take(PAGE_SIZE).map(|server| {
-        let has_other = |backend: std::sync::Arc<Backend>| {
+        let has_other = |backend: Arc<Backend>| {
             backend.servers.load().iter().any(|other| other.usable() && other.name != server.name)
         };
         let is_last = server.usable() && !call.plan().backends.find(&server.backend).is_some_and(has_other);
-        ServerView { is_last: Some(is_last), ..describe_server(server) }
+        let load = with_history(|history| Row::of_server(server, history));
+        ServerView { is_last: Some(is_last), load: Some(load), ..describe_server(server) }
     }));
     reply(ServerPage { total: found.len(), servers: page })
 }
