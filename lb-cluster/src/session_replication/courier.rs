@@ -186,7 +186,14 @@ pub(super) async fn receive(shared: &Arc<Shared>, from: String, part: Part) -> O
     let transfers: Vec<Transfer> = postcard::from_bytes(&bytes).ok()?;
     let _adoption = shared.adoption.lock().await;
     shared.reroute(Reroute::Claim(from.clone()), connections(&transfers)).await?;
-    if !transfers.is_empty() {
+
+    let is_outdated = shared.role.borrow().overtaken.contains(&from);
+    if is_outdated {
+        // These backlogs would hide the bytes that the later holder has lost. A prompt does not harm a resumed session.
+        for (session, _) in transfers {
+            tokio::spawn(takeover::reset(Arc::clone(shared), session.record));
+        }
+    } else if !transfers.is_empty() {
         let transfers = select_needed(shared, transfers).await;
         adopt(shared, from, transfers).await;
     }

@@ -62,6 +62,8 @@ pub(crate) struct Role {
     pub(crate) is_sparing: bool,
     /// Increases whenever a silent node returns in time.
     pub(crate) returns: u64,
+    /// The returned nodes whose sessions a later holder may have continued before this one.
+    pub(crate) overtaken: BTreeSet<String>,
     /// The other nodes that can hold the VIPs.
     pub(crate) peers: BTreeMap<NodeId, Member>,
 }

@@ -93,7 +93,10 @@ pub(super) async fn adopt_orphans(shared: Arc<Shared>, orphans: Vec<(String, Rep
 async fn reset_clients(shared: Arc<Shared>, node: String, mut clients: Vec<Probe>, returns: u64) {
     shared.wait_for_role(|role| !role.is_sparing).await;
 
-    let has_returned = shared.role.borrow().returns != returns;
+    let has_returned = {
+        let role = shared.role.borrow();
+        role.returns != returns || role.overtaken.contains(&node)
+    };
     if has_returned {
         // The node's guard has blocked the resets of the connections that it aborted before its drain.
         sleep(RETURN_TIME).await;

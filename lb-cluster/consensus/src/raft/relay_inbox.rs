@@ -65,8 +65,8 @@ struct Inner {
     /// Name of the node that is handing the VIPs over to this node. Until that handover ends, no other node
     /// may request packet relaying.
     predecessor: Option<String>,
-    /// Name of the silent predecessor whose connections this holder spares.
-    awaited: Option<String>,
+    /// Whether this holder spares the connections of silent nodes.
+    is_sparing: bool,
     /// Names of the previous VIP holders to which this node has agreed to relay packets.
     from: BTreeSet<String>,
     messages: VecDeque<(String, HandoverMessage)>,
@@ -84,7 +84,7 @@ impl RelayInbox {
             inner.from.insert(sender.to_owned());
         }
         if message == HandoverMessage::Returns {
-            if inner.awaited.as_deref() != Some(sender) {
+            if !inner.is_sparing {
                 return false;
             }
             inner.from.insert(sender.to_owned());
@@ -110,9 +110,9 @@ impl RelayInbox {
         (inner.ready, inner.predecessor) = (ready, predecessor.map(str::to_owned));
     }
 
-    /// Sets the only node whose [`HandoverMessage::Returns`] is accepted.
-    pub fn set_awaited(&self, node: Option<&str>) {
-        self.0.inner.lock().awaited = node.map(str::to_owned);
+    /// Sets whether [`HandoverMessage::Returns`] is accepted.
+    pub fn set_sparing(&self, is_sparing: bool) {
+        self.0.inner.lock().is_sparing = is_sparing;
     }
 
     /// Waits for a handover message.
@@ -136,12 +136,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_awaited_node_may_return() {
+    fn nodes_may_return_only_during_a_grace() {
         let inbox = RelayInbox::default();
-        inbox.set_awaited(Some("lb1"));
-        assert!(!inbox.push("lb2", HandoverMessage::Returns));
+        inbox.set_sparing(true);
+        assert!(inbox.push("lb2", HandoverMessage::Returns));
         assert!(inbox.push("lb1", HandoverMessage::Returns));
-        inbox.set_awaited(None);
+        inbox.set_sparing(false);
         assert!(!inbox.push("lb1", HandoverMessage::Returns));
     }
 

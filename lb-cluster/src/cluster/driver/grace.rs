@@ -2,13 +2,19 @@
 //!
 //! The successor serves new connections at once, but resets no unknown ones for the `pause-grace`. If the silent node
 //! returns in that time (`comeback`), the grace starts once more when the relay has its connections.
+//!
+//! Pauses can overlap, so earlier holders may also return during a grace. They do not extend it.
 
 use super::Driver;
 use crate::runtime::now;
 use crate::state::LeaseTerm;
 use crate::vip::{MAX_PAUSE, VipCommand};
 use lb_consensus::raft::Status;
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
+
+/// Minimum rest of a grace after a gap in this node's own lease, in which the silent node could not return.
+const MIN_REMAINDER: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
 pub(super) struct Grace {
@@ -16,6 +22,8 @@ pub(super) struct Grace {
     pub(super) length: Duration,
     /// Number of predecessors that have returned in time.
     pub(super) returns: u64,
+    /// The earlier holders that have returned, apart from the direct predecessor.
+    pub(super) overtaken: BTreeSet<String>,
     period: Option<Period>,
     /// The last lease whose holder was reported dead by its own monitor.
     departed: Option<LeaseTerm>,
@@ -24,9 +32,17 @@ pub(super) struct Grace {
 /// A time in which this node resets no unknown connections.
 struct Period {
     until: Instant,
-    /// The node that may return.
-    awaited: Option<String>,
-    has_returned: bool,
+    /// The silent node from which this one has taken over.
+    predecessor: Option<String>,
+    stage: Stage,
+}
+
+/// The progress of the predecessor's return.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Stage {
+    Silent,
+    Returned,
+    Listed,
 }
 
 impl Grace {
@@ -40,15 +56,17 @@ impl Grace {
 
     /// Returns the name of the node whose connections are spared.
     pub(super) fn awaited(&self) -> Option<&str> {
-        self.period.as_ref()?.awaited.as_deref()
+        let period = self.period.as_ref()?;
+        if period.stage == Stage::Listed { None } else { period.predecessor.as_deref() }
     }
 
-    /// Extends the grace until the awaited node has listed its connections.
-    pub(super) fn record_return(&mut self) {
-        if let Some(period) = &mut self.period
-            && !period.has_returned
-        {
-            period.has_returned = true;
+    /// Records the return of `node`. The predecessor's return extends the grace until it has listed its connections.
+    pub(super) fn record_return(&mut self, node: &str) {
+        let Some(period) = &mut self.period else { return };
+        if period.predecessor.as_deref() != Some(node) {
+            self.overtaken.insert(node.to_owned());
+        } else if period.stage == Stage::Silent {
+            period.stage = Stage::Returned;
             period.until = now() + MAX_PAUSE;
             self.returns += 1;
         }
@@ -62,6 +80,10 @@ impl Driver {
         if self.grace.length.is_zero() || !self.config.backend.can_drain() || self.predecessor().is_some() {
             return;
         }
+        if let Some(period) = &mut self.grace.period {
+            period.until = period.until.max(now() + MIN_REMAINDER.min(self.grace.length));
+        }
+
         let Some(previous) = self.node.holder() else { return };
         if previous.node == status.node || self.grace.departed == Some(previous) {
             return;
@@ -69,14 +91,19 @@ impl Driver {
 
         let name = status.name(previous.node);
         if self.grace.awaited() != Some(name.as_str()) {
+            self.grace.overtaken.remove(&name);
             self.outdate_list(&name);
             self.spare_connections(Some(name));
         }
     }
 
-    /// Resets no unknown connections for the `pause-grace`, or until the `awaited` node has listed its own.
-    pub(super) fn spare_connections(&mut self, awaited: Option<String>) {
-        self.grace.period = Some(Period { until: now() + self.grace.length, awaited, has_returned: false });
+    /// Resets no unknown connections for the `pause-grace`, or until the `predecessor` has listed its own.
+    pub(super) fn spare_connections(&mut self, predecessor: Option<String>) {
+        self.start_period(predecessor, Stage::Silent);
+    }
+
+    fn start_period(&mut self, predecessor: Option<String>, stage: Stage) {
+        self.grace.period = Some(Period { until: now() + self.grace.length, predecessor, stage });
         self.config.backend.execute(VipCommand::SetSparing(true));
     }
 
@@ -84,20 +111,24 @@ impl Driver {
         if self.node.leader_departed().is_some() {
             self.grace.departed = self.node.holder();
         }
+        let may_hold_again = self.comeback.is_some();
+        if !self.holds() && !may_hold_again {
+            self.grace.overtaken.clear();
+        }
         let Some(period) = &self.grace.period else { return };
 
         // The backlog may have connections of the returned node, which the kernel would reset.
-        if self.is_over(period) && !self.config.backend.has_relay_backlog() {
+        if self.is_over(period) && !may_hold_again && !self.config.backend.has_relay_backlog() {
             self.end_period();
         }
-        let awaited = if self.holds() { self.grace.awaited() } else { None };
-        self.node.relay_inbox().set_awaited(awaited);
+        let has_predecessor = self.grace.period.as_ref().is_some_and(|period| period.predecessor.is_some());
+        self.node.relay_inbox().set_sparing(self.holds() && has_predecessor);
     }
 
     fn end_period(&mut self) {
-        if self.grace.period.take().is_some_and(|period| period.has_returned) {
+        if let Some(Period { predecessor, stage: Stage::Returned, .. }) = self.grace.period.take() {
             // Protected sessions are not relayed, and those that this node lacks may still be on their way.
-            self.spare_connections(None);
+            self.start_period(predecessor, Stage::Listed);
         } else {
             self.config.backend.execute(VipCommand::SetSparing(false));
         }
@@ -107,8 +138,8 @@ impl Driver {
         if now() >= period.until {
             return true;
         }
-        let Some(name) = &period.awaited else { return false };
-        let has_left = period.has_returned && !self.relays.contains_key(name);
+        let Some(name) = self.grace.awaited() else { return false };
+        let has_left = period.stage == Stage::Returned && !self.relays.contains_key(name);
         has_left || self.listed_places(name).is_some()
     }
 }

@@ -80,7 +80,7 @@ impl Driver {
 
     /// Returns whether `name` has returned from a pause, and has not begun to list its connections.
     pub(super) fn is_returning(&self, name: &str) -> bool {
-        self.grace.awaited() == Some(name) && self.relays.get(name).is_some_and(|relay| relay.is_returning)
+        self.grace.is_running() && self.relays.get(name).is_some_and(|relay| relay.is_returning)
     }
 
     pub(super) fn record_claim(&mut self, name: &str, connections: Vec<Connection>) {
@@ -185,7 +185,7 @@ impl Driver {
                 }
             }
             HandoverMessage::Stays => {}
-            HandoverMessage::Returns => self.grace.record_return(),
+            HandoverMessage::Returns => self.grace.record_return(from),
             HandoverMessage::Over => {
                 self.sessions.record_drained(from);
                 self.stop_relay(from);

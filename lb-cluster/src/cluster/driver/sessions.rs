@@ -158,6 +158,7 @@ impl Driver {
             pause_grace: self.grace.length,
             is_sparing: self.grace.is_running(),
             returns: self.grace.returns,
+            overtaken: self.grace.overtaken.clone(),
             peers: peers.map(|seat| (seat.node, seat.member.clone())).collect(),
         };
         // Taking the write lock could make this thread wait for one of lower priority.
