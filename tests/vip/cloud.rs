@@ -13,7 +13,7 @@ const ROUTED: &str = "10.99.0.1";
 /// script misbehave by creating one of these files in its directory:
 ///
 /// - `fail-once`: the next run fails.
-/// - `fail-NODE`: every run on that node fails.
+/// - `fail-NODE`: every run on that node fails, as if it could not reach the provider's API.
 /// - `lie-once`: the next run reports success without changing the route.
 /// - `wait`: the script blocks until the file is removed.
 /// - `late-once`: the next run hangs, and changes the route once another node's run has succeeded.
@@ -22,7 +22,7 @@ fn start(name: &str, verifies: bool) -> Option<Lan> {
     let (dir, client) = (world.dir.path().display(), world.client());
     let via = "via 10.77.0.${LB_NODE#lb}";
     let notify = format!(
-        "[ $1 = acquired ] || exit 0\ncd {dir}\nrm fail-once 2>/dev/null && exit 1\n[ -e fail-$LB_NODE ] && exit 1\n\
+        "[ $1 = acquired ] || exit 0\ncd {dir}\nrm fail-once 2>/dev/null && exit 1\n[ -e fail-$LB_NODE ] && exit 75\n\
          rm lie-once 2>/dev/null && exit 0\nwhile [ -e wait ]; do touch waiting; sleep 0.05; done\n\
          if rm late-once 2>/dev/null; then rm moved; timeout 30 sh -c 'until [ -e moved ]; do sleep 0.05; done'; end=late; fi\n\
          ip -n {client} route replace {ROUTED} {via}\ntouch ${{end:-moved}}\n"

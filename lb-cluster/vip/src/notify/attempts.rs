@@ -11,6 +11,9 @@ const RETRY_DELAY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from
 /// Number of consecutive failures of `notify` or `notify-verify` after which another node should take over
 /// the VIPs.
 const MAX_FAILURES: u32 = 3;
+/// Replaces [`MAX_FAILURES`] once the address has arrived, and takes at least 63 s. An outage of the provider's API is
+/// then likelier than a loss. A limit is still needed, because a program may report both with the same exit code.
+const MAX_FAILURES_AFTER_SUCCESS: u32 = 8;
 
 /// Status of the `notify` command that runs after this node has acquired the VIPs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -58,6 +61,8 @@ pub(super) struct Attempts {
     /// Interval between runs of the `notify-verify` command, if one is configured.
     verify: Option<Duration>,
     failures: u32,
+    /// Whether this lease has reached [`Progress::Succeeded`].
+    was_confirmed: bool,
     /// Whether the last conclusive run for this lease has succeeded.
     is_assigned: bool,
     /// Number of runs with an unknown outcome since that success.
@@ -74,6 +79,7 @@ impl Attempts {
     /// release of the VIPs.
     pub(super) fn reset(&mut self) {
         self.failures = 0;
+        self.was_confirmed = false;
         self.is_assigned = false;
         self.unknowns = 0;
         self.contest.reset();
@@ -81,7 +87,12 @@ impl Attempts {
 
     /// Returns whether this node keeps the address only on the evidence of an earlier run.
     pub(super) fn is_unverified(&self) -> bool {
-        self.unknowns > 0
+        let is_excused = (MAX_FAILURES..self.max_failures()).contains(&self.failures);
+        self.unknowns > 0 || is_excused
+    }
+
+    fn max_failures(&self) -> u32 {
+        if self.was_confirmed { MAX_FAILURES_AFTER_SUCCESS } else { MAX_FAILURES }
     }
 
     /// Records the result of a `notify` or `notify-verify` run. Returns the status to report, if any, and the
@@ -105,6 +116,10 @@ impl Attempts {
             self.unknowns = self.unknowns.saturating_add(1);
             return (None, Some((job, delay)));
         }
+        // This program distinguishes an outage, so its earlier failure was a real loss.
+        if outcome == Outcome::Unknown {
+            self.was_confirmed = false;
+        }
         let succeeded = outcome == Outcome::Success;
         self.is_assigned = succeeded;
         self.unknowns = 0;
@@ -120,13 +135,15 @@ impl Attempts {
         if !succeeded {
             let delay = RETRY_DELAY.nth(self.failures);
             self.failures = self.failures.saturating_add(1);
-            let progress = if self.failures < MAX_FAILURES { Progress::Pending } else { Progress::Failing };
+            let progress =
+                if self.failures < self.max_failures() { Progress::Pending } else { Progress::Failing };
             return (Some((term, progress)), Some((Job::Notify(Notice { acquired: true, term }), delay)));
         }
         if matches!(job, Job::Notify(_)) && self.verify.is_some() {
             return (None, Some((Job::Verify(term), Duration::ZERO)));
         }
         self.failures = 0;
+        self.was_confirmed = true;
         (Some((term, Progress::Succeeded)), self.verify.map(|interval| (Job::Verify(term), interval)))
     }
 }
@@ -182,6 +199,21 @@ mod tests {
             assert!(attempts.is_unverified());
         }
         attempts.finish(verify, Outcome::Success, SECOND);
+        assert!(!attempts.is_unverified());
+    }
+
+    #[test]
+    fn confirmed_holder_keeps_its_rank_through_a_minute_of_failures() {
+        let mut attempts = Attempts::new(Some(SECOND * 30));
+        attempts.finish(Job::Verify(7), Outcome::Success, SECOND);
+        attempts.finish(Job::Verify(7), Outcome::Failure, SECOND);
+        for seconds in [2, 4, 8, 16, 16, 16] {
+            let result = attempts.finish(ACQUIRE, Outcome::Failure, SECOND);
+            assert_eq!(result, (Some((7, Progress::Pending)), Some((ACQUIRE, SECOND * seconds))));
+        }
+        assert!(attempts.is_unverified());
+
+        assert_eq!(attempts.finish(ACQUIRE, Outcome::Failure, SECOND).0, Some((7, Progress::Failing)));
         assert!(!attempts.is_unverified());
     }
 
