@@ -138,6 +138,33 @@ mod tests {
 
     #[test]
     #[ignore = "runs with ./tests/run --all"]
+    fn connection_survives_overlapping_pauses() {
+        for (seed, pauses_all) in [(0, false), (1, false), (0, true), (1, true)] {
+            simulate_script(seed, || {
+                let pause = Pause { length: 2000 * MS, stops_clock: false };
+                let first = settled_holder();
+                inject(first, Pause { length: 1500 * MS, ..pause });
+                let second = holder_after(900 * MS);
+                assert!(second.is_some());
+                for index in 0..with(|sim| sim.world.machines.len()) {
+                    if Some(index) == second || pauses_all && index != first {
+                        inject(index, pause);
+                    }
+                }
+                with(|sim| sim.world.connected = Some(first));
+
+                let end = now() + pause.length + 2 * SETTLING_TIME;
+                while now() < end {
+                    run_until(now() + SAMPLE_INTERVAL);
+                    assert!(!with(|sim| sim.resets_connection()), "seed {seed}, all: {pauses_all}");
+                    assert!(with(|sim| sim.world.violation.is_none()));
+                }
+            });
+        }
+    }
+
+    #[test]
+    #[ignore = "runs with ./tests/run --all"]
     fn machine_whose_clock_had_stopped_does_not_contest_its_successor() {
         simulate_script(0, || {
             let holder = settled_holder();
