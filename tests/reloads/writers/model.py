@@ -184,6 +184,12 @@ class File:
         disks = [content] * len(self.copies) if is_forced else self.spread(content, self.copies[index])
         self.install(content, disks, self.shared)
 
+    def changed_back(self, pushes):
+        """Rule 3: returns the keys of the lines that one of the last `pushes` changed and another changed back."""
+        checkout = pushes[0].previous_push
+        ever_changed = set().union(*(differences(push.previous_push, checkout) for push in pushes))
+        return ever_changed - differences(self.last_push, checkout)
+
     def roll_back(self, count, forced_content=None):
         """Rule 3: undoes the last `count` pushes as one, and is a push of the earlier checkout."""
         undone = self.pushes[-count:]
@@ -193,8 +199,7 @@ class File:
             self.last_push = checkout
             return
 
-        ever_changed = set().union(*(differences(push.previous_push, checkout) for push in undone))
-        changed_back = ever_changed - differences(self.last_push, checkout)
+        changed_back = self.changed_back(undone)
         shared, _ = undo([push.shared for push in undone], self.shared, changed_back)
         results = [
             undo([push.nodes[index] for push in undone], copy.disk, changed_back)
@@ -238,3 +243,7 @@ class Certificate(File):
 
     def lost_keys(self, old, new):
         return super().lost_keys(old, new) if serial(new) < serial(old) else set()
+
+    def changed_back(self, pushes):
+        """A certificate has no lines, and pushing the earlier one takes nothing back."""
+        return set()
