@@ -69,10 +69,15 @@ impl Target {
         sources.extend(kept);
         let (config, _) = haproxy_cfg_parser::parse(&sources, &world);
         // lb may run in another directory than this command, and another node in this one.
-        let mut directories = [file.parent().unwrap_or(file), Path::new("")];
-        if self.is_operand {
-            directories.reverse();
-        }
+        let beside = file.parent().unwrap_or(file);
+        let here = Path::new("");
+        let directories = if self.is_operand {
+            vec![here, beside]
+        } else if is_other_node(&config, beside) {
+            vec![beside]
+        } else {
+            vec![beside, here]
+        };
         Some(sockets(&config, &directories)).filter(|all| !all.is_empty()).ok_or_else(|| {
             format!(
                 "{}: no 'stats socket'; add one with 'level admin', or name one with '--socket'.",
@@ -98,6 +103,22 @@ impl Target {
         result.map_err(|error| format!("{address}: no answer: {}.", reason(&error)))??;
         Ok(String::from_utf8_lossy(&output).into_owned())
     }
+}
+
+/// Returns whether `directory` is outside the working directory, and lb has created one of its relative sockets there.
+/// A socket's file outlasts its process, so this also recognises a node that is down.
+fn is_other_node(config: &Config, directory: &Path) -> bool {
+    if let (Ok(directory), Ok(here)) = (directory.canonicalize(), std::env::current_dir())
+        && directory.starts_with(here)
+    {
+        return false;
+    }
+
+    let mut addresses = config.global.stats_sockets.iter().flat_map(|socket| &socket.bind.addresses);
+    addresses.any(|(address, ..)| match address {
+        Address::Unix(path) => Path::new(path).is_relative() && directory.join(path).exists(),
+        _ => false,
+    })
 }
 
 /// Lists the addresses of the stats sockets, those with the most rights first. A relative path is tried in each of

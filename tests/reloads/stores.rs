@@ -119,8 +119,13 @@ fn a_store_reaches_the_named_node_from_the_directory_of_another() {
     there.run("echo 192.0.2.9 >> banned.lst");
     let config = there.path("haproxy.cfg");
     let list = there.path("banned.lst");
-    here.run(&format!("lb cluster store -f {} {}", config.display(), list.display()));
+    let store = format!("lb cluster store -f {} banned.lst {}", config.display(), list.display());
+    here.run(&store);
     there.expect("lb ctl get acl banned.lst 192.0.2.9", 0, "match=yes");
+
+    there.crash();
+    there.wait_for("lb ctl show info", 2, "Is lb running");
+    here.expect(&store, 1, "Is lb running");
     here.expect("lb ctl get acl banned.lst 192.0.2.9", 0, "match=no");
 }
 
