@@ -75,6 +75,15 @@ fn scripts_keep_running_unless_they_have_read_the_stored_file() {
 
 #[test]
 #[ignore = "runs with ./tests/run --all"]
+fn a_restricted_push_sends_a_map_that_only_a_script_loads() {
+    let node = start();
+    node.run("echo ann nobody > checkout/roles.map");
+    node.run(&format!("{PUSH} --prune"));
+    node.expect("lb ctl visit", 0, "by nobody");
+}
+
+#[test]
+#[ignore = "runs with ./tests/run --all"]
 fn a_ban_takes_effect_during_a_trial_and_outlasts_its_rollback() {
     let node = start();
     let lookup = "lb ctl get acl banned.lst 192.0.2.9";

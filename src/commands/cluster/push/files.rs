@@ -4,11 +4,12 @@ use crate::cli::Options;
 use crate::load::HostWorld;
 use crate::load::restricted::Protected;
 use crate::load::world::real_answers;
+use crate::sys::reason;
 use haproxy_cfg_parser::{Source, World, parse, statements};
 use lb_cluster::files::MAX_TEXT;
 use lb_cluster::files::tree::Tree;
 use lb_core::admin::deploy::{Bundle, Files, ORIGINS, Stored};
-use lb_core::admin::deploy::{DataFile, MAX_FILES, outside_path};
+use lb_core::admin::deploy::{DataFile, MAX_FILES, data_files, is_file_name, outside_path};
 use lb_core::compile;
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -177,20 +178,25 @@ pub(super) fn omit_installed(bundle: &mut Bundle, digests: &Files) {
     });
 }
 
-/// Returns the files among the node's `digests` that `bundle` lacks, and that have another content in `source`.
-pub(super) fn unsent_changes(bundle: &Bundle, source: &Path, digests: &Files) -> Vec<String> {
-    let mut names = Vec::new();
-    for (name, digest) in digests {
-        if bundle.files.contains_key(name) {
+/// Adds the copies in `source` of the lists among the node's `digests`. A restricted push runs no script here, so it
+/// has no other way to find the maps that only `Map.new` loads.
+pub(super) fn add_loaded_lists(bundle: &mut Bundle, source: &Path, digests: &Files) -> Result<(), String> {
+    for name in data_files(digests, false) {
+        // The node must not choose a file outside `source`.
+        let is_inside = is_file_name(name) && outside_path(name).is_none();
+        if !is_inside || bundle.files.contains_key(name) {
             continue;
         }
-        let Ok(content) = std::fs::read(source.join(name)) else { continue };
-        let file = DataFile::of(&content);
-        if !file.is_pem && *digest != Some(file.encode()) {
-            names.push(name.clone());
-        }
+
+        let path = source.join(name);
+        let content = match std::fs::read(&path) {
+            Ok(content) => content,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+            Err(error) => return Err(format!("{}: {}.", path.display(), reason(&error))),
+        };
+        bundle.files.insert(name.clone(), Some(content));
     }
-    names
+    Ok(())
 }
 
 /// Keeps `bundle` from deleting the certificates among `uploads`, which never were in the operator's directories.
@@ -239,18 +245,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_changed_map_that_the_bundle_lacks_is_found() {
-        let checkout = tempfile::tempdir().unwrap();
-        for (name, text) in [("changed", "new"), ("same", "old"), ("sent", "new")] {
-            std::fs::write(checkout.path().join(name), text).unwrap();
+    fn only_the_loaded_lists_in_the_checkout_are_added() {
+        let home = tempfile::tempdir().unwrap();
+        let checkout = home.path().join("checkout");
+        std::fs::create_dir(&checkout).unwrap();
+        for name in ["loaded", "unused", "../outside"] {
+            std::fs::write(checkout.join(name), "new").unwrap();
         }
         let mut digests = Files::new();
-        for name in ["absent", "changed", "same", "sent"] {
+        for name in ["absent", "loaded", "../outside"] {
             digests.insert(name.to_owned(), Some(DataFile::of(b"old").encode()));
         }
-        let mut bundle = Bundle::default();
-        bundle.files.insert("sent".to_owned(), Some(b"new".to_vec()));
 
-        assert_eq!(unsent_changes(&bundle, checkout.path(), &digests), ["changed"]);
+        let mut bundle = Bundle::default();
+        add_loaded_lists(&mut bundle, &checkout, &digests).unwrap();
+        assert_eq!(bundle.files, Files::from([("loaded".to_owned(), Some(b"new".to_vec()))]));
     }
 }

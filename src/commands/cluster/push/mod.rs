@@ -16,7 +16,7 @@ use crate::sys::reason;
 use lb_cluster::files::MAX_TEXT;
 use lb_cluster::files::tree::Tree;
 use lb_core::admin::deploy::MAX_FILES;
-use lb_core::admin::deploy::{Bundle, RollbackOn, Stored};
+use lb_core::admin::deploy::{RollbackOn, Stored};
 use std::io::{self, Write};
 use std::path::Path;
 use std::time::Duration;
@@ -219,7 +219,8 @@ fn with_files(text: String, args: &mut PushArgs, node: Result<Inventory, String>
     let (mut bundle, outside) =
         files::collect(text.into_bytes(), Tree::new(args.operand.as_ref()).directory(), &node, world);
     if node.is_restricted && has_scripts {
-        warn_of_unsent_maps(&bundle, args);
+        let installed = digests(&args.target)?.bundle.files;
+        files::add_loaded_lists(&mut bundle, Tree::new(args.operand.as_ref()).directory(), &installed)?;
     }
     if !args.is_forced {
         files::spare(&mut bundle, &mut node, uploads.as_deref().unwrap_or_default());
@@ -259,18 +260,6 @@ fn with_files(text: String, args: &mut PushArgs, node: Result<Inventory, String>
     text.ok_or_else(|| {
         format!("With its changed files in base64, {} exceeds {MAX_TEXT} bytes or {MAX_FILES} files. Copy them to the nodes by other means.", args.operand)
     })
-}
-
-/// A restricted push runs no script here, so it cannot find the maps that only `Map.new` loads.
-fn warn_of_unsent_maps(bundle: &Bundle, args: &PushArgs) {
-    let Ok(installed) = digests(&args.target) else { return };
-    let checkout = Tree::new(Path::new(&args.operand));
-    for name in files::unsent_changes(bundle, checkout.directory(), &installed.bundle.files) {
-        _ = writeln!(
-            io::stderr(),
-            "{name} is not sent, because the configuration does not name it. If a script loads it, use 'lb cluster store'."
-        );
-    }
 }
 
 /// Requests the node's lists, maps and PEM files, each with its hash.
