@@ -155,6 +155,10 @@ impl ConfigWriter {
             }
             Order::Originals => Ok(Report::Text(self.file()?.archive().originals())),
             Order::InitialLists => Ok(Report::Text(self.file()?.archive().initial_lists())),
+            Order::SaveList { name, content } => {
+                let copy = self.file()?.archive().add_replaced(&name, &content)?;
+                Ok(Report::Done(copy.display().to_string()))
+            }
             Order::LoadState => Ok(Report::Text(self.file()?.load_state())),
             Order::SaveState(state) => self.file()?.save_state(&state).map(|()| Report::Done(String::new())),
             Order::Check(text) => {

@@ -173,13 +173,11 @@ impl Worker<'_> {
                 return true;
             }
             Message::Reload { hard } if !fds.is_empty() => {
-                let previous = self.engine.plan();
                 let outcome = self.reloader.reload_in_worker(self.engine, fds.remove(0), fds, hard);
                 let notice = match outcome {
-                    Ok(ControlFlow::Continue(())) => reload::describe_changes(&previous, &self.engine.plan()),
+                    Ok(ControlFlow::Continue(())) => reload::describe_changes(&self.engine.plan()),
                     _ => None,
                 };
-                drop(previous);
                 self.reclaimer.reloaded();
                 if let Ok(ControlFlow::Break(attempt)) = outcome {
                     let reply = Message::Attempted { result: Ok(attempt), logs: Transcript::default() };

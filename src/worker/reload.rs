@@ -8,14 +8,13 @@ use crate::load::{HostWorld, LoadKind, Loaded, cluster, limits, restricted};
 use haproxy_cfg_parser::model::{Cluster, Config};
 use lb_cluster::status::Observer;
 use lb_cluster::transport::Identity;
-use lb_core::acl::Reference;
 use lb_core::compile::Plan;
 use lb_core::engine::Engine;
 use lb_core::listen::{self, Sockets};
 use lb_core::problems::{Problem, Raised, codes};
 use lb_core::process::Severity;
 use lb_core::{stats, timeline};
-use std::collections::{HashMap, HashSet};
+use std::collections::HashSet;
 use std::net::IpAddr;
 use std::ops::ControlFlow;
 use std::os::fd::OwnedFd;
@@ -54,7 +53,9 @@ impl WorkerReloader {
         engine.reload(Arc::clone(&loaded.plan), sockets, false).map_err(|error| error.to_string())?;
         files.commit();
         self.commit(engine, loaded);
-        describe_changes(&running, &engine.plan()).iter().for_each(|text| self.shared.messages.notice(text));
+        if let Some(text) = describe_changes(&engine.plan()) {
+            self.shared.messages.notice(&text);
+        }
         Ok(())
     }
 
@@ -135,42 +136,17 @@ impl WorkerReloader {
     }
 }
 
-/// Returns the message about the runtime changes that the reload from `previous` has ended or kept.
-pub(super) fn describe_changes(previous: &Plan, plan: &Plan) -> Option<String> {
-    let rewritten = plan.inheritance().rewritten_lists.clone();
+/// Returns the message about the runtime changes that loading `plan` has ended or kept, if there are any.
+pub(super) fn describe_changes(plan: &Plan) -> Option<String> {
     let mut sentences = Vec::new();
-    for list in &plan.references {
-        let Some(file) = list.file.as_ref().filter(|file| rewritten.contains(*file)) else { continue };
-        if previous.references.iter().any(|old| old.file == list.file && has_lost_edits(old, list)) {
-            sentences.push(format!("Discarded runtime changes to {file}, because the file was rewritten."));
-        }
+    let discarded = plan.inheritance().discarded_lists.join(", ");
+    if !discarded.is_empty() {
+        sentences.push(format!("Discarded runtime changes to {discarded}."));
     }
-    sentences.extend(kept_changes(plan));
+
+    let kept = plan.runtime_changes();
+    if !kept.is_empty() {
+        sentences.push(format!("Runtime changes still override the file for {}.", kept.join("; ")));
+    }
     if sentences.is_empty() { None } else { Some(sentences.join(" ")) }
-}
-
-/// Returns whether a key that was edited in the `old` list has other values in the `new` one.
-fn has_lost_edits(old: &Reference, new: &Reference) -> bool {
-    let edits = old.runtime_edits();
-    if edits.is_empty() {
-        return false;
-    }
-
-    let mut current: HashMap<String, Vec<Option<String>>> = HashMap::new();
-    for (key, value) in new.loaded().iter().filter(|(key, _)| edits.contains_key(&**key)) {
-        let values = current.entry(key.to_string()).or_default();
-        let value = value.as_deref().map(str::to_owned);
-        if !values.contains(&value) {
-            values.push(value);
-        }
-    }
-    current.extend(new.runtime_edits());
-    edits.into_iter().any(|(key, values)| current.remove(&key).unwrap_or_default() != values)
-}
-
-/// Returns the message about the runtime changes that a reload has kept, if there are any.
-pub(super) fn kept_changes(plan: &Plan) -> Option<String> {
-    let changes = plan.runtime_changes();
-    (!changes.is_empty())
-        .then(|| format!("Runtime changes still override the file for {}.", changes.join("; ")))
 }

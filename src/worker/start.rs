@@ -98,9 +98,9 @@ impl Resources {
         }
         let engine = Engine::start(self.plan, self.sockets, hooks)
             .map_err(|error| cannot("start the traffic threads", &error))?;
-        super::reload::kept_changes(&engine.plan())
-            .iter()
-            .for_each(|text| self.reloader.messages.notice(text));
+        if let Some(text) = super::reload::describe_changes(&engine.plan()) {
+            self.reloader.messages.notice(&text);
+        }
         // Let the first reload free the configuration.
         drop(self.config);
         let (monitor, pushes, on_vip_change) = match host {

@@ -140,7 +140,7 @@ fn a_store_reaches_the_named_node_from_the_directory_of_another() {
 
 #[test]
 #[ignore = "runs with ./tests/run --all"]
-fn a_reload_names_the_list_whose_commands_it_ends() {
+fn a_reload_names_and_saves_the_list_whose_commands_it_ends() {
     let reload = "lb ctl --raw --socket ./master.sock reload";
     let node = Machine::new("lb1", Network::reserve().unwrap().host(1), None);
     node.configure(&CONFIG.replace("lua-load script.lua", ""));
@@ -149,8 +149,17 @@ fn a_reload_names_the_list_whose_commands_it_ends() {
     node.run("lb ctl add acl read.lst 192.0.2.8");
 
     node.run("echo 192.0.2.8 | tee banned.lst > read.lst");
-    let reply = node.expect(reload, 0, "Discarded runtime changes to banned.lst,");
+    let reply = node.expect(reload, 0, "Discarded runtime changes to banned.lst.");
     assert!(!reply.contains("read.lst"), "{reply}");
+    let copies = "cat .haproxy.cfg.state/config.history/replaced/banned.lst.*";
+    node.wait_for(copies, 0, "192.0.2.9\n");
+
+    // Another number of threads needs a new worker.
+    node.run("lb ctl add acl banned.lst 192.0.2.7; echo 192.0.2.6 > banned.lst");
+    node.run("sed -i 's/nbthread 1/nbthread 2/' haproxy.cfg");
+    let reply = node.expect(reload, 0, "Discarded runtime changes to banned.lst.");
+    assert!(!reply.contains("in place"), "{reply}");
+    node.wait_for(copies, 0, "192.0.2.8\n192.0.2.7\n");
 }
 
 #[test]

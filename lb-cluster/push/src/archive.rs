@@ -15,7 +15,7 @@ const ROLLED_BACK: &str = "rolled-back";
 const STORED: &str = "stored";
 /// What each push has changed in the files, by its number.
 const CHANGES: &str = "changes";
-/// Local edits that a push or a rollback has overwritten.
+/// Local edits and commands that a version or a reload has discarded.
 const REPLACED: &str = "replaced";
 const MAX_REPLACED: usize = 100;
 /// The pushed files as they were before their first push.
@@ -71,7 +71,8 @@ impl Archive {
     }
 
     /// Keeps a copy of the file `name`, and returns its path.
-    pub(super) fn add_replaced(&self, name: &str, content: &[u8]) -> Result<PathBuf, String> {
+    #[doc(hidden)]
+    pub fn add_replaced(&self, name: &str, content: &[u8]) -> Result<PathBuf, String> {
         let digest = Digest::of(content);
         let suffix = digest.hex().and_then(|hex| hex.get(..8)).unwrap_or_default();
         let base_name = name.rsplit('/').next().unwrap_or(name);

@@ -1,14 +1,17 @@
 //! The running proxy's lists, and what the load of a version must do to their runtime edits.
 
-use crate::Files;
 use crate::merge::Lists;
 use crate::merge::commands::{CommandUndo, Commands};
 use crate::messages::config::ConfigRequest;
 use crate::names::Names;
 use crate::push::{POLL_INTERVAL, download_from_voters};
 use crate::runtime::{now, since, sleep, timeout};
-use lb_core::admin::PatternEdit;
+use crate::writer::Order;
+use crate::{Files, MAX_TEXT};
+use lb_core::admin::deploy::DeployError;
+use lb_core::admin::{PatternEdit, management};
 use lb_core::compile::Plan;
+use lb_core::process::{self, Severity};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -134,6 +137,49 @@ impl Files {
             confirmation.await
         };
         let _ = timeout(NOTICE_TIMEOUT, delivery).await;
+    }
+
+    /// Starts to save the lists that have lost runtime edits in the preparation of `plan`. The privileged process is
+    /// waiting for this load, so it can write the copies only afterwards.
+    #[doc(hidden)]
+    pub fn save_discarded_lists(&self, plan: &Plan) {
+        let lists = plan.take_discarded_lists();
+        if lists.is_empty() || !self.follows_pushes() {
+            return;
+        }
+        match management::runtime() {
+            Ok(runtime) => drop(runtime.spawn(self.clone().save_lists(lists))),
+            Err(why) => {
+                process::report(Severity::Warning, &format!("Cannot save the discarded lists: {why}"))
+            }
+        }
+    }
+
+    async fn save_lists(self, lists: BTreeMap<String, String>) {
+        for (name, text) in lists {
+            let outcome = match self.save_list(&name, text.as_bytes()).await {
+                Ok(paths) => format!("was saved as {}", crate::list(&paths)),
+                Err(why) => format!("was not saved: {why}"),
+            };
+            process::report(
+                Severity::Warning,
+                &format!("Runtime edits of {name} have ended; the list {outcome}."),
+            );
+        }
+    }
+
+    /// Returns the paths of the copy, which has several parts if it exceeds the size of a request.
+    async fn save_list(&self, name: &str, mut rest: &[u8]) -> Result<Vec<String>, DeployError> {
+        let mut paths = Vec::new();
+        loop {
+            let (part, tail) = rest.split_at(rest.len().min(MAX_TEXT));
+            let order = Order::SaveList { name: name.to_owned(), content: part.to_vec() };
+            paths.push(self.perform(order).await?);
+            if tail.is_empty() {
+                return Ok(paths);
+            }
+            rest = tail;
+        }
     }
 
     /// Returns the load that is under way, once.

@@ -354,6 +354,7 @@ impl Authority for Standalone {
         if let Some(load) = self.files.take_version_load() {
             load.apply(plan);
         }
+        self.files.save_discarded_lists(plan);
     }
 
     fn begin(&self, stage: &Arc<ActivePlan>) {

@@ -111,6 +111,9 @@ pub enum Order {
     /// Returns the pushed lists as lb first loaded them.
     #[doc(hidden)]
     InitialLists,
+    /// Keeps a copy of a list whose runtime edits have ended. Answered with `Done` and the copy's path.
+    #[doc(hidden)]
+    SaveList { name: String, content: Vec<u8> },
 }
 
 /// Response from the config writer.

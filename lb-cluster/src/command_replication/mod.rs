@@ -337,6 +337,7 @@ impl CommandReplicator {
         self.common.edit_differences(|differences| differences.load(plan));
         if let Some(files) = self.shares.files() {
             files.record_load(self.common.edit_differences(|differences| differences.files(plan)));
+            files.save_discarded_lists(plan);
         }
     }
 }

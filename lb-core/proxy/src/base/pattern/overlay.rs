@@ -53,6 +53,27 @@ pub(super) fn edits(loaded: &[Line], live: &[Line]) -> BTreeMap<String, Values> 
 }
 
 impl Overlay {
+    /// Returns whether every edited key has its live values in `lines`.
+    pub(crate) fn is_kept_in(&self, lines: &[Line]) -> bool {
+        let new = Index::of(lines);
+        let edited = edits(&self.loaded, &self.live.lines());
+        edited.iter().all(|(key, values)| new.values(key) == *values)
+    }
+
+    /// Returns the live entries as the text of a pattern file.
+    pub(crate) fn text(&self) -> String {
+        let mut text = String::new();
+        for (key, value) in self.live.lines() {
+            let line = format!("{key} {}", value.as_deref().unwrap_or_default());
+            // A rule can store a client's text, which must not become further lines.
+            if !line.contains('\n') {
+                text.push_str(line.trim_ascii_end());
+                text.push('\n');
+            }
+        }
+        text
+    }
+
     /// Puts the edits on top of a new `file`. For a key that both have changed, the file wins unless `edits_win`.
     pub(crate) fn rebase(&self, file: &[Line], edits_win: bool) -> (Vec<Line>, ChangedKeys) {
         let live_lines = self.live.lines();
@@ -111,6 +132,16 @@ mod tests {
     fn rebase(loaded: &str, live: &str, file: &str, edits_win: bool) -> Vec<Line> {
         let live = Versions::default().with_lines(&lines(live));
         Overlay { loaded: lines(loaded).into(), live }.rebase(&lines(file), edits_win).0
+    }
+
+    #[test]
+    fn only_the_edited_keys_can_be_lost() {
+        let live = Versions::default().with_lines(&lines("a2 c1"));
+        let overlay = Overlay { loaded: lines("a1 b1 c1").into(), live };
+        assert!(overlay.is_kept_in(&lines("a2 d1")));
+        assert!(!overlay.is_kept_in(&lines("a1 c1")));
+        assert!(!overlay.is_kept_in(&lines("a2 b1 c1")));
+        assert_eq!(overlay.text(), "a 2\nc 1\n");
     }
 
     #[test]

@@ -7,7 +7,7 @@ use crate::model::server::ServerRecord;
 use haproxy_cfg_parser::model::{Condition, Config, Place, Proxy};
 use haproxy_cfg_parser::setting;
 use parking_lot::MutexGuard;
-use std::collections::{HashMap, HashSet, VecDeque};
+use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 use std::sync::Arc;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -71,6 +71,9 @@ pub struct Inheritance {
     pub rewritten_lists: HashSet<String>,
     /// During preparation, the previous configuration's edited pattern files whose edits were not inherited.
     pub(crate) overlays: HashMap<String, Overlay>,
+    /// The pattern files whose runtime edits have ended, in alphabetical order.
+    #[doc(hidden)]
+    pub discarded_lists: Vec<String>,
     /// The state that the previous process's `Authority` exported.
     pub authority: Vec<u8>,
 }
@@ -190,9 +193,29 @@ impl Plan {
             if has_edits && keeps_changes(&self.config) && !list.is_edited() {
                 list.inherit(overlay.live.with_lines(&lines));
                 self.inheritance().settings.insert(Setting::List(list.name()));
+            } else if has_edits {
+                overlays.insert(list.name(), overlay);
             }
         }
+        self.inheritance().overlays = overlays;
         changed
+    }
+
+    /// Records the pattern files that have lost runtime edits in this plan's preparation, and returns each with its
+    /// previous entries as text.
+    #[doc(hidden)]
+    pub fn take_discarded_lists(&self) -> BTreeMap<String, String> {
+        let overlays = std::mem::take(&mut self.inheritance().overlays);
+        let mut discarded = BTreeMap::new();
+        for (file, overlay) in overlays {
+            let list = self.references.iter().find(|list| list.file.as_ref() == Some(&file));
+            let lines = list.map(|list| list.versions().lines()).unwrap_or_default();
+            if !overlay.is_kept_in(&lines) {
+                discarded.insert(file, overlay.text());
+            }
+        }
+        self.inheritance().discarded_lists.extend(discarded.keys().cloned());
+        discarded
     }
 
     /// Drops the edits that `list` has inherited, so that a cluster can replay its stored ones.
