@@ -4,6 +4,7 @@ A step is the name of a method of `Run`, a node's number and further arguments. 
 one can be shrunk: a step that is impossible at its place does nothing.
 """
 
+import functools
 import re
 from dataclasses import dataclass
 
@@ -145,8 +146,18 @@ class Run:
         self.reply = self.nodes[index].command("reload", "master.sock")
         if "Success=1" not in self.reply:
             raise Failure("the reload fails")
-        for file in self.files.values():
+        for name, file in self.files.items():
+            copy = file.copies[index]
+            before = copy.in_force
+            commands = copy.commands()
             file.reload(index)
+
+            ended = commands & differences(before, copy.in_force)
+            is_named = re.search(f"Discarded runtime changes to [^.]*{name}", self.reply)
+            if ended and not is_named:
+                raise Failure(f"the reload does not name the discarded {sorted(ended)} of {name}")
+            if ended:
+                wait(functools.partial(self.check_saved, index, name, before, ended), self.timeout)
 
     def restart(self, index):
         self.nodes[index].crash()
@@ -278,13 +289,15 @@ class Run:
     def check_discarded(self):
         """Checks rule 4."""
         for name, file in self.files.items():
-            for index, node in self.running():
+            for index, _ in self.running():
                 for content, keys in file.copies[index].discarded:
-                    what = f"the discarded {sorted(keys)} of {name} on node {index + 1}"
                     if not re.search(f"{name}.* saved as", self.reply):
-                        raise Failure(f"the reply does not name {what}")
-                    saved = node.directory.glob("*/config.history/replaced/*")
-                    if all(differences(parse(path.read_text()), content) & keys for path in saved):
-                        raise Failure(f"no copy has {what}")
+                        raise Failure(f"the reply does not name the discarded {sorted(keys)} of {name} on node {index + 1}")
+                    wait(functools.partial(self.check_saved, index, name, content, keys), self.timeout)
             for copy in file.copies:
                 copy.discarded.clear()
+
+    def check_saved(self, index, name, content, keys):
+        saved = self.nodes[index].directory.glob(f"*/config.history/replaced/{name.rpartition('/')[2]}.*")
+        if all(differences(parse(path.read_text()), content) & keys for path in saved):
+            raise Failure(f"no copy has the discarded {sorted(keys)} of {name} on node {index + 1}")
