@@ -114,12 +114,20 @@ impl Files {
     }
 
     async fn load(&self, order: Order, load: VersionLoad) -> Result<Report, Failure> {
-        self.announce_load(Some(load.clone())).await;
+        let announced = self.announce_load(Some(load.clone())).await;
+        // A full disk must not keep a failed version in force.
+        if let Err(error) = announced
+            && !matches!(order, Order::RestoreWithNotes)
+        {
+            let _ = self.announce_load(None).await;
+            return Err(Failure::from(format!("cannot record the lists' commands in the data-dir: {error}")));
+        }
+
         self.staging().results.load = Some(load);
         let result = self.send_order(order).await;
         // After a failure, the next reload must not pass for this load.
         self.take_version_load();
-        self.announce_load(None).await;
+        let _ = self.announce_load(None).await;
         result
     }
 

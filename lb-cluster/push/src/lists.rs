@@ -5,7 +5,7 @@ use crate::merge::commands::{CommandUndo, Commands};
 use crate::messages::config::ConfigRequest;
 use crate::names::Names;
 use crate::push::{POLL_INTERVAL, download_from_voters};
-use crate::runtime::{now, since, sleep, timeout};
+use crate::runtime::{now, since, sleep};
 use crate::writer::Order;
 use crate::{Files, MAX_TEXT};
 use lb_core::admin::deploy::DeployError;
@@ -14,14 +14,13 @@ use lb_core::compile::Plan;
 use lb_core::process::{self, Severity};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 
 /// Maximum wait for a peer to load the version that is on trial.
 const PEER_LOAD_TIMEOUT: Duration = Duration::from_secs(10);
-/// Maximum wait for a [`LoadNotice`] to be stored.
-const NOTICE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Says that a version is about to write this node's files, or that its load is over.
 #[doc(hidden)]
@@ -29,7 +28,7 @@ pub struct LoadNotice {
     /// `None` once the load is over.
     pub load: Option<VersionLoad>,
     pub running: Arc<Plan>,
-    pub stored: oneshot::Sender<()>,
+    pub stored: oneshot::Sender<io::Result<()>>,
 }
 
 /// The load of a version, or of its predecessor. Unlike a reload, it keeps the runtime edits of rewritten lists. A new
@@ -126,17 +125,21 @@ impl Files {
         receiver
     }
 
-    /// Sends a notice, and waits until it is stored. A stalled disk only delays the load.
-    pub(crate) async fn announce_load(&self, load: Option<VersionLoad>) {
+    /// Sends a notice, and waits until it is stored. A timeout would gain nothing, because a load writes to the same disk.
+    pub(crate) async fn announce_load(&self, load: Option<VersionLoad>) -> io::Result<()> {
         let notices = self.staging().load_notices.clone();
-        let (Some(notices), Some(stage)) = (notices, self.0.stage.get()) else { return };
-        let (stored, confirmation) = oneshot::channel();
-        let notice = LoadNotice { load, running: stage.plan(), stored };
-        let delivery = async {
-            let _ = notices.send(notice).await;
-            confirmation.await
+        let Some(notices) = notices else { return Ok(()) };
+        // The proxy is attached a moment after its first load.
+        let running = loop {
+            if let Some(stage) = self.0.stage.get() {
+                break stage.plan();
+            }
+            sleep(POLL_INTERVAL).await;
         };
-        let _ = timeout(NOTICE_TIMEOUT, delivery).await;
+
+        let (stored, confirmation) = oneshot::channel();
+        let _ = notices.send(LoadNotice { load, running, stored }).await;
+        confirmation.await.unwrap_or_else(|_| Err(io::Error::other("this node is stopping")))
     }
 
     /// Starts to save the lists that have lost runtime edits in the preparation of `plan`. The privileged process is

@@ -10,6 +10,7 @@ use crate::state::{Decision, Outcome};
 use futures_util::future::join;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use lb_consensus::raft::{Node, Undecided};
+use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::{Mutex, oneshot};
@@ -95,14 +96,15 @@ async fn watch_lists(node: &Node, common: &SharedState, files: &Files, stored: &
         for delay in [Duration::ZERO, LIST_RECHECK_DELAY] {
             let has_no_lists = *common.list_ages.lock() == ListAges::default();
             if has_no_lists {
-                store_if_changed(node, common, stored).await;
+                let _ = store_if_changed(node, common, stored).await;
                 break;
             }
             sleep(delay).await;
             let stamps = files.list_stamps().await;
             let index = *common.applied_index.borrow();
             stamps.iter().for_each(|(list, stamp)| common.list_ages.lock().observe(list, *stamp, index));
-            store_if_changed(node, common, stored).await;
+            // After a failure, the next edit tries again.
+            let _ = store_if_changed(node, common, stored).await;
         }
     }
 }
@@ -113,18 +115,19 @@ async fn store_load_intents(node: &Node, common: &SharedState, files: &Files, st
     while let Some(notice) = notices.recv().await {
         let intents = notice.load.as_ref().map(|load| common.intents(load, &notice.running));
         common.list_ages.lock().set_intents(intents.unwrap_or_default());
-        store_if_changed(node, common, stored).await;
-        let _ = notice.stored.send(());
+        let result = store_if_changed(node, common, stored).await;
+        let _ = notice.stored.send(result);
     }
 }
 
-async fn store_if_changed(node: &Node, common: &SharedState, stored: &Mutex<ListAges>) {
+async fn store_if_changed(node: &Node, common: &SharedState, stored: &Mutex<ListAges>) -> io::Result<()> {
     let mut stored = stored.lock().await;
     let ages = common.list_ages.lock().clone();
-    // After a failure, the next edit tries again.
-    if ages != *stored && node.store_lists(serde_json::to_vec(&ages).unwrap_or_default()).await.is_ok() {
+    if ages != *stored {
+        node.store_lists(serde_json::to_vec(&ages).unwrap_or_default()).await?;
         *stored = ages;
     }
+    Ok(())
 }
 
 async fn answer(node: &Node, ask: SessionRequest) {
