@@ -113,8 +113,10 @@ async fn watch_lists(node: &Node, common: &SharedState, files: &Files, stored: &
 async fn store_load_intents(node: &Node, common: &SharedState, files: &Files, stored: &Mutex<ListAges>) {
     let mut notices = files.load_notices();
     while let Some(notice) = notices.recv().await {
-        let intents = notice.load.as_ref().map(|load| common.intents(load, &notice.running));
-        common.list_ages.lock().set_intents(intents.unwrap_or_default());
+        match &notice.load {
+            Some(load) => common.begin_load(load, &notice.running),
+            None => common.list_ages.lock().end_load(),
+        }
         let result = store_if_changed(node, common, stored).await;
         let _ = notice.stored.send(result);
     }

@@ -51,6 +51,9 @@ struct Age {
     /// Set from just before a version writes the files until they are loaded.
     #[serde(skip_serializing_if = "Option::is_none")]
     intent: Option<LoadIntent>,
+    /// The peers' periods during that time, if this node has missed a version.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    offered: Vec<Period>,
 }
 
 /// The reason for loading the files, other than a `VersionLoad`.
@@ -148,6 +151,11 @@ impl Age {
 }
 
 impl ListAges {
+    /// Decodes the records that peers have sent.
+    pub(super) fn decode_all(records: &[String]) -> Vec<Self> {
+        records.iter().filter_map(|record| serde_json::from_str(record).ok()).collect()
+    }
+
     /// Records the loaded files. Changes up to `index` have been applied.
     pub(super) fn load(
         &mut self,
@@ -168,7 +176,6 @@ impl ListAges {
             };
             age.current.first.get_or_insert([file.hash, file.former_hash]);
             age.stamp = file.stamp;
-            age.intent = None;
             self.0.insert(file.name, age);
         }
         checked
@@ -191,18 +198,37 @@ impl ListAges {
         if is_resumed { None } else { Some(&mut period.keys) }
     }
 
-    /// Replaces the intents of all lists.
-    pub(super) fn set_intents(&mut self, mut intents: BTreeMap<String, LoadIntent>) {
+    /// Records all that a start needs to finish the load of a version. The version may add lists that only the `peers` have.
+    pub(super) fn begin_load(&mut self, mut intents: BTreeMap<String, LoadIntent>, peers: &[Self]) {
+        self.end_load();
         for (name, age) in &mut self.0 {
             age.intent = intents.remove(name);
+        }
+        for (name, theirs) in peers.iter().flat_map(|peer| &peer.0) {
+            self.0.entry(name.clone()).or_default().offered.push(theirs.current.clone());
+        }
+    }
+
+    /// Forgets what [`Self::begin_load`] has recorded, including the lists that were never loaded.
+    pub(super) fn end_load(&mut self) {
+        self.0.retain(|_, age| age.current.hash != 0);
+        for age in self.0.values_mut() {
+            age.intent = None;
+            age.offered.clear();
         }
     }
 
     /// Installs `file`, whose entries are `lines`, if the node has stopped while a version was writing or loading it.
     pub(super) fn finish_install(&mut self, file: &Loaded, lines: &[(Arc<str>, Option<Arc<str>>)]) {
         let Some(age) = self.0.get_mut(&file.name) else { return };
-        let Some(intent) = age.intent.take() else { return };
+        let intent = age.intent.take();
+        let offered = std::mem::take(&mut age.offered);
         let is_changed = age.current.hash != file.hash;
+        if self.adopt_one_of(file, offered.iter(), is_changed) {
+            return;
+        }
+
+        let Some(intent) = intent else { return };
         if let Some(keys) = self.install(file, intent.index, intent.is_rollback)
             && is_changed
         {
@@ -214,8 +240,17 @@ impl ListAges {
     /// Returns whether one had it.
     pub(super) fn adopt(&mut self, file: &Loaded, peers: &[Self]) -> bool {
         let periods = peers.iter().filter_map(|peer| peer.0.get(&file.name)).map(|age| &age.current);
-        let usable = periods
-            .filter(|period| period.since.is_some() && (file.is_installed || period.hash == file.hash));
+        self.adopt_one_of(file, periods, file.is_installed)
+    }
+
+    fn adopt_one_of<'a>(
+        &mut self,
+        file: &Loaded,
+        periods: impl Iterator<Item = &'a Period>,
+        is_installed: bool,
+    ) -> bool {
+        let usable =
+            periods.filter(|period| period.since.is_some() && (is_installed || period.hash == file.hash));
         // A later period has begun with a reload on that peer alone.
         let Some(theirs) = usable.min_by_key(|period| (period.hash != file.hash, period.since)) else {
             return false;
@@ -327,7 +362,9 @@ mod tests {
     #[test]
     fn edits_outlast_a_crash_during_a_version() {
         let mut ages = after(&[(1, 1, 10, Start)]);
-        ages.set_intents([("l".to_owned(), LoadIntent::default())].into());
+        ages.begin_load([("l".to_owned(), LoadIntent::default())].into(), &[]);
+        // An operator's reload may come before the version's.
+        ages.load(file(1, 1), 20, Reload);
         let mut ages: ListAges = serde_json::from_slice(&serde_json::to_vec(&ages).unwrap()).unwrap();
 
         // The second content is a rewrite.
@@ -336,6 +373,36 @@ mod tests {
             ages.load(file(hash, hash), 0, Start);
             assert_eq!(ages.covers("l", 15, 1, false), is_kept);
         }
+    }
+
+    /// Begins to catch up with a peer that has content 2, crashes, and starts with the content `hash`.
+    fn crash_while_catching_up(mut ages: ListAges, hash: u64) -> ListAges {
+        ages.begin_load([("l".to_owned(), LoadIntent::default())].into(), &[after_a_version()]);
+        let mut ages: ListAges = serde_json::from_slice(&serde_json::to_vec(&ages).unwrap()).unwrap();
+        file(hash, 1).for_each(|file| ages.finish_install(&file, &[]));
+        ages.end_load();
+        ages.load(file(hash, 1), 0, Start);
+        ages.settle(40);
+        ages
+    }
+
+    #[test]
+    fn edits_outlast_a_crash_while_catching_up() {
+        // The node has lacked the list, or has had another content, or the peer's.
+        for before in [after(&[]), after(&[(7, 1, 30, Start)]), after(&[(2, 1, 30, Start)])] {
+            assert!(crash_while_catching_up(before, 2).covers("l", 15, 1, false));
+        }
+    }
+
+    #[test]
+    fn a_version_that_was_never_written_changes_nothing() {
+        let before = after(&[(7, 1, 30, Start)]);
+        assert_eq!(crash_while_catching_up(before.clone(), 7), before);
+
+        let mut ages = ListAges::default();
+        ages.begin_load(BTreeMap::new(), &[after_a_version()]);
+        ages.end_load();
+        assert_eq!(ages, ListAges::default());
     }
 
     #[test]

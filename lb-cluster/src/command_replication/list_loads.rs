@@ -57,6 +57,7 @@ impl CommandReplicator {
                 self.common.list_ages.lock().finish_install(file, list.loaded());
             }
         }
+        self.common.list_ages.lock().end_load();
     }
 
     fn describe_lists(&self, plan: &Plan) -> Vec<Loaded> {
@@ -82,10 +83,10 @@ impl CommandReplicator {
     fn install_lists(&self, plan: &Plan, lists: &[Loaded], load: &VersionLoad) {
         let applied = *self.common.applied_index.borrow();
         let stored = self.common.applied_entries();
-        let peers: Vec<ListAges> =
-            load.peer_ages.iter().filter_map(|record| serde_json::from_str(record).ok()).collect();
+        let peers = ListAges::decode_all(&load.peer_ages);
         let mut changed = load.apply(plan);
         let mut ages = self.common.list_ages.lock();
+        ages.end_load();
         for file in lists {
             let Some(list) = find(plan, &file.name) else { continue };
             let changed = changed.remove(&file.name).unwrap_or_default();
@@ -229,10 +230,13 @@ impl CommandReplicator {
 }
 
 impl SharedState {
-    /// Returns the intent of `load` for each pattern file of the `running` plan.
-    pub(super) fn intents(&self, load: &VersionLoad, running: &Plan) -> BTreeMap<String, LoadIntent> {
+    /// Records the intent of `load` for each pattern file of the `running` plan.
+    pub(super) fn begin_load(&self, load: &VersionLoad, running: &Plan) {
         let applied = *self.applied_index.borrow();
-        let stored = self.applied_entries();
+        let mut stored = self.applied_entries();
+        // The proxy of a node that is catching up may lag behind its log.
+        stored.extend(self.replica.look(|state, _| state.changes().after(applied)));
+
         let mut intents = BTreeMap::new();
         for list in &running.references {
             let Some(file) = &list.file else { continue };
@@ -241,7 +245,8 @@ impl SharedState {
                 all.filter(|(name, _)| *name == file.as_str()).map(|(_, edit)| edit).collect();
             intents.insert(file.clone(), LoadIntent::new(load, list, &edits, applied));
         }
-        intents
+        let peers = ListAges::decode_all(&load.peer_ages);
+        self.list_ages.lock().begin_load(intents, &peers);
     }
 
     pub(super) fn is_push_on_trial(&self) -> bool {

@@ -30,7 +30,7 @@ pub(super) struct LoadIntent {
 }
 
 impl LoadIntent {
-    /// `edits` are the stored edits of `list`, up to the index `applied`.
+    /// `edits` are the stored edits of `list`. The proxy has those up to the index `applied`.
     pub(super) fn new(load: &VersionLoad, list: &Reference, edits: &[&PatternEdit], applied: u64) -> Self {
         let keys = edits.iter().copied().flat_map(keys_of);
         let mut intent = Self {

@@ -430,7 +430,11 @@ impl Authority for CommandReplicator {
         if inherited.node == Some(self.common.me.0) {
             let indexes = inherited.indexes.into_iter().chain(std::iter::repeat(1));
             *self.common.inherited_entries() = Some(indexes.zip(inherited.entries).collect());
-            inherited.list_ages.into_iter().for_each(|ages| *self.common.list_ages.lock() = ages);
+            if let Some(mut ages) = inherited.list_ages {
+                // A load that is under way is inherited in full, and one that was only announced begins again.
+                ages.end_load();
+                *self.common.list_ages.lock() = ages;
+            }
             self.common.applied_index.send_replace(inherited.applied_index);
         }
         self.common.edit_differences(|differences| differences.local = inherited.local_changes);
