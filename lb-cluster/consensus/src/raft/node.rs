@@ -265,6 +265,14 @@ impl Node {
         self.replica().look(|state, _| state.feature_level(members))
     }
 
+    /// Returns whether `decision` fits in a log entry, and all members can decode it.
+    #[doc(hidden)]
+    pub fn can_commit(&self, decision: &Decision) -> bool {
+        let needed =
+            if matches!(decision, Decision::Batch(_)) { FeatureLevel::V0_6 } else { FeatureLevel::BASE };
+        self.feature_level() >= needed && fits_in_entry(decision)
+    }
+
     /// Returns the number of VIP handovers to a preferred node.
     pub fn preemptions(&self) -> u32 {
         self.machine.yields()

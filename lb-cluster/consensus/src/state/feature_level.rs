@@ -27,8 +27,10 @@ impl FeatureLevel {
     pub const BASE: Self = Self(0);
     /// Edits of pattern lists may name an ACL by its `-u` ID.
     pub const V0_4: Self = Self(1);
+    /// One log entry may hold a batch of changes.
+    pub const V0_6: Self = Self(2);
     /// The level of this version.
-    pub const CURRENT: Self = Self::V0_4;
+    pub const CURRENT: Self = Self::V0_6;
 }
 
 impl State {

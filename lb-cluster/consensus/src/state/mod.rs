@@ -22,6 +22,8 @@ pub use journal::{Entry, Journal, is_gone};
 #[doc(hidden)]
 pub use member::{KeyHash, Pinned};
 pub use member::{Member, NodeId};
+#[doc(hidden)]
+pub use proposal::Batch;
 pub use proposal::{ChangeRecord, Proposal, RequestId, describe};
 #[doc(hidden)]
 pub use records::{Fingerprints, Record};
@@ -45,6 +47,9 @@ pub enum Decision {
     Sections(Sections),
     /// New cluster-wide decisions on the health of backend servers.
     Health(Vec<Finding>),
+    /// Several runtime API changes. It needs [`FeatureLevel::V0_6`].
+    #[doc(hidden)]
+    Batch(Box<Batch>),
 }
 
 /// A node's period as VIP holder, identified by its Raft term.
@@ -87,7 +92,8 @@ impl State {
     /// Applies the log entry at `index`.
     pub fn apply(&mut self, index: u64, decision: &Decision) -> Outcome {
         match decision {
-            Decision::Change(proposal) => self.apply_change(index, proposal),
+            Decision::Change(proposal) => self.apply_changes(index, std::slice::from_ref(&**proposal)),
+            Decision::Batch(batch) => self.apply_changes(index, &batch.proposals()),
             Decision::Sections(sections) => {
                 self.files.insert(sections);
                 Outcome::Done
@@ -107,17 +113,22 @@ impl State {
         }
     }
 
-    /// Applies a runtime API change. A duplicate request returns its original outcome.
-    fn apply_change(&mut self, index: u64, proposal: &Proposal) -> Outcome {
+    /// Applies the changes of one request. A duplicate request returns its original outcome.
+    fn apply_changes(&mut self, index: u64, proposals: &[Proposal]) -> Outcome {
+        let Some(proposal) = proposals.first() else { return Outcome::Done };
         if let Some((_, outcome)) = self.requests.known(proposal.id) {
             return outcome.clone();
         }
         if self.requests.is_over(proposal.id) {
             return Outcome::Refused("This request has already completed.".to_owned());
         }
-        let outcome = self.journal.record(index, proposal);
+        let outcome = self.journal.record_all(index, proposals);
         self.requests.note(index, proposal, &outcome);
-        if outcome == Outcome::Done {
+        if outcome != Outcome::Done {
+            return outcome;
+        }
+
+        for proposal in proposals {
             if self.history.len() == MAX_HISTORY {
                 self.history.pop_front();
             }

@@ -36,6 +36,27 @@ pub struct Proposal {
     pub at: u64,
 }
 
+/// Changes that take effect together or not at all.
+#[doc(hidden)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Batch {
+    /// The first change, with the metadata of the whole request.
+    pub first: Proposal,
+    /// The other changes, each with its [`Proposal::base`].
+    pub rest: Vec<(Change, u64)>,
+}
+
+impl Batch {
+    pub(super) fn proposals(&self) -> Vec<Proposal> {
+        let first = &self.first;
+        let mut all = vec![first.clone()];
+        for (change, base) in &self.rest {
+            all.push(Proposal { change: change.clone(), base: *base, by: first.by.clone(), ..*first });
+        }
+        all
+    }
+}
+
 /// Entry of the audit history. It contains no values that could be secret.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChangeRecord {

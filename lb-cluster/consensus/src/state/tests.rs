@@ -1,6 +1,8 @@
 #![allow(clippy::unwrap_used)]
 
-use super::{Decision, Journal, LeaseTerm, NodeId, Outcome, Proposal, RequestId, State, describe};
+use super::{
+    Batch, Decision, Entry, Journal, LeaseTerm, NodeId, Outcome, Proposal, RequestId, State, describe,
+};
 use lb_core::admin::{Change, PatternEdit, Requester, ServerState};
 use proptest::prelude::*;
 
@@ -129,6 +131,69 @@ fn retried_request_is_applied_once() {
     assert_eq!(state.apply(3, &ask(1, 5)), Outcome::Done);
     let kept: Vec<_> = state.changes().after(0).into_iter().map(|(_, entry)| entry.change).collect();
     assert_eq!((kept, state.audit_history().count()), (vec![weight("a", 6)], 2));
+}
+
+fn batch(number: u64, changes: &[Change]) -> Decision {
+    let rest = changes[1..].iter().map(|change| (change.clone(), 0)).collect();
+    Decision::Batch(Box::new(Batch { first: proposal(number, &changes[0]), rest }))
+}
+
+fn new_server() -> Change {
+    Change::AddServer { backend: "b".into(), server: "new".into(), words: vec!["127.0.0.1:1".into()] }
+}
+
+fn deletion_of_new_server() -> Change {
+    Change::DeleteServer { backend: "b".into(), server: "new".into() }
+}
+
+#[test]
+fn batch_is_applied_once_and_in_order() {
+    let mut state = State::default();
+    state.apply(1, &batch(1, &[new_server()]));
+    let changes = [deletion_of_new_server(), new_server(), weight("new", 2)];
+    for index in [2, 3] {
+        assert_eq!(state.apply(index, &batch(2, &changes)), Outcome::Done);
+    }
+
+    let kept: Vec<_> = state.changes().after(1).into_iter().map(|(_, entry)| entry.change).collect();
+    assert_eq!(kept, changes);
+    assert!(state.changes().after(2).is_empty());
+    assert_eq!(state.audit_history().count(), 4);
+}
+
+#[test]
+fn refused_batch_changes_nothing() {
+    let mut state = State::default();
+    state.apply(1, &batch(1, &[new_server(), weight("a", 1), add(None, "key")]));
+    let before = state.changes().clone();
+
+    let changes = [
+        weight("a", 2),
+        weight("a", 3),
+        deletion_of_new_server(),
+        patterns(PatternEdit::Prepare { version: 1 }),
+        patterns(PatternEdit::Commit { version: 1 }),
+        patterns(PatternEdit::Commit { version: 9 }),
+    ];
+    assert!(matches!(state.apply(2, &batch(2, &changes)), Outcome::Refused(_)));
+    assert_eq!(*state.changes(), before);
+    assert_eq!(state.audit_history().count(), 3);
+}
+
+#[test]
+fn journal_has_its_released_form_until_it_holds_a_batch() {
+    // The first field of the journal up to 0.5.
+    type Released = std::collections::BTreeMap<u64, Entry>;
+    let mut state = State::default();
+    state.apply(1, &batch(1, &[weight("a", 1)]));
+    let bytes = postcard::to_allocvec(state.changes()).unwrap();
+    let released: Released = postcard::from_bytes(&bytes).unwrap();
+    assert_eq!(Vec::from_iter(released), state.changes().after(0));
+
+    state.apply(2, &batch(2, &[weight("b", 1), weight("c", 1)]));
+    let bytes = postcard::to_allocvec(state.changes()).unwrap();
+    assert!(postcard::from_bytes::<Released>(&bytes).is_err());
+    assert_eq!(postcard::from_bytes::<Journal>(&bytes).unwrap(), *state.changes());
 }
 
 #[test]

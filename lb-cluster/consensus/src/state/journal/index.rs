@@ -1,7 +1,7 @@
 //! Index of the recorded runtime API changes by the object that they affect, such as a server or a map key.
 //! It lets compaction find the changes that a new one supersedes without scanning the whole journal.
 
-use super::Entry;
+use super::{Entry, Position};
 use lb_core::admin::{Change, PatternEdit};
 use std::collections::BTreeMap;
 
@@ -22,9 +22,9 @@ pub(super) enum Subject {
     Process,
 }
 
-/// For each object that runtime changes affect, the Raft log indexes of those changes, in ascending order.
+/// For each object that runtime changes affect, the positions of those changes, in ascending order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Index(BTreeMap<Subject, Vec<u64>>);
+pub(super) struct Index(BTreeMap<Subject, Vec<Position>>);
 
 /// Returns the objects that the runtime API change `change` affects. For an edit of a map or ACL, `version`
 /// is the version of the list being edited, and there may be several objects, one per key.
@@ -55,8 +55,8 @@ fn subjects(change: &Change, version: u32) -> Vec<Subject> {
 }
 
 impl Index {
-    /// Adds `entry`, whose Raft log index is `at`, under each object that it affects.
-    pub(super) fn insert(&mut self, at: u64, entry: &Entry) {
+    /// Adds `entry`, whose position is `at`, under each object that it affects.
+    pub(super) fn insert(&mut self, at: Position, entry: &Entry) {
         for subject in subjects(&entry.change, entry.version) {
             let indexes = self.0.entry(subject).or_default();
             if let Err(index) = indexes.binary_search(&at) {
@@ -65,8 +65,8 @@ impl Index {
         }
     }
 
-    /// Removes all references to `entry`, whose Raft log index is `at`.
-    pub(super) fn remove(&mut self, at: u64, entry: &Entry) {
+    /// Removes all references to `entry`, whose position is `at`.
+    pub(super) fn remove(&mut self, at: Position, entry: &Entry) {
         for subject in subjects(&entry.change, entry.version) {
             let Some(indexes) = self.0.get_mut(&subject) else { continue };
             if let Ok(index) = indexes.binary_search(&at) {
@@ -78,34 +78,34 @@ impl Index {
         }
     }
 
-    fn of(&self, subject: &Subject) -> &[u64] {
+    fn of(&self, subject: &Subject) -> &[Position] {
         self.0.get(subject).map_or(&[], Vec::as_slice)
     }
 
-    /// Returns the log indexes of the edits that affect `key` in one version of a map or ACL, oldest first.
-    pub(super) fn of_key(&self, list: &str, version: u32, key: &str) -> Vec<u64> {
+    /// Returns the positions of the edits that affect `key` in one version of a map or ACL, oldest first.
+    pub(super) fn of_key(&self, list: &str, version: u32, key: &str) -> Vec<Position> {
         let whole = self.of(&Subject::Whole(list.to_owned(), version));
         let key = self.of(&Subject::Key(list.to_owned(), version, key.to_owned()));
         in_order(whole.iter().chain(key).copied().collect())
     }
 
-    /// Returns the log indexes of the edits to versions `first..end` of the map or ACL `list`.
-    fn of_versions(&self, list: &str, first: u32, end: u32) -> Vec<u64> {
+    /// Returns the positions of the edits to versions `first..end` of the map or ACL `list`.
+    fn of_versions(&self, list: &str, first: u32, end: u32) -> Vec<Position> {
         let key = |version| Subject::Key(list.to_owned(), version, String::new());
         let whole = |version| Subject::Whole(list.to_owned(), version);
         let found = self.0.range(key(first)..key(end)).chain(self.0.range(whole(first)..whole(end)));
         in_order(found.flat_map(|(_, indexes)| indexes).copied().collect())
     }
 
-    /// Returns the log index of the latest edit of the map or ACL `list`.
-    pub(super) fn latest_of_list(&self, list: &str) -> Option<u64> {
+    /// Returns the position of the latest edit of the map or ACL `list`.
+    pub(super) fn latest_of_list(&self, list: &str) -> Option<Position> {
         let step = self.of(&Subject::Versioning(list.to_owned())).last().copied();
         self.of_versions(list, 0, u32::MAX).pop().max(step)
     }
 
-    /// Returns the log indexes of the entries that `change` could supersede, oldest first. If `change`
+    /// Returns the positions of the entries that `change` could supersede, oldest first. If `change`
     /// edits a map or ACL, `version` is the version that it edits.
-    pub(super) fn related(&self, change: &Change, version: u32) -> Vec<u64> {
+    pub(super) fn related(&self, change: &Change, version: u32) -> Vec<Position> {
         let Change::Patterns { list, edit } = change else {
             return subjects(change, version).first().map_or_else(Vec::new, |one| self.of(one).to_vec());
         };
@@ -123,13 +123,13 @@ impl Index {
         }
     }
 
-    /// Returns the log indexes of a server's changes, oldest first.
-    pub(super) fn of_server(&self, backend: &str, server: &str) -> &[u64] {
+    /// Returns the positions of a server's changes, oldest first.
+    pub(super) fn of_server(&self, backend: &str, server: &str) -> &[Position] {
         self.of(&Subject::Server(backend.to_owned(), server.to_owned()))
     }
 }
 
-fn in_order(mut indexes: Vec<u64>) -> Vec<u64> {
+fn in_order(mut indexes: Vec<Position>) -> Vec<Position> {
     indexes.sort_unstable();
     indexes.dedup();
     indexes
@@ -159,7 +159,7 @@ mod tests {
             version,
             ends: false,
         };
-        for at in 1..=1000u64 {
+        for at in 1..=1000_u128 {
             index.insert(at, &entry(&add(None, &[&at.to_string(), "all"]), 0));
         }
         let clear = |version| patterns(PatternEdit::Clear { version });

@@ -1,6 +1,6 @@
 //! Compaction rules for edits of pattern lists (maps and ACLs).
 
-use super::{Admission, Compaction, Journal};
+use super::{Admission, Compaction, Journal, Position};
 use lb_core::admin::{Change, PatternEdit, VERSION_CONFLICT};
 use serde::{Deserialize, Serialize};
 
@@ -74,14 +74,14 @@ impl Journal {
         self.lists.get(list).copied().unwrap_or_default()
     }
 
-    /// Iterates over the edits that affect `key` in one list version, with their log indexes,
+    /// Iterates over the edits that affect `key` in one list version, with their positions,
     /// newest first.
     pub(super) fn edits_of(
         &self,
         list: &str,
         version: u32,
         key: &str,
-    ) -> impl Iterator<Item = (u64, &PatternEdit)> {
+    ) -> impl Iterator<Item = (Position, &PatternEdit)> {
         let places = self.index.of_key(list, version, key).into_iter().rev();
         places.filter_map(|at| match &self.entries.get(&at)?.change {
             Change::Patterns { edit, .. } => Some((at, edit)),
@@ -136,7 +136,7 @@ impl Journal {
     /// Decides whether the new map or ACL edit `new` removes, shrinks or keeps the older journal entry `old`.
     pub(super) fn edit_compaction(
         &self,
-        at: u64,
+        at: Position,
         new: VersionedEdit<'_>,
         old: VersionedEdit<'_>,
         list: &str,

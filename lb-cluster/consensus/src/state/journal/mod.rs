@@ -10,9 +10,11 @@
 //! configured value that it overrides. If that value has since been edited in the configuration, the
 //! configuration wins.
 
+mod batch;
 mod index;
 mod list;
 mod server;
+mod stored;
 
 use super::{Outcome, Proposal, RequestId};
 use index::Index;
@@ -29,6 +31,17 @@ const MAX_SIZE: usize = 8 << 20;
 const MAX_TOMBSTONES: usize = 1024;
 /// Bytes added to each entry's size when checking the journal's size limit.
 const ENTRY_OVERHEAD: usize = 48;
+
+/// The order of a change: the log index in the upper half, and the change's number within its batch in the lower.
+type Position = u128;
+
+fn position(index: u64, part: u64) -> Position {
+    (Position::from(index) << 64) | Position::from(part)
+}
+
+fn log_index(at: Position) -> u64 {
+    (at >> 64) as u64
+}
 
 /// Returns the error message for a full journal.
 fn journal_full_message() -> String {
@@ -59,11 +72,10 @@ pub struct Entry {
 }
 
 /// Compacted list of the runtime API changes that a node must replay.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(from = "Stored")]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(from = "stored::Stored<Change>")]
 pub struct Journal {
-    /// Retained changes by log index.
-    entries: BTreeMap<u64, Entry>,
+    entries: BTreeMap<Position, Entry>,
     /// Version numbers (as in `prepare map` and `commit map`) of each map or ACL pattern list, by list
     /// name.
     lists: BTreeMap<String, ListVersions>,
@@ -75,24 +87,6 @@ pub struct Journal {
     index: Index,
     #[serde(skip)]
     size: usize,
-}
-
-/// Serialised form of a `Journal`, without the derived index and size.
-#[derive(Deserialize)]
-struct Stored {
-    entries: BTreeMap<u64, Entry>,
-    lists: BTreeMap<String, ListVersions>,
-    gone: VecDeque<(u64, String, String)>,
-    horizon: u64,
-}
-
-impl From<Stored> for Journal {
-    fn from(Stored { entries, lists, gone, horizon }: Stored) -> Self {
-        let mut index = Index::default();
-        entries.iter().for_each(|(at, entry)| index.insert(*at, entry));
-        let size = entries.values().map(|entry| size(&entry.change)).sum();
-        Self { entries, lists, gone, horizon, index, size }
-    }
 }
 
 /// Effect of a new change on an older journal entry.
@@ -116,6 +110,10 @@ enum Admission {
 impl Journal {
     /// Adds a change and drops the entries that it supersedes.
     pub fn record(&mut self, index: u64, proposal: &Proposal) -> Outcome {
+        self.record_at(position(index, 0), proposal)
+    }
+
+    fn record_at(&mut self, place: Position, proposal: &Proposal) -> Outcome {
         let change = &proposal.change;
         let version = self.version(change);
         let related = self.index.related(change, version);
@@ -144,17 +142,17 @@ impl Journal {
         self.update_versions(change);
         if leaves {
             self.size = self.size.saturating_sub(self::size(change));
-            self.add_tombstone(index, change);
+            self.add_tombstone(log_index(place), change);
         } else {
-            self.index.insert(index, &entry);
-            self.entries.insert(index, entry);
+            self.index.insert(place, &entry);
+            self.entries.insert(place, entry);
         }
         Outcome::Done
     }
 
-    /// Keeps, removes or shrinks the journal entry with log index `at`, as `fate` specifies. Shrinking
+    /// Keeps, removes or shrinks the journal entry at `at`, as `fate` specifies. Shrinking
     /// keeps only the part of the entry's change that has not been superseded.
-    fn compact_entry(&mut self, at: u64, fate: Compaction) {
+    fn compact_entry(&mut self, at: Position, fate: Compaction) {
         if fate == Compaction::Keep {
             return;
         }
@@ -167,7 +165,7 @@ impl Journal {
         }
     }
 
-    fn bytes_freed(&self, at: u64, fate: &Compaction) -> usize {
+    fn bytes_freed(&self, at: Position, fate: &Compaction) -> usize {
         let Some(entry) = self.entries.get(&at) else { return 0 };
         match fate {
             Compaction::Keep => 0,
@@ -176,7 +174,7 @@ impl Journal {
         }
     }
 
-    fn admit(&self, change: &Change, base: u64, related: &[u64]) -> Admission {
+    fn admit(&self, change: &Change, base: u64, related: &[Position]) -> Admission {
         match change {
             // `clear counters` is not journalled, because a lagging or restarted node does not need to
             // replay it.
@@ -188,7 +186,7 @@ impl Journal {
         }
     }
 
-    fn compaction_for(&self, at: u64, new: &Entry, related: &[u64]) -> Compaction {
+    fn compaction_for(&self, at: Position, new: &Entry, related: &[Position]) -> Compaction {
         let Some(old) = self.entries.get(&at) else { return Compaction::Keep };
         let ends = old.ends;
         let superseded = match (&new.change, &old.change) {
@@ -217,14 +215,14 @@ impl Journal {
     /// Returns the changes after log index `place` with their indexes, oldest first. The journal eventually
     /// forgets deletions of dynamic servers; use [`Journal::reaches`] to check that none is missing.
     pub fn after(&self, place: u64) -> Vec<(u64, Entry)> {
-        let from = place.saturating_add(1);
-        let kept = self.entries.range(from..).map(|(at, entry)| (*at, entry.clone()));
-        let mut all: Vec<_> = kept.collect();
-        let gone = self.gone.iter().filter(|(at, ..)| *at > place);
-        all.extend(gone.map(|(at, backend, server)| {
+        // Within a batch, a tombstone comes first, because it has superseded the server's earlier changes.
+        let mut all = Vec::new();
+        for (at, backend, server) in self.gone.iter().filter(|(at, ..)| *at > place) {
             let change = Change::DeleteServer { backend: backend.clone(), server: server.clone() };
-            (*at, Entry { id: RequestId::default(), base: 0, change, version: 0, ends: false })
-        }));
+            all.push((*at, Entry { id: RequestId::default(), base: 0, change, version: 0, ends: false }));
+        }
+        let from = position(place.saturating_add(1), 0);
+        all.extend(self.entries.range(from..).map(|(at, entry)| (log_index(*at), entry.clone())));
         all.sort_by_key(|(at, _)| *at);
         all
     }
@@ -253,7 +251,7 @@ impl Journal {
                 self.added(self.index.of_server(backend, server)) == Some(words)
             }
             Change::DeleteServer { backend, server } => {
-                let is_last = |at: &u64| {
+                let is_last = |at: &Position| {
                     self.entries
                         .get(at)
                         .is_some_and(|last| matches!(last.change, Change::DeleteServer { .. }))

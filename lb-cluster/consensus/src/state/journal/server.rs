@@ -1,6 +1,6 @@
 //! Rules for compacting the journal of runtime changes to backend servers.
 
-use super::{Admission, Compaction, Entry, Journal, MAX_TOMBSTONES};
+use super::{Admission, Compaction, Entry, Journal, MAX_TOMBSTONES, Position};
 use lb_core::admin::{Change, ServerState};
 
 /// Returns whether `new` makes the older change `old` to the same server redundant.
@@ -52,15 +52,15 @@ pub(super) fn enters_maintenance(change: &Change) -> bool {
 
 impl Journal {
     /// Returns the arguments of the `add server` command that created a server, or `None` if the journal
-    /// has no such command. `known` lists the log indexes of that server's journal entries.
-    pub(super) fn added<'a>(&'a self, known: &[u64]) -> Option<&'a Vec<String>> {
+    /// has no such command. `known` lists the positions of that server's journal entries.
+    pub(super) fn added<'a>(&'a self, known: &[Position]) -> Option<&'a Vec<String>> {
         known.iter().find_map(|at| match &self.entries.get(at)?.change {
             Change::AddServer { words, .. } => Some(words),
             _ => None,
         })
     }
 
-    pub(super) fn admit_add_server(&self, words: &[String], known: &[u64]) -> Admission {
+    pub(super) fn admit_add_server(&self, words: &[String], known: &[Position]) -> Admission {
         match self.added(known) {
             Some(before) if before == words => Admission::Skip,
             Some(_) => Admission::Refuse("Already exists a server with the same name in backend.".to_owned()),
@@ -68,19 +68,19 @@ impl Journal {
         }
     }
 
-    /// Returns whether a server is in maintenance according to the journal. `known` lists the log indexes of
+    /// Returns whether a server is in maintenance according to the journal. `known` lists the positions of
     /// that server's entries.
-    pub(super) fn is_in_maintenance(&self, known: &[u64]) -> bool {
+    pub(super) fn is_in_maintenance(&self, known: &[Position]) -> bool {
         let mut changes = known.iter().rev().filter_map(|at| self.entries.get(at));
         changes
             .find(|entry| matches!(entry.change, Change::State { .. }))
             .is_some_and(|last| enters_maintenance(&last.change))
     }
 
-    /// Returns whether the `set server ... state` at log index `at` is followed by a `set server ... health`,
+    /// Returns whether the `set server ... state` at position `at` is followed by a `set server ... health`,
     /// with no other state change in between. Compaction must keep such a state change. It may have ended a
     /// maintenance, and `set server ... health` has no effect during maintenance.
-    pub(super) fn precedes_health_override(&self, at: u64, known: &[u64]) -> bool {
+    pub(super) fn precedes_health_override(&self, at: Position, known: &[Position]) -> bool {
         let later = known.iter().filter(|later| **later > at);
         let mut kinds = later.filter_map(|later| match self.entries.get(later)?.change {
             Change::State { .. } => Some(false),
@@ -90,16 +90,16 @@ impl Journal {
         kinds.next() == Some(true)
     }
 
-    /// Returns whether `fate` is `Remove` and the entry at log index `at` set or cleared a health override.
+    /// Returns whether `fate` is `Remove` and the entry at position `at` set or cleared a health override.
     /// `set server ... health` sets an override, and entering maintenance clears it.
-    pub(super) fn removes_health_override(&self, at: u64, fate: &Compaction) -> bool {
+    pub(super) fn removes_health_override(&self, at: Position, fate: &Compaction) -> bool {
         let ended = |entry: &Entry| entry.ends || matches!(entry.change, Change::Health { .. });
         *fate == Compaction::Remove && self.entries.get(&at).is_some_and(ended)
     }
 
     /// Returns whether `change` deletes a server that only ever existed through `add server`. The journal
     /// records such a deletion as a tombstone instead of a regular entry.
-    pub(super) fn deletes_dynamic_server(&self, change: &Change, known: &[u64]) -> bool {
+    pub(super) fn deletes_dynamic_server(&self, change: &Change, known: &[Position]) -> bool {
         matches!(change, Change::DeleteServer { .. })
             && self.added(known).is_some()
             && self.deleted(known).is_none()
@@ -107,11 +107,11 @@ impl Journal {
 
     /// If `change` deletes a server that was already deleted once and then added again, returns the first
     /// deletion's `Entry::base`. That is the hash of the server's definition in the configuration file.
-    pub(super) fn original_base(&self, change: &Change, known: &[u64]) -> Option<u64> {
+    pub(super) fn original_base(&self, change: &Change, known: &[Position]) -> Option<u64> {
         matches!(change, Change::DeleteServer { .. }).then(|| self.deleted(known)).flatten()
     }
 
-    fn deleted(&self, known: &[u64]) -> Option<u64> {
+    fn deleted(&self, known: &[Position]) -> Option<u64> {
         known.iter().find_map(|at| match self.entries.get(at)? {
             Entry { change: Change::DeleteServer { .. }, base, .. } => Some(*base),
             _ => None,
