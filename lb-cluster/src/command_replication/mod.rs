@@ -12,6 +12,7 @@
 //! response, and the state machine discards duplicates, so the change is applied once.
 
 mod applier;
+mod batch;
 mod config_drift;
 mod differences;
 mod dispatcher;
@@ -48,7 +49,7 @@ use lb_core::compile::Plan;
 use lb_core::tls::FileCopy;
 use list_ages::{ListAges, Occasion};
 use parking_lot::{Mutex, MutexGuard};
-use pending::PendingRequests;
+use pending::{PendingRequest, PendingRequests};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -257,13 +258,8 @@ impl CommandReplicator {
         others.find(|node| older.clone().any(|one| one.config.name == node.name)).map(|node| node.name)
     }
 
-    async fn replicate(
-        &self,
-        plan: &Plan,
-        change: Change,
-        by: &Requester,
-        deadline: Instant,
-    ) -> Result<(), CommitError> {
+    /// Returns the change to propose in place of `change`, and its base.
+    fn stored_form(&self, plan: &Plan, change: Change) -> Result<(Change, u64), CommitError> {
         let common = &self.common;
         let latest_base = |list: &str| common.replica.look(|state, _| state.changes().latest_base(list));
         let (change, mut base) = stored_form::select(plan, change, || self.older_node(), latest_base)
@@ -272,6 +268,18 @@ impl CommandReplicator {
             // An edit applies during a node's current period whichever content it names.
             base ^= *common.applied_index.borrow();
         }
+        Ok((change, base))
+    }
+
+    async fn replicate(
+        &self,
+        plan: &Plan,
+        change: Change,
+        by: &Requester,
+        deadline: Instant,
+    ) -> Result<(), CommitError> {
+        let common = &self.common;
+        let (change, base) = self.stored_form(plan, change)?;
         if let Err(why) = change.check(plan) {
             // This node may have loaded its file without the key, which the other nodes still have.
             if let Some((list, PatternEdit::Delete { .. })) = change.as_patterns()
@@ -298,18 +306,20 @@ impl CommandReplicator {
         by: &Requester,
         deadline: Instant,
     ) -> Result<(), CommitError> {
-        let common = &self.common;
-        let (node, life) = common.me;
-        let place = common.waiting.register();
-        let proposal = Proposal {
-            id: RequestId { node, life, number: place.number() },
-            floor: place.floor(),
-            base,
-            change,
-            by: by.clone(),
-            at: wall_millis(),
-        };
-        let decision = Decision::Change(Box::new(proposal));
+        let pending = self.common.waiting.register();
+        let proposal = self.proposal(&pending, change, base, by);
+        self.decide(Decision::Change(Box::new(proposal)), deadline).await?;
+        pending.result().map_err(CommitError::Refused)
+    }
+
+    fn proposal(&self, pending: &PendingRequest<'_>, change: Change, base: u64, by: &Requester) -> Proposal {
+        let (node, life) = self.common.me;
+        let id = RequestId { node, life, number: pending.number() };
+        Proposal { id, floor: pending.floor(), base, change, by: by.clone(), at: wall_millis() }
+    }
+
+    /// Commits `decision`, and waits until this node has applied it.
+    async fn decide(&self, decision: Decision, deadline: Instant) -> Result<(), CommitError> {
         let decided =
             self.request(|answer| SessionRequest::Commit { decision, deadline, answer }).await.flatten();
         let (at, outcome) = decided.map_err(|undecided| match undecided {
@@ -322,8 +332,18 @@ impl CommandReplicator {
         if let Outcome::Refused(why) = outcome {
             return Err(CommitError::Refused(why));
         }
-        reached.map_err(|_| CommitError::NotYetApplied)?;
-        place.result().map_err(CommitError::Refused)
+        reached.map_err(|_| CommitError::NotYetApplied)
+    }
+
+    fn count_proposal(&self, begun: Instant, error: Option<&CommitError>) {
+        let counts = &self.common.counts.proposals;
+        counts.took.observe(begun.elapsed());
+        match error {
+            None => counts.made.inc(),
+            Some(CommitError::Refused(_)) => counts.refused.inc(),
+            Some(CommitError::NotCommitted(_)) => counts.uncommitted.inc(),
+            Some(CommitError::Unknown(_) | CommitError::NotYetApplied) => counts.unknown.inc(),
+        }
     }
 
     /// Gives `plan` the stored secrets and changes.
@@ -363,13 +383,21 @@ impl Authority for CommandReplicator {
     ) -> Result<(), CommitError> {
         let begun = Instant::now();
         let done = self.replicate(&stage.plan(), change, by, deadline).await;
-        let counts = &self.common.counts.proposals;
-        counts.took.observe(begun.elapsed());
-        match &done {
-            Ok(()) => counts.made.inc(),
-            Err(CommitError::Refused(_)) => counts.refused.inc(),
-            Err(CommitError::NotCommitted(_)) => counts.uncommitted.inc(),
-            Err(CommitError::Unknown(_) | CommitError::NotYetApplied) => counts.unknown.inc(),
+        self.count_proposal(begun, done.as_ref().err());
+        done
+    }
+
+    async fn commit_all(
+        &self,
+        stage: &ActivePlan,
+        changes: &[Change],
+        by: &Requester,
+        deadline: Instant,
+    ) -> Result<Option<Applied>, CommitError> {
+        let begun = Instant::now();
+        let done = self.replicate_batch(&stage.plan(), changes, by, deadline).await;
+        if !matches!(done, Ok(None)) {
+            self.count_proposal(begun, done.as_ref().err());
         }
         done
     }

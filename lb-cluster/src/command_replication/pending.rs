@@ -37,9 +37,12 @@ impl PendingRequests {
         PendingRequest { waiting: self, number }
     }
 
-    /// Stores the result of a runtime API request made on this node, if its client is still waiting.
+    /// Stores the result of a runtime API request made on this node, if its client is still waiting. A batch
+    /// keeps its first error.
     pub(super) fn complete(&self, id: RequestId, result: &Applied) {
-        if let Some(waits) = self.requests().results.get_mut(&id.number) {
+        if let Some(waits) = self.requests().results.get_mut(&id.number)
+            && !matches!(waits, Some(Err(_)))
+        {
             *waits = Some(result.clone());
         }
     }

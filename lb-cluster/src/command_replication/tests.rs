@@ -1,9 +1,11 @@
 #![allow(clippy::unwrap_used)]
 
-use super::{CommandReplicator, RequestQueue};
+use super::{CommandReplicator, RequestQueue, SessionRequest};
+use crate::state::{Decision, Outcome};
 use arc_swap::ArcSwap;
 use haproxy_cfg_parser::{Source, SystemWorld, parse};
-use lb_core::admin::{ActivePlan, Applied, Authority, Change, Requester};
+use lb_core::admin::audit::Origin;
+use lb_core::admin::{ActivePlan, Actor, Applied, Authority, Change, Requester, Role, execute_on};
 use lb_core::compile::{Options, Plan, compile};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -11,7 +13,7 @@ use std::time::{Duration, Instant};
 fn plan() -> Plan {
     let text = "defaults\n mode http\n timeout client 5s\n timeout server 5s\n timeout connect 5s\n\
                 frontend f\n bind 127.0.0.1:80\n default_backend b\n\
-                backend b\n server s 127.0.0.1:1\n";
+                backend b\n balance roundrobin\n server s 127.0.0.1:1\n";
     let world = SystemWorld::default();
     let (config, _) = parse(&[Source::new("test.cfg", text.to_owned())], &world);
     let options = Options { threads: 1, maxconn: 100, world: &world, previous: None, held: &[] };
@@ -50,4 +52,58 @@ fn running_proxy_lags_until_the_applier_reaches_the_index() {
     assert!(common.proxy_lags_behind(5));
     common.applied_index.send_replace(5);
     assert!(!common.proxy_lags_behind(5));
+}
+
+/// Returns the log entries for a request that adds a server and sets its weight.
+async fn entries_of_a_request(supports_batches: bool) -> Vec<Decision> {
+    let (sharing, RequestQueue { mut requests, .. }) =
+        CommandReplicator::new(Default::default(), Default::default(), Arc::default(), Default::default());
+    let client = async move {
+        let changes = vec![
+            Change::AddServer {
+                backend: "b".into(),
+                server: "new".into(),
+                words: vec!["127.0.0.1:2".into()],
+            },
+            Change::Weight { backend: "b".into(), server: "new".into(), weight: 2 },
+        ];
+        let stage = ActivePlan::new(Arc::new(ArcSwap::from_pointee(plan())));
+        let by = Requester::default();
+        let actor = Actor {
+            by: &by,
+            origin: Origin::Request,
+            role: Role::Admin,
+            may_write_cluster: true,
+            is_local: false,
+        };
+        execute_on(&stage, &sharing, &actor, changes).await.unwrap();
+        drop(sharing);
+    };
+
+    let mut entries = Vec::new();
+    let leader = async {
+        while let Some(request) = requests.recv().await {
+            match request {
+                SessionRequest::ReadIndex { answer, .. } => answer.send(Ok(0)).unwrap(),
+                SessionRequest::CanCommit { answer, .. } => answer.send(supports_batches).unwrap(),
+                SessionRequest::Commit { decision, answer, .. } => {
+                    entries.push(decision);
+                    answer.send(Ok((0, Outcome::Done))).unwrap();
+                }
+                SessionRequest::Broadcast { .. } => {}
+            }
+        }
+    };
+    tokio::join!(client, leader);
+    entries
+}
+
+#[tokio::test]
+async fn request_is_one_log_entry_unless_a_member_is_too_old() {
+    let base = Change::Weight { backend: "b".into(), server: "s".into(), weight: 2 }.base(&plan());
+    let entries = entries_of_a_request(true).await;
+    assert!(matches!(&entries[..], [Decision::Batch(batch)] if batch.rest[0].1 == base), "{entries:?}");
+
+    let entries = entries_of_a_request(false).await;
+    assert!(matches!(&entries[..], [Decision::Change(_), Decision::Change(_)]), "{entries:?}");
 }

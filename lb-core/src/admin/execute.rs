@@ -56,10 +56,11 @@ pub enum AdminError {
     /// Another client has prepared this version of a list first. Nothing was changed.
     #[error("{VERSION_CONFLICT}")]
     VersionTaken,
-    /// Another client or a reload has made a change invalid after its validation. Earlier ones of the same call remain.
+    /// Another client or a reload has made a change invalid after its validation. Others of the same call remain.
     #[error("{0}")]
     Overtaken(String),
-    /// The cluster has not confirmed a change. Earlier ones of the same call remain, and it is safe to repeat it.
+    /// The cluster has not confirmed the changes, and it is safe to repeat them. Only a cluster that could not commit
+    /// them as one may have a part of them.
     #[error("{0}")]
     Unavailable(String),
 }
@@ -162,6 +163,17 @@ struct Batch<'a> {
 
 impl Batch<'_> {
     async fn apply_all(&mut self, changes: Vec<Change>) -> Result<(), AdminError> {
+        if self.is_shared && needs_single_commit(&changes) {
+            let commit = self.authority.commit_all(self.stage, &changes, self.actor.by, self.deadline);
+            if let Some(applied) = commit.await? {
+                self.has_effect = true;
+                return applied.map_err(AdminError::Overtaken);
+            }
+        }
+        self.apply_each(changes).await
+    }
+
+    async fn apply_each(&mut self, changes: Vec<Change>) -> Result<(), AdminError> {
         for change in changes {
             let reverse = reverse_of(&change);
             let prepared = match change.as_patterns() {
@@ -226,6 +238,16 @@ impl Batch<'_> {
         let plan = self.stage.plan();
         find_list(&plan, list).is_ok_and(|list| *version <= list.versions().next())
     }
+}
+
+/// Returns whether a cluster should commit `changes` as one.
+///
+/// A list's new version is atomic by itself. Its `commit` must also wait for the entries, which are parsed only when added.
+fn needs_single_commit(changes: &[Change]) -> bool {
+    let is_versioning = |change: &Change| {
+        matches!(change.as_patterns(), Some((_, PatternEdit::Prepare { .. } | PatternEdit::Commit { .. })))
+    };
+    changes.len() > 1 && changes.iter().all(Change::is_shared) && !changes.iter().any(is_versioning)
 }
 
 /// Returns the edit that undoes a preparatory step of a TLS transaction.

@@ -62,6 +62,20 @@ pub trait Authority: Send + Sync {
         self.propose(stage, change, by, deadline).await.map_err(CommitError::Refused)
     }
 
+    /// Commits all of `changes` or none. Each must pass [`Change::check`] before the first is applied.
+    ///
+    /// Returns the result of applying them on this node, or `None` if the caller must commit them one by one.
+    #[doc(hidden)]
+    async fn commit_all(
+        &self,
+        _stage: &ActivePlan,
+        _changes: &[Change],
+        _by: &Requester,
+        _deadline: Instant,
+    ) -> Result<Option<Applied>, CommitError> {
+        Ok(None)
+    }
+
     /// Waits until this node has applied every change that any node acknowledged before the call,
     /// so that subsequent reads are not stale.
     ///

@@ -66,7 +66,7 @@ impl Change {
     pub fn check(&self, plan: &Plan) -> Applied {
         match self {
             Self::AddServer { backend, server, words } => {
-                compile::check_server(plan, &*super::backend(plan, backend)?, server, words)
+                compile::check_server(plan, &*super::backend(plan, backend)?, server, words).map(drop)
             }
             Self::DeleteServer { backend, server } => {
                 let server = find(plan, backend, server)?;

@@ -15,10 +15,25 @@ impl Change {
     /// line. Returns 0 if it overrides none. A different hash after a reload means that the value was edited
     /// in the file.
     pub fn base(&self, plan: &Plan) -> u64 {
-        let of = |read: fn(&Server) -> u64| {
-            let found = self.server().and_then(|(backend, server)| find(plan, backend, server).ok());
-            found.map_or(0, |server: Arc<Server>| read(&server))
+        let server = self.server().and_then(|(backend, server)| find(plan, backend, server).ok());
+        self.base_with(plan, server.as_deref())
+    }
+
+    /// Returns [`Self::base`] for a change to a server that one of the `earlier` changes has yet to add.
+    #[doc(hidden)]
+    pub fn base_on_new_server(&self, plan: &Plan, earlier: &[Self]) -> Option<u64> {
+        let is_addition =
+            |change: &&Self| matches!(change, Self::AddServer { .. }) && change.server() == self.server();
+        let Self::AddServer { backend, server, words } = earlier.iter().find(is_addition)? else {
+            return None;
         };
+        let backend = super::backend(plan, backend).ok()?;
+        let server: Arc<Server> = crate::compile::check_server(plan, &backend, server, words).ok()?;
+        Some(self.base_with(plan, Some(&*server)))
+    }
+
+    fn base_with(&self, plan: &Plan, server: Option<&Server>) -> u64 {
+        let of = |read: fn(&Server) -> u64| server.map_or(0, read);
         match self {
             Self::Weight { .. } => of(|server| pinned::hash(&server.config.weight)),
             Self::State { .. } => of(|server| pinned::hash(&server.config.disabled)),

@@ -77,7 +77,7 @@ impl NamesInUse {
     }
 }
 
-/// Checks whether `add server` would succeed, without adding the server.
+/// Checks whether `add server` would succeed. Returns the server without adding it.
 ///
 /// # Errors
 /// Returns HAProxy's error message.
@@ -86,8 +86,9 @@ pub(crate) fn check_server(
     backend: &Backend,
     name: &str,
     words: &[String],
-) -> Result<(), String> {
-    build_server(plan, backend, name, words, false, &mut NamesInUse::of(plan, backend)).map(drop)
+) -> Result<Arc<Server>, String> {
+    build_server(plan, backend, name, words, false, &mut NamesInUse::of(plan, backend))
+        .map(|pending| pending.server)
 }
 
 /// Builds a server at run time from its name and `server` line arguments. It starts in maintenance with its

@@ -1,0 +1,50 @@
+//! Commits the changes of one request as one log entry, so that the loss of the leader cannot separate them.
+
+use super::{CommandReplicator, SessionRequest};
+use crate::state::{Batch, Decision};
+use lb_core::admin::{Applied, Change, CommitError, Requester};
+use lb_core::compile::Plan;
+use std::time::Instant;
+
+impl CommandReplicator {
+    /// Returns `None`, and commits nothing, if the batch is too large or a member is too old for it.
+    pub(super) async fn replicate_batch(
+        &self,
+        plan: &Plan,
+        changes: &[Change],
+        by: &Requester,
+        deadline: Instant,
+    ) -> Result<Option<Applied>, CommitError> {
+        let mut parts = self.validate_batch(plan, changes)?.into_iter();
+        let Some((change, base)) = parts.next() else { return Ok(Some(Ok(()))) };
+        let pending = self.common.waiting.register();
+        let first = self.proposal(&pending, change, base, by);
+        let decision = Decision::Batch(Box::new(Batch { first, rest: parts.collect() }));
+
+        let answer =
+            self.request(|answer| SessionRequest::CanCommit { decision: decision.clone(), answer }).await;
+        let can_commit = answer.map_err(|error| CommitError::NotCommitted(error.reason()))?;
+        if !can_commit {
+            return Ok(None);
+        }
+        self.decide(decision, deadline).await?;
+        Ok(Some(pending.result()))
+    }
+
+    /// Returns the changes to propose, each with its base.
+    fn validate_batch(&self, plan: &Plan, changes: &[Change]) -> Result<Vec<(Change, u64)>, CommitError> {
+        let mut parts = Vec::new();
+        for (number, change) in changes.iter().enumerate() {
+            let change = change.clone().portable(plan).map_err(CommitError::Refused)?;
+            let (change, base) = self.stored_form(plan, change)?;
+            let base = change.base_on_new_server(plan, &changes[..number]).unwrap_or(base);
+            match change.check(plan) {
+                Ok(()) => parts.push((change, base)),
+                // The same change was committed through another node.
+                Err(_) if self.common.replica.look(|state, _| state.changes().holds(&change)) => {}
+                Err(why) => return Err(CommitError::Refused(why)),
+            }
+        }
+        Ok(parts)
+    }
+}
