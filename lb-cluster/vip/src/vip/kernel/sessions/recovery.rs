@@ -15,6 +15,8 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) const MAX_CLIENT_ABSENCE: Duration = Duration::from_secs(30);
 /// Delays after the first probes. The last one repeats, and is just over half of the 500 ms in which Linux answers once.
 const PROBE_DELAYS: [u64; 4] = [30, 60, 170, 260];
+/// Time between two steps beyond which the agent was stalled. It exceeds every delay that a step requests.
+const MAX_STEP_INTERVAL: Duration = Duration::from_millis(300);
 /// Time for a holder that has returned from a pause to send its backlogs.
 const BACKLOG_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRANSMISSION_POLL_INTERVAL: Duration = Duration::from_millis(25);
@@ -65,6 +67,7 @@ pub(super) struct Recovery {
     /// Whether the previous holder may only be paused.
     may_return: bool,
     first_step: Option<Instant>,
+    last_step: Option<Instant>,
     deadline: Option<Instant>,
     /// Time since which only the client has yet to answer.
     awaits_client_since: Option<Instant>,
@@ -88,6 +91,7 @@ impl Recovery {
             patience,
             may_return,
             first_step: None,
+            last_step: None,
             deadline: None,
             awaits_client_since: None,
             probes: 0,
@@ -147,7 +151,9 @@ impl Recovery {
     pub(super) fn step(&mut self, now: Instant, sender: &Sender) -> Step {
         let lost = Step::Lost { had_ended: self.is_gone[0] };
         let first_step = *self.first_step.get_or_insert(now);
-        let deadline = *self.deadline.get_or_insert(now + ANSWER_TIMEOUT);
+        let last_step = self.last_step.replace(now).unwrap_or(now);
+        let deadline = postponed(self.deadline.unwrap_or(now + ANSWER_TIMEOUT), last_step, now);
+        self.deadline = Some(deadline);
         if self.has_lost_peer() || now >= deadline {
             return lost;
         }
@@ -275,6 +281,13 @@ impl Recovery {
     }
 }
 
+/// Adds the time for which the agent was stalled to `deadline`. It has then sent no probes and read no answers, so that
+/// time shows nothing about the peers.
+fn postponed(deadline: Instant, last_step: Instant, now: Instant) -> Instant {
+    let stall = now.saturating_duration_since(last_step + MAX_STEP_INTERVAL);
+    deadline.checked_add(stall).unwrap_or(deadline)
+}
+
 /// Returns `end` if `seq` lies in the `length` bytes before it. Linux limits the sequence number of an acknowledgement
 /// to its send window, which an abandoned recovery may have shrunk.
 fn raise_to_end(seq: u32, end: u32, length: usize) -> u32 {
@@ -319,6 +332,18 @@ mod tests {
         assert_eq!(latest_timestamp(7, None, false), 7);
         assert_eq!(latest_timestamp(u32::MAX, Some(9), true), 9);
         assert_eq!(latest_timestamp(DAY, Some(9), true), DAY);
+    }
+
+    #[test]
+    fn only_a_stall_of_the_agent_postpones_the_deadline() {
+        let start = Instant::now();
+        let deadline = start + ANSWER_TIMEOUT;
+        for delay in PROBE_DELAYS {
+            assert_eq!(postponed(deadline, start, start + Duration::from_millis(delay)), deadline);
+        }
+
+        let late = start + 2 * ANSWER_TIMEOUT;
+        assert_eq!(postponed(deadline, start, late) - late, ANSWER_TIMEOUT - MAX_STEP_INTERVAL);
     }
 
     #[test]
