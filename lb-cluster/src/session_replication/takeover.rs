@@ -35,9 +35,11 @@ const MAX_SKIPPED_MILLIS: u64 = 4000;
 /// Number of final rounds of prompts that are never skipped.
 const LAST_ROUNDS: usize = 2;
 /// Limits of the wait for a retransmission. The peer's back-off grows with the outage.
-const MIN_PATIENCE: Duration = Duration::from_secs(3);
+const MIN_PATIENCE: Duration = Duration::from_millis(2500);
 pub(super) const MAX_PATIENCE: Duration = Duration::from_secs(30);
-/// Time for a node that has returned from a pause to reach the session thread, or to send its list.
+/// Time for a return at the end of the grace to reach the agent.
+const GRACE_MARGIN: Duration = Duration::from_millis(500);
+/// Time for a node that has returned from a pause to send its list.
 const RETURN_TIME: Duration = Duration::from_secs(1);
 /// Time for which a recovery continues even in a drain. Planned moves wait about as long for recoveries.
 const MIN_RECOVERY_TIME: Duration = Duration::from_secs(7);
@@ -59,7 +61,7 @@ pub(super) enum Outcome {
 pub(super) async fn adopt_orphans(shared: Arc<Shared>, orphans: Vec<(String, Replica)>) {
     let Role { returns, pause_grace, is_sparing, .. } = *shared.role.borrow();
     // A returning node supplies the bytes that a recovery lacks.
-    let min_patience = if is_sparing { MIN_PATIENCE.max(pause_grace + RETURN_TIME) } else { MIN_PATIENCE };
+    let min_patience = if is_sparing { MIN_PATIENCE.max(pause_grace + GRACE_MARGIN) } else { MIN_PATIENCE };
 
     let _adoption = shared.adoption.lock().await;
     let mut known: HashSet<Connection> = shared.list().entries.values().map(Entry::connection).collect();
