@@ -22,6 +22,9 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 /// Timeout for an HTTP probe.
 pub(crate) const PROBE_TIMEOUT: Duration = Duration::from_millis(300);
 const PROBE_INTERVAL: Duration = Duration::from_millis(10);
+/// Time without a response after which the probes run one at a time, with this timeout. A starved node would otherwise
+/// spend all its time on probes that have already timed out.
+const SLOW_PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Start time, end time and responding node of each successful request.
 type Answers = Vec<(Instant, Instant, String)>;
@@ -53,13 +56,20 @@ impl Client {
             let mut next = Instant::now();
             let mut asking: Vec<JoinHandle<()>> = Vec::new();
             let mut family = 0;
+            let started = Instant::now();
             while !stop.is_cancelled() {
+                let latest = kept.lock().unwrap().iter().filter_map(|answers| Some(answers.last()?.1)).max();
+                if latest.unwrap_or(started).elapsed() > SLOW_PROBE_TIMEOUT {
+                    for family in 0..=usize::from(six) {
+                        probe_slowly(family, &kept);
+                    }
+                }
+
                 let answers = Arc::clone(&kept);
                 asking.extract_if(.., |one| one.is_finished()).for_each(|one| one.join().unwrap());
                 asking.push(thread::spawn(move || {
                     let begun = Instant::now();
-                    let ip = if family == 0 { IpAddr::from(VIP) } else { VIP6.parse().unwrap() };
-                    if let Some(by) = probe_http(ip) {
+                    if let Some(by) = probe_http(vip(family)) {
                         let ended = Instant::now();
                         answers.lock().unwrap()[family].push((begun, ended, by));
                     }
@@ -126,6 +136,18 @@ impl Observations {
 fn gap(answers: impl Iterator<Item = Instant>, from: Instant, to: Instant) -> Duration {
     let answers: Vec<_> = answers.filter(|at| *at >= from && *at <= to).collect();
     answers.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap_or_default()
+}
+
+fn vip(family: usize) -> IpAddr {
+    if family == 0 { IpAddr::from(VIP) } else { VIP6.parse().unwrap() }
+}
+
+/// Records a response with the time of its arrival, so that the wait counts as an outage.
+fn probe_slowly(family: usize, answers: &Mutex<[Answers; 2]>) {
+    if let Some(by) = try_get(SocketAddr::new(vip(family), 80), SLOW_PROBE_TIMEOUT) {
+        let ended = Instant::now();
+        answers.lock().unwrap()[family].push((ended, ended, by));
+    }
 }
 
 /// Sends one HTTP request from the current thread's network namespace and returns the responding
