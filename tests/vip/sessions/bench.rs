@@ -81,6 +81,27 @@ impl Bench {
         sleep(REPLICATION_TIME);
     }
 
+    /// Returns the number of times that `host` has acquired the VIPs since its start.
+    pub(super) fn acquisitions(&self, host: usize) -> usize {
+        self.site.stderr(host).matches("cluster: this node holds").count()
+    }
+
+    /// Makes `host` step down once per lease, because a starved successor hands the VIPs back.
+    #[track_caller]
+    pub(super) fn step_down_until(&self, host: usize, what: &str, is_done: impl Fn() -> bool) {
+        let mut ended = 0;
+        self.site.wait_until(what, || {
+            if is_done() {
+                return true;
+            }
+            let lease = self.acquisitions(host);
+            if lease > ended && self.site.command(host, "cluster step-down") == "\n" {
+                ended = lease;
+            }
+            false
+        });
+    }
+
     pub(super) fn fates(&mut self) -> Vec<(Kind, Fate)> {
         self.streams.finish(3 * TIMEOUT).into_iter().map(|(kind, fate, _)| (kind, fate)).collect()
     }

@@ -116,10 +116,10 @@ fn sessions_return_to_a_node_that_learns_late_that_they_had_left() {
          chain in {{ type filter hook input priority 0; tcp dport @ports meta length > 60 drop; }}; }}'",
         bench.site.world.host(first)
     ));
-    let second = bench.site.step_down(first);
-    bench.site.wait_for_log(second, "cluster: resumed");
-    assert_eq!(bench.site.step_down(second), first);
-    bench.wait_for_metric(second, "protected_sessions", 0);
+    let second = (first + 2) % 3;
+    bench.step_down_until(first, "the move", || bench.site.stderr(second).contains("cluster: resumed"));
+    bench.step_down_until(second, "the return", || bench.metric(second, "protected_sessions") == Some(0));
+    bench.site.wait_for_log(first, "cluster: resumed");
     bench.assert_all_survive();
 }
 
