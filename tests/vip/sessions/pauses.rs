@@ -7,10 +7,52 @@ use crate::vip::fixture::{OBSERVATION_TIME, TIMEOUT};
 use crate::vip::outages::env_number;
 use std::collections::BTreeMap;
 use std::process::Command;
-use std::thread::sleep;
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::thread::{self, JoinHandle, sleep};
 use std::time::{Duration, Instant};
 
+const MAX_ATTEMPTS: usize = 4;
+/// Half of the tests' `pause-grace`.
+const MAX_PAUSE: Duration = Duration::from_secs(5);
+const MAX_STALL: Duration = Duration::from_secs(1);
+
+/// One pause. A test may repeat it only if it did not go as planned, so that an occasional fault still fails the test.
+struct Attempt {
+    acquisitions: usize,
+    stop: mpsc::Sender<()>,
+    longest_stall: JoinHandle<Duration>,
+}
+
+impl Attempt {
+    fn start(bench: &Bench) -> Self {
+        let (stop, stopped) = mpsc::channel();
+        let longest_stall = thread::spawn(move || {
+            let mut longest = Duration::ZERO;
+            let mut last = Instant::now();
+            while stopped.recv_timeout(MAX_STALL / 20) == Err(RecvTimeoutError::Timeout) {
+                longest = longest.max(last.elapsed());
+                last = Instant::now();
+            }
+            longest.max(last.elapsed())
+        });
+        Self { acquisitions: bench.all_acquisitions(), stop, longest_stall }
+    }
+
+    /// Returns whether this machine has stalled, the `pause` has overrun, or the VIPs have moved more than once.
+    fn was_disturbed(self, bench: &Bench, pause: Duration) -> bool {
+        drop(self.stop);
+        let stall = self.longest_stall.join().unwrap();
+        let moves = bench.all_acquisitions() - self.acquisitions;
+        println!("pause: {pause:?}, longest stall: {stall:?}, moves: {moves}");
+        stall > MAX_STALL || pause > MAX_PAUSE || moves > 1
+    }
+}
+
 impl Bench {
+    fn all_acquisitions(&self) -> usize {
+        (0..self.site.world.hosts).map(|host| self.acquisitions(host)).sum()
+    }
+
     /// Keeps the kernels from buffering tens of megabytes per session, which a busy machine moves too slowly.
     fn limit_buffers(&self) {
         let world = &self.site.world;
@@ -20,52 +62,60 @@ impl Bench {
         }
     }
 
-    /// Drops all of the holder's input, as `ufw reload` does, until another node serves the VIPs.
-    fn block_input_beyond_takeover(&mut self, holder: usize) {
+    /// Drops all of the holder's input, as `ufw reload` does, until another node serves the VIPs. Returns that time.
+    fn block_input_beyond_takeover(&mut self, holder: usize) -> Duration {
         let nft = format!("ip netns exec {} nft", self.site.world.host(holder));
         let chain = "input { type filter hook input priority 0; policy drop; }";
         sleep(REPLICATION_TIME);
+        let began = Instant::now();
         self.site.world.sh(&format!("{nft} 'add table inet reload; add chain inet reload {chain}'"));
         self.site.wait_until("a successor", || self.site.responder("10.77.0.100").is_some());
         sleep(OBSERVATION_TIME);
         self.site.world.sh(&format!("{nft} delete table inet reload"));
+        let length = began.elapsed();
+
         self.site.wait_until_following(holder);
+        length
     }
 
-    /// Pauses the holder until the clients' retransmissions have reached its successor.
-    fn pause_beyond_takeover(&mut self, holder: usize) {
+    /// Pauses the holder until the clients' retransmissions have reached its successor. Returns that time.
+    fn pause_beyond_takeover(&mut self, holder: usize) -> Duration {
         sleep(REPLICATION_TIME);
+        let began = Instant::now();
         Fault::Stop.inject(&mut self.site, holder, 0);
         self.site.wait_until("a successor", || self.site.responder("10.77.0.100").is_some());
         sleep(2 * OBSERVATION_TIME);
         Fault::Stop.heal(&mut self.site, holder);
+        let length = began.elapsed();
+
         self.site.wait_until_following(holder);
         sleep(REPLICATION_TIME);
+        length
     }
 }
 
-fn assert_connections_survive(hosts: usize, interrupt: fn(&mut Bench, usize)) {
-    /// A stall of this machine can lengthen the pause beyond any grace, or depose the successor.
-    const MAX_PAUSES: usize = 4;
+fn assert_connections_survive(hosts: usize, interrupt: fn(&mut Bench, usize) -> Duration) {
     let Some(mut bench) = Bench::start_with(hosts, true, &[], "", " pause-grace 10s\n") else { return };
     bench.limit_buffers();
 
-    let mut fates = Vec::new();
-    for _ in 0..MAX_PAUSES {
+    for _ in 0..MAX_ATTEMPTS {
         let holder = bench.site.holder();
+        let attempt = Attempt::start(&bench);
         bench.open(&PLAIN, &[Kind::Waiting, Kind::Chatty]);
         bench.open(&PROTECTED, &[Kind::Waiting, Kind::Chatty, Kind::Stalled]);
         bench.streams.open(&bench.site.world.host(holder), PLAIN[0], "", &[Kind::Idle]);
-        interrupt(&mut bench, holder);
+        let pause = interrupt(&mut bench, holder);
 
-        fates = bench.fates();
-        assert!(fates.iter().all(|(_, fate)| *fate != Fate::Corrupt), "{fates:?}");
+        let fates = bench.fates();
+        let was_disturbed = attempt.was_disturbed(&bench, pause);
+        let worst = if was_disturbed { Fate::Reset } else { Fate::Survived };
+        assert!(fates.iter().all(|(_, fate)| *fate <= worst), "{fates:?}\n{}", bench.site.all_logs());
         if fates.iter().all(|(_, fate)| *fate == Fate::Survived) {
             return;
         }
         println!("{fates:?}");
     }
-    panic!("{fates:?}\n{}", bench.site.all_logs());
+    panic!("every attempt was disturbed\n{}", bench.site.all_logs());
 }
 
 #[test]
@@ -101,16 +151,21 @@ fn without_a_grace_a_takeover_resets_the_connections() {
 fn successor_restores_its_grace_after_a_flush() {
     let Some(mut bench) = Bench::start_with(3, true, &[], "", " pause-grace 10s\n") else { return };
 
-    // A stall of this machine can outlast one grace.
-    let is_restored = (0..4).any(|_| {
+    let is_restored = (0..MAX_ATTEMPTS).any(|_| {
         let first = bench.site.holder();
+        let attempt = Attempt::start(&bench);
+        let began = Instant::now();
         Fault::Stop.inject(&mut bench.site, first, 0);
         let second = bench.site.wait_for_node("a successor", || bench.site.responder("10.77.0.100"));
         Fault::Flush.inject(&mut bench.site, second, 0);
+        let pause = began.elapsed();
 
         let list = ["netns", "exec", &bench.site.world.host(second), "nft", "list table inet lb_edge_grace"];
         let has_table = || Command::new("ip").args(list).output().unwrap().status.success();
         let is_restored = lb_harness::eventually(TIMEOUT / 3, has_table);
+        let was_disturbed = attempt.was_disturbed(&bench, pause);
+        assert!(is_restored || was_disturbed, "{}", bench.site.all_logs());
+
         Fault::Flush.heal(&mut bench.site, second);
         Fault::Stop.heal(&mut bench.site, first);
         bench.site.wait_until_following(first);
