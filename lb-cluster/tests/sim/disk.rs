@@ -87,6 +87,7 @@ pub(super) async fn write(machine: usize, mut work: WriteQueue) {
         with(|sim| sim.world.machines[machine].disk.in_flight = (!failed).then_some(writes));
         if !volatile {
             flush(machine).await;
+            with(|sim| sim.trace(|| format!("{machine} flushes {}", describe(&batch.writes))));
         }
         let result = with(|sim| {
             let disk = &mut sim.world.machines[machine].disk;
@@ -102,6 +103,17 @@ pub(super) async fn write(machine: usize, mut work: WriteQueue) {
         });
         batch.complete(result);
     }
+}
+
+/// Lists `writes` for the trace, without their contents.
+fn describe(writes: &[Write]) -> String {
+    let names = writes.iter().map(|write| match write {
+        Write::Set(fact, _) | Write::Note(fact, _) => format!("{fact:?}"),
+        Write::Append(index, _) => format!("entry {index}"),
+        Write::Truncate(index) => format!("truncation at {index}"),
+        Write::Purge(index) => format!("purge up to {index}"),
+    });
+    names.collect::<Vec<_>>().join(", ")
 }
 
 async fn flush(machine: usize) {
