@@ -128,3 +128,44 @@ impl Sim {
         voting.clone().count() * 2 > self.world.voters.len() && voting.clone().any(can_serve)
     }
 }
+
+mod tests {
+    use super::*;
+    use crate::control::DriverCommand;
+    use crate::sim::operator;
+    use crate::sim::scenario::simulate_script;
+
+    fn run_for(time: Time) {
+        run_until(with(|sim| sim.executor.now()) + time);
+    }
+
+    /// The successor must store the whole log before it can be elected, and the holder can serve meanwhile.
+    #[test]
+    #[ignore = "runs with ./tests/run --all"]
+    fn holder_serves_while_its_successor_stores_a_burst_of_changes() {
+        simulate_script(1, || {
+            run_for(3000 * MS);
+            let holder = with(|sim| sim.world.serving_machines(sim.executor.now())[0]);
+            with(|sim| {
+                for machine in &mut sim.world.machines {
+                    machine.disk.latency = FlushLatency::Slow(300 * MS);
+                }
+                sim.order(holder, DriverCommand::StepDown);
+            });
+            run_for(100 * MS);
+            for _ in 0..100 {
+                operator::propose();
+            }
+
+            let mut outage = 0;
+            for _ in 0..1200 {
+                run_for(SAMPLE_INTERVAL);
+                if !with(|sim| sim.is_served()) {
+                    outage += SAMPLE_INTERVAL;
+                }
+            }
+            assert!(outage < MAX_OUTAGE, "{} simulated ms", outage / MS);
+            assert_ne!(with(|sim| sim.world.serving_machines(sim.executor.now())), [holder]);
+        });
+    }
+}

@@ -48,7 +48,7 @@ fn proposal(number: u32) -> Proposal {
     }
 }
 
-fn propose() {
+pub(super) fn propose() {
     let Some((life, node)) = random_node() else { return };
     with(|sim| {
         sim.world.proposed += 1;

@@ -1,6 +1,7 @@
 //! A running Raft node with its store and background tasks.
 
 mod startup;
+mod transfer;
 
 pub use startup::{Listen, listen_behind, listen_on};
 
@@ -17,7 +18,7 @@ use super::network::{Request, Response, send_request};
 use super::proposals::{DISK_STALLED, LinkPool};
 use super::relay_inbox::RelayInbox;
 use super::role_changes::RoleChanges;
-use super::round::{PausedElections, Round};
+use super::round::Round;
 use super::{Machine, Raft, Rank, Replica, Role, SelfReport, Status, Types, membership};
 use crate::events::Events;
 use crate::runtime::{Tasks, timeout};
@@ -26,8 +27,8 @@ use crate::store::{Directory, Writer};
 use crate::transport::datagram::Port;
 use crate::transport::{Caller, Counters, Farewell, Link, Roster};
 use futures_util::FutureExt;
-use futures_util::future::{join, join_all};
-use openraft::alias::{LogIdOf, VoteOf, WatchReceiverOf};
+use futures_util::future::join_all;
+use openraft::alias::{VoteOf, WatchReceiverOf};
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ClientWriteError, RaftError};
 use openraft::metrics::RaftDataMetrics;
@@ -372,94 +373,6 @@ impl Node {
             Ok(Err(error)) => Err(Error::NotCommitted(error.to_string())),
             Err(_) => Err(Error::NotCommitted(format!("no quorum within {} s", COMMIT_TIMEOUT.as_secs()))),
         }
-    }
-
-    /// Checks that `successor` could win an election, which needs working disks on it and on a quorum. Tests
-    /// the disks by waiting until these nodes have written a new log entry.
-    ///
-    /// Returns false if this node is not the leader. The caller must apply a timeout.
-    #[doc(hidden)]
-    pub async fn confirm_electable(&self, successor: NodeId) -> bool {
-        let has_entry = |metrics: &RaftMetrics<Types>, index: u64| {
-            let matched = metrics.replication.as_ref().and_then(|all| *all.get(&successor)?);
-            let is_at = |id: Option<LogIdOf<Types>>| id.is_some_and(|id| id.index >= index);
-            (is_at(matched), is_at(metrics.cluster_committed))
-        };
-        let mut metrics = self.raft.metrics();
-        let last = metrics.borrow_watched().last_log_index.unwrap_or(0);
-        // Testing the disks needs a log entry that neither the successor nor a quorum has written yet. Use
-        // the last entry if it qualifies. Appending a no-op entry on every attempt could fill the write
-        // queue.
-        let is_outstanding = has_entry(&metrics.borrow_watched(), last) == (false, false);
-        let write = async {
-            let no_op = Decision::Released(LeaseTerm { node: NodeId::default(), term: 0 });
-            is_outstanding || !self.writer.is_backlogged() && self.raft.client_write(no_op).await.is_ok()
-        };
-        let replicated = async {
-            while has_entry(&metrics.borrow_watched(), last + u64::from(!is_outstanding)) != (true, true) {
-                if metrics.changed().await.is_err() || metrics.borrow_watched().replication.is_none() {
-                    return false;
-                }
-            }
-            true
-        };
-        // Use `write` only to detect failure. Its success may depend on this node's own disk, which does not
-        // matter for electing the successor.
-        tokio::select! {
-            biased;
-            false = write => false,
-            confirmed = replicated => confirmed,
-        }
-    }
-
-    /// Transfers leadership to voter `to`. The new leader does not wait for this node's VIP lease to
-    /// expire, so the VIPs must already be released.
-    ///
-    /// # Errors
-    /// Fails if this node is not the leader or has stopped.
-    pub async fn transfer(&self, to: NodeId) -> Result<(), Error> {
-        let status = self.status();
-        if status.role != Role::Leader {
-            return Err(Error::NotCommitted("this node is not the leader".to_owned()));
-        }
-        // Record `to` as the designated successor on this node too. The successor will also request this
-        // node's vote, and the vote handler checks this record.
-        self.handover.announce(Vote::new_committed(status.term, status.node), to);
-        let write_time = self.messenger.contacts.get(to).write_time;
-        let time = self.round.await_successor(status.term, write_time);
-        self.raft.trigger().transfer_leader(to).await.map_err(stopped)?;
-        if let Some(time) = time {
-            let _paused = PausedElections::new(&self.raft);
-            let has_ended = |metrics: &RaftMetrics<Types>| metrics.current_term != status.term;
-            // After a timeout, this node may campaign again.
-            let wait = self.raft.wait(Some(time));
-            let _ =
-                join(wait.metrics(has_ended, "transfer"), self.report_slow_successor(&status, write_time))
-                    .await;
-        }
-        Ok(())
-    }
-
-    /// Returns whether this node is leaving time for an election that a slow disk delays.
-    #[doc(hidden)]
-    pub fn awaits_election(&self) -> bool {
-        self.round.is_running()
-    }
-
-    /// Keeps the other voters from campaigning against a successor whose election outlasts their timers.
-    async fn report_slow_successor(&self, status: &Status, write_time: Duration) {
-        let is_slow = write_time > self.messenger.configured.heartbeat / 2;
-        let others = status.seats.iter().filter(|seat| is_slow && seat.voter && seat.node != status.node);
-        let notices: Vec<_> = others
-            .cloned()
-            .map(|seat| async move {
-                let mut link = Link::new(self.caller.clone(), seat.member);
-                let notice = Request::SlowSuccessor { term: status.term, write_time };
-                // A voter that misses the notice may win the election itself.
-                let _ = self.messenger.send(&mut link, seat.node, notice, self.election).await;
-            })
-            .collect();
-        join_all(notices).await;
     }
 
     /// Adds a running, empty node, replacing any member of the same name. It replicates the log as

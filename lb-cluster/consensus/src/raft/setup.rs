@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Maximum number of entries per `AppendEntries` request, chosen so that they fit in one frame.
-const ENTRIES_PER_REQUEST: u64 = 15;
+pub(super) const ENTRIES_PER_REQUEST: u64 = 15;
 /// Number of entries between snapshots.
 const SNAPSHOT_INTERVAL_ENTRIES: u64 = 1000;
 /// Number of Raft log entries kept after a snapshot, so that a lagging follower can catch up without

@@ -170,7 +170,7 @@ impl Sim {
             self.executor.spawn(life, Box::pin(work));
         }
     }
-    pub(super) fn order(&mut self, index: usize, order: DriverCommand) {
+    pub(in crate::sim) fn order(&mut self, index: usize, order: DriverCommand) {
         if let Some(orders) = &self.world.machines[index].orders {
             let _ = orders.try_send(order);
         }

@@ -1,0 +1,140 @@
+//! Transfer of the leadership, and the test of the successor that precedes it.
+
+use super::{Error, Node, stopped};
+use crate::raft::network::Request;
+use crate::raft::round::PausedElections;
+use crate::raft::setup::ENTRIES_PER_REQUEST;
+use crate::raft::{Role, Status, Types};
+use crate::state::{Decision, LeaseTerm, NodeId};
+use crate::transport::Link;
+use futures_util::future::{join, join_all};
+use openraft::async_runtime::WatchReceiver;
+use openraft::{RaftMetrics, Vote};
+use std::time::Duration;
+
+/// Log indexes as the leader sees them.
+struct Progress {
+    /// The leader's last entry.
+    last: u64,
+    /// The last entry that the successor has stored.
+    matched: Option<u64>,
+    /// The last entry that a quorum has stored.
+    committed: Option<u64>,
+}
+
+impl Node {
+    /// Checks that `successor` could win an election, which needs working disks on it and on a quorum. Tests
+    /// the disks by waiting until these nodes have written a new log entry.
+    ///
+    /// Returns false if this node is not the leader. The caller must apply a timeout.
+    #[doc(hidden)]
+    pub async fn confirm_electable(&self, successor: NodeId) -> bool {
+        if !self.test_disks(successor).await {
+            return false;
+        }
+
+        // A burst of changes may have followed the test. Nobody would serve while the successor stored it during
+        // the transfer.
+        let progress = self.progress(successor);
+        if progress.last.saturating_sub(progress.matched.unwrap_or(0)) > ENTRIES_PER_REQUEST {
+            return self.await_stored(successor, progress.last).await;
+        }
+        true
+    }
+
+    async fn test_disks(&self, successor: NodeId) -> bool {
+        // The test needs a log entry that neither the successor nor a quorum has written yet. Use the last entry
+        // if it qualifies. Appending a no-op entry on every attempt could fill the write queue.
+        let progress = self.progress(successor);
+        if progress.matched.max(progress.committed) < Some(progress.last) {
+            return self.await_stored(successor, progress.last).await;
+        }
+        if self.writer.is_backlogged() {
+            return false;
+        }
+
+        // Use the write only to detect failure. Its success may depend on this node's own disk, which does not
+        // matter for electing the successor.
+        let no_op = Decision::Released(LeaseTerm { node: NodeId::default(), term: 0 });
+        tokio::select! {
+            biased;
+            Err(_) = self.raft.client_write(no_op) => false,
+            is_stored = self.await_stored(successor, progress.last + 1) => is_stored,
+        }
+    }
+
+    /// Waits until `successor` and a quorum have stored the log up to `index`. Returns false if this node stops leading.
+    async fn await_stored(&self, successor: NodeId, index: u64) -> bool {
+        let mut metrics = self.raft.metrics();
+        loop {
+            let progress = self.progress(successor);
+            if progress.matched.min(progress.committed) >= Some(index) {
+                return true;
+            }
+            if metrics.changed().await.is_err() || metrics.borrow_watched().replication.is_none() {
+                return false;
+            }
+        }
+    }
+
+    fn progress(&self, successor: NodeId) -> Progress {
+        let receiver = self.raft.metrics();
+        let metrics = receiver.borrow_watched();
+        let matched = metrics.replication.as_ref().and_then(|all| *all.get(&successor)?);
+        Progress {
+            last: metrics.last_log_index.unwrap_or(0),
+            matched: matched.map(|id| id.index),
+            committed: metrics.cluster_committed.map(|id| id.index),
+        }
+    }
+
+    /// Transfers leadership to voter `to`. The new leader does not wait for this node's VIP lease to
+    /// expire, so the VIPs must already be released.
+    ///
+    /// # Errors
+    /// Fails if this node is not the leader or has stopped.
+    pub async fn transfer(&self, to: NodeId) -> Result<(), Error> {
+        let status = self.status();
+        if status.role != Role::Leader {
+            return Err(Error::NotCommitted("this node is not the leader".to_owned()));
+        }
+        // Record `to` as the designated successor on this node too. The successor will also request this
+        // node's vote, and the vote handler checks this record.
+        self.handover.announce(Vote::new_committed(status.term, status.node), to);
+        let write_time = self.messenger.contacts.get(to).write_time;
+        let time = self.round.await_successor(status.term, write_time);
+        self.raft.trigger().transfer_leader(to).await.map_err(stopped)?;
+        if let Some(time) = time {
+            let _paused = PausedElections::new(&self.raft);
+            let has_ended = |metrics: &RaftMetrics<Types>| metrics.current_term != status.term;
+            // After a timeout, this node may campaign again.
+            let wait = self.raft.wait(Some(time));
+            let _ =
+                join(wait.metrics(has_ended, "transfer"), self.report_slow_successor(&status, write_time))
+                    .await;
+        }
+        Ok(())
+    }
+
+    /// Returns whether this node is leaving time for an election that a slow disk delays.
+    #[doc(hidden)]
+    pub fn awaits_election(&self) -> bool {
+        self.round.is_running()
+    }
+
+    /// Keeps the other voters from campaigning against a successor whose election outlasts their timers.
+    async fn report_slow_successor(&self, status: &Status, write_time: Duration) {
+        let is_slow = write_time > self.messenger.configured.heartbeat / 2;
+        let others = status.seats.iter().filter(|seat| is_slow && seat.voter && seat.node != status.node);
+        let notices: Vec<_> = others
+            .cloned()
+            .map(|seat| async move {
+                let mut link = Link::new(self.caller.clone(), seat.member);
+                let notice = Request::SlowSuccessor { term: status.term, write_time };
+                // A voter that misses the notice may win the election itself.
+                let _ = self.messenger.send(&mut link, seat.node, notice, self.election).await;
+            })
+            .collect();
+        join_all(notices).await;
+    }
+}
