@@ -26,6 +26,8 @@ pub(crate) struct Explanation {
     pub(crate) assumptions: Vec<Assumption>,
     /// The supplied values that nothing has read.
     pub(crate) unused: Vec<String>,
+    /// The supplied values that this request cannot have, each with the reason.
+    pub(crate) ineffective: BTreeMap<String, &'static str>,
     /// The error about a supplied value of the wrong type.
     #[serde(skip)]
     pub(crate) error: Option<String>,

@@ -39,6 +39,10 @@ pub(crate) fn isolate(mut config: Config, node: Option<String>) -> Config {
 fn isolate_proxy(proxy: &mut Proxy) {
     proxy.logs.clear();
     proxy.otel.clear();
+    // The entries of a cluster's table cannot be removed, so they would outlast their request.
+    if let Some(table) = &mut proxy.stick_table {
+        table.cluster = false;
+    }
     (proxy.load_server_state, proxy.source, proxy.email_alert, proxy.checks) = Default::default();
     proxy.others.retain(|(keyword, ..)| {
         !matches!(*keyword, "use-fcgi-app" | "filter-sequence")

@@ -10,6 +10,7 @@ mod acme;
 mod cases;
 mod chain;
 mod client;
+mod counters;
 mod derive;
 mod diff;
 mod explanation;

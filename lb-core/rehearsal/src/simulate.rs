@@ -1,6 +1,7 @@
 //! Passes one request through the real connection loops.
 
 use crate::client::{converse, converse_http2, http2_head};
+use crate::counters::Preset;
 use crate::explanation::{Explanation, header_lines, split};
 use crate::listener::{
     CLIENT, CLIENT_PORT, LISTENER, as_accepted, bound_ip, expects_header, fixed_version, handshake,
@@ -24,6 +25,8 @@ use tokio::io::AsyncReadExt;
 use tokio::net::UnixStream;
 
 const TIME_LIMIT: Duration = Duration::from_secs(10);
+/// Runs of one request. Each assumed counter can lead to a rule that reads another.
+const MAX_RUNS: usize = 16;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Detail {
@@ -42,6 +45,31 @@ impl Subject {
         request: &Request,
         detail: Detail,
         bind: Option<&BindSpec>,
+    ) -> Result<Explanation, String> {
+        let mut presets = Vec::new();
+        let mut earlier: Option<Explanation> = None;
+        for _ in 0..MAX_RUNS {
+            let count = presets.len();
+            let mut result = self.run_with_presets(request, detail, bind, &mut presets)?;
+            if let Some(earlier) = earlier {
+                // With the counter in place, an earlier rule may end the request.
+                result.unused.retain(|name| earlier.unused.contains(name));
+            }
+            if presets.len() == count {
+                return Ok(result);
+            }
+            earlier = Some(result);
+        }
+        Err("The request reads too many assumed counters, or their keys change with every request.".into())
+    }
+
+    /// Runs `request` with `presets` in the stick tables, and adds those that it still lacks.
+    fn run_with_presets(
+        &self,
+        request: &Request,
+        detail: Detail,
+        bind: Option<&BindSpec>,
+        presets: &mut Vec<Preset>,
     ) -> Result<Explanation, String> {
         let url = Url::parse(&request.url)?;
         let values = request.assume.iter().map(|(name, value)| (name.clone(), (value.clone(), false)));
@@ -63,11 +91,16 @@ impl Subject {
                 let _runtime = self.runtime.enter();
                 let stopped = self.stopped_servers(request);
                 self.set_state(&stopped, Operational::Stopped)?;
-                let served = self.serve(bind, tls, request, &url, detail).map(|(trace, output)| {
+                let served = self.serve(bind, tls, request, &url, detail, presets).map(|(trace, output)| {
                     result.complete(trace, &output);
                     self.note_live_state(&mut result);
                 });
                 self.set_state(&stopped, Operational::Running)?;
+                for preset in self.possible_presets(&result) {
+                    if !presets.iter().any(|known| known.has_same_counter(&preset)) {
+                        presets.push(preset);
+                    }
+                }
                 self.clear_tables();
                 served.map_err(|error| format!("The rehearsal failed: {error}."))?;
             }
@@ -82,6 +115,7 @@ impl Subject {
         let scene = SCENE.take();
         result.trace.service = scene.service.or(result.trace.service);
         result.error = scene.error;
+        result.ineffective = scene.ineffective;
         result.tracked = scene.tracked;
         result.assumptions = scene.assumptions;
         result.unknown.extend(scene.unknown);
@@ -140,6 +174,7 @@ impl Subject {
         request: &Request,
         url: &Url,
         detail: Detail,
+        presets: &[Preset],
     ) -> io::Result<(Trace, Vec<u8>)> {
         let frontend = bind.listener.frontend.load_full().ok_or(io::ErrorKind::NotFound)?;
         let version = request.version.or(fixed_version(bind)).unwrap_or(Version::Http1);
@@ -192,6 +227,7 @@ impl Subject {
                 _ = accepted.readable().await;
             }
             self.live.iter().for_each(|state| state.restore_data(&self.plan));
+            presets.iter().for_each(Preset::apply);
             let mut arrival = Arrival::new(
                 Arc::clone(&self.plan),
                 Arc::clone(&bind.listener),

@@ -1,9 +1,10 @@
 //! Stand-ins for the fetches, converters, actions and services that depend on a running process.
 //!
 //! Each takes the value that the user has supplied. Otherwise it behaves as in an idle, newly started process, and
-//! records that assumption.
+//! records that assumption. A stand-in replaces only the outside world, never a decision of lb.
 
 use crate::absent::Doubts;
+use crate::counters::{self, Preset};
 use crate::missing;
 use crate::request::Experiment;
 use crate::written::Secrets;
@@ -74,6 +75,10 @@ pub(crate) struct Scene {
     /// The user's values, each with whether it was read.
     pub(crate) supplied: BTreeMap<String, (String, bool)>,
     pub(crate) assumptions: Vec<Assumption>,
+    /// The counters that were read, and for which the user has supplied values.
+    pub(crate) presets: Vec<Preset>,
+    /// The supplied values that this request cannot have, each with the reason.
+    pub(crate) ineffective: BTreeMap<String, &'static str>,
     /// Whether a script, an agent or a lookup may have set variables.
     pub(crate) has_foreign_variables: bool,
     /// Whether a script or service that could have refused the request was not run.
@@ -111,6 +116,16 @@ pub(crate) fn assume(name: Option<&str>, place: &Place, text: impl Into<String>)
             });
         }
     });
+}
+
+/// Records that the call `key` keeps its real value, although the user has supplied one.
+pub(crate) fn note_ineffective(key: &str, place: &Place, reason: &'static str) {
+    assume(Some(key), place, format!("cannot have the supplied value, because {reason}"));
+    SCENE.with_borrow_mut(|scene| scene.ineffective.insert(key.into(), reason));
+}
+
+pub(crate) fn reject_value(key: &str, text: &str) {
+    SCENE.with_borrow_mut(|scene| scene.error = Some(format!("'{text}' is not a possible value of {key}.")));
 }
 
 /// Records the log-format aliases in `text` whose values a request does not determine.
@@ -228,6 +243,39 @@ struct StandInFetch {
 }
 
 impl StandInFetch {
+    /// Evaluates a fetch for which the user has supplied `text`.
+    fn eval_supplied<'a>(&'a self, text: &str, exchange: &'a Exchange) -> Option<Sample<'a>> {
+        let is_number = text.parse::<i64>().is_ok() || matches!(text, "true" | "false");
+        let needs_number = matches!(self.output, Type::Bool | Type::Int);
+        let value = if needs_number && !is_number { None } else { sample(text.into(), self.output) };
+        if value.is_none() && !text.is_empty() {
+            reject_value(&self.key, text);
+        }
+
+        counters::take_read(exchange);
+        let actual = self.real.eval(exchange);
+        if let Some(counter) = counters::take_read(exchange) {
+            counters::request(&self.key, &self.place, counter, text, actual.as_ref());
+            return actual;
+        }
+        if value != actual
+            && let Some(reason) = self.obstacle(actual.as_ref())
+        {
+            note_ineffective(&self.key, &self.place, reason);
+            return actual;
+        }
+        value
+    }
+
+    /// Returns the reason for which the configuration rules out every value but `actual`, if there is one.
+    fn obstacle(&self, actual: Option<&Sample<'_>>) -> Option<&'static str> {
+        let is_sticky_counter = self.is_live && self.key.starts_with("sc");
+        if is_sticky_counter && matches!(actual, None | Some(Sample::Bool(false))) {
+            return Some("no rule has tracked that counter for this request");
+        }
+        None
+    }
+
     fn is_unknown(&self) -> bool {
         self.is_live || self.key.starts_with("var(") && SCENE.with_borrow(|scene| scene.has_foreign_variables)
     }
@@ -236,14 +284,7 @@ impl StandInFetch {
 impl Fetch for StandInFetch {
     fn eval<'a>(&'a self, exchange: &'a Exchange) -> Option<Sample<'a>> {
         if let Some(text) = supplied(&self.key) {
-            let is_number = text.parse::<i64>().is_ok() || matches!(text.as_str(), "true" | "false");
-            let value = sample(text.clone(), self.output)
-                .filter(|_| is_number || !matches!(self.output, Type::Bool | Type::Int));
-            if value.is_none() && !text.is_empty() {
-                let error = format!("'{text}' is not a possible value of {}.", self.key);
-                SCENE.with_borrow_mut(|scene| scene.error = Some(error));
-            }
-            return value;
+            return self.eval_supplied(&text, exchange);
         }
         note_call(&self.place, &self.key);
         let value = explained(self.real.eval(exchange), exchange, || missing::of_fetch(&self.key, exchange));
@@ -307,7 +348,11 @@ fn converter(call: &Call, place: &Place, real: &mut dyn FnMut() -> converter::Bu
         (key(call), place.clone(), is_live_converter(call.name), real),
         move |(key, place, is_live, real), input, exchange| {
             if let Some(text) = supplied(key) {
-                return sample(text, Type::Any);
+                counters::take_read(exchange);
+                let actual = real.apply(input, exchange);
+                let Some(counter) = counters::take_read(exchange) else { return sample(text, Type::Any) };
+                counters::request(key, place, counter, &text, actual.as_ref());
+                return actual;
             }
             note_call(place, key);
             // The result of a lookup reveals nothing about its key.

@@ -1,6 +1,7 @@
 //! Records the evaluation of an exchange's rules, for `lb explain`, `lb test`, `lb diff` and the tap.
 
 use crate::base::sample::{Sample, Type};
+use crate::base::table::{Data, Key, Table};
 use crate::model::acl::lines::Evaluation;
 use crate::model::exchange::Exchange;
 use crate::model::rule::Kind;
@@ -12,6 +13,7 @@ use parking_lot::{Mutex, MutexGuard};
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 /// Values that are kept per ACL.
 const MAX_VALUES: usize = 8;
@@ -54,6 +56,18 @@ fn as_text<S: serde::Serializer>(place: &Place, serializer: S) -> Result<S::Ok, 
     serializer.collect_str(place)
 }
 
+/// One value of a stick table entry. The entry need not exist, and the table need not store the value.
+#[derive(Debug)]
+pub struct Counter {
+    pub table: Arc<Table>,
+    /// `None` if the sample cannot be cast to the table's key type.
+    pub key: Option<Key>,
+    pub data: Data,
+    pub index: u32,
+    /// The stored amount that the reader reports as 1.
+    pub unit: i64,
+}
+
 #[derive(Debug, Default)]
 pub struct Recording {
     pub steps: Vec<Step>,
@@ -66,6 +80,8 @@ pub struct Recording {
     pub server: Option<Io>,
     /// Why the latest sample without a value had none.
     pub missing: Option<String>,
+    /// The counter that was read last.
+    pub counter: Option<Counter>,
     /// The cause of a refusal.
     pub reason: Option<String>,
     /// Each tap that may want the exchange, with one bit for each alternative of its condition that can still hold.

@@ -101,6 +101,7 @@ fn counter_converter(args: &Args<'_>, context: &mut Context<'_>, is_array: bool,
         // If the input cannot be cast to the table's key type, the converter yields 0, as it does for an
         // unknown key.
         let key = of_sample(&table.spec, input);
+        ask.record(table, key.as_ref(), *index, exchange);
         let entry = key.and_then(|key| if ask.creates() { table.enter(&key) } else { table.find(&key) });
         let value = match entry {
             None => Some(0),

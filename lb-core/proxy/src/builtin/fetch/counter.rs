@@ -3,9 +3,10 @@
 
 use crate::base::sample::Needs::Nothing;
 use crate::base::sample::{Sample, Type};
-use crate::base::table::{Data, Entry, Event, Table, key_sample, of_sample};
+use crate::base::table::{Data, Entry, Event, Key, Table, key_sample, of_sample};
 use crate::model::exchange::Exchange;
 use crate::model::plan::Context;
+use crate::model::recorder::Counter;
 use crate::model::sample::fetch::{Args, Built, FetchSpec, fetch, with};
 use std::sync::Arc;
 
@@ -30,6 +31,21 @@ impl EntryOp {
     /// Returns whether the operation creates a missing entry.
     pub(crate) fn creates(self) -> bool {
         matches!(self, Self::Increment(..) | Self::Clear(_) | Self::Connect)
+    }
+
+    /// Reports the counter that the operation reads to the exchange's recorder, if any.
+    #[inline]
+    pub(crate) fn record(self, table: &Arc<Table>, key: Option<&Key>, index: u32, exchange: &Exchange) {
+        let Some(recorder) = &exchange.recorder else { return };
+        let data = match self {
+            Self::Increment(count, rate) if table.layout.cell(count, index).is_none() => rate,
+            Self::Read(data) | Self::Kilobytes(data) | Self::Increment(data, _) | Self::Clear(data) => data,
+            Self::Connect => Data::ConnCnt,
+            Self::Trackers => return,
+        };
+        let unit = if matches!(self, Self::Kilobytes(_)) { 1024 } else { 1 };
+        recorder.lock().counter =
+            Some(Counter { table: Arc::clone(table), key: key.cloned(), data, index, unit });
     }
 
     /// Applies the operation to a stick table entry. For an array such as `gpc`, `index` selects the element.
@@ -224,9 +240,13 @@ fn tracked(
         let value = match table {
             Some(table) if !Arc::ptr_eq(table, &tracker.table) => {
                 let entry = same_key_type(table, &tracker.table).then(|| table.find(&tracker.entry.key))?;
+                op.record(table, Some(&tracker.entry.key), *index, exchange);
                 op.apply(table, entry.as_ref(), *index, exchange)
             }
-            _ => op.apply(&tracker.table, Some(&tracker.entry), *index, exchange),
+            _ => {
+                op.record(&tracker.table, Some(&tracker.entry.key), *index, exchange);
+                op.apply(&tracker.table, Some(&tracker.entry), *index, exchange)
+            }
         };
         value.map(Sample::Int)
     })
@@ -245,6 +265,7 @@ fn source(args: &Args<'_>, context: &mut Context<'_>, is_array: bool, op: EntryO
     let table = named.or(own).ok_or("no table is named and this section has no 'stick-table'")?;
     with((table, index, op), |(table, index, op), exchange: &Exchange| {
         let key = of_sample(&table.spec, Sample::Ip(exchange.src()?.ip().to_canonical()));
+        op.record(table, key.as_ref(), *index, exchange);
         let entry = key.and_then(|key| if op.creates() { table.enter(&key) } else { table.find(&key) });
         op.apply(table, entry.as_ref(), *index, exchange).map(Sample::Int)
     })

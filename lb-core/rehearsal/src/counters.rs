@@ -1,0 +1,143 @@
+//! Puts assumed counters into the stick table entries that a request really reads.
+//!
+//! A first run finds the entry, and what the request itself adds to it. The request then runs again with the rest of
+//! the assumed value in that entry, as if earlier requests had left it there.
+
+use crate::Subject;
+use crate::explanation::Explanation;
+use crate::stand_in::{SCENE, assume, note_ineffective, reject_value};
+use haproxy_cfg_parser::model::{ActionArg, Place};
+use lb_core::exchange::Exchange;
+use lb_core::sample::Sample;
+use lb_proxy::recorder::Counter;
+use lb_proxy::table::{Data, Table};
+use lb_proxy::trace::{RuleLine, rule_lines};
+
+/// The counters that every tracked request increments, unless it is tracked too late or in the wrong mode.
+const PER_REQUEST: &[Data] = &[Data::HttpReqCnt, Data::HttpReqRate, Data::SessCnt, Data::SessRate];
+/// The values that operators also set with `set table`, for example to ban a client.
+const GENERAL_PURPOSE: &[Data] = &[Data::Gpc, Data::Gpc0, Data::Gpc1, Data::Gpt, Data::Gpt0, Data::ServerId];
+
+/// Whether a counter that a request reads can grow.
+enum Growth {
+    Possible,
+    /// Only other requests or peers can raise it.
+    Foreign,
+    Impossible(&'static str),
+}
+
+/// An amount that is added to a counter before a request starts.
+pub(crate) struct Preset {
+    /// The fetch or converter whose value the user has supplied.
+    name: String,
+    place: Place,
+    counter: Counter,
+    amount: i64,
+    /// Whether the request reads the counter without counting in it.
+    is_foreign: bool,
+}
+
+impl Preset {
+    pub(crate) fn has_same_counter(&self, other: &Self) -> bool {
+        self.counter.table.spec.name == other.counter.table.spec.name
+            && self.counter.key == other.counter.key
+            && self.counter.data == other.counter.data
+            && self.counter.index == other.counter.index
+    }
+
+    pub(crate) fn apply(&self) {
+        if self.is_foreign {
+            let text = format!("other traffic has raised {}; this request does not count", self.name);
+            assume(None, &self.place, text);
+        }
+        let Counter { table, key, data, index, .. } = &self.counter;
+        if self.amount != 0
+            && let Some(entry) = key.as_ref().and_then(|key| table.enter(key))
+        {
+            let value = table.read(&entry, *data, *index).unwrap_or(0);
+            table.set(&entry, *data, *index, value.saturating_add_signed(self.amount));
+        }
+    }
+}
+
+/// Returns and forgets the counter that the latest fetch or converter has read.
+pub(crate) fn take_read(exchange: &Exchange) -> Option<Counter> {
+    exchange.recorder.as_ref()?.lock().counter.take()
+}
+
+/// Records that the call `name`, which has read `actual` from `counter`, is to read `assumed` in the next run.
+pub(crate) fn request(
+    name: &str,
+    place: &Place,
+    counter: Counter,
+    assumed: &str,
+    actual: Option<&Sample<'_>>,
+) {
+    let assumed = match assumed {
+        "" | "false" => 0,
+        "true" => 1,
+        text => match text.parse::<i64>() {
+            Ok(number) => number,
+            Err(_) => return reject_value(name, text),
+        },
+    };
+    let actual = actual.and_then(Sample::to_int).unwrap_or(0);
+    let amount = assumed.saturating_sub(actual).saturating_mul(counter.unit);
+    let preset = Preset { name: name.into(), place: place.clone(), counter, amount, is_foreign: false };
+    SCENE.with_borrow_mut(|scene| scene.presets.push(preset));
+}
+
+/// Returns whether `line` is a `track-sc` rule for `table`.
+fn tracks_in(line: &RuleLine<'_>, table: &Table) -> bool {
+    let name = match line.args.iter().find_map(|arg| arg.keyed("table")) {
+        Some(ActionArg::Str(name)) => name,
+        _ => &line.proxy.name,
+    };
+    line.subject == "track-sc" && *name == table.spec.name
+}
+
+impl Subject {
+    /// Returns the requested presets that real traffic can bring about, and records why the others have no effect.
+    /// The stick tables must still be as the request has left them.
+    pub(crate) fn possible_presets(&self, result: &Explanation) -> Vec<Preset> {
+        let mut possible = Vec::new();
+        for preset in SCENE.with_borrow_mut(|scene| std::mem::take(&mut scene.presets)) {
+            match self.growth(&preset.counter, result) {
+                Growth::Possible => possible.push(preset),
+                Growth::Foreign => possible.push(Preset { is_foreign: true, ..preset }),
+                Growth::Impossible(reason) => note_ineffective(&preset.name, &preset.place, reason),
+            }
+        }
+        possible
+    }
+
+    fn growth(&self, counter: &Counter, result: &Explanation) -> Growth {
+        let Counter { table, key, data, index, .. } = counter;
+        if table.layout.cell(*data, *index).is_none() {
+            return Growth::Impossible("its table does not store that value");
+        }
+        let Some(key) = key else { return Growth::Impossible("the key does not fit the type of its table") };
+        if GENERAL_PURPOSE.contains(data) {
+            return Growth::Possible;
+        }
+
+        let must_count = PER_REQUEST.contains(data) && !result.is_rejected();
+        match table.find(key).and_then(|entry| table.read(&entry, *data, *index)) {
+            Some(value) if value > 0 || !must_count => Growth::Possible,
+            _ if self.has_other_writers(table, result) => Growth::Foreign,
+            Some(_) => Growth::Impossible("the rule that tracks its entry does not count that event"),
+            None => Growth::Impossible("no rule tracks that key in its table"),
+        }
+    }
+
+    /// Returns whether peers, or rules that the request has not matched, can count in `table`.
+    fn has_other_writers(&self, table: &Table, result: &Explanation) -> bool {
+        let mut rules = rule_lines(&self.config);
+        rules.retain(|line| tracks_in(line, table));
+        let has_matched = |line: &RuleLine<'_>| result.matches().any(|step| step.place == *line.place);
+        let mut tables = self.plan.tables.all().iter();
+        let is_copy = tables.any(|other| other.spec.write_to.as_ref() == Some(&table.spec.name));
+        let has_peers = table.spec.peers.is_some() || table.spec.name.contains('/');
+        is_copy || has_peers && rules.is_empty() || !rules.iter().all(has_matched)
+    }
+}
