@@ -48,7 +48,6 @@ const SKIPPED_ACTIONS: &[&str] = &[
 ];
 const GUARDS: &[&str] = &["auth", "deny", "forward-auth", "jwt-auth", "reject", "silent-drop", "tarpit"];
 const HASHES: &[&str] = &["digest", "hmac", "sha1", "sha2"];
-const LIST_ACTIONS: &[&str] = &["add-acl", "del-acl", "del-map", "set-map"];
 
 inventory::submit!(StandIns { fetch, converter, action });
 
@@ -407,10 +406,6 @@ fn usual_action(rule: &Rule, kind: Kind, real: &mut dyn FnMut() -> BuildResult) 
         if let Some(ActionArg::Str(word)) = rule.action.args.first() { word.clone() } else { String::new() };
     match name {
         _ if SKIPPED_ACTIONS.contains(&name) => act((), |(), _| Verdict::Continue),
-        _ if LIST_ACTIONS.contains(&name) => act(place, move |place, _| {
-            assume(None, place, format!("the change that '{name}' makes does not affect this request"));
-            Verdict::Continue
-        }),
         "track-sc" => tracking_action(rule, real()?),
         "tarpit" => act(real()?, |real, exchange| {
             exchange.limits.tarpit = Some(Duration::ZERO);

@@ -1,5 +1,6 @@
 //! Records the evaluation of an exchange's rules, for `lb explain`, `lb test`, `lb diff` and the tap.
 
+use crate::base::pattern::{Reference, Versions};
 use crate::base::sample::{Sample, Type};
 use crate::base::table::{Data, Key, Table};
 use crate::model::acl::lines::Evaluation;
@@ -103,6 +104,8 @@ pub struct Recorder {
     /// The source and destination in a rehearsal's PROXY header.
     pub proxied: Option<(SocketAddr, SocketAddr)>,
     pub recording: Mutex<Recording>,
+    /// The lists that a rehearsal has edited, with their former entries.
+    pub edited_lists: Mutex<Vec<(Arc<Reference>, Versions)>>,
 }
 
 impl Recorder {
@@ -123,6 +126,28 @@ impl Recorder {
     #[cold]
     pub fn reach(&self, place: &Place) {
         self.push(Step { place: place.clone(), matched: true, ..Step::default() });
+    }
+
+    /// Keeps a copy of a list that a rehearsal is about to edit, for [`Self::restore_lists`].
+    #[cold]
+    pub(crate) fn save_list(&self, list: &Arc<Reference>) {
+        self.lock().evaluations.clear();
+        let mut edited = self.edited_lists.lock();
+        if edited.iter().any(|(known, _)| Arc::ptr_eq(known, list)) {
+            return;
+        }
+        let versions = list.versions().clone();
+        // The searches limit their work by this cost.
+        if let Some(step) = self.lock().steps.last_mut() {
+            step.cost += versions.count();
+        }
+        edited.push((Arc::clone(list), versions));
+    }
+
+    pub(crate) fn restore_lists(&self) {
+        for (list, versions) in self.edited_lists.lock().drain(..) {
+            list.inherit(versions);
+        }
     }
 
     /// Runs the action of the last step, and records what it changes.

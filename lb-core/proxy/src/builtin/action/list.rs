@@ -50,6 +50,11 @@ fn change(build: &mut ActionBuilder<'_, '_>, change: Change) -> BuildResult {
             // Skip the action if no expression uses this map or ACL file, since changing it would have no
             // effect.
             if let Some(list) = list.get() {
+                if let Some(recorder) = &exchange.recorder
+                    && recorder.is_rehearsal
+                {
+                    recorder.save_list(list);
+                }
                 change(list, &raw::text(&key), value.as_deref().map(raw::text).as_deref());
             }
             Verdict::Continue

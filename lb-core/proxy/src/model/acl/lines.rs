@@ -55,7 +55,7 @@ impl Lines {
     }
 
     /// Returns lines that have the result of all: of a long ACL, the first that matches, or else the inputs. Adds the
-    /// number of evaluated lines to `cost`. The patterns must not change while `recorder` is in use.
+    /// number of evaluated lines to `cost`.
     pub(super) fn deciding(
         &self,
         recorder: &Recorder,

@@ -37,7 +37,9 @@ pub fn rehearse(plan: &Plan, recorder: Recorder, serve: impl FnOnce()) -> Option
     OBSERVERS.fetch_add(1, Relaxed);
     serve();
     OBSERVERS.fetch_sub(1, Relaxed);
-    REHEARSAL.take()?.1
+    let (recorder, trace) = REHEARSAL.take()?;
+    recorder.restore_lists();
+    trace
 }
 
 pub(crate) fn is_rehearsing() -> bool {
