@@ -1,5 +1,6 @@
 //! `lb test`: requests with their expected outcomes.
 
+use crate::cache::{self, Filled};
 use crate::client::CONNECTION_HEADERS;
 use crate::explanation::Explanation;
 use crate::request::{check_header, value_of};
@@ -247,6 +248,19 @@ impl Case {
                 verdict.failures =
                     failures.iter().map(|failure| format!("{description}: {failure}")).collect();
                 verdict.arguments = request.arguments();
+            }
+        }
+
+        if verdict.failures.is_empty() {
+            match subject.with_filled_cache(&request, &result) {
+                Filled::Same => {}
+                Filled::Unknown => _ = unknown.insert(cache::CONTENTS.into()),
+                Filled::Differs(hit) => {
+                    let failures = expect.check(&hit.result, true);
+                    verdict
+                        .failures
+                        .extend(failures.iter().map(|failure| format!("with a filled cache: {failure}")));
+                }
             }
         }
         if !unknown.is_empty() {

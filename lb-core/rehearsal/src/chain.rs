@@ -3,7 +3,7 @@
 use crate::client::CONNECTION_HEADERS;
 use crate::explanation::Explanation;
 use crate::listener::bound_ip;
-use crate::request::{Request, Response, Url, Version, value_of};
+use crate::request::{Experiment, Request, Response, Url, Version, value_of};
 use crate::simulate::Detail;
 use crate::subject::Subject;
 use haproxy_cfg_parser::model::{Address, Host, ServerLine};
@@ -12,6 +12,7 @@ use std::net::{IpAddr, Ipv4Addr};
 
 /// Listeners that one request may pass.
 const MAX_HOPS: usize = 5;
+const UNCACHEABLE_STATUS: u16 = 202;
 
 fn ip_of(server: &ServerLine) -> Option<IpAddr> {
     match &server.address {
@@ -86,8 +87,16 @@ impl Subject {
         bind: Option<&BindSpec>,
         hops: usize,
     ) -> Result<Explanation, String> {
-        let mut result = self.run_once(request, detail, bind)?;
-        let Some((server, inner)) = self.next_listener(&result) else { return Ok(result) };
+        // A cache must not keep the supposed response in place of that of the next listener.
+        let keeps_responses = request.experiment == Some(Experiment::Cached);
+        let mut probe = request.clone();
+        if keeps_responses {
+            probe.response.status = Some(UNCACHEABLE_STATUS);
+        }
+        let mut result = self.run_once(&probe, detail, bind)?;
+        let Some((server, inner)) = self.next_listener(&result) else {
+            return if keeps_responses { self.run_once(request, detail, bind) } else { Ok(result) };
+        };
         if hops == 0 {
             result.unknown.insert("a server that leads back to its own frontend".into());
             return Ok(result);

@@ -1,5 +1,6 @@
 //! The result of a rehearsal.
 
+use crate::cache::{self, Filled};
 use crate::request::Variant;
 use crate::simulate::Detail;
 use crate::stand_in::Assumption;
@@ -48,6 +49,9 @@ pub(crate) struct Explanation {
     /// Whether a script, agent or service that could have refused the request was not run.
     #[serde(skip)]
     pub(crate) has_skipped_guard: bool,
+    /// The first `cache-use` rule that could have had a hit.
+    #[serde(skip)]
+    pub(crate) cache_lookup: Option<Place>,
     /// The stick-table key that each `track-sc` rule has started to track.
     #[serde(skip)]
     pub(crate) tracked: BTreeMap<Place, String>,
@@ -56,12 +60,18 @@ pub(crate) struct Explanation {
 /// # Errors
 /// Fails if the URL is invalid.
 pub fn explain(subject: &Subject, request: &Request) -> Result<Report, String> {
-    let explanation = subject.run_checked(request, Detail::Values)?;
+    let mut explanation = subject.run_checked(request, Detail::Values)?;
     let mut others = Vec::new();
     for variant in &explanation.variants {
         let other = subject.run(&variant.of(request), Detail::Matches)?.destination();
         others.extend((other != explanation.destination()).then(|| format!("{variant}: {other}")));
     }
+    match subject.with_filled_cache(request, &explanation) {
+        Filled::Same => {}
+        Filled::Unknown => _ = explanation.unknown.insert(cache::CONTENTS.into()),
+        Filled::Differs(hit) => others.push(format!("{}: {}", hit.condition(), hit.result.destination())),
+    }
+
     let mut text = explanation.to_string() + &subject.stand_in_text();
     text.extend(others.iter().map(|other| format!("The result differs {other}.\n")));
     text.extend(
@@ -103,6 +113,11 @@ impl Explanation {
     pub(crate) fn is_admitted(&self) -> bool {
         !self.is_rejected()
             && (self.last().trace.server.is_some() || matches!(self.trace.status, None | Some(200..300)))
+    }
+
+    /// Returns whether the client receives a successful response.
+    pub(crate) fn is_served(&self) -> bool {
+        matches!(self.trace.status, Some(200..300))
     }
 
     /// Returns the status, and where the request goes. The backend of a refused request makes no difference.

@@ -7,6 +7,7 @@
 
 mod absent;
 mod acme;
+mod cache;
 mod cases;
 mod chain;
 mod client;

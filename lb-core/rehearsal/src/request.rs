@@ -52,12 +52,12 @@ impl fmt::Display for Version {
     }
 }
 
-/// A departure from an ordinary rehearsal, for `lb lint`.
+/// A departure from an ordinary rehearsal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Experiment {
     /// No rule refuses the request, which shows what the rules protect.
     Unguarded,
-    /// The caches work, and keep their entries for later requests.
+    /// The caches keep their entries for later requests.
     Cached,
 }
 

@@ -6,7 +6,7 @@ use crate::explanation::{Explanation, header_lines, split};
 use crate::listener::{
     CLIENT, CLIENT_PORT, LISTENER, as_accepted, bound_ip, expects_header, fixed_version, handshake,
 };
-use crate::request::{Request, Url, Version, client_hello};
+use crate::request::{Experiment, Request, Url, Version, client_hello};
 use crate::stand_in::{SCENE, Scene, StandInService, assume, assume_aliases};
 use crate::subject::Subject;
 use haproxy_cfg_parser::model::Mode;
@@ -89,6 +89,10 @@ impl Subject {
         match bind.clone().and_then(|bind| Ok((bind, handshake(bind, request, &url, &mut result)?))) {
             Ok((bind, tls)) => {
                 let _runtime = self.runtime.enter();
+                let is_isolated = request.experiment != Some(Experiment::Cached);
+                if is_isolated {
+                    self.empty_caches();
+                }
                 let stopped = self.stopped_servers(request);
                 self.set_state(&stopped, Operational::Stopped)?;
                 let served = self.serve(bind, tls, request, &url, detail, presets).map(|(trace, output)| {
@@ -102,6 +106,9 @@ impl Subject {
                     }
                 }
                 self.clear_tables();
+                if is_isolated {
+                    self.empty_caches();
+                }
                 served.map_err(|error| format!("The rehearsal failed: {error}."))?;
             }
             Err(reason) => result.trace.reason = reason,
@@ -116,6 +123,7 @@ impl Subject {
         result.trace.service = scene.service.or(result.trace.service);
         result.error = scene.error;
         result.ineffective = scene.ineffective;
+        result.cache_lookup = scene.cache_lookup;
         result.tracked = scene.tracked;
         result.assumptions = scene.assumptions;
         result.unknown.extend(scene.unknown);

@@ -36,17 +36,10 @@ const LIVE_ALIASES: &[&str] = &[
 /// Modules whose keywords only compute.
 const PURE_MODULES: &[&str] = &["binary", "compression", "diagnostics", "geoip", "quic"];
 /// Actions without an effect on this request's outcome.
-const SKIPPED_ACTIONS: &[&str] = &[
-    "attach-srv",
-    "cache-store",
-    "do-log",
-    "mirror",
-    "otel-group",
-    "pause",
-    "set-bandwidth-limit",
-    "set-retries",
-];
+const SKIPPED_ACTIONS: &[&str] =
+    &["attach-srv", "do-log", "mirror", "otel-group", "pause", "set-bandwidth-limit", "set-retries"];
 const GUARDS: &[&str] = &["auth", "deny", "forward-auth", "jwt-auth", "reject", "silent-drop", "tarpit"];
+const AUTHENTICATORS: &[&str] = &["forward-auth", "http_auth", "jwt-auth", "jwt_verify", "ssl_c_"];
 const HASHES: &[&str] = &["digest", "hmac", "sha1", "sha2"];
 
 inventory::submit!(StandIns { fetch, converter, action });
@@ -92,6 +85,8 @@ pub(crate) struct Scene {
     /// The stick-table key that each `track-sc` rule has started to track.
     pub(crate) tracked: BTreeMap<Place, String>,
     pub(crate) service: Option<String>,
+    /// The first `cache-use` rule that could have had a hit.
+    pub(crate) cache_lookup: Option<Place>,
     /// The error about a supplied value of the wrong type.
     pub(crate) error: Option<String>,
 }
@@ -283,6 +278,7 @@ impl StandInFetch {
 impl Fetch for StandInFetch {
     fn eval<'a>(&'a self, exchange: &'a Exchange) -> Option<Sample<'a>> {
         if let Some(text) = supplied(&self.key) {
+            note_credentials(&self.key, exchange);
             return self.eval_supplied(&text, exchange);
         }
         note_call(&self.place, &self.key);
@@ -323,7 +319,7 @@ fn fetch(call: &Call, place: &Place, output: Type, real: &mut dyn FnMut() -> fet
             fetch::with((), |(), exchange| Some(Sample::Bool(exchange.src()?.ip().is_loopback())))
         }
         "dst_is_local" | "fc_dst_is_local" => fetch::with((), |(), _| Some(Sample::Bool(true))),
-        "jwt.claim" | "jwt.error" | "res.cache_hit" => real(),
+        "jwt.claim" | "jwt.error" | "res.cache_hit" | "res.cache_name" => real(),
         name if is_foreign_fetch(name) => fetch::with((), |(), _| None),
         _ => real(),
     }?;
@@ -347,6 +343,7 @@ fn converter(call: &Call, place: &Place, real: &mut dyn FnMut() -> converter::Bu
         (key(call), place.clone(), is_live_converter(call.name), real),
         move |(key, place, is_live, real), input, exchange| {
             if let Some(text) = supplied(key) {
+                note_credentials(key, exchange);
                 counters::take_read(exchange);
                 let actual = real.apply(input, exchange);
                 let Some(counter) = counters::take_read(exchange) else { return sample(text, Type::Any) };
@@ -375,20 +372,13 @@ fn converter(call: &Call, place: &Place, real: &mut dyn FnMut() -> converter::Bu
 
 fn action(rule: &Rule, kind: Kind, real: &mut dyn FnMut() -> BuildResult) -> BuildResult {
     let usual = usual_action(rule, kind, real)?;
-    match rule.action.name {
-        "cache-use" | "cache-store" => act((usual, real()?), |(usual, real), exchange| {
-            if is_in(Experiment::Cached) { real.run(exchange) } else { usual.run(exchange) }
-        }),
-        _ if is_guard(rule.action.name, &rule.action.args) => {
-            act(
-                usual,
-                |usual, exchange| {
-                    if is_in(Experiment::Unguarded) { Verdict::Continue } else { usual.run(exchange) }
-                },
-            )
-        }
-        _ => Ok(usual),
+    if !is_guard(rule.action.name, &rule.action.args) {
+        return Ok(usual);
     }
+    act(
+        usual,
+        |usual, exchange| if is_in(Experiment::Unguarded) { Verdict::Continue } else { usual.run(exchange) },
+    )
 }
 
 /// Returns whether an action refuses requests.
@@ -407,6 +397,8 @@ fn usual_action(rule: &Rule, kind: Kind, real: &mut dyn FnMut() -> BuildResult) 
     match name {
         _ if SKIPPED_ACTIONS.contains(&name) => act((), |(), _| Verdict::Continue),
         "track-sc" => tracking_action(rule, real()?),
+        "cache-use" => cache_lookup(real()?, place, kind),
+        "cache-store" => real(),
         "tarpit" => act(real()?, |real, exchange| {
             exchange.limits.tarpit = Some(Duration::ZERO);
             real.run(exchange)
@@ -442,6 +434,36 @@ fn usual_action(rule: &Rule, kind: Kind, real: &mut dyn FnMut() -> BuildResult) 
     }
 }
 
+/// Runs a `cache-use` rule, unless the user has supplied its result.
+fn cache_lookup(real: Box<dyn Action>, place: Place, kind: Kind) -> BuildResult {
+    const NAME: &str = "cache-use";
+    let opaque = opaque_action(NAME.into(), place.clone(), kind)?;
+    act((real, opaque, place), |(real, opaque, place), exchange| {
+        if supplied(NAME).is_some() {
+            return opaque.run(exchange);
+        }
+        let method = exchange.request.method_text();
+        if (method == b"GET" || method == b"HEAD") && !is_in(Experiment::Cached) {
+            assume(
+                Some(NAME),
+                place,
+                "starts with an empty cache (values: 'continue' for a miss, or a status)",
+            );
+            SCENE.with_borrow_mut(|scene| {
+                scene.cache_lookup.get_or_insert_with(|| place.clone());
+            });
+        }
+        real.run(exchange)
+    })
+}
+
+/// Records that the replaced keyword `key` would have read credentials, so that the cache treats the response as personal.
+fn note_credentials(key: &str, exchange: &Exchange) {
+    if AUTHENTICATORS.iter().any(|name| key.starts_with(name)) {
+        exchange.mark_authenticated();
+    }
+}
+
 /// Runs a `track-sc` rule and records its key.
 fn tracking_action(rule: &Rule, real: Box<dyn Action>) -> BuildResult {
     let Some(ActionArg::Int(number)) = rule.action.args.first() else { return Ok(real) };
@@ -463,7 +485,8 @@ fn tracking_action(rule: &Rule, real: Box<dyn Action>) -> BuildResult {
 
 /// Continues, or responds with the status that the user has supplied.
 fn opaque_action(name: String, place: Place, kind: Kind) -> BuildResult {
-    act((name, place), move |(name, place), _| {
+    act((name, place), move |(name, place), exchange| {
+        note_credentials(name, exchange);
         SCENE.with_borrow_mut(|scene| scene.has_foreign_variables |= name != "cache-use");
         match supplied(name).and_then(|text| text.parse().ok()).filter(|status| (200..600).contains(status)) {
             Some(status) => {
@@ -475,7 +498,7 @@ fn opaque_action(name: String, place: Place, kind: Kind) -> BuildResult {
             }),
             None => {
                 note_call(place, name);
-                SCENE.with_borrow_mut(|scene| scene.has_skipped_guard |= name != "cache-use");
+                SCENE.with_borrow_mut(|scene| scene.has_skipped_guard = true);
                 assume(
                     Some(name),
                     place,

@@ -1,5 +1,6 @@
 //! Runs a request on both configurations, and keeps one example of each kind of difference.
 
+use crate::cache::Filled;
 use crate::explanation::Explanation;
 use crate::simulate::Detail;
 use crate::{Request, Subject};
@@ -12,6 +13,8 @@ use std::fmt;
 const MAX_BODY: usize = 60;
 /// Differences that the text shows per example.
 const MAX_LINES: usize = 10;
+/// Refused requests that are also compared with filled caches, each of which is a search of its own.
+const MAX_CACHE_SEARCHES: usize = 8;
 
 #[derive(Serialize)]
 pub(super) struct Example {
@@ -37,6 +40,8 @@ pub(super) struct Examples<'a> {
     pub(super) differing: usize,
     kinds: HashMap<u64, usize>,
     limit: usize,
+    /// The matching rules of each request that was compared with filled caches.
+    cache_searches: HashSet<Vec<String>>,
 }
 
 /// Lists everything else that the client or the server can notice.
@@ -69,7 +74,15 @@ fn topic(change: &str) -> &str {
 
 impl<'a> Examples<'a> {
     pub(super) fn new(sides: [&'a Subject; 2], limit: usize) -> Self {
-        Self { sides, found: Vec::new(), tried: 0, differing: 0, kinds: HashMap::new(), limit }
+        Self {
+            sides,
+            found: Vec::new(),
+            tried: 0,
+            differing: 0,
+            kinds: HashMap::new(),
+            limit,
+            cache_searches: HashSet::new(),
+        }
     }
 
     /// Returns whether no further request would be shown.
@@ -108,8 +121,32 @@ impl<'a> Examples<'a> {
         if is_rerouted || !differences.is_empty() {
             self.differing += count;
             self.keep(request, count, &results, differences);
+        } else if let Some(filled) = self.with_filled_caches(request, &results) {
+            self.differing += count;
+            self.keep(request, count, &filled, Vec::new());
         }
         Some((results, is_rerouted))
+    }
+
+    /// Returns the results of a refused request, if a filled cache serves it on only one side.
+    fn with_filled_caches(
+        &mut self,
+        request: &Request,
+        results: &[Explanation; 2],
+    ) -> Option<[Explanation; 2]> {
+        let uses_cache = results.iter().flat_map(Explanation::hops).any(|hop| hop.cache_lookup.is_some());
+        if !uses_cache || results[1].is_admitted() || self.cache_searches.len() >= MAX_CACHE_SEARCHES {
+            return None;
+        }
+        if !self.cache_searches.insert(results[1].matches().map(|step| step.rule.clone()).collect()) {
+            return None;
+        }
+        let run = |side: usize| match self.sides[side].with_filled_cache(request, &results[side]) {
+            Filled::Differs(hit) => Some(hit.result),
+            Filled::Same | Filled::Unknown => self.sides[side].run(request, Detail::Matches).ok(),
+        };
+        let filled = [run(0)?, run(1)?];
+        (filled[0].destination() != filled[1].destination()).then_some(filled)
     }
 
     /// Omits the details that differ between two runs of one configuration, such as times and request IDs.

@@ -1,0 +1,241 @@
+//! Finds out what a request receives once another client has filled the cache.
+//!
+//! A hit skips the rules of later sections, and the choice of a backend. The search varies the request until it is
+//! admitted or goes elsewhere, lets the real cache store that response, and repeats the original request.
+
+use crate::derive::edit::{Edit, Field, edited};
+use crate::derive::goals::Goals;
+use crate::derive::{Focus, entrances, plain_requests};
+use crate::explanation::Explanation;
+use crate::request::{Experiment, Request, Url, value_of};
+use crate::simulate::Detail;
+use crate::stand_in::Assumption;
+use crate::subject::Subject;
+use haproxy_cfg_parser::model::Place;
+use lb_core::admin::broadcast::{discard_responses, free_discarded};
+use lb_proxy::trace::RuleLine;
+use std::collections::{HashMap, HashSet, VecDeque};
+
+/// Requests of other clients that are tried for one request.
+const MAX_FILLERS: usize = 300;
+/// What a result depends on if the search is inconclusive.
+pub(crate) const CONTENTS: &str = "what other clients have stored in the cache";
+
+pub(crate) enum Filled {
+    Same,
+    /// A hit would skip a refusal, and the search cannot rule out a client that is exempt from it.
+    Unknown,
+    Differs(Box<Hit>),
+}
+
+pub(crate) struct Hit {
+    /// The request whose response the cache has stored.
+    pub(crate) filler: Request,
+    pub(crate) result: Explanation,
+}
+
+impl Hit {
+    pub(crate) fn condition(&self) -> String {
+        format!("once the cache has the response to {}", self.filler.arguments())
+    }
+}
+
+fn is_in_url(field: &Field) -> bool {
+    matches!(
+        field,
+        Field::Path | Field::Target | Field::Base | Field::Query | Field::Parameter(_) | Field::Host
+    )
+}
+
+/// Returns the backend whose server has received the request.
+fn origin(result: &Explanation) -> Option<&String> {
+    let trace = &result.last().trace;
+    trace.server.as_ref().and(trace.backend.as_ref())
+}
+
+/// Makes `request` a GET whose response may be stored, unless the user has supplied another `Cache-Control`.
+fn cacheable(request: &Request) -> Request {
+    let mut filler = Request { method: None, body: None, ..request.clone() };
+    filler.response.status = None;
+    if filler.response.headers.iter().all(|line| value_of(line, "cache-control").is_none()) {
+        filler.response.headers.push("Cache-Control: max-age=3600".into());
+    }
+    filler
+}
+
+struct Search<'a> {
+    subject: &'a Subject,
+    goals: &'a Goals<'a>,
+    rules: HashMap<&'a Place, &'a RuleLine<'a>>,
+    request: &'a Request,
+    /// The result of `request` with empty caches.
+    cold: &'a Explanation,
+    queue: VecDeque<Request>,
+    queued: HashSet<Request>,
+}
+
+impl<'a> Search<'a> {
+    fn matched_rules(&self, result: &Explanation) -> Vec<&'a RuleLine<'a>> {
+        result.matches().filter_map(|step| self.rules.get(&step.place).copied()).collect()
+    }
+
+    /// Returns the rule that has kept the request from a server.
+    fn refusal(&self, result: &Explanation) -> Option<&'a RuleLine<'a>> {
+        if !result.last().trace.termination.starts_with(['P', 'L']) || origin(result).is_some() {
+            return None;
+        }
+        self.matched_rules(result).into_iter().rfind(|line| !line.keyword.contains("response"))
+    }
+
+    /// Returns whether a rule has the same result for all requests with one cache key.
+    fn reads_only_url(&self, line: &RuleLine<'a>) -> bool {
+        let terms = line.condition.into_iter().flat_map(|condition| condition.any_of.iter().flatten());
+        terms.flat_map(|term| self.goals.tests(line, term)).all(|test| {
+            self.goals
+                .origin(&test.expr)
+                .is_some_and(|(field, _)| is_in_url(&field) || field == Field::Method)
+        })
+    }
+
+    fn push(&mut self, filler: Request) {
+        if self.queued.len() < MAX_FILLERS && self.queued.insert(filler.clone()) {
+            self.queue.push_back(filler);
+        }
+    }
+
+    /// Queues the request itself, also without its credentials and state, and on the other listeners.
+    fn start(&mut self, url: &Url) {
+        let own = cacheable(self.request);
+        let mut plain = own.clone();
+        plain.headers.retain(|line| value_of(line, "host").is_some());
+        plain.source = None;
+        if origin(self.cold).is_none() {
+            plain.assume.clear();
+        }
+        self.push(own);
+        self.push(plain.clone());
+
+        let subject = self.subject;
+        for bind in entrances(subject) {
+            if self.cold.bind == Some(bind.place.to_string()) || subject.is_internal(bind) {
+                continue;
+            }
+            for other in plain_requests(subject, bind) {
+                let Ok(entrance) = Url::parse(&other.url) else { continue };
+                if entrance.is_http() {
+                    self.push(Request {
+                        url: Url { scheme: entrance.scheme, port: entrance.port, ..url.clone() }.to_string(),
+                        headers: Request::with_url_headers(&plain.headers, url),
+                        response: plain.response.clone(),
+                        ..other
+                    });
+                }
+            }
+        }
+    }
+
+    /// Returns whether a request with `edit` can still store a response under the same key.
+    fn is_useful(&self, (field, _): &Edit) -> bool {
+        match field {
+            Field::Method | Field::Status | Field::Body | Field::BodyParameter(_) => false,
+            Field::BodyLength | Field::BufferedLength => false,
+            // A fallback for a failed backend is no reason to doubt the usual route.
+            Field::Assumed(_) => origin(self.cold).is_none(),
+            _ => !is_in_url(field),
+        }
+    }
+
+    /// Queues variations of `filler` for the rules that it has reached, the last one first.
+    fn expand(&mut self, filler: &Request, result: &Explanation) {
+        for step in Vec::from_iter(result.steps()).into_iter().rev() {
+            let Some(line) = self.rules.get(&step.place).copied() else { continue };
+            for mut edits in self.goals.of_rule(line, false) {
+                edits.retain(|edit| self.is_useful(edit));
+                if let Some(other) = edited(filler, &edits) {
+                    self.push(other);
+                }
+            }
+        }
+    }
+
+    /// Returns the result of the request right after `filler`, if a cache has served it.
+    fn hit_after(&self, filler: &Request) -> Option<Explanation> {
+        self.subject.runtime.block_on(free_discarded(&self.subject.plan));
+        let run = |request: &Request| {
+            let request = Request { experiment: Some(Experiment::Cached), ..request.clone() };
+            self.subject.run(&request, Detail::Matches).ok()
+        };
+        let result = run(filler).and_then(|_| run(self.request));
+        self.subject.empty_caches();
+        result.filter(|result| result.last().trace.service.as_deref() == Some("cache"))
+    }
+
+    fn run(&mut self) -> Filled {
+        let refusal = self.refusal(self.cold);
+        let mut is_settled = refusal.is_none_or(|line| self.reads_only_url(line));
+        let mut paths = HashSet::new();
+        while let Some(filler) = self.queue.pop_front() {
+            let Ok(result) = self.subject.run(&filler, Detail::Rules) else { continue };
+            let is_rerouted = origin(&result) != origin(self.cold);
+            if origin(&result).is_some()
+                && (is_rerouted || !self.cold.is_served() && result.is_served())
+                && let Some(hit) = self.hit_after(&filler)
+                && (is_rerouted || hit.is_served())
+            {
+                return Filled::Differs(Box::new(Hit { filler, result: hit }));
+            }
+
+            is_settled |= result
+                .steps()
+                .any(|step| !step.matched && refusal.is_some_and(|line| *line.place == step.place));
+            if paths.insert(Vec::from_iter(result.steps().map(|step| (step.place.clone(), step.path)))) {
+                self.expand(&filler, &result);
+            }
+        }
+        let is_cut_short = refusal.is_some() && self.queued.len() >= MAX_FILLERS;
+        if is_settled && !is_cut_short { Filled::Same } else { Filled::Unknown }
+    }
+}
+
+impl Subject {
+    pub(crate) fn empty_caches(&self) {
+        discard_responses(&self.plan);
+    }
+
+    /// Searches for a client whose stored response changes the outcome of `request`, which is `cold` with empty caches.
+    pub(crate) fn with_filled_cache(&self, request: &Request, cold: &Explanation) -> Filled {
+        let Some(lookup) = cold.hops().find_map(|hop| hop.cache_lookup.as_ref()) else { return Filled::Same };
+        let Ok(url) = Url::parse(&request.url) else { return Filled::Same };
+        // Such a case is about the handling of the server's response.
+        if origin(cold).is_some() && request.response.status.is_some_and(|status| status != 200) {
+            return Filled::Same;
+        }
+
+        let focus = Focus::default();
+        let goals = Goals::new(self, &focus, 0);
+        let mut search = Search {
+            subject: self,
+            goals: &goals,
+            rules: goals.lines.iter().map(|line| (line.place, line)).collect(),
+            request,
+            cold,
+            queue: VecDeque::new(),
+            queued: HashSet::new(),
+        };
+        // A hit still runs the `http-request` rules of its own section.
+        if let Some(refusal) = search.refusal(cold)
+            && refusal.keyword == "http-request"
+            && refusal.proxy.http_request.iter().any(|rule| rule.place == *lookup)
+        {
+            return Filled::Same;
+        }
+
+        search.start(&url);
+        let mut filled = search.run();
+        if let Filled::Differs(hit) = &mut filled {
+            let text = format!("the request arrives {}", hit.condition());
+            hit.result.assumptions.push(Assumption { name: None, place: lookup.to_string(), text });
+        }
+        filled
+    }
+}
