@@ -5,7 +5,7 @@ use crate::derive::{connection_sources, plain_requests};
 use crate::explanation::Explanation;
 use crate::request::{Request, Url, Variant, Version};
 use crate::simulate::Detail;
-use crate::stand_in::{assume, supplied};
+use crate::stand_in::{SCENE, assume, supplied};
 use crate::subject::Subject;
 use haproxy_cfg_parser::model::{Address, Host, Mode, Place};
 use lb_core::compile::BindSpec;
@@ -237,6 +237,9 @@ pub(crate) fn handshake(
         Version::Http2 => selected.offers_http2.then(|| b"h2".into()),
         Version::Http3 => Some(b"h3".into()),
     };
+    // An unreadable `crt-list` may have its own `verify` options.
+    let may_have_certificate = selected.requests_client_certificate || result.unknown_certificate.is_some();
+    SCENE.with_borrow_mut(|scene| scene.may_have_client_certificate = may_have_certificate);
     if selected.needs_client_certificate {
         let value = supplied("ssl_c_used");
         if value.is_none() {

@@ -8,26 +8,35 @@ use lb_core::admin::Change;
 use lb_core::server::Operational;
 use std::sync::Arc;
 
+/// Returns the backend whose health the fetch `key` reads, and the server if it reads only one.
+fn servers_named_in(key: &str) -> Option<(&str, Option<&str>)> {
+    match key.strip_suffix(')')?.split_once('(')? {
+        ("nbsrv", backend) => Some((backend, None)),
+        ("srv_is_up", path) => path.split_once('/').map(|(backend, server)| (backend, Some(server))),
+        _ => None,
+    }
+}
+
 impl Subject {
-    /// Lists the servers for which the user has supplied `srv_is_up(BACKEND/SERVER)=0`.
-    pub(crate) fn stopped_servers<'a>(&self, request: &'a Request) -> Vec<(&'a str, &'a str)> {
-        let stopped = |key: &'a String| {
-            let (backend, name) = key.strip_prefix("srv_is_up(")?.strip_suffix(')')?.split_once('/')?;
-            self.plan
-                .backends
-                .find(backend)?
-                .servers
-                .load()
-                .iter()
-                .find(|server| server.name == name && server.up())?;
-            matches!(supplied(key)?.as_str(), "0" | "false").then_some((backend, name))
-        };
-        request.assume.keys().filter_map(stopped).collect()
+    /// Lists the servers that `srv_is_up(BACKEND/SERVER)=0` or `nbsrv(BACKEND)=0` declares down, with their backends.
+    pub(crate) fn stopped_servers<'a>(&self, request: &'a Request) -> Vec<(&'a str, String)> {
+        let mut stopped = Vec::new();
+        for key in request.assume.keys() {
+            let Some((name, wanted)) = servers_named_in(key) else { continue };
+            let Some(backend) = self.plan.backends.find(name) else { continue };
+            for server in backend.servers.load().iter() {
+                let is_named = wanted.is_none_or(|wanted| server.name == wanted);
+                if is_named && server.up() && matches!(supplied(key).as_deref(), Some("0" | "false")) {
+                    stopped.push((name, server.name.clone()));
+                }
+            }
+        }
+        stopped
     }
 
-    pub(crate) fn set_state(&self, servers: &[(&str, &str)], state: Operational) -> Result<(), String> {
-        servers.iter().try_for_each(|&(backend, server)| {
-            Change::Health { backend: backend.into(), server: server.into(), health: state as u8 }
+    pub(crate) fn set_state(&self, servers: &[(&str, String)], state: Operational) -> Result<(), String> {
+        servers.iter().try_for_each(|(backend, server)| {
+            Change::Health { backend: (*backend).into(), server: server.clone(), health: state as u8 }
                 .apply(&self.plan)
         })
     }

@@ -77,6 +77,7 @@ pub(crate) struct Scene {
     pub(crate) has_skipped_guard: bool,
     /// Whether an HTTP/2 client has sent its whole request.
     pub(crate) is_stream_sent: bool,
+    pub(crate) may_have_client_certificate: bool,
     pub(crate) experiment: Option<Experiment>,
     pub(crate) doubts: Arc<Doubts>,
     pub(crate) secrets: Arc<Secrets>,
@@ -258,6 +259,9 @@ impl StandInFetch {
             note_ineffective(&self.key, &self.place, reason);
             return actual;
         }
+        if value != actual {
+            note_credentials(&self.key, exchange);
+        }
         value
     }
 
@@ -266,6 +270,10 @@ impl StandInFetch {
         let is_sticky_counter = self.is_live && self.key.starts_with("sc");
         if is_sticky_counter && matches!(actual, None | Some(Sample::Bool(false))) {
             return Some("no rule has tracked that counter for this request");
+        }
+        let reads_certificate = self.key.starts_with("ssl_c_") || self.key == "ssl_fc_has_crt";
+        if reads_certificate && !SCENE.with_borrow(|scene| scene.may_have_client_certificate) {
+            return Some("the listener requests no client certificate");
         }
         None
     }
@@ -278,7 +286,6 @@ impl StandInFetch {
 impl Fetch for StandInFetch {
     fn eval<'a>(&'a self, exchange: &'a Exchange) -> Option<Sample<'a>> {
         if let Some(text) = supplied(&self.key) {
-            note_credentials(&self.key, exchange);
             return self.eval_supplied(&text, exchange);
         }
         note_call(&self.place, &self.key);

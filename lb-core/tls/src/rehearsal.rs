@@ -22,6 +22,7 @@ pub(crate) fn read(file: &str, world: &dyn World) -> Result<CertificateDraft, St
 pub struct Rehearsed {
     pub certificate: String,
     pub needs_client_certificate: bool,
+    pub requests_client_certificate: bool,
     pub offers_http1: bool,
     pub offers_http2: bool,
     pub session: SessionInfo,
@@ -57,6 +58,7 @@ impl Endpoint {
         Some(Rehearsed {
             certificate: pair.name.to_string(),
             needs_client_certificate: choice.needs_client_certificate(),
+            requests_client_certificate: choice.requests_client_certificate(),
             offers_http1: choice.offers(b"http/1.1"),
             offers_http2: choice.offers(b"h2"),
             session,

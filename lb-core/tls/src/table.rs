@@ -297,6 +297,10 @@ impl CertificateChoice {
         self.settings.verify == Some(Verify::Required)
     }
 
+    pub(crate) fn requests_client_certificate(&self) -> bool {
+        matches!(self.settings.verify, Some(Verify::Optional | Verify::Required))
+    }
+
     pub(crate) fn offers(&self, protocol: &[u8]) -> bool {
         self.settings.alpn.as_ref().is_some_and(|protocols| protocols.has(protocol))
     }
