@@ -1,5 +1,6 @@
 //! Loads a copy of a configuration, such as a checkout, with the files beside it.
 
+use super::installed::source_of;
 use super::revision::Revision;
 use crate::cli::Options;
 use crate::load;
@@ -10,22 +11,43 @@ use crate::sys::reason;
 use haproxy_cfg_parser::World;
 use lb_rehearsal::Subject;
 use std::cell::{OnceCell, RefCell};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
+
+/// Where the files are that a configuration names by absolute paths.
+#[derive(Clone, Copy)]
+pub(super) enum Installation<'a> {
+    AsNamed,
+    /// The files below this directory are beside the configuration.
+    In(&'a Path),
+    /// A file of the same name stands in, from beside the configuration or from this repository.
+    Inferred(Option<&'a Revision>),
+}
 
 struct Copy<'a> {
     real: HostWorld,
     directory: &'a Path,
-    installed_in: Option<&'a Path>,
+    installation: Installation<'a>,
     revision: Option<&'a Revision>,
     /// The files that were read from the disk.
     locations: RefCell<BTreeSet<PathBuf>>,
+    /// The file that stands in for each installed path.
+    inferred: RefCell<BTreeMap<PathBuf, PathBuf>>,
 }
 
 impl Copy<'_> {
     fn locate(&self, path: &Path) -> PathBuf {
-        let relative = self.installed_in.and_then(|root| path.strip_prefix(root).ok()).unwrap_or(path);
+        if let Installation::Inferred(repository) = self.installation
+            && let Some(source) = source_of(path, self.directory, repository)
+        {
+            self.inferred.borrow_mut().insert(path.into(), source.clone());
+            return source;
+        }
+        let relative = match self.installation {
+            Installation::In(root) => path.strip_prefix(root).unwrap_or(path),
+            Installation::AsNamed | Installation::Inferred(_) => path,
+        };
         Some(self.directory.join(relative))
             .filter(|own| {
                 own.exists() || self.revision.is_some_and(|revision| revision.is_dir(own).is_some())
@@ -65,7 +87,7 @@ impl World for Copy<'_> {
 
 pub(super) fn load(
     files: &[PathBuf],
-    installed_in: Option<&Path>,
+    installation: Installation<'_>,
     revision: Option<&Revision>,
     node: &OnceCell<Option<String>>,
 ) -> Result<Subject, String> {
@@ -74,7 +96,8 @@ pub(super) fn load(
     let plain = Copy {
         real: HostWorld::new(&options),
         directory: Path::new(""),
-        installed_in: None,
+        installation: Installation::AsNamed,
+        inferred: RefCell::default(),
         revision,
         locations: RefCell::default(),
     };
@@ -86,9 +109,12 @@ pub(super) fn load(
         .first()
         .and_then(|first| Path::new(&*first.name).parent())
         .ok_or("The directory has no .cfg file.")?;
-    let world = Copy { directory, installed_in, locations: RefCell::default(), ..plain };
+    let world = Copy { directory, installation, locations: RefCell::default(), ..plain };
     let mut subject =
         Subject::load(&sources, &world, |config| node.get_or_init(|| node_name(config, &world)).clone())?;
     subject.locations = world.locations.take();
+    for (installed, source) in world.inferred.take() {
+        subject.note_source(&installed, &source);
+    }
     Ok(subject)
 }

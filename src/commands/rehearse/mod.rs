@@ -2,6 +2,7 @@
 
 mod copy;
 mod curl;
+mod installed;
 mod revision;
 
 use super::client::default_file;
@@ -9,6 +10,7 @@ use crate::cli::Fallible;
 use crate::cli::message::fail;
 use crate::load::fixed::compare;
 use crate::sys::reason;
+use copy::Installation;
 use curl::Curl;
 use lb_rehearsal::{Comparison, Report, Subject};
 use lexopt::prelude::*;
@@ -155,14 +157,39 @@ impl Common {
         if operands.contains(&common.operands.len()) { Ok(common) } else { Err(subcommand.usage().into()) }
     }
 
+    fn installation(&self) -> Installation<'_> {
+        self.installed_in.as_deref().map_or(Installation::AsNamed, Installation::In)
+    }
+
+    /// Loads the two sides of a comparison, the old one from `revision` if there is one.
+    fn load_sides(
+        &self,
+        old: &Path,
+        new: &Path,
+        revision: Option<&Revision>,
+    ) -> Result<[Subject; 2], String> {
+        let load = |installation: Installation<'_>| -> Result<[Subject; 2], String> {
+            let old = copy::load(&[old.to_owned()], installation, revision, &self.node)?;
+            Ok([old, copy::load(&[new.to_owned()], installation, None, &self.node)?])
+        };
+        // A pipe has no files beside it.
+        let are_checkouts = [old, new].iter().all(|path| path.is_file() || path.is_dir());
+        let has_own_files =
+            revision.is_some() || are_checkouts && (old.is_dir() || old.parent() != new.parent());
+        if self.installed_in.is_some() || !has_own_files {
+            return load(self.installation());
+        }
+        // A namesake may be no list or page at all. But if only the new one is invalid, the edit has broken it.
+        let inferred = Installation::Inferred(revision);
+        match copy::load(&[old.to_owned()], inferred, revision, &self.node) {
+            Ok(old) => Ok([old, copy::load(&[new.to_owned()], inferred, None, &self.node)?]),
+            Err(_) => load(Installation::AsNamed),
+        }
+    }
+
     fn load(&self, files: &[PathBuf]) -> Result<Subject, String> {
         let default = [default_file()];
-        copy::load(
-            if files.is_empty() { &default } else { files },
-            self.installed_in.as_deref(),
-            None,
-            &self.node,
-        )
+        copy::load(if files.is_empty() { &default } else { files }, self.installation(), None, &self.node)
     }
 
     fn print(&self, report: Report) -> Fallible<u8> {
@@ -256,21 +283,18 @@ pub(crate) fn diff(words: &[String]) -> u8 {
             Ok(true)
         })?;
         let [old, new] = match (revision, &common.operands[..]) {
-            (None, [old, new]) => [old, new].map(|file| common.load(&[file.into()])),
+            (None, [old, new]) => common.load_sides(Path::new(old), Path::new(new), None)?,
             (Some(name), file @ ([] | [_])) => {
                 let files = [file.first().map_or_else(default_file, PathBuf::from)];
                 let shown = files[0].display();
                 let revision = Revision::open(&name, &files[0])
                     .map_err(|error| format!("Cannot read {shown} with git: {}.", reason(&error)))?;
                 revision.is_dir(&files[0]).ok_or_else(|| format!("The revision '{name}' has no {shown}."))?;
-                [
-                    copy::load(&files, common.installed_in.as_deref(), Some(&revision), &common.node),
-                    common.load(&files),
-                ]
+                common.load_sides(&files[0], &files[0], Some(&revision))?
             }
             _ => return Err(Subcommand::Diff.usage().into()),
         };
-        common.print(compare(&old?, &new?, &options)?)
+        common.print(compare(&old, &new, &options)?)
     })
 }
 

@@ -79,6 +79,10 @@ impl Revision {
         git(&self.root, &["cat-file", "blob", entry.blob.as_ref().ok_or(io::ErrorKind::IsADirectory)?])
     }
 
+    pub(super) fn paths(&self) -> impl Iterator<Item = &PathBuf> {
+        self.entries.keys()
+    }
+
     // These return `None` for a path that the revision lacks.
 
     pub(super) fn read(&self, path: &Path) -> Option<io::Result<Vec<u8>>> {

@@ -9,7 +9,7 @@ use lb_core::compile::{BindSpec, Plan};
 use lb_proxy::transfer::LiveState;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::IpAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 pub struct Subject {
@@ -47,6 +47,15 @@ impl Subject {
         self.runtime.block_on(async { state.restore_settings(&self.plan) });
         self.note_runtime_changes(&state.omitted);
         self.live = Some(state);
+    }
+
+    /// Records that `source` was read in place of the file `installed`, so that the reports name it.
+    pub fn note_source(&mut self, installed: &Path, source: &Path) {
+        self.stand_ins.push(format!(
+            "the installed '{}'; '{}' stands in",
+            installed.display(),
+            source.display()
+        ));
     }
 
     /// Returns the section of a report that lists the missing files and unset variables.
