@@ -1,9 +1,9 @@
 //! The list of problems, which `lb status`, `lb cluster status`, the console and the metric `lb_problem` all show.
 //!
-//! Each node finds its own: `load` follows the counters, `traffic` judges them, and `expiry` reads the certificates.
+//! Each node finds its own: `load` follows the counters, `traffic` judges them, and `certificates` reads the TLS files.
 //! Tasks and modules add theirs. A cluster joins the lists, and adds its readiness for a failover.
 
-mod expiry;
+mod certificates;
 mod files;
 pub mod load;
 mod report;
@@ -45,6 +45,7 @@ struct Memory {
     history: load::History,
     /// The findings about certificates, with their time and the plan's generation.
     expiry: Option<(Instant, u64, Vec<Problem>)>,
+    former_chains: crate::tls::FormerChains,
     /// When each current problem was first found, by code and object.
     starts: HashMap<(String, String), u64>,
 }
@@ -83,8 +84,9 @@ impl Memory {
     fn find(&mut self, plan: &Plan, expiry_age: Duration) -> Vec<Problem> {
         self.expiry
             .take_if(|(at, generation, _)| at.elapsed() >= expiry_age || *generation != plan.generation);
-        let (.., expiring) =
-            self.expiry.get_or_insert_with(|| (Instant::now(), plan.generation, expiry::find(plan)));
+        let (.., expiring) = self.expiry.get_or_insert_with(|| {
+            (Instant::now(), plan.generation, certificates::find(plan, &mut self.former_chains))
+        });
         let mut found = [traffic::find(plan, &self.history), expiring.clone(), problems::raised()].concat();
         found.extend(module::all().iter().filter_map(|module| module.problems).flat_map(|find| find(plan)));
         found.extend(LATEST.lock().of_files.clone());

@@ -80,7 +80,7 @@ struct ClientContext {
 /// Creates TLS connections to one server.
 pub struct Connector {
     ready: ArcSwap<ClientContext>,
-    settings: Settings,
+    pub(crate) settings: Settings,
     /// Names under which the client certificates are kept in the certificate store.
     certificates: Vec<String>,
     /// Whether TLS sessions record handshake data for later use by sample fetches.

@@ -8,6 +8,8 @@
 
 mod account;
 mod addresses;
+#[doc(hidden)]
+pub mod audit;
 mod ca;
 mod capture;
 #[doc(hidden)]
@@ -80,6 +82,8 @@ pub use protocols::Protocols;
 #[doc(hidden)]
 pub use provenance::{OrderOptions, Provenance};
 pub use session_info::SessionInfo;
+#[doc(hidden)]
+pub use store::FormerChains;
 #[doc(hidden)]
 pub use store::decode;
 #[doc(hidden)]

@@ -1,7 +1,6 @@
 //! The public contents of the store as values, for the HTTP API.
 
 use super::{Kind, Store};
-use crate::pair::unix_time;
 use openssl::nid::Nid;
 use openssl::x509::{X509, X509Crl};
 
@@ -44,11 +43,6 @@ impl Store {
             read(list, version + 1, Nid::from_raw(algorithm).long_name().unwrap_or_default())
         };
         self.files().crls.get(name).map(|lists| lists.iter().map(read).collect()).unwrap_or_default()
-    }
-
-    /// Returns the end of the first list in a CRL file to expire, in seconds since 1970.
-    pub fn crl_expiry(&self, name: &str) -> Option<i64> {
-        self.files().crls.get(name)?.iter().filter_map(|list| unix_time(list.next_update()?)).min()
     }
 
     pub fn list_names(&self) -> Vec<String> {

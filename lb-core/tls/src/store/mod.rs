@@ -4,6 +4,7 @@
 //! `bind` and `server` lines are compiled from the store, so a runtime change can rebuild them
 //! without reading any file.
 
+mod defects;
 mod edit;
 mod inventory;
 mod jwt;
@@ -14,6 +15,8 @@ mod replication;
 mod show;
 mod tickets;
 
+#[doc(hidden)]
+pub use defects::FormerChains;
 #[doc(hidden)]
 pub use edit::decode;
 pub use edit::{Edit, Kind, Secret};

@@ -30,6 +30,7 @@ codes! { OF_NODE:
     THREAD_STUCK = "thread-stuck": "Reload, which starts a new worker. The log names what the thread is running.";
     LOGS_DROPPED = "logs-dropped": "Check the log targets.";
     CERTIFICATE_EXPIRY = "certificate-expiry": "Renew the certificate, and load it with 'lb cluster store' or a reload.";
+    CHAIN_INCOMPLETE = "chain-incomplete": "Add the missing certificate or CRL to the file. From certbot, use 'fullchain.pem'.";
     CRL_EXPIRY = "crl-expiry": "Load a current CRL. With an expired one, no client certificate is accepted.";
     RENEWAL_FAILED = "renewal-failed": "Read the CA's error in the log, and then run 'acme renew'.";
     RELOAD_FAILED = "reload-failed": "Run 'lb -c', correct the files and reload.";

@@ -1,0 +1,28 @@
+//! Reports the certificate chains, CA files and CRLs in use that are incomplete, have expired or are about to.
+
+use crate::compile::Plan;
+use crate::problems::{Problem, State, codes, unix_seconds};
+use crate::tls::FormerChains;
+use crate::tls::audit::{Defect, Flaw};
+
+pub(super) fn find(plan: &Plan, former: &mut FormerChains) -> Vec<Problem> {
+    let defects = plan.store.defects(former, unix_seconds().cast_signed());
+    let mut all: Vec<Problem> = defects.iter().map(|(file, defect)| describe(file, defect)).collect();
+    all.sort_by_key(|problem| problem.since);
+    all
+}
+
+fn describe(file: &str, defect: &Defect) -> Problem {
+    let (code, since) = match defect.flaw {
+        Flaw::Expired { end } => (codes::CERTIFICATE_EXPIRY, Some(end)),
+        Flaw::Expiring { since, .. } => (codes::CERTIFICATE_EXPIRY, Some(since)),
+        Flaw::NotYetValid => (codes::CERTIFICATE_EXPIRY, None),
+        Flaw::ExpiredCrl { end } => (codes::CRL_EXPIRY, Some(end)),
+        Flaw::MissingIssuer | Flaw::MissingCrl => (codes::CHAIN_INCOMPLETE, None),
+    };
+    Problem {
+        severity: if defect.is_fatal { State::Critical } else { State::Warning },
+        since: since.and_then(|time| u64::try_from(time).ok()),
+        ..Problem::warning(code, file, defect.describe(file))
+    }
+}

@@ -1,0 +1,225 @@
+//! Finds the defects of certificate chains and trust stores for which a handshake fails, now or soon. No I/O.
+//!
+//! Times are in seconds since 1970. Issuers are matched by name and key identifier; no signature is verified.
+
+#[cfg(test)]
+mod tests;
+
+use crate::pair::{certificates, unix_time};
+use openssl::nid::Nid;
+use openssl::x509::{X509, X509Crl, X509NameRef, X509VerifyResult};
+
+const DAY: i64 = 86_400;
+/// A shorter lifetime has a quarter of it as notice, which is after ACME has renewed the certificate.
+const MAX_NOTICE: i64 = 14 * DAY;
+/// Time by which the clock of a CA may be ahead.
+const MAX_CLOCK_SKEW: i64 = 300;
+/// Limit on the issuers above a certificate, because CAs can sign each other.
+const MAX_DEPTH: usize = 8;
+/// A larger trust store is a public bundle, in which some CA is always about to expire.
+const MAX_PRIVATE_CAS: usize = 32;
+/// The DER of the policies 2.23.140.1.1 and 2.23.140.1.2.x, which mark the certificates of public CAs.
+const PUBLIC_POLICIES: [&[u8]; 2] = [b"\x06\x05\x67\x81\x0c\x01\x01", b"\x06\x06\x67\x81\x0c\x01\x02"];
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Flaw {
+    Expired { end: i64 },
+    Expiring { since: i64, days: i64 },
+    NotYetValid,
+    MissingIssuer,
+    ExpiredCrl { end: i64 },
+    MissingCrl,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Defect {
+    pub flaw: Flaw,
+    /// The name of the CA that has the flaw or is missing, or `None` for the leaf certificate.
+    pub authority: Option<String>,
+    /// Whether handshakes are certain to fail now.
+    pub is_fatal: bool,
+}
+
+impl Defect {
+    fn of_authority(flaw: Flaw, name: &X509NameRef, is_fatal: bool) -> Self {
+        let entry = name.entries_by_nid(Nid::COMMONNAME).next().or_else(|| name.entries().last());
+        let name = entry.and_then(|entry| entry.data().to_string().ok()).unwrap_or_default();
+        Self { flaw, authority: Some(name.replace(char::is_control, " ")), is_fatal }
+    }
+
+    /// Returns a sentence about the defect in `file`.
+    pub fn describe(&self, file: &str) -> String {
+        let name = self.authority.as_deref().unwrap_or_default();
+        let subject = match self.authority {
+            Some(_) => format!("The CA certificate '{name}' in {file}"),
+            None => format!("Certificate {file}"),
+        };
+        match self.flaw {
+            Flaw::Expired { .. } => format!("{subject} has expired."),
+            Flaw::Expiring { days: 1, .. } => format!("{subject} expires within a day."),
+            Flaw::Expiring { days, .. } => format!("{subject} expires within {days} days."),
+            Flaw::NotYetValid => format!("{subject} is not valid yet."),
+            Flaw::MissingIssuer => format!("The chain in {file} lacks the CA certificate '{name}'."),
+            Flaw::ExpiredCrl { .. } => format!("The CRL of '{name}' in {file} has expired."),
+            Flaw::MissingCrl => {
+                format!("{file} has no CRL of '{name}', whose certificates are therefore rejected.")
+            }
+        }
+    }
+}
+
+/// Returns the defect for which peers would reject the PEM file `new`, if they accept its predecessor `old`.
+pub fn regression(new: &[u8], old: &[u8], now: i64) -> Option<Defect> {
+    let new = certificates(new).ok()?;
+    let old = certificates(old).ok()?;
+    if old.is_empty() || of_chain(&old, &[], now).is_some_and(|defect| defect.is_fatal) {
+        return None;
+    }
+    of_chain(&new, &old, now).filter(|defect| defect.is_fatal)
+}
+
+/// Returns the worst defect of `chain`, which starts with the leaf. `former` is an earlier chain of the same file.
+pub(crate) fn of_chain(chain: &[X509], former: &[X509], now: i64) -> Option<Defect> {
+    let (leaf, rest) = chain.split_first()?;
+    let mut found = Vec::new();
+    if let Some(flaw) = check_dates(leaf, now) {
+        found.push(Defect { flaw, authority: None, is_fatal: !is_current(leaf, now) });
+    }
+
+    let path = issuers(leaf, rest, now);
+    for (depth, issuer) in path.iter().enumerate() {
+        if let Some(flaw) = check_dates(issuer, now) {
+            // A client may have its own copy of a root, or of a cross-signed CA further up.
+            let is_needed = depth == 0 && !is_root(issuer);
+            found.push(Defect::of_authority(
+                flaw,
+                issuer.subject_name(),
+                is_needed && !is_current(issuer, now),
+            ));
+        }
+    }
+
+    // A private root may have signed the leaf itself, so a missing issuer needs further evidence.
+    if path.is_empty() && !is_root(leaf) {
+        let was_sent = former.iter().any(|issuer| has_issued(issuer, leaf) && !is_root(issuer));
+        let is_fatal = was_sent || is_public(leaf);
+        let has_other_chain = rest.iter().any(|other| other != leaf);
+        if is_fatal || has_other_chain {
+            found.push(Defect::of_authority(Flaw::MissingIssuer, leaf.issuer_name(), is_fatal));
+        }
+    }
+    worst(found)
+}
+
+/// Returns the worst defect of the `authorities` with which one line verifies its peers.
+pub(crate) fn of_authorities(authorities: &[X509], now: i64) -> Option<Defect> {
+    let is_usable = authorities.iter().any(|one| is_anchor(one) && is_current(one, now));
+    if is_usable && authorities.len() > MAX_PRIVATE_CAS {
+        return None;
+    }
+    if !authorities.iter().any(is_anchor) {
+        let first = authorities.first()?;
+        let top = issuers(first, authorities, now).pop().unwrap_or(first);
+        return Some(Defect::of_authority(Flaw::MissingIssuer, top.issuer_name(), true));
+    }
+
+    let mut found = Vec::new();
+    for authority in authorities {
+        let Some(flaw) = check_dates(authority, now) else { continue };
+        let name = authority.subject_name();
+        let is_renewal =
+            |other: &X509| is_same(other.subject_name(), name) && check_dates(other, now).is_none();
+        let is_staged = is_usable && flaw == Flaw::NotYetValid;
+        if !is_staged && !authorities.iter().any(is_renewal) {
+            found.push(Defect::of_authority(flaw, name, !is_usable && !is_current(authority, now)));
+        }
+    }
+    worst(found)
+}
+
+/// Returns the worst defect of the `crls` of one line. Each CA of a peer's chain needs a current one.
+pub(crate) fn of_crls(crls: &[&X509Crl], authorities: &[X509], now: i64) -> Option<Defect> {
+    let latest_end = |issuer: &X509NameRef| {
+        let own = crls.iter().filter(|crl| is_same(crl.issuer_name(), issuer));
+        own.map(|crl| crl.next_update().and_then(unix_time).unwrap_or(i64::MAX)).max()
+    };
+    // A CRL is often replaced only at its end, so it gets no notice.
+    for crl in crls {
+        if let Some(end) = latest_end(crl.issuer_name())
+            && end <= now
+        {
+            return Some(Defect::of_authority(Flaw::ExpiredCrl { end }, crl.issuer_name(), true));
+        }
+    }
+
+    let has_crl = |authority: &X509| latest_end(authority.subject_name()).is_some();
+    let is_usable = authorities.iter().any(|one| is_anchor(one) && has_crl(one));
+    if is_usable && authorities.len() > MAX_PRIVATE_CAS {
+        return None;
+    }
+    let uncovered = authorities.iter().find(|one| is_current(one, now) && !has_crl(one))?;
+    Some(Defect::of_authority(Flaw::MissingCrl, uncovered.subject_name(), !is_usable))
+}
+
+/// Returns the first fatal defect, or else the first.
+fn worst(found: Vec<Defect>) -> Option<Defect> {
+    found.into_iter().min_by_key(|defect| !defect.is_fatal)
+}
+
+/// Returns the issuers of `certificate` in `pool`, nearest first. Of several versions, the best one counts.
+pub(crate) fn issuers<'a>(certificate: &X509, pool: &'a [X509], now: i64) -> Vec<&'a X509> {
+    let mut path: Vec<&'a X509> = Vec::new();
+    while path.len() < MAX_DEPTH {
+        let subject = path.last().copied().unwrap_or(certificate);
+        if is_root(subject) {
+            break;
+        }
+        let candidates = pool.iter().filter(|issuer| has_issued(issuer, subject));
+        let best = candidates.max_by_key(|issuer| (is_current(issuer, now), unix_time(issuer.not_after())));
+        let Some(best) = best else { break };
+        path.push(best);
+    }
+    path
+}
+
+fn check_dates(certificate: &X509, now: i64) -> Option<Flaw> {
+    let start = unix_time(certificate.not_before())?;
+    let end = unix_time(certificate.not_after())?;
+    let since = end - ((end - start) / 4).min(MAX_NOTICE);
+    if end <= now {
+        Some(Flaw::Expired { end })
+    } else if start > now + MAX_CLOCK_SKEW {
+        Some(Flaw::NotYetValid)
+    } else if since < now {
+        Some(Flaw::Expiring { since, days: (end - now + DAY - 1) / DAY })
+    } else {
+        None
+    }
+}
+
+fn is_current(certificate: &X509, now: i64) -> bool {
+    matches!(check_dates(certificate, now), None | Some(Flaw::Expiring { .. }))
+}
+
+fn has_issued(issuer: &X509, subject: &X509) -> bool {
+    issuer.issued(subject) == X509VerifyResult::OK
+}
+
+fn is_same(one: &X509NameRef, other: &X509NameRef) -> bool {
+    one.try_cmp(other).is_ok_and(std::cmp::Ordering::is_eq)
+}
+
+fn is_root(certificate: &X509) -> bool {
+    is_same(certificate.subject_name(), certificate.issuer_name())
+}
+
+/// Returns whether verification can end at `certificate`: it is a root, or a `TRUSTED CERTIFICATE`.
+fn is_anchor(certificate: &X509) -> bool {
+    is_root(certificate) || crate::sys::der_with_trust(certificate).ok() != certificate.to_der().ok()
+}
+
+/// Returns whether a public CA has issued `leaf`. Their roots sign only intermediate certificates.
+fn is_public(leaf: &X509) -> bool {
+    let der = leaf.to_der().unwrap_or_default();
+    PUBLIC_POLICIES.iter().any(|policy| memchr::memmem::find(&der, policy).is_some())
+}
