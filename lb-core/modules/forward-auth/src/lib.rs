@@ -14,11 +14,12 @@ use lb_proxy::filter::FilterId;
 use lb_proxy::http::subrequest::{Failure, Limits};
 use lb_proxy::module::{ActionBuilder, BuildResult, Module, act, action};
 use lb_proxy::plan::Directory;
+use lb_proxy::problems::{FailureWatch, Problem, codes};
 use lb_proxy::rule::action::Action;
 use lb_proxy::rule::{Kind, Message, Reply, Verdict, error_reply};
 use lb_proxy::server::detached::Detached;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// The forward authentication module.
 pub static MODULE: Module = Module {
@@ -48,6 +49,21 @@ struct Rule {
     filter: FilterId,
     timeout: Duration,
     limits: Limits,
+    failures: FailureWatch,
+}
+
+impl Rule {
+    /// Records for the status whether the service has decided on a request.
+    fn record(&self, has_decided: bool) {
+        if has_decided {
+            return self.failures.record_success(Instant::now());
+        }
+        self.failures.record_failure(Instant::now(), || {
+            let text =
+                format!("Forward authentication by backend {} fails, so requests are refused.", self.backend);
+            Problem::warning(codes::SERVICE_FAILING, &self.backend, text)
+        });
+    }
 }
 
 /// Compiles `forward-auth BACKEND [OPTION VALUE]...`.
@@ -70,6 +86,7 @@ fn build(build: &mut ActionBuilder<'_, '_>) -> BuildResult {
         response_headers: None,
         filter: FilterId::unique(),
         timeout: DEFAULT_TIMEOUT,
+        failures: FailureWatch::default(),
         limits: Limits {
             head: limits.bufsize,
             headers: limits.max_headers,
@@ -128,6 +145,7 @@ impl Action for ForwardAuth {
 
 fn run(rule: &Arc<Rule>, exchange: &mut Exchange) -> Verdict {
     let Some(backend) = rule.directory.backend(&rule.backend) else {
+        rule.record(false);
         return fail(503, Cause::Server, exchange);
     };
     let mut detached = Detached::new(exchange, backend);
@@ -135,16 +153,19 @@ fn run(rule: &Arc<Rule>, exchange: &mut Exchange) -> Verdict {
     headers::write_subrequest(rule, exchange, &mut detached.exchange.request);
     let rule = Arc::clone(rule);
     exchange.tolerate_half_close();
-    exchange.suspend(rule.timeout, ask(detached, rule.limits), move |answer, exchange| match answer {
-        Some(Ok(answer)) if answer.status / 100 == 2 => {
-            exchange.mark_authenticated();
-            response::save(&rule, &answer, exchange);
-            headers::copy(&rule, &answer, exchange)
+    exchange.suspend(rule.timeout, ask(detached, rule.limits), move |answer, exchange| {
+        rule.record(matches!(&answer, Some(Ok(answer)) if answer.status < 500));
+        match answer {
+            Some(Ok(answer)) if answer.status / 100 == 2 => {
+                exchange.mark_authenticated();
+                response::save(&rule, &answer, exchange);
+                headers::copy(&rule, &answer, exchange)
+            }
+            Some(Ok(answer)) => Verdict::Reply(Reply::denied(answer, Kind::HttpRequest)),
+            Some(Err(Failure::Unreachable)) => fail(503, Cause::Server, exchange),
+            Some(Err(_)) => fail(502, Cause::Server, exchange),
+            None => fail(504, Cause::ServerTimeout, exchange),
         }
-        Some(Ok(answer)) => Verdict::Reply(Reply::denied(answer, Kind::HttpRequest)),
-        Some(Err(Failure::Unreachable)) => fail(503, Cause::Server, exchange),
-        Some(Err(_)) => fail(502, Cause::Server, exchange),
-        None => fail(504, Cause::ServerTimeout, exchange),
     })
 }
 

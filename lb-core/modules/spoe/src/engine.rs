@@ -13,6 +13,7 @@ use lb_proxy::filter::Filter;
 use lb_proxy::log::{Identity, Logger, resolve_targets};
 use lb_proxy::module::FilterLine;
 use lb_proxy::plan::{Context, Directory};
+use lb_proxy::problems::{FailureWatch, Problem, codes};
 use lb_proxy::rule::{Ruleset, Verdict};
 use lb_proxy::sample::{Expr, Place, VarKey, uuid4};
 use lb_proxy::server::Server;
@@ -43,6 +44,7 @@ pub(crate) struct Engine {
     /// Numbers of processed and of failed events, for the log.
     pub(crate) processed: AtomicU64,
     pub(crate) errors: AtomicU64,
+    pub(crate) failures: FailureWatch,
     pub(crate) directory: Arc<Directory>,
     offer: Terms,
     hello: Vec<u8>,
@@ -146,6 +148,7 @@ pub(crate) fn build(line: &FilterLine<'_>, context: &mut Context<'_>) -> Option<
         logger: Logger::compile(&resolve_targets(&agent.logs, global), Identity::of(None, global), context),
         processed: AtomicU64::new(0),
         errors: AtomicU64::new(0),
+        failures: FailureWatch::default(),
         directory: Arc::clone(&context.directory),
         hello: offer.hello(&id),
         pool: Pool::new(),
@@ -211,6 +214,13 @@ fn messages_of<'a>(event: SpoeEvent, section: &'a SpoeEngine, context: &mut Cont
 }
 
 impl Engine {
+    pub(crate) fn describe_failure(&self) -> Problem {
+        let SpoeAgent { name, backend, .. } = &self.agent;
+        let text =
+            format!("SPOE agent {name} in backend {backend} fails, so the rules run without its verdict.");
+        Problem::warning(codes::SERVICE_FAILING, backend, text)
+    }
+
     /// Encodes the `messages` whose conditions hold. The result is empty if there are none.
     pub(crate) fn encode(self: &Arc<Self>, messages: &[Message], exchange: &Exchange) -> Vec<u8> {
         ENCODING.set(Some(Arc::clone(self)));

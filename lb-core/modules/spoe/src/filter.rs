@@ -179,7 +179,15 @@ impl Stream {
             Some(Err(Failure::Closed(status))) => PROTOCOL_ERRORS.saturating_add(status.0),
             None => TIMED_OUT,
         };
-        let millis = started.elapsed().as_millis() as u64;
+        let now = Instant::now();
+        match error {
+            0 => engine.failures.record_success(now),
+            // The client's data is too large, and the agent has not been queried.
+            TOO_BIG => {}
+            _ => engine.failures.record_failure(now, || engine.describe_failure()),
+        }
+
+        let millis = (now - started).as_millis() as u64;
         let total = self.total_millis.fetch_add(millis, Relaxed) + millis;
         let error_variable = engine.error_variable.filter(|_| error != 0);
         for (key, value) in [

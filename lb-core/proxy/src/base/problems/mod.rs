@@ -1,14 +1,16 @@
 //! Problems: lasting faults that an operator should act on. Viewers can read them, so they must hold no secret.
 
 pub mod codes;
+mod failures;
 
 pub use codes::Code;
+pub use failures::FailureWatch;
 
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::time::UNIX_EPOCH;
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 /// The discriminants are the exit codes of a Nagios plugin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -73,17 +75,31 @@ impl Problem {
     pub fn raise(self) -> Raised {
         static NEXT_ID: AtomicU64 = AtomicU64::new(0);
         let id = NEXT_ID.fetch_add(1, Relaxed);
-        RAISED.lock().insert(id, self.since(unix_seconds()));
+        RAISED.lock().insert(id, Entry { problem: self.since(unix_seconds()), expires: None });
         Raised(id)
     }
 }
 
+struct Entry {
+    problem: Problem,
+    expires: Option<Instant>,
+}
+
 /// One entry for each living [`Raised`].
-static RAISED: Mutex<BTreeMap<u64, Problem>> = Mutex::new(BTreeMap::new());
+static RAISED: Mutex<BTreeMap<u64, Entry>> = Mutex::new(BTreeMap::new());
 
 /// Keeps a problem listed.
 #[derive(Debug)]
 pub struct Raised(u64);
+
+impl Raised {
+    /// Hides the problem after `time`, unless this is called again. It suits a fault that only the next use can confirm.
+    pub fn expire_after(&self, time: Duration) {
+        if let Some(entry) = RAISED.lock().get_mut(&self.0) {
+            entry.expires = Some(Instant::now() + time);
+        }
+    }
+}
 
 impl Drop for Raised {
     fn drop(&mut self) {
@@ -91,9 +107,32 @@ impl Drop for Raised {
     }
 }
 
+/// Keeps the findings of a periodic check listed.
+#[derive(Debug, Default)]
+pub struct RaisedSet(BTreeMap<String, Raised>);
+
+impl RaisedSet {
+    /// Replaces the listed problems. One with an unchanged text keeps its start.
+    pub fn replace(&mut self, problems: impl IntoIterator<Item = Problem>) {
+        let mut former = std::mem::take(&mut self.0);
+        for problem in problems {
+            let text = problem.text.clone();
+            let raised = former.remove(&text).unwrap_or_else(|| problem.raise());
+            self.0.insert(text, raised);
+        }
+    }
+}
+
 /// Returns the problems that tasks have [raised](Problem::raise).
 pub fn raised() -> Vec<Problem> {
-    RAISED.lock().values().cloned().collect()
+    let now = Instant::now();
+    let entries = RAISED.lock();
+    let current = entries.values().filter(|entry| entry.expires.is_none_or(|end| now < end));
+    let mut all: Vec<Problem> = current.map(|entry| entry.problem.clone()).collect();
+    // Several rules can depend on the same service.
+    let mut seen = BTreeSet::new();
+    all.retain(|problem| seen.insert((problem.object.clone(), problem.text.clone())));
+    all
 }
 
 pub fn unix_seconds() -> u64 {
