@@ -3,23 +3,36 @@
 use crate::connect::{self, ConnectParams};
 use crate::mail::{Mail, Mailbox, Mailer};
 use crate::net::{Buffer, Deadline};
-use std::time::Instant;
+use crate::problems::{Problem, Raised, codes};
+use std::time::{Duration, Instant};
 
 /// Maximum length of an SMTP reply, in bytes.
 const MAX_REPLY_LEN: usize = 4096;
+
+/// Time for which a lost alert stays listed, unless a later one is delivered.
+const PROBLEM_TIME: Duration = Duration::from_secs(3600);
 
 /// Spawns one delivery task per mail server on the calling thread's `LocalSet`.
 pub(crate) fn drive(mailbox: &Mailbox) {
     let routes = std::mem::take(&mut *mailbox.mailers.lock());
     for mut route in routes {
         crate::task::spawn_local(async move {
+            let mut failure = None;
             while let Some(mail) = route.mails.recv().await {
                 if let Err(reason) = deliver(&route, &mail).await {
                     tracing::warn!(address = %route.address, reason, "cannot deliver email alert");
+                    failure.get_or_insert_with(|| raise_failure(&route, reason)).expire_after(PROBLEM_TIME);
+                } else {
+                    failure = None;
                 }
             }
         });
     }
+}
+
+fn raise_failure(route: &Mailer, reason: &str) -> Raised {
+    let text = format!("An email alert through {} was lost: {reason}.", route.address);
+    Problem::warning(codes::SERVICE_FAILING, route.address.to_string(), text).raise()
 }
 
 /// Returns the SMTP dialogue as pairs of the expected reply code and the command to send next.

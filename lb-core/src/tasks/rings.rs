@@ -4,6 +4,7 @@ use crate::connect::{ConnectError, TransportOptions};
 use crate::log::{Outlet, Ring};
 use crate::net::{Buffer, Deadline, Fail, Io};
 use crate::plan::Plan;
+use crate::problems::{Problem, RaisedSet, codes};
 use crate::server::{Server, ServerAddress};
 use haproxy_cfg_parser::model::Timeouts;
 use haproxy_cfg_parser::setting;
@@ -15,6 +16,9 @@ use tokio::task::JoinHandle;
 
 /// Minimum interval between connection attempts.
 const RECONNECT_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Number of failed attempts in a row that are a problem.
+const MIN_FAILURES: u32 = 5;
 
 /// Maximum number of bytes of messages sent in one write, unless a single message is longer. If a disconnect
 /// interrupts the write, the whole chunk is sent again.
@@ -90,9 +94,21 @@ impl Feed {
         }
     }
 
+    /// Returns `None` for a server that receives no messages, because it is down or in maintenance.
+    fn describe_failure(&self) -> Option<Problem> {
+        if let Destination::Backend(server) = &self.destination
+            && !server.usable()
+        {
+            return None;
+        }
+        let text = format!("Log server {} is unreachable.", self.name);
+        Some(Problem::warning(codes::SERVICE_FAILING, &self.name, text))
+    }
+
     /// Forwards messages forever, reconnecting whenever the connection ends.
     async fn run(self) {
-        let mut failure_logged = false;
+        let mut failures = 0_u32;
+        let mut raised = RaisedSet::default();
         loop {
             let begun = Instant::now();
             let mut deadline = Deadline::default();
@@ -101,17 +117,23 @@ impl Feed {
             let opening = transport.internal_connection(address.clone(), self.sni.as_ref());
             match opening.connect(b"", &mut deadline).await {
                 Ok((io, _)) => {
-                    if std::mem::take(&mut failure_logged) {
+                    raised.replace(None);
+                    if std::mem::take(&mut failures) > 0 {
                         tracing::info!(server = self.name, "ring server is reachable again");
                     }
                     let fail = self.serve(io, &address).await;
                     tracing::debug!(server = self.name, ?fail, "connection to ring server closed");
                 }
-                Err(reason) if !std::mem::replace(&mut failure_logged, true) => {
-                    let reason = ConnectError::from(reason);
-                    tracing::warn!(server = self.name, %reason, "cannot connect to ring server");
+                Err(reason) => {
+                    if failures == 0 {
+                        let reason = ConnectError::from(reason);
+                        tracing::warn!(server = self.name, %reason, "cannot connect to ring server");
+                    }
+                    failures = failures.saturating_add(1);
+                    if failures >= MIN_FAILURES {
+                        raised.replace(self.describe_failure());
+                    }
                 }
-                Err(_) => {}
             }
             tokio::time::sleep_until((begun + RECONNECT_INTERVAL).into()).await;
         }

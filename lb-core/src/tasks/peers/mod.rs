@@ -10,6 +10,7 @@ pub(crate) use succession::Stopped;
 use crate::net::Io;
 use crate::peers::{Peer, Section};
 use crate::plan::Plan;
+use crate::problems::{Problem, RaisedSet, codes};
 use crate::table::{Entry, Table};
 use session::Session;
 use std::cell::{Cell, RefCell};
@@ -235,12 +236,21 @@ impl SectionState {
         self.end(peer, number);
     }
 
+    fn describe_failure(&self, peer: &Peer) -> Problem {
+        let name = format!("{}/{}", self.section.name, peer.name);
+        let text = format!("Peer {name} is not connected, so it shares no stick table entries.");
+        Problem::warning(codes::PEER_DOWN, name, text)
+    }
+
     /// Reconnects to a peer whenever there is no session with it.
     async fn reconnect_loop(self: Rc<Self>, index: usize) {
         let mut failure_logged = false;
+        let mut raised = RaisedSet::default();
         loop {
             let mut wakeup = self.wakeup.subscribe();
             while self.session_of(index) != 0 {
+                raised.replace(None);
+                failure_logged = false;
                 // Ignore the error: it occurs only once the `peers` section has been dropped, which also
                 // drops this task.
                 let _ = wakeup.changed().await;
@@ -250,6 +260,7 @@ impl SectionState {
             let Some(peer) = self.peer(index).filter(|_| !is_stopping) else { return };
             match handshake::connect(&self.section, peer).await {
                 Ok((io, rest)) => {
+                    raised.replace(None);
                     if std::mem::take(&mut failure_logged) {
                         tracing::info!(peer = peer.name, "peer is reachable again");
                     }
@@ -267,6 +278,8 @@ impl SectionState {
                     peer.update_state(|state| state.status = reason.status());
                     if !std::mem::replace(&mut failure_logged, true) {
                         tracing::warn!(peer = peer.name, %reason, "cannot connect to peer");
+                    } else if self.session_of(index) == 0 && !self.section.tables.is_empty() {
+                        raised.replace([self.describe_failure(peer)]);
                     }
                     tokio::time::sleep(RECONNECT_DELAY).await;
                 }

@@ -27,6 +27,7 @@ codes! { OF_NODE:
     SERVER_ERRORS = "server-errors": "Drain the server and read its log. A stricter health check would take it out automatically.";
     SERVER_SLOW = "server-slow": "Drain the server, and check its load.";
     SERVICE_FAILING = "service-failing": "Restore the service that the cause names, or correct its address and timeout.";
+    PEER_DOWN = "peer-down": "Start the peer, and check its name and the firewall. 'show peers' has the last status.";
     RESOURCE_EXHAUSTED = "resource-exhausted": "Raise the limit that the cause names.";
     THREAD_STUCK = "thread-stuck": "Reload, which starts a new worker. The log names what the thread is running.";
     LOGS_DROPPED = "logs-dropped": "Check the log targets.";
