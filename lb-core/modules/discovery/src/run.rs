@@ -117,7 +117,9 @@ async fn follow(line: Arc<Discovery>, has_tiers: bool, apply: ApplyChanges) {
     let report = |severity, text: &str| {
         process::report(severity, &format!("backend '{}': discover: {text}", line.backend))
     };
-    let (mut pause, mut failure, mut is_full) = (RETRY_DELAY.first, None, false);
+    let mut pause = RETRY_DELAY.first;
+    let mut failure = None;
+    let mut shortage = None;
     loop {
         match next_update(&mut source, &line, has_tiers, &apply).await {
             Ok(mut discovered) => {
@@ -128,16 +130,18 @@ async fn follow(line: Arc<Discovery>, has_tiers: bool, apply: ApplyChanges) {
                     report(Severity::Notice, "the discovery source is available again.");
                 }
                 let max = line.line.max;
-                if discovered.len() > max && !is_full {
+                if discovered.len() <= max {
+                    shortage = None;
+                } else if shortage.is_none() {
+                    let count = discovered.len();
                     report(
                         Severity::Warning,
-                        &format!(
-                            "{} servers were discovered, but only {max} are used ('max').",
-                            discovered.len()
-                        ),
+                        &format!("{count} servers were discovered, but only {max} are used ('max')."),
                     );
+                    let text = format!("Backend {} uses only {max} of the discovered servers.", line.backend);
+                    shortage = Some(Problem::warning(codes::SERVERS_OMITTED, &line.backend, text).raise());
                 }
-                (pause, is_full) = (RETRY_DELAY.first, discovered.len() > max);
+                pause = RETRY_DELAY.first;
                 apply(&line, line.diff(&discovered));
                 sleep(MIN_UPDATE_INTERVAL).await;
             }

@@ -3,11 +3,14 @@
 use super::assign::{self, Assignment, SrvSlot};
 use super::cache::RecordCache;
 use super::message::Priorities;
+use super::resolution::QueryKind;
+use crate::problems::{Problem, codes};
 use crate::proxy::Backend;
 use crate::resolve::{Service, set_hostname};
 use crate::server::{Server, ServerAddress, admin, report};
 use haproxy_cfg_parser::setting;
 use lb_proxy::tiers::{Listing, is_auto};
+use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Instant;
@@ -108,6 +111,28 @@ pub(super) fn assign_addresses(
         }
     }
     moves
+}
+
+/// Returns a problem for each backend whose `server-template` has fewer servers than the name has `records`.
+pub(super) fn find_shortages(followers: &[ResolvedServer], kind: QueryKind, records: usize) -> Vec<Problem> {
+    let mut by_backend = BTreeMap::<&str, Vec<&Arc<Server>>>::new();
+    for follower in followers {
+        // The target of an SRV record gets one server, however many addresses it has.
+        if kind == QueryKind::Service || follower.server.service().is_none() {
+            by_backend.entry(follower.backend.name.as_str()).or_default().push(&follower.server);
+        }
+    }
+
+    let mut found = Vec::new();
+    for (backend, servers) in by_backend {
+        let slots = servers.len();
+        if slots < records && servers.iter().any(|server| server.config.template.is_some()) {
+            let text =
+                format!("DNS lists {records} servers for backend {backend}, which has room for {slots}.");
+            found.push(Problem::warning(codes::SERVERS_OMITTED, backend, text));
+        }
+    }
+    found
 }
 
 /// An instruction to start or stop resolving an SRV target's host name for a server.
@@ -249,6 +274,25 @@ mod tests {
         let records = ips.iter().map(|last| Record::Address(ip(*last))).collect();
         kept.update(records, Instant::now(), Duration::ZERO);
         assign_addresses(followers, kept, "d")
+    }
+
+    #[test]
+    fn only_a_template_is_expected_to_cover_all_records() {
+        let text = "resolvers dns
+                nameserver d 127.0.0.1:53
+            backend single
+                server s a.test:80 resolvers dns init-addr none
+            backend pool
+                server-template s 2 a.test:80 resolvers dns init-addr none\n";
+        let plan = crate::testing::plan(text, None).unwrap();
+        let mut followers = Vec::new();
+        for backend in plan.backends.load().iter() {
+            followers
+                .extend(backend.servers.load().iter().map(|server| ResolvedServer::new(backend, server)));
+        }
+        assert!(find_shortages(&followers, QueryKind::Ipv4First, 2).is_empty());
+        let found = find_shortages(&followers, QueryKind::Ipv4First, 3);
+        assert!(matches!(&found[..], [problem] if problem.object == "pool"), "{found:?}");
     }
 
     /// As in HAProxy 3.2, an address set through the runtime API lasts until the server's previous address

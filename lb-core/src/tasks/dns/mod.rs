@@ -18,6 +18,7 @@ mod resolution;
 mod tcp;
 mod udp;
 
+use crate::problems::RaisedSet;
 use crate::process;
 use crate::proxy::Backend;
 use crate::resolve::{
@@ -92,6 +93,8 @@ struct TrackedName {
     /// Whether the cache holds the records of a successful resolution.
     found: bool,
     followers: Vec<ResolvedServer>,
+    /// The problems of the backends that have too few servers for the records.
+    shortages: RaisedSet,
     waiting: Vec<oneshot::Sender<IpAddr>>,
     /// Lookups by lb's own HTTP client that are waiting for all addresses of this name.
     clients: Vec<oneshot::Sender<Vec<IpAddr>>>,
@@ -335,6 +338,7 @@ impl Task {
                     last_valid: now,
                     found: false,
                     followers: Vec::new(),
+                    shortages: RaisedSet::default(),
                     waiting: Vec::new(),
                     clients: Vec::new(),
                     due: now,
@@ -395,6 +399,7 @@ impl Task {
                 let source =
                     source.map_or_else(String::new, |server| format!("{}/{}", config.name, server.name));
                 if let Some(name) = self.names.get_mut(key) {
+                    name.shortages.replace(follow::find_shortages(&name.followers, name.kind, records.len()));
                     name.cache.update(records, now, config.hold.obsolete);
                     (name.last_valid, name.found) = (now, true);
                     answer(&mut name.cache, name.waiting.drain(..));
@@ -418,6 +423,7 @@ impl Task {
                 };
                 let mut targets = Vec::new();
                 if let Some(name) = self.names.get_mut(key) {
+                    name.shortages.replace(None);
                     name.waiting.clear();
                     name.clients.clear();
                     if now.saturating_duration_since(name.last_valid) >= hold {

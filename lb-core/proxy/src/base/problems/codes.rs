@@ -24,6 +24,7 @@ codes! { OF_NODE:
     BACKEND_QUEUE = "backend-queue": "Add servers, raise their 'maxconn', or find out why they are slow.";
     SERVER_DOWN = "server-down": "Repair the server, or put it into maintenance.";
     SERVER_UNRESOLVED = "server-unresolved": "Check its host name and the name servers.";
+    SERVERS_OMITTED = "servers-omitted": "Raise the count of the 'server-template', or the 'max' of the 'discover' line.";
     SERVER_ERRORS = "server-errors": "Drain the server and read its log. A stricter health check would take it out automatically.";
     SERVER_SLOW = "server-slow": "Drain the server, and check its load.";
     SERVICE_FAILING = "service-failing": "Restore the service that the cause names, or correct its address and timeout.";
