@@ -3,6 +3,7 @@
 //! Each node finds its own: `load` follows the counters, `traffic` judges them, and `certificates` reads the TLS files.
 //! Tasks and modules add theirs. A cluster joins the lists, and adds its readiness for a failover.
 
+mod capacity;
 mod certificates;
 mod files;
 pub mod load;
@@ -89,6 +90,7 @@ impl Memory {
         });
         let mut found = [traffic::find(plan, &self.history), expiring.clone(), problems::raised()].concat();
         found.extend(module::all().iter().filter_map(|module| module.problems).flat_map(|find| find(plan)));
+        found.extend(capacity::full_tables(plan));
         found.extend(LATEST.lock().of_files.clone());
         let mut found = limited(found, Settings::of(plan).as_deref());
         let mut known = std::mem::take(&mut self.starts);

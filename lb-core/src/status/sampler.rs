@@ -1,8 +1,12 @@
 //! The thread that samples the counters. A sample takes locks that a stuck thread may hold forever.
 
 use crate::admin::Context;
+use crate::problems::RaisedSet;
 use std::sync::Arc;
-use std::sync::mpsc::{SyncSender, TrySendError, sync_channel};
+use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
+use std::time::{Duration, Instant};
+
+const DISK_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Handle to the sampling thread, which ends when the handle is dropped.
 pub(crate) struct Sampler {
@@ -14,9 +18,8 @@ impl Sampler {
     pub(crate) fn start(context: Arc<Context>) -> Self {
         let (requests, receiver) = sync_channel::<()>(1);
         let sampled = Arc::clone(&context);
-        let run = move || receiver.iter().for_each(|()| super::sample(&sampled));
         // A failure drops the receiver, so `wake` tries again.
-        _ = std::thread::Builder::new().name("lb-status".into()).spawn(run);
+        _ = std::thread::Builder::new().name("lb-status".into()).spawn(move || run(&sampled, &receiver));
         Self { context, requests }
     }
 
@@ -24,6 +27,20 @@ impl Sampler {
     pub(crate) fn wake(&mut self) {
         if let Err(TrySendError::Disconnected(())) = self.requests.try_send(()) {
             *self = Self::start(Arc::clone(&self.context));
+        }
+    }
+}
+
+fn run(context: &Arc<Context>, requests: &Receiver<()>) {
+    let mut full_disks = RaisedSet::default();
+    let mut next_disk_check = Instant::now();
+    while requests.recv().is_ok() {
+        super::sample(context);
+        // No query waits for this check, because a disk can stall.
+        if Instant::now() >= next_disk_check {
+            let config = Arc::clone(&context.stage.plan().config);
+            full_disks.replace(super::capacity::full_disks(&config));
+            next_disk_check = Instant::now() + DISK_CHECK_INTERVAL;
         }
     }
 }

@@ -4,6 +4,7 @@ use super::{Error, Store, Write};
 use crate::events::Events;
 use crate::runtime::{now, since};
 use crate::urgency;
+use lb_core::problems::codes;
 use lb_core::process::Severity;
 use parking_lot::Mutex;
 use std::sync::Arc;
@@ -169,6 +170,7 @@ fn persist(mut store: Store, batch: &Batch, events: &Events) -> (Option<Store>, 
         let error = match store.commit(&batch.writes) {
             Ok(()) => {
                 if has_alerted {
+                    events.resolve(codes::DISK_FULL.name, "");
                     events.record(Severity::Notice, "the data-dir has free disk space again.".to_owned());
                 }
                 return (Some(store), Ok(()));
@@ -177,8 +179,10 @@ fn persist(mut store: Store, batch: &Batch, events: &Events) -> (Option<Store>, 
             Err(error) => return (Some(store), Err(error)),
         };
         if !std::mem::replace(&mut has_alerted, true) {
-            events.record(
+            events.raise_as(
                 Severity::Alert,
+                codes::DISK_FULL.name,
+                "",
                 format!("{error} This node is suspended from the cluster until space is available."),
             );
         }

@@ -29,6 +29,7 @@ codes! { OF_NODE:
     SERVER_SLOW = "server-slow": "Drain the server, and check its load.";
     SERVICE_FAILING = "service-failing": "Restore the service that the cause names, or correct its address and timeout.";
     PEER_DOWN = "peer-down": "Start the peer, and check its name and the firewall. 'show peers' has the last status.";
+    TABLE_FULL = "table-full": "Raise its 'size', shorten its 'expire', or remove 'nopurge'.";
     RESOURCE_EXHAUSTED = "resource-exhausted": "Raise the limit that the cause names.";
     THREAD_STUCK = "thread-stuck": "Reload, which starts a new worker. The log names what the thread is running.";
     LOGS_DROPPED = "logs-dropped": "Check the log targets.";
@@ -36,6 +37,7 @@ codes! { OF_NODE:
     CHAIN_INCOMPLETE = "chain-incomplete": "Add the missing certificate or CRL to the file. From certbot, use 'fullchain.pem'.";
     CRL_EXPIRY = "crl-expiry": "Load a current CRL. With an expired one, no client certificate is accepted.";
     RENEWAL_FAILED = "renewal-failed": "Read the CA's error in the log, and then run 'acme renew'.";
+    DISK_FULL = "disk-full": "Free some space. Until then, pushes, renewals and replicated commands can fail.";
     RELOAD_FAILED = "reload-failed": "Run 'lb -c', correct the files and reload.";
     FILES_INVALID = "files-invalid": "Run 'lb -c' and correct the files before the next restart.";
     FILES_UNCHECKED = "files-unchecked": "Read the status again. If this lasts, run 'lb -c' and reload.";

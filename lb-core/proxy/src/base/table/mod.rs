@@ -71,6 +71,8 @@ pub struct Table {
     parts: Box<[Mutex<Partition>]>,
     /// Number of entries across all partitions.
     used: AtomicUsize,
+    /// Whether a key has been refused since the table last had ample room.
+    has_refused: AtomicBool,
     hasher: RandomState,
     /// Interned server names that entries refer to.
     names: Names,
@@ -213,6 +215,7 @@ impl Table {
             heard: Arc::default(),
             number: cluster::number(),
             write_to: ArcSwapOption::empty(),
+            has_refused: AtomicBool::new(false),
         }
     }
 
@@ -258,6 +261,17 @@ impl Table {
             }
         }
         self.used.load(Relaxed)
+    }
+
+    /// Returns whether a `nopurge` table has refused a key, and is still over nine tenths full.
+    #[doc(hidden)]
+    pub fn is_overflowing(&self) -> bool {
+        if !self.spec.nopurge || !self.has_refused.load(Relaxed) {
+            return false;
+        }
+        let is_full = self.used() as u64 >= self.spec.size - self.spec.size / 10;
+        self.has_refused.store(is_full, Relaxed);
+        is_full
     }
 
     /// Returns the partition index for a key hash.
@@ -317,6 +331,7 @@ impl Table {
         }
         if self.make_room(index, now).is_none() {
             if !tracked || self.spec.nopurge || shortage::memory() == Memory::Critical {
+                self.has_refused.store(true, Relaxed);
                 return None;
             }
             // The oldest entries are all in use. Exceed the size, so that this client does not escape its limits. The

@@ -166,3 +166,14 @@ fn threads_lose_no_count() {
     assert_eq!([Data::HttpReqCnt, Data::ConnCnt, Data::ConnCur].map(read), [8000, 8000, 0]);
     assert_eq!((table.used(), keys(&table).len()), (8001, 8001));
 }
+
+#[test]
+fn a_table_overflows_from_a_refused_key_until_it_has_room() {
+    let table = Table::new(StickTable { nopurge: true, ..spec(1, &[]) }, false);
+    let entry = table.enter(b"a").unwrap();
+    assert!(!table.is_overflowing());
+    assert!(table.enter(b"b").is_none());
+    assert!(table.is_overflowing());
+    table.clear(&entry);
+    assert!(!table.is_overflowing());
+}
