@@ -9,6 +9,11 @@ pub(super) fn find(plan: &Plan, former: &mut FormerChains) -> Vec<Problem> {
     let defects = plan.store.defects(former, unix_seconds().cast_signed());
     let mut all: Vec<Problem> = defects.iter().map(|(file, defect)| describe(file, defect)).collect();
     all.sort_by_key(|problem| problem.since);
+
+    for name in plan.store.updates.failing() {
+        let text = format!("The OCSP response of {name} cannot be updated; the log has the error.");
+        all.push(Problem::warning(codes::SOURCE_FAILING, name, text));
+    }
     all
 }
 

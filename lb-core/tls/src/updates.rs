@@ -208,6 +208,13 @@ impl Updates {
         due.into_iter().map(update).collect()
     }
 
+    /// Returns the names of the certificates whose last two periodic updates have failed.
+    pub fn failing(&self) -> Vec<String> {
+        let entries = self.entries.lock();
+        let failing = entries.iter().filter(|(_, entry)| !entry.once && entry.consecutive_failures >= 2);
+        failing.map(|(name, _)| name.clone()).collect()
+    }
+
     /// Returns the seconds until the next update is due.
     pub fn seconds_until_due(&self) -> i64 {
         self.entries.lock().values().map(|entry| entry.next - unix_seconds()).min().unwrap_or(i64::MAX)
