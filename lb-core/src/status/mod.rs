@@ -6,6 +6,7 @@
 mod capacity;
 mod certificates;
 mod files;
+mod leader_check;
 pub mod load;
 mod report;
 mod roles;

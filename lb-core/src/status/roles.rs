@@ -1,5 +1,6 @@
 //! Tells the servers whose checks fail by design, because those select a role such as a database's primary.
 
+use super::leader_check::LeaderCheck;
 use super::load;
 use crate::check::Status;
 use crate::compile::Plan;
@@ -25,6 +26,8 @@ pub(super) struct Roles {
     hosts: HashMap<Address, Host>,
     /// The backends that frontends can select, or `None` if one computes the name.
     routed: Option<HashSet<String>>,
+    /// The checks that select a leader, by backend.
+    leader_checks: HashMap<String, LeaderCheck>,
 }
 
 fn address(server: &Server) -> Address {
@@ -46,7 +49,12 @@ impl Roles {
     pub(super) fn of(plan: &Plan) -> Self {
         let is_computed = plan.frontends.iter().any(|frontend| load::has_computed_targets(frontend));
         let targets = plan.frontends.iter().flat_map(|frontend| load::targets(frontend)).map(str::to_owned);
-        let mut roles = Self { hosts: HashMap::new(), routed: (!is_computed).then(|| targets.collect()) };
+        let sections = plan.config.proxies.iter().filter(|proxy| proxy.kind.is_backend());
+        let leader_checks = sections
+            .filter_map(|proxy| Some((proxy.name.clone(), LeaderCheck::of(&proxy.checks)?)))
+            .collect();
+        let mut roles =
+            Self { leader_checks, hosts: HashMap::new(), routed: (!is_computed).then(|| targets.collect()) };
         let mut hosts = HashMap::<Address, Host>::new();
         for backend in plan.backends.snapshot().iter() {
             let servers = backend.servers.load();
@@ -67,6 +75,21 @@ impl Roles {
         roles
     }
 
+    /// Returns whether `server` is down only because the one `usable` server of its HTTP backend is the leader.
+    pub(super) fn is_standby(&self, backend: &Backend, server: &Server, usable: usize) -> bool {
+        backend.mode == Mode::Http && usable == 1 && self.responds_as_standby(server) == Some(true)
+    }
+
+    /// Returns `None` if the check of `server` is not known to select a leader.
+    fn responds_as_standby(&self, server: &Server) -> Option<bool> {
+        let check = self.leader_checks.get(&server.backend.to_string())?;
+        let report = server.check.as_ref()?.last().report.clone();
+        Some(
+            matches!(report.status, Status::L7Status | Status::L7Response)
+                && check.is_standby_status(report.code),
+        )
+    }
+
     /// Returns whether `backend` only holds checks, for rules with `nbsrv` or servers with `track`.
     pub(super) fn only_checks(&self, backend: &Backend) -> bool {
         self.routed.as_ref().is_some_and(|routed| !routed.contains(&backend.name))
@@ -79,6 +102,9 @@ impl Roles {
 
     /// Returns whether a server that [has declined](has_declined) is healthy, given its backend's `usable` servers.
     pub(super) fn has_other_role(&self, server: &Server, usable: usize) -> bool {
+        if self.responds_as_standby(server) == Some(false) {
+            return false;
+        }
         // If there are backends for several roles, every healthy server has one of them.
         self.hosts
             .get(&address(server))
