@@ -226,6 +226,12 @@ impl Files {
         self.staging().version
     }
 
+    /// Returns what the status checks in the running configuration.
+    #[doc(hidden)]
+    pub fn status_coverage(&self) -> Vec<String> {
+        self.0.stage.get().map(|stage| lb_core::status::checked(&stage.plan())).unwrap_or_default()
+    }
+
     /// Returns the running configuration's settings for the status.
     #[doc(hidden)]
     pub fn status_settings(&self) -> Option<Arc<lb_core::status::Settings>> {

@@ -65,6 +65,8 @@ pub struct Overview {
     problems: Vec<Problem>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     silenced: Vec<Problem>,
+    #[serde(default)]
+    checked: Vec<String>,
     nodes: Vec<Node>,
     pub vips: Vec<Vip>,
     /// The holder of an address that only a script moves, in a cluster without VIPs.
@@ -184,6 +186,7 @@ impl Overview {
             is_member: votes && report.quorum && matches!(report.role, "leader" | "follower"),
             problems: Vec::new(),
             silenced: Vec::new(),
+            checked: observer.files.status_coverage(),
             vips: vips.collect(),
             scripted,
             nodes,
@@ -204,7 +207,7 @@ impl Overview {
             all = vec![Problem::critical(codes::NODE_REMOVED, &report.node, text)];
             overview.nodes.retain(|node| node.name == report.node);
         }
-        let status::Report { state, problems, silenced } =
+        let status::Report { state, problems, silenced, .. } =
             status::Report::new(all, observer.files.status_settings().as_deref());
         // Scripts take the critical state of a cluster for the loss of a VIP or of the quorum.
         let is_outage = |problem: &Problem| problem.severity == State::Critical && problem.nodes.is_empty();
@@ -380,6 +383,9 @@ impl fmt::Display for Overview {
                 row.iter().enumerate().map(|(column, cell)| format!("{cell:0$}", width(column))).collect();
             writeln!(f, "{}", line.trim_end())?;
         }
+        if self.problems.is_empty() && !self.checked.is_empty() {
+            writeln!(f, "Checked: {}.", self.checked.join(", "))?;
+        }
         writeln!(f, "Recent events on {}:", self.node)?;
         self.events.iter().try_for_each(|event| writeln!(f, "  {} {}", event.at, event.text))
     }
@@ -400,6 +406,7 @@ mod tests {
             is_member: true,
             problems: Vec::new(),
             silenced: Vec::new(),
+            checked: Vec::new(),
             nodes: Vec::new(),
             vips: Vec::new(),
             scripted: None,

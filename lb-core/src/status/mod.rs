@@ -5,6 +5,7 @@
 
 mod capacity;
 mod certificates;
+mod coverage;
 mod files;
 mod leader_check;
 pub mod load;
@@ -15,6 +16,7 @@ mod settings;
 mod shortage;
 mod traffic;
 
+pub use coverage::checked;
 pub use report::{Report, merge};
 pub(crate) use sampler::Sampler;
 pub use settings::{Settings, serves_api};
@@ -166,7 +168,8 @@ pub fn report(context: &Context) -> impl Future<Output = Report> + Send + use<> 
         };
         let is_of_cluster = |problem: &&Problem| codes::OF_NODE.iter().all(|code| code.name != problem.code);
         LATEST.lock().of_cluster = all.iter().filter(is_of_cluster).cloned().collect();
-        Report::new(all, Settings::of(&stage.plan()).as_deref())
+        let plan = stage.plan();
+        Report { checked: checked(&plan), ..Report::new(all, Settings::of(&plan).as_deref()) }
     }
 }
 

@@ -13,6 +13,9 @@ pub struct Report {
     pub problems: Vec<Problem>,
     /// These do not affect the state.
     pub silenced: Vec<Problem>,
+    /// Phrases such as "2 frontends". Versions up to 0.5 have none.
+    #[serde(default)]
+    pub checked: Vec<String>,
 }
 
 impl Report {
@@ -20,7 +23,12 @@ impl Report {
         let (silenced, mut problems): (Vec<_>, Vec<_>) =
             all.into_iter().partition(|problem| settings.is_some_and(|settings| settings.silences(problem)));
         problems.sort_by_key(|problem| std::cmp::Reverse(problem.severity));
-        Self { state: problems.first().map_or(State::Ok, |problem| problem.severity), problems, silenced }
+        Self {
+            state: problems.first().map_or(State::Ok, |problem| problem.severity),
+            problems,
+            silenced,
+            checked: Vec::new(),
+        }
     }
 }
 
@@ -52,6 +60,9 @@ impl fmt::Display for Report {
             count => format!("{count} problems"),
         };
         writeln!(f, "{}: {count}", self.state.word())?;
+        if self.problems.is_empty() && !self.checked.is_empty() {
+            writeln!(f, "Checked: {}.", self.checked.join(", "))?;
+        }
         for Problem { severity, text, code, object, since, remedy, nodes } in &self.problems {
             let start = since.and_then(|time| jiff::Timestamp::from_second(time.cast_signed()).ok());
             let start = start.map(|time| format!(", since {time}")).unwrap_or_default();

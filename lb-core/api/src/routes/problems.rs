@@ -32,6 +32,8 @@ record! {
         state: String = STATE,
         problems: Vec<Entry>,
         silenced: Vec<Entry>,
+        /// What the responding node has checked, as phrases.
+        checked: Vec<String>,
     }
 
     pub(super) struct Row {
@@ -82,9 +84,9 @@ async fn problems(call: &Call) -> Result {
         since,
         nodes,
     };
-    let Report { state, problems, silenced } = status::report(&call.context).await;
+    let Report { state, problems, silenced, checked } = status::report(&call.context).await;
     let [problems, silenced] = [problems, silenced].map(|all| all.into_iter().map(entry).collect());
-    reply(Problems { state: state.word().to_lowercase(), problems, silenced })
+    reply(Problems { state: state.word().to_lowercase(), problems, silenced, checked })
 }
 
 impl Row {
