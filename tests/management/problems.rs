@@ -295,6 +295,7 @@ fn faults_of_other_nodes() {
     status.is_clear();
     third.run("lb ctl @local disable frontend web");
     first.wait_for("lb status", 2, "frontend-stopped web, on lb3");
+    first.wait_for("lb cluster status", 1, ": CRITICAL");
     third.run("lb ctl @local enable frontend web");
     status.is_clear();
     third.crash();

@@ -209,10 +209,15 @@ impl Overview {
         }
         let status::Report { state, problems, silenced, .. } =
             status::Report::new(all, observer.files.status_settings().as_deref());
-        // Scripts take the critical state of a cluster for the loss of a VIP or of the quorum.
+        Self { state, problems, silenced, ..overview }
+    }
+
+    /// Returns the exit code of `lb cluster status`. Scripts take 2 for the loss of a VIP or of the quorum.
+    #[doc(hidden)]
+    pub fn exit_code(&self) -> u8 {
         let is_outage = |problem: &Problem| problem.severity == State::Critical && problem.nodes.is_empty();
-        overview.state = if problems.iter().any(is_outage) { state } else { state.min(State::Warning) };
-        Self { problems, silenced, ..overview }
+        let limit = if self.problems.iter().any(is_outage) { State::Critical } else { State::Warning };
+        self.state.min(limit) as u8
     }
 
     /// Returns whether nodes other than `name` hold all addresses.

@@ -13,7 +13,7 @@ Usage: lb cluster status [-f FILE] [--socket ADDRESS] [--json] [--watch]
 Queries all nodes, and shows their state, the VIPs, recent events and any problems.
     --watch  keep running, and show each change; with --json, one line each
 
-Exit code: 0 all is well; 1 warning; 2 a VIP is down or there is no quorum; 3 no answer from this node.
+Exit code: 0 all is well; 1 a problem; 2 a VIP is down or there is no quorum; 3 no answer from this node.
 ";
 
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -60,7 +60,7 @@ pub(super) fn run(words: &[String]) -> Fallible<u8> {
         let text = render(&status);
         let has_reader = text == shown || write!(stdout(), "{clear}{text}").is_ok();
         if !watches || !has_reader {
-            return Ok(status.map_or(3, |status| status.state as u8));
+            return Ok(status.map_or(3, |status| status.exit_code()));
         }
         shown = text;
         std::thread::sleep(WATCH_INTERVAL);
