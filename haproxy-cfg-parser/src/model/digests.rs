@@ -8,6 +8,8 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 #[doc(hidden)]
 pub struct SectionDigests {
     pub by_name: BTreeMap<String, SectionDigest>,
+    /// Covers the lines outside the `cluster` section before variables are expanded, and the files read for them.
+    pub text_hash: u64,
     /// The name of the section that is being parsed, and which of its parts count.
     current: (String, Recorded),
 }
@@ -43,6 +45,13 @@ impl SectionDigests {
         self.current = (name.to_owned(), recorded);
     }
 
+    /// Adds a line as it is written, even if an `.if` block skips it.
+    pub(crate) fn add_text(&mut self, line: &str, is_header_or_directive: bool) {
+        if is_header_or_directive || self.current.1 != Recorded::Nothing {
+            self.text_hash = xxh3_64_with_seed(line.trim().as_bytes(), self.text_hash);
+        }
+    }
+
     pub(crate) fn add_line<'a>(&mut self, words: impl Iterator<Item = &'a str>) {
         let (name, recorded) = &self.current;
         if matches!(recorded, Recorded::Nothing | Recorded::Files) {
@@ -61,6 +70,7 @@ impl SectionDigests {
     pub(crate) fn add_file(&mut self, content: &[u8]) {
         let (name, recorded) = &self.current;
         if *recorded != Recorded::Nothing {
+            self.text_hash = xxh3_64_with_seed(content, self.text_hash);
             let new = || SectionDigest { is_proxy: true, ..SectionDigest::default() };
             let digest = self.by_name.entry(name.clone()).or_insert_with(new);
             digest.hash = xxh3_64_with_seed(content, digest.hash);

@@ -164,6 +164,7 @@ fn file(cx: &mut Cx<'_>, sections: &mut Sections, source: &Source) {
             });
         }
         let Some(first) = words.first() else { continue };
+        cx.digests.get_mut().add_text(&text, starts_section(&first.text) || first.text.starts_with('.'));
         if first.text.starts_with('.') && preprocessor_directive(cx, &mut blocks, &words) {
             continue;
         }

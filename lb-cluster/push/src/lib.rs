@@ -266,6 +266,12 @@ impl Files {
         move |list| index.find(list).is_some()
     }
 
+    /// Returns a hash of the running configuration before its variables were expanded.
+    #[doc(hidden)]
+    pub fn text_hash(&self) -> Option<u64> {
+        Some(self.0.stage.get()?.plan().config.digests.text_hash)
+    }
+
     /// Returns the hashes of the loaded TLS files. Beyond a size limit, the rest share one entry.
     #[doc(hidden)]
     pub fn tls_files(&self) -> std::collections::BTreeMap<String, u64> {

@@ -41,6 +41,8 @@ enum Message {
     TlsFiles,
     /// Requests whether the node can connect to the sender. Versions up to 0.4 refuse it.
     CallBack,
+    /// Requests the hash of the configuration as it is written. Versions up to 0.5 refuse it.
+    TextHash,
 }
 
 pub(crate) struct Management {
@@ -156,6 +158,7 @@ impl Management {
             defects: defects.unwrap_or_default(),
             is_provisional: self.observer.flags.is_provisional.load(Ordering::Relaxed),
             other_files: Vec::new(),
+            has_same_text: false,
             traffic: None,
         }
     }
@@ -191,6 +194,9 @@ impl Management {
                 let differs =
                     |(name, hash): &(String, u64)| own_files.get(name).is_some_and(|own| own != hash);
                 findings.other_files = theirs.into_iter().filter(differs).map(|(name, _)| name).collect();
+            }
+            if let Ok(Some(theirs)) = call::<Option<u64>>(&mut link, &Message::TextHash, ANSWER_TIMEOUT).await {
+                findings.has_same_text = self.observer.files.text_hash() == Some(theirs);
             }
             findings.traffic = self.traffic_problems(&node.name).await;
             Ok((description, findings))
@@ -228,6 +234,7 @@ impl raft::Manager for Management {
                 let answer = query_description(&mut link?).await;
                 encode(&!matches!(answer, Err(NoAnswer::Unreachable)))
             }
+            Message::TextHash => encode(&self.observer.files.text_hash()),
             Message::TlsFiles => encode(&self.observer.files.tls_files()),
             Message::Directory => encode(&self.pins()?.trust().directory),
             Message::Admit => encode(&self.admit(&peer.name).await?),

@@ -50,6 +50,9 @@ pub(crate) struct Findings {
     /// The TLS files whose contents differ from those on the reporting node.
     #[serde(skip)]
     pub(crate) other_files: Vec<String>,
+    /// Whether its configuration has the reporting node's text, so that only variables make its proxies differ.
+    #[serde(skip)]
+    pub(crate) has_same_text: bool,
     /// The problems of the proxy, if the node has reported them.
     #[serde(skip)]
     pub(crate) traffic: Option<Vec<Problem>>,
@@ -153,6 +156,7 @@ impl Overview {
                     differences: differences
                         .iter()
                         .filter(|one| one.node == node.name)
+                        .filter(|one| !findings.has_same_text || !is_proxy(&one.section))
                         .map(|one| one.section.clone())
                         .chain(findings.other_files.iter().cloned())
                         .collect(),
@@ -336,6 +340,11 @@ impl Node {
         .chain(self.findings.problems.iter().cloned())
         .collect()
     }
+}
+
+/// Returns whether a compared `section` is a proxy, as opposed to a list, a VIP or an `@local` change.
+fn is_proxy(section: &str) -> bool {
+    matches!(section.split_once(' '), Some(("frontend" | "backend" | "listen", _)))
 }
 
 /// Joins the first few names, or returns `None` if there are none.
