@@ -41,6 +41,9 @@ impl Files {
             version.withdrawn = cancelled;
         } else if change.config.is_none() {
             self.require_support_of(&sent.files).await?;
+            if !change.force {
+                self.require_sound_chains(&running, &sent.files).await?;
+            }
             version.withdrawn = self.withdrawn(&running, &sent, &lists, own.lines).await;
             self.add_stored(&mut version, sent.files, &lists).await;
         } else {
@@ -121,6 +124,27 @@ impl Files {
                 version.store(&name, Some(renewed), false);
             }
         }
+    }
+
+    /// Fails if one of `files` replaces a working certificate with one that clients reject. The trial of a store is
+    /// too short to show that.
+    async fn require_sound_chains(
+        &self,
+        running: &Composition,
+        files: &deploy::Files,
+    ) -> Result<(), DeployError> {
+        let now = lb_core::problems::unix_seconds().cast_signed();
+        for (name, content) in files {
+            let Some(new) = content.as_deref().filter(|new| deploy::is_pem(new)) else { continue };
+            let old = self.base(running, name).await.unwrap_or_default();
+            if let Some(defect) = lb_core::tls::audit::regression(new, &old, now) {
+                let cause = defect.describe(name);
+                return Err(Rejected(format!(
+                    "Nothing was changed, because clients would reject the certificate. {cause} Use 'force' to store it anyway."
+                )));
+            }
+        }
+        Ok(())
     }
 
     /// Fails if a node would not write one of `files` where the configuration reads it.

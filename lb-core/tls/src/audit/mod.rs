@@ -72,7 +72,9 @@ impl Defect {
 pub fn regression(new: &[u8], old: &[u8], now: i64) -> Option<Defect> {
     let new = certificates(new).ok()?;
     let old = certificates(old).ok()?;
-    if old.is_empty() || of_chain(&old, &[], now).is_some_and(|defect| defect.is_fatal) {
+    // A CA file is no chain, and its certificates have no host names.
+    let is_chain = old.first()?.subject_alt_names().is_some();
+    if !is_chain || of_chain(&old, &[], now).is_some_and(|defect| defect.is_fatal) {
         return None;
     }
     of_chain(&new, &old, now).filter(|defect| defect.is_fatal)

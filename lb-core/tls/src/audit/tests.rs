@@ -5,6 +5,7 @@ use openssl::asn1::{Asn1Object, Asn1OctetString, Asn1Time};
 use openssl::ec::{EcGroup, EcKey};
 use openssl::hash::MessageDigest;
 use openssl::pkey::PKey;
+use openssl::x509::extension::SubjectAlternativeName;
 use openssl::x509::{X509Extension, X509Name};
 use std::ops::Range;
 
@@ -29,6 +30,11 @@ fn issue(subject: &str, issuer: &str, days: Range<i64>) -> X509 {
     builder.set_pubkey(&key).unwrap();
     builder.set_not_before(&Asn1Time::from_unix(NOW + days.start * DAY).unwrap()).unwrap();
     builder.set_not_after(&Asn1Time::from_unix(NOW + days.end * DAY).unwrap()).unwrap();
+    if subject == "site" {
+        let names =
+            SubjectAlternativeName::new().dns(subject).build(&builder.x509v3_context(None, None)).unwrap();
+        builder.append_extension(names).unwrap();
+    }
     if issuer == "public" {
         let kind = Asn1Object::from_str("2.5.29.32").unwrap();
         let policy =
