@@ -262,6 +262,56 @@ fn a_backend_without_discovered_servers_is_down() {
 }
 
 #[test]
+#[ignore = "runs with ./tests/run --all"]
+fn dead_protections_are_reported_without_health_checks() {
+    let mut site = Site::new();
+    site.write(
+        "waf.conf",
+        "[waf]
+        spoe-agent waf
+            messages request
+            use-backend agents
+        spoe-message request
+            event on-frontend-http-request\n",
+    );
+    site.start(
+        "global
+            localpeer here
+        peers mesh
+            peer here <1>
+            peer gone 127.0.0.1:1
+        ring events
+            server collector 127.0.0.1:1
+        frontend shop
+            bind <0>
+            stick-table type integer size 1 nopurge peers mesh
+            filter spoe engine waf config waf.conf
+            http-request track-sc0 rand
+            http-request forward-auth logins
+        backend agents
+            mode tcp
+            retries 0
+            server gone 127.0.0.1:1
+        backend logins
+            retries 0
+            server gone 127.0.0.1:1",
+    );
+    let running = Arc::new(());
+    send_traffic(site.at[0], &running);
+
+    let status = Status(&|| site.cli("show problems json"));
+    for expected in [
+        "table-full shop",
+        "service-failing agents",
+        "service-failing logins",
+        "service-failing events",
+        "peer-down mesh/gone",
+    ] {
+        status.wait(expected, |lines| lines.iter().any(|line| line.starts_with(expected)));
+    }
+}
+
+#[test]
 fn files_are_unchecked_while_the_monitor_does_not_respond() {
     let site = Site::running("frontend shop\n bind <0>");
     let status = Status(&|| site.cli("show problems json"));
