@@ -32,8 +32,11 @@ class Change:
 def undo(changes, content, skipped):
     """Rule 3: returns `content` without these changes, and the same with the commands that they had ended."""
     in_force = content
+    changed_later = set()
     for change in reversed(changes):
-        changed_later = differences(change.after, content)
+        if change.before == change.after:
+            continue
+        changed_later |= differences(change.after, content)
         keys = differences(change.before, change.after) - changed_later - skipped
         content = take(content, change.before, keys)
         in_force = take(in_force, change.in_force, keys)
