@@ -7,10 +7,10 @@ use super::writer::Order;
 use super::{Files, MAX_TEXT, follow, list};
 use crate::merge::notes;
 use crate::merge::version::{self, ByList, Composition};
-use crate::merge::{Content, Difference, Lists, is_renewal};
+use crate::merge::{Content, Difference, Lists, is_renewal, is_self_contained};
 use crate::messages::config::ConfigRequest;
 use lb_core::admin::deploy::DeployError::{self, Rejected, Unavailable};
-use lb_core::admin::deploy::{self, Bundle, Deployment, MAX_FILES, ORIGINS, Selection, outside_path};
+use lb_core::admin::deploy::{self, Bundle, Deployment, MAX_FILES, ORIGINS, Selection, is_pem, outside_path};
 use lb_core::admin::management;
 use std::collections::BTreeSet;
 
@@ -54,7 +54,7 @@ impl Files {
             self.add_pushed(&mut version, sent.files, &in_place, change.force, &lists).await?;
             if !change.force {
                 version.withdrawn = withdrawn;
-                self.add_renewals(&mut version, own).await;
+                self.add_renewals(&mut version, &running, own).await;
             }
             kept = notes::kept(&version, &names);
             removed = notes::removed(&running, &version, &lists.names);
@@ -111,11 +111,9 @@ impl Files {
         withdrawn
     }
 
-    /// Adds the later certificates and CRLs that the nodes of a cluster have.
-    async fn add_renewals(&self, version: &mut Composition, own: LocalEdits) {
-        if self.node().is_none() {
-            return;
-        }
+    /// Adds the later certificates and CRLs that the nodes have.
+    async fn add_renewals(&self, version: &mut Composition, running: &Composition, mut own: LocalEdits) {
+        own.renewals.extend(self.unpushed_certificates(version, running).await);
         let answers = download_from_voters(self, ConfigRequest::LocalEdits).await;
         let reports =
             answers.iter().filter_map(|(_, answer)| postcard::from_bytes::<LocalEdits>(answer.bytes()?).ok());
@@ -145,6 +143,31 @@ impl Files {
             }
         }
         Ok(())
+    }
+
+    /// Returns this node's differing copies of the PEM files that `version` is the first to have. [`LocalEdits`] lacks
+    /// them, because it compares with the `running` version.
+    async fn unpushed_certificates(
+        &self,
+        version: &Composition,
+        running: &Composition,
+    ) -> Vec<(String, Vec<u8>)> {
+        let is_new = |name: &&String| running.text(name).is_none() && version.text(name).is_some_and(is_pem);
+        let names: Vec<String> = version.files.keys().filter(is_new).cloned().collect();
+        if names.is_empty() {
+            return Vec::new();
+        }
+
+        // If they are too large to read, the installation still keeps the later ones on this node.
+        let stored = self.fetch(Selection::Named(names)).await.unwrap_or_default();
+        let mut certificates = Vec::new();
+        for (name, content) in stored.bundle.files {
+            let Some(pem) = content else { continue };
+            if version.text(&name) != Some(pem.as_slice()) && is_self_contained(&pem) {
+                certificates.push((name, pem));
+            }
+        }
+        certificates
     }
 
     /// Fails if a node would not write one of `files` where the configuration reads it.

@@ -13,7 +13,7 @@ pub(crate) mod undo;
 pub(crate) mod version;
 
 pub(crate) use list::{Difference, Lists};
-pub(crate) use renewal::is_renewal;
+pub(crate) use renewal::{is_renewal, is_self_contained};
 
 /// A file's bytes, or `None` if it does not exist.
 pub(crate) type Content = Option<Vec<u8>>;

@@ -31,6 +31,13 @@ fn an_edit_from_before_the_first_push_never_counts_as_pushed() {
     }
 }
 
+#[test]
+#[ignore = "runs with ./tests/run --all"]
+fn a_version_has_the_renewal_that_its_push_has_kept() {
+    let round = "renew 1; push 1; push 1; rollback 1 1 --force";
+    assert_model_holds(&["--replay", &format!("{round}; {round}")]);
+}
+
 fn assert_model_holds(options: &[&str]) {
     let Some(python) = PYTHON.require() else { return };
     let Some(_) = OPENSSL.require() else { return };

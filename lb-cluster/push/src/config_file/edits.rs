@@ -2,11 +2,9 @@
 
 use super::super::MAX_TEXT;
 use super::ConfigFile;
-use crate::merge::{Content, Difference, is_renewal};
+use crate::merge::{Content, Difference, is_renewal, is_self_contained};
 use crate::messages::config::CHUNK_SIZE;
 use lb_core::admin::deploy::{Bundle, Files};
-use openssl::pkey::PKey;
-use openssl::x509::X509Crl;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -113,9 +111,4 @@ impl ConfigFile {
         }
         postcard::to_allocvec(&edits).unwrap_or_default()
     }
-}
-
-/// A certificate whose key is in another file cannot be replaced alone.
-fn is_self_contained(pem: &[u8]) -> bool {
-    X509Crl::from_pem(pem).is_ok() || PKey::private_key_from_pem_passphrase(pem, b"").is_ok()
 }

@@ -1,5 +1,6 @@
 //! Compares the ages of certificates and CRLs.
 
+use openssl::pkey::PKey;
 use openssl::x509::{X509, X509Crl};
 use std::collections::BTreeSet;
 
@@ -23,4 +24,9 @@ pub(crate) fn is_renewal(new: &[u8], old: &[u8]) -> bool {
     let is_later = new.not_before() > old.not_before()
         || new.not_before() == old.not_before() && new.not_after() > old.not_after();
     is_same_site && is_later
+}
+
+/// A certificate whose key is in another file cannot be replaced alone.
+pub(crate) fn is_self_contained(pem: &[u8]) -> bool {
+    X509Crl::from_pem(pem).is_ok() || PKey::private_key_from_pem_passphrase(pem, b"").is_ok()
 }
