@@ -328,7 +328,12 @@ fn faults_of_other_nodes() {
     let nodes = [1, 2, 3].map(|number| Machine::new(&format!("lb{number}"), network.host(number), None));
     let [first, second, third] = &nodes;
     let vip = network.host(100);
-    first.configure(&format!("listen web\n bind {vip}:8080\n http-request return status 200\n"));
+    // Each node has its own value of the variable.
+    first.configure(&format!(
+        "listen web
+            bind {vip}:8080
+            http-request return status 200 hdr x-directory \"$TMPDIR\"\n"
+    ));
     first.init(&format!("--vip {vip}"));
     second.join(first);
     third.join(first);
