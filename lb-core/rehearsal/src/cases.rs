@@ -56,11 +56,31 @@ struct Expectation {
 struct Verdict {
     name: String,
     failures: Vec<String>,
-    /// Whether the case depends on an absent file or variable, which `failures` then names.
+    /// Whether the case depends on something that `failures` then names, such as an absent file.
     is_unknown: bool,
     assumptions: Vec<String>,
     /// The arguments of `lb explain`.
     arguments: String,
+    /// The assumed counters in which the request does not count, each with the rules that may count other requests.
+    #[serde(skip)]
+    counted_by: Vec<(String, Vec<Place>)>,
+}
+
+impl Verdict {
+    /// Withdraws a pass that rests on a counter which no case has shown to count.
+    fn check_counters(&mut self, reached: &HashSet<Place>) {
+        for (name, rules) in &self.counted_by {
+            if let Some(first) = rules.first()
+                && self.failures.is_empty()
+                && !rules.iter().any(|rule| reached.contains(rule))
+            {
+                self.is_unknown = true;
+                self.failures.push(format!(
+                    "the result is unknown, because no case counts in {name}; add one that matches {first}"
+                ));
+            }
+        }
+    }
 }
 
 impl Expectation {
@@ -218,6 +238,7 @@ impl Case {
             name: name.unwrap_or_else(|| request.arguments()),
             failures: expect.check(&result, false),
             is_unknown: false,
+            counted_by: result.hops().flat_map(|hop| hop.counted_by.clone()).collect(),
             assumptions: result
                 .assumptions
                 .iter()
@@ -257,6 +278,9 @@ impl Case {
                 Filled::Unknown => _ = unknown.insert(cache::CONTENTS.into()),
                 Filled::Differs(hit) => {
                     let failures = expect.check(&hit.result, true);
+                    if !failures.is_empty() {
+                        verdict.assumptions.push(format!("the request arrives {}", hit.condition()));
+                    }
                     verdict
                         .failures
                         .extend(failures.iter().map(|failure| format!("with a filled cache: {failure}")));
@@ -290,6 +314,8 @@ pub fn test(subject: &Subject, text: &str) -> Result<Report, String> {
     if verdicts.is_empty() || !errors.is_empty() {
         return Err(if errors.is_empty() { "There is no [[case]].".into() } else { errors });
     }
+    verdicts.iter_mut().for_each(|verdict| verdict.check_counters(&reached));
+
     let mut places: Vec<_> = rule_lines(&subject.config)
         .into_iter()
         .map(|line| line.place)
@@ -306,7 +332,7 @@ pub fn test(subject: &Subject, text: &str) -> Result<Report, String> {
 
 fn summary(verdicts: &[Verdict], unreached: &[String], failed: usize) -> String {
     let mut text = String::new();
-    for Verdict { name, failures, is_unknown, assumptions, arguments } in verdicts {
+    for Verdict { name, failures, is_unknown, assumptions, arguments, .. } in verdicts {
         text += &format!(
             "{} {name}\n",
             if failures.is_empty() {

@@ -21,8 +21,8 @@ const GENERAL_PURPOSE: &[Data] = &[Data::Gpc, Data::Gpc0, Data::Gpc1, Data::Gpt,
 /// Whether a counter that a request reads can grow.
 enum Growth {
     Possible,
-    /// Only other requests or peers can raise it.
-    Foreign,
+    /// Only other requests can raise it, through one of these `track-sc` rules. Without a rule, peers do.
+    Foreign(Vec<Place>),
     Impossible(&'static str),
 }
 
@@ -33,8 +33,8 @@ pub(crate) struct Preset {
     place: Place,
     counter: Counter,
     amount: i64,
-    /// Whether the request reads the counter without counting in it.
-    is_foreign: bool,
+    /// The rules that count for other requests, if this one only reads the counter.
+    other_writers: Option<Vec<Place>>,
 }
 
 impl Preset {
@@ -46,9 +46,10 @@ impl Preset {
     }
 
     pub(crate) fn apply(&self) {
-        if self.is_foreign {
+        if let Some(rules) = &self.other_writers {
             let text = format!("other traffic has raised {}; this request does not count", self.name);
             assume(None, &self.place, text);
+            SCENE.with_borrow_mut(|scene| scene.counted_by.insert(self.name.clone(), rules.clone()));
         }
         let Counter { table, key, data, index, .. } = &self.counter;
         if self.amount != 0
@@ -83,7 +84,7 @@ pub(crate) fn request(
     };
     let actual = actual.and_then(Sample::to_int).unwrap_or(0);
     let amount = assumed.saturating_sub(actual).saturating_mul(counter.unit);
-    let preset = Preset { name: name.into(), place: place.clone(), counter, amount, is_foreign: false };
+    let preset = Preset { name: name.into(), place: place.clone(), counter, amount, other_writers: None };
     SCENE.with_borrow_mut(|scene| scene.presets.push(preset));
 }
 
@@ -104,7 +105,7 @@ impl Subject {
         for preset in SCENE.with_borrow_mut(|scene| std::mem::take(&mut scene.presets)) {
             match self.growth(&preset.counter, result) {
                 Growth::Possible => possible.push(preset),
-                Growth::Foreign => possible.push(Preset { is_foreign: true, ..preset }),
+                Growth::Foreign(rules) => possible.push(Preset { other_writers: Some(rules), ..preset }),
                 Growth::Impossible(reason) => note_ineffective(&preset.name, &preset.place, reason),
             }
         }
@@ -122,22 +123,26 @@ impl Subject {
         }
 
         let must_count = PER_REQUEST.contains(data) && !result.is_rejected();
-        match table.find(key).and_then(|entry| table.read(&entry, *data, *index)) {
-            Some(value) if value > 0 || !must_count => Growth::Possible,
-            _ if self.has_other_writers(table, result) => Growth::Foreign,
-            Some(_) => Growth::Impossible("the rule that tracks its entry does not count that event"),
-            None => Growth::Impossible("no rule tracks that key in its table"),
-        }
+        let reason = match table.find(key).and_then(|entry| table.read(&entry, *data, *index)) {
+            Some(value) if value > 0 || !must_count => return Growth::Possible,
+            Some(_) => "the rule that tracks its entry does not count that event",
+            None => "no rule tracks that key in its table",
+        };
+        self.other_writers(table, result).map_or(Growth::Impossible(reason), Growth::Foreign)
     }
 
-    /// Returns whether peers, or rules that the request has not matched, can count in `table`.
-    fn has_other_writers(&self, table: &Table, result: &Explanation) -> bool {
+    /// Lists the rules for `table` that the request has not matched. Returns `None` if neither rules nor peers remain.
+    fn other_writers(&self, table: &Table, result: &Explanation) -> Option<Vec<Place>> {
         let mut rules = rule_lines(&self.config);
         rules.retain(|line| tracks_in(line, table));
-        let has_matched = |line: &RuleLine<'_>| result.matches().any(|step| step.place == *line.place);
         let mut tables = self.plan.tables.all().iter();
         let is_copy = tables.any(|other| other.spec.write_to.as_ref() == Some(&table.spec.name));
         let has_peers = table.spec.peers.is_some() || table.spec.name.contains('/');
-        is_copy || has_peers && rules.is_empty() || !rules.iter().all(has_matched)
+        if is_copy || has_peers && rules.is_empty() {
+            return Some(Vec::new());
+        }
+
+        rules.retain(|line| result.matches().all(|step| step.place != *line.place));
+        if rules.is_empty() { None } else { Some(rules.iter().map(|line| line.place.clone()).collect()) }
     }
 }

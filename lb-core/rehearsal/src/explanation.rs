@@ -27,6 +27,9 @@ pub(crate) struct Explanation {
     pub(crate) assumptions: Vec<Assumption>,
     /// The supplied values that nothing has read.
     pub(crate) unused: Vec<String>,
+    /// The assumed counters in which the request does not count, each with the rules that may count other requests.
+    #[serde(skip)]
+    pub(crate) counted_by: BTreeMap<String, Vec<Place>>,
     /// The supplied values that this request cannot have, each with the reason.
     pub(crate) ineffective: BTreeMap<String, &'static str>,
     /// The error about a supplied value of the wrong type.

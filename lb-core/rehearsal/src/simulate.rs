@@ -124,6 +124,7 @@ impl Subject {
         result.error = scene.error;
         result.ineffective = scene.ineffective;
         result.cache_lookup = scene.cache_lookup;
+        result.counted_by = scene.counted_by;
         result.tracked = scene.tracked;
         result.assumptions = scene.assumptions;
         result.unknown.extend(scene.unknown);

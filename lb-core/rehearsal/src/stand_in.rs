@@ -69,6 +69,8 @@ pub(crate) struct Scene {
     pub(crate) assumptions: Vec<Assumption>,
     /// The counters that were read, and for which the user has supplied values.
     pub(crate) presets: Vec<Preset>,
+    /// The assumed counters in which the request does not count, each with the rules that may count other requests.
+    pub(crate) counted_by: BTreeMap<String, Vec<Place>>,
     /// The supplied values that this request cannot have, each with the reason.
     pub(crate) ineffective: BTreeMap<String, &'static str>,
     /// Whether a script, an agent or a lookup may have set variables.
