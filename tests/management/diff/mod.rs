@@ -40,6 +40,11 @@ const FILES: [(&str, &str); 3] = [
     ("office.lst", "172.16.0.0/12\n"),
     ("sites.map", "www.test www\napi.test api\n"),
 ];
+const INSTALLED: &str = "listen web
+    bind :80
+    tcp-request connection reject if { src -f /absent/haproxy/lists/ban.lst }
+    server one 127.0.0.1:1
+";
 const DIFF: &str = "diff old/haproxy.cfg new/haproxy.cfg";
 
 /// Runs lb, and checks its exit code and parts of its output.
@@ -183,6 +188,8 @@ fn no_edit_is_hidden() {
 fn a_revision_has_its_own_lists() {
     let Some(git) = (lb_harness::debian::Tool { program: "git", package: "git" }).require() else { return };
     let site = edited("/12", "/16");
+    site.write("old/roles/haproxy.cfg", INSTALLED);
+    site.write("old/files/ban.lst", "10.0.0.1\n10.0.0.2\n");
     for words in
         ["init -q", "add old", "-c user.name=a -c user.email=a@a.test -c commit.gpgsign=false commit -qm a"]
     {
@@ -200,6 +207,44 @@ fn a_revision_has_its_own_lists() {
     run(&site, "diff --git HEAD old/haproxy.cfg", 1, &["Newly admitted:\n\n  --src 10.0.0.1"]);
     run(&site, "diff --git HEAD new/haproxy.cfg", 2, &["has no new/haproxy.cfg"]);
     run(&site, "diff --git absent old/haproxy.cfg", 2, &["absent"]);
+
+    run(&site, "diff --git HEAD old/roles/haproxy.cfg", 0, &["files/ban.lst' stands in"]);
+    site.write("old/files/ban.lst", "10.0.0.1\n");
+    run(&site, "diff --git HEAD old/roles/haproxy.cfg", 1, &["Newly admitted:\n\n  --src 10.0.0.2"]);
+}
+
+#[test]
+fn each_directory_has_its_own_installed_lists() {
+    let site = Site::new();
+    for (side, list) in [("old", "10.0.0.1\n"), ("new", "")] {
+        site.write(&format!("{side}/haproxy.cfg"), INSTALLED);
+        site.write(&format!("{side}/lists/ban.lst"), list);
+    }
+    run(&site, DIFF, 1, &["Newly admitted:\n\n  --src 10.0.0.1"]);
+}
+
+#[test]
+fn a_cache_before_a_refusal_admits_requests() {
+    const CACHE: &str = "http-request cache-use pages\n http-response cache-store pages";
+    let site = Site::new();
+    for (side, frontend, backend) in [("old", "", CACHE), ("new", CACHE, "")] {
+        let config = format!(
+            "cache pages
+                total-max-size 1
+            defaults
+                mode http
+            frontend web
+                bind :80
+                {frontend}
+                default_backend app
+            backend app
+                http-request deny unless {{ src 10.0.0.0/8 }}
+                {backend}
+                server one 127.0.0.1:1\n"
+        );
+        site.write(&format!("{side}/haproxy.cfg"), config);
+    }
+    run(&site, DIFF, 1, &["Newly admitted", "new: 200 from service cache"]);
 }
 
 #[test]

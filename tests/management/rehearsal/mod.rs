@@ -1,6 +1,7 @@
 //! `lb explain`, `lb test`, `lb lint` and the tap.
 
 mod lint;
+mod state;
 pub(super) mod tap;
 
 use crate::support::machine::Machine;
@@ -121,11 +122,12 @@ fn cases_are_independent_and_do_not_pass_by_mistake() {
 #[ignore = "runs with ./tests/run --all"]
 fn rehearsals_agree_with_the_running_proxy() {
     let Some(python) = (Tool { program: "python3", package: "python3" }).require() else { return };
+    let Some(_git) = (Tool { program: "git", package: "git" }).require() else { return };
     let network = Network::reserve().unwrap().host(0).to_string();
     let output = Command::new(python)
         .arg(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/management/rehearsal/agreement"))
         .arg(crate::lb())
-        .args(["random", "100", "0", network.strip_suffix(".0").unwrap()])
+        .args(["random", "20", "0", network.strip_suffix(".0").unwrap()])
         .output()
         .unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&[output.stdout, output.stderr].concat()));

@@ -1,0 +1,94 @@
+//! `lb test` with the state that earlier requests leave: counters, caches and lists.
+
+use super::expect_verdict;
+
+const PASSED: &str = "passed, 0 failed\n";
+
+#[test]
+fn an_assumed_counter_needs_an_entry_that_counts() {
+    const TABLE: &str = "stick-table type ip size 10 store http_req_rate(1h),sess_rate(1h),gpc0";
+    for (rule, fetch, code, part) in [
+        ("track-sc0 src", "sc0_http_req_rate", 0, PASSED),
+        ("track-sc0 src", "src,table_http_req_rate", 0, PASSED),
+        ("track-sc0 dst", "src_get_gpc0", 0, PASSED),
+        ("track-sc1 src", "sc0_http_req_rate", 1, "no rule has tracked that counter"),
+        ("track-sc0 src", "sc0_conn_rate", 1, "does not store that value"),
+        ("track-sc0 src", "sc0_sess_rate", 1, "does not count that event"),
+        ("track-sc0 dst", "src_http_req_rate", 1, "no rule tracks that key"),
+        ("track-sc0 src if { path /login }", "src_http_req_rate", 1, "no case counts"),
+    ] {
+        let proxy = format!(
+            "{TABLE}
+            http-request {rule}
+            http-request deny if {{ {fetch} eq 50 }}"
+        );
+        let name = fetch.trim_start_matches("src,");
+        expect_verdict(&proxy, &format!("url = 'a.test'\nassume.{name} = 50"), code, part);
+    }
+}
+
+#[test]
+fn every_rule_reads_the_assumed_counter() {
+    const PROXY: &str = "stick-table type ip size 10 store http_req_cnt
+        http-request track-sc0 src if { path /login }
+        http-request deny if { src,table_http_req_cnt gt 20 }
+        http-request deny deny_status 429 if { src_http_req_cnt gt 10 }";
+    const CASES: &str = "url = 'a.test'
+        assume.src_http_req_cnt = 50
+        expect.status = 403
+        [[case]]
+        url = 'a.test/login'
+        expect.status = 200";
+    expect_verdict(PROXY, CASES, 0, PASSED);
+}
+
+#[test]
+fn assumed_servers_and_certificates_follow_the_configuration() {
+    expect_verdict("", "url = 'a.test'\nassume.'nbsrv(web)' = 0\nexpect.status = 503", 0, PASSED);
+    const CASE: &str = "url = 'a.test'\nassume.ssl_c_used = 1\nexpect.status = 200";
+    expect_verdict("http-request deny unless { ssl_c_used }", CASE, 1, "requests no client certificate");
+}
+
+#[test]
+fn a_case_must_hold_with_a_filled_cache() {
+    const OFFICE: &str = "http-request deny unless { src 10.0.0.0/8 }";
+    const BYPASSED: &str = "with a filled cache: status is '200'";
+    let chained =
+        format!("server inner abns@inner send-proxy\nlisten inner\n bind abns@inner accept-proxy\n {OFFICE}");
+    for (frontend, backend, case, code, part) in [
+        ("", OFFICE, "", 1, BYPASSED),
+        ("", &chained, "", 1, BYPASSED),
+        (OFFICE, "", "", 0, PASSED),
+        ("", OFFICE, "response.headers = ['Cache-Control: private']", 0, PASSED),
+        ("", "http-request deny if { path / }", "", 0, PASSED),
+        ("", "http-request deny unless { req.hdr(key),crc32 7 }", "", 1, "UNKNOWN"),
+        ("", "", "expect.backend = 'app'", 0, PASSED),
+        ("use_backend staff if { cook(role) staff }", "", "expect.backend = 'app'", 1, "with a filled cache"),
+    ] {
+        let proxies = format!(
+            "http-request cache-use pages
+            {frontend}
+            http-response cache-store pages
+            default_backend app
+            cache pages
+                total-max-size 1
+            backend staff
+                server one 10.0.0.2:80
+            backend app
+                {backend}"
+        );
+        expect_verdict(&proxies, &format!("url = 'a.test'\n{case}"), code, part);
+    }
+}
+
+#[test]
+fn a_list_is_edited_for_one_request() {
+    const PROXY: &str = "http-request add-acl(virt@banned) %[src] if { path /trap }
+        http-request deny if { src -f virt@banned }";
+    const CASES: &str = "url = 'a.test/trap'
+        expect.status = 403
+        [[case]]
+        url = 'a.test'
+        expect.status = 200";
+    expect_verdict(PROXY, CASES, 0, PASSED);
+}
