@@ -11,8 +11,9 @@ use crate::request::{Experiment, Request, Url, value_of};
 use crate::simulate::Detail;
 use crate::stand_in::Assumption;
 use crate::subject::Subject;
-use haproxy_cfg_parser::model::Place;
+use haproxy_cfg_parser::model::{ActionArg, Place, Proxy};
 use lb_core::admin::broadcast::{discard_responses, free_discarded};
+use lb_proxy::rule::action::can_select;
 use lb_proxy::trace::RuleLine;
 use std::collections::{HashMap, HashSet, VecDeque};
 
@@ -45,6 +46,14 @@ fn is_in_url(field: &Field) -> bool {
         field,
         Field::Path | Field::Target | Field::Base | Field::Query | Field::Parameter(_) | Field::Host
     )
+}
+
+/// Returns the cache that `line` names, if its action is `action`.
+fn cache_name<'a>(line: &RuleLine<'a>, action: &str) -> Option<&'a String> {
+    match line.args.first() {
+        Some(ActionArg::Str(name)) if line.subject == action => Some(name),
+        _ => None,
+    }
 }
 
 /// Returns the backend whose server has received the request.
@@ -97,6 +106,16 @@ impl<'a> Search<'a> {
         })
     }
 
+    /// Lists the sections that store responses in a cache that the request uses.
+    fn writers(&self) -> Vec<&'a Proxy> {
+        let matched = self.matched_rules(self.cold);
+        let used = Vec::from_iter(matched.into_iter().filter_map(|line| cache_name(line, "cache-use")));
+        let lines = self.goals.lines.iter();
+        let stores =
+            lines.filter(|line| cache_name(line, "cache-store").is_some_and(|name| used.contains(&name)));
+        stores.map(|line| line.proxy).collect()
+    }
+
     fn push(&mut self, filler: Request) {
         if self.queued.len() < MAX_FILLERS && self.queued.insert(filler.clone()) {
             self.queue.push_back(filler);
@@ -116,8 +135,13 @@ impl<'a> Search<'a> {
         self.push(plain.clone());
 
         let subject = self.subject;
+        let writers = self.writers();
         for bind in entrances(subject) {
-            if self.cold.bind == Some(bind.place.to_string()) || subject.is_internal(bind) {
+            let Some(frontend) = subject.frontend(&bind.proxy) else { continue };
+            let can_store = writers.iter().any(|proxy| {
+                proxy.place == frontend.place || proxy.kind.is_backend() && can_select(frontend, proxy)
+            });
+            if !can_store || self.cold.bind == Some(bind.place.to_string()) || subject.is_internal(bind) {
                 continue;
             }
             for other in plain_requests(subject, bind) {
