@@ -25,6 +25,15 @@ fn alerts(diagnostics: &[Diagnostic]) -> String {
         .collect()
 }
 
+fn warning_lines(diagnostics: &[Diagnostic]) -> Vec<String> {
+    let warnings = diagnostics.iter().filter(|one| one.severity == Severity::Warning);
+    warnings
+        .map(|one| {
+            Vec::from_iter(one.message.lines().map(|line| line.trim_start_matches([' ', '|']))).join(" ")
+        })
+        .collect()
+}
+
 /// Describes the placeholder addresses of the host names in `networks`, in plain `patterns` and on `bind` lines.
 fn describe_hosts(
     statements: &[Statement],
@@ -73,8 +82,14 @@ fn attempt(sources: &[Source], world: &Offline<'_>, node: &impl Fn(&Config) -> O
     world.is_parsing.set(false);
     let networks = PATTERN_HOSTS.take();
     let options = compile::Options { threads: 1, maxconn: 1000, world, previous: None, held: &[] };
+    let mut warnings = warning_lines(&diagnostics);
     let plan = if diagnostics.iter().all(|one| one.severity != Severity::Alert) {
-        compile::compile(&Arc::new(isolate(config.clone(), node(&config))), &options).map(|(plan, _)| plan)
+        compile::compile(&Arc::new(isolate(config.clone(), node(&config))), &options).map(
+            |(plan, diagnostics)| {
+                warnings.extend(warning_lines(&diagnostics));
+                plan
+            },
+        )
     } else {
         Err(diagnostics)
     };
@@ -83,7 +98,7 @@ fn attempt(sources: &[Source], world: &Offline<'_>, node: &impl Fn(&Config) -> O
         Vec::from_iter(statements.iter().filter(|line| line.is_active && !line.words.is_empty()).cloned());
     let unresolved =
         plan.iter().flat_map(|plan| describe_hosts(&active, plan, &networks, patterns.clone())).collect();
-    Attempt { config, plan, statements, active, unresolved }
+    Attempt { config, plan, statements, active, unresolved, warnings }
 }
 
 struct Attempt {
@@ -92,6 +107,7 @@ struct Attempt {
     statements: Vec<Statement>,
     active: Vec<Statement>,
     unresolved: Vec<(Place, String)>,
+    warnings: Vec<String>,
 }
 
 /// Lists the lines for [`Subject::texts`].
@@ -134,8 +150,10 @@ impl Subject {
             absences: Default::default(),
         };
         let written = written::lines(sources);
-        let environment = HashMap::from_iter(world.env());
+        let mut environment: HashMap<String, String> = HashMap::from_iter(world.env());
         let mut loaded = attempt(sources, &world, &node);
+        // The parser defines some variables itself, such as `HAPROXY_HTTP_LOG_FMT`.
+        environment.extend(haproxy_cfg_parser::parse(&[], &world).0.environment);
         let original = loaded.statements.clone();
         loop {
             let mut absences = world.absences.borrow_mut();
@@ -153,7 +171,7 @@ impl Subject {
             drop(absences);
             loaded = attempt(&repaired, &world, &node);
         }
-        let Attempt { config, plan, active: statements, unresolved, .. } = loaded;
+        let Attempt { config, plan, active: statements, unresolved, warnings, .. } = loaded;
         let secrets = Secrets::find(&written, &original, &config, &environment);
         let plan = plan.map_err(|all| {
             let mut text = alerts(&all);
@@ -201,6 +219,7 @@ impl Subject {
             statements,
             unresolved,
             texts,
+            warnings,
             written,
             secrets: secrets.into(),
             proxies,

@@ -31,6 +31,8 @@ pub struct Subject {
     pub(crate) secrets: Arc<Secrets>,
     /// One report line for each missing file or unset variable.
     pub(crate) stand_ins: Vec<String>,
+    /// The warnings of the parser and the compiler, each on one line.
+    pub(crate) warnings: Vec<String>,
     pub(crate) doubts: Arc<Doubts>,
     /// The sender of the PROXY header, by `bind` line.
     pub(crate) senders: HashMap<Place, IpAddr>,
