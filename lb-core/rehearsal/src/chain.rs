@@ -22,7 +22,7 @@ fn ip_of(server: &ServerLine) -> Option<IpAddr> {
     }
 }
 
-fn leads_to(server: &ServerLine, bind: &BindSpec) -> bool {
+pub(crate) fn leads_to(server: &ServerLine, bind: &BindSpec) -> bool {
     match (&server.address, &bind.address) {
         (Address::Inet { ports, .. }, Address::Inet { .. }) => {
             let is_own = |ip: IpAddr| bound_ip(bind).map_or(ip.is_loopback(), |own| own == ip);

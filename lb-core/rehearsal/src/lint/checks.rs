@@ -1,4 +1,4 @@
-//! The kinds of finding. Their names are promised, and docs/operation/testing-configuration.md lists them.
+//! The kinds of finding. Their names are promised, and docs/operation/lint.md lists them.
 
 pub(super) struct Check {
     pub(super) name: &'static str,
@@ -49,11 +49,59 @@ checks! {
         "Add 'unless { res.hdr(set-cookie) -m found }' to this rule.";
     SHADOWED_RULE = "shadowed-rule":
         "An earlier rule takes every request that this one could match.",
-        "Move this rule before that one, or remove it.";
+        "Move this rule before that one, exempt its requests from that one, or remove it. 'http-request' and 'redirect' rules always run before 'use_backend'.";
     IMPOSSIBLE_CONDITION = "impossible-condition":
         "No request can satisfy this condition.",
         "A path starts with '/' and has no query, 'lower' needs lower-case patterns, a listener with 'ssl' needs 'ssl_fc_sni', a size above 'tune.bufsize' needs 'req.body_size', and alternatives need '||' between them.";
     UNUSED_BACKEND = "unused-backend":
         "No rule can select this backend.",
         "Add a 'use_backend' rule, or remove the backend.";
+    CACHE_BYPASS = "cache-bypass":
+        "A cache hit gets around this rule, once a permitted client has requested the URL.",
+        "Put this rule and 'cache-use' in the same section.";
+    REDIRECT_LOOP = "redirect-loop":
+        "A client that follows this redirect is redirected forever.",
+        "Add a condition that the target does not meet, such as 'unless { ssl_fc }'.";
+    CONSTANT_CONDITION = "constant-condition":
+        "This rule applies to every request, despite its condition.",
+        "To exempt both A and B, write 'if !A !B' or 'unless A || B'.";
+    REWRITTEN_SAMPLE = "rewritten-sample":
+        "An earlier rule has rewritten what this line reads. ACLs are evaluated again at each use.",
+        "Save the value with 'http-request set-var(txn.NAME)' first, or rewrite it later, as in the backend.";
+    UNAVAILABLE_SAMPLE = "unavailable-sample":
+        "This line reads a sample that has no value here.",
+        "Provide what the sample needs, or read it where it has a value.";
+    MISREAD_PATTERN = "misread-pattern":
+        "This ACL does not match what it appears to.",
+        "Write one sample, then its flags, then patterns in the form of the sample. '--' before the patterns declares them intended.";
+    MALFORMED_VALUE = "malformed-value":
+        "This line does not produce the value that it appears to.",
+        "Correct the line, and check the result with 'lb explain'.";
+    DEAD_COUNTER = "dead-counter":
+        "This line uses a counter that never counts.",
+        "Track each key with its own 'track-sc' number before it is read, in a table that lists the counter after 'store'.";
+    UNSUITABLE_TABLE = "unsuitable-table":
+        "This stick table cannot hold what the rules put in it.",
+        "Adjust the table's 'type', 'len' or 'expire'.";
+    NO_EFFECT = "no-effect":
+        "This line, or a part of it, has no effect.",
+        "Add what it needs, move it, or remove it.";
+    NO_SERVER = "no-server":
+        "Requests that arrive here reach no server.",
+        "Route them to a backend with an enabled server.";
+    FAILING_CHECK = "failing-check":
+        "A healthy server fails this health check.",
+        "Make the check send what the server expects, and expect what it sends.";
+    PROTOCOL_MISMATCH = "protocol-mismatch":
+        "The two ends of this connection do not fit together.",
+        "Check the address, and use the same mode, TLS and PROXY protocol settings at both ends.";
+    DUPLICATE_BIND = "duplicate-bind":
+        "Different listeners share this address, so each connection goes to one of them at random.",
+        "Keep one 'bind' line, with all the certificates, and select backends with 'use_backend'.";
+    SNI_ROUTING = "sni-routing":
+        "This frontend routes requests by the connection's TLS server name, which can be that of another site.",
+        "Test 'req.hdr(host),host_only' instead.";
+    OPEN_ADMIN = "open-admin":
+        "Anyone who can connect here can disable servers.",
+        "Add 'stats auth' or a condition on 'src'. Put the runtime API on a UNIX socket.";
 }
