@@ -1,0 +1,192 @@
+//! Finds ACL patterns that were meant as syntax, or that their sample can never match.
+
+use super::Inspector;
+use crate::derive::edit::{Field, first_argument};
+use crate::derive::goals::matcher;
+use crate::lint::checks;
+use haproxy_cfg_parser::model::AclTest;
+use haproxy_cfg_parser::tables::{acl, fetch};
+use std::collections::HashSet;
+
+const OPERATORS: &[&str] =
+    &["!", "!=", "&&", "=", "==", "AND", "OR", "and", "eq", "if", "or", "unless", "{", "|", "||", "}"];
+/// Patterns that are examined in each list file.
+const MAX_LISTED: usize = 1000;
+
+impl Inspector<'_> {
+    pub(super) fn check_patterns(&self) {
+        let mut seen = HashSet::new();
+        for test in self.readings.iter().filter_map(|reading| reading.test) {
+            if !seen.insert(std::ptr::from_ref(test)) {
+                continue;
+            }
+            let place = &test.expr.place;
+            if let Some(reason) = misused_method(test) {
+                self.report(checks::MISREAD_PATTERN, place, reason);
+            }
+
+            // `--` declares that the patterns are meant literally.
+            if self.subject.line(place).split(' ').any(|word| word == "--") {
+                continue;
+            }
+            let needs_patterns = !matches!(matcher(test), "bool" | "found") && test.id.is_none();
+            if needs_patterns && test.patterns.is_empty() && test.files.is_empty() {
+                self.report(
+                    checks::MISREAD_PATTERN,
+                    place,
+                    "Without a pattern, nothing matches. To test for presence, add '-m found'.",
+                );
+            }
+
+            let listed = test.files.iter().flat_map(|(_, patterns)| patterns.iter().take(MAX_LISTED));
+            let mut all = test.patterns.iter().chain(listed);
+            let syntax = test.patterns.iter().find_map(|word| Some((word, misread_syntax(test, word)?)));
+            let found = syntax.or_else(|| all.find_map(|word| Some((word, unmatchable(test, word)?))));
+            if let Some((word, reason)) = found {
+                self.report(checks::MISREAD_PATTERN, place, format!("The pattern '{word}' {reason}."));
+            }
+        }
+    }
+}
+
+fn is_literal(test: &AclTest) -> bool {
+    matches!(matcher(test), "str" | "beg" | "end" | "sub" | "dir" | "dom")
+}
+
+fn misused_method(test: &AclTest) -> Option<&'static str> {
+    let keyword = test.expr.text.split(['(', ',']).next()?;
+    let implies_method = acl::KEYWORDS
+        .iter()
+        .any(|row| row.0 == keyword && matches!(row.2, Some("beg" | "end" | "sub" | "reg" | "dir" | "dom")));
+    if implies_method
+        && test.matcher.is_none()
+        && test.expr.converters.iter().all(|call| !call.name.starts_with("map"))
+    {
+        return Some(
+            "After a converter, the keyword's match method is replaced by an exact match. Add '-m'.",
+        );
+    }
+
+    let words = Vec::from_iter(test.patterns.iter().map(String::as_str));
+    match (matcher(test), words.as_slice()) {
+        ("found", [_, ..]) => Some("'-m found' ignores the patterns after it."),
+        ("bool", [] | ["1" | "true"] | ["eq", "1"]) => None,
+        ("bool", _) => Some("A boolean test ignores the words after it. Negate it with '!'."),
+        ("int" | "len", ["gt" | "ge", low, "lt" | "le", high])
+            if low.parse::<i64>().ok()? < high.parse::<i64>().ok()? =>
+        {
+            Some("The comparisons are alternatives, so every number matches. Write a range as LOW:HIGH.")
+        }
+        _ => None,
+    }
+}
+
+fn misread_syntax(test: &AclTest, word: &str) -> Option<&'static str> {
+    if !is_literal(test) && matcher(test) != "reg" {
+        return None;
+    }
+    let name = word.trim_start_matches('!').split('(').next()?;
+    let is_fetch = fetch::find(name).is_some() || acl::KEYWORDS.iter().any(|row| row.0 == name);
+    // A search for substrings may well look for the operators of another language.
+    let is_operator = OPERATORS.contains(&word) && test.patterns.len() > 1 && matcher(test) != "sub";
+
+    if matches!(word, "-i" | "-m" | "-f") {
+        Some("is not read as a flag, because it follows another pattern")
+    } else if is_operator {
+        Some("is not read as an operator; only a condition can combine tests, as in '{ A } { B }'")
+    } else if is_fetch && (name.contains('_') || word.ends_with(')')) {
+        Some("is not read as a sample; an ACL line tests only one")
+    } else if is_literal(test) && word.contains("%[") {
+        Some("is not evaluated; compare two samples with the converter 'strcmp'")
+    } else if word.starts_with('/') && [".lst", ".acl", ".list"].iter().any(|end| word.ends_with(end)) {
+        Some("is not read as a file without '-f'")
+    } else {
+        None
+    }
+}
+
+fn unmatchable(test: &AclTest, word: &str) -> Option<&'static str> {
+    if test.expr.converters.iter().any(|call| !matches!(call.name, "lower" | "host_only")) {
+        return None;
+    }
+    let field = Field::of(&test.expr.fetch)?;
+    if matcher(test) == "reg" {
+        return if field == Field::Path { unmatchable_path_regex(word) } else { None };
+    }
+    if !is_literal(test) {
+        return None;
+    }
+
+    let is_name = matches!(field, Field::Host | Field::ServerName);
+    let is_location = is_name || matches!(field, Field::Path | Field::Target | Field::Base);
+    let has_wildcard = word.len() > 1 && word.contains(['*', '^', '|']) || word.ends_with('$');
+    if has_wildcard && (is_name || is_location && matcher(test) != "sub") {
+        return Some("is compared literally; use '-m beg', '-m end' or '-m reg' for a wildcard");
+    }
+    let is_list = word.ends_with(',') || word.contains(",/") || word.contains(",.");
+    if is_location && is_list || (is_name || field == Field::Method) && word.contains(',') {
+        return Some("includes the comma; separate patterns with spaces");
+    }
+    if is_location && word.contains(' ') {
+        return Some("is one pattern with a space, which no URL contains");
+    }
+    wrong_form(test, &field, word)
+}
+
+fn unmatchable_path_regex(regex: &str) -> Option<&'static str> {
+    if regex.contains(['|', '[']) {
+        return None;
+    }
+    let start = regex.strip_prefix('^').unwrap_or_default();
+    if start.starts_with(char::is_alphanumeric) {
+        return Some("never matches, because a path starts with '/'");
+    }
+    let needs_query = regex.split('(').next()?.contains(r"\?") && !regex.contains(r"\??");
+    needs_query.then_some("never matches, because a path has no query; test 'pathq'")
+}
+
+/// Compares a literal pattern with the form that every value of `field` has.
+fn wrong_form(test: &AclTest, field: &Field, word: &str) -> Option<&'static str> {
+    let is_anchored = matches!(matcher(test), "str" | "beg");
+    let has_capitals = !test.ignore_case && word.contains(char::is_uppercase);
+    let splits_values = matches!(test.expr.fetch.name, "hdr" | "req.hdr" | "res.hdr");
+    let is_foreign = |c: char| !c.is_ascii() || "/!$?".contains(c);
+    let name = if matcher(test) == "dom" { word.trim_matches('/') } else { word };
+
+    Some(match field {
+        Field::Host | Field::ServerName if name.contains(is_foreign) => {
+            "is not part of any host name, which is ASCII and has no scheme or path"
+        }
+        Field::Host | Field::ServerName if has_capitals => {
+            "needs '-i', because browsers send lower-case names"
+        }
+        Field::Host | Field::ServerName if is_anchored && word.starts_with('.') => "needs '-m end'",
+        Field::ServerName if word.contains(':') => "never matches, because a TLS server name has no port",
+        Field::Path if word.contains('?') => "never matches, because a path has no query; test 'pathq'",
+        Field::Path if is_anchored && !word.starts_with(['/', '*']) => {
+            "never matches, because a path starts with '/'"
+        }
+        Field::Target
+            if is_anchored
+                && !word.starts_with(['/', '*'])
+                && !word.starts_with("http")
+                && !word.contains(':') =>
+        {
+            "never matches, because a URL starts with '/' or a scheme"
+        }
+        Field::Base if is_anchored && (word.starts_with('/') || word.contains("://")) => {
+            "never matches, because 'base' starts with the host"
+        }
+        Field::Query if is_anchored && word.starts_with('?') => "includes the '?', which 'query' omits",
+        Field::Method if !test.ignore_case && word.contains(char::is_lowercase) => {
+            "is not in upper case, as methods are"
+        }
+        _ if splits_values && word.contains(',') && !word.contains('"') => {
+            "never matches, because the header is split at commas; use 'req.fhdr' or 'res.fhdr'"
+        }
+        _ if splits_values && first_argument(&test.expr.fetch).contains([':', ' ']) => {
+            "never matches, because no header has a colon or space in its name"
+        }
+        _ => return None,
+    })
+}

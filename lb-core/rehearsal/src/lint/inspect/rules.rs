@@ -1,0 +1,228 @@
+//! Finds rules that never run or whose work is undone, and routes that lead nowhere.
+
+use super::Inspector;
+use crate::derive::edit::{Field, first_argument};
+use crate::lint::checks;
+use crate::lint::layout::{Phase, is_tcp, option};
+use haproxy_cfg_parser::model::{ActionArg, Bind, FormatPart, Mode, Proxy, Rule, UseBackend};
+use lb_proxy::trace::RuleLine;
+use std::collections::{HashMap, HashSet};
+
+/// Returns the lower-case name of the header that a rule changes.
+pub(super) fn header_name(line: &RuleLine<'_>) -> Option<String> {
+    match (line.subject, line.args.first()?) {
+        (
+            "add-header" | "set-header" | "del-header" | "replace-header" | "replace-value",
+            ActionArg::Str(name),
+        ) => Some(name.to_lowercase()),
+        _ => None,
+    }
+}
+
+fn has_action(rules: &[Rule], name: &str) -> bool {
+    rules.iter().any(|rule| rule.action.name == name)
+}
+
+/// Returns whether `proxy` answers every request with a reply that skips the `http-response` rules.
+fn always_replies(proxy: &Proxy) -> bool {
+    let replies =
+        |rule: &Rule| rule.condition.is_none() && matches!(rule.action.name, "return" | "redirect" | "deny");
+    let has_exit =
+        ["allow", "use-service", "cache-use"].iter().any(|name| has_action(&proxy.http_request, name));
+    !has_exit && proxy.stats.is_none() && proxy.http_request.iter().chain(&proxy.redirects).any(replies)
+}
+
+fn has_service(proxy: &Proxy) -> bool {
+    proxy.stats.is_some() || has_action(&proxy.http_request, "use-service")
+}
+
+impl Inspector<'_> {
+    pub(super) fn check_rules(&self) {
+        for lines in self
+            .lines
+            .chunk_by(|one, next| one.proxy.place == next.proxy.place && one.keyword == next.keyword)
+        {
+            self.check_overwritten_headers(lines);
+            if let Some(reason) = self.idle_ruleset(&lines[0]) {
+                for line in lines.iter().filter(|line| !self.layout.is_default(line.place)) {
+                    self.report(checks::NO_EFFECT, line.place, reason);
+                }
+            }
+        }
+
+        for proxy in &self.proxies {
+            self.check_destination(proxy);
+            for rule in &proxy.use_backend {
+                self.check_mapped_backends(rule);
+            }
+        }
+        self.check_cache_rules();
+        self.check_sni_routing();
+    }
+
+    /// Returns the reason why the ruleset of `line` never runs.
+    fn idle_ruleset(&self, line: &RuleLine<'_>) -> Option<&'static str> {
+        let proxy = line.proxy;
+        let is_http_rule = line.keyword.is_empty() || line.keyword.starts_with("http-");
+        if is_http_rule && is_tcp(proxy) && self.layout.backends(proxy).iter().all(|backend| is_tcp(backend))
+        {
+            return Some("HTTP rules need 'mode http'.");
+        }
+        if line.keyword != "http-response" || has_service(proxy) {
+            return None;
+        }
+
+        let lacks_servers = proxy.kind.is_frontend()
+            && self.layout.backends(proxy).iter().all(|backend| always_replies(backend));
+        (lacks_servers || always_replies(proxy)).then_some(
+            "No server ever responds here, and lb's own replies run only the 'http-after-response' rules.",
+        )
+    }
+
+    /// Reports the headers that a later rule of the same ruleset replaces before anything can read them.
+    fn check_overwritten_headers(&self, lines: &[RuleLine<'_>]) {
+        let mut pending: HashMap<String, &RuleLine<'_>> = HashMap::new();
+        for line in lines {
+            let Some(name) = header_name(line) else {
+                pending.clear();
+                continue;
+            };
+            if line.condition.is_some() || line.expressions.iter().any(|expr| expr.fetch.name != "src") {
+                pending.clear();
+            }
+
+            if matches!(line.subject, "set-header" | "del-header")
+                && let Some(earlier) = pending.remove(&name)
+                && !self.layout.is_default(earlier.place)
+            {
+                self.report(
+                    checks::NO_EFFECT,
+                    earlier.place,
+                    format!("{} always overwrites this header.", line.place),
+                );
+            }
+            if line.subject != "del-header" {
+                pending.insert(name, line);
+            }
+        }
+    }
+
+    fn check_destination(&self, proxy: &Proxy) {
+        let answers = |rule: &Rule| {
+            !["set-", "add-", "del-", "replace-", "track-"]
+                .iter()
+                .any(|start| rule.action.name.starts_with(start))
+        };
+        let mut rules = proxy.http_request.iter().chain(&proxy.redirects).chain(&proxy.tcp_request_content);
+        if proxy.stats.is_some()
+            || proxy.monitor_uri.is_some()
+            || rules.any(answers)
+            || self.layout.line(proxy, "errorfile").is_some()
+        {
+            return;
+        }
+
+        if !proxy.binds.is_empty() && proxy.mode == Mode::Http && self.layout.backends(proxy).is_empty() {
+            self.report(
+                checks::NO_SERVER,
+                &proxy.place,
+                "The frontend has no backend, and no rule that responds.",
+            );
+        }
+
+        // The runtime API, an agent or a state file can enable servers.
+        let is_managed = !self.subject.config.global.stats_sockets.is_empty()
+            || proxy.load_server_state.is_some()
+            || !proxy.discover.is_empty();
+        let is_idle = proxy.servers.iter().all(|server| {
+            !server.check.agent.enabled
+                && (server.disabled || server.weight == 0 && proxy.use_server.is_empty())
+        });
+        if is_idle
+            && !is_managed
+            && let Some(first) = proxy.servers.first()
+        {
+            self.report(
+                checks::NO_SERVER,
+                &first.place,
+                "Every server of this backend is 'disabled' or has 'weight 0'.",
+            );
+        }
+    }
+
+    /// Checks that the values of a map name backends.
+    fn check_mapped_backends(&self, rule: &UseBackend) -> Option<()> {
+        let [FormatPart::Expr { expr, .. }] = rule.target.parts.as_slice() else { return None };
+        let map = expr.converters.last().filter(|call| {
+            call.name.starts_with("map") && call.name != "map_regm" && !call.name.ends_with("_key")
+        })?;
+        let file = first_argument(map);
+        let list = self.subject.plan.references.iter().find(|list| list.file.as_ref() == Some(&file))?;
+
+        let versions = list.versions();
+        for entry in versions.entries() {
+            if let Some(name) = entry.value.as_deref()
+                && self.subject.backend(name).is_none()
+            {
+                self.report(
+                    checks::NO_SERVER,
+                    &rule.place,
+                    format!("The map yields '{name}', which is not a backend."),
+                );
+                break;
+            }
+        }
+        Some(())
+    }
+
+    fn check_cache_rules(&self) {
+        let mut rules = Vec::new();
+        for line in self.lines {
+            if let ("cache-use" | "cache-store", Some(ActionArg::Str(cache))) =
+                (line.subject, line.args.first())
+            {
+                rules.push((line, cache));
+            }
+        }
+
+        let present: HashSet<_> = rules.iter().map(|(line, cache)| (line.subject, *cache)).collect();
+        for (line, cache) in rules {
+            let needed = if line.subject == "cache-use" { "cache-store" } else { "cache-use" };
+            if !present.contains(&(needed, cache)) {
+                self.report(
+                    checks::NO_EFFECT,
+                    line.place,
+                    format!("The cache '{cache}' has no '{needed}' rule."),
+                );
+            }
+        }
+    }
+
+    /// Reports the frontends that select sites by SNI, although one certificate lets them share a connection.
+    fn check_sni_routing(&self) {
+        let routes = Vec::from_iter(
+            self.readings
+                .iter()
+                .filter(|one| one.phase == Some(Phase::Routing) && one.proxy.mode == Mode::Http),
+        );
+        for readings in routes.chunk_by(|one, next| one.proxy.place == next.proxy.place) {
+            let Some(first) = readings.iter().find(|one| one.expr.fetch.name == "ssl_fc_sni") else {
+                continue;
+            };
+            let reads_host = readings.iter().any(|one| Field::of(&one.expr.fetch) == Some(Field::Host));
+            if !reads_host && first.proxy.binds.iter().any(may_coalesce) {
+                let reason = "Browsers use one HTTP/2 connection for all the names of a certificate (RFC 9113, 9.1.1).";
+                self.report(checks::SNI_ROUTING, first.place, reason);
+            }
+        }
+    }
+}
+
+fn may_coalesce(bind: &Bind) -> bool {
+    let options = &bind.options.others;
+    let offers_http2 = option(options, "no-alpn").is_none()
+        && option(options, "alpn").is_none_or(|list| list.contains("h2"));
+    let has_one_file = options.iter().filter(|(name, _)| *name == "crt").count() == 1
+        && option(options, "crt").is_some_and(|path| path.ends_with(".pem"));
+    bind.options.ssl && offers_http2 && has_one_file
+}

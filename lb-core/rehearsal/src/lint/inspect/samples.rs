@@ -1,0 +1,240 @@
+//! Finds samples that have no value, or no longer the client's value, where a line reads them.
+
+use super::{Inspector, Reading};
+use crate::derive::edit::{Field, first_argument};
+use crate::derive::goals::matcher;
+use crate::lint::checks;
+use crate::lint::layout::{Phase, is_tcp, option, port};
+use crate::stand_in::key;
+use haproxy_cfg_parser::model::{ActionArg, Arg, Bind, Mode, Place, Proxy, Scope};
+use haproxy_cfg_parser::tables::{fetch, reach};
+use std::collections::HashMap;
+
+/// The rules that write each variable or header, by index. `None` stands for a line that is not a rule.
+type Writers = HashMap<String, Vec<Option<usize>>>;
+
+impl Inspector<'_> {
+    pub(super) fn check_samples(&self) {
+        let has_foreign_writers =
+            self.has_scripts() || self.mentions("forward-auth") || self.mentions("jwt-auth");
+        let variables = self.variable_writers();
+        let headers = self.header_writers();
+
+        for reading in &self.readings {
+            let mut reason = wrong_phase(reading)
+                .or_else(|| self.wrong_listener(reading))
+                .or_else(|| self.undeclared(reading));
+            if !has_foreign_writers {
+                reason = reason.or_else(|| self.unset_variable(reading, &variables));
+                self.check_overwritten(reading, &headers);
+            }
+            if let Some(reason) = reason {
+                let text = format!("'{}' {reason}.", key(&reading.expr.fetch));
+                self.report(checks::UNAVAILABLE_SAMPLE, reading.place, text);
+            }
+        }
+    }
+
+    fn wrong_listener(&self, reading: &Reading<'_>) -> Option<&'static str> {
+        let name = reading.expr.fetch.name;
+        let proxy = reading.proxy;
+        let layout = self.layout;
+
+        let reads_certificate = name.starts_with("ssl_c_") || name == "ssl_fc_has_crt";
+        if (reads_certificate || name.starts_with("ssl_fc_"))
+            && layout.all_binds(proxy, |bind| !bind.options.ssl)
+        {
+            return Some("needs a listener with 'ssl'; for TLS that passes through, there is 'req.ssl_sni'");
+        }
+        let is_anonymous = |frontend: &Proxy| {
+            !frontend.binds.iter().any(may_request_certificate)
+                && layout.line(frontend, "ssl-f-use").is_none()
+        };
+        if reads_certificate && layout.all_frontends(proxy, is_anonymous) {
+            return Some("needs 'verify optional' or 'verify required' on the 'bind' line");
+        }
+
+        if name.starts_with("req.ssl_") || name.starts_with("req_ssl_") {
+            if layout.all_binds(proxy, |bind| bind.options.ssl) {
+                return Some("reads a handshake that the listener has consumed; use an 'ssl_fc' sample");
+            }
+            if layout.all_frontends(proxy, |frontend| frontend.mode == Mode::Http) {
+                return Some("needs 'mode tcp'");
+            }
+        }
+
+        let reads_http = matches!(
+            Field::of(&reading.expr.fetch),
+            Some(
+                Field::Host | Field::Path | Field::Target | Field::Base | Field::Header(_) | Field::Cookie(_)
+            )
+        );
+        if reads_http && is_tcp(proxy) && layout.all_frontends(proxy, super::protocols::passes_tls) {
+            return Some("is encrypted here; terminate TLS in 'mode http', or test 'req.ssl_sni'");
+        }
+        let reads_nothing = |one: &Proxy| is_tcp(one) && one.tcp_request_content.is_empty();
+        let reads_data = reads_http || name.starts_with("req.ssl_") || name.starts_with("req_ssl_");
+        let is_selection = reading.rule.is_none() || reading.phase == Some(Phase::Routing);
+        if reads_data && is_selection && reads_nothing(proxy) && layout.all_frontends(proxy, reads_nothing) {
+            return Some("has not arrived yet; 'mode tcp' waits only in a 'tcp-request content' rule");
+        }
+
+        let is_direct = |frontend: &Proxy| {
+            frontend.tcp_request_connection.is_empty()
+                && frontend.binds.iter().all(|bind| !bind.options.accept_proxy)
+        };
+        if name.starts_with("fc_pp_") && layout.all_frontends(proxy, is_direct) {
+            return Some("needs 'accept-proxy' on the 'bind' line");
+        }
+        if name == "dst_port" && layout.all_frontends(proxy, is_direct) && self.tests_unbound_port(reading) {
+            return Some("never has this value, because no 'bind' line has the port");
+        }
+        None
+    }
+
+    fn tests_unbound_port(&self, reading: &Reading<'_>) -> bool {
+        let Some(test) = reading.test else { return false };
+        let [pattern] = test.patterns.as_slice() else { return false };
+        let Ok(wanted) = pattern.parse::<u16>() else { return false };
+        let has_other_ports = |bind: &Bind| {
+            !bind.options.transparent
+                && bind.addresses.iter().all(|(address, _)| port(address).is_some_and(|own| own != wanted))
+        };
+        test.expr.converters.is_empty()
+            && self.layout.all_binds(reading.proxy, has_other_ports)
+            && !self.mentions("set-dst-port")
+    }
+
+    /// Checks the samples whose value another line must provide.
+    fn undeclared(&self, reading: &Reading<'_>) -> Option<&'static str> {
+        let call = &reading.expr.fetch;
+        let all = |test: &dyn Fn(&Proxy) -> bool| self.layout.all_frontends(reading.proxy, test);
+        match (call.name, call.args.first()) {
+            ("capture.req.hdr", Some(Arg::Int(slot)))
+                if all(&|one| one.request_slots.len() as i64 <= *slot) =>
+            {
+                Some("names a request capture that the frontend lacks; the first is 0")
+            }
+            ("capture.res.hdr", Some(Arg::Int(slot)))
+                if all(&|one| one.response_slots.len() as i64 <= *slot) =>
+            {
+                Some("names a response capture that the frontend lacks; the first is 0")
+            }
+            ("unique-id", _) if all(&|one| one.unique_id_format.is_none()) => {
+                Some("needs 'unique-id-format' in the frontend")
+            }
+            ("req.body" | "req.body_param", _)
+                if reading.test.is_none()
+                    && !waits_for_body(reading.proxy)
+                    && all(&|one| !waits_for_body(one)) =>
+            {
+                Some("may not have arrived yet; add 'option http-buffer-request'")
+            }
+            _ => None,
+        }
+    }
+
+    /// Searches the text, because converters and inactive lines also set variables.
+    fn variable_writers(&self) -> Writers {
+        let rules: HashMap<&Place, usize> = self.lines.iter().map(|line| line.place).zip(0..).collect();
+        let mut all = Writers::new();
+        for (place, text, _) in &self.subject.texts {
+            for call in ["set-var(", "set-var-fmt(", "do-resolve("] {
+                for rest in text.split(call).skip(1) {
+                    let name =
+                        rest.split([',', ')']).next().unwrap_or_default().trim_matches(['\'', '"', '\\']);
+                    let rule = if self.layout.is_default(place) { None } else { rules.get(place).copied() };
+                    all.entry(format!("var({name})")).or_default().push(rule);
+                }
+            }
+        }
+        all
+    }
+
+    fn unset_variable(&self, reading: &Reading<'_>, writers: &Writers) -> Option<&'static str> {
+        let call = &reading.expr.fetch;
+        let ("var", [Arg::Var(variable)]) = (call.name, call.args.as_slice()) else { return None };
+        match variable.scope {
+            Scope::Proc | Scope::Check | Scope::Parent => return None,
+            Scope::Req if reading.phase >= Some(Phase::Response) => {
+                return Some("ends with the request; use the scope 'txn'");
+            }
+            _ => {}
+        }
+
+        let Some(rules) = writers.get(&key(call)) else { return Some("is never set") };
+        // An earlier request of the same connection can set a session's variable.
+        let is_set = variable.scope == Scope::Sess
+            || rules.iter().any(|rule| rule.is_none_or(|index| self.may_precede(index, reading)));
+        (!is_set).then_some("is set only by rules that run later, or for other traffic")
+    }
+
+    fn header_writers(&self) -> Writers {
+        let mut all = Writers::new();
+        for (index, line) in self.lines.iter().enumerate() {
+            if line.keyword == "http-request"
+                && let Some(name) = super::rules::header_name(line)
+            {
+                all.entry(name).or_default().push(Some(index));
+            }
+        }
+        all
+    }
+
+    /// Reports a test of a request header that an earlier rule always deletes, or sets to a constant.
+    fn check_overwritten(&self, reading: &Reading<'_>, writers: &Writers) -> Option<()> {
+        let call = &reading.expr.fetch;
+        if !matches!(Field::of(call)?, Field::Host | Field::Header(_)) || reading.phase? >= Phase::Response {
+            return None;
+        }
+        let rules = writers.get(&first_argument(call).to_lowercase())?.iter().flatten().copied();
+        let mut earlier =
+            rules.filter(|index| Some(*index) != reading.rule && self.may_precede(*index, reading));
+        let writer = &self.lines[earlier.next()?];
+        if earlier.next().is_some() || writer.condition.is_some() {
+            return None;
+        }
+
+        let is_lost = match (writer.subject, writer.args) {
+            ("del-header", [_]) => reading.test.is_none_or(|test| matcher(test) != "found"),
+            ("set-header", [_, ActionArg::Format(value)]) => {
+                reading.test.is_some() && !value.text.contains('%')
+            }
+            _ => false,
+        };
+        let is_writer = |proxy: &Proxy| proxy.place == writer.proxy.place;
+        let is_on_path = is_writer(reading.proxy) || self.layout.all_frontends(reading.proxy, is_writer);
+        if is_lost && is_on_path && writer.proxy.http_request.iter().all(|rule| rule.action.name != "allow") {
+            let reason = format!("{} always overwrites '{}' first.", writer.place, key(call));
+            self.report(checks::REWRITTEN_SAMPLE, reading.place, reason);
+        }
+        Some(())
+    }
+}
+
+fn wrong_phase(reading: &Reading<'_>) -> Option<&'static str> {
+    let call = &reading.expr.fetch;
+    let phase = reading.phase?;
+    let is_of_request = call.name == "hdr" && super::values::is_request_header(&first_argument(call));
+    let reach = if is_of_request { reach::REQUEST } else { fetch::find(call.name)?.reach };
+    match reach {
+        reach::REQUEST if phase == Phase::Response => {
+            Some("is gone when the response arrives; save it with 'http-request set-var(txn.NAME)'")
+        }
+        reach::REQUEST if phase < Phase::Content => Some("is not read until the 'tcp-request content' rules"),
+        reach::RESPONSE | reach::SERVER_SIDE | reach::SERVER if phase < Phase::ServerSelection => {
+            Some("has no value until a server is selected or responds")
+        }
+        _ => None,
+    }
+}
+
+fn may_request_certificate(bind: &Bind) -> bool {
+    let options = &bind.options.others;
+    option(options, "crt-list").is_some() || option(options, "verify").is_some_and(|mode| mode != "none")
+}
+
+fn waits_for_body(proxy: &Proxy) -> bool {
+    proxy.options.http_buffer_request
+        || proxy.http_request.iter().any(|rule| rule.action.name == "wait-for-body")
+}

@@ -1,0 +1,372 @@
+//! Finds the settings of a proxy, server or listener that do nothing without another setting.
+
+use super::Inspector;
+use crate::lint::checks;
+use crate::lint::layout::option;
+use haproxy_cfg_parser::model::{
+    Address, Bind, CheckAction, CheckKind, CheckPattern, CheckRequest, Host, Mode, Proxy, ServerLine,
+};
+use std::collections::HashMap;
+
+/// Keywords that have no effect if their condition holds.
+struct Prerequisite<T> {
+    keywords: &'static [&'static str],
+    is_missing: fn(&T) -> bool,
+    needs: &'static str,
+}
+
+const OF_PROXY: &[Prerequisite<Proxy>] = &[
+    Prerequisite {
+        keywords: &[
+            "option httpchk",
+            "option tcp-check",
+            "option ssl-hello-chk",
+            "option mysql-check",
+            "option pgsql-check",
+            "option redis-check",
+            "option smtpchk",
+            "option ldap-check",
+            "option external-check",
+        ],
+        is_missing: |proxy| all_servers(proxy, |server| !is_monitored(server)),
+        needs: "'check' on a server",
+    },
+    Prerequisite {
+        keywords: &["tcp-check"],
+        is_missing: |proxy| matches!(proxy.checks.kind, CheckKind::Connect | CheckKind::Http(_)),
+        needs: "'option tcp-check' as the last kind of check",
+    },
+    Prerequisite {
+        keywords: &["http-check"],
+        is_missing: |proxy| !matches!(proxy.checks.kind, CheckKind::Http(_)),
+        needs: "'option httpchk' as the last kind of check",
+    },
+    Prerequisite {
+        keywords: &["external-check command"],
+        is_missing: |proxy| !matches!(proxy.checks.kind, CheckKind::External),
+        needs: "'option external-check'",
+    },
+    Prerequisite {
+        keywords: &["cookie"],
+        is_missing: |proxy| {
+            !has_dynamic_cookie(proxy) && all_servers(proxy, |server| server.cookie.is_none())
+        },
+        needs: "a 'cookie' value on each server, or both 'dynamic' and 'dynamic-cookie-key'",
+    },
+    Prerequisite {
+        keywords: &["hash-type"],
+        is_missing: |proxy| {
+            proxy.balance.as_ref().is_none_or(|balance| {
+                matches!(balance.algorithm, "roundrobin" | "static-rr" | "leastconn" | "first")
+            })
+        },
+        needs: "a 'balance' algorithm that hashes",
+    },
+    Prerequisite {
+        keywords: &["hash-balance-factor"],
+        is_missing: |proxy| {
+            proxy.effective_balance().algorithm != "random"
+                && proxy.hash_type.as_ref().is_none_or(|kind| !kind.consistent)
+        },
+        needs: "'hash-type consistent'",
+    },
+    Prerequisite {
+        keywords: &["retry-on", "option redispatch"],
+        is_missing: |proxy| proxy.retries == Some(0) && !proxy.retry_on.contains(&"none"),
+        needs: "'retries' above 0",
+    },
+    Prerequisite {
+        keywords: &["compression type"],
+        is_missing: |proxy| !has_setting(proxy, "compression algo"),
+        needs: "'compression algo'",
+    },
+    Prerequisite {
+        keywords: &["unique-id-header"],
+        is_missing: |proxy| proxy.unique_id_format.is_none(),
+        needs: "'unique-id-format'",
+    },
+    Prerequisite {
+        keywords: &["monitor fail"],
+        is_missing: |proxy| proxy.monitor_uri.is_none(),
+        needs: "'monitor-uri'",
+    },
+    Prerequisite {
+        keywords: &["tcp-request inspect-delay"],
+        is_missing: |proxy| proxy.tcp_request_content.is_empty() && !has_setting(proxy, "filter"),
+        needs: "a 'tcp-request content' rule in the same section",
+    },
+];
+
+const OF_SERVER: &[Prerequisite<ServerLine>] = &[
+    Prerequisite {
+        keywords: &[
+            "inter",
+            "fastinter",
+            "downinter",
+            "rise",
+            "fall",
+            "port",
+            "check-ssl",
+            "check-sni",
+            "check-send-proxy",
+            "observe",
+        ],
+        is_missing: |server| !is_monitored(server),
+        needs: "'check'",
+    },
+    Prerequisite {
+        keywords: &["agent-port", "agent-inter", "agent-send"],
+        is_missing: |server| !server.check.agent.enabled,
+        needs: "'agent-check'",
+    },
+    Prerequisite {
+        keywords: &["on-error", "error-limit"],
+        is_missing: |server| server.check.observe.is_none(),
+        needs: "'observe'",
+    },
+    Prerequisite {
+        keywords: &["maxqueue"],
+        is_missing: |server| server.maxconn.is_none() && server.minconn.is_none(),
+        needs: "'maxconn'",
+    },
+    Prerequisite {
+        keywords: &["resolve-prefer", "resolve-net", "resolve-opts"],
+        is_missing: |server| server.resolve.resolvers.is_none(),
+        needs: "'resolvers'",
+    },
+    Prerequisite {
+        keywords: &["verifyhost", "ca-file"],
+        is_missing: |server| option(&server.others, "verify") == Some("none"),
+        needs: "'verify required'",
+    },
+    Prerequisite { keywords: &["sni"], is_missing: |server| !may_use_tls(server), needs: "'ssl'" },
+];
+
+/// The options that also serve an encrypted health check.
+const OF_TLS_CLIENT: &[Prerequisite<ServerLine>] = &[Prerequisite {
+    keywords: &["verify", "ca-file", "crt", "alpn", "check-sni"],
+    is_missing: |server| {
+        !may_use_tls(server)
+            && option(&server.others, "check-ssl").is_none()
+            && option(&server.others, "healthcheck").is_none()
+    },
+    needs: "'ssl' or 'check-ssl'",
+}];
+
+const OF_BIND: &[Prerequisite<Bind>] = &[
+    Prerequisite {
+        keywords: &["crt", "crt-list", "alpn", "verify", "strict-sni"],
+        is_missing: |bind| !bind.options.ssl,
+        needs: "'ssl'",
+    },
+    Prerequisite {
+        keywords: &["ca-file", "crl-file"],
+        is_missing: |bind| {
+            option(&bind.options.others, "verify").is_none()
+                && option(&bind.options.others, "crt-list").is_none()
+        },
+        needs: "'verify required' or 'verify optional'",
+    },
+];
+
+fn all_servers(proxy: &Proxy, test: impl Fn(&ServerLine) -> bool) -> bool {
+    proxy.discover.is_empty() && !proxy.servers.is_empty() && proxy.servers.iter().all(|server| test(server))
+}
+
+fn is_monitored(server: &ServerLine) -> bool {
+    server.check.enabled || server.check.agent.enabled || server.check.track.is_some()
+}
+
+fn may_use_tls(server: &ServerLine) -> bool {
+    server.ssl || server.may_use_ssl || matches!(server.address, Address::Other(..))
+}
+
+fn has_setting(proxy: &Proxy, prefix: &str) -> bool {
+    proxy.others.iter().any(|(keyword, ..)| keyword.starts_with(prefix))
+}
+
+fn has_dynamic_cookie(proxy: &Proxy) -> bool {
+    proxy.cookie.as_ref().is_some_and(|cookie| cookie.dynamic) && has_setting(proxy, "dynamic-cookie-key")
+}
+
+pub(super) fn has_check_connect(proxy: &Proxy) -> bool {
+    proxy
+        .checks
+        .http
+        .iter()
+        .chain(&proxy.checks.tcp)
+        .any(|step| matches!(step.action, CheckAction::Connect(_)))
+}
+
+/// Describes the first option in the text `line` that lacks its prerequisite. Inherited options are not examined.
+fn idle_option<T>(table: &[Prerequisite<T>], owner: &T, line: &str) -> Option<String> {
+    table.iter().filter(|row| (row.is_missing)(owner)).find_map(|row| {
+        let word = line.split(' ').skip(2).find(|word| row.keywords.contains(word))?;
+        Some(format!("'{word}' needs {}.", row.needs))
+    })
+}
+
+impl Inspector<'_> {
+    pub(super) fn check_settings(&self) {
+        for &proxy in &self.proxies {
+            for row in OF_PROXY.iter().filter(|row| (row.is_missing)(proxy)) {
+                for keyword in row.keywords {
+                    if let Some(line) = self.layout.line(proxy, keyword) {
+                        self.report(
+                            checks::NO_EFFECT,
+                            &line.place,
+                            format!("'{keyword}' needs {}.", row.needs),
+                        );
+                    }
+                }
+            }
+            for bind in &proxy.binds {
+                if let Some(reason) = idle_option(OF_BIND, bind, &self.subject.line(&bind.place)) {
+                    self.report(checks::NO_EFFECT, &bind.place, reason);
+                }
+            }
+            for server in &proxy.servers {
+                self.check_server(proxy, server);
+            }
+
+            self.check_backups(proxy);
+            self.check_cookie_values(proxy);
+            self.check_http_check(proxy);
+        }
+    }
+
+    fn check_server(&self, proxy: &Proxy, server: &ServerLine) {
+        let line = self.subject.line(&server.place);
+        let mut reason = idle_option(OF_SERVER, server, &line);
+        if !has_check_connect(proxy) {
+            reason = reason.or_else(|| idle_option(OF_TLS_CLIENT, server, &line));
+        }
+        if let Some(reason) = reason {
+            self.report(checks::NO_EFFECT, &server.place, reason);
+        }
+
+        if let Address::Inet { host: Host::Name(name), .. } = &server.address
+            && server.resolve.resolvers.is_none()
+            && !server.disabled
+        {
+            let is_deferred = server.init_addr.as_deref() == Some("none");
+            if is_deferred || server.template.is_some() && name != "localhost" {
+                self.report(
+                    checks::NO_EFFECT,
+                    &server.place,
+                    "Without 'resolvers', DNS is never queried for this line after the start.",
+                );
+            }
+        }
+    }
+
+    fn check_backups(&self, proxy: &Proxy) {
+        let Some(backup) = proxy.servers.iter().find(|server| server.backup) else { return };
+        let never_fails = |server: &ServerLine| {
+            !server.backup
+                && !server.disabled
+                && server.weight > 0
+                && !is_monitored(server)
+                && server.resolve.resolvers.is_none()
+        };
+        let has_other_way = !proxy.use_server.is_empty()
+            || ["outlier-ejection", "spill-"].iter().any(|name| has_setting(proxy, name));
+
+        if !has_other_way && let Some(active) = proxy.servers.iter().find(|server| never_fails(server)) {
+            let reason = format!("The backup never takes over, because '{}' has no 'check'.", active.name);
+            self.report(checks::NO_EFFECT, &backup.place, reason);
+        } else if !proxy.options.allbackups && backup.template.is_some_and(|(first, last)| first < last) {
+            // Separate lines can state an order of preference, but the servers of a template are a pool.
+            self.report(
+                checks::NO_EFFECT,
+                &backup.place,
+                "Only one of these backups gets traffic without 'option allbackups'.",
+            );
+        }
+    }
+
+    fn check_cookie_values(&self, proxy: &Proxy) {
+        if proxy.mode != Mode::Http {
+            return;
+        }
+        let mut owners = HashMap::new();
+        for server in proxy.servers.iter().filter(|server| !server.backup && !server.disabled) {
+            let Some(value) = &server.cookie else { continue };
+            if proxy.cookie.is_none() {
+                self.report(
+                    checks::NO_EFFECT,
+                    &server.place,
+                    "A server's 'cookie' needs a 'cookie' line in the backend.",
+                );
+                return;
+            }
+            let is_pool = server.template.is_some_and(|(first, last)| first < last);
+            if is_pool || owners.insert(value, &server.address).is_some_and(|other| *other != server.address)
+            {
+                self.report(
+                    checks::NO_EFFECT,
+                    &server.place,
+                    "Several servers have this cookie value, which selects only the first.",
+                );
+            }
+        }
+    }
+
+    /// Finds the HTTP checks that a correct server cannot pass.
+    fn check_http_check(&self, proxy: &Proxy) -> Option<()> {
+        let CheckKind::Http(first) = &proxy.checks.kind else { return None };
+        let mut requests: Vec<&CheckRequest> = first.as_deref().into_iter().collect();
+        let mut statuses: Option<&Vec<(u16, u16)>> = None;
+        for step in &proxy.checks.http {
+            let expect = match &step.action {
+                CheckAction::Expect(expect) if !expect.inverse => expect,
+                CheckAction::Request(request) => {
+                    requests.push(request);
+                    statuses = None;
+                    continue;
+                }
+                _ => {
+                    statuses = None;
+                    continue;
+                }
+            };
+
+            let method = requests.iter().rev().find_map(|request| request.method.as_deref());
+            match &expect.pattern {
+                CheckPattern::Text(_) | CheckPattern::Regex(_) if method == Some("HEAD") => {
+                    self.report(
+                        checks::FAILING_CHECK,
+                        &step.place,
+                        "The response to HEAD has no body to search.",
+                    );
+                }
+                CheckPattern::Status(ranges) => {
+                    let overlaps =
+                        |other: &(u16, u16)| ranges.iter().any(|own| own.0 <= other.1 && other.0 <= own.1);
+                    if statuses.replace(ranges).is_some_and(|earlier| !earlier.iter().any(overlaps)) {
+                        self.report(
+                            checks::FAILING_CHECK,
+                            &step.place,
+                            "Every 'expect' must match. List alternatives as in 'status 200,302'.",
+                        );
+                    }
+                }
+                _ => {}
+            }
+        }
+
+        let line = self
+            .layout
+            .line(proxy, "http-check send")
+            .or_else(|| self.layout.line(proxy, "option httpchk"))?;
+        let needs_host = requests.iter().any(|request| request.version.as_deref() == Some("HTTP/1.1"));
+        let has_host = requests
+            .iter()
+            .flat_map(|request| &request.headers)
+            .any(|(name, _)| name.eq_ignore_ascii_case("host"));
+        if needs_host && !has_host {
+            self.report(checks::FAILING_CHECK, &line.place, "An HTTP/1.1 request without a Host header gets status 400 (RFC 9112, 3.2). Add 'http-check send hdr Host NAME'.");
+        }
+        Some(())
+    }
+}
