@@ -1,11 +1,14 @@
 //! Finds requests that match the rules, in the order in which those run, and passes them to the checks.
 
+use super::layout::option;
 use super::{Linter, Trial};
 use crate::derive::edit::{Edit, edited};
 use crate::derive::{entrances, plain_requests};
 use crate::listener::expects_header;
 use crate::stand_in::is_guard;
-use haproxy_cfg_parser::model::{Place, Proxy};
+use crate::{Request, Subject};
+use haproxy_cfg_parser::model::{ActionArg, Place, Proxy};
+use lb_core::compile::BindSpec;
 use lb_proxy::trace::RuleLine;
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::rc::Rc;
@@ -33,10 +36,22 @@ pub(super) fn is_final(line: &RuleLine<'_>) -> bool {
     const ACTIONS: &[&str] =
         &["accept", "allow", "auth", "deny", "reject", "return", "silent-drop", "tarpit", "use-service"];
     match (line.keyword, line.subject) {
-        // A computed name or location can be empty.
-        ("use_backend", _) | (_, "redirect") => line.expressions.is_empty(),
+        // A computed name can be empty.
+        ("use_backend", _) => line.expressions.is_empty(),
+        (_, "redirect") => !line.args.iter().any(|arg| matches!(arg, ActionArg::Keyed("ignore-empty", _))),
         (keyword, action) => keyword.contains("-re") && ACTIONS.contains(&action),
     }
+}
+
+/// Returns the plain requests for a listener, with a client certificate if it requires one.
+fn first_requests(subject: &Subject, bind: &BindSpec) -> Vec<Request> {
+    let mut requests = plain_requests(subject, bind);
+    if option(&bind.options.others, "verify") == Some("required") {
+        for request in &mut requests {
+            request.assume.insert("ssl_c_used".into(), "1".into());
+        }
+    }
+    requests
 }
 
 impl<'a> Linter<'a> {
@@ -59,7 +74,7 @@ impl<'a> Linter<'a> {
         let mut examined = HashSet::new();
         // If the limit is reached, every kind of rule has at least had its turn.
         for is_first_pass in [true, false] {
-            for request in binds.iter().flat_map(|bind| plain_requests(subject, bind)) {
+            for request in binds.iter().flat_map(|bind| first_requests(subject, bind)) {
                 let mut walk = Walk::default();
                 self.run(request).iter().for_each(|trial| self.enter(trial, &mut walk));
                 while let Some(proxy) = walk.queue.pop_front() {
@@ -75,8 +90,10 @@ impl<'a> Linter<'a> {
         }
         self.check_reach(&attempts);
         let reported: HashSet<Place> = self.findings.keys().map(|(place, _)| place.clone()).collect();
-        let places = self.goals.lines.iter().map(|line| line.place);
-        self.unexamined.extend(places.filter(|place| {
+        let places = Vec::from_iter(
+            self.goals.lines.iter().filter(|line| !self.is_dormant(line)).map(|line| line.place),
+        );
+        self.unexamined.extend(places.into_iter().filter(|place| {
             let is_cleared = examined.contains(place) && self.matched.contains(place);
             !reported.contains(place) && !is_cleared
         }));
@@ -161,6 +178,13 @@ impl<'a> Linter<'a> {
                 self.check_routing(line, witness);
             }
             self.check_cache(line, witness);
+            self.check_redirect(line, witness);
+        }
+        if is_thorough && let Some(witness) = witnesses.first() {
+            self.check_rewrite(line, witness, &edits);
+            if refuses {
+                self.check_cached_refusal(line, witness);
+            }
         }
         for base in bases.iter().take(2) {
             self.check_proxy_source(line, base, &edits);

@@ -1,13 +1,17 @@
-//! `lb lint`: finds mistakes without cases, and proves each with requests on the real rules.
+//! `lb lint`: finds mistakes without cases, with requests on the real rules and by inspection.
 //!
 //! `explore` finds a request that matches each rule, from the edits that `lb diff` also uses. The other modules vary
-//! those requests. A proof names the placeholders that it depends on. One that has skipped a script is discarded.
+//! those requests. A proof names the placeholders and skipped scripts that it depends on. `inspect` needs no requests.
 
 mod checks;
 mod explore;
 mod guards;
+mod inspect;
+mod layout;
+mod logic;
 mod reach;
 mod report;
+mod rewrites;
 mod trust;
 
 use crate::derive::Focus;
@@ -18,6 +22,7 @@ use crate::simulate::Detail;
 use crate::{Report, Request, Subject};
 use checks::Check;
 use haproxy_cfg_parser::model::Place;
+use layout::Layout;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::rc::Rc;
 
@@ -45,11 +50,14 @@ impl Trial {
 struct Finding {
     check: &'static Check,
     proof: Vec<Rc<Trial>>,
+    /// The argument for a finding that needs no request.
+    reason: Option<String>,
 }
 
 struct Linter<'a> {
     subject: &'a Subject,
     goals: &'a Goals<'a>,
+    layout: &'a Layout<'a>,
     /// The index of each line in `goals`.
     rules: HashMap<&'a Place, usize>,
     /// The headers from which `set-src` takes an address.
@@ -87,13 +95,27 @@ impl<'a> Linter<'a> {
         self.trials.entry(request).or_insert(trial).clone()
     }
 
-    /// Records a finding, unless a script or agent might contradict its proof.
     fn report(&mut self, check: &'static Check, place: &'a Place, proof: &[&Rc<Trial>]) {
-        if proof.iter().any(|trial| trial.result.hops().any(|hop| hop.has_skipped_guard)) {
-            self.unexamined.insert(place);
-        } else {
-            let proof = proof.iter().copied().cloned().collect();
-            self.findings.entry((place.clone(), check.name)).or_insert(Finding { check, proof });
+        let proof = proof.iter().copied().cloned().collect();
+        self.findings.entry((place.clone(), check.name)).or_insert(Finding { check, proof, reason: None });
+    }
+
+    /// Adds the findings that need no request.
+    fn inspect(&mut self) {
+        let explained =
+            [checks::IMPOSSIBLE_CONDITION.name, checks::LATE_PAYLOAD.name, checks::LATE_BODY.name];
+        let dead: HashSet<Place> = self
+            .findings
+            .keys()
+            .filter(|(_, name)| explained.contains(name))
+            .map(|(place, _)| place.clone())
+            .collect();
+        for flaw in inspect::inspect(self.subject, self.goals, self.layout, &dead) {
+            if !self.matched.contains(&flaw.place) && !self.is_exhausted() {
+                self.unexamined.remove(&flaw.place);
+            }
+            let finding = Finding { check: flaw.check, proof: Vec::new(), reason: Some(flaw.reason) };
+            self.findings.entry((flaw.place, flaw.check.name)).or_insert(finding);
         }
     }
 }
@@ -110,9 +132,11 @@ pub fn lint(subject: &Subject) -> Result<Report, String> {
         goals.lines.iter().filter(|line| line.subject == "set-src").flat_map(|line| &line.expressions);
     let source_headers = sources
         .filter_map(|expr| if let Field::Header(name) = goals.origin(expr)?.0 { Some(name) } else { None });
+    let layout = Layout::new(subject);
     let mut linter = Linter {
         subject,
         goals: &goals,
+        layout: &layout,
         rules: goals.lines.iter().map(|line| line.place).zip(0..).collect(),
         source_headers: source_headers.collect(),
         trials: HashMap::new(),
@@ -122,6 +146,7 @@ pub fn lint(subject: &Subject) -> Result<Report, String> {
         unexamined: BTreeSet::new(),
     };
     linter.explore();
+    linter.inspect();
     let count = linter.findings.len();
     linter.findings.retain(|key, _| !allowed.contains(key));
     subject.secrets.mask(linter.to_report(count - linter.findings.len()))

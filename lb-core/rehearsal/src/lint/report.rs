@@ -16,7 +16,12 @@ impl Linter<'_> {
         let cause = rules.filter(|rule| is_final(rule)).last().map(|rule| format!(", by {}", rule.place));
         let doubts = trial.result.unknown.iter().map(|absent| format!(", with the stand-in for {absent}"));
         let key = trial.tracked_key(place).map(|key| format!(", counted as {key}"));
-        trial.result.destination() + &String::from_iter(cause.into_iter().chain(key).chain(doubts))
+        let mut text = trial.result.destination();
+        text.extend(cause.into_iter().chain(key).chain(doubts));
+        if trial.result.hops().any(|hop| hop.has_skipped_guard) {
+            text += ", unless a script or agent intervenes";
+        }
+        text
     }
 
     /// Returns the proof and the fix.
@@ -25,11 +30,12 @@ impl Linter<'_> {
             .proof
             .iter()
             .map(|trial| format!("{}  -> {}", trial.request.arguments(), self.outcome(place, trial)));
-        proof.chain([format!("Fix: {}", finding.check.fix)]).collect()
+        finding.reason.iter().cloned().chain(proof).chain([format!("Fix: {}", finding.check.fix)]).collect()
     }
 
     pub(super) fn to_report(&self, silenced: usize) -> Report {
-        let mut lines = Vec::new();
+        let warnings = &self.subject.warnings;
+        let mut lines = Vec::from_iter(warnings.iter().map(|text| format!("[WARNING] {text}")));
         let mut findings = Vec::new();
         for ((place, name), finding) in &self.findings {
             let rule = self.subject.line(place);
@@ -46,7 +52,7 @@ impl Linter<'_> {
             }));
             findings.push(json!({
                 "check": name, "file": *place.file, "line": place.line, "rule": rule,
-                "problem": finding.check.problem, "fix": finding.check.fix, "proof": proof,
+                "problem": finding.check.problem, "fix": finding.check.fix, "reason": finding.reason, "proof": proof,
             }));
         }
         let unexamined = Vec::from_iter(
@@ -70,19 +76,29 @@ impl Linter<'_> {
         let text = String::from_iter(lines.iter().map(|line| line.replace(char::is_control, "?") + "\n"));
         let json = json!({
             "findings": findings, "silenced": silenced, "tried": self.trials.len(), "not_examined": unexamined,
-            "stand_ins": self.subject.stand_ins, "sarif": self.sarif(gap),
+            "warnings": warnings, "stand_ins": self.subject.stand_ins, "sarif": self.sarif(gap),
         });
         Report { has_findings: !self.findings.is_empty(), text: self.subject.stand_in_text() + &text, json }
     }
 
     fn sarif(&self, gap: Option<String>) -> Value {
-        let rules = Vec::from_iter(checks::ALL.iter().map(|check| json!({ "id": check.name, "shortDescription": { "text": check.problem }, "help": { "text": check.fix } })));
+        let rules = Vec::from_iter(checks::ALL.iter().map(|check| {
+            json!({
+                "id": check.name,
+                "shortDescription": { "text": check.problem },
+                "fullDescription": { "text": format!("{} {}", check.problem, check.fix) },
+                "help": { "text": check.fix },
+            })
+        }));
         let results = Vec::from_iter(self.findings.iter().map(|((place, name), finding)| {
             let text = format!("{}\n{}", finding.check.problem, self.details(place, finding).join("\n"));
             json!({ "ruleId": name, "level": "warning", "message": { "text": text }, "locations": [location(place)] })
         }));
         let notes = Vec::from_iter(
-            gap.iter().chain(&self.subject.stand_ins).map(|text| json!({ "message": { "text": text } })),
+            gap.iter()
+                .chain(&self.subject.stand_ins)
+                .chain(&self.subject.warnings)
+                .map(|text| json!({ "message": { "text": text } })),
         );
         json!({
             "$schema": "https://json.schemastore.org/sarif-2.1.0.json",

@@ -1,6 +1,7 @@
 //! Checks for misplaced trust: in headers that clients can set, and in a cache that users share.
 
-use super::{Linter, Trial, checks};
+use super::{Linter, REQUEST_STEPS, Trial, checks};
+use crate::cache::{Filled, Hit};
 use crate::derive::edit::{Edit, Field, Value, edited};
 use crate::listener::bound_ip;
 use crate::request::{Experiment, Request, Response, Url, value_of};
@@ -15,6 +16,8 @@ const IDENTITIES: &[&str] = &[
     "admin", "auth-request", "authenticated", "cert", "client-ip", "connecting-ip", "email", "group", "internal", "real-ip",
     "role", "ssl-client", "-user", "verified",
 ];
+/// What a search for a client that fills the cache costs, roughly.
+const CACHE_SEARCH_STEPS: usize = 100 * REQUEST_STEPS;
 const FORGED: &str = "forged";
 const FORGED_ADDRESSES: [&str; 2] = ["198.51.100.77", "203.0.113.77"];
 
@@ -131,6 +134,28 @@ impl<'a> Linter<'a> {
                 && let Some([first, second]) = self.share(request, &other, "login", "Content-Type: text/html")
             {
                 self.report(checks::CACHED_LOGIN, store, &[&first, &second]);
+            }
+        }
+        Some(())
+    }
+
+    /// Checks that `witness` is still refused after another client has filled the cache.
+    pub(super) fn check_cached_refusal(&mut self, line: &'a RuleLine<'a>, witness: &Rc<Trial>) -> Option<()> {
+        let lookup = witness.result.hops().find_map(|hop| hop.cache_lookup.as_ref())?;
+        // A hit still runs the rules of its own section.
+        if witness.result.is_admitted() || line.proxy.http_request.iter().any(|rule| rule.place == *lookup) {
+            return None;
+        }
+
+        self.steps += CACHE_SEARCH_STEPS;
+        match self.subject.with_filled_cache(&witness.request, &witness.result) {
+            Filled::Same => {}
+            Filled::Unknown => _ = self.unexamined.insert(line.place),
+            Filled::Differs(hit) => {
+                let Hit { filler, result } = *hit;
+                let filler = self.run(filler)?;
+                let served = Rc::new(Trial { request: witness.request.clone(), result });
+                self.report(checks::CACHE_BYPASS, line.place, &[witness, &filler, &served]);
             }
         }
         Some(())

@@ -1,0 +1,235 @@
+//! Reasons about conditions from their patterns. An answer of `false` only means that there is no argument.
+
+use super::Linter;
+use crate::derive::edit::{Field, first_argument};
+use crate::derive::goals::{MAX_PATTERNS, matcher};
+use crate::derive::values::network;
+use crate::stand_in::{is_live_converter, is_live_fetch};
+use haproxy_cfg_parser::model::{AclTest, Term};
+use lb_proxy::trace::RuleLine;
+use std::borrow::Cow;
+
+/// Limit on the alternatives of a negated condition, whose number grows exponentially.
+const MAX_CASES: usize = 64;
+/// Limit on the terms that are compared with each other.
+const MAX_TERMS: usize = 16;
+
+/// The demand that a term's ACL matches, or that it does not.
+#[derive(Clone, Copy)]
+struct Demand<'a> {
+    term: &'a Term,
+    matches: bool,
+}
+
+/// Lists the cases in which a rule applies, or in which it does not.
+fn cases<'a>(line: &RuleLine<'a>, applies: bool) -> Option<Vec<Vec<Demand<'a>>>> {
+    let Some(condition) = line.condition else {
+        return Some(if applies { vec![Vec::new()] } else { Vec::new() });
+    };
+    if applies != condition.unless {
+        let holds = |term: &'a Term| Demand { term, matches: !term.negated };
+        return Some(condition.any_of.iter().map(|terms| terms.iter().map(holds).collect()).collect());
+    }
+
+    // One term of every alternative must fail.
+    let mut all: Vec<Vec<Demand<'a>>> = vec![Vec::new()];
+    for terms in &condition.any_of {
+        if all.len() * terms.len() > MAX_CASES {
+            return None;
+        }
+        for case in std::mem::take(&mut all) {
+            for term in terms {
+                let mut longer = case.clone();
+                longer.push(Demand { term, matches: term.negated });
+                all.push(longer);
+            }
+        }
+    }
+    Some(all)
+}
+
+fn has_same_sample(one: &AclTest, other: &AclTest) -> bool {
+    let id = |test: &AclTest| {
+        let fetch = &test.expr.fetch;
+        let name = fetch.name.trim_start_matches("req.");
+        (
+            name,
+            if name == "hdr" && fetch.args.len() == 1 {
+                Err(first_argument(fetch).to_lowercase())
+            } else {
+                Ok(fetch.args.clone())
+            },
+        )
+    };
+    id(one) == id(other) && one.expr.converters == other.expr.converters
+}
+
+/// Returns whether `wide` matches whatever `narrow` matches.
+fn covers(wide: &AclTest, narrow: &AclTest) -> bool {
+    let methods = (matcher(wide), matcher(narrow));
+    let includes = |outer: &String, inner: &String| {
+        let [outer, inner] = [outer, inner]
+            .map(|text| if wide.ignore_case { text.to_ascii_lowercase() } else { text.clone() });
+        match methods {
+            ("str", "str") | ("dir", "dir" | "str") => inner == outer,
+            ("dom", "dom" | "str") => format!(".{inner}.").contains(&format!(".{outer}.")),
+            ("beg", "beg" | "str") => inner.starts_with(&outer),
+            ("end", "end" | "str") => inner.ends_with(&outer),
+            ("sub", "beg" | "end" | "str" | "sub") => inner.contains(&outer),
+            ("ip", "ip") => network(&outer)
+                .zip(network(&inner))
+                .is_some_and(|(outer, inner)| outer.contains(inner.start()) && outer.contains(inner.end())),
+            _ => false,
+        }
+    };
+    let is_equal = methods.0 == methods.1 && wide.patterns == narrow.patterns;
+    has_same_sample(wide, narrow)
+        && (wide.ignore_case || !narrow.ignore_case)
+        && (is_equal
+            || !narrow.patterns.is_empty()
+                && narrow
+                    .patterns
+                    .iter()
+                    .all(|inner| wide.patterns.iter().any(|outer| includes(outer, inner))))
+}
+
+fn never_matches(test: &AclTest) -> bool {
+    let is_path = test.expr.fetch.name == "path" && test.expr.converters.is_empty();
+    let is_lower = test.expr.converters.last().is_some_and(|call| call.name == "lower") && !test.ignore_case;
+    let is_impossible = |pattern: &String| {
+        let is_anchored = matches!(matcher(test), "beg" | "str");
+        (is_anchored || matches!(matcher(test), "end" | "sub"))
+            && (is_path && (pattern.contains('?') || is_anchored && !pattern.starts_with('/'))
+                || is_lower && pattern.contains(|c: char| c.is_ascii_uppercase()))
+    };
+    !test.patterns.is_empty() && test.patterns.iter().all(is_impossible)
+}
+
+/// Returns whether `test` needs more bytes of a body than a buffer holds.
+fn exceeds_buffer(test: &AclTest, bufsize: usize) -> bool {
+    let words = Vec::from_iter(test.patterns.iter().flat_map(|pattern| pattern.split(' ')));
+    matches!(test.expr.fetch.name, "req.body_len" | "res.body_len")
+        && test.expr.converters.is_empty()
+        && matches!(words[..], ["gt" | "ge", limit] if limit.parse().is_ok_and(|limit: usize| limit >= bufsize))
+}
+
+/// Returns whether no value of a sample that has only one can match both.
+fn excludes(one: &AclTest, other: &AclTest) -> bool {
+    let is_single = one.expr.fetch.name == "dst_port"
+        || matches!(
+            Field::of(&one.expr.fetch),
+            Some(
+                Field::Path
+                    | Field::Target
+                    | Field::Method
+                    | Field::Host
+                    | Field::ServerName
+                    | Field::Source
+                    | Field::Status
+            )
+        );
+    if !is_single || !has_same_sample(one, other) || one.patterns.is_empty() || other.patterns.is_empty() {
+        return false;
+    }
+
+    let methods = (matcher(one), matcher(other));
+    let are_disjoint = |a: &String, b: &String| {
+        let [a, b] = [a, b].map(|text| text.to_ascii_lowercase());
+        match methods {
+            ("str", "str") => a != b,
+            ("beg" | "str", "beg" | "str") => !a.starts_with(&b) && !b.starts_with(&a),
+            ("end" | "str", "end" | "str") => !a.ends_with(&b) && !b.ends_with(&a),
+            ("int", "int") => matches!((a.parse::<i64>(), b.parse::<i64>()), (Ok(a), Ok(b)) if a != b),
+            ("ip", "ip") => {
+                network(&a).zip(network(&b)).is_some_and(|(a, b)| a.end() < b.start() || b.end() < a.start())
+            }
+            _ => false,
+        }
+    };
+    one.patterns.iter().all(|a| other.patterns.iter().all(|b| are_disjoint(a, b)))
+}
+
+impl<'a> Linter<'a> {
+    /// Returns all lines of a term's ACL, if only the request decides them.
+    fn fixed_tests(&self, line: &RuleLine<'a>, term: &'a Term) -> Option<Vec<Cow<'a, AclTest>>> {
+        let is_fixed = |test: &Cow<'_, AclTest>| {
+            let expr = &test.expr;
+            let has_variable =
+                self.subject.written.get(&expr.place).is_some_and(|line| !line.variables.is_empty());
+            test.files.is_empty()
+                && !has_variable
+                && !is_live_fetch(expr.fetch.name)
+                && !expr.converters.iter().any(|call| is_live_converter(call.name))
+        };
+        Some(self.goals.tests(line, term))
+            .filter(|tests| (1..MAX_PATTERNS).contains(&tests.len()) && tests.iter().all(is_fixed))
+    }
+
+    /// Returns whether the patterns rule out that one request meets all `demands`.
+    fn is_contradictory(&self, line: &RuleLine<'a>, demands: &[Demand<'a>]) -> bool {
+        let acls = |matches: bool| {
+            let own = demands.iter().filter(|demand| demand.matches == matches).take(MAX_TERMS);
+            Vec::from_iter(own.filter_map(|demand| self.fixed_tests(line, demand.term)))
+        };
+        let needed = acls(true);
+        let forbidden = acls(false);
+
+        let is_decrypted =
+            !line.proxy.binds.is_empty() && line.proxy.binds.iter().all(|bind| bind.options.ssl);
+        let is_dead = |test: &AclTest| {
+            let lacks_hello = is_decrypted && matches!(test.expr.fetch.name, "req.ssl_sni" | "req_ssl_sni");
+            lacks_hello || never_matches(test) || exceeds_buffer(test, self.subject.plan.bufsize)
+        };
+        needed.iter().any(|one| {
+            one.iter().all(|test| is_dead(test))
+                || needed.iter().any(|other| one.iter().all(|a| other.iter().all(|b| excludes(a, b))))
+                || forbidden
+                    .iter()
+                    .any(|wide| one.iter().all(|inner| wide.iter().any(|outer| covers(outer, inner))))
+        })
+    }
+
+    /// Returns whether a constant, or the kind of the listeners, rules out `demand`.
+    fn is_ruled_out(&self, line: &RuleLine<'a>, demand: &Demand<'a>) -> bool {
+        let tests = self.goals.tests(line, demand.term);
+        let [test] = tests.as_slice() else { return false };
+        if !test.expr.converters.is_empty() || matcher(test) != "bool" {
+            return false;
+        }
+        match test.expr.fetch.name {
+            "always_true" => !demand.matches,
+            "always_false" => demand.matches,
+            "ssl_fc" => self.layout.all_binds(line.proxy, |bind| bind.options.ssl != demand.matches),
+            _ => false,
+        }
+    }
+
+    pub(super) fn is_impossible(&self, line: &RuleLine<'a>) -> bool {
+        cases(line, true).is_some_and(|all| all.iter().all(|case| self.is_contradictory(line, case)))
+    }
+
+    /// Returns whether several terms combine into a condition that every request meets.
+    pub(super) fn is_tautology(&self, line: &RuleLine<'a>) -> bool {
+        let has_terms = line.condition.is_some_and(|condition| condition.any_of.iter().flatten().count() > 1);
+        has_terms
+            && cases(line, false).is_some_and(|all| all.iter().all(|case| self.is_contradictory(line, case)))
+    }
+
+    /// Returns whether a rule is switched off, or is for a kind of listener that its proxy lacks.
+    pub(super) fn is_dormant(&self, line: &RuleLine<'a>) -> bool {
+        cases(line, true).is_some_and(|all| {
+            all.iter().all(|case| case.iter().any(|demand| self.is_ruled_out(line, demand)))
+        })
+    }
+
+    /// Returns whether `wide` applies to every request that `narrow` applies to. Both must be in one proxy.
+    pub(super) fn implies(&self, narrow: &RuleLine<'a>, wide: &RuleLine<'a>) -> bool {
+        let (Some(hits), Some(misses)) = (cases(narrow, true), cases(wide, false)) else { return false };
+        misses.iter().all(|miss| {
+            miss.iter().any(|demand| self.is_ruled_out(wide, demand))
+                || hits
+                    .iter()
+                    .all(|hit| self.is_contradictory(narrow, &[hit.as_slice(), miss.as_slice()].concat()))
+        })
+    }
+}

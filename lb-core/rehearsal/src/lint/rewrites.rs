@@ -1,0 +1,180 @@
+//! Follows a request after a redirect or a rewrite.
+
+use super::explore::is_final;
+use super::layout::Phase;
+use super::{Linter, Trial, checks};
+use crate::derive::edit::{Edit, Field, edited};
+use crate::request::{Request, Url, value_of};
+use haproxy_cfg_parser::model::{ActionArg, Expr};
+use lb_proxy::trace::RuleLine;
+use std::rc::Rc;
+
+/// A longer chain counts as a loop. Its URL may grow instead of repeating.
+const MAX_REDIRECTS: usize = 10;
+
+/// Returns whether the action of `line` can change the value of `expr`.
+fn rewrites(line: &RuleLine<'_>, expr: &Expr) -> bool {
+    match (Field::of(&expr.fetch), line.args.first()) {
+        (Some(Field::Path | Field::Target | Field::Base), _) => is_url_rewrite(line),
+        (Some(Field::Host), Some(ActionArg::Str(name))) => name.eq_ignore_ascii_case("host"),
+        _ => false,
+    }
+}
+
+fn is_url_rewrite(line: &RuleLine<'_>) -> bool {
+    matches!(
+        line.subject,
+        "set-path" | "set-pathq" | "set-uri" | "replace-path" | "replace-pathq" | "replace-uri"
+    )
+}
+
+/// Returns the request with which a browser follows a redirect of lb's own.
+fn follow(trial: &Trial, may_change_host: bool) -> Option<Request> {
+    let result = &trial.result;
+    let header = |name: &str| result.response_headers.iter().find_map(|line| value_of(line, name));
+    let is_certain =
+        result.unknown.is_empty() && !result.has_skipped_guard && result.last().trace.server.is_none();
+    if !is_certain || header("set-cookie").is_some() {
+        return None;
+    }
+
+    let mut request = trial.request.clone();
+    let old = Url::parse(&request.url).ok()?;
+    let location = header("location")?;
+    if location.starts_with('/') && !location.starts_with("//") {
+        request.url = Url { target: location.into(), ..old }.to_string();
+    } else {
+        let mut new = Url::parse(location).ok()?;
+        if !location.contains("://") || new.host != old.host && !may_change_host {
+            return None;
+        }
+        request.headers.retain(|line| value_of(line, "host").is_none());
+        // A Host header without the listener's port shows that the port is forwarded.
+        let is_forwarded = trial
+            .request
+            .headers
+            .iter()
+            .filter_map(|line| value_of(line, "host"))
+            .any(|host| !host.contains(':'));
+        if is_forwarded && new.scheme == old.scheme && new.authority() == new.host {
+            request.headers.push(format!("Host: {}", new.host));
+            new.port = old.port;
+        }
+        request.url = new.to_string();
+        request.sni = None;
+        request.frontend = None;
+    }
+
+    if !matches!(result.trace.status?, 307 | 308) {
+        request.method = None;
+        request.body = None;
+    }
+    Some(request)
+}
+
+impl<'a> Linter<'a> {
+    pub(super) fn check_redirect(&mut self, line: &'a RuleLine<'a>, witness: &Rc<Trial>) -> Option<()> {
+        if line.subject != "redirect" {
+            return None;
+        }
+        // A proxy in front of lb may send another header with the next request.
+        let is_forwarded = |expr: &Expr| matches!(self.goals.origin(expr), Some((Field::Header(name), _)) if !name.eq_ignore_ascii_case("user-agent"));
+        if self.reads(line, is_forwarded) {
+            return None;
+        }
+        // Another host may be another machine, unless the rule's own pattern covers it.
+        let names_hosts = line.condition.is_some_and(|condition| {
+            let mut tests = condition
+                .any_of
+                .iter()
+                .flatten()
+                .filter(|term| !term.negated)
+                .flat_map(|term| self.goals.tests(line, term));
+            !condition.unless && tests.any(|test| Field::of(&test.expr.fetch) == Some(Field::Host))
+        });
+
+        let mut chain = vec![Rc::clone(witness)];
+        for _ in 0..MAX_REDIRECTS {
+            let request = follow(chain.last()?, names_hosts)?;
+            chain.push(self.run(request)?);
+        }
+        if chain[MAX_REDIRECTS / 2..].iter().any(|trial| trial.has_matched(line.place)) {
+            self.report(checks::REDIRECT_LOOP, line.place, &[&chain[0], &chain[1]]);
+        }
+        Some(())
+    }
+
+    /// Finds the later rules that are meant for the requests that `line` rewrites, but no longer match them.
+    pub(super) fn check_rewrite(
+        &mut self,
+        line: &'a RuleLine<'a>,
+        witness: &Trial,
+        edits: &[Vec<Edit>],
+    ) -> Option<()> {
+        if line.keyword != "http-request"
+            || !is_url_rewrite(line) && !self.reads(line, |expr| rewrites(line, expr))
+        {
+            return None;
+        }
+        let goals = self.goals;
+        let start = *self.rules.get(line.place)? + 1;
+        let rest = goals.lines.get(start..)?;
+
+        for (index, later) in
+            rest.iter().take_while(|later| later.proxy.place == line.proxy.place).enumerate()
+        {
+            self.steps += 1;
+            // Several rewrites under one condition are alternatives.
+            let is_candidate = later.subject != line.subject
+                && Phase::of(later).is_some_and(|phase| phase < Phase::Response);
+            if !is_candidate
+                || !self.selects_same_requests(line, later)
+                || !self.reads(later, |expr| rewrites(line, expr))
+            {
+                continue;
+            }
+            for request in edits.iter().filter_map(|edits| edited(&witness.request, edits)) {
+                let trial = self.run(request)?;
+                let is_rewritten = match literal_prefix(line) {
+                    Some(prefix) if line.condition.is_none() => {
+                        Url::parse(&trial.request.url).ok()?.target.starts_with(&format!("{prefix}/"))
+                    }
+                    _ => true,
+                };
+                let is_reached =
+                    !rest[..index].iter().any(|rule| is_final(rule) && trial.has_matched(rule.place));
+                if is_rewritten
+                    && is_reached
+                    && trial.has_matched(line.place)
+                    && !trial.has_matched(later.place)
+                {
+                    self.report(checks::REWRITTEN_SAMPLE, later.place, &[&trial]);
+                }
+            }
+        }
+        Some(())
+    }
+
+    fn selects_same_requests(&self, rewrite: &RuleLine<'a>, later: &RuleLine<'a>) -> bool {
+        let Some(condition) = later.condition else { return false };
+        if let Some(own) = rewrite.condition {
+            return own.text.contains(&condition.text) && self.implies(rewrite, later);
+        }
+
+        let [terms] = condition.any_of.as_slice() else { return false };
+        let [term] = terms.as_slice() else { return false };
+        let Some(prefix) = literal_prefix(rewrite) else { return false };
+        term.negated == condition.unless
+            && self.goals.tests(later, term).iter().any(|test| {
+                test.matcher == Some("beg")
+                    && test.patterns.iter().any(|pattern| pattern.trim_end_matches('/') == prefix)
+            })
+    }
+}
+
+/// Returns the directory with which the regular expression of a rewrite starts.
+fn literal_prefix<'a>(line: &RuleLine<'a>) -> Option<&'a str> {
+    let ActionArg::Regex(regex) = line.args.first()? else { return None };
+    let prefix = regex.trim_start_matches('^').split(['(', '[', '?', '.', '$']).next()?;
+    Some(prefix.trim_end_matches('/'))
+}
