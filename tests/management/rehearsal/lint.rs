@@ -13,7 +13,13 @@ const SAFE_CACHE: &str =
 fn lint(rules: &str, format: &str) -> (Option<i32>, Value) {
     let site = Site::new();
     let other = if rules.contains("other") { "backend other\n server s 10.0.0.2:80" } else { "" };
-    site.write("a.cfg", format!("defaults\n mode http\nlisten web\n bind :80\n server s 10.0.0.1:80\n {rules}\n{other}\ncache pages\n total-max-size 1\n"));
+    let cache = if rules.contains("pages") { "cache pages\n total-max-size 1" } else { "" };
+    site.write(
+        "a.cfg",
+        format!(
+            "defaults\n mode http\nlisten web\n bind :80\n server s 10.0.0.1:80\n {rules}\n{other}\n{cache}\n"
+        ),
+    );
     let output = Command::new(crate::lb())
         .args(["lint", format, "a.cfg"])
         .current_dir(site.directory())
@@ -61,7 +67,7 @@ fn mistakes_are_found_and_their_fixes_pass() {
             "http-request deny if HTTP_1.1",
         ),
         (
-            "path-bypass",
+            "misread-pattern path-bypass",
             &format!("{SAFE_PATHS}\n http-request deny if {{ path_beg,url_dec /a }}"),
             SAFE_PATHS,
         ),
@@ -143,6 +149,42 @@ fn mistakes_are_found_and_their_fixes_pass() {
 }
 
 #[test]
+fn everyday_mistakes_are_found_and_their_corrections_pass() {
+    for paragraph in include_str!("mistakes.txt").split("\n\n").skip(1) {
+        let (checks, lines) = paragraph.split_once('\n').unwrap();
+        let without = |mark: char| {
+            let kept = lines.lines().filter(|line| !line.starts_with(mark));
+            Vec::from_iter(kept.map(|line| &line[1..])).join("\n")
+        };
+        assert_findings(&without('+'), checks);
+        assert_findings(&without('-'), "");
+    }
+}
+
+#[test]
+fn warnings_are_shown_and_built_in_variables_are_set() {
+    let (code, report) = lint(r#"log-format "$HAPROXY_HTTP_LOG_FMT""#, "--json");
+    assert_eq!(code, Some(0), "{report}");
+    assert!(report["warnings"].to_string().contains("missing timeouts"), "{report}");
+    assert_eq!(report["stand_ins"].to_string(), "[]");
+}
+
+#[test]
+fn a_script_qualifies_the_findings_behind_it() {
+    let rules = "
+        global
+            lua-load absent.lua
+        frontend scripted
+            bind :81
+            http-request lua.audit
+            http-request deny if { path_beg /a }
+            default_backend other";
+    let (_, report) = lint(rules, "--json");
+    assert_eq!(report["findings"][0]["check"], "path-bypass", "{report}");
+    assert!(report["findings"].to_string().contains("unless a script"), "{report}");
+}
+
+#[test]
 fn a_forgeable_rate_limit_is_proved_by_its_keys() {
     let track = "stick-table type ip size 9 store http_req_rate(1s)\n http-request track-sc0";
     let (_, report) = lint(
@@ -170,7 +212,7 @@ fn a_forgeable_rate_limit_is_proved_by_its_keys() {
         assert!(report["not_examined"].to_string().contains("track-sc0"), "{report}");
     }
     // The counter is already in use.
-    assert_findings(&format!("{track} src\n http-request track-sc0 hdr_ip(x-real-ip)"), "");
+    assert_findings(&format!("{track} src\n http-request track-sc0 hdr_ip(x-real-ip)"), "dead-counter");
 }
 
 #[test]
@@ -195,8 +237,9 @@ fn sarif_has_the_place_and_the_documented_checks() {
     let run = &lint("http-request deny if { path_beg /a }", "--sarif").1["runs"][0];
     let place = &run["results"][0]["locations"][0]["physicalLocation"];
     assert!(place["artifactLocation"]["uri"] == "a.cfg" && place["region"]["startLine"] == 6, "{run}");
-    let manual = include_str!("../../../docs/operation/testing-configuration.md");
+    let manual = include_str!("../../../docs/operation/lint.md");
     for rule in run["tool"]["driver"]["rules"].as_array().unwrap() {
+        assert!(rule["fullDescription"]["text"].is_string(), "{rule}");
         assert!(manual.contains(&format!("`{}`", rule["id"].as_str().unwrap())), "{rule}");
     }
 }
