@@ -71,7 +71,7 @@ Exit code: 0 no difference; 1 they differ; 2 an invalid file.
 const LINT_USAGE: &str = "\
 Usage: lb lint [OPTIONS] [FILE]...
 
-Finds mistakes in one configuration, and proves each with requests, shown as arguments for 'lb explain'.
+Finds mistakes in one configuration. Each has a reason, or requests that prove it, as arguments for 'lb explain'.
 The comment '# lint: allow CHECK', on a line or above it, silences a finding.
 
 Exit code: 0 no finding; 1 findings; 2 an invalid file.
