@@ -16,6 +16,8 @@ mod compat;
 pub mod compile;
 pub mod engine;
 pub mod extension;
+#[doc(hidden)]
+pub mod judge;
 pub mod listen;
 mod modules;
 mod ocsp_update;

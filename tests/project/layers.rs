@@ -103,7 +103,7 @@ const CRATES: &[(&str, &[&str])] = &[
             "modules",
             "admin extension status",
             "compile",
-            "stats activity ocsp_update syslog tasks",
+            "stats activity judge ocsp_update syslog tasks",
             "sys",
         ],
     ),

@@ -1,0 +1,271 @@
+//! Compares two windows of outcomes.
+//!
+//! Failures are judged by their share. What clients can provoke counts only as far as it has *displaced* successes: a
+//! scanner adds refusals but takes no success away, and a lull takes successes away but adds no refusal.
+
+use super::rules::{Failures, Rules};
+use super::window::Window;
+
+/// Share of the requests below which a loss is ordinary noise.
+pub(super) const MIN_SHARE: f64 = 0.05;
+/// Width of the confidence intervals, in standard deviations.
+const Z: f64 = 3.0;
+/// The width where a share is compared with a constant.
+const Z_FIXED: f64 = 2.0;
+/// Number of displaced requests below which no loss is certain.
+const MIN_DISPLACED: f64 = 8.0;
+/// Number of earlier requests that a comparison of shares needs.
+const MIN_BASELINE: f64 = 5.0;
+/// Length from which a baseline shows the usual share of slow requests, in seconds.
+const MIN_BASELINE_SECONDS: f64 = 20.0;
+/// Bad outcomes that outnumber the missing successes by this factor are additional traffic.
+const FLOOD_FACTOR: f64 = 2.0;
+/// Time for which nobody must be served for such a flood to count, in seconds.
+const MIN_FLOOD_SECONDS: f64 = 4.0;
+/// Share of displaced requests that is a loss however much the traffic varies.
+const MAX_USUAL_FALL: f64 = 0.85;
+const NEARLY_ALL: f64 = 0.9;
+/// A response is slow if it takes this many times as long as usual, or as the other servers' mean.
+const SLOW_FACTOR: f64 = 4.0;
+const PEER_FACTOR: f64 = 10.0;
+const MIN_PEER_MILLIS: f64 = 250.0;
+
+/// The most frequent outcome of the lost requests.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Cause {
+    Failed,
+    Refused,
+    Abandoned,
+    FailedHandshake,
+    Slow,
+    Waiting,
+}
+
+/// An estimate of the service that clients have lost in one window.
+#[derive(Clone, Copy, Debug)]
+pub struct Loss {
+    pub cause: Cause,
+    /// Numbers of affected and unaffected requests.
+    pub lost: f64,
+    pub kept: f64,
+    /// Whether chance cannot explain the loss.
+    pub is_certain: bool,
+}
+
+impl Loss {
+    const NONE: Self = Self { cause: Cause::Failed, lost: 0.0, kept: 0.0, is_certain: false };
+
+    pub fn share(&self) -> f64 {
+        if self.lost > 0.0 { self.lost / (self.lost + self.kept) } else { 0.0 }
+    }
+
+    /// Returns the certain loss, or else the larger one.
+    pub(super) fn worse(self, other: Self) -> Self {
+        if (other.is_certain, other.lost) > (self.is_certain, self.lost) { other } else { self }
+    }
+}
+
+/// Estimates how much of the service in `before` is lost in `after`.
+pub fn compare(before: &Window, after: &Window, rules: &Rules) -> Loss {
+    let loss = failures(before, after, rules).worse(displacement(before, after, rules));
+    if rules.failures != Failures::Always {
+        return loss;
+    }
+    // One client can cause these losses, so they justify a warning but no rollback.
+    loss.worse(breakdown(after)).worse(degradation(before, after, rules)).worse(lost_route(before, after))
+}
+
+/// Finds a server that is far slower than its peers, whose mean latency is `peer_millis`. It may never have been faster.
+pub(super) fn compare_with_peers(peer_millis: f64, own: &Window) -> Loss {
+    let slow = own.slower_than(MIN_PEER_MILLIS.max(PEER_FACTOR * peer_millis));
+    if slow <= own.served / 2.0 {
+        return Loss::NONE;
+    }
+    let is_certain = share_bound(slow, own.served, -Z_FIXED) > 0.5;
+    Loss { cause: Cause::Slow, lost: slow, kept: own.served - slow, is_certain }
+}
+
+/// Returns a bound of the Wilson score interval for `count` out of `total`: the lower one if `z` is negative.
+pub fn share_bound(count: f64, total: f64, z: f64) -> f64 {
+    let spread = (count * (total - count) / total.max(1.0) + z * z / 4.0).sqrt();
+    (count + z * z / 2.0 + z * spread) / (total + z * z)
+}
+
+fn failures(before: &Window, after: &Window, rules: &Rules) -> Loss {
+    let total = after.total();
+    if after.failed == 0.0 || rules.failures == Failures::Total && after.served > 0.0 {
+        return Loss { kept: after.served, ..Loss::NONE };
+    }
+
+    let is_significant = match rules.failures {
+        Failures::Always => share_bound(after.failed, total, -Z_FIXED) > MIN_SHARE,
+        Failures::Risen => {
+            let tolerated = share_bound(before.failed, before.total(), Z) + MIN_SHARE;
+            before.total() >= MIN_BASELINE && share_bound(after.failed, total, -Z) > tolerated
+        }
+        Failures::Total => true,
+    };
+    Loss {
+        cause: Cause::Failed,
+        lost: after.failed,
+        kept: total - after.failed,
+        is_certain: is_significant && after.failed >= rules.min_failures,
+    }
+}
+
+/// Finds an object at which nearly all clients give up. That needs no baseline.
+fn breakdown(window: &Window) -> Loss {
+    let lost = window.abandoned + window.failed_handshakes;
+    if lost <= NEARLY_ALL * window.total() {
+        return Loss::NONE;
+    }
+    let cause = if window.abandoned > 0.0 { Cause::Abandoned } else { Cause::FailedHandshake };
+    Loss { cause, lost, kept: window.total() - lost, is_certain: lost >= MIN_DISPLACED }
+}
+
+/// Finds a rise in both the rate and the share of the slow and abandoned requests.
+fn degradation(before: &Window, after: &Window, rules: &Rules) -> Loss {
+    if before.seconds < MIN_BASELINE_SECONDS || before.served < MIN_BASELINE {
+        return Loss::NONE;
+    }
+    let slow = slow_responses(before, after, rules.min_slow_millis);
+    let (cause, bad) = risen_outcomes(before, after, slow, |cause| match cause {
+        Cause::Slow | Cause::Abandoned => true,
+        // Waiting is normal where responses are long polls.
+        Cause::Waiting => before.usual_latency() <= rules.min_slow_millis,
+        Cause::Refused | Cause::FailedHandshake => rules.counts_all_refusals,
+        Cause::Failed => false,
+    });
+    if bad.after <= 0.0 {
+        return Loss::NONE;
+    }
+
+    let kept = after.served - slow.after;
+    let total = kept + bad.after;
+    let usual_share = bad.before / (before.served - slow.before + bad.before).max(1.0);
+    let lost = (bad.after - usual_share * total).clamp(0.0, bad.rise().max(0.0));
+    let has_risen = share_bound(bad.after, total, -Z_FIXED) > 1.5 * usual_share + MIN_SHARE;
+    Loss { cause, lost, kept, is_certain: has_risen && bad.exceeds(Z_FIXED) && lost >= MIN_DISPLACED }
+}
+
+/// Finds a frontend that has begun to refuse about the share of its requests that some backends no longer receive.
+fn lost_route(before: &Window, after: &Window) -> Loss {
+    if after.unrouted == 0.0 || after.refused == 0.0 || before.served < MIN_BASELINE {
+        return Loss::NONE;
+    }
+    let unrouted_share = (after.unrouted / after.seconds) / (before.served / before.seconds);
+    let lost = (after.refused - after.served * before.refused / before.served).max(0.0);
+    let mut loss = Loss { cause: Cause::Refused, lost, kept: after.served, is_certain: false };
+    if !(1.0 / FLOOD_FACTOR..FLOOD_FACTOR).contains(&(loss.share() / unrouted_share)) {
+        return Loss::NONE;
+    }
+
+    // In a lull, the other backends are idle too.
+    let is_busy = after.served * unrouted_share >= MIN_DISPLACED;
+    let has_risen =
+        share_bound(after.refused, after.total(), -Z_FIXED) > before.refused / before.total() + MIN_SHARE;
+    loss.is_certain = is_busy && has_risen && lost >= MIN_DISPLACED;
+    loss
+}
+
+/// Finds a fall in the prompt responses that a rise in bad outcomes explains.
+fn displacement(before: &Window, after: &Window, rules: &Rules) -> Loss {
+    if before.seconds <= 0.0 || before.served <= 0.0 {
+        return Loss::NONE;
+    }
+    let scale = after.seconds / before.seconds;
+    let is_throttled = after.served <= before.served * scale / 2.0;
+    let min_millis = if is_throttled { rules.min_throttling_millis } else { rules.min_slow_millis };
+    let slow = slow_responses(before, after, min_millis);
+    let prompt = Change { before: before.served - slow.before, after: after.served - slow.after, scale };
+    let missing = -prompt.rise();
+    if missing <= rules.min_fall * prompt.expected() {
+        return Loss::NONE;
+    }
+
+    let (cause, bad) = risen_outcomes(before, after, slow, |_| true);
+    let is_flood = bad.rise() > FLOOD_FACTOR * missing;
+    if is_flood && prompt.after > 0.0 {
+        return Loss::NONE;
+    }
+
+    let mut loss =
+        Loss { cause, lost: bad.rise().clamp(0.0, missing), kept: prompt.after, is_certain: false };
+    let usual_fall = (Z_FIXED * before.variation).min(MAX_USUAL_FALL);
+    let has_fallen = if is_flood {
+        prompt.exceeds(Z) && after.seconds >= MIN_FLOOD_SECONDS
+    } else {
+        prompt.exceeds(Z_FIXED)
+    };
+    let is_explained = bad.exceeds(Z_FIXED) && loss.share() >= rules.min_fall.max(usual_fall);
+    loss.is_certain = has_fallen && is_explained && loss.lost >= MIN_DISPLACED;
+    loss
+}
+
+fn slow_responses(before: &Window, after: &Window, min_millis: f64) -> Change {
+    let millis = min_millis.max(SLOW_FACTOR * before.usual_latency());
+    Change {
+        before: before.slower_than(millis),
+        after: after.slower_than(millis),
+        scale: after.seconds / before.seconds,
+    }
+}
+
+/// Returns the bad outcome that has risen most, and the sum of all that have risen.
+fn risen_outcomes(
+    before: &Window,
+    after: &Window,
+    slow: Change,
+    counts: impl Fn(Cause) -> bool,
+) -> (Cause, Change) {
+    let change = |before: f64, after: f64| Change { before, after, scale: slow.scale };
+    // A slow request counts once: its response ends its wait.
+    let delayed = change(slow.before + before.waiting.max(0.0), slow.after + after.waiting);
+    let outcomes = [
+        (Cause::Failed, change(before.failed, after.failed)),
+        (Cause::Refused, change(before.refused, after.refused)),
+        (Cause::Abandoned, change(before.abandoned, after.abandoned)),
+        (Cause::FailedHandshake, change(before.failed_handshakes, after.failed_handshakes)),
+        (if after.waiting > slow.after { Cause::Waiting } else { Cause::Slow }, delayed),
+    ];
+
+    let mut main_cause = Cause::Failed;
+    let mut largest_rise = 0.0;
+    let mut sum = change(0.0, 0.0);
+    for (cause, outcome) in outcomes {
+        if outcome.rise() <= 0.0 || !counts(cause) {
+            continue;
+        }
+        sum.before += outcome.before;
+        sum.after += outcome.after;
+        if outcome.rise() > largest_rise {
+            main_cause = cause;
+            largest_rise = outcome.rise();
+        }
+    }
+    (main_cause, sum)
+}
+
+/// The counts of one outcome in both windows.
+#[derive(Clone, Copy)]
+struct Change {
+    before: f64,
+    after: f64,
+    /// The length of the later window divided by that of the earlier one.
+    scale: f64,
+}
+
+impl Change {
+    fn expected(self) -> f64 {
+        self.before * self.scale
+    }
+
+    fn rise(self) -> f64 {
+        self.after - self.expected()
+    }
+
+    /// Returns whether the counts differ by `z` standard deviations of Poisson processes with the same rate.
+    fn exceeds(self, z: f64) -> bool {
+        self.rise().abs() >= z * ((self.before + self.after) * self.scale).sqrt()
+    }
+}

@@ -1,0 +1,82 @@
+//! Compares one object's present with its recent past, in constant time and memory.
+
+use super::compare::{Cause, compare, compare_with_peers};
+use super::rules::Rules;
+use super::watch::{Fault, Watch};
+use super::window::Window;
+
+/// Half-life of the baseline, in seconds.
+const HALF_LIFE: f64 = 120.0;
+
+#[derive(Clone, Debug, Default)]
+pub struct Monitor {
+    /// The healthy batches. It does not change during a fault, however long that lasts.
+    baseline: Window,
+    /// The square of the baseline's rate of served requests, integrated over time.
+    squared_rate: f64,
+    has_served: bool,
+    is_trial: bool,
+    watch: Watch,
+}
+
+impl Monitor {
+    /// Creates a monitor for a change, with the traffic before it. The default monitor is for the status.
+    pub fn for_trial(before: &Window) -> Self {
+        let mut monitor = Self { is_trial: true, ..Self::default() };
+        if before.seconds > 0.0 {
+            monitor.learn(before);
+        }
+        monitor
+    }
+
+    /// Adds the latest outcomes. For a server, `peer_millis` is the mean latency of its backend's median server.
+    pub fn add(&mut self, sample: &Window, peer_millis: Option<f64>) {
+        self.has_served |= sample.served > 0.0;
+        let rules = match self.fault().map(|fault| fault.loss.cause) {
+            _ if self.is_trial => &Rules::TRIAL,
+            Some(Cause::Refused | Cause::FailedHandshake) => &Rules::REFUSING,
+            _ if self.has_served => &Rules::STATUS,
+            _ => &Rules::UNUSED,
+        };
+        let healthy = self.watch.add(sample, rules, |batch| {
+            let loss = compare(&self.baseline, batch, rules);
+            peer_millis.map_or(loss, |millis| loss.worse(compare_with_peers(millis, batch)))
+        });
+        let Some(batch) = healthy else { return };
+
+        // Silence is no part of the usual traffic before the first client, or if a change may have caused it.
+        let is_usual =
+            if self.is_trial { batch.served > 0.0 && self.baseline.served > 0.0 } else { self.has_served };
+        if is_usual {
+            self.learn(&batch);
+        }
+    }
+
+    pub fn fault(&self) -> Option<Fault> {
+        self.watch.fault()
+    }
+
+    pub fn has_served(&self) -> bool {
+        self.has_served
+    }
+
+    /// Returns the served requests per second in the baseline.
+    pub fn usual_rate(&self) -> f64 {
+        self.baseline.served / self.baseline.seconds.max(1.0)
+    }
+
+    /// Returns a backend's contribution to [`Window::unrouted`].
+    pub fn unrouted(&self, sample: &Window) -> f64 {
+        if sample.total() == 0.0 && sample.waiting <= 0.0 { self.usual_rate() * sample.seconds } else { 0.0 }
+    }
+
+    fn learn(&mut self, batch: &Window) {
+        let fade = (-batch.seconds / HALF_LIFE).exp2();
+        self.baseline.append(fade, batch);
+
+        // For a Poisson count n, n(n - 1) estimates the square of the mean without the count's own noise.
+        self.squared_rate = self.squared_rate * fade + batch.served * (batch.served - 1.0) / batch.seconds;
+        let ratio = self.squared_rate * self.baseline.seconds / self.baseline.served.max(1.0).powi(2);
+        self.baseline.variation = (ratio - 1.0).max(0.0).sqrt();
+    }
+}

@@ -1,0 +1,183 @@
+//! Compares the verdicts on generated histories with what their clients got.
+//!
+//! `LB_SEED` is the first seed, and `LB_HISTORIES` the number of seeds per test. `--nocapture` shows the figures.
+
+mod site;
+
+use super::{Monitor, Window};
+use site::{Event, FAULTS, FRONTEND, HARMLESS, Pattern, Site};
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+/// Seconds between the samples of the status, and of a trial.
+const STATUS_STEP: f64 = 2.0;
+const TRIAL_STEP: f64 = 0.5;
+
+fn seeds(default_count: u64) -> Range<u64> {
+    let number = |name: &str| std::env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
+    let first = number("LB_SEED").unwrap_or(1);
+    first..first + number("LB_HISTORIES").unwrap_or(default_count)
+}
+
+/// The wrong verdicts among some histories.
+#[derive(Default)]
+struct Score {
+    total: usize,
+    wrong_seeds: BTreeMap<(Event, Pattern), Vec<u64>>,
+}
+
+impl Score {
+    fn add(&mut self, seed: u64, site: &Site, is_right: bool) {
+        self.total += 1;
+        if !is_right {
+            self.wrong_seeds.entry((site.event, site.pattern)).or_default().push(seed);
+        }
+    }
+
+    #[track_caller]
+    fn assert_at_most(&self, max_percent: f64, what: &str) {
+        let wrong: usize = self.wrong_seeds.values().map(Vec::len).sum();
+        let percent = 100.0 * wrong as f64 / self.total as f64;
+        println!("{what}: {wrong} of {} ({percent:.2} %)", self.total);
+        for (kind, seeds) in &self.wrong_seeds {
+            println!("    {kind:?}: {}, such as seed {}", seeds.len(), seeds[0]);
+        }
+        assert!(percent <= max_percent);
+    }
+}
+
+/// Returns whether the event has cost a tenth of the requests, and enough of them to tell it from bad luck.
+fn is_harmful(site: &Site) -> bool {
+    site.harmed >= 0.1 * site.requests && site.harmed >= 20.0
+}
+
+struct Status {
+    site: Site,
+    monitors: Vec<Monitor>,
+    time: f64,
+}
+
+impl Status {
+    /// Starts a minute before the event.
+    fn new(seed: u64, events: &[Event]) -> Self {
+        let site = Site::new(seed, events);
+        Self { monitors: vec![Monitor::default(); site.object_count()], site, time: -60.0 }
+    }
+
+    /// Returns, for each sample until `end`, the objects that have a fault.
+    fn run_until(&mut self, end: f64) -> Vec<Vec<usize>> {
+        let mut reports = Vec::new();
+        while self.time < end {
+            let mut sample = self.site.sample(self.time, STATUS_STEP);
+            for backend in self.site.backends() {
+                sample[FRONTEND].unrouted += self.monitors[backend].unrouted(&sample[backend]);
+            }
+
+            let mut faulty = Vec::new();
+            for (object, window) in sample.iter().enumerate() {
+                self.monitors[object].add(window, None);
+                if self.monitors[object].fault().is_some() {
+                    faulty.push(object);
+                }
+            }
+            reports.push(faulty);
+            self.time += STATUS_STEP;
+        }
+        reports
+    }
+}
+
+#[test]
+fn the_status_names_faults_within_thirty_seconds() {
+    let mut score = Score::default();
+    for seed in seeds(1000) {
+        let mut status = Status::new(seed, FAULTS);
+        status.run_until(0.0);
+        let named = status.run_until(30.0).concat();
+        if is_harmful(&status.site) {
+            score.add(seed, &status.site, named.iter().any(|object| status.site.is_affected(*object)));
+        }
+    }
+    score.assert_at_most(2.0, "missed faults");
+}
+
+#[test]
+fn healthy_histories_raise_no_problem() {
+    let mut score = Score::default();
+    for seed in seeds(600) {
+        let mut status = Status::new(seed, HARMLESS);
+        let is_quiet = status.run_until(60.0).iter().all(Vec::is_empty);
+        score.add(seed, &status.site, is_quiet);
+    }
+    score.assert_at_most(1.0, "false alarms");
+}
+
+#[test]
+fn a_fault_stays_listed_until_its_repair() {
+    let mut score = Score::default();
+    for seed in seeds(60) {
+        let mut status = Status::new(seed, FAULTS);
+        status.run_until(30.0);
+        let is_relevant = is_harmful(&status.site);
+        let during = status.run_until(600.0);
+        if !is_relevant || during[0].is_empty() {
+            continue;
+        }
+        let fault = std::mem::replace(&mut status.site.event, Event::Nothing);
+        let has_ended = status.run_until(760.0).iter().any(Vec::is_empty);
+        status.site.event = fault;
+        score.add(seed, &status.site, has_ended && !during.iter().any(Vec::is_empty));
+    }
+    score.assert_at_most(3.0, "faults that ended early or never");
+}
+
+/// Runs a trial of 30 s after the shortest baseline that a push takes.
+fn is_rolled_back(site: &mut Site) -> bool {
+    let mut baselines = vec![Window::default(); site.object_count()];
+    for step in 1..=10 {
+        for (baseline, window) in
+            baselines.iter_mut().zip(site.sample(-TRIAL_STEP * f64::from(step), TRIAL_STEP))
+        {
+            baseline.append(1.0, &window);
+        }
+        if step >= 2 && baselines.iter().any(|baseline| baseline.total() >= 50.0) {
+            break;
+        }
+    }
+
+    let mut monitors: Vec<Monitor> = baselines.iter().map(Monitor::for_trial).collect();
+    let mut has_fault = false;
+    for step in 0..60 {
+        let sample = site.sample(TRIAL_STEP * f64::from(step), TRIAL_STEP);
+        for (monitor, window) in monitors.iter_mut().zip(&sample) {
+            monitor.add(window, None);
+            has_fault |= monitor.fault().is_some();
+        }
+    }
+    has_fault
+}
+
+#[test]
+fn a_trial_keeps_harmless_changes() {
+    let mut score = Score::default();
+    for seed in seeds(300) {
+        let mut site = Site::new(seed, HARMLESS);
+        let is_kept = !is_rolled_back(&mut site);
+        score.add(seed, &site, is_kept);
+    }
+    score.assert_at_most(1.0, "harmless changes undone");
+}
+
+#[test]
+fn a_trial_undoes_the_loss_of_a_whole_route() {
+    let mut score = Score::default();
+    for seed in seeds(300) {
+        let mut site = Site::new(seed, &[Event::Errors, Event::NotFound, Event::Slow, Event::GiveUp]);
+        site.strength = 1.0;
+        let is_undone = is_rolled_back(&mut site);
+        if is_harmful(&site) {
+            score.add(seed, &site, is_undone);
+        }
+    }
+    score.assert_at_most(5.0, "harmful changes kept");
+}

@@ -1,0 +1,123 @@
+//! Follows one object's losses over time.
+//!
+//! Samples collect in a batch until they are conclusive, so a busy object is judged within seconds and a quiet one
+//! later. A certain loss becomes a fault once further batches confirm it. Only served clients, or a long time without
+//! any loss, end a fault.
+
+use super::compare::{Cause, Loss, MIN_SHARE};
+use super::rules::Rules;
+use super::window::Window;
+
+const MIN_BATCH_SECONDS: f64 = 0.45;
+/// Time after which an inconclusive batch is dropped, and the longer time if it has no served request.
+const MAX_BATCH_SECONDS: f64 = 30.0;
+const MAX_IDLE_SECONDS: f64 = 120.0;
+/// Number of batches that must confirm a loss, and of lost requests in each unless all are lost.
+const CONFIRMATIONS: u32 = 2;
+const MIN_CONFIRMING: f64 = 3.0;
+/// A loss is refuted once this many lost requests would have been expected among the served ones.
+const MIN_REFUTING: f64 = 8.0;
+/// A fault ends after a recovery of half its length, within these limits.
+const MIN_RECOVERY_SECONDS: f64 = 3.5;
+const MAX_RECOVERY_SECONDS: f64 = 30.0;
+/// Lost shares at which a fault becomes an outage, and ceases to be one.
+const OUTAGE_SHARE: f64 = 0.55;
+const OUTAGE_END_SHARE: f64 = 0.3;
+/// Weight that earlier batches keep in a fault's figures when another is added.
+const FADE: f64 = 0.7;
+
+/// A loss that has lasted.
+#[derive(Clone, Copy, Debug)]
+pub struct Fault {
+    pub loss: Loss,
+    /// Whether most of the service is lost.
+    pub is_outage: bool,
+    seconds: f64,
+    confirmations: u32,
+    is_established: bool,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Watch {
+    batch: Window,
+    fault: Option<Fault>,
+}
+
+impl Watch {
+    pub(super) fn fault(&self) -> Option<Fault> {
+        self.fault.filter(|fault| fault.is_established)
+    }
+
+    /// Adds `sample` to the batch, and judges that with `compare`. Returns the batch if it has ended as healthy.
+    pub(super) fn add(
+        &mut self,
+        sample: &Window,
+        rules: &Rules,
+        compare: impl Fn(&Window) -> Loss,
+    ) -> Option<Window> {
+        self.batch.append(1.0, sample);
+        let seconds = self.batch.seconds;
+        if seconds < MIN_BATCH_SECONDS {
+            return None;
+        }
+        let loss = compare(&self.batch);
+        let is_idle = self.batch.served == 0.0;
+
+        match &mut self.fault {
+            None if loss.is_certain => {
+                self.fault = Some(Fault {
+                    loss,
+                    is_outage: false,
+                    seconds: 0.0,
+                    confirmations: 0,
+                    is_established: false,
+                });
+            }
+            None => {
+                let max_seconds = if is_idle { MAX_IDLE_SECONDS } else { MAX_BATCH_SECONDS };
+                if loss.share() >= MIN_SHARE && seconds < max_seconds {
+                    return None;
+                }
+                return Some(std::mem::take(&mut self.batch));
+            }
+            Some(fault) if fault.is_confirmed_by(&loss) => fault.confirm(loss, seconds, rules),
+            Some(fault) if fault.is_refuted_by(&loss, seconds) || seconds >= MAX_IDLE_SECONDS => {
+                self.fault = None
+            }
+            Some(_) => return None,
+        }
+        self.batch = Window::default();
+        None
+    }
+}
+
+impl Fault {
+    fn is_confirmed_by(&self, loss: &Loss) -> bool {
+        let is_total = self.loss.kept == 0.0 && loss.kept == 0.0 && loss.cause == Cause::Failed;
+        let min_lost = if is_total { 1.0 } else { MIN_CONFIRMING };
+        // A share near the threshold must not start and end a fault in turns.
+        let min_share = if self.is_established { 0.7 * MIN_SHARE } else { MIN_SHARE };
+        loss.is_certain || loss.lost >= min_lost && loss.share() >= min_share.max(self.loss.share() / 2.0)
+    }
+
+    fn is_refuted_by(&self, loss: &Loss, seconds: f64) -> bool {
+        let expected = loss.kept * self.loss.share();
+        if !self.is_established {
+            return expected >= MIN_REFUTING / 2.0 + loss.lost;
+        }
+        let recovery = (self.seconds / 2.0).clamp(MIN_RECOVERY_SECONDS, MAX_RECOVERY_SECONDS);
+        seconds >= recovery && expected >= MIN_REFUTING + 2.0 * loss.lost
+    }
+
+    fn confirm(&mut self, loss: Loss, seconds: f64, rules: &Rules) {
+        self.loss.cause = loss.cause;
+        self.loss.lost = self.loss.lost * FADE + loss.lost;
+        self.loss.kept = self.loss.kept * FADE + loss.kept;
+        self.is_outage = self.loss.share() > if self.is_outage { OUTAGE_END_SHARE } else { OUTAGE_SHARE };
+
+        self.seconds += seconds;
+        self.confirmations = self.confirmations.saturating_add(1);
+        let min_seconds = if loss.cause == Cause::Failed { rules.failure_time } else { rules.other_time };
+        self.is_established |= self.confirmations >= CONFIRMATIONS && self.seconds >= min_seconds;
+    }
+}
