@@ -1,5 +1,5 @@
-//! Observes this node's traffic before and during a trial. `watch` and `compare` judge its errors, and
-//! `sections` and `service` its successes, within the `reach` of the change.
+//! Observes this node's traffic before and during a trial. lb-core's `judge` gives the verdicts, within the `reach` of
+//! the change: `sections` passes it the counts of all requests, and `watch` samples that also identify their `clients`.
 //!
 //! Sampling starts when a configuration arrives for validation. What was sampled until its installation is the
 //! *baseline*. The samples are processed on the management thread.
@@ -7,11 +7,11 @@
 //! Outlier ejection would end a server's errors before they are judged. The ejection of a server that the push has
 //! introduced therefore fails the trial. That of another server is only deferred, because a client may have provoked it.
 
-mod compare;
+mod clients;
 mod listeners;
 mod reach;
+mod section;
 mod sections;
-mod service;
 mod watch;
 
 pub(super) use listeners::UsedListener;
@@ -253,7 +253,7 @@ impl Files {
             for (frontend, samples) in &mut samples {
                 samples.retain(|(sample, backend)| {
                     let mut passed = backend.iter().chain([frontend]);
-                    compare::Class::of(sample.outcome) != Some(compare::Class::Failure)
+                    clients::Class::of(sample.outcome) != Some(clients::Class::Failure)
                         || passed.any(|section| sections.reach.changes_checks_of(section))
                 });
             }

@@ -1,10 +1,10 @@
 //! Follows the service of the frontends and backends that a change touches.
 
 use super::reach::Reach;
-use super::service::{Before, Observation, Service};
+use super::section::{Before, Blame, Observation, Service};
 use haproxy_cfg_parser::model::Mode;
 use lb_core::compile::Plan;
-use lb_core::outcomes::{Tallies, Tally};
+use lb_core::outcomes::{Experience, Tallies, Tally};
 use lb_core::proxy::ProxyStats;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -23,7 +23,7 @@ struct Section<'a> {
     name: &'a str,
     description: String,
     stats: &'a ProxyStats,
-    waiting: u32,
+    now: Observation,
     tally: Tally,
 }
 
@@ -36,11 +36,12 @@ fn each_section(
 ) {
     let is_full = |limit: &lb_core::thread::Limit| limit.max() > 0 && limit.current() >= limit.max();
     for frontend in plan.frontends.iter().filter(|frontend| wanted(&frontend.name)) {
+        let is_full = is_full(&frontend.connections) || is_full(&plan.connections);
         visit(Section {
             name: &frontend.name,
             description: format!("frontend {}", frontend.name),
             stats: &frontend.stats,
-            waiting: (is_full(&frontend.connections) || is_full(&plan.connections)).into(),
+            now: Observation { waiting: is_full.into(), is_full },
             tally: tallies.frontends.remove(&frontend.name).unwrap_or_default(),
         });
     }
@@ -50,7 +51,10 @@ fn each_section(
             name: &backend.name,
             description: format!("backend {}", backend.name),
             stats: &backend.stats,
-            waiting: waiting.load(Relaxed),
+            now: Observation {
+                waiting: waiting.load(Relaxed),
+                is_full: backend.stats.queued.load(Relaxed) > 0,
+            },
             tally: tallies.backends.remove(&backend.name).unwrap_or_default(),
         });
     }
@@ -64,7 +68,8 @@ impl History {
             plan,
             tallies,
             |_| true,
-            |Section { description, stats, waiting, tally, .. }| {
+            |Section { description, stats, now, mut tally, .. }| {
+                tally.routes.retain(|_, route| route.count(Experience::Served) >= MIN_VERIFIED);
                 let counters = || stats.counters.iter();
                 let sessions: u64 = counters().map(|counters| counters.sess_tot.get()).sum();
                 let failed: u64 =
@@ -72,7 +77,10 @@ impl History {
                 let has_answered = counters().any(|counters| counters.bout.get() > 0);
                 if sessions > 0 || !tally.counts.is_empty() {
                     let has_worked = has_answered && failed * 10 <= sessions;
-                    all.insert(description, Before { tally, time, has_worked, has_answered, waiting });
+                    all.insert(
+                        description,
+                        Before { tally, time, has_worked, has_answered, waiting: now.waiting },
+                    );
                 }
             },
         );
@@ -85,37 +93,42 @@ pub(super) struct Sections {
     pub(super) reach: Reach,
     /// By description, each with whether its own lines have changed.
     services: BTreeMap<String, (Service, bool)>,
-    began: Instant,
+    last_added: Instant,
     pub(super) requests: usize,
 }
 
 impl Sections {
     pub(super) fn new(history: History, reach: Reach, now: Instant) -> Self {
-        Self { history, reach, services: BTreeMap::new(), began: now, requests: 0 }
+        Self { history, reach, services: BTreeMap::new(), last_added: now, requests: 0 }
     }
 
     /// Adds the latest traffic. Returns the reason if a section has lost its service.
     pub(super) fn add(&mut self, plan: &Plan, tallies: Tallies, now: Instant) -> Option<String> {
         let counts = tallies.frontends.values().flat_map(|tally| tally.counts.values());
         self.requests = counts.fold(self.requests, |total, count| total.saturating_add(*count as usize));
-        let (time, reach, unknown) =
-            (now.saturating_duration_since(self.began), &self.reach, Before::default());
+        let seconds = now.saturating_duration_since(self.last_added).as_secs_f64();
+        self.last_added = now;
+
+        let reach = &self.reach;
+        let unknown = Before::default();
         let mut loss = None;
-        each_section(
-            plan,
-            tallies,
-            |name| reach.touches(name),
-            |Section { name, description, waiting, tally, .. }| {
-                let (counts_errors, counts_timeouts) =
-                    (reach.changes_forwarding_of(name), reach.changes_timeouts_of(name));
+        let add = |section: Section<'_>| {
+            let Section { name, description, now, tally, .. } = section;
+            let (service, _) = self.services.entry(description.clone()).or_insert_with(|| {
                 let before = self.history.0.get(&description).unwrap_or(&unknown);
-                let new = || (Service::default(), reach.changed.contains(name));
-                let (service, _) = self.services.entry(description.clone()).or_insert_with(new);
-                let found =
-                    service.add(tally, before, Observation { waiting, counts_errors, counts_timeouts }, time);
-                loss = found.map(|what| format!("in {description}, {what}")).or(loss.take());
-            },
-        );
+                let errors = reach.changes_forwarding_of(name);
+                let blame = Blame {
+                    errors,
+                    timeouts: reach.changes_timeouts_of(name),
+                    silence: errors && before.has_answered,
+                };
+                (Service::new(before, blame), reach.changed.contains(name))
+            });
+            if let Some(what) = service.add(&tally, now, seconds) {
+                loss = Some(format!("in {description}, {what}"));
+            }
+        };
+        each_section(plan, tallies, |name| reach.touches(name), add);
         loss
     }
 
@@ -132,7 +145,7 @@ impl Sections {
         let idle = self
             .services
             .iter()
-            .filter(|(_, (service, is_changed))| *is_changed && service.total < MIN_VERIFIED);
+            .filter(|(_, (service, is_changed))| *is_changed && service.total() < MIN_VERIFIED);
         let mut names = Vec::from_iter(idle.map(|(description, _)| description.clone()));
         let more = names.split_off(names.len().min(MAX_NAMES)).len();
         names.extend((more > 0).then(|| format!("{more} more")));

@@ -3,7 +3,7 @@
 //! Samples are judged in consecutive batches, several of which must show a regression. Batches grow longer as the
 //! trial proceeds: a fault of the configuration shows at once, while a late burst of errors rarely stems from it.
 
-use super::compare::{Class, MIN_BASELINE, Regression, Share, find_regression};
+use super::clients::{Class, MIN_BASELINE, Regression, Share, find_regression};
 use lb_core::admin::deploy::RollbackOn;
 use lb_core::outcomes::{Outcome, Sample, Samples};
 use serde::{Deserialize, Serialize};
@@ -17,10 +17,6 @@ const MAX_BASELINE: usize = 24_000;
 const MIN_BATCH_TIME: Duration = Duration::from_millis(390);
 /// Time after which a batch without a regression is discarded.
 const MAX_BATCH_TIME: Duration = Duration::from_secs(10);
-/// A frontend has stalled if all its requests, and at least this many, have failed to connect for `STALL_TIME`.
-/// Clients that wait for each response send too few requests for a batch, because the retries take seconds.
-const STALL_ERRORS: u32 = 3;
-const STALL_TIME: Duration = Duration::from_secs(5);
 const MAX_NOTES: usize = 20;
 
 /// The traffic before a change. Nodes exchange it with postcard, and a new worker inherits it as JSON.
@@ -86,8 +82,6 @@ struct Progress {
     batch_began: Duration,
     /// Number of consecutive batches with a regression.
     bad_batches: u32,
-    /// Start and length of the current unbroken run of failed connections.
-    stall: Option<(Duration, u32)>,
     /// The count of each outcome, and the backend in which it last occurred.
     totals: BTreeMap<Outcome, (u32, Option<String>)>,
 }
@@ -150,14 +144,6 @@ impl Watch {
                 let total = progress.totals.entry(sample.outcome).or_default();
                 *total = (total.0.saturating_add(1), backend);
                 progress.batch.push(sample);
-                let (since, count) = progress.stall.unwrap_or((time, 0));
-                progress.stall =
-                    (sample.outcome == Outcome::ConnectFailed).then_some((since, count.saturating_add(1)));
-            }
-            if self.judges_failures()
-                && let Some((before, after)) = progress.find_stall(self.before(&name), time)
-            {
-                return Some(progress.describe(&name, "", Outcome::ConnectFailed, before, after));
             }
             if let Some(regression) = progress.judge(self.before(&name), self.classes, time)
                 && progress.bad_batches >= self.required_batches
@@ -194,17 +180,6 @@ impl Watch {
 }
 
 impl Progress {
-    /// Returns the failed connections before and during a stall. The last client must have been served on its route
-    /// before, so that no other can provoke a rollback.
-    fn find_stall(&self, before: &[Sample], time: Duration) -> Option<(Share, Share)> {
-        let (since, errors) = self.stall?;
-        let served = Sample { outcome: Outcome::Served, ..*self.batch.last()? };
-        let earlier = Share::of(before, |sample| sample.outcome == Outcome::ConnectFailed);
-        let was_healthy = before.len() >= MIN_BASELINE && earlier.errors == 0 && before.contains(&served);
-        (was_healthy && errors >= STALL_ERRORS && time.saturating_sub(since) >= STALL_TIME)
-            .then_some((earlier, Share { errors, total: errors }))
-    }
-
     /// Ends the batch if it shows a regression, or is too large or too old.
     fn judge(&mut self, before: &[Sample], classes: &[Class], time: Duration) -> Option<Regression> {
         self.batch.drain(..self.batch.len().saturating_sub(MAX_SAMPLES));
@@ -331,24 +306,6 @@ mod tests {
         }
         let outage: Traffic = |rng, step| with(usual(rng), step > 0, NoBackend);
         assert_eq!(trial(0, 1, RollbackOn::Failures, outage), None, "little traffic");
-    }
-
-    #[test]
-    fn clients_that_wait_for_retries_cause_a_rollback() {
-        let rollback = |client: u32, outcomes: [Outcome; 4]| {
-            let draw = |client: u32, outcome: Outcome, count: usize| -> Samples {
-                [("web".to_owned(), vec![(Sample { client, route: 1, outcome }, None); count])].into()
-            };
-            let (began, mut baseline) = (Instant::now(), Baseline::default());
-            baseline.add(draw(1, Served, 100));
-            let mut watch = Watch::new(baseline, &["web".to_owned()].into(), RollbackOn::Failures, 60, began);
-            (1_u64..).zip(outcomes).position(|(step, outcome)| {
-                watch.add(draw(client, outcome, 1), began + Duration::from_secs(3 * step)).is_some()
-            })
-        };
-        assert_eq!(rollback(1, [ConnectFailed; 4]), Some(2));
-        assert_eq!(rollback(2, [ConnectFailed; 4]), None);
-        assert_eq!(rollback(1, [ConnectFailed, Served, ConnectFailed, ConnectFailed]), None);
     }
 
     #[test]

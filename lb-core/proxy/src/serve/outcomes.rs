@@ -170,10 +170,20 @@ fn count_session_end(exchange: &Exchange) {
     }
 }
 
-/// Records a failed TLS handshake, if the client has ended it.
-pub(crate) fn record_handshake(frontend: &Frontend, failure: &lb_tls::Failure) {
-    if IS_ENABLED.load(Relaxed) && failure.is_by_peer() {
-        own_shard().counter.add([Some(&frontend.name), None], Experience::Distrusted, None);
+/// Records the end of a client's TLS handshake.
+pub(crate) fn record_handshake(frontend: &Frontend, listener: &Listener, failure: Option<&lb_tls::Failure>) {
+    listener.handshakes.count(failure);
+    if failure.is_some_and(lb_tls::Failure::is_by_peer) && IS_ENABLED.load(Relaxed) {
+        own_shard().counter.add_connection(frontend, Some(listener), Experience::Distrusted);
+    }
+}
+
+/// Records a request that is not valid HTTP. A connection that merely ends, such as a TCP probe, does not count.
+pub(crate) fn record_bad_request(exchange: &Exchange) {
+    if IS_ENABLED.load(Relaxed) && !matches!(exchange.termination.cause, Cause::Client | Cause::ClientTimeout)
+    {
+        let listener = &*exchange.session.listener;
+        own_shard().counter.add_connection(&exchange.frontend, Some(listener), Experience::Rejected);
     }
 }
 
@@ -190,7 +200,8 @@ pub(crate) fn record_refusal(frontend: &Frontend, session: Option<&Session>, out
     if IS_ENABLED.load(Relaxed) {
         let client = hash_client(session.and_then(|session| session.src));
         if outcome == Outcome::Denied {
-            own_shard().counter.add([Some(&frontend.name), None], Experience::Intended, None);
+            let listener = session.map(|session| &*session.listener);
+            own_shard().counter.add_connection(frontend, listener, Experience::Intended);
         }
         store(frontend, None, || Some((Sample { client, route: 0, outcome }, None)));
     }

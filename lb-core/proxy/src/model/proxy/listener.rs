@@ -1,5 +1,6 @@
 //! Listeners, and how their connections find the current frontend after a reload.
 
+use super::handshakes::Handshakes;
 use super::{Frontend, ProxyCounters, ProxyStats};
 use crate::base::lease::{Covered, ListenLease, Probe};
 use crate::model::peers::Section;
@@ -83,6 +84,9 @@ pub struct Listener {
     pub connections: Arc<Limit>,
     /// Per-listener counters (`option socket-stats`).
     pub stats: Option<Arc<ProxyStats>>,
+    /// Results of the TLS handshakes.
+    #[doc(hidden)]
+    pub handshakes: Handshakes,
     /// GUID made of `guid-prefix` and the listener's index on its `bind` line.
     pub guid: Option<String>,
     /// The frontend that serves this listener's connections. It is set once the configuration is compiled,
@@ -145,6 +149,7 @@ impl Listener {
             closing: Default::default(),
             last_frontend: OnceLock::new(),
             may_readmit: Default::default(),
+            handshakes: Default::default(),
             permit: None,
             covered: None,
             probe: None,

@@ -3,6 +3,7 @@
 mod backends;
 mod counters;
 mod extras;
+mod handshakes;
 #[doc(hidden)]
 pub mod latency;
 mod listener;

@@ -8,7 +8,7 @@ use crate::base::table::Event;
 use crate::model::exchange::{Cause, Exchange, Phase, Session, Times};
 use crate::model::proxy::{Frontend, ProxyCounters};
 use crate::model::rule::{Ruleset, Verdict};
-use crate::serve::outcomes::{Outcome, record_handshake, record_refusal};
+use crate::serve::outcomes::{Outcome, record_refusal};
 use crate::serve::trace;
 use lb_wire::process;
 use lb_wire::proxy_protocol::{self, Kind, Refusal};
@@ -41,7 +41,6 @@ async fn run_admission(mut arrival: Box<Arrival>) -> Option<Box<Arrival>> {
     if let Some(endpoint) = endpoint.filter(|_| !trace::is_rehearsing()) {
         arrival = Box::new(wrap_in_tls(*arrival, &endpoint)?);
         if let Err(failure) = handshake(&mut arrival, &frontend).await {
-            record_handshake(&frontend, &failure);
             if !failure.is_silent() {
                 record_refusal(&frontend, arrival.session.as_deref(), Outcome::HandshakeFailed);
             }

@@ -5,6 +5,7 @@ use super::Arrival;
 use super::handshake_queue::Ticket;
 use crate::model::plan::Plan;
 use crate::model::proxy::{Frontend, Listener};
+use crate::serve::outcomes::record_handshake;
 use lb_tls::{Endpoint, Failure, LibraryError, SessionInfo};
 use lb_wire::clock;
 use lb_wire::net::{Io, Tls};
@@ -55,6 +56,7 @@ pub(super) async fn handshake(arrival: &mut Arrival, frontend: &Frontend) -> Res
     deadline.set(None);
     let was_resumed = done.is_ok().then(|| tls.ssl().session_reused());
     count_handshake(plan, frontend, &session.listener, was_resumed, lb_tls::stapling_outcome(tls.ssl()));
+    record_handshake(frontend, &session.listener, done.as_ref().err());
     let mut facts = SessionInfo::of(tls.ssl(), reason);
     facts.early = tls.has_early();
     session.tls = Some(Arc::new(facts));

@@ -91,8 +91,8 @@ impl Candidate {
         (session.tls, *number) = (Some(Arc::new(outcome.info)), process::live().next_exchange());
         session.end_handshake();
         session.fault = outcome.failure.as_ref().map(Failure::fault);
-        if let Some(failure) = &outcome.failure {
-            outcomes::record_handshake(frontend, failure);
+        outcomes::record_handshake(frontend, &session.listener, outcome.failure.as_ref());
+        if outcome.failure.is_some() {
             record_refusal(frontend, Some(&**session), outcomes::Outcome::HandshakeFailed);
         }
         outcome.failure

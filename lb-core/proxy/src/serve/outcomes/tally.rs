@@ -1,7 +1,8 @@
 //! Counts how well each frontend and backend serves its clients, while sampling is on.
 
-use super::{Outcome, hash_client};
+use super::{Outcome, hash_client, hash_route};
 use crate::model::exchange::{Cause, Exchange, Phase};
+use crate::model::proxy::{Frontend, Listener};
 use lb_wire::http::HeaderId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -13,6 +14,8 @@ const LOOP_LENGTH: u8 = 5;
 /// Limit per shard on the redirects that are remembered.
 const MAX_REDIRECTS: usize = 1024;
 const BUCKET_COUNT: usize = 20;
+/// Limit on the ports, and on the routes, of one section. The busy ones are very likely among the first.
+const MAX_PARTS: usize = 64;
 
 /// What a client has experienced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -45,16 +48,17 @@ pub struct Tally {
     pub counts: BTreeMap<Experience, u32>,
     /// The times until the response. Bucket `n` has those below 2^n microseconds times 64.
     latencies: BTreeMap<u8, u32>,
+    /// A frontend's traffic by the port of the listener.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub ports: BTreeMap<u32, Tally>,
+    /// The traffic by [`super::Sample::route`].
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub routes: BTreeMap<u32, Tally>,
 }
 
 impl Tally {
     pub fn count(&self, experience: Experience) -> u32 {
         self.counts.get(&experience).copied().unwrap_or(0)
-    }
-
-    /// Returns the number of responses that the configuration requests in place of a server's.
-    pub fn intended(&self) -> u32 {
-        self.count(Experience::Intended).saturating_add(self.count(Experience::Redirected))
     }
 
     pub fn add(&mut self, experience: Experience, latency: Option<Duration>) {
@@ -76,18 +80,51 @@ impl Tally {
         }
         add_all(&mut self.counts, other.counts);
         add_all(&mut self.latencies, other.latencies);
+        for (own, theirs) in [(&mut self.ports, other.ports), (&mut self.routes, other.routes)] {
+            for (key, tally) in theirs {
+                if let Some(part) = part(own, key) {
+                    part.merge(tally);
+                }
+            }
+        }
     }
 
-    /// Returns an upper bound, within a factor of two, for `percent` of the latencies. It needs five of them.
-    pub fn latency(&self, percent: u64) -> Option<Duration> {
-        let total: u64 = self.latencies.values().map(|count| u64::from(*count)).sum();
-        let mut seen = 0;
-        let is_reached = |(_, count): &(&u8, &u32)| {
-            seen += u64::from(**count);
-            seen * 100 >= total * percent
+    /// Returns the lower bound of each latency bucket in milliseconds, and its count.
+    pub fn latencies(&self) -> impl Iterator<Item = (f64, u32)> {
+        self.latencies.iter().map(|(bucket, count)| (0.032 * f64::from(*bucket).exp2(), *count))
+    }
+}
+
+/// Returns the tally of a port or route, unless there are too many. Key 0 stands for none.
+fn part(parts: &mut BTreeMap<u32, Tally>, key: u32) -> Option<&mut Tally> {
+    if key == 0 || parts.len() >= MAX_PARTS && !parts.contains_key(&key) {
+        return None;
+    }
+    Some(parts.entry(key).or_default())
+}
+
+/// One client's experience, and where it counts within a section.
+#[derive(Clone, Copy)]
+struct Visit {
+    experience: Experience,
+    latency: Option<Duration>,
+    port: u16,
+    route: u32,
+}
+
+impl Visit {
+    fn count_in(self, sections: &mut BTreeMap<String, Tally>, name: &str) {
+        let count = |tally: &mut Tally| {
+            tally.add(self.experience, self.latency);
+            let parts = [part(&mut tally.ports, self.port.into()), part(&mut tally.routes, self.route)];
+            for part in parts.into_iter().flatten() {
+                part.add(self.experience, self.latency);
+            }
         };
-        let (bucket, _) = self.latencies.iter().find(is_reached).filter(|_| total >= 5)?;
-        Some(Duration::from_micros(64 << (*bucket).min(BUCKET_COUNT as u8)))
+        match sections.get_mut(name) {
+            Some(tally) => count(tally),
+            None => count(sections.entry(name.to_owned()).or_default()),
+        }
     }
 }
 
@@ -120,18 +157,24 @@ impl Counter {
         }
     }
 
-    pub(super) fn add(
+    /// Counts a connection that has ended without a valid request.
+    pub(super) fn add_connection(
         &mut self,
-        [frontend, backend]: [Option<&str>; 2],
+        frontend: &Frontend,
+        listener: Option<&Listener>,
         experience: Experience,
-        latency: Option<Duration>,
     ) {
-        for (all, name) in [(&mut self.tallies.frontends, frontend), (&mut self.tallies.backends, backend)] {
-            let Some(name) = name else { continue };
-            match all.get_mut(name) {
-                Some(tally) => tally.add(experience, latency),
-                None => all.entry(name.to_owned()).or_default().add(experience, latency),
-            }
+        let port = listener.map_or(0, |listener| listener.port);
+        Visit { experience, latency: None, port, route: 0 }
+            .count_in(&mut self.tallies.frontends, &frontend.name);
+    }
+
+    fn add(&mut self, exchange: &Exchange, experience: Experience, latency: Option<Duration>) {
+        let visit =
+            Visit { experience, latency, port: exchange.session.listener.port, route: hash_route(exchange) };
+        visit.count_in(&mut self.tallies.frontends, &exchange.frontend.name);
+        if let Some(backend) = &exchange.backend {
+            Visit { port: 0, ..visit }.count_in(&mut self.tallies.backends, &backend.name);
         }
     }
 
@@ -156,7 +199,7 @@ impl Counter {
         let times = &exchange.times;
         let end = times.response.or(times.connected).unwrap_or_else(Instant::now);
         let latency = end.saturating_duration_since(times.request.unwrap_or(times.began));
-        self.add(sections(exchange), experience, (experience == Experience::Served).then_some(latency));
+        self.add(exchange, experience, (experience == Experience::Served).then_some(latency));
     }
 
     /// Counts a TCP session that has reached its server, if it has ended badly.
@@ -167,7 +210,7 @@ impl Counter {
             Cause::ClientTimeout | Cause::ServerTimeout => Experience::TimedOut,
             _ => return,
         };
-        self.add(sections(exchange), experience, None);
+        self.add(exchange, experience, None);
     }
 
     /// Returns whether a redirect leads to the requested URL, or continues a long chain.
@@ -196,8 +239,4 @@ impl Counter {
         length >= LOOP_LENGTH
             || from == to && is_plain && exchange.response.headers.first_of(HeaderId::SetCookie).is_none()
     }
-}
-
-fn sections(exchange: &Exchange) -> [Option<&str>; 2] {
-    [Some(&exchange.frontend.name), exchange.backend.as_ref().map(|backend| &backend.name[..])]
 }

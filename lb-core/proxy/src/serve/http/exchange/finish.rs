@@ -31,6 +31,7 @@ impl Run<'_> {
         counters.req_tot.inc();
         counters.req_rate.add(1, clock::at(self.exchange.times.first_byte));
         counters.ereq.inc();
+        crate::serve::outcomes::record_bad_request(&self.exchange);
         self.exchange.count_tracked(&[(Event::Request, 1), (Event::Error, 1)]);
         self.exchange.session.listener.count(|counters| counters.ereq.inc());
         counters.count_status(self.exchange.response.status);

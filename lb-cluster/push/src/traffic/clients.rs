@@ -1,24 +1,17 @@
-//! Decides whether one frontend's requests fare clearly worse than before.
+//! Selects the clients and routes of one frontend whose errors the judge compares.
 //!
 //! A client must not be able to undo a change by provoking errors, so the client with the most errors is left out.
 //! All traffic may come from one address, however, such as another proxy's. That client therefore counts where it was
 //! served before and no other client is served now.
 
+use lb_core::judge::{Rules, Window, compare, share_bound};
 use lb_core::outcomes::{Outcome, Sample};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Number of earlier requests below which a frontend is not judged.
 pub(super) const MIN_BASELINE: usize = 20;
-/// The same limit for a route, or for a client on a route.
-const MIN_GROUP_BASELINE: u32 = 5;
-/// Number of errors below which nothing is a regression.
-const MIN_ERRORS: u32 = 12;
 /// Number of errors from which a client or route that hardly ever succeeded counts as already failing.
 const MIN_KNOWN_ERRORS: u32 = 8;
-/// Width of the confidence intervals, in standard deviations.
-const Z: f64 = 3.0;
-/// Required gap between the confidence intervals of the two error rates.
-const MARGIN: f64 = 0.05;
 
 /// The outcomes that count as errors in a comparison.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,15 +56,16 @@ impl Share {
 
     /// Returns a bound of the Wilson score interval: the lower one if `z` is negative.
     pub(super) fn bound(self, z: f64) -> f64 {
-        let (errors, total) = (f64::from(self.errors), f64::from(self.total));
-        let spread = (errors * (total - errors) / total.max(1.0) + z * z / 4.0).sqrt();
-        (errors + z * z / 2.0 + z * spread) / (total + z * z)
+        share_bound(self.errors.into(), self.total.into(), z)
     }
 
     fn clearly_exceeds(self, before: Self) -> bool {
-        self.errors >= MIN_ERRORS
-            && before.total >= MIN_GROUP_BASELINE
-            && self.bound(-Z) > before.bound(Z) + MARGIN
+        compare(&before.window(), &self.window(), &Rules::TRIAL_SAMPLES).is_certain
+    }
+
+    /// Returns a window without a length, because samples show shares but no rates.
+    fn window(self) -> Window {
+        Window { failed: self.errors.into(), served: (self.total - self.errors).into(), ..Window::default() }
     }
 
     fn is_nearly_all(self) -> bool {
@@ -90,7 +84,7 @@ pub(super) struct Regression {
 }
 
 pub(super) fn find_regression(before: &[Sample], after: &[Sample], class: Class) -> Option<Regression> {
-    if before.len() < MIN_BASELINE || Share::of(after, |sample| class.contains(sample)).errors < MIN_ERRORS {
+    if before.len() < MIN_BASELINE || !after.iter().any(|sample| class.contains(sample)) {
         return None;
     }
     let clients = already_failing(before, |sample| sample.client);

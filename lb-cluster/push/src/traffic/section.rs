@@ -1,0 +1,322 @@
+//! Passes the traffic of one frontend or backend to the judge: as a whole, by port and by route. No I/O.
+
+use lb_core::judge::{Cause, Monitor, Window};
+use lb_core::outcomes::{Experience, Tally};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// Number of requests that a comparison needs.
+const MIN_EVENTS: u32 = 4;
+/// Time without any response after which even a few pending requests show a hang, in seconds. Clients that wait for
+/// each response send no more.
+const MAX_SILENCE: f64 = 10.0;
+
+/// A section before the change. A new worker inherits it as JSON.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Before {
+    pub(super) tally: Tally,
+    /// The time that `tally` covers.
+    pub(super) time: Duration,
+    /// Whether its counters show that it has served clients, with few failed connections.
+    pub(super) has_worked: bool,
+    /// Whether its servers have ever sent data.
+    pub(super) has_answered: bool,
+    /// See [`Observation::waiting`].
+    pub(super) waiting: u32,
+}
+
+/// The state of a section at one moment.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Observation {
+    /// The requests in an HTTP backend, the queue of a TCP backend, or 1 for a frontend at its `maxconn`.
+    pub(super) waiting: u32,
+    /// Whether a limit holds clients back.
+    pub(super) is_full: bool,
+}
+
+/// The experiences for which the change can be responsible.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Blame {
+    pub(super) errors: bool,
+    pub(super) timeouts: bool,
+    /// TCP sessions without data from their server.
+    pub(super) silence: bool,
+}
+
+impl Blame {
+    fn includes(self, experience: Experience) -> bool {
+        match experience {
+            Experience::Served | Experience::Intended | Experience::Redirected => false,
+            Experience::Distrusted => true,
+            Experience::TimedOut => self.timeouts,
+            Experience::Unanswered => self.silence,
+            _ => self.errors,
+        }
+    }
+}
+
+/// One section's traffic since the change.
+pub(super) struct Service {
+    whole: Flow,
+    ports: BTreeMap<u32, Flow>,
+    routes: BTreeMap<u32, Flow>,
+    /// [`Observation::waiting`] before the change, and at the last sample.
+    usual_waiting: u32,
+    last_waiting: u32,
+    /// Seconds since the last response.
+    silence: f64,
+}
+
+impl Service {
+    pub(super) fn new(before: &Before, blame: Blame) -> Self {
+        let flow = |tally: &Tally| Flow::new(tally, before.time, blame);
+        let flows = |parts: &BTreeMap<u32, Tally>| -> BTreeMap<u32, Flow> {
+            let used = parts.iter().filter(|(_, tally)| tally.count(Experience::Served) >= MIN_EVENTS);
+            used.map(|(key, tally)| (*key, flow(tally))).collect()
+        };
+        let dead_ends = before.tally.count(Experience::Unreachable) + before.tally.count(Experience::Looped);
+        Self {
+            whole: Flow { has_worked: before.has_worked && dead_ends == 0, ..flow(&before.tally) },
+            ports: flows(&before.tally.ports),
+            routes: flows(&before.tally.routes),
+            usual_waiting: before.waiting,
+            last_waiting: before.waiting,
+            silence: 0.0,
+        }
+    }
+
+    /// Adds the traffic of the last `seconds`. Returns a description of the loss, if there is one.
+    pub(super) fn add(&mut self, tally: &Tally, now: Observation, seconds: f64) -> Option<String> {
+        let mut window = self.whole.count(tally, seconds);
+        window.waiting = self.newly_waiting(&window, now);
+        if let Some(loss) = self.whole.judge(&window) {
+            return Some(loss);
+        }
+        if let Some((port, loss)) = judge_parts(&mut self.ports, &tally.ports, seconds) {
+            return Some(format!("on port {port}, {loss}"));
+        }
+        let (_, loss) = judge_parts(&mut self.routes, &tally.routes, seconds)?;
+        Some(format!("for one host and path, {loss}"))
+    }
+
+    /// Estimates how many more clients wait than at the last sample.
+    fn newly_waiting(&mut self, window: &Window, now: Observation) -> f64 {
+        let previous = std::mem::replace(&mut self.last_waiting, now.waiting);
+        self.silence = if window.total() > 0.0 { 0.0 } else { self.silence + window.seconds };
+        if now.waiting > self.usual_waiting && (now.is_full || self.silence >= MAX_SILENCE) {
+            // Clients that are held back cannot be counted, so assume the usual demand.
+            return self.whole.monitor.usual_rate() * window.seconds - window.served;
+        }
+        f64::from(now.waiting) - f64::from(previous)
+    }
+
+    /// Returns the number of requests since the change.
+    pub(super) fn total(&self) -> u32 {
+        sum(&self.whole.counts)
+    }
+
+    /// Describes the redirects, if they have become a clearly larger share of the traffic.
+    pub(super) fn new_redirects(&self, before: &Before) -> Option<String> {
+        let old = before.tally.count(Experience::Redirected);
+        let old_total = sum(&before.tally.counts);
+        let new = *self.whole.counts.get(&Experience::Redirected)?;
+        let total = self.total();
+
+        let share = |count: u32, total: u32| f64::from(count) / f64::from(total.max(1));
+        if new < MIN_EVENTS || old_total < MIN_EVENTS || share(new, total) < 2.0 * share(old, old_total) + 0.1
+        {
+            return None;
+        }
+        Some(format!("{new} of {total} requests were redirected; before, {old} of {old_total}."))
+    }
+}
+
+fn judge_parts(
+    flows: &mut BTreeMap<u32, Flow>,
+    tallies: &BTreeMap<u32, Tally>,
+    seconds: f64,
+) -> Option<(u32, String)> {
+    let idle = Tally::default();
+    flows.iter_mut().find_map(|(key, flow)| {
+        let window = flow.count(tallies.get(key).unwrap_or(&idle), seconds);
+        Some((*key, flow.judge(&window)?))
+    })
+}
+
+fn sum(counts: &BTreeMap<Experience, u32>) -> u32 {
+    counts.values().copied().fold(0, u32::saturating_add)
+}
+
+/// The requests of a section, or of one of its ports or routes.
+struct Flow {
+    monitor: Monitor,
+    blame: Blame,
+    /// Whether it has always reached its servers. A quiet section has no other baseline.
+    has_worked: bool,
+    counts: BTreeMap<Experience, u32>,
+    /// TCP sessions that counted as served when they began, have ended badly, and are not yet deducted.
+    revoked: f64,
+}
+
+impl Flow {
+    fn new(before: &Tally, time: Duration, blame: Blame) -> Self {
+        let blank = |monitor: Monitor| Self {
+            monitor,
+            blame,
+            has_worked: false,
+            counts: BTreeMap::new(),
+            revoked: 0.0,
+        };
+        let mut baseline = blank(Monitor::default()).count(before, time.as_secs_f64());
+        // A maintenance page does not show what the servers would have answered.
+        if before.count(Experience::Served) < MIN_EVENTS / 2 {
+            baseline = Window::default();
+        }
+        blank(Monitor::for_trial(&baseline))
+    }
+
+    /// Adds `tally` to the counts, and returns it in the judge's terms.
+    fn count(&mut self, tally: &Tally, seconds: f64) -> Window {
+        let mut window = Window { seconds, ..Window::default() };
+        for (&experience, &count) in &tally.counts {
+            let total = self.counts.entry(experience).or_default();
+            *total = total.saturating_add(count);
+
+            let count = f64::from(count);
+            match experience {
+                Experience::Served | Experience::Intended => window.served += count,
+                _ if !self.blame.includes(experience) => {}
+                Experience::Unreachable | Experience::Looped if self.has_worked => window.failed += count,
+                Experience::Distrusted => window.failed_handshakes += count,
+                Experience::Abandoned => window.abandoned += count,
+                Experience::TimedOut | Experience::Unanswered => {
+                    window.abandoned += count;
+                    self.revoked += count;
+                }
+                // One client can provoke a server's errors.
+                _ => window.refused += count,
+            }
+        }
+
+        let deducted = self.revoked.min(window.served);
+        window.served -= deducted;
+        self.revoked -= deducted;
+        for (millis, count) in tally.latencies() {
+            window.add_latency(millis, count.into());
+        }
+        window
+    }
+
+    fn judge(&mut self, window: &Window) -> Option<String> {
+        self.monitor.add(window, None);
+        let loss = self.monitor.fault()?.loss;
+        let blamed = self.counts.iter().filter(|(experience, _)| self.blame.includes(**experience));
+        let what = match (loss.cause, blamed.max_by_key(|(_, count)| **count)) {
+            (Cause::Slow, _) => "took several times as long",
+            (Cause::Waiting, _) | (_, None) => "were kept waiting",
+            (_, Some((experience, _))) => describe(*experience),
+        };
+        Some(format!("{:.0} % of the requests {what}; before, it served its clients.", loss.share() * 100.0))
+    }
+}
+
+fn describe(experience: Experience) -> &'static str {
+    match experience {
+        Experience::Served | Experience::Intended | Experience::Redirected => "were answered",
+        Experience::Unreachable => "reached no server",
+        Experience::Failed => "failed",
+        Experience::Rejected => "were rejected as invalid or not found",
+        Experience::Abandoned => "were given up by their clients",
+        Experience::Looped => "were redirected in a loop",
+        Experience::Distrusted => "ended when the client aborted the TLS handshake",
+        Experience::TimedOut => "were ended by a timeout",
+        Experience::Unanswered => "got no data from their server",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use Experience::*;
+
+    fn tally(events: &[(Experience, u32)], millis: u64) -> Tally {
+        let mut tally = Tally::default();
+        for (experience, count) in events {
+            let latency = (*experience == Served).then_some(Duration::from_millis(millis));
+            (0..*count).for_each(|_| tally.add(*experience, latency));
+        }
+        tally
+    }
+
+    /// Starts a trial after one second with 100 requests, of which 20 were for one port and route.
+    fn start() -> Service {
+        let mut before = Before { time: Duration::from_secs(1), has_worked: true, ..Before::default() };
+        before.tally = tally(&[(Served, 100)], 1);
+        before.tally.ports.insert(443, tally(&[(Served, 20)], 1));
+        before.tally.routes.insert(7, tally(&[(Served, 20)], 1));
+        Service::new(&before, Blame { errors: true, timeouts: false, silence: true })
+    }
+
+    /// Repeats `tally` every 100 ms for twenty seconds.
+    fn repeat(tally: &Tally, now: Observation) -> Option<String> {
+        let mut service = start();
+        (0..200).find_map(|_| service.add(tally, now, 0.1))
+    }
+
+    fn verdict(events: &[(Experience, u32)], millis: u64, waiting: u32) -> Option<String> {
+        repeat(&tally(events, millis), Observation { waiting, is_full: false })
+    }
+
+    #[test]
+    fn a_loss_needs_an_explanation() {
+        for experience in [Unreachable, Failed, Rejected, Abandoned, Looped, Distrusted] {
+            assert!(verdict(&[(experience, 10)], 1, 0).is_some(), "{experience:?}");
+            assert_eq!(verdict(&[(Served, 10), (experience, 100)], 1, 0), None, "{experience:?}");
+        }
+        assert_eq!(verdict(&[], 1, 0), None);
+        assert_eq!(verdict(&[(Intended, 10), (Rejected, 1)], 1, 0), None);
+        assert_eq!(verdict(&[(Served, 10), (TimedOut, 10)], 1, 0), None);
+    }
+
+    #[test]
+    fn waiting_and_slow_responses_are_losses() {
+        assert!(verdict(&[], 1, 3).is_some());
+        assert_eq!(verdict(&[(Served, 10)], 1, 3), None);
+        assert!(verdict(&[(Served, 10)], 600, 0).is_some());
+        assert!(verdict(&[(Served, 2)], 40, 0).is_some());
+        assert_eq!(verdict(&[(Served, 10)], 40, 0), None);
+    }
+
+    #[test]
+    fn a_lull_with_pending_requests_is_a_loss_only_at_a_limit() {
+        let lull = tally(&[(Served, 1)], 1);
+        assert_eq!(repeat(&lull, Observation { waiting: 5, is_full: false }), None);
+        assert!(repeat(&lull, Observation { waiting: 5, is_full: true }).is_some());
+    }
+
+    #[test]
+    fn other_traffic_hides_no_lost_route_or_port() {
+        let mut lost_route = tally(&[(Served, 8), (Rejected, 2)], 1);
+        lost_route.routes.insert(7, tally(&[(Rejected, 2)], 1));
+        assert!(
+            repeat(&lost_route, Observation::default()).is_some_and(|text| text.contains("host and path"))
+        );
+
+        let mut lost_port = tally(&[(Served, 8), (Distrusted, 2)], 1);
+        lost_port.ports.insert(443, tally(&[(Distrusted, 2)], 1));
+        assert!(repeat(&lost_port, Observation::default()).is_some_and(|text| text.contains("port 443")));
+    }
+
+    #[test]
+    fn three_failed_connections_in_a_row_are_a_loss() {
+        let rollback = |experiences: [Experience; 4]| {
+            let mut service = start();
+            let mut add = |one| service.add(&tally(&[(one, 1)], 1), Observation::default(), 3.0);
+            experiences.into_iter().position(|one| add(one).is_some())
+        };
+        assert_eq!(rollback([Unreachable; 4]), Some(2));
+        assert_eq!(rollback([Unreachable, Served, Unreachable, Unreachable]), None);
+    }
+}

@@ -1,0 +1,29 @@
+//! The results of one listener's TLS handshakes, for the status.
+
+use lb_tls::Failure;
+use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+
+/// Counts since the last sample, which resets them.
+#[derive(Debug, Default)]
+// Keeps the counters off the cache lines of the listener's fields, which requests read.
+#[repr(align(64))]
+pub struct Handshakes {
+    pub completed: AtomicU32,
+    /// Either side distrusts the other's certificate, or `maxsslconn` is reached.
+    pub failed: AtomicU32,
+    /// The client offers no acceptable protocol, cipher or name, as scanners often do.
+    pub refused: AtomicU32,
+}
+
+impl Handshakes {
+    pub(crate) fn count(&self, failure: Option<&Failure>) {
+        let counter = match failure {
+            None => &self.completed,
+            // TCP health checks and port scans end this way.
+            Some(Failure::Closed | Failure::Broken | Failure::Timeout) => return,
+            Some(Failure::Refused(_)) => &self.refused,
+            Some(_) => &self.failed,
+        };
+        counter.fetch_add(1, Relaxed);
+    }
+}
