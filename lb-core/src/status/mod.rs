@@ -1,11 +1,13 @@
 //! The list of problems, which `lb status`, `lb cluster status`, the console and the metric `lb_problem` all show.
 //!
-//! Each node finds its own: `load` follows the counters, `traffic` judges them, and `certificates` reads the TLS files.
-//! Tasks and modules add theirs. A cluster joins the lists, and adds its readiness for a failover.
+//! Each node finds its own: `load` passes the counters to the judge, `traffic` names what it finds, and `certificates`
+//! reads the TLS files. Tasks and modules add theirs. A cluster joins the lists, and adds its readiness for a failover.
 
 mod capacity;
 mod certificates;
 mod coverage;
+mod demand;
+mod episodes;
 mod files;
 mod leader_check;
 pub mod load;
@@ -14,6 +16,7 @@ mod roles;
 mod sampler;
 mod settings;
 mod shortage;
+mod totals;
 mod traffic;
 
 pub use coverage::checked;
@@ -29,7 +32,6 @@ use crate::problems::{self, Problem, State, codes};
 use crate::timeline;
 use haproxy_cfg_parser::Severity;
 use parking_lot::Mutex;
-use std::collections::HashMap;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
@@ -50,8 +52,7 @@ struct Memory {
     /// The findings about certificates, with their time and the plan's generation.
     expiry: Option<(Instant, u64, Vec<Problem>)>,
     former_chains: crate::tls::FormerChains,
-    /// When each current problem was first found, by code and object.
-    starts: HashMap<(String, String), u64>,
+    episodes: episodes::Episodes,
 }
 
 /// The last results, for Prometheus scrapes. Those run on a traffic thread, and must not wait for a sample.
@@ -96,22 +97,15 @@ impl Memory {
         found.extend(capacity::full_tables(plan));
         found.extend(LATEST.lock().of_files.clone());
         let mut found = limited(found, Settings::of(plan).as_deref());
-        let mut known = std::mem::take(&mut self.starts);
-        for problem in &mut found {
-            let key = (problem.code.clone(), problem.object.clone());
-            let start = known.get(&key).copied().unwrap_or_else(problems::unix_seconds);
-            self.starts.insert(key, *problem.since.get_or_insert(start));
-        }
-        let current = Report::new(found.clone(), Settings::of(plan).as_deref()).problems;
-        for problem in
-            current.iter().filter(|one| !known.contains_key(&(one.code.clone(), one.object.clone())))
-        {
+
+        let now = Instant::now();
+        let begun = self.episodes.record(&mut found, now, problems::unix_seconds());
+        for problem in Report::new(begun, Settings::of(plan).as_deref()).problems {
             let severity =
                 if problem.severity == State::Critical { Severity::Alert } else { Severity::Warning };
             announce(&problem.code, severity, &problem.text);
         }
-        known.retain(|key, _| !self.starts.contains_key(key));
-        for (code, object) in known.into_keys() {
+        for (code, object) in self.episodes.take_ended(now) {
             announce(&code, Severity::Notice, format!("Over: {code} {object}").trim_end());
         }
         LATEST.lock().of_node.clone_from(&found);

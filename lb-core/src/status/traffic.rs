@@ -1,13 +1,16 @@
 //! Finds the frontends, backends and servers that do not serve their clients. It names the cause, not each effect.
 
-use super::load::{self, ERROR_SHARE, History, Load};
+use super::demand::Demand;
+use super::load::{self, History, Load};
 use super::roles::{Roles, has_declined};
+use super::totals::FAILED_CONNECTIONS;
 use super::{Settings, describe_shortage};
 use crate::compile::Plan;
+use crate::judge::{Cause, Fault};
 use crate::lease::FrontendState;
 use crate::problems::{Code, Problem, State, codes};
 use crate::process::shortage;
-use crate::proxy::Backend;
+use crate::proxy::{Backend, Frontend};
 use crate::server::{Operational, Server, admin};
 use std::cell::LazyCell;
 use std::collections::HashMap;
@@ -15,16 +18,13 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-/// The share of failed requests that is a critical problem.
-const OUTAGE_SHARE: f64 = 0.5;
 /// Number of consecutive samples in which a limit must be reached. A shorter peak is normal.
 const FULL_SAMPLES: u8 = 2;
 const QUEUE_SAMPLES: u8 = 3;
 /// The share of its `rate-limit sessions` from which a frontend is at that limit.
 const LIMITED_SHARE: f64 = 0.85;
-/// A server is slow if it takes this many milliseconds, and this many times as long as the others.
-const SLOW_MILLIS: f64 = 250.0;
-const SLOW_FACTOR: f64 = 10.0;
+/// The share of a backend's requests from which the faults of its servers have a common cause.
+const COMMON_SHARE: f64 = 0.7;
 /// Time, and number of samples, for which a shortage and dropped log lines stay listed.
 const SHORTAGE_TIME: Duration = Duration::from_secs(5);
 const DROPPED_SAMPLES: u8 = 3;
@@ -34,14 +34,15 @@ pub(super) fn find(plan: &Plan, history: &History) -> Vec<Problem> {
     let is_process_full = found.iter().any(|problem| problem.code == codes::PROCESS_FULL.name);
     let backends = plan.backends.snapshot();
     let roles = LazyCell::new(|| Roles::of(plan));
-    // The errors per second of the backends that have a problem.
+    let demand = LazyCell::new(|| Demand::of(plan));
+    // The loads of the backends that have a problem.
     let mut explained = HashMap::new();
     for backend in backends.iter().filter(|backend| backend.is_published()) {
         let before = found.len();
-        of_backend(plan, backend, history, &|| &roles, &mut found);
-        explained.extend(
-            (found.len() > before).then(|| (backend.name.as_str(), history.of_backend(backend).error_rate())),
-        );
+        of_backend(plan, backend, history, &|| &roles, &|| &demand, &mut found);
+        if found.len() > before {
+            explained.insert(backend.name.as_str(), history.of_backend(backend));
+        }
     }
     let settings = Settings::of(plan);
     for frontend in
@@ -77,11 +78,7 @@ pub(super) fn find(plan: &Plan, history: &History) -> Vec<Problem> {
                 );
                 Some(Problem::warning(codes::FRONTEND_FULL, name, text))
             }
-            FrontendState::Open => errors(codes::FRONTEND_ERRORS, "Frontend", name, &load).filter(|_| {
-                let (targets, is_computed) = (load::targets(frontend), load::has_computed_targets(frontend));
-                let of_backends = explained.iter().filter(|(name, _)| is_computed || targets.contains(*name));
-                of_backends.map(|(_, rate)| rate).sum::<f64>() <= load.error_rate() / 2.0
-            }),
+            FrontendState::Open => lost_at_frontend(frontend, history, &explained),
         });
     }
     found
@@ -103,26 +100,71 @@ fn of_process(plan: &Plan, history: &History) -> Vec<Problem> {
     full.into_iter().chain(dropped).chain(shortages).collect()
 }
 
-fn errors(code: &Code, kind: &str, name: &str, load: &Load) -> Option<Problem> {
-    let share = load.error_share();
-    let new = if share > OUTAGE_SHARE { Problem::critical } else { Problem::warning };
-    load.is_failing(ERROR_SHARE).then(|| {
-        new(
-            code,
-            name,
-            format!(
-                "{kind} {name} fails {:.0} % of its requests, mostly with {}.",
-                share * 100.0,
-                load.cause()
-            ),
-        )
-    })
+/// Describes the failed handshakes of `frontend`, or else the losses that no backend in `explained` accounts for.
+fn lost_at_frontend(
+    frontend: &Frontend,
+    history: &History,
+    explained: &HashMap<&str, Load>,
+) -> Option<Problem> {
+    let name = &frontend.name;
+    if let Some((address, fault)) = history.worst_listener(frontend) {
+        let percent = fault.loss.share() * 100.0;
+        let text = format!(
+            "Frontend {name} loses {percent:.0} % of its connections to {address} to failed TLS handshakes. Check \
+             its certificates and TLS settings."
+        );
+        return Some(Problem {
+            severity: severity(&fault),
+            ..Problem::warning(codes::FRONTEND_ERRORS, name, text)
+        });
+    }
+
+    let load = history.of_frontend(frontend);
+    let fault = load.fault?;
+    let backends: Vec<&Load> = if load::has_computed_targets(frontend) {
+        explained.values().collect()
+    } else {
+        load::targets(frontend).into_iter().filter_map(|target| explained.get(target)).collect()
+    };
+    let is_explained = if fault.loss.cause == Cause::Refused {
+        backends.iter().any(|backend| backend.fault.is_some_and(|own| own.loss.cause == Cause::Refused))
+    } else {
+        backends.iter().map(|backend| backend.error_rate()).sum::<f64>() > load.error_rate() / 2.0
+    };
+    if is_explained {
+        return None;
+    }
+    Some(describe(codes::FRONTEND_ERRORS, "Frontend", name, &load, &fault))
+}
+
+fn is_delay(fault: &Fault) -> bool {
+    matches!(fault.loss.cause, Cause::Slow | Cause::Waiting)
+}
+
+/// A late response is still a response. It becomes critical when clients give up or time out.
+fn severity(fault: &Fault) -> State {
+    if fault.is_outage && !is_delay(fault) { State::Critical } else { State::Warning }
+}
+
+fn describe(code: &Code, kind: &str, name: &str, load: &Load, fault: &Fault) -> Problem {
+    let share = format!("{:.0} % of its requests", fault.loss.share() * 100.0);
+    let what = match (fault.loss.cause, load.latency()) {
+        (Cause::Slow, Some(millis)) => {
+            format!("is unusually slow for {share}, and takes {millis:.0} ms to respond on average")
+        }
+        (Cause::Slow | Cause::Waiting, _) => format!("keeps {share} waiting"),
+        (Cause::Refused, _) => {
+            format!("refuses {share} with denials or 4xx responses, and serves fewer than before")
+        }
+        _ => format!("fails {share}, mostly with {}", load.cause()),
+    };
+    Problem { severity: severity(fault), ..Problem::warning(code, name, format!("{kind} {name} {what}.")) }
 }
 
 /// Adds to a problem with failed connections that they come from a VIP. Health checks do not, so they pass a
 /// firewall that admits only the nodes.
 fn name_source(mut problem: Problem, plan: &Plan, backend: &Backend, load: &Load) -> Problem {
-    if load.cause() == load::FAILED_CONNECTIONS && connects_from_vip(plan, backend) {
+    if load.cause() == FAILED_CONNECTIONS && connects_from_vip(plan, backend) {
         problem.text.push_str(
             " With 'option session-failover' they come from a VIP, which the servers' firewalls must admit.",
         );
@@ -162,12 +204,17 @@ fn of_backend<'a>(
     backend: &Backend,
     history: &History,
     roles: &dyn Fn() -> &'a Roles,
+    demand: &dyn Fn() -> &'a Demand,
     found: &mut Vec<Problem>,
 ) {
     let (name, servers, load) = (&backend.name, backend.servers.load(), history.of_backend(backend));
     if servers.is_empty() && !backend.discoveries.is_empty() {
-        let text = format!("No server is up in {name}. Service discovery has found none.");
-        found.push(Problem::critical(codes::BACKEND_DOWN, name, text));
+        found.extend(without_servers(
+            name,
+            &load,
+            demand(),
+            Some("Service discovery has found none".to_owned()),
+        ));
         return;
     }
 
@@ -182,28 +229,22 @@ fn of_backend<'a>(
     let is_wanted = |server: &Arc<Server>| !server.config.disabled && server.config.weight > 0;
     if usable == 0 && servers.iter().any(is_wanted) && !servers.iter().any(|server| is_verdict(server)) {
         let cause = match servers.iter().find(|server| is_down(server)) {
-            Some(server) => format!("{} is down: {}", server.name, reason(server)),
+            Some(server) => Some(format!("{} is down: {}", server.name, reason(server))),
             None if servers.iter().any(|server| is_unresolved(server)) => {
-                "Their names do not resolve".to_owned()
+                Some("Their names do not resolve".to_owned())
             }
-            None => "All are in maintenance or draining".to_owned(),
+            None => None,
         };
-        return found.push(Problem::critical(
-            codes::BACKEND_DOWN,
-            name,
-            format!("No server is up in {name}. {cause}."),
-        ));
+        found.extend(without_servers(name, &load, demand(), cause));
+        return;
     }
     let has_other_role = |server: &Server| {
-        is_verdict(server) || has_declined(backend, server) && roles().has_other_role(server, usable)
+        is_verdict(server)
+            || has_declined(backend, server) && roles().has_other_role(server, usable)
+            || roles().is_standby(backend, server, usable)
     };
-    let mut latencies =
-        Vec::from_iter(servers.iter().filter_map(|server| history.of_server(server).latency()));
-    latencies.sort_by(f64::total_cmp);
-    let usual = latencies.get(latencies.len().saturating_sub(1) / 2).copied().unwrap_or(f64::INFINITY);
-    let mut failing = Vec::new();
     for server in servers.iter() {
-        let (label, own) = (|| format!("{name}/{}", server.name), history.of_server(server));
+        let label = || format!("{name}/{}", server.name);
         if is_down(server) && !has_other_role(server) {
             found.push(Problem::warning(
                 codes::SERVER_DOWN,
@@ -216,36 +257,55 @@ fn of_backend<'a>(
                 label(),
                 format!("The name of server {} does not resolve.", label()),
             ));
-        } else if server.usable() && own.is_failing(ERROR_SHARE) {
-            // With redispatching, its clients may still be served.
-            let limit = if load.error_share() < ERROR_SHARE { State::Warning } else { State::Critical };
-            let problem = errors(codes::SERVER_ERRORS, "Server", &label(), &own);
-            let problem = problem.map(|problem| name_source(problem, plan, backend, &own));
-            failing
-                .extend(problem.map(|problem| Problem { severity: problem.severity.min(limit), ..problem }));
-        } else if let Some(millis) = own
-            .lasting_latency()
-            .filter(|own| server.usable() && *own >= SLOW_MILLIS.max(usual * SLOW_FACTOR))
-        {
-            let text = format!(
-                "Server {} takes {millis:.0} ms to respond, and the others {:.0} ms.",
-                label(),
-                usual.max(1.0)
-            );
-            found.push(Problem::warning(codes::SERVER_SLOW, label(), text));
         }
     }
-    let is_common = failing.is_empty() || failing.len() > 1 && failing.len() == usable;
-    match errors(codes::BACKEND_ERRORS, "Backend", name, &load).filter(|_| is_common && usable > 0) {
-        Some(problem) => found.push(name_source(problem, plan, backend, &load)),
-        None => found.append(&mut failing),
-    }
+
+    let mut losses = if usable > 0 { lost_at_backend(plan, backend, history) } else { Vec::new() };
     let queued = if load.congested_samples >= QUEUE_SAMPLES { load::queued(backend) } else { 0 };
-    found.extend((queued > 0).then(|| {
-        Problem::warning(
-            codes::BACKEND_QUEUE,
-            name,
-            format!("{queued} requests wait for a server of {name}."),
-        )
-    }));
+    if queued > 0 {
+        losses.retain(|problem| problem.code != codes::BACKEND_SLOW.name);
+        let text = format!("{queued} requests wait for a server of {name}.");
+        losses.push(Problem::warning(codes::BACKEND_QUEUE, name, text));
+    }
+    found.append(&mut losses);
+}
+
+/// Describes a backend without a usable server. `failure` is `None` if an operator has taken them all out of service.
+fn without_servers(name: &str, load: &Load, demand: &Demand, failure: Option<String>) -> Option<Problem> {
+    let cause = failure.as_deref().unwrap_or("All are in maintenance or draining");
+    let text = format!("No server is up in {name}. {cause}.");
+    if load.is_missed() || demand.is_essential(name) {
+        return Some(Problem::critical(codes::BACKEND_DOWN, name, text));
+    }
+    if failure.is_none() || demand.is_occasional(name) {
+        return None;
+    }
+    Some(Problem::warning(codes::BACKEND_DOWN, name, text))
+}
+
+/// Describes the servers that have a fault, or the backend if most or none of them have one.
+fn lost_at_backend(plan: &Plan, backend: &Backend, history: &History) -> Vec<Problem> {
+    let load = history.of_backend(backend);
+    // The clients of a failing server may be few, or be redispatched.
+    let max_severity = load.fault.as_ref().map_or(State::Warning, severity);
+    let mut of_servers = Vec::new();
+    let mut faulty_rate = 0.0;
+    for server in backend.servers.load().iter().filter(|server| server.usable()) {
+        let own = history.of_server(server);
+        let Some(fault) = own.fault else { continue };
+        let code = if is_delay(&fault) { codes::SERVER_SLOW } else { codes::SERVER_ERRORS };
+        let mut problem =
+            describe(code, "Server", &format!("{}/{}", backend.name, server.name), &own, &fault);
+        problem.severity = problem.severity.min(max_severity);
+        of_servers.push(name_source(problem, plan, backend, &own));
+        faulty_rate += own.rate();
+    }
+
+    let Some(fault) = load.fault else { return of_servers };
+    let is_common = of_servers.len() > 1 && faulty_rate > COMMON_SHARE * load.rate();
+    if !is_common && !of_servers.is_empty() {
+        return of_servers;
+    }
+    let code = if is_delay(&fault) { codes::BACKEND_SLOW } else { codes::BACKEND_ERRORS };
+    vec![name_source(describe(code, "Backend", &backend.name, &load, &fault), plan, backend, &load)]
 }

@@ -18,9 +18,10 @@ codes! { OF_NODE:
     FRONTEND_STOPPED = "frontend-stopped": "Run 'enable frontend', or reload after 'shutdown frontend' or a pause.";
     FRONTEND_FULL = "frontend-full": "Raise the 'maxconn' of the frontend or its 'bind' line, or its 'rate-limit'. Shorter idle timeouts may help too.";
     PROCESS_FULL = "process-full": "Raise the global 'maxconn', or shorten the idle timeouts.";
-    FRONTEND_ERRORS = "frontend-errors": "Read the termination codes in the log; a rule or a missing backend causes these errors.";
+    FRONTEND_ERRORS = "frontend-errors": "Read the termination codes in the log; a rule, a certificate or a missing backend causes these errors.";
     BACKEND_DOWN = "backend-down": "Restore its servers, or end their maintenance.";
     BACKEND_ERRORS = "backend-errors": "Check what the servers have in common, such as a database or their latest release.";
+    BACKEND_SLOW = "backend-slow": "Check what the servers have in common, such as a database, or add servers.";
     BACKEND_QUEUE = "backend-queue": "Add servers, raise their 'maxconn', or find out why they are slow.";
     SERVER_DOWN = "server-down": "Repair the server, or put it into maintenance.";
     SERVER_UNRESOLVED = "server-unresolved": "Check its host name and the name servers.";

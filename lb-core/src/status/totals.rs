@@ -1,0 +1,273 @@
+//! Derives the outcomes of requests from the statistics counters, so that the status adds no work to a request.
+
+use crate::judge::Window;
+use crate::proxy::ProxyCounters;
+use crate::proxy::latency::{BOUNDS, BUCKETS, Latency};
+use crate::thread::PerThread;
+use haproxy_cfg_parser::model::Mode;
+
+/// Indexes of the latency histograms.
+const CONNECT_STAGE: usize = 1;
+const RESPONSE_STAGE: usize = 2;
+const TOTAL_STAGE: usize = 3;
+
+pub(super) const FAILED_CONNECTIONS: &str = "failed connections";
+/// The kinds of error, in the order of [`Sample::errors`].
+pub(super) const CAUSES: [&str; 5] = [
+    "5xx responses",
+    FAILED_CONNECTIONS,
+    "invalid or missing responses",
+    "clients that give up waiting",
+    "responses that stall",
+];
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Kind {
+    Frontend,
+    Backend,
+    Server,
+}
+
+/// One object's counters, summed over the threads.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Totals {
+    pub(super) sessions: u64,
+    requests: u64,
+    retries: u64,
+    redispatches: u64,
+    ended: u64,
+    /// Whether any request has ever been timed.
+    is_timed: bool,
+    /// Responses by class, from 1xx to 5xx.
+    statuses: [u64; 5],
+    denials: u64,
+    rejected_connections: u64,
+    bad_requests: u64,
+    connection_errors: u64,
+    response_errors: u64,
+    client_aborts: u64,
+    server_aborts: u64,
+    bytes_in: u64,
+    bytes_out: u64,
+    /// The histogram and the sum of the waits for a response, or in TCP for a connection.
+    latencies: [u64; BUCKETS],
+    micros: u64,
+}
+
+/// The traffic of one interval.
+#[derive(Default)]
+pub(super) struct Sample {
+    pub(super) window: Window,
+    pub(super) sessions: u64,
+    pub(super) requests: u64,
+    pub(super) errors: [u64; CAUSES.len()],
+    /// The number and the sum of the measured latencies.
+    pub(super) responses: u64,
+    pub(super) micros: u64,
+}
+
+impl Totals {
+    pub(super) fn of(counters: &PerThread<ProxyCounters>, mode: Mode) -> Self {
+        let histogram = |stage| Latency::total(counters.iter().filter_map(|own| own.latency.get()), stage);
+        let (latencies, micros) = histogram(if mode == Mode::Http { RESPONSE_STAGE } else { CONNECT_STAGE });
+        let ended: u64 = histogram(TOTAL_STAGE).0.iter().sum();
+
+        let mut sum = Self { latencies, micros, ended, is_timed: ended > 0, ..Self::default() };
+        for own in counters.iter() {
+            sum.sessions += own.sess_tot.get();
+            sum.requests += own.req_tot.get();
+            sum.retries += own.wretr.get();
+            sum.redispatches += own.wredis.get();
+            for (total, count) in sum.statuses.iter_mut().zip(&own.hrsp) {
+                *total += count.get();
+            }
+            sum.denials += own.dreq.get();
+            sum.rejected_connections += own.dcon.get() + own.dses.get();
+            sum.bad_requests += own.ereq.get();
+            sum.connection_errors += own.econ.get();
+            sum.response_errors += own.eresp.get();
+            sum.client_aborts += own.cli_abrt.get();
+            sum.server_aborts += own.srv_abrt.get();
+            sum.bytes_in += own.bin.get();
+            sum.bytes_out += own.bout.get();
+        }
+        sum
+    }
+
+    /// Returns the increase since `before`.
+    pub(super) fn since(&self, before: &Self) -> Self {
+        let new = |read: &dyn Fn(&Self) -> u64| read(self).saturating_sub(read(before));
+        Self {
+            sessions: new(&|own| own.sessions),
+            requests: new(&|own| own.requests),
+            retries: new(&|own| own.retries),
+            redispatches: new(&|own| own.redispatches),
+            ended: new(&|own| own.ended),
+            is_timed: self.is_timed,
+            statuses: std::array::from_fn(|class| new(&|own| own.statuses[class])),
+            denials: new(&|own| own.denials),
+            rejected_connections: new(&|own| own.rejected_connections),
+            bad_requests: new(&|own| own.bad_requests),
+            connection_errors: new(&|own| own.connection_errors),
+            response_errors: new(&|own| own.response_errors),
+            client_aborts: new(&|own| own.client_aborts),
+            server_aborts: new(&|own| own.server_aborts),
+            bytes_in: new(&|own| own.bytes_in),
+            bytes_out: new(&|own| own.bytes_out),
+            latencies: std::array::from_fn(|bucket| new(&|own| own.latencies[bucket])),
+            micros: new(&|own| own.micros),
+        }
+    }
+
+    /// Interprets the increase of the counters during `seconds`.
+    pub(super) fn sample(&self, kind: Kind, mode: Mode, seconds: f64) -> Sample {
+        let mut sample = match (kind, mode) {
+            (Kind::Frontend, _) => self.at_frontend(mode),
+            (_, Mode::Http) => self.at_http_upstream(kind),
+            _ => self.at_tcp_upstream(kind),
+        };
+        sample.sessions = self.sessions;
+        sample.responses = self.responses();
+        sample.micros = self.micros;
+
+        let [statuses, unreached, invalid, abandoned, stalled] = sample.errors;
+        sample.window.seconds = seconds;
+        sample.window.failed = (statuses + unreached + invalid) as f64;
+        sample.window.abandoned = (abandoned + stalled) as f64;
+        for (count, min_micros) in self.latencies.into_iter().zip(std::iter::once(0).chain(BOUNDS)) {
+            if count > 0 {
+                sample.window.add_latency(min_micros as f64 / 1000.0, count as f64);
+            }
+        }
+        sample
+    }
+
+    fn responses(&self) -> u64 {
+        self.latencies.iter().sum()
+    }
+
+    fn successes(&self) -> u64 {
+        self.statuses[..3].iter().sum()
+    }
+
+    /// Returns the number of requests that have begun. A server counts each attempt as a session.
+    fn begun(&self, kind: Kind) -> u64 {
+        if kind == Kind::Server { self.sessions.saturating_sub(self.retries) } else { self.sessions }
+    }
+
+    /// Returns the number of failed connections. A redispatch is a failure only of the server.
+    fn unreached(&self, kind: Kind) -> u64 {
+        self.connection_errors + if kind == Kind::Server { self.redispatches } else { 0 }
+    }
+
+    fn at_frontend(&self, mode: Mode) -> Sample {
+        let [.., client_errors, server_errors] = self.statuses;
+        // A denial may have a 5xx status, as a tarpit's has by default.
+        let failed = server_errors.saturating_sub(self.denials);
+        // TCP probes and clients that leave are logged with status 400.
+        let answered =
+            (client_errors + server_errors - failed).saturating_sub(self.bad_requests + self.client_aborts);
+        let refused = answered.max(self.denials) + self.rejected_connections;
+        let served =
+            if mode == Mode::Http { self.successes() } else { self.sessions.saturating_sub(self.denials) };
+        Sample {
+            window: Window { served: served as f64, refused: refused as f64, ..Window::default() },
+            requests: self.requests.max(self.sessions),
+            errors: [failed, 0, 0, 0, 0],
+            ..Sample::default()
+        }
+    }
+
+    fn at_http_upstream(&self, kind: Kind) -> Sample {
+        let [interim, .., client_errors, server_errors] = self.statuses;
+        let unreached = self.unreached(kind);
+        let invalid = self.response_errors;
+        // Neither a cancelled download nor a WebSocket that times out is an error.
+        let unanswered = self.ended.saturating_sub(self.responses() + self.connection_errors + invalid);
+        let abandoned = self.client_aborts.min(unanswered);
+        let stalled = self.server_aborts.saturating_sub(invalid + interim);
+
+        let mut window =
+            Window { served: self.successes().saturating_sub(stalled) as f64, ..Window::default() };
+        let mut failed = server_errors;
+        if kind == Kind::Backend {
+            // A backend's statuses include those of lb's own responses.
+            failed = failed.saturating_sub(unreached + invalid + self.denials);
+            window.refused = client_errors.saturating_sub(abandoned).max(self.denials) as f64;
+        } else {
+            window.refused = client_errors as f64;
+            let outcomes = self.statuses[1..].iter().sum::<u64>() + unreached + invalid + abandoned;
+            // Status 101 ends a wait, but the other interim responses precede a final one.
+            let upgrades = interim.min(self.begun(kind).saturating_sub(outcomes));
+            window.waiting = self.begun(kind) as f64 - (outcomes + upgrades) as f64;
+        }
+        let errors = [failed, unreached, invalid, abandoned, stalled];
+        Sample { window, requests: self.begun(kind), errors, ..Sample::default() }
+    }
+
+    fn at_tcp_upstream(&self, kind: Kind) -> Sample {
+        // Resets and timeouts end many healthy sessions, and all of a probe that sends nothing.
+        let is_mute = self.bytes_out == 0 && self.bytes_in > 0;
+        let abandoned = if is_mute { self.client_aborts } else { 0 };
+        let stalled = if is_mute { self.server_aborts.saturating_sub(self.response_errors) } else { 0 };
+        let errors = [0, self.unreached(kind), self.response_errors, abandoned, stalled];
+
+        // A connection is timed only at its end, which can be days away, and a datagram never is.
+        let mut connected = self.responses();
+        if self.bytes_out > 0 || !self.is_timed {
+            connected = connected.max(self.begun(kind).saturating_sub(self.unreached(kind)));
+        }
+        let served = connected.saturating_sub(abandoned + stalled + self.response_errors);
+        Sample {
+            window: Window { served: served as f64, ..Window::default() },
+            requests: self.begun(kind),
+            errors,
+            ..Sample::default()
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the counts of ten finished requests, of which `responses` got status 200.
+    fn ten_requests(responses: u64) -> Totals {
+        let mut totals =
+            Totals { sessions: 10, ended: 10, statuses: [0, responses, 0, 0, 0], ..Totals::default() };
+        totals.latencies[0] = responses;
+        totals
+    }
+
+    #[test]
+    fn aborts_count_only_if_the_client_lacks_its_response() {
+        let errors = |totals: Totals| totals.sample(Kind::Server, Mode::Http, 2.0).errors;
+        assert_eq!(errors(Totals { client_aborts: 9, ..ten_requests(1) }), [0, 0, 0, 9, 0]);
+        assert_eq!(errors(Totals { server_aborts: 9, ..ten_requests(10) }), [0, 0, 0, 0, 9]);
+        // Cancelled downloads and idle WebSockets.
+        assert_eq!(errors(Totals { client_aborts: 9, ..ten_requests(10) }), [0; 5]);
+        assert_eq!(
+            errors(Totals { statuses: [10, 0, 0, 0, 0], server_aborts: 10, ..ten_requests(10) }),
+            [0; 5]
+        );
+    }
+
+    #[test]
+    fn a_request_waits_until_its_final_response_or_upgrade() {
+        for (statuses, waiting) in [([0, 3, 0, 1, 0], 6.0), ([10, 0, 0, 0, 0], 0.0), ([10, 10, 0, 0, 0], 0.0)]
+        {
+            let totals = Totals { sessions: 10, statuses, ..Totals::default() };
+            assert_eq!(totals.sample(Kind::Server, Mode::Http, 2.0).window.waiting, waiting);
+        }
+    }
+
+    #[test]
+    fn probes_and_tarpits_are_no_errors() {
+        let resets = Totals { client_aborts: 10, ..ten_requests(10) };
+        assert_eq!(resets.sample(Kind::Server, Mode::Tcp, 2.0).errors, [0; 5]);
+        let empty = Totals { bad_requests: 10, statuses: [0, 0, 0, 10, 0], ..ten_requests(0) };
+        assert_eq!(empty.sample(Kind::Frontend, Mode::Http, 2.0).window.total(), 0.0);
+        let tarpit = Totals { denials: 10, statuses: [0, 0, 0, 0, 10], ..ten_requests(0) };
+        assert_eq!(tarpit.sample(Kind::Frontend, Mode::Http, 2.0).errors, [0; 5]);
+    }
+}
