@@ -12,6 +12,9 @@ const MIN_BATCH_SECONDS: f64 = 0.45;
 /// Time after which an inconclusive batch is dropped, and the longer time if it has no served request.
 const MAX_BATCH_SECONDS: f64 = 30.0;
 const MAX_IDLE_SECONDS: f64 = 120.0;
+/// A fault whose batches were this short on average ends after a shorter time without losses.
+const BUSY_BATCH_SECONDS: f64 = 5.0;
+const BUSY_IDLE_SECONDS: f64 = 40.0;
 /// Number of batches that must confirm a loss, and of lost requests in each unless all are lost.
 const CONFIRMATIONS: u32 = 2;
 const MIN_CONFIRMING: f64 = 3.0;
@@ -81,7 +84,7 @@ impl Watch {
                 return Some(std::mem::take(&mut self.batch));
             }
             Some(fault) if fault.is_confirmed_by(&loss) => fault.confirm(loss, seconds, rules),
-            Some(fault) if fault.is_refuted_by(&loss, seconds) || seconds >= MAX_IDLE_SECONDS => {
+            Some(fault) if fault.is_refuted_by(&loss, seconds) || fault.has_expired(&loss, seconds) => {
                 self.fault = None
             }
             Some(_) => return None,
@@ -106,7 +109,15 @@ impl Fault {
             return expected >= MIN_REFUTING / 2.0 + loss.lost;
         }
         let recovery = (self.seconds / 2.0).clamp(MIN_RECOVERY_SECONDS, MAX_RECOVERY_SECONDS);
-        seconds >= recovery && expected >= MIN_REFUTING + 2.0 * loss.lost
+        let has_revived = self.loss.kept == 0.0 && loss.kept > 0.0 && loss.lost == 0.0;
+        seconds >= recovery && (has_revived || expected >= MIN_REFUTING + 2.0 * loss.lost)
+    }
+
+    /// Returns whether the traffic that showed the fault has ended.
+    fn has_expired(&self, loss: &Loss, seconds: f64) -> bool {
+        let was_busy =
+            self.is_established && self.seconds <= BUSY_BATCH_SECONDS * f64::from(self.confirmations);
+        seconds >= if was_busy && loss.lost == 0.0 { BUSY_IDLE_SECONDS } else { MAX_IDLE_SECONDS }
     }
 
     fn confirm(&mut self, loss: Loss, seconds: f64, rules: &Rules) {

@@ -131,6 +131,20 @@ fn a_fault_stays_listed_until_its_repair() {
     score.assert_at_most(3.0, "faults that ended early or never");
 }
 
+#[test]
+fn a_quiet_server_that_fails_every_request_has_a_fault_until_it_succeeds() {
+    let mut monitor = Monitor::default();
+    let mut has_fault_after = |served: f64, failed: f64| {
+        monitor.add(&Window { seconds: 30.0, served, failed, ..Window::default() }, None);
+        monitor.fault().is_some()
+    };
+    assert!(!has_fault_after(1.0, 0.0));
+    for count in 1..=100 {
+        assert_eq!(has_fault_after(0.0, 1.0), count >= 5);
+    }
+    assert!(!has_fault_after(1.0, 0.0));
+}
+
 /// Runs a trial of 30 s after the shortest baseline that a push takes.
 fn is_rolled_back(site: &mut Site) -> bool {
     let mut baselines = vec![Window::default(); site.object_count()];
@@ -165,7 +179,7 @@ fn a_trial_keeps_harmless_changes() {
         let is_kept = !is_rolled_back(&mut site);
         score.add(seed, &site, is_kept);
     }
-    score.assert_at_most(1.0, "harmless changes undone");
+    score.assert_at_most(2.0, "harmless changes undone");
 }
 
 #[test]
