@@ -187,8 +187,9 @@ impl Totals {
         let abandoned = self.client_aborts.min(unanswered);
         let stalled = self.server_aborts.saturating_sub(invalid + interim);
 
-        let mut window =
-            Window { served: self.successes().saturating_sub(stalled) as f64, ..Window::default() };
+        // A server counts a status at the head, which can be a sample before the body stalls.
+        let successes = if stalled > 0 { self.successes().min(self.responses()) } else { self.successes() };
+        let mut window = Window { served: successes.saturating_sub(stalled) as f64, ..Window::default() };
         let mut failed = server_errors;
         if kind == Kind::Backend {
             // A backend's statuses include those of lb's own responses.
