@@ -249,6 +249,29 @@ fn faults_that_will_show_later() {
 }
 
 #[test]
+fn a_backend_that_nobody_uses_is_no_outage() {
+    let site = Site::running(
+        "frontend shop
+            bind <0>
+            acl renewal path_beg /.well-known/acme-challenge/
+            use_backend certbot if renewal
+            use_backend green if { var(proc.colour) -m str green }
+            default_backend blue
+        backend blue
+            server one 127.0.0.1:1
+        backend green
+            server one 127.0.0.1:1 check inter 100
+        backend certbot
+            server one 127.0.0.1:1 check inter 100",
+    );
+    let status = Status(&|| site.cli("show problems json"));
+    wait::until("the check", || site.stat("certbot", "one", "status") == "DOWN");
+    wait::until("a warning", || site.cli("show problems").contains("WARNING backend-down green"));
+    site.cli("disable server green/one");
+    status.is_clear();
+}
+
+#[test]
 fn a_backend_without_discovered_servers_is_down() {
     let mut site = Site::new();
     site.write("servers.txt", "# none\n");

@@ -29,7 +29,7 @@ impl Demand {
 
     /// Returns whether the backend is for an ACME client such as certbot, which listens only during a renewal.
     pub(super) fn is_occasional(&self, backend: &str) -> bool {
-        self.occasional.contains(backend)
+        self.occasional.contains(backend) && !self.is_essential(backend)
     }
 }
 

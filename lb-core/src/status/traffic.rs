@@ -42,6 +42,9 @@ pub(super) fn find(plan: &Plan, history: &History) -> Vec<Problem> {
         of_backend(plan, backend, history, &|| &roles, &|| &demand, &mut found);
         if found.len() > before {
             explained.insert(backend.name.as_str(), history.of_backend(backend));
+            if demand.is_occasional(&backend.name) {
+                found.truncate(before);
+            }
         }
     }
     let settings = Settings::of(plan);
@@ -277,10 +280,7 @@ fn without_servers(name: &str, load: &Load, demand: &Demand, failure: Option<Str
     if load.is_missed() || demand.is_essential(name) {
         return Some(Problem::critical(codes::BACKEND_DOWN, name, text));
     }
-    if failure.is_none() || demand.is_occasional(name) {
-        return None;
-    }
-    Some(Problem::warning(codes::BACKEND_DOWN, name, text))
+    if failure.is_some() { Some(Problem::warning(codes::BACKEND_DOWN, name, text)) } else { None }
 }
 
 /// Describes the servers that have a fault, or the backend if most or none of them have one.
