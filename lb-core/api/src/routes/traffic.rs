@@ -37,7 +37,7 @@ record! {
         check_age: Option<u64>,
         /// Whether it is the only usable server of its backend.
         is_last: Option<bool>,
-        load: Option<Row>,
+        load: Row,
     }
 
     struct ServerPage {
@@ -51,11 +51,14 @@ record! {
         backends: Vec<String>,
         has_computed_backends: bool,
         rate: u64,
+        /// The recent requests per second. `rate` covers one second, and is rounded down.
+        mean_rate: f64,
     }
 
     struct BackendView {
         name: String,
         rate: u64,
+        mean_rate: f64,
         usable: usize,
         down: usize,
         total: usize,
@@ -139,7 +142,7 @@ fn describe_server(server: &Server) -> ServerView {
         check,
         check_age: server.check.as_ref().and_then(|probe| probe.age()).map(|age| age.as_secs()),
         is_last: None,
-        load: None,
+        load: with_history(|history| Row::of_server(server, history)),
     }
 }
 
@@ -181,8 +184,7 @@ async fn servers(call: &Call) -> Result {
             backend.servers.load().iter().any(|other| other.usable() && other.name != server.name)
         };
         let is_last = server.usable() && !call.plan().backends.find(&server.backend).is_some_and(has_other);
-        let load = with_history(|history| Row::of_server(server, history));
-        ServerView { is_last: Some(is_last), load: Some(load), ..describe_server(server) }
+        ServerView { is_last: Some(is_last), ..describe_server(server) }
     }));
     reply(ServerPage { total: found.len(), servers: page })
 }
@@ -199,6 +201,7 @@ fn describe_frontend(frontend: &Frontend, shown: &BTreeSet<&str>) -> FrontendVie
         addresses: addresses.collect(),
         backends: targets(frontend).intersection(shown).map(ToString::to_string).collect(),
         has_computed_backends: has_computed_targets(frontend),
+        mean_rate: with_history(|history| history.of_frontend(frontend).rate()),
         rate: frontend
             .stats
             .counters
@@ -231,7 +234,8 @@ impl<'a> Health<'a> {
         }
         let servers = Vec::from_iter(servers.iter().take(MAX_MEMBERS).map(|server| describe_server(server)));
         let rate = backend.stats.counters.rate(clock::millis(), |own| &own.sess_rate);
-        BackendView { name: backend.name.clone(), rate, usable, down, total, servers }
+        let mean_rate = with_history(|history| history.of_backend(backend).rate());
+        BackendView { name: backend.name.clone(), rate, mean_rate, usable, down, total, servers }
     }
 }
 
