@@ -4,12 +4,17 @@ import { Resource, get, versions } from "./api.js";
 import { h, redraw } from "./dom.js";
 import { badge, clock, missing, note, panel, searchBox } from "./widgets.js";
 
+/** @typedef {TimelineEvent & {nodes: string[]}} Row */
+
 const MAX_KEPT = 3000;
 const PAGE_SIZE = 100;
 /** Microseconds within which equal events of several nodes count as one. */
 const SAME_EVENT = 3e6;
 /** Microseconds that each poll repeats, because the nodes' clocks differ. */
 const OVERLAP = 30e6;
+/** Microseconds after a push within which loading it is no event of its own. */
+const SAME_PUSH = 30e6;
+const RELOADED = "Reloaded the configuration.";
 const KINDS = { "": "All", problem: "Problems", cluster: "Cluster", server: "Servers", reload: "Configuration", audit: "Users" };
 
 /** The events so far, newest first. They stay when their node fails. @type {TimelineEvent[]} */
@@ -26,11 +31,52 @@ const silentNodes = new Resource(async () => {
   return answer.missing;
 });
 
-/** @param {Version} revision @returns {TimelineEvent[]} */
-function push({ version, at, by, node, state, reason }) {
-  const isUndone = state === "rolled-back";
-  const text = `${by || "Someone"} pushed version ${version}${isUndone ? `, which was rolled back: ${reason}` : "."}`;
-  return at ? [{ id: Date.parse(at) * 1000, node, kind: "reload", severity: isUndone ? "warning" : "notice", text }] : [];
+/**
+ * Finds the events that only report the progress of a push.
+ * @param {Version} revision @param {TimelineEvent[]} events Those around the time of the push, oldest first.
+ */
+function stepsOf({ version, node }, events) {
+  const reloads = events.filter(({ text }) => text === RELOADED);
+  // Without a cluster, the reload is the only step.
+  if (!node) return reloads.slice(0, 1);
+
+  const loads = events.filter(({ text }) => text.startsWith(`loaded configuration version ${version},`));
+  // A second load on a node is a rollback to this version.
+  const firstLoads = loads.filter((load) => load === loads.find((other) => other.node === load.node));
+  return firstLoads.flatMap((load) => {
+    const reload = reloads.findLast((own) => own.node === load.node && own.id < load.id);
+    return reload ? [reload, load] : [load];
+  });
+}
+
+/**
+ * Adds a row for each push, in place of its steps.
+ * @param {TimelineEvent[]} events @param {Version[]} revisions Both newest first.
+ * @returns {Row[]}
+ */
+export function withPushes(events, revisions) {
+  const rest = new Set(events.toReversed());
+  const pushes = revisions.toReversed().flatMap((revision) => {
+    const { version, at, by, node, state, reason } = revision;
+    if (!at) return [];
+    const id = Date.parse(at) * 1000;
+    // The nodes' clocks differ.
+    const start = node ? id - SAME_EVENT : id;
+    const steps = stepsOf(revision, [...rest].filter((event) => event.id >= start && event.id < id + SAME_PUSH));
+    steps.forEach((step) => rest.delete(step));
+
+    const record = new RegExp(`^API: .*?: ([A-Z]+ .*) version ${version}: 20\\d$`);
+    const request = [...rest].find((event) => event.id >= start && record.test(event.text));
+    if (request) rest.delete(request);
+    const means = request?.text.replace(record, " ($1)") ?? "";
+    const kinds = request ? "reload audit" : "reload";
+
+    const isUndone = state === "rolled-back";
+    const text = `${by || "Someone"} pushed version ${version}${means}${isUndone ? `, which was rolled back: ${reason}` : "."}`;
+    const nodes = steps.length > 0 ? [...new Set(steps.map((step) => step.node))] : [node];
+    return [{ id: steps[0]?.id ?? id, node, nodes, kind: kinds, severity: isUndone ? "warning" : "notice", text }];
+  });
+  return [...pushes, ...[...rest].map((event) => ({ ...event, nodes: [event.node] }))];
 }
 
 /** Removes what differs between the nodes' reports of one server. @param {TimelineEvent} event */
@@ -40,17 +86,17 @@ function wording({ kind: own, node, text }) {
   return text.replace(/, check duration: \d+ms/, "").replace(/ \d+ sessions (active|requeued).*/, "");
 }
 
-/** @param {(event: TimelineEvent) => boolean} isWanted @param {number} limit */
+/** @param {(row: Row) => boolean} isWanted @param {number} limit */
 export function eventList(isWanted, limit) {
   if (!silentNodes.read()) return note("Loading…");
-  const all = [...kept, ...(versions.read() ?? []).flatMap(push)].filter(isWanted);
-  /** @type {(TimelineEvent & {nodes: string[]})[]} */
+  const all = withPushes(kept, versions.read() ?? []).filter(isWanted);
+  /** @type {Row[]} */
   const rows = [];
   for (const event of all.toSorted((one, other) => other.id - one.id)) {
     const text = wording(event);
     const same = rows.find((row) => row.text === text && row.id - event.id < SAME_EVENT && !row.nodes.includes(event.node));
     if (same) same.nodes.push(event.node);
-    else if (rows.length < limit) rows.push({ ...event, text, nodes: [event.node] });
+    else if (rows.length < limit) rows.push({ ...event, text });
     else if (rows[limit - 1].id - event.id > SAME_EVENT) break;
   }
   const items = rows.map(({ id, severity, text, nodes }) =>
@@ -72,12 +118,12 @@ export function timeline() {
     h("button", { "aria-pressed": String(name === kind), onclick: () => choose(name, search, PAGE_SIZE) }, title),
   );
   const list = eventList(
-    (event) => event.kind.startsWith(kind) && `${event.node} ${event.text}`.toLowerCase().includes(search.toLowerCase()),
+    (event) => event.kind.includes(kind) && `${event.nodes.join(" ")} ${event.text}`.toLowerCase().includes(search.toLowerCase()),
     count,
   );
   const older = h("button", { onclick: () => choose(kind, search, count + PAGE_SIZE) }, "Show older events");
   return [
-    h("div.row", {}, searchBox("Search events", search, (text) => choose(kind, text, PAGE_SIZE)), tabs),
+    h("div.row.tabs", {}, searchBox("Search events", search, (text) => choose(kind, text, PAGE_SIZE)), tabs),
     missing(silentNodes.read() ?? []),
     panel("Events", list, list.children.length === count && h("p", {}, older)),
   ];
