@@ -89,6 +89,8 @@ export const user = new Resource(() => get("lb/v1/whoami"));
 export const cluster = new Resource(() =>
   get("lb/v1/cluster").catch((error) => (error.cause === 404 ? null : Promise.reject(error))),
 );
+/** @type {Resource<Problems>} */
+export const report = new Resource(() => get("lb/v1/problems"));
 /** @type {Resource<Version[]>} */
 export const versions = new Resource(() => get("lb/v1/versions"));
 /** @type {Resource<Certificate[]>} */

@@ -2,11 +2,13 @@
 
 import { Resource, answered, get } from "./api.js";
 import { h } from "./dom.js";
-import { compact, missing, silent, sum } from "./widgets.js";
+import { duration, missing, number, silent, sum } from "./widgets.js";
 
 const WINDOW = 900;
 /** A short history fills the chart, down to this many seconds. */
 const MIN_WINDOW = 60;
+/** Seconds that the figure above a chart covers. One sample of a quiet site is mostly chance. */
+const RECENT = 10;
 
 /** Each node's samples. They stay when it fails. @type {Map<string, Sample[]>} */
 const kept = new Map();
@@ -32,15 +34,10 @@ export const traffic = new Resource(async () => {
 function combine(end, nodes) {
   /** @type {Map<number, Sample>} */
   const totals = new Map();
-  for (const { time, requests, errors, latency } of [...kept.values()].flat()) {
-    if (time > end || time <= end - WINDOW) continue;
-    const other = totals.get(time);
-    totals.set(time, {
-      time,
-      requests: requests + (other?.requests ?? 0),
-      errors: errors + (other?.errors ?? 0),
-      latency: latency.map((count, index) => count + (other?.latency[index] ?? 0)),
-    });
+  for (const sample of [...kept.values()].flat()) {
+    if (sample.time > end || sample.time <= end - WINDOW) continue;
+    const other = totals.get(sample.time);
+    totals.set(sample.time, other ? add(other, sample) : sample);
   }
   // The traffic may have been on a node whose history is lost, so no requests on the others do not mean zero.
   const known = nodes.map((node) => new Set(kept.get(node)?.map(({ time }) => time)));
@@ -48,18 +45,34 @@ function combine(end, nodes) {
   return [...totals.values()].filter(isKnown).toSorted((one, other) => one.time - other.time);
 }
 
+/** Returns the total response time in microseconds, or NaN if a node of version 0.5 has omitted it. @param {Sample} sample */
+const totalTime = ({ latency, latency_sum_us }) => latency_sum_us ?? (sum(latency) === 0 ? 0 : NaN);
+
+/** @param {Sample} one @param {Sample} other @returns {Sample} */
+const add = (one, other) => ({
+  time: other.time,
+  requests: one.requests + other.requests,
+  errors: one.errors + other.errors,
+  latency: one.latency.map((count, index) => count + other.latency[index]),
+  latency_sum_us: totalTime(one) + totalTime(other),
+});
+
+/** Returns the mean response time in milliseconds, or NaN without responses. @param {Sample} sample */
+export const meanTime = (sample) => totalTime(sample) / sum(sample.latency) / 1000;
+
 /**
- * Estimates a quantile in milliseconds, or NaN without responses.
- * @param {number[]} counts @param {number[]} bounds @param {number} share
+ * Describes the 99th percentile by a bound of its bucket. A value within the bucket could be wrong by a factor of four.
+ * @param {Sample} sample @param {number[]} bounds Microseconds.
  */
-function quantile(counts, bounds, share) {
-  let rank = sum(counts) * share;
-  for (const [index, count] of counts.entries()) {
-    const low = bounds[index - 1] ?? 0;
-    if (count > 0 && rank <= count) return (low + (((bounds[index] ?? low) - low) * rank) / count) / 1000;
-    rank -= count;
+export function tail({ latency }, bounds) {
+  let rest = sum(latency) * 0.99;
+  if (rest === 0) return "no responses";
+  for (const [index, bound] of bounds.entries()) {
+    rest -= latency[index];
+    if (rest <= 0) return `mean, 99 % within ${duration(bound / 1000)}`;
   }
-  return NaN;
+  const share = latency[bounds.length] / sum(latency);
+  return `mean, ${number(share * 100)} % over ${duration(Math.max(...bounds) / 1000)}`;
 }
 
 /** Rounds up to 1, 2 or 5 times a power of ten. @param {number} peak */
@@ -69,48 +82,67 @@ function ceiling(peak) {
 }
 
 /**
- * @param {string} title @param {string} unit
- * @param {{style: string, label: string, read: (sample: Sample) => number}[]} series
+ * @typedef {object} Series
+ * @property {string} title
+ * @property {string} style The class of the line.
+ * @property {(sample: Sample, seconds: number) => number} read
+ * @property {(value: number) => string} format
+ * @property {(recent: Sample) => string} remark The text after the figure.
  */
-function chart(title, unit, series) {
+
+/** @param {Series} series */
+function chart({ title, style, read, format, remark }) {
   const { samples, interval } = traffic.value ?? { samples: [], interval: 1 };
   const end = samples.at(-1)?.time ?? 0;
   const span = Math.max(1, Math.ceil((end - (samples[0]?.time ?? 0)) / MIN_WINDOW)) * MIN_WINDOW;
-  const values = series.map(({ read }) => samples.map(read));
-  const peak = Math.max(0, ...values.flat().filter(Number.isFinite));
+  const values = samples.map((sample) => read(sample, interval));
+  const peak = Math.max(0, ...values.filter(Number.isFinite));
   const top = ceiling(peak);
-  const line = (/** @type {number[]} */ own) =>
-    samples.map(({ time }, index) => {
-      const isJoined = Number.isFinite(own[index - 1]) && samples[index - 1].time === time - interval;
-      const point = `${span - end + time} ${(100 - (own[index] / top) * 100).toFixed(1)}`;
-      return Number.isFinite(own[index]) ? (isJoined ? `L${point}` : `M${point}h0`) : "";
-    });
-  const figures = series.map(({ label }, index) => {
-    const last = values[index].at(-1) ?? NaN;
-    return h("span", {}, h("b", {}, Number.isFinite(last) ? compact(last) : "–"), ` ${label}`);
+  const line = samples.map(({ time }, index) => {
+    if (!Number.isFinite(values[index])) return "";
+    const isJoined = Number.isFinite(values[index - 1]) && samples[index - 1].time === time - interval;
+    const point = `${span - end + time} ${(100 - (values[index] / top) * 100).toFixed(1)}`;
+    return isJoined ? `L${point}` : `M${point}h0`;
   });
-  const label = `${title}, with a peak of ${compact(peak)}${unit}`;
+
+  const latest = samples.filter(({ time }) => time > end - RECENT);
+  const recent = latest.length > 0 && latest.reduce(add);
+  const figure = recent ? format(read(recent, latest.length * interval)) : "–";
+
+  const label = `${title}, with a peak of ${format(peak)}`;
   return h("section.panel.chart", {},
     h("h2", {}, title),
-    h("p.figures", {}, figures),
-    h("small", {}, top.toLocaleString("en"), unit),
+    h("p.figures", {}, h("b", {}, figure), recent && ` ${remark(recent)}`),
+    h("small", {}, format(top)),
     h("svg", { viewBox: `0 0 ${span} 100`, preserveAspectRatio: "none", role: "img", "aria-label": label },
       h("path.grid", { d: [0, 50, 100].map((y) => `M0 ${y}H${span}`).join("") }),
-      series.map(({ style }, index) => h(`path.${style}`, { d: line(values[index]).join("") })),
+      h(`path.${peak > 0 ? style : "flat"}`, { d: line.join("") }),
     ),
     h("div.spread", {}, h("small", {}, `${span / 60} min ago`), h("small", {}, "now")),
   );
 }
 
+/** @param {number} rate */
+const perSecond = (rate) => `${number(rate)}/s`;
+
 export function charts() {
-  const { interval = 1, bounds = [], silent: nodes = [] } = traffic.read() ?? {};
+  const { bounds = [], silent: nodes = [] } = traffic.read() ?? {};
   const all = [
-    chart("Requests", "/s", [{ style: "main", label: "per second", read: (one) => one.requests / interval }]),
-    chart("Errors", "/s", [{ style: "errors", label: "per second", read: (one) => one.errors / interval }]),
-    chart("Server response time", " ms", [
-      { style: "main", label: "ms median", read: (one) => quantile(one.latency, bounds, 0.5) },
-      { style: "tail", label: "ms p99 (dashed)", read: (one) => quantile(one.latency, bounds, 0.99) },
-    ]),
+    chart({
+      title: "Requests",
+      style: "main",
+      read: ({ requests }, seconds) => requests / seconds,
+      format: perSecond,
+      remark: () => `in the last ${RECENT} s`,
+    }),
+    chart({
+      title: "Errors",
+      style: "errors",
+      read: ({ errors }, seconds) => errors / seconds,
+      format: perSecond,
+      remark: ({ errors, requests }) => (errors > 0 ? `${number((100 * errors) / Math.max(requests, errors))} % of requests` : ""),
+    }),
+    chart({ title: "Server response time", style: "main", read: meanTime, format: duration, remark: (recent) => tail(recent, bounds) }),
   ];
   return [h("div.cards", { key: "charts" }, all), missing(nodes)];
 }

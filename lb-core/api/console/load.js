@@ -1,100 +1,104 @@
-// The recent errors, latency and queues of all nodes, worst first.
+// The recent errors, response times and queues: their sums over the nodes, their order and their cells.
 
-import { Resource, answered, get } from "./api.js";
 import { h } from "./dom.js";
-import { badge, compact, missing, note, panel, searchBox, silent, table } from "./widgets.js";
+import { badge, duration, number, sum } from "./widgets.js";
 
-const MAX_ROWS = 25;
-/** The share of failed requests that is marked. */
-const ERROR_SHARE = 0.05;
-const KINDS = { server: "Servers", backend: "Backends", frontend: "Frontends" };
-/** @type {Record<string, [string, (row: Load) => number]>} */
-const SORTS = {
-  errors: ["Errors", ({ errors }) => Math.round(errors * 100)],
-  latency: ["Latency", ({ latency_ms = 0 }) => latency_ms],
-  queued: ["Queued", ({ queued }) => queued],
-  sessions: ["Open", ({ sessions }) => sessions],
-  rate: ["Requests", ({ rate }) => rate],
+/** @typedef {{load: Load, isDown: boolean, problems: Problem[]}} Subject A server, backend or frontend. */
+
+/** The shares of failed requests that are marked. */
+const WARNING_SHARE = 0.05;
+const CRITICAL_SHARE = 0.5;
+/** Rates fade without ever reaching zero, so lower ones count as none. */
+const MIN_RATE = 0.005;
+
+/**
+ * The orders, by their names in the API. A higher key comes first.
+ * @type {Record<string, {title: string, key: (subject: Subject) => number}>}
+ */
+export const SORTS = {
+  errors: { title: "Worst first", key: severity },
+  latency: { title: "Slowest first", key: ({ load }) => load.latency_ms ?? 0 },
+  rate: { title: "Most requests", key: ({ load }) => load.rate },
+  sessions: { title: "Most open", key: ({ load }) => load.sessions },
+  queued: { title: "Most queued", key: ({ load }) => load.queued },
 };
-let view = { kind: "server", sort: "errors", search: "" };
+export const LOAD_COLUMNS = ["Errors", "Response time", "Requests"];
 
-/** @type {Resource<PerNode<{total: number, rows: Load[]}>>} */
-const loads = new Resource(() => get(`lb/v1/load?node=all&${new URLSearchParams(view)}`));
+/** @param {Load} load */
+const errorShare = ({ errors, rate }) => (errors < MIN_RATE ? 0 : errors / Math.max(rate, errors));
 
-/** Returns the address of a view. @param {string} kind @param {string} sort @param {string} search */
-export const loadLink = (kind, sort, search) => `#load?${encodeURIComponent(`${kind} ${sort} ${search}`)}`;
+/** @param {Load} load */
+export const isFailing = (load) => errorShare(load) > CRITICAL_SHARE;
 
-/** @param {Partial<typeof view>} change */
-function select(change) {
-  view = { ...view, ...change };
-  history.replaceState(null, "", loadLink(view.kind, view.sort, view.search));
-  loads.expire();
+/** Ranks in coarse steps, so that noise does not reorder the rows. @param {Subject} subject */
+function severity({ load, isDown, problems }) {
+  if (isDown) return 5;
+  if (isFailing(load)) return 4;
+  if (errorShare(load) >= WARNING_SHARE) return 3;
+  if (problems.length > 0) return 2;
+  return (load.latency_ms ?? 0) >= 1000 ? 1 : 0;
+}
+
+/** @template {Subject} T @param {T[]} subjects @param {string} sort */
+export function sorted(subjects, sort) {
+  const { key } = SORTS[sort];
+  const { compare } = new Intl.Collator("en", { numeric: true });
+  return subjects.toSorted((one, other) => key(other) - key(one) || compare(one.load.name, other.load.name));
+}
+
+/** @param {Server} server */
+export const fullName = ({ backend, name }) => `${backend}/${name}`;
+
+/** Returns a server's load, without the fading traffic from before it went out of service. @param {Server} server @returns {Load} */
+export function loadOf(server) {
+  const { load, state, rate, sessions } = server;
+  const isOut = (state === "down" || state === "maint") && rate === 0;
+  if (load && !isOut) return load;
+  return { name: fullName(server), rate, sessions, errors: 0, queued: load?.queued ?? 0 };
+}
+
+/** Adds up the nodes' reports of one object. @param {Load[]} copies @returns {Load} */
+export function total(copies) {
+  const weight = (/** @type {Load} */ { rate, latency_ms }) => (latency_ms === undefined ? 0 : rate);
+  const weights = sum(copies.map(weight));
+  const time = sum(copies.map((copy) => (copy.latency_ms ?? 0) * weight(copy)));
+  return {
+    name: copies[0].name,
+    limit: copies[0].limit,
+    cause: copies.toSorted((one, other) => other.errors - one.errors)[0].cause,
+    is_stopped: copies.some(({ is_stopped }) => is_stopped),
+    rate: sum(copies.map(({ rate }) => rate)),
+    errors: sum(copies.map(({ errors }) => errors)),
+    queued: sum(copies.map(({ queued }) => queued)),
+    sessions: sum(copies.map(({ sessions }) => sessions)),
+    latency_ms: weights > 0 ? time / weights : undefined,
+  };
 }
 
 /** Adds up the rows of the same name. @param {Load[]} rows */
-function combine(rows) {
-  /** @type {Map<string, Load>} */
-  const totals = new Map();
-  for (const row of rows) {
-    const other = totals.get(row.name);
-    const timed = [row, other].flatMap((own) => (own?.latency_ms === undefined ? [] : [[own.latency_ms, own.rate || 1e-9]]));
-    const weight = timed.reduce((total, [, rate]) => total + rate, 0);
-    totals.set(row.name, {
-      name: row.name,
-      cause: row.cause ?? other?.cause,
-      limit: row.limit ?? other?.limit,
-      is_stopped: row.is_stopped || other?.is_stopped,
-      rate: row.rate + (other?.rate ?? 0),
-      errors: row.errors + (other?.errors ?? 0),
-      queued: row.queued + (other?.queued ?? 0),
-      sessions: row.sessions + (other?.sessions ?? 0),
-      latency_ms: weight > 0 ? timed.reduce((total, [time, rate]) => total + time * rate, 0) / weight : undefined,
-    });
-  }
-  const [key, latency] = [SORTS[view.sort][1], SORTS.latency[1]];
-  return [...totals.values()].toSorted((one, other) => key(other) - key(one) || latency(other) - latency(one));
+export function totals(rows) {
+  const names = new Set(rows.map(({ name }) => name));
+  return [...names].map((name) => total(rows.filter((row) => row.name === name)));
 }
 
-/** @param {number} value */
-const rounded = (value) => compact(Math.round(value * 10) / 10);
-
-/** @param {Load} row */
-function tableRow({ name, rate, errors, cause, latency_ms, queued, sessions, limit, is_stopped }) {
-  const share = errors < 0.005 ? 0 : errors / Math.max(rate, errors);
-  const failures = `${rounded(share * 100)} %`;
-  const links = { server: `#servers?${encodeURIComponent(name)}`, backend: loadLink("server", view.sort, `${name}/`) };
-  const href = Object.entries(links).find(([kind]) => kind === view.kind)?.[1] ?? "#map";
-  const cells = [
-    [h("a", { href }, h("b", {}, name)), is_stopped && h("small", {}, badge("critical", "Disabled"))],
-    [share >= ERROR_SHARE ? badge(share > 0.5 ? "critical" : "warning", failures) : failures, share > 0 && h("small", {}, `${rounded(errors)}/s`, cause && `, ${cause}`)],
-    latency_ms === undefined ? "–" : `${rounded(latency_ms)} ms`,
-    queued > 0 ? badge("warning", compact(queued)) : "0",
-    [compact(sessions), Boolean(limit) && h("small", {}, `maxconn ${limit}`)],
-    `${rounded(rate)}/s`,
-  ];
-  return { key: name, cells };
+/** @param {Load} load */
+function errorCell(load) {
+  const share = errorShare(load);
+  if (share === 0) return load.rate < MIN_RATE ? "–" : "0 %";
+  const text = `${number(share * 100)} %`;
+  const level = isFailing(load) ? "critical" : "warning";
+  return [share >= WARNING_SHARE ? badge(level, text) : text, h("small", {}, load.cause)];
 }
 
-/** @param {"kind" | "sort"} member @param {string} value @param {string} title */
-const tab = (member, value, title) =>
-  h("button", { "aria-pressed": String(view[member] === value), onclick: () => select({ [member]: value }) }, title);
-
-/** @param {string} query The kind, the order and the search in the page's address. */
-export function load(query) {
-  const [, kind = "server", sort = "errors", search = ""] = /^(server|backend|frontend) (errors|latency|queued|sessions|rate) (.*)$/s.exec(query) ?? [];
-  if (kind !== view.kind || sort !== view.sort || search !== view.search) select({ kind, sort, search });
-  const all = loads.read();
-  const live = answered(all ?? []);
-  const rows = combine(live.flatMap(({ body }) => body.rows)).slice(0, MAX_ROWS);
-  const total = Math.max(0, ...live.map(({ body }) => body.total));
-  const sorts = Object.entries(SORTS);
+/** Returns the cells of `LOAD_COLUMNS`. @param {Subject} subject */
+export function loadCells({ load, problems }) {
+  const { rate, latency_ms, queued, sessions, limit } = load;
+  const time = duration(latency_ms ?? NaN);
+  const slow = problems.find(({ code }) => code.endsWith("-slow"));
+  const open = `${number(sessions)} open${limit ? `, maxconn ${number(limit)}` : ""}`;
   return [
-    panel("Errors and latency of the last seconds",
-      h("div.row", {}, searchBox("Search by name", search, (text) => select({ search: text })), Object.entries(KINDS).map(([name, title]) => tab("kind", name, title))),
-      h("div.row", {}, "Sort by", sorts.map(([name, [title]]) => tab("sort", name, title))),
-      rows.length > 0 ? table(["Name", ...sorts.map(([, [title]]) => title)], rows.map(tableRow)) : note(all ? "Nothing matches." : "Loading…"),
-      total > rows.length && note(`These are the first ${rows.length} of ${total.toLocaleString("en")}.`),
-    ),
-    missing(silent(all ?? [])),
+    errorCell(load),
+    slow ? badge(slow.severity, time) : time,
+    [`${number(rate)}/s`, h("small", {}, open), queued > 0 && badge("warning", `${number(queued)} queued`)],
   ];
 }

@@ -1,24 +1,23 @@
 // The frame of the console: navigation, theme, and the marks for stale data.
 
 import { active, cluster, outcome, user } from "./api.js";
+import { certificateList } from "./certificates.js";
 import { changes } from "./changes.js";
 import { traffic } from "./chart.js";
 import { h, redraw, update } from "./dom.js";
-import { load } from "./load.js";
 import { map } from "./map.js";
 import { overview } from "./overview.js";
 import { requests } from "./requests.js";
-import { certificateList, servers } from "./servers.js";
+import { servers } from "./servers.js";
 import { timeline } from "./timeline.js";
 import { badge, button, clock } from "./widgets.js";
 
 /** @type {{name: string, title: string, draw: (query: string) => import("./dom.js").Child[]}[]} */
 const VIEWS = [
   { name: "#overview", title: "Overview", draw: overview },
-  { name: "#load", title: "Errors and latency", draw: load },
+  { name: "#servers", title: "Servers", draw: servers },
   { name: "#map", title: "Traffic map", draw: map },
   { name: "#timeline", title: "Timeline", draw: timeline },
-  { name: "#servers", title: "Servers", draw: servers },
   { name: "#certificates", title: "Certificates", draw: certificateList },
   { name: "#requests", title: "Requests", draw: requests },
   { name: "#changes", title: "Changes", draw: changes },
@@ -68,7 +67,8 @@ function dismiss() {
 function draw() {
   isDrawPending = false;
   active.clear();
-  const [name, query = ""] = location.hash.split("?");
+  // Bookmarks from version 0.5 may name `#load`.
+  const [name, query = ""] = location.hash.replace(/^#load/, "#servers").split("?");
   const view = VIEWS.find((known) => known.name === name) ?? VIEWS[0];
   const top = header(view.name);
   const content = view.draw(new URLSearchParams(`q=${query}`).get("q") ?? "");
@@ -77,11 +77,14 @@ function draw() {
   traffic.read();
   const { level, text } = outcome;
   document.title = `${view.title} · lb`;
+  const focused = document.activeElement;
   update(/** @type {Element} */ (document.getElementById("console")), [
     top,
     h(warning ? "main.stale" : "main", { key: view.name }, content),
     h("aside", { role: "status" }, warning, text && h(`p.notice.${level}`, {}, badge(level, text), button("Close", "", dismiss))),
   ]);
+  // An element loses the focus when its row moves.
+  if (focused instanceof HTMLElement && focused !== document.activeElement) focused.focus({ preventScroll: true });
 }
 
 // A hidden tab gets no animation frames, and therefore stops polling.

@@ -2,7 +2,8 @@
 
 import { Resource, answered, cluster, get } from "./api.js";
 import { h, redraw } from "./dom.js";
-import { SERVER_STATES, badge, compact, missing, note, searchBox, silent, sum } from "./widgets.js";
+import { loadOf } from "./load.js";
+import { SERVER_STATES, badge, missing, note, number, searchBox, serversLink, silent, sum } from "./widgets.js";
 
 /** @typedef {import("./dom.js").Child} Child */
 
@@ -38,8 +39,8 @@ function listensOn({ addresses }, vip) {
   return hosts.some((host) => [vip, "::"].includes(host) || (!vip.includes(":") && ["0.0.0.0", "*", ""].includes(host)));
 }
 
-/** @param {({rate: number} | undefined)[]} copies One item as each node reports it. */
-const rate = (copies) => h("span.rate", {}, `${compact(sum(copies.map((copy) => copy?.rate ?? 0)))}/s`);
+/** @param {({rate: number, mean_rate?: number} | undefined)[]} copies One item as each node reports it. */
+const rate = (copies) => h("span.rate", {}, `${number(sum(copies.map((copy) => copy?.mean_rate ?? copy?.rate ?? 0)))}/s`);
 
 /** @template {{name: string}} T @param {T[] | undefined} items @param {string} name */
 const named = (items, name) => items?.find((item) => item.name === name);
@@ -60,7 +61,7 @@ function frontendBox({ name, addresses, backends, has_computed_backends }, nodes
 /** @param {Backend} backend @param {Topology[]} nodes */
 function backendRow({ name, usable, down, total, servers }, nodes) {
   const copies = nodes.map((node) => named(node.backends, name));
-  const href = `#servers?${encodeURIComponent(`${name}/`)}`;
+  const href = serversLink(`${name}/`);
   const level = usable === 0 ? "critical" : down > 0 ? "warning" : "ok";
   const members = servers.map((server) => {
     const [severity, state] = SERVER_STATES[server.state];
@@ -68,7 +69,7 @@ function backendRow({ name, usable, down, total, servers }, nodes) {
     links.push([`backend-${name}`, id]);
     return h("div.box.server.spread", { id, key: id },
       badge(severity, server.state === "up" ? server.name : `${server.name} · ${state}`),
-      rate(copies.map((copy) => named(copy?.servers, server.name))),
+      rate(copies.flatMap((copy) => named(copy?.servers, server.name) ?? []).map(loadOf)),
     );
   });
   const health = total === 0 ? badge("idle", "No servers") : badge(level, `${usable} of ${total} available`);

@@ -1,33 +1,28 @@
-// The first view: whether everything is all right, the nodes, and the traffic.
+// The first view: the problems, the nodes, and the traffic.
 
-import { Resource, act, cluster, get, hasRole, user } from "./api.js";
+import { Resource, act, cluster, get, hasRole, report, user } from "./api.js";
 import { charts } from "./chart.js";
 import { h } from "./dom.js";
-import { loadLink } from "./load.js";
 import { eventList } from "./timeline.js";
-import { badge, button, clock, note, panel } from "./widgets.js";
+import { badge, button, clock, note, number, panel, serversLink } from "./widgets.js";
 
 const MAX_VIPS = 6;
 /** Problems of one code beyond this number are folded. */
 const MAX_SIMILAR = 3;
 /** The view that shows the object of a problem, by the start of its code. @type {[RegExp, (object: string) => string][]} */
 const LINKS = [
-  [/^frontend-/, (name) => loadLink("frontend", "errors", name)],
-  [/^process-full/, () => loadLink("frontend", "sessions", "")],
-  [/^backend-down/, (name) => `#servers?${encodeURIComponent(`${name}/`)}`],
-  [/^backend-errors/, (name) => loadLink("server", "errors", `${name}/`)],
-  [/^backend-queue/, (name) => loadLink("server", "sessions", `${name}/`)],
-  [/^server-errors/, (name) => loadLink("server", "errors", name.replace(/\/.*/s, "/"))],
-  [/^server-slow/, (name) => loadLink("server", "latency", name.replace(/\/.*/s, "/"))],
-  [/^server-/, (name) => `#servers?${encodeURIComponent(name)}`],
+  [/^frontend-/, (name) => serversLink(name, "frontend")],
+  [/^process-full/, () => serversLink("", "frontend", "sessions")],
+  [/^backend-queue/, (name) => serversLink(`${name}/`, "server", "sessions")],
+  [/^backend-/, (name) => serversLink(`${name}/`)],
+  [/^server-(errors|slow)/, (name) => serversLink(name.replace(/\/.*/s, "/"))],
+  [/^server-/, (name) => serversLink(name)],
   [/^(certificate|renewal)-/, () => "#certificates"],
   [/^(reload-failed|files-|older-files|other-version)/, () => "#changes"],
 ];
 
 /** @type {Resource<Topology>} */
 const topology = new Resource(() => get("lb/v1/topology"));
-/** @type {Resource<Problems>} */
-const report = new Resource(() => get("lb/v1/problems"));
 
 /** @param {Problem} problem */
 function item({ severity, code, object, text, remedy, since, nodes }) {
@@ -57,20 +52,22 @@ function verdict() {
   if (state === undefined || !map || !found) return h("section.verdict.idle", {}, h("h2", {}, "Loading…"));
   const isKnown = !report.isStale && !cluster.error && !topology.error;
   const level = isKnown ? found.state : "idle";
-  const title = ["Everything is all right", "1 problem"][found.problems.length] ?? `${found.problems.length} problems`;
+  const title = ["No problems found", "1 problem"][found.problems.length] ?? `${found.problems.length} problems`;
   const nodes = state ? `${state.nodes.filter((node) => node.is_up).length} of ${state.nodes.length} nodes and ` : "";
+  const checked = found.checked ?? [];
   return h(`section.verdict.${level}`, {},
     h("h2", { "aria-live": "polite" }, badge(level, isKnown ? title : "State unknown")),
-    isKnown && note(`${nodes}${map.usable.toLocaleString("en")} of ${map.servers.toLocaleString("en")} servers are available.`),
+    isKnown && note(`${nodes}${number(map.usable)} of ${number(map.servers)} servers are available.`),
+    level === "ok" && checked.length > 0 && note(`Checked: ${checked.join(", ")}.`),
     h("ul", {}, items(found.problems), folded(`${found.silenced.length} silenced`, found.silenced)),
   );
 }
 
 /** @param {ClusterNode} node @returns {[Level, string]} */
-function nodeState({ is_up, maintenance, role, report }) {
+function nodeState({ is_up, maintenance, role, report: own }) {
   if (!is_up) return ["critical", "Down"];
   if (maintenance) return ["idle", "Maintenance"];
-  return role !== "witness" && report?.is_healthy === false ? ["warning", "Unhealthy"] : ["ok", "Up"];
+  return role !== "witness" && own?.is_healthy === false ? ["warning", "Unhealthy"] : ["ok", "Up"];
 }
 
 /** @param {ClusterNode} node */
@@ -87,13 +84,13 @@ export function nodeCards(hasActions) {
   const state = cluster.read();
   if (!state) return state === null && note(`${user.read()?.node ?? "This node"} runs without a cluster.`);
   const cards = state.nodes.map((node) => {
-    const { name, address, role, report } = node;
+    const { name, address, role, report: own } = node;
     const held = state.vips.filter(({ holder }) => holder === name).map((vip) => vip.address);
     const more = held.length > MAX_VIPS ? ` and ${held.length - MAX_VIPS} more` : "";
     return h(held.length > 0 ? "section.panel.node.holder" : "section.panel.node", { key: name },
       h("div.spread", {}, h("h2", {}, name), badge(...nodeState(node))),
       held.length > 0 ? h("p.vip", {}, `Holds ${held.slice(0, MAX_VIPS).join(", ")}${more}`) : note("Holds no VIP"),
-      h("small", {}, address, report && ` · ${role} · lb ${report.version} · config ${report.config_version}`),
+      h("small", {}, address, own && ` · ${role} · lb ${own.version} · config ${own.config_version}`),
       hasActions && hasRole("operator") && role !== "witness" && h("p", {}, maintenanceButton(node)),
     );
   });

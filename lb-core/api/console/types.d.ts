@@ -6,7 +6,7 @@ type PerNode<T> = { node: string; status: number; body: T }[];
 
 interface User { user: string; role: Role; node: string }
 interface Problem { severity: Level; code: string; object: string; text: string; remedy: string; since?: number; nodes: string[] }
-interface Problems { state: Level; problems: Problem[]; silenced: Problem[] }
+interface Problems { state: Level; problems: Problem[]; silenced: Problem[]; checked?: string[] }
 
 interface Load {
   name: string;
@@ -46,12 +46,13 @@ interface Server {
   check?: string;
   check_age?: number;
   is_last?: boolean;
+  load?: Load;
 }
 
-interface Frontend { name: string; addresses: string[]; backends: string[]; has_computed_backends: boolean; rate: number }
-interface Backend { name: string; rate: number; usable: number; down: number; total: number; servers: Server[] }
+interface Frontend { name: string; addresses: string[]; backends: string[]; has_computed_backends: boolean; rate: number; mean_rate?: number }
+interface Backend { name: string; rate: number; mean_rate?: number; usable: number; down: number; total: number; servers: Server[] }
 interface Topology { frontends: Frontend[]; backends: Backend[]; omitted: number; servers: number; usable: number }
-interface Sample { time: number; requests: number; errors: number; latency: number[] }
+interface Sample { time: number; requests: number; errors: number; latency: number[]; latency_sum_us?: number }
 interface Traffic { interval: number; latency_bounds_us: number[]; samples: Sample[] }
 interface TimelineEvent { id: number; node: string; kind: string; severity: string; text: string }
 interface Certificate { file: string; domains?: string; subject?: string; not_after?: string; status: string }

@@ -12,16 +12,31 @@ export const SERVER_STATES = {
   drain: ["warning", "Draining"],
   maint: ["idle", "Maintenance"],
 };
-const COMPACT = new Intl.NumberFormat("en", { notation: "compact", maximumSignificantDigits: 3 });
+/** The units of time, largest first, with their length in milliseconds. @type {[string, number][]} */
+const TIME_UNITS = [["d", 86_400_000], ["h", 3_600_000], ["min", 60_000], ["s", 1000]];
+const FORMATS = [0, 1, 2].map((maximumFractionDigits) => new Intl.NumberFormat("en", { maximumFractionDigits }));
 const CLOCK = new Intl.DateTimeFormat(undefined, { timeStyle: "medium", hourCycle: "h23" });
 
-/** @param {number} value */
-export const compact = (value) => COMPACT.format(value);
 /** @param {number[]} values */
 export const sum = (values) => values.reduce((total, value) => total + value, 0);
-/** @param {Certificate} certificate */
-export const daysLeft = ({ not_after }) =>
-  not_after ? Math.floor((Date.parse(not_after) - Date.now()) / 86_400_000) : Infinity;
+
+/** Formats a figure, with decimals only below 10, or a dash for NaN. @param {number} value */
+export function number(value) {
+  if (!Number.isFinite(value)) return "–";
+  if (value >= 10) return FORMATS[0].format(value);
+  return FORMATS[value >= 1 ? 1 : 2].format(value);
+}
+
+/** Formats a duration in its natural unit, or a dash for NaN. @param {number} milliseconds */
+export function duration(milliseconds) {
+  if (!Number.isFinite(milliseconds)) return "–";
+  const [unit, length] = TIME_UNITS.find(([, own]) => Math.round(milliseconds) >= own) ?? ["ms", 1];
+  return `${number(milliseconds / length)} ${unit}`;
+}
+
+/** Returns the address of a selection in the view "Servers". @param {string} search */
+export const serversLink = (search, kind = "server", sort = "errors") =>
+  `#servers?${encodeURIComponent(`${kind} ${sort} ${search}`)}`;
 
 /** Formats a time, with the date unless that is today. @param {number | string} at */
 export function clock(at) {
@@ -67,12 +82,12 @@ export function form(selector, submit, ...content) {
 /**
  * Builds a table whose rows become cards on a phone.
  * @param {(string | false)[]} columns False omits a column.
- * @param {{key: string | number, cells: (Child | Child[])[]}[]} rows
+ * @param {{key: string | number, cells: (Child | Child[])[], isCritical?: boolean}[]} rows
  */
 export function table(columns, rows) {
   const head = h("tr", {}, columns.map((title) => title && h("th", { scope: "col" }, title)));
-  const body = rows.map(({ key, cells }) =>
-    h("tr", { key }, columns.map((title, at) => title && h("td", { "data-title": title }, h("div", {}, cells[at])))),
+  const body = rows.map(({ key, cells, isCritical }) =>
+    h(isCritical ? "tr.critical" : "tr", { key }, columns.map((title, at) => title && h("td", { "data-title": title }, h("div", {}, cells[at])))),
   );
   return h("table", {}, h("thead", {}, head), h("tbody", {}, body));
 }

@@ -24,6 +24,7 @@ const FILES: &[(&str, &str)] = embed![
     "map.js",
     "timeline.js",
     "servers.js",
+    "certificates.js",
     "requests.js",
     "changes.js"
 ];

@@ -17,8 +17,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 const NODES: [&str; 3] = ["lb1", "lb2", "lb3"];
-const VIEWS: [&str; 8] =
-    ["load", "map", "timeline", "servers", "certificates", "requests", "changes", "overview"];
+const VIEWS: [&str; 7] = ["map", "timeline", "servers", "certificates", "requests", "changes", "overview"];
 /// WebDriver's code for the key.
 const ENTER: &str = "\u{e007}";
 
@@ -54,6 +53,13 @@ impl Console {
         self.shows(&selector, "");
         self.0.evaluate("void (window.confirm = () => true)");
         self.0.type_into(&selector, ENTER);
+    }
+
+    /// Calls a function that one of the console's modules exports.
+    fn call(&self, module: &str, function: &str, arguments: &Value) -> Value {
+        self.0.evaluate(&format!(
+            "import('/console/{module}.js').then((all) => all.{function}(...{arguments}))"
+        ))
     }
 
     fn log(&self) -> Value {
@@ -141,6 +147,46 @@ fn crash(site: &Site) {
     kill(Pid::from_raw(pid as i32), Signal::SIGKILL).unwrap();
 }
 
+fn check_figures(console: &Console) {
+    for (milliseconds, text) in [(0.25, "0.25 ms"), (999.7, "1 s"), (4003.0, "4 s"), (90_000.0, "1.5 min")] {
+        assert_eq!(console.call("widgets", "duration", &json!([milliseconds])), text);
+    }
+
+    let sample = json!({"latency": [0, 2, 0], "latency_sum_us": 8_000_000});
+    assert_eq!(console.call("chart", "meanTime", &json!([sample])), 4000);
+    let tail = console.call("chart", "tail", &json!([sample, [2_500_000, 10_000_000]]));
+    assert_eq!(tail, "mean, 99 % within 10 s");
+}
+
+fn check_order(console: &Console) {
+    let server = |name: &str, errors: u32, latency_ms: u32| {
+        let load = json!({"name": name, "rate": 10, "errors": errors, "latency_ms": latency_ms});
+        json!({"load": load, "isDown": name == "stopped", "problems": []})
+    };
+    let [healthy, slow, failing, stopped] =
+        [server("healthy", 0, 5), server("slow", 0, 4000), server("failing", 3, 5), server("stopped", 0, 0)];
+    let sorted = console.call("load", "sorted", &json!([[healthy, slow, failing, stopped], "errors"]));
+    assert_eq!(sorted, json!([stopped, failing, slow, healthy]));
+}
+
+fn check_rows_of_a_ban(console: &Console) {
+    let events = json!([
+        {"id": 6, "node": "lb1", "text": "Reloaded the configuration."},
+        {"id": 5, "node": "lb1", "text": "API: ana: PUT storage/maps/banned.acl version 1: 202"},
+        {"id": 4, "node": "lb2", "text": "loaded configuration version 1, pushed via lb1."},
+        {"id": 3, "node": "lb2", "text": "Reloaded the configuration."},
+        {"id": 2, "node": "lb1", "text": "loaded configuration version 1, pushed via lb1."},
+        {"id": 1, "node": "lb1", "text": "Reloaded the configuration."},
+    ]);
+    let version = json!({"version": 1, "at": "1970-01-01T00:00:00Z", "by": "ana", "node": "lb1"});
+
+    let rows = console.call("timeline", "withPushes", &json!([events, [version]]));
+    assert_eq!(rows[0]["text"], "ana pushed version 1 (PUT storage/maps/banned.acl).");
+    assert_eq!(rows[0]["nodes"], json!(["lb1", "lb2"]));
+    assert_eq!(rows[1]["id"], 6, "a later reload keeps its row");
+    assert_eq!(rows.as_array().unwrap().len(), 2);
+}
+
 fn trace_requests(console: &Console, shop: SocketAddr) {
     console.go("requests");
     console.0.type_into("[name=url]", &format!("http://{shop}/private/<b>x{ENTER}"));
@@ -179,12 +225,15 @@ fn operators_drain_a_server_and_watch_a_failover() {
 
     console.open(at(8081), "viewer");
     console.shows(".verdict", "3 of 3 nodes and 4 of 4 servers");
+    check_figures(&console);
+    check_order(&console);
+    check_rows_of_a_ban(&console);
     wait::until("traffic in the chart", || {
-        console.0.texts(".chart b")[0].parse().is_ok_and(|rate: f64| rate > 0.0)
+        console.0.texts(".chart b")[0].trim_end_matches("/s").parse().is_ok_and(|rate: f64| rate > 0.0)
     });
     console.go("servers");
     console.shows("td", "lb3: Layer4 check passed");
-    assert!(console.0.find("main button").is_empty());
+    assert!(console.0.find("td button, .node button").is_empty());
 
     console.open(at(8082), "operator");
     console.go("servers");
@@ -221,8 +270,12 @@ fn operators_drain_a_server_and_watch_a_failover() {
     console.picture("failover");
     console.0.type_into(".verdict a[href^='#servers']", ENTER);
     wait::until("the server's row", || console.0.find("tbody tr").len() == 1);
-    console.go("load");
-    console.shows("td a", "orders/app1");
+    console.go("servers");
+    console.shows("td b", "orders/app1");
+    console.shows("tr.critical", "orders/app2");
+    console.shows("tbody tr:first-child", "Down");
+    console.0.type_into(".toolbar button:nth-child(2)", ENTER);
+    console.shows("td a", "orders");
     console.press("Theme: auto");
     console.press("Theme: light");
     console.tour("failure");
