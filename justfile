@@ -248,6 +248,7 @@ http3 *SCENARIOS: _build
 [group('cluster')]
 sim COUNT="10000" FIRST="0":
     LB_SIM_COUNT={{COUNT}} LB_SIM_SEED={{FIRST}} tests/run --release -p lb-cluster --include-ignored --nocapture sim::tests::nothing
+    LB_HEALTH_SEEDS=20 tests/run --release -p lb-cluster --include-ignored health::tests::simulation::
 
 # Measure an idle cluster node's CPU time, wake-ups and memory (takes a minute; needs an idle machine).
 [group('cluster')]

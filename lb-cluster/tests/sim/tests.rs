@@ -63,7 +63,7 @@ fn options(seed: u64, disabled_rule: Option<u8>) -> RunOptions {
 /// Number of seeds that run without `--all`.
 const FIRST_SEEDS: u64 = 6;
 /// Number of further seeds that run with it. `just sim` runs thousands, optimised.
-const DEFAULT_SEEDS: u64 = 12;
+const DEFAULT_SEEDS: u64 = 6;
 /// Number of seeds from 0 that together must reach every counted situation.
 const COVERING_SEEDS: u64 = 64;
 

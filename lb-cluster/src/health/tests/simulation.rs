@@ -8,7 +8,10 @@ use crate::state::Ruling;
 use crate::transport::MAX_BODY;
 use std::time::Duration;
 
-const SEEDS: u64 = 20;
+/// Returns the number of seeds for each scenario. `just sim` runs more.
+fn seeds() -> u64 {
+    std::env::var("LB_HEALTH_SEEDS").ok().and_then(|count| count.parse().ok()).unwrap_or(6)
+}
 const SECOND: Duration = Duration::from_secs(1);
 
 /// Returns HAProxy's worst-case time to detect a server that dies right after a check.
@@ -26,7 +29,7 @@ fn allowed(hangs: bool) -> Duration {
 }
 
 fn each(mut run: impl FnMut(u64, usize)) {
-    for seed in 0..SEEDS {
+    for seed in 0..seeds() {
         run(seed, if seed % 2 == 0 { 3 } else { 5 });
     }
 }
@@ -323,7 +326,7 @@ fn frame_size_and_tick_work_are_bounded_at_scale() {
 #[test]
 #[ignore = "runs with ./tests/run --all"]
 fn random_faults_never_take_down_a_reachable_server() {
-    for seed in 1000..1000 + SEEDS * 3 {
+    for seed in 1000..1000 + seeds() * 3 {
         let nodes = if seed % 2 == 0 { 3 } else { 5 };
         let mut world = World::new(seed, nodes, 8);
         world.run(SECOND * 5, |_| ());

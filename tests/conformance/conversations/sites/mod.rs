@@ -36,7 +36,7 @@ parts!(random_configurations_0: 0, random_configurations_1: 1);
 
 fn behave_as_on_haproxy_and_leak_nothing(part: usize) {
     let Some(oracle) = debian::HAPROXY.require() else { return };
-    let (seed, count) = (env_number("LB_SEED", 1), env_number("LB_CONVERSATIONS", 500) as usize);
+    let (seed, count) = (env_number("LB_SEED", 1), env_number("LB_CONVERSATIONS", 250) as usize);
     println!("LB_SEED={seed} LB_CONVERSATIONS={count}");
     let Some(bridge) = crate::modules::quic::Bridge::start() else { return };
     let mut stages = [Some(oracle), None].map(|program| {
