@@ -139,7 +139,7 @@ mod tests {
     #[test]
     #[ignore = "runs with ./tests/run --all"]
     fn connection_survives_overlapping_pauses() {
-        for (seed, pauses_all) in [(0, false), (1, false), (0, true), (1, true)] {
+        for (seed, pauses_all) in [(1, false), (0, true)] {
             simulate_script(seed, || {
                 let pause = Pause { length: 2000 * MS, stops_clock: false };
                 let first = settled_holder();

@@ -5,7 +5,7 @@
 
 use super::Driver;
 use super::ranking::is_candidate;
-use crate::runtime::sleep;
+use crate::runtime::{now, since, sleep};
 use crate::state::NodeId;
 use crate::transport::Error;
 use lb_consensus::raft::{HandoverMessage, Line, Node, Status};
@@ -16,6 +16,8 @@ use tokio::sync::mpsc;
 
 const REQUEST_INTERVAL: Duration = Duration::from_millis(50);
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
+/// Time for which the holder must decline. After a pause of its own, it does so until it has renewed its lease.
+const DECLINE_TIME: Duration = Duration::from_millis(500);
 const MAX_QUEUED_RESPONSES: usize = 8;
 const TAKEN_OVER: &str = "another node has taken over the VIPs";
 
@@ -105,12 +107,17 @@ impl Driver {
 /// Repeats the request to one peer. It also shows a successor that this node is still running.
 async fn request_return(node: Arc<Node>, mut line: Line, term: u64, responses: mpsc::Sender<Response>) {
     let peer = line.to();
+    let mut first_decline = None;
     while !responses.is_closed() {
         // A peer that has yet to acquire the VIPs may accept a later request.
         let is_final = node.holder().is_some_and(|holder| holder.node == peer && holder.term >= term);
         let response = match line.send_handover(HandoverMessage::Returns, REQUEST_TIMEOUT).await {
             Ok(true) => Some(Response::Accepted(peer)),
-            Ok(false) | Err(Error::Refused(_)) if is_final => Some(Response::Declined),
+            Ok(false) if is_final => {
+                let began = *first_decline.get_or_insert_with(now);
+                (since(began) >= DECLINE_TIME).then_some(Response::Declined)
+            }
+            Err(Error::Refused(_)) if is_final => Some(Response::Declined),
             Ok(false) | Err(_) => None,
         };
         if let Some(response) = response {
