@@ -39,6 +39,7 @@ type Parcel = (Transfer, Sockets, oneshot::Sender<()>);
 
 pub(super) struct Courier {
     is_open: watch::Sender<bool>,
+    recalls: watch::Sender<()>,
     /// Also bounds `parcels`.
     budget: Semaphore,
     parcels: mpsc::UnboundedSender<Parcel>,
@@ -52,6 +53,7 @@ impl Courier {
         (
             Self {
                 is_open: watch::Sender::default(),
+                recalls: watch::Sender::default(),
                 budget: Semaphore::new(BUDGET),
                 parcels,
                 incoming: Mutex::default(),
@@ -60,12 +62,24 @@ impl Courier {
         )
     }
 
+    /// Moves the running sessions to the holder even if that is this node. Their recovery finds the peers' positions.
+    pub(super) fn recall(&self) {
+        self.recalls.send_replace(());
+    }
+
     /// Waits until the session with these sockets is to move. Cancel safe.
     pub(super) async fn turn(&self, sockets: &Sockets) -> Option<SemaphorePermit<'_>> {
+        let mut recalls = self.recalls.subscribe();
+        let mut openings = self.is_open.subscribe();
         loop {
-            self.is_open.subscribe().wait_for(|is_open| *is_open).await.ok()?;
+            let opened = async { openings.wait_for(|is_open| *is_open).await.is_ok() };
+            let is_recalled = tokio::select! {
+                biased;
+                _ = recalls.changed() => true,
+                _ = opened => false,
+            };
             let permit = self.reserve(sockets.iter().flat_map(|socket| queued_bytes(socket)).sum()).await?;
-            if *self.is_open.borrow() {
+            if is_recalled || *self.is_open.borrow() {
                 return Some(permit);
             }
         }

@@ -57,6 +57,8 @@ pub(crate) struct Role {
     pub(crate) drains: BTreeMap<String, u64>,
     /// Increases whenever the packets of another node's connections begin to reach this node's kernel.
     pub(crate) takeovers: u64,
+    /// Increases whenever this node regains the VIPs without a quorum. A peer may have continued its sessions meanwhile.
+    pub(crate) lone_returns: u64,
     pub(crate) pause_grace: Duration,
     /// Whether the kernel resets no unknown connections, because a silent node may return.
     pub(crate) is_sparing: bool,
@@ -278,6 +280,9 @@ impl Shared {
             role.relayed.iter().for_each(|node| replicas.accept(node));
             if holds && is_takeover { replicas.take_orphans(&role.relayed) } else { Vec::new() }
         });
+        if role.lone_returns != before.lone_returns {
+            self.courier.recall();
+        }
         if role.returns != before.returns {
             tokio::spawn(takeover::await_backlogs(Arc::clone(self)));
         }

@@ -138,6 +138,22 @@ fn connections_survive_a_firewall_reload_that_drops_all_input() {
 
 #[test]
 #[ignore = "runs with ./tests/run --all"]
+fn lone_holder_rebuilds_its_sessions_after_a_pause() {
+    let Some(mut bench) = Bench::start(2, true, &[], "") else { return };
+    let first = bench.site.holder();
+    let holder = bench.cut_power(first);
+    bench.open(&PROTECTED, &[Kind::Idle]);
+    bench.wait_for_metric(holder, "protected_sessions", 2);
+
+    Fault::Stop.inject(&mut bench.site, holder, 0);
+    sleep(3 * OBSERVATION_TIME);
+    Fault::Stop.heal(&mut bench.site, holder);
+    bench.site.wait_for_log(holder, "cluster: resumed");
+    bench.assert_all_survive();
+}
+
+#[test]
+#[ignore = "runs with ./tests/run --all"]
 fn without_a_grace_a_takeover_resets_the_connections() {
     let Some(mut bench) = Bench::start_with(3, true, &[], "", " pause-grace 0\n") else { return };
     let holder = bench.site.holder();

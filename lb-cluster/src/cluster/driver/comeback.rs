@@ -92,8 +92,11 @@ impl Driver {
 
     /// Ends the search because this node acquires the VIPs. Its connections continue unless another node has held them.
     pub(super) fn cancel_comeback(&mut self) {
-        if self.comeback.take().is_some_and(|comeback| comeback.is_superseded) {
+        let Some(comeback) = self.comeback.take() else { return };
+        if comeback.is_superseded {
             self.reset_connections(TAKEN_OVER);
+        } else if self.holds_alone() {
+            self.sessions.lone_returns += 1;
         }
     }
 

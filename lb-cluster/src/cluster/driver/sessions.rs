@@ -22,6 +22,7 @@ const MAX_SETTLING_TIME: Duration = Duration::from_secs(7);
 pub(super) struct Sessions {
     handle: Option<Handle>,
     takeovers: u64,
+    pub(super) lone_returns: u64,
     drains: BTreeMap<String, u64>,
     /// The replies to the requests that the VIP agent has yet to execute.
     replies: Vec<oneshot::Sender<()>>,
@@ -155,6 +156,7 @@ impl Driver {
             relayed: self.relays.keys().cloned().collect(),
             drains: self.sessions.drains.clone(),
             takeovers: self.sessions.takeovers,
+            lone_returns: self.sessions.lone_returns,
             pause_grace: self.grace.length,
             is_sparing: self.grace.is_running(),
             returns: self.grace.returns,
