@@ -228,6 +228,11 @@ tests:
 
   - interval: 1m
     input_series:
+      # Instance b differs only through variables.
+      - series: lb_cluster_config_differences{job="lb",instance="b",node="lb1"}
+        values: 1x79
+      - series: haproxy_process_build_info{job="lb",instance="b",version="3.2.0-lb-0.6.0"}
+        values: 1x79
       - series: lb_cluster_config_differences{job="lb",instance="a",node="lb2"}
         values: 0x9 1x69
     alert_rule_test:

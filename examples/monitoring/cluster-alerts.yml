@@ -106,7 +106,11 @@ groups:
           summary: "The node certificate of {{ $labels.instance }} or its CA expires within 30 days."
 
       - alert: LbClusterConfigDrift
-        expr: lb_cluster_config_differences > 0
+        # Per-node variables cause differences, but no problem. The last operand covers versions before 0.5.
+        expr: |
+          lb_cluster_config_differences > 0 and on (job, instance) lb_problem{code="files-differ"}
+          or lb_cluster_config_differences > 0 unless on (job, instance)
+            haproxy_process_build_info{version=~".*-lb-.*", version!~".*-lb-0[.][1-4][.].*"}
         for: 30m
         labels:
           severity: warning
