@@ -218,7 +218,10 @@ fn a_forgeable_rate_limit_is_proved_by_its_keys() {
 #[test]
 fn nothing_is_reported_without_proof() {
     // The other spelling goes to other servers.
-    assert_findings("http-request deny if { path_beg /a }\n use_backend other if { path_beg /a }", "");
+    assert_findings(
+        "http-request deny if { path_beg /a } !LOCALHOST\n use_backend other if { path_beg /a }",
+        "",
+    );
     assert_findings("http-request deny unless { hdr(host) a.test }", "");
     let (code, report) = lint("http-request deny if { path_beg /a } !{ src -f absent }", "--json");
     assert!(code == Some(1) && report.to_string().contains("with the stand-in for 'absent'"), "{report}");

@@ -246,7 +246,7 @@ impl<'a> Inspector<'a> {
         let is_name = matches!(field, Some(Field::Host | Field::ServerName));
         let is_token = match &field {
             Some(Field::Cookie(_)) => true,
-            Some(Field::Header(name)) => ["authorization", "user-agent", "key", "token"]
+            Some(Field::Header(name)) => ["authorization", "user-agent", "api-key", "token"]
                 .iter()
                 .any(|end| name.to_lowercase().ends_with(end)),
             _ => key.fetch.name.ends_with("+src"),

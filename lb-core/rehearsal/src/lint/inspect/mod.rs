@@ -31,6 +31,8 @@ struct Reading<'a> {
     expr: &'a Expr,
     /// The ACL line, if the expression is in a condition.
     test: Option<&'a AclTest>,
+    /// Whether a match only exempts a request from a rule that other terms select.
+    is_exemption: bool,
     proxy: &'a Proxy,
     /// The line that evaluates the expression. For a named ACL, that is the rule.
     place: &'a Place,
@@ -81,17 +83,24 @@ fn rule_readings<'a>(goals: &'a Goals<'a>) -> Vec<Reading<'a>> {
             expr,
             test,
             proxy: line.proxy,
+            is_exemption: false,
             place: line.place,
             phase,
             rule: Some(index),
         };
         all.extend(line.expressions.iter().map(|&expr| reading(expr, None)));
 
-        let terms = line.condition.into_iter().flat_map(|condition| condition.any_of.iter().flatten());
-        for test in terms.flat_map(|term| goals.tests(line, term)) {
-            // The owned ones are predefined.
-            if let Cow::Borrowed(test) = test {
-                all.push(reading(&test.expr, Some(test)));
+        let Some(condition) = line.condition else { continue };
+        let has_other_terms = !condition.unless && condition.any_of.iter().all(|terms| terms.len() > 1);
+        for term in condition.any_of.iter().flatten() {
+            for test in goals.tests(line, term) {
+                // The owned ones are predefined.
+                if let Cow::Borrowed(test) = test {
+                    all.push(Reading {
+                        is_exemption: term.negated && has_other_terms,
+                        ..reading(&test.expr, Some(test))
+                    });
+                }
             }
         }
     }
@@ -113,7 +122,15 @@ fn setting_readings(proxy: &Proxy) -> Vec<Reading<'_>> {
     }
     found
         .into_iter()
-        .map(|(expr, phase)| Reading { expr, test: None, proxy, place: &expr.place, phase, rule: None })
+        .map(|(expr, phase)| Reading {
+            expr,
+            test: None,
+            is_exemption: false,
+            proxy,
+            place: &expr.place,
+            phase,
+            rule: None,
+        })
         .collect()
 }
 

@@ -113,7 +113,12 @@ impl Inspector<'_> {
                 .iter()
                 .any(|start| rule.action.name.starts_with(start))
         };
-        let mut rules = proxy.http_request.iter().chain(&proxy.redirects).chain(&proxy.tcp_request_content);
+        let mut rules = proxy
+            .http_request
+            .iter()
+            .chain(&proxy.redirects)
+            .chain(&proxy.tcp_request_content)
+            .chain(&proxy.tcp_request_session);
         if proxy.stats.is_some()
             || proxy.monitor_uri.is_some()
             || rules.any(answers)

@@ -76,7 +76,7 @@ impl Inspector<'_> {
         let reads_data = reads_http || name.starts_with("req.ssl_") || name.starts_with("req_ssl_");
         let is_selection = reading.rule.is_none() || reading.phase == Some(Phase::Routing);
         if reads_data && is_selection && reads_nothing(proxy) && layout.all_frontends(proxy, reads_nothing) {
-            return Some("has not arrived yet; 'mode tcp' waits only in a 'tcp-request content' rule");
+            return Some("may not have arrived yet; 'mode tcp' waits only in a 'tcp-request content' rule");
         }
 
         let is_direct = |frontend: &Proxy| {
@@ -162,7 +162,10 @@ impl Inspector<'_> {
             _ => {}
         }
 
-        let Some(rules) = writers.get(&key(call)) else { return Some("is never set") };
+        let Some(rules) = writers.get(&key(call)) else {
+            // Templates offer switches that a site need not use.
+            return (!reading.is_exemption).then_some("is never set");
+        };
         // An earlier request of the same connection can set a session's variable.
         let is_set = variable.scope == Scope::Sess
             || rules.iter().any(|rule| rule.is_none_or(|index| self.may_precede(index, reading)));

@@ -112,7 +112,7 @@ impl Inspector<'_> {
             }
         }
 
-        let has_table_rules = ["track-sc", "stick ", "src_", "table_", "in_table", "peers"]
+        let has_table_rules = ["track-sc", "stick ", "src_", "table_", "in_table", "bwlim", "peers"]
             .iter()
             .any(|text| self.mentions(text));
         if !has_table_rules {

@@ -173,7 +173,7 @@ fn wrong_url(kind: &str, format: &LogFormat) -> Option<&'static str> {
         "scheme" if literal_text(format).contains([':', '/']) => {
             "'scheme' takes only a name, such as 'https'."
         }
-        _ if text.contains("/%[path]") => "'path' starts with a slash, so the slash appears twice.",
+        "location" if text.contains("/%[path]") => "'path' starts with a slash, so the slash appears twice.",
         _ => return None,
     })
 }
