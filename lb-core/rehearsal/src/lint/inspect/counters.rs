@@ -3,10 +3,13 @@
 use super::{Inspector, Reading};
 use crate::derive::edit::Field;
 use crate::lint::checks;
-use crate::lint::layout::Phase;
-use haproxy_cfg_parser::model::{ActionArg, Arg, Call, Expr, KeyType, Place, Proxy, StickKind, StickTable};
+use crate::lint::layout::{Phase, is_tcp};
+use haproxy_cfg_parser::model::{
+    ActionArg, Address, Arg, Call, Expr, Host, KeyType, Place, Proxy, StickKind, StickTable,
+};
 use lb_proxy::trace::RuleLine;
 use std::collections::HashMap;
+use std::net::IpAddr;
 
 /// The default `len` of a table. A shorter key holds too little of a URL to identify it.
 const MIN_URL_KEY: usize = 32;
@@ -100,6 +103,7 @@ impl<'a> Inspector<'a> {
         for tracker in &tables.trackers {
             self.check_key(tracker.key, tracker.table);
             self.check_retracking(tracker, &tables);
+            self.check_family(tracker);
         }
         self.check_stick_rules(&tables);
     }
@@ -154,6 +158,11 @@ impl<'a> Inspector<'a> {
         let Some(table) = candidates.iter().copied().find(|table| has_data(table)) else {
             return Some(format!("The table '{}' does not store '{data}'.", candidates.first()?.name));
         };
+        let mut proxies = self.proxies.iter();
+        if data.starts_with("http_") && !is_replicated(table) && proxies.all(|proxy| is_tcp(proxy)) {
+            return Some(format!("'{data}' counts only in 'mode http'."));
+        }
+
         let period = table.store.iter().find(|stored| stored.name == data).map(|stored| stored.period);
         if table.expire.is_some_and(|expire| !expire.is_zero() && Some(expire) < period) {
             let reason =
@@ -234,6 +243,22 @@ impl<'a> Inspector<'a> {
             let reason =
                 format!("{first} already uses counter {}, so this rule is ignored.", tracker.counter);
             self.report(checks::DEAD_COUNTER, line.place, reason);
+        }
+    }
+
+    fn check_family(&self, tracker: &Tracker<'_>) {
+        let line = &self.lines[tracker.rule];
+        let mut addresses = line.proxy.binds.iter().flat_map(|bind| &bind.addresses);
+        let has_ipv6 = addresses.any(|(address, _)| {
+            matches!(address, Address::Inet { host: Host::AnyV6 | Host::Ip(IpAddr::V6(_)), .. })
+        });
+        let has_second_table = || self.mentions("type ipv6");
+        if has_ipv6 && tracker.key.text == "src" && tracker.table.key == KeyType::Ip && !has_second_table() {
+            self.report(
+                checks::UNSUITABLE_TABLE,
+                &tracker.table.place,
+                "'type ip' does not count the IPv6 clients. 'type ipv6' holds both families.",
+            );
         }
     }
 

@@ -1,5 +1,6 @@
 //! Checks that argue from the configuration alone. Each finding has a reason in place of requests.
 
+mod access;
 mod counters;
 mod patterns;
 mod protocols;
@@ -8,6 +9,7 @@ mod samples;
 mod sections;
 mod settings;
 mod values;
+mod words;
 
 use super::checks::Check;
 use super::layout::{Layout, Phase};
@@ -65,9 +67,12 @@ pub(super) fn inspect<'a>(
     let inspector =
         Inspector { subject, lines: &goals.lines, layout, proxies, readings, flaws: RefCell::default() };
     inspector.check_patterns();
+    inspector.check_map_keys();
     inspector.check_samples();
     inspector.check_counters();
     inspector.check_values();
+    inspector.check_words();
+    inspector.check_access();
     inspector.check_rules();
     inspector.check_settings();
     inspector.check_sections();

@@ -3,13 +3,16 @@
 use super::Inspector;
 use crate::derive::edit::{Field, first_argument};
 use crate::derive::goals::matcher;
+use crate::derive::values::network;
 use crate::lint::checks;
-use haproxy_cfg_parser::model::AclTest;
+use haproxy_cfg_parser::model::{AclTest, Expr};
 use haproxy_cfg_parser::tables::{acl, fetch};
 use std::collections::HashSet;
 
-const OPERATORS: &[&str] =
-    &["!", "!=", "&&", "=", "==", "AND", "OR", "and", "eq", "if", "or", "unless", "{", "|", "||", "}"];
+const OPERATORS: &[&str] = &[
+    "!", "!=", "&&", "=", "==", "AND", "OR", "and", "eq", "ge", "gt", "le", "lt", "if", "or", "unless", "{",
+    "|", "||", "}",
+];
 /// Patterns that are examined in each list file.
 const MAX_LISTED: usize = 1000;
 
@@ -46,6 +49,43 @@ impl Inspector<'_> {
                 self.report(checks::MISREAD_PATTERN, place, format!("The pattern '{word}' {reason}."));
             }
         }
+    }
+
+    pub(super) fn check_map_keys(&self) {
+        let mut seen = HashSet::new();
+        for expr in self.readings.iter().map(|reading| reading.expr) {
+            if seen.insert(&expr.text)
+                && let Some(reason) = self.unmatchable_key(expr)
+            {
+                self.report(checks::MISREAD_PATTERN, &expr.place, reason);
+            }
+        }
+    }
+
+    /// Examines the keys of a map as the patterns of an equivalent ACL.
+    fn unmatchable_key(&self, expr: &Expr) -> Option<String> {
+        let position = expr.converters.iter().position(|call| call.name.starts_with("map"))?;
+        let map = &expr.converters[position];
+        let test = AclTest {
+            expr: Expr { converters: expr.converters[..position].to_vec(), ..expr.clone() },
+            matcher: Some(map.name.split('_').nth(1).unwrap_or("str")),
+            ignore_case: false,
+            no_resolve: false,
+            files: Vec::new(),
+            map: true,
+            id: None,
+            patterns: Vec::new(),
+        };
+
+        let file = first_argument(map);
+        let list = self.subject.plan.references.iter().find(|list| list.file.as_ref() == Some(&file))?;
+        let versions = list.versions();
+        // One map can serve several samples, each with keys of its own form.
+        let first = versions.entries().next()?;
+        let reason = unmatchable(&test, &first.key)?;
+        let is_dead =
+            versions.entries().take(MAX_LISTED).all(|entry| unmatchable(&test, &entry.key).is_some());
+        is_dead.then(|| format!("The map's key '{}' {reason}.", &*first.key))
     }
 }
 
@@ -88,10 +128,16 @@ fn misread_syntax(test: &AclTest, word: &str) -> Option<&'static str> {
     let name = word.trim_start_matches('!').split('(').next()?;
     let is_fetch = fetch::find(name).is_some() || acl::KEYWORDS.iter().any(|row| row.0 == name);
     // A search for substrings may well look for the operators of another language.
-    let is_operator = OPERATORS.contains(&word) && test.patterns.len() > 1 && matcher(test) != "sub";
+    let is_operator = OPERATORS.contains(&word) && test.patterns.len() > 1 && matcher(test) != "sub"
+// Language and country codes look like operators.
+&& test.patterns.iter().any(|other| other.len() > 2 || !other.starts_with(char::is_alphabetic));
 
     if matches!(word, "-i" | "-m" | "-f") {
         Some("is not read as a flag, because it follows another pattern")
+    } else if is_operator && test.patterns.first().is_some_and(|first| first == word) {
+        Some("is compared as text; only '-m int' has operators")
+    } else if is_literal(test) && word.contains('/') && network(word).is_some() {
+        Some("is compared as text; a network needs '-m ip'")
     } else if is_operator {
         Some("is not read as an operator; only a condition can combine tests, as in '{ A } { B }'")
     } else if is_fetch && (name.contains('_') || word.ends_with(')')) {

@@ -155,6 +155,13 @@ impl Inspector<'_> {
             "does not expect TLS"
         } else if !server.ssl && bind.options.ssl && self.has_cleartext(proxy) {
             "expects TLS; add 'ssl'"
+        } else if is_tcp(proxy)
+            && server.send_proxy.is_none()
+            && server.source.is_none()
+            && proxy.source.is_none()
+            && self.layout.line(next, "option forwardfor").is_some()
+        {
+            "forwards lb's address as the client's; add 'send-proxy-v2' here and 'accept-proxy' there"
         } else {
             return None;
         };

@@ -1,5 +1,6 @@
 //! Finds samples that have no value, or no longer the client's value, where a line reads them.
 
+use super::settings::{all_servers, is_monitored};
 use super::{Inspector, Reading};
 use crate::derive::edit::{Field, first_argument};
 use crate::derive::goals::matcher;
@@ -120,6 +121,9 @@ impl Inspector<'_> {
             {
                 Some("names a response capture that the frontend lacks; the first is 0")
             }
+            ("nbsrv" | "srv_is_up", Some(Arg::Str(name))) if self.is_never_down(name) => {
+                Some("never shows a failure, because no server of the backend has 'check'")
+            }
             ("unique-id", _) if all(&|one| one.unique_id_format.is_none()) => {
                 Some("needs 'unique-id-format' in the frontend")
             }
@@ -132,6 +136,17 @@ impl Inspector<'_> {
             }
             _ => None,
         }
+    }
+
+    /// `name` is that of a backend, optionally followed by `/SERVER`.
+    fn is_never_down(&self, name: &str) -> bool {
+        let Some(backend) = name.split('/').next().and_then(|name| self.subject.backend(name)) else {
+            return false;
+        };
+        let is_managed =
+            !self.subject.config.global.stats_sockets.is_empty() || self.layout.is_uncertain(&backend.place);
+        !is_managed
+            && all_servers(backend, |server| !is_monitored(server) && server.resolve.resolvers.is_none())
     }
 
     /// Searches the text, because converters and inactive lines also set variables.

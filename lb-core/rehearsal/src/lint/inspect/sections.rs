@@ -1,10 +1,9 @@
-//! Finds lines that are overridden, misplaced or cut short, sections that nothing uses, and open administration.
+//! Finds lines that are overridden or misplaced, and sections that nothing uses.
 
 use super::Inspector;
 use crate::lint::checks;
-use crate::lint::layout::{option, starts_with};
-use crate::stand_in::is_guard;
-use haproxy_cfg_parser::model::{Address, Host, Level, Proxy, Statement};
+use crate::lint::layout::starts_with;
+use haproxy_cfg_parser::model::{Address, Host, Proxy, Statement};
 use std::collections::HashMap;
 
 /// Keywords of which only a section's last line counts.
@@ -41,11 +40,10 @@ impl Inspector<'_> {
         }
 
         for proxy in &self.proxies {
-            self.check_statistics(proxy);
+            self.check_limit(proxy);
             self.check_logging(proxy);
         }
         self.check_global();
-        self.check_comments();
     }
 
     fn check_order(&self, section: &[Statement]) {
@@ -126,36 +124,16 @@ impl Inspector<'_> {
         }
     }
 
-    fn check_statistics(&self, proxy: &Proxy) {
-        let Some(page) = &proxy.stats else { return };
-        let has_routes = !proxy.servers.is_empty()
-            || !proxy.use_backend.is_empty()
-            || self.layout.line(proxy, "default_backend").is_some();
-        if has_routes
-            && page.uri.as_deref() == Some("/")
-            && let Some(line) = self.layout.line(proxy, "stats uri")
+    fn check_limit(&self, proxy: &Proxy) {
+        if let Some(limit) = self.subject.config.global.maxconn
+            && proxy.kind.is_frontend()
+            && proxy.maxconn > Some(limit)
+            && let Some(line) = self.layout.line(proxy, "maxconn")
         {
             self.report(
-                checks::NO_SERVER,
+                checks::NO_EFFECT,
                 &line.place,
-                "'stats uri' is a prefix, so the page takes every request.",
-            );
-        }
-
-        let Some(grant) =
-            page.admin.iter().find(|condition| !condition.unless && condition.text.trim() == "TRUE")
-        else {
-            return;
-        };
-        if page.auth.is_empty()
-            && page.http_request.is_empty()
-            && admits_everyone(proxy)
-            && self.layout.all_frontends(proxy, admits_everyone)
-        {
-            self.report(
-                checks::OPEN_ADMIN,
-                &grant.place,
-                "The statistics page has no login and no access rule.",
+                format!("The global 'maxconn {limit}' is reached first."),
             );
         }
     }
@@ -201,60 +179,5 @@ impl Inspector<'_> {
         {
             self.report(checks::NO_EFFECT, &line.place, "The 'global' section has no 'log' line.");
         }
-
-        let is_public = |address: &Address| match address {
-            Address::Inet { host: Host::Ip(ip), .. } => ip.is_unspecified(),
-            Address::Inet { host, .. } => !matches!(host, Host::Name(_)),
-            _ => false,
-        };
-        for bind in global.stats_sockets.iter().map(|socket| &socket.bind) {
-            let is_admin = bind.options.level == Some(Level::Admin);
-            let is_restricted = bind.options.ssl || bind.options.interface.is_some();
-            if is_admin && !is_restricted && bind.addresses.iter().any(|(address, _)| is_public(address)) {
-                self.report(
-                    checks::OPEN_ADMIN,
-                    &bind.place,
-                    "The runtime API has no login, and listens on every address.",
-                );
-            }
-        }
     }
-
-    /// Reports a `#` in the middle of a pattern, URL or password.
-    fn check_comments(&self) {
-        const KEYWORDS: &[&str] =
-            &["acl", "http-", "redirect", "stats auth", "user", "option httpchk", "tcp-check", "log-format"];
-        for (place, line) in &self.subject.written {
-            let follows_word = line.text.ends_with(|c: char| !c.is_whitespace());
-            let precedes_word = line.comment.chars().nth(1).is_some_and(|c| c.is_ascii_graphic() && c != '#');
-            if follows_word
-                && precedes_word
-                && KEYWORDS.iter().any(|start| line.text.trim_start().starts_with(start))
-            {
-                self.report(
-                    checks::MALFORMED_VALUE,
-                    place,
-                    r"'#' starts a comment even inside a word. Write '\#', or use quotes.",
-                );
-            }
-        }
-    }
-}
-
-fn admits_everyone(proxy: &Proxy) -> bool {
-    let rulesets = [
-        &proxy.tcp_request_connection,
-        &proxy.tcp_request_session,
-        &proxy.tcp_request_content,
-        &proxy.http_request,
-    ];
-    let has_guard = rulesets
-        .into_iter()
-        .flatten()
-        .any(|rule| rule.action.name == "lua" || is_guard(rule.action.name, &rule.action.args));
-    let is_open = proxy.binds.iter().all(|bind| {
-        option(&bind.options.others, "verify") != Some("required")
-            && bind.addresses.iter().any(|(address, _)| matches!(address, Address::Inet { .. }))
-    });
-    !has_guard && is_open && proxy.use_backend.is_empty()
 }

@@ -81,6 +81,24 @@ const OF_PROXY: &[Prerequisite<Proxy>] = &[
         needs: "'compression algo'",
     },
     Prerequisite {
+        keywords: &["compression", "http-send-name-header", "use-fcgi-app"],
+        is_missing: |proxy| proxy.kind.is_backend() && proxy.mode == Mode::Tcp,
+        needs: "'mode http'",
+    },
+    Prerequisite {
+        keywords: &["dynamic-cookie-key"],
+        is_missing: |proxy| !has_dynamic_cookie(proxy),
+        needs: "'dynamic' on the 'cookie' line",
+    },
+    Prerequisite {
+        keywords: &["balance first"],
+        is_missing: |proxy| {
+            proxy.servers.len() > 1
+                && all_servers(proxy, |server| server.maxconn.is_none() && !is_monitored(server))
+        },
+        needs: "'maxconn' on the servers",
+    },
+    Prerequisite {
         keywords: &["unique-id-header"],
         is_missing: |proxy| proxy.unique_id_format.is_none(),
         needs: "'unique-id-format'",
@@ -110,6 +128,8 @@ const OF_SERVER: &[Prerequisite<ServerLine>] = &[
             "check-sni",
             "check-send-proxy",
             "observe",
+            "on-marked-down",
+            "on-marked-up",
         ],
         is_missing: |server| !is_monitored(server),
         needs: "'check'",
@@ -169,11 +189,11 @@ const OF_BIND: &[Prerequisite<Bind>] = &[
     },
 ];
 
-fn all_servers(proxy: &Proxy, test: impl Fn(&ServerLine) -> bool) -> bool {
+pub(super) fn all_servers(proxy: &Proxy, test: impl Fn(&ServerLine) -> bool) -> bool {
     proxy.discover.is_empty() && !proxy.servers.is_empty() && proxy.servers.iter().all(|server| test(server))
 }
 
-fn is_monitored(server: &ServerLine) -> bool {
+pub(super) fn is_monitored(server: &ServerLine) -> bool {
     server.check.enabled || server.check.agent.enabled || server.check.track.is_some()
 }
 
@@ -249,7 +269,7 @@ impl Inspector<'_> {
             && server.resolve.resolvers.is_none()
             && !server.disabled
         {
-            let is_deferred = server.init_addr.as_deref() == Some("none");
+            let is_deferred = server.init_addr.as_ref().is_some_and(|methods| methods.contains("none"));
             if is_deferred || server.template.is_some() && name != "localhost" {
                 self.report(
                     checks::NO_EFFECT,

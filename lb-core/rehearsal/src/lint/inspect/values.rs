@@ -194,6 +194,8 @@ fn wrong_header(line: &RuleLine<'_>) -> Option<&'static str> {
             .then_some("This header belongs in the request. Use 'http-request'.")
     } else if RESPONSE_HEADERS.iter().any(|start| name.starts_with(start)) {
         Some("This header belongs in the response, but goes to the server. Use 'http-response'.")
+    } else if is_forwarded_twice(line, &name) {
+        Some("'option forwardfor' also adds this header, so the server receives the address twice.")
     } else if name == "host" && has_url {
         Some("A Host header has no scheme or path.")
     } else if name == "host" && line.subject == "add-header" && line.condition.is_none() {
@@ -202,6 +204,14 @@ fn wrong_header(line: &RuleLine<'_>) -> Option<&'static str> {
     } else {
         None
     }
+}
+
+fn is_forwarded_twice(line: &RuleLine<'_>, name: &str) -> bool {
+    let Some(option) = &line.proxy.options.forwardfor else { return false };
+    let is_added = !option.if_none && option.header.eq_ignore_ascii_case(name);
+    is_added
+        && line.condition.is_none()
+        && value(line).is_some_and(|(_, format)| matches!(format.text.as_str(), "%[src]" | "%ci"))
 }
 
 fn wrong_expression(expr: &Expr, is_tested: bool) -> Option<&'static str> {
