@@ -3,6 +3,7 @@
 use super::layout::option;
 use super::{Linter, Trial};
 use crate::derive::edit::{Edit, edited};
+use crate::derive::goals::Goals;
 use crate::derive::{entrances, plain_requests};
 use crate::listener::expects_header;
 use crate::stand_in::is_guard;
@@ -139,6 +140,15 @@ impl<'a> Linter<'a> {
         attempts: &mut Vec<Rc<Trial>>,
     ) {
         let mut edits = self.goals.of_rule(line, false);
+        if matches!(line.keyword, "monitor" | "stats http-request") {
+            // These rules run only for the section's own pages.
+            edits.push(Vec::new());
+            let pages = Goals::of_section(line.proxy);
+            edits = edits
+                .iter()
+                .flat_map(|own| pages.iter().map(move |page| [page.as_slice(), own.as_slice()].concat()))
+                .collect();
+        }
         edits.truncate(MAX_EDITS);
         edits.push(Vec::new());
         let refuses = is_guard(line.subject, line.args);
@@ -182,6 +192,7 @@ impl<'a> Linter<'a> {
         }
         if is_thorough && let Some(witness) = witnesses.first() {
             self.check_rewrite(line, witness, &edits);
+            self.check_new_path(line, witness);
             if refuses {
                 self.check_cached_refusal(line, witness);
             }

@@ -50,7 +50,7 @@ impl Trial {
 struct Finding {
     check: &'static Check,
     proof: Vec<Rc<Trial>>,
-    /// The argument for a finding that needs no request.
+    /// The argument, unless the requests speak for themselves.
     reason: Option<String>,
 }
 

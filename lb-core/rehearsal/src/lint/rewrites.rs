@@ -2,8 +2,8 @@
 
 use super::explore::is_final;
 use super::layout::Phase;
-use super::{Linter, Trial, checks};
-use crate::derive::edit::{Edit, Field, edited};
+use super::{Finding, Linter, Trial, checks};
+use crate::derive::edit::{Edit, Field, Value, edited};
 use crate::request::{Request, Url, value_of};
 use haproxy_cfg_parser::model::{ActionArg, Expr};
 use lb_proxy::trace::RuleLine;
@@ -104,6 +104,37 @@ impl<'a> Linter<'a> {
         Some(())
     }
 
+    /// Checks that a rewrite of a directory leaves the paths below it with exactly one leading slash.
+    pub(super) fn check_new_path(&mut self, line: &'a RuleLine<'a>, witness: &Trial) -> Option<()> {
+        if !is_url_rewrite(line) {
+            return None;
+        }
+        let own = Url::parse(&witness.request.url).ok()?.target;
+        let substituted = line
+            .expressions
+            .first()
+            .and_then(|expr| expr.text.split_once("regsub("))
+            .map(|(_, regex)| directory(regex));
+        let prefix = literal_prefix(line).or(substituted).filter(|prefix| prefix.starts_with('/'));
+        let path = format!("{}/x", prefix.unwrap_or(own.trim_end_matches('/')));
+        let trial = self.run(edited(&witness.request, &[(Field::Path, Value::Whole(path.clone()))])?)?;
+
+        let (_, target) = trial.result.trace.forwarded.first()?.split_once(' ')?;
+        let rules =
+            trial.result.matches().filter_map(|step| self.goals.lines.get(*self.rules.get(&step.place)?));
+        let is_last = rules.filter(|rule| is_url_rewrite(rule)).last()?.place == line.place;
+        // A sample that this request lacks can leave an empty segment.
+        let has_all_samples = line.expressions.iter().all(|expr| expr.fetch.name == "path");
+        let is_malformed = !target.contains("://") && (target.contains("//") || !target.starts_with('/'));
+        if is_last && has_all_samples && is_malformed && !path.contains("//") {
+            let check = checks::MALFORMED_VALUE;
+            let reason = Some(format!("The server receives '{target}' for '{path}'."));
+            self.findings
+                .insert((line.place.clone(), check.name), Finding { check, proof: vec![trial], reason });
+        }
+        Some(())
+    }
+
     /// Finds the later rules that are meant for the requests that `line` rewrites, but no longer match them.
     pub(super) fn check_rewrite(
         &mut self,
@@ -175,6 +206,11 @@ impl<'a> Linter<'a> {
 /// Returns the directory with which the regular expression of a rewrite starts.
 fn literal_prefix<'a>(line: &RuleLine<'a>) -> Option<&'a str> {
     let ActionArg::Regex(regex) = line.args.first()? else { return None };
-    let prefix = regex.trim_start_matches('^').split(['(', '[', '?', '.', '$']).next()?;
-    Some(prefix.trim_end_matches('/'))
+    Some(directory(regex))
+}
+
+fn directory(regex: &str) -> &str {
+    let start = regex.trim_start_matches(['^', '"', '\'']);
+    let end = start.find(|c: char| !c.is_alphanumeric() && !"/-_".contains(c)).unwrap_or(start.len());
+    start[..end].trim_end_matches('/')
 }
