@@ -31,7 +31,10 @@ export async function send(method, path, body, signal = AbortSignal.timeout(ACTI
 export const get = async (path) => (await send("GET", path, undefined, AbortSignal.timeout(POLL_TIMEOUT))).json();
 
 /** @param {unknown} error */
-export const describe = (error) => (error instanceof Error ? error.message : String(error));
+export function describe(error) {
+  if (!(error instanceof Error)) return String(error);
+  return error.name === "TimeoutError" ? "lb does not answer." : error.message;
+}
 
 /** The resources that the last drawing has read. @type {Set<Resource<unknown>>} */
 export const active = new Set();

@@ -21,8 +21,23 @@ let view = { kind: "server", sort: "errors", search: "", offset: 0 };
 let order = [];
 let heldUntil = 0;
 
+/** Fetches each node's page of servers. @param {typeof view} choice @param {string} first The servers to list first. */
+async function fetchPages({ kind, search, offset }, first) {
+  /** @type {PerNode<{total: number, servers: Server[]}>} */
+  const all = await get(`lb/v1/servers?node=all&${new URLSearchParams({ search, first, offset: `${offset}` })}`);
+  const pages = answered(all).map(({ node, body }) => body.servers.map((server) => ({ ...server, node })));
+  return { kind, loads: [], pages, count: answered(all)[0].body.total, absent: silent(all) };
+}
+
 const listing = new Resource(async () => {
-  const { kind, sort, search, offset } = view;
+  const choice = view;
+  const { kind, sort, search } = choice;
+  if (kind === "server") {
+    // A single page needs no ranking.
+    const unranked = await fetchPages(choice, "");
+    if (unranked.count <= PAGE_SIZE && unranked.pages.flat().every(({ load }) => load)) return unranked;
+  }
+
   /** @type {PerNode<{total: number, rows: Load[]}>} */
   const ranked = await get(`lb/v1/load?node=all&${new URLSearchParams({ kind, sort, search })}`);
   const loads = totals(answered(ranked).flatMap(({ body }) => body.rows));
@@ -34,14 +49,12 @@ const listing = new Resource(async () => {
   // Every node gets the same order, so that their pages can be added up.
   const names = worst.filter((subject) => SORTS[sort].key(subject) > 0).map(({ load }) => load.name);
   const first = (sort === "errors" ? ["state:down", ...names] : names).join(" ");
-  /** @type {PerNode<{total: number, servers: Server[]}>} */
-  const all = await get(`lb/v1/servers?node=all&${new URLSearchParams({ search, first, offset: `${offset}` })}`);
-  const pages = answered(all).map(({ node, body }) => body.servers.map((server) => ({ ...server, node })));
+  const found = await fetchPages(choice, first);
   // Version 0.5 reports a server's load only in the ranking.
-  for (const copy of pages.flat()) {
+  for (const copy of found.pages.flat()) {
     copy.load ??= ranked.find(({ node }) => node === copy.node)?.body.rows?.find(({ name }) => name === fullName(copy));
   }
-  return { kind, loads: [], pages, count: answered(all)[0].body.total, absent: silent(all) };
+  return found;
 });
 
 /** @param {Load} load @returns {Subject} */
@@ -200,8 +213,8 @@ export function servers(query) {
 
   const inputs = { onpointermove: holdOrder, onpointerdown: holdOrder, onkeydown: holdOrder };
   return [
-    h("section.panel", {}, toolbar(), h("div.loads", inputs, results())),
     missing(listing.value?.absent ?? []),
+    h("section.panel", {}, toolbar(), h("div.loads", inputs, results())),
     nodeCards(true),
   ];
 }
