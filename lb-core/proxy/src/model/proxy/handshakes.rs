@@ -11,7 +11,8 @@ pub struct Handshakes {
     pub completed: AtomicU32,
     /// Either side distrusts the other's certificate, or `maxsslconn` is reached.
     pub failed: AtomicU32,
-    /// The client offers no acceptable protocol, cipher or name, as scanners often do.
+    /// The client offers no acceptable protocol, cipher or name, or leaves without an alert. Scanners and TCP probes do
+    /// that, but so do some clients that distrust the certificate.
     pub refused: AtomicU32,
 }
 
@@ -19,9 +20,7 @@ impl Handshakes {
     pub(crate) fn count(&self, failure: Option<&Failure>) {
         let counter = match failure {
             None => &self.completed,
-            // TCP health checks and port scans end this way.
-            Some(Failure::Closed | Failure::Broken | Failure::Timeout) => return,
-            Some(Failure::Refused(_)) => &self.refused,
+            Some(Failure::Refused(_) | Failure::Closed | Failure::Broken | Failure::Timeout) => &self.refused,
             Some(_) => &self.failed,
         };
         counter.fetch_add(1, Relaxed);
