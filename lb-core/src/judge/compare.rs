@@ -20,10 +20,12 @@ const MIN_BASELINE: f64 = 5.0;
 const MIN_BASELINE_SECONDS: f64 = 20.0;
 /// Bad outcomes that outnumber the missing successes by this factor are additional traffic.
 const FLOOD_FACTOR: f64 = 2.0;
-/// Time for which nobody must be served for such a flood to count, in seconds.
+/// Time for which hardly anybody must be served for such a flood to count, in seconds.
 const MIN_FLOOD_SECONDS: f64 = 4.0;
 /// Share of displaced requests that is a loss however much the traffic varies.
-const MAX_USUAL_FALL: f64 = 0.85;
+const MAX_USUAL_FALL: f64 = 0.95;
+/// Share of slow responses from which they are part of the service, as long polls are, and count only by displacement.
+const LONG_POLL_SHARE: f64 = 0.1;
 const NEARLY_ALL: f64 = 0.9;
 /// A response is slow if it takes this many times as long as usual, or as the other servers' mean.
 const SLOW_FACTOR: f64 = 4.0;
@@ -130,9 +132,10 @@ fn degradation(before: &Window, after: &Window, rules: &Rules) -> Loss {
     }
     let slow = slow_responses(before, after, rules.min_slow_millis);
     let (cause, bad) = risen_outcomes(before, after, slow, |cause| match cause {
-        Cause::Slow | Cause::Abandoned => true,
-        // Waiting is normal where responses are long polls.
-        Cause::Waiting => before.usual_latency() <= rules.min_slow_millis,
+        Cause::Abandoned => true,
+        Cause::Slow | Cause::Waiting => {
+            before.slower_than(rules.min_slow_millis) < LONG_POLL_SHARE * before.served
+        }
         Cause::Refused | Cause::FailedHandshake => rules.counts_all_refusals,
         Cause::Failed => false,
     });
@@ -142,9 +145,11 @@ fn degradation(before: &Window, after: &Window, rules: &Rules) -> Loss {
 
     let kept = after.served - slow.after;
     let total = kept + bad.after;
-    let usual_share = bad.before / (before.served - slow.before + bad.before).max(1.0);
+    let usual_total = before.served - slow.before + bad.before;
+    let usual_share = bad.before / usual_total.max(1.0);
     let lost = (bad.after - usual_share * total).clamp(0.0, bad.rise().max(0.0));
-    let has_risen = share_bound(bad.after, total, -Z_FIXED) > 1.5 * usual_share + MIN_SHARE;
+    let tolerated = share_bound(bad.before, usual_total, Z_FIXED).max(1.5 * usual_share + MIN_SHARE);
+    let has_risen = share_bound(bad.after, total, -Z_FIXED) > tolerated;
     Loss { cause, lost, kept, is_certain: has_risen && bad.exceeds(Z_FIXED) && lost >= MIN_DISPLACED }
 }
 
@@ -185,7 +190,7 @@ fn displacement(before: &Window, after: &Window, rules: &Rules) -> Loss {
 
     let (cause, bad) = risen_outcomes(before, after, slow, |_| true);
     let is_flood = bad.rise() > FLOOD_FACTOR * missing;
-    if is_flood && prompt.after > 0.0 {
+    if is_flood && missing < MAX_USUAL_FALL * prompt.expected() {
         return Loss::NONE;
     }
 
@@ -195,7 +200,7 @@ fn displacement(before: &Window, after: &Window, rules: &Rules) -> Loss {
     let has_fallen = if is_flood {
         prompt.exceeds(Z) && after.seconds >= MIN_FLOOD_SECONDS
     } else {
-        prompt.exceeds(Z_FIXED)
+        prompt.exceeds(rules.min_fall_z)
     };
     let is_explained = bad.exceeds(Z_FIXED) && loss.share() >= rules.min_fall.max(usual_fall);
     loss.is_certain = has_fallen && is_explained && loss.lost >= MIN_DISPLACED;

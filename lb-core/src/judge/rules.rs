@@ -18,6 +18,8 @@ pub struct Rules {
     pub(super) min_failures: f64,
     /// Share by which the promptly served requests must fall for refusals to count.
     pub(super) min_fall: f64,
+    /// Minimum of that fall in standard deviations. The status tests without end, so chance has more opportunities.
+    pub(super) min_fall_z: f64,
     /// Whether refusals count without that fall.
     pub(super) counts_all_refusals: bool,
     /// Latency below which no response is slow, in milliseconds.
@@ -35,6 +37,7 @@ impl Rules {
         failures: Failures::Always,
         min_failures: 3.0,
         min_fall: 0.08,
+        min_fall_z: 3.0,
         counts_all_refusals: false,
         min_slow_millis: 1000.0,
         min_throttling_millis: 1000.0,
@@ -53,6 +56,7 @@ impl Rules {
         failures: Failures::Total,
         min_failures: 1.0,
         min_fall: 0.5,
+        min_fall_z: 2.0,
         counts_all_refusals: false,
         min_slow_millis: 250.0,
         min_throttling_millis: 25.0,
