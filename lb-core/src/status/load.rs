@@ -15,6 +15,8 @@ use std::time::Duration;
 const HALF_LIFE: f64 = 8.0;
 /// Time for which a failed request shows that clients need an object, in seconds.
 const DEMAND_TIME: f64 = 600.0;
+/// The share of a backend's requests, or of its losses, that counts as most of them.
+const MAJORITY: f64 = 0.75;
 
 /// The faded sums of one object's samples.
 #[derive(Clone, Copy, Debug, Default)]
@@ -27,7 +29,11 @@ pub struct Load {
     micros: f64,
     /// Seconds since a request last failed, unless later ones were served or none ever was.
     failure_age: Option<f64>,
+    /// The mean latency of the last sample with responses, in milliseconds.
+    pub(super) latest_latency: Option<f64>,
     pub(super) fault: Option<Fault>,
+    /// Whether a backend's fault is that of a few of its servers.
+    pub(super) blames_servers: bool,
     /// Number of consecutive samples in which the object was full, or had a queue.
     pub(super) congested_samples: u8,
 }
@@ -40,9 +46,28 @@ impl Load {
         self.sessions = self.sessions * fade + sample.sessions as f64;
         self.responses = self.responses * fade + sample.responses as f64;
         self.micros = self.micros * fade + sample.micros as f64;
+        if sample.responses > 0 {
+            self.latest_latency = Some(sample.micros as f64 / sample.responses as f64 / 1000.0);
+        }
         for (sum, count) in self.errors.iter_mut().zip(sample.errors) {
             *sum = *sum * fade + count as f64;
         }
+    }
+
+    /// Attributes a backend's fault, given its `faulty` servers. Unclear figures change nothing, because the faults of
+    /// equally broken servers begin and end a few samples apart.
+    fn attribute(&mut self, faulty: &[Self]) {
+        let rate: f64 = faulty.iter().map(Self::rate).sum();
+        let lost_rate: f64 = faulty.iter().map(Self::lost_rate).sum();
+        if self.fault.is_none() || faulty.len() > 1 && rate > MAJORITY * self.rate() {
+            self.blames_servers = false;
+        } else if lost_rate >= MAJORITY * self.lost_rate() {
+            self.blames_servers = true;
+        }
+    }
+
+    fn lost_rate(&self) -> f64 {
+        self.fault.map_or(0.0, |fault| fault.loss.share() * self.rate())
     }
 
     fn count_congestion(&mut self, is_congested: bool) {
@@ -222,12 +247,16 @@ impl History {
     fn add_backend(&mut self, backend: &Backend, known: &mut Records, seconds: f64) {
         let peer_millis = median_latency(backend, known);
         let mut waiting = 0.0;
+        let mut faulty = Vec::new();
         for server in backend.servers.load().iter() {
             let mut record = known.remove(&key(&server.counters)).unwrap_or_default();
             let totals = Totals::of(&server.counters, backend.mode);
             let sample = record.advance(totals, Kind::Server, backend.mode, seconds);
             waiting += sample.window.waiting;
             record.add(&sample, peer_millis);
+            if record.load.fault.is_some() && server.usable() {
+                faulty.push(record.load);
+            }
             self.records.insert(key(&server.counters), record);
         }
 
@@ -238,6 +267,7 @@ impl History {
         sample.window.waiting = waiting;
         record.unrouted = record.monitor.unrouted(&sample.window);
         record.add(&sample, None);
+        record.load.attribute(&faulty);
         record.load.count_congestion(queued(backend) > 0);
         self.records.insert(key(&backend.stats), record);
     }

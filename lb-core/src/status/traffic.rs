@@ -23,8 +23,6 @@ const FULL_SAMPLES: u8 = 2;
 const QUEUE_SAMPLES: u8 = 3;
 /// The share of its `rate-limit sessions` from which a frontend is at that limit.
 const LIMITED_SHARE: f64 = 0.85;
-/// The share of a backend's requests from which the faults of its servers have a common cause.
-const COMMON_SHARE: f64 = 0.7;
 /// Time, and number of samples, for which a shortage and dropped log lines stay listed.
 const SHORTAGE_TIME: Duration = Duration::from_secs(5);
 const DROPPED_SAMPLES: u8 = 3;
@@ -151,9 +149,11 @@ fn severity(fault: &Fault) -> State {
 
 fn describe(code: &Code, kind: &str, name: &str, load: &Load, fault: &Fault) -> Problem {
     let share = format!("{:.0} % of its requests", fault.loss.share() * 100.0);
-    let what = match (fault.loss.cause, load.latency()) {
+    let what = match (fault.loss.cause, load.latest_latency) {
         (Cause::Slow, Some(millis)) => {
-            format!("is unusually slow for {share}, and takes {millis:.0} ms to respond on average")
+            let time =
+                if millis < 1000.0 { format!("{millis:.0} ms") } else { format!("{:.1} s", millis / 1000.0) };
+            format!("is unusually slow for {share}, and takes {time} to respond on average")
         }
         (Cause::Slow | Cause::Waiting, _) => format!("keeps {share} waiting"),
         (Cause::Refused, _) => {
@@ -283,13 +283,12 @@ fn without_servers(name: &str, load: &Load, demand: &Demand, failure: Option<Str
     if failure.is_some() { Some(Problem::warning(codes::BACKEND_DOWN, name, text)) } else { None }
 }
 
-/// Describes the servers that have a fault, or the backend if most or none of them have one.
+/// Describes the servers that have a fault, or the backend if the fault is not theirs alone.
 fn lost_at_backend(plan: &Plan, backend: &Backend, history: &History) -> Vec<Problem> {
     let load = history.of_backend(backend);
     // The clients of a failing server may be few, or be redispatched.
     let max_severity = load.fault.as_ref().map_or(State::Warning, severity);
     let mut of_servers = Vec::new();
-    let mut faulty_rate = 0.0;
     for server in backend.servers.load().iter().filter(|server| server.usable()) {
         let own = history.of_server(server);
         let Some(fault) = own.fault else { continue };
@@ -298,12 +297,10 @@ fn lost_at_backend(plan: &Plan, backend: &Backend, history: &History) -> Vec<Pro
             describe(code, "Server", &format!("{}/{}", backend.name, server.name), &own, &fault);
         problem.severity = problem.severity.min(max_severity);
         of_servers.push(name_source(problem, plan, backend, &own));
-        faulty_rate += own.rate();
     }
 
     let Some(fault) = load.fault else { return of_servers };
-    let is_common = of_servers.len() > 1 && faulty_rate > COMMON_SHARE * load.rate();
-    if !is_common && !of_servers.is_empty() {
+    if load.blames_servers && !of_servers.is_empty() {
         return of_servers;
     }
     let code = if is_delay(&fault) { codes::BACKEND_SLOW } else { codes::BACKEND_ERRORS };
