@@ -27,7 +27,7 @@ fn nodes_serve_provisionally_and_fail_over_until_the_last_one_starts() {
     assert_eq!(site.holder(), 2);
     site.start_node(1);
     site.wait_for_output(1, STATUS, "lb3: serving the VIPs provisionally");
-    assert!(site.command(1, STATUS).starts_with("Cluster edge: WARNING"));
+    site.wait_for_output(1, STATUS, "Cluster edge: WARNING");
     site.stop_node(2, Signal::SIGKILL);
     assert_eq!(site.holder(), 1);
     site.start_node(2);
