@@ -37,8 +37,8 @@ const BASELINE_TIMEOUT: Duration = Duration::from_secs(150);
 const COMMIT_DELAY: Duration = Duration::from_secs(5);
 const MIN_BASELINE_TIME: Duration = Duration::from_secs(1);
 const MAX_BASELINE_TIME: Duration = Duration::from_secs(5);
-/// Number of samples for which a push waits, between those two times.
-const WANTED_SAMPLES: usize = 50;
+/// Number of samples for which a push waits, between those two times. A route with 3 % of them then has a baseline.
+const WANTED_SAMPLES: usize = 150;
 /// Time in which `watch` can judge three batches of the maximum length.
 const EJECTION_DEFERRAL: Duration = Duration::from_secs(30);
 

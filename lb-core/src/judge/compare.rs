@@ -202,7 +202,9 @@ fn displacement(before: &Window, after: &Window, rules: &Rules) -> Loss {
     } else {
         prompt.exceeds(rules.min_fall_z)
     };
-    let is_explained = bad.exceeds(Z_FIXED) && loss.share() >= rules.min_fall.max(usual_fall);
+    // A short baseline suffices if all clients were served then, and none is now.
+    let has_risen = bad.exceeds(Z_FIXED) || bad.before == 0.0 && prompt.after == 0.0;
+    let is_explained = has_risen && loss.share() >= rules.min_fall.max(usual_fall);
     loss.is_certain = has_fallen && is_explained && loss.lost >= MIN_DISPLACED;
     loss
 }

@@ -246,5 +246,5 @@ fn harmful_changes_are_undone_and_harmless_ones_are_not() {
         (harmful.join().unwrap(), harmless)
     });
     println!("undone: {harmful} of 30 harmful changes, and {harmless} of 30 harmless ones");
-    assert!(harmful >= 27 && harmless == 0);
+    assert!(harmful >= 28 && harmless == 0);
 }

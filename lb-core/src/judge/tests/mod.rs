@@ -145,6 +145,16 @@ fn a_quiet_server_that_fails_every_request_has_a_fault_until_it_succeeds() {
     assert!(!has_fault_after(1.0, 0.0));
 }
 
+#[test]
+fn a_trial_needs_only_a_few_earlier_requests_if_all_are_lost() {
+    let second = Window { seconds: 1.0, ..Window::default() };
+    let mut monitor = Monitor::for_trial(&Window { served: 2.0, ..second });
+    for _ in 0..10 {
+        monitor.add(&Window { refused: 2.0, ..second }, None);
+    }
+    assert!(monitor.fault().is_some());
+}
+
 /// Runs a trial of 30 s after the shortest baseline that a push takes.
 fn is_rolled_back(site: &mut Site) -> bool {
     let mut baselines = vec![Window::default(); site.object_count()];
@@ -154,7 +164,7 @@ fn is_rolled_back(site: &mut Site) -> bool {
         {
             baseline.append(1.0, &window);
         }
-        if step >= 2 && baselines.iter().any(|baseline| baseline.total() >= 50.0) {
+        if step >= 2 && baselines.iter().any(|baseline| baseline.total() >= 150.0) {
             break;
         }
     }
