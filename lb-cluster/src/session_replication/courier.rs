@@ -148,7 +148,7 @@ async fn deliver(
         if shared.holds() {
             let _adoption = shared.adoption.lock().await;
             if shared.reroute(Reroute::Reclaim, Vec::new()).await.is_some() {
-                adopt(shared, shared.name.clone(), transfers).await;
+                adopt(shared, shared.name.clone(), transfers, takeover::MAX_PATIENCE).await;
                 return Some(());
             }
         }
@@ -201,22 +201,20 @@ pub(super) async fn receive(shared: &Arc<Shared>, from: String, part: Part) -> O
     let _adoption = shared.adoption.lock().await;
     shared.reroute(Reroute::Claim(from.clone()), connections(&transfers)).await?;
 
-    let is_outdated = shared.role.borrow().overtaken.contains(&from);
-    if is_outdated {
-        // These backlogs would hide the bytes that the later holder has lost. A prompt does not harm a resumed session.
-        for (session, _) in transfers {
-            tokio::spawn(takeover::reset(Arc::clone(shared), session.record));
-        }
-    } else if !transfers.is_empty() {
-        let transfers = select_needed(shared, transfers).await;
-        adopt(shared, from, transfers).await;
+    if !transfers.is_empty() {
+        let is_outdated = shared.role.borrow().overtaken.contains(&from);
+        let transfers = select_needed(shared, transfers, is_outdated).await;
+        let patience = if is_outdated { takeover::min_patience(shared) } else { takeover::MAX_PATIENCE };
+        adopt(shared, from, transfers, patience).await;
     }
     Some(())
 }
 
 /// Drops the sessions that this node already has, because a reply was lost or their sender had paused. A transfer
 /// replaces a recovery that still waits for the bytes in its backlogs.
-async fn select_needed(shared: &Shared, transfers: Vec<Transfer>) -> Vec<Transfer> {
+///
+/// If the sender `is_outdated`, its backlogs are dropped, because they would hide the bytes that a later holder has lost.
+async fn select_needed(shared: &Shared, transfers: Vec<Transfer>, is_outdated: bool) -> Vec<Transfer> {
     let known: HashMap<Connection, Key> = shared
         .list()
         .entries
@@ -227,12 +225,18 @@ async fn select_needed(shared: &Shared, transfers: Vec<Transfer>) -> Vec<Transfe
     let mut needed = Vec::new();
     for (mut session, mut backlogs) in transfers {
         if let Some(Key::Session(id)) = known.get(&session.record.legs[0].connection) {
+            if is_outdated {
+                continue;
+            }
             let Some(both) = shared.agent.abandon(*id).await else { continue };
             for (side, received) in both.into_iter().enumerate() {
                 merge(&mut session.record.positions[side], &mut backlogs[side], received);
             }
         } else if shared.resumed.lock().contains(&session.record.connections()) {
             continue;
+        }
+        if is_outdated {
+            backlogs = Default::default();
         }
         needed.push((session, backlogs));
     }
@@ -249,8 +253,8 @@ fn merge(position: &mut Position, backlog: &mut Backlog, received: Received) {
     }
 }
 
-async fn adopt(shared: &Arc<Shared>, from: String, transfers: Vec<Transfer>) {
-    let recoveries = takeover::prepare(shared, transfers, takeover::MAX_PATIENCE).await;
+async fn adopt(shared: &Arc<Shared>, from: String, transfers: Vec<Transfer>, patience: Duration) {
+    let recoveries = takeover::prepare(shared, transfers, patience).await;
     takeover::start(shared).await;
     tokio::spawn(takeover::report(Arc::clone(shared), from, recoveries));
 }

@@ -59,9 +59,8 @@ pub(super) enum Outcome {
 
 /// Takes over the connections of nodes that no longer serve them.
 pub(super) async fn adopt_orphans(shared: Arc<Shared>, orphans: Vec<(String, Replica)>) {
-    let Role { returns, pause_grace, is_sparing, .. } = *shared.role.borrow();
-    // A returning node supplies the bytes that a recovery lacks.
-    let min_patience = if is_sparing { MIN_PATIENCE.max(pause_grace + GRACE_MARGIN) } else { MIN_PATIENCE };
+    let returns = shared.role.borrow().returns;
+    let min_patience = min_patience(&shared);
 
     let _adoption = shared.adoption.lock().await;
     let mut known: HashSet<Connection> = shared.list().entries.values().map(Entry::connection).collect();
@@ -88,6 +87,12 @@ pub(super) async fn adopt_orphans(shared: Arc<Shared>, orphans: Vec<(String, Rep
         }
         tokio::spawn(report(Arc::clone(&shared), node, recoveries));
     }
+}
+
+/// Returns the shortest wait for missing bytes. It covers a grace, because a returning node supplies them.
+pub(super) fn min_patience(shared: &Shared) -> Duration {
+    let Role { pause_grace, is_sparing, .. } = *shared.role.borrow();
+    if is_sparing { MIN_PATIENCE.max(pause_grace + GRACE_MARGIN) } else { MIN_PATIENCE }
 }
 
 /// Resets the `clients` of `node` after the grace, except those that it has returned to serve. `returns` is the value
