@@ -112,9 +112,16 @@ impl Supervisor {
     }
 
     pub(super) async fn end(&self) {
-        self.shared.flags.sessions.supervised.fetch_sub(1, Relaxed);
         self.shared.publish([(Key::Session(self.id), None)]);
         self.shared.agent.release(self.id).await;
+
+        // The guard opens after the last session. It must first block the resets of an unfinished recovery's sockets,
+        // and only a reply shows that the agent has closed those.
+        let is_returning = self.shared.role.borrow().is_returning;
+        if is_returning {
+            self.shared.agent.call(self.shared.agent.new_id(), Request::Close(self.id), &[]).await;
+        }
+        self.shared.flags.sessions.supervised.fetch_sub(1, Relaxed);
     }
 
     pub(super) async fn run(self, sockets: Sockets, control: Control) {
