@@ -149,6 +149,11 @@ explain CORPUS COUNT="10000" SEED="0": _build
     unshare --net tests/management/rehearsal/agreement target/release/lb corpus {{CORPUS}}
     tests/management/rehearsal/agreement target/release/lb random {{COUNT}} {{SEED}}
 
+# Check `lb explain`, `lb test` and `lb diff` against real traffic on COUNT generated configurations.
+[group('campaigns')]
+rehearsals COUNT="2000" FIRST=`date +%s`: _build-unless-given
+    tests/management/rehearsal/agreement "${LB_PROGRAM:-target/release/lb}" random {{COUNT}} {{FIRST}}
+
 # Replay the findings of `lb lint` in CORPUS/cases/NAME/haproxy.cfg on a running HAProxy (needs root).
 [group('campaigns')]
 confirm-lint CORPUS: _build

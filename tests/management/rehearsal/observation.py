@@ -1,0 +1,148 @@
+"""Observes a running lb with a client and mock servers, and compares that with `lb explain`."""
+import collections
+import contextlib
+import http.client
+import json
+import os
+import re
+import socket
+import ssl
+import subprocess
+import sys
+import threading
+
+LB = os.path.abspath(sys.argv[1])
+TIMEOUT = 30
+# These describe one connection or its framing.
+HOP_HEADERS = ("connection", "content-length", "transfer-encoding")
+# Marks an answer about a counter that the request reads, but that only other requests raise.
+OTHER_TRAFFIC = "other traffic has raised"
+TLS = ssl._create_unverified_context()
+totals = collections.Counter()
+
+
+class Server:
+    """A mock that records the request in `seen`, and sends `response`."""
+    seen, response = {}, {}
+
+    def __init__(self, host, name):
+        self.name, self.listener = name, socket.create_server((host, 0))
+        self.address = "%s:%d" % self.listener.getsockname()
+        threading.Thread(target=self.accept, daemon=True).start()
+
+    def accept(self):
+        while True:
+            threading.Thread(target=self.serve, args=self.listener.accept()[:1], daemon=True).start()
+
+    def serve(self, connection):
+        with connection, connection.makefile("rb") as reader, contextlib.suppress(OSError, ValueError):
+            while first := reader.peek(1)[:1]:
+                if first == b"\x16":
+                    return Server.seen.update(server=self.name)
+                method, path, _ = reader.readline().decode().split()
+                headers = http.client.parse_headers(reader)
+                reader.read(int(headers.get("content-length", 0)))
+                Server.seen.update(server=self.name, method=method, path=path, request_headers=lines(headers.items()))
+                head = [f"HTTP/1.1 {self.response['status']} OK", "content-length: 0", *self.response["headers"]]
+                connection.sendall("\r\n".join(head + ["", ""]).encode())
+
+
+def lines(headers):
+    return [f"{name.lower()}: {value.strip()}" for name, value in headers if name.lower() not in HOP_HEADERS]
+
+
+def observe(request, preamble=b""):
+    """Sends a request, which has the form of a test case, and returns what both sides have received."""
+    scheme, host, port, path = re.fullmatch(r"(\w+)://([^/]*):(\d+)(.*)", request["url"]).groups()
+    Server.seen, Server.response = {}, request["response"]
+    head = [f"{request['method']} {path} HTTP/1.1", *request["headers"], "", request.get("body", "")]
+    with contextlib.ExitStack() as stack, contextlib.suppress(OSError, http.client.HTTPException):
+        to, source = (request["destination"], port), (request["source"], 0)
+        stream = stack.enter_context(socket.create_connection(to, TIMEOUT, source))
+        stream.sendall(preamble)
+        if scheme == "https":
+            stream = stack.enter_context(TLS.wrap_socket(stream, server_hostname=host))
+        stream.sendall("\r\n".join(head).encode())
+        response = stack.enter_context(http.client.HTTPResponse(stream, method=request["method"]))
+        response.begin()
+        Server.seen.update(status=response.status, response_headers=lines(response.getheaders()))
+        Server.seen.update(body=response.read().decode(errors="replace"))
+    return dict(Server.seen)
+
+
+@contextlib.contextmanager
+def running(file, env=None):
+    with subprocess.Popen([LB, "-W", "-db", "-f", file], env=env, stdout=subprocess.DEVNULL,
+                          stderr=subprocess.PIPE, text=True, errors="replace") as process:
+        try:
+            messages = ""
+            while "Loading success" not in (line := process.stderr.readline()):
+                messages += line
+                if not line:
+                    raise ChildProcessError(messages)
+            threading.Thread(target=process.stderr.read, daemon=True).start()
+            yield
+        finally:
+            process.terminate()
+
+
+def lb(*words, env=None):
+    return subprocess.run([LB, *words], env=env, capture_output=True, text=True, errors="replace")
+
+
+def report(name, request, differences):
+    totals["comparisons"] += 1
+    if differences:
+        totals["disagreements"] += 1
+        print(name, request, *differences, sep="\n    ", flush=True)
+
+
+def explain(file, request, seen, env=None, supplied=()):
+    """Lists the differences between `lb explain` and an observation."""
+    words = [f"--src={request['source']}", f"--dst={request['destination']}", "-X", request["method"]]
+    words += [f"--header={line}" for line in request["headers"]] + [f"--status={request['response']['status']}"]
+    words += [f"--response-header={line}" for line in request["response"]["headers"]]
+    words += [f"--via={request['source']}"]
+    words += ["-d", request["body"]] if "body" in request else []
+    words += [f"--assume={name}={value}" for name, value in request.get("assume", {}).items()]
+    done = lb("explain", "--json", "-f", file, *words, *supplied, request["url"], env=env)
+    if done.returncode:
+        return [done.stderr]
+    result = json.loads(done.stdout)
+    totals["unknown answers"] += bool(result["unknown"])
+    servers = [f"{result['backend']}/{server.split()[0]}" for server in result["servers"]] or [None]
+    assumed = " ".join(f"{one['name']} {one['text']}" for one in result["assumptions"])
+    if "the client connects to" in assumed:
+        return totals.update(["skipped for a declared choice of listeners"])
+    if OTHER_TRAFFIC in assumed:
+        return totals.update(["answers that assume other traffic"])
+    if len(servers) > 1 and seen.get("server") in servers and not supplied:
+        others = [f"--assume=srv_is_up({server})=0" for server in servers if server != seen["server"]]
+        return explain(file, request, seen, env, others)
+    # A TLS client cannot read a cleartext 400.
+    if result["reason"].startswith("The client speaks TLS"):
+        result["status"] = None
+    predicted = {"server": " or ".join(filter(None, servers)) or None}
+    # A TCP session has a server, but no messages.
+    if result["status"] or not result["server"]:
+        predicted["status"] = result["status"]
+    if result["status"] and not result["service"]:
+        predicted["response_headers"] = lines(line.split(":", 1) for line in result["response_headers"])
+        predicted["body"] = result["response_body"]
+    if result["forwarded"]:
+        predicted["method"], predicted["path"] = result["forwarded"][0].split()
+        predicted["request_headers"] = lines(line.split(":", 1) for line in result["forwarded"][1:])
+    if re.search(r"\b(rand|uuid|date|example value)\b", assumed):
+        totals["without header values that are declared random"] += 1
+        for side in predicted, seen:
+            side |= {key: [line.split(":")[0] for line in side[key]] for key in side if key.endswith("headers")}
+    differences = [f"{key}: {value!r}, but really {seen.get(key)!r}" for key, value in predicted.items()
+                   if value != seen.get(key)]
+    return differences and differences + [f"assumed: {result['assumptions']}"]
+
+
+def make_request(url, method, headers, source, destination, response):
+    request = dict(url=url, method=method, headers=headers, source=source, destination=destination, response=response)
+    if method == "POST":
+        request.update(body="q=one", headers=headers + ["content-type: text/plain", "content-length: 5"])
+    return request
