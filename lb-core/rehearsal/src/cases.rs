@@ -64,19 +64,22 @@ struct Verdict {
     /// The assumed counters in which the request does not count, each with the rules that may count other requests.
     #[serde(skip)]
     counted_by: Vec<(String, Vec<Place>)>,
+    /// The `track-sc` rules that have tracked the request.
+    #[serde(skip)]
+    tracked_by: Vec<Place>,
 }
 
 impl Verdict {
     /// Withdraws a pass that rests on a counter which no case has shown to count.
-    fn check_counters(&mut self, reached: &HashSet<Place>) {
+    fn check_counters(&mut self, tracking: &HashSet<Place>) {
         for (name, rules) in &self.counted_by {
             if let Some(first) = rules.first()
                 && self.failures.is_empty()
-                && !rules.iter().any(|rule| reached.contains(rule))
+                && !rules.iter().any(|rule| tracking.contains(rule))
             {
                 self.is_unknown = true;
                 self.failures.push(format!(
-                    "the result is unknown, because no case counts in {name}; add one that matches {first}"
+                    "the result is unknown, because no case counts in {name}; add one that {first} tracks"
                 ));
             }
         }
@@ -238,6 +241,7 @@ impl Case {
             name: name.unwrap_or_else(|| request.arguments()),
             failures: expect.check(&result, false),
             is_unknown: false,
+            tracked_by: result.hops().flat_map(|hop| hop.tracked.keys().cloned()).collect(),
             counted_by: result.hops().flat_map(|hop| hop.counted_by.clone()).collect(),
             assumptions: result
                 .assumptions
@@ -314,7 +318,8 @@ pub fn test(subject: &Subject, text: &str) -> Result<Report, String> {
     if verdicts.is_empty() || !errors.is_empty() {
         return Err(if errors.is_empty() { "There is no [[case]].".into() } else { errors });
     }
-    verdicts.iter_mut().for_each(|verdict| verdict.check_counters(&reached));
+    let tracking: HashSet<Place> = verdicts.iter().flat_map(|verdict| verdict.tracked_by.clone()).collect();
+    verdicts.iter_mut().for_each(|verdict| verdict.check_counters(&tracking));
 
     let mut places: Vec<_> = rule_lines(&subject.config)
         .into_iter()

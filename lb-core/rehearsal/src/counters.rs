@@ -122,17 +122,17 @@ impl Subject {
             return Growth::Possible;
         }
 
-        let must_count = PER_REQUEST.contains(data) && !result.is_rejected();
+        let must_count = PER_REQUEST.contains(data);
         let reason = match table.find(key).and_then(|entry| table.read(&entry, *data, *index)) {
             Some(value) if value > 0 || !must_count => return Growth::Possible,
             Some(_) => "the rule that tracks its entry does not count that event",
             None => "no rule tracks that key in its table",
         };
-        self.other_writers(table, result).map_or(Growth::Impossible(reason), Growth::Foreign)
+        self.other_writers(table, *data, result).map_or(Growth::Impossible(reason), Growth::Foreign)
     }
 
     /// Lists the rules for `table` that the request has not matched. Returns `None` if neither rules nor peers remain.
-    fn other_writers(&self, table: &Table, result: &Explanation) -> Option<Vec<Place>> {
+    fn other_writers(&self, table: &Table, data: Data, result: &Explanation) -> Option<Vec<Place>> {
         let mut rules = rule_lines(&self.config);
         rules.retain(|line| tracks_in(line, table));
         let mut tables = self.plan.tables.all().iter();
@@ -142,6 +142,9 @@ impl Subject {
             return Some(Vec::new());
         }
 
+        if matches!(data, Data::SessCnt | Data::SessRate) {
+            rules.retain(|line| matches!(line.keyword, "tcp-request connection" | "tcp-request session"));
+        }
         rules.retain(|line| result.matches().all(|step| step.place != *line.place));
         if rules.is_empty() { None } else { Some(rules.iter().map(|line| line.place.clone()).collect()) }
     }

@@ -14,6 +14,7 @@ fn an_assumed_counter_needs_an_entry_that_counts() {
         ("track-sc1 src", "sc0_http_req_rate", 1, "no rule has tracked that counter"),
         ("track-sc0 src", "sc0_conn_rate", 1, "does not store that value"),
         ("track-sc0 src", "sc0_sess_rate", 1, "does not count that event"),
+        ("track-sc0 src if { path /login }", "src_sess_rate", 1, "no rule tracks that key"),
         ("track-sc0 dst", "src_http_req_rate", 1, "no rule tracks that key"),
         ("track-sc0 src if { path /login }", "src_http_req_rate", 1, "no case counts"),
     ] {
