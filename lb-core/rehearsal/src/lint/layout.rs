@@ -109,8 +109,10 @@ impl<'a> Layout<'a> {
 
     /// Returns whether one request can pass through both proxies.
     pub(super) fn share_traffic(&self, one: &Proxy, other: &Proxy) -> bool {
-        let feeds = |from: &Proxy, to: &Proxy| self.frontends(to).iter().any(|own| own.place == from.place);
-        one.place == other.place || feeds(one, other) || feeds(other, one)
+        let feeds = |from: &Proxy, to: &Proxy| {
+            from.kind.is_frontend() && self.frontends(to).iter().any(|own| own.place == from.place)
+        };
+        std::ptr::eq(one, other) || feeds(one, other) || feeds(other, one)
     }
 
     /// Returns whether `proxy` has frontends, and `test` certainly holds for all of them.

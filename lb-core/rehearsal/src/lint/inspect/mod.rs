@@ -160,7 +160,7 @@ impl Inspector<'_> {
         let line = &self.lines[index];
         if !self.layout.share_traffic(line.proxy, reading.proxy) {
             // A backend without frontends may have them in another file.
-            return self.layout.frontends(reading.proxy).is_empty();
+            return line.proxy.kind.is_frontend() && self.layout.frontends(reading.proxy).is_empty();
         }
 
         let (Some(earlier), Some(later)) = (Phase::of(line), reading.phase) else { return true };

@@ -159,6 +159,7 @@ impl Inspector<'_> {
             && server.send_proxy.is_none()
             && server.source.is_none()
             && proxy.source.is_none()
+            && next.mode == Mode::Http
             && self.layout.line(next, "option forwardfor").is_some()
         {
             "forwards lb's address as the client's; add 'send-proxy-v2' here and 'accept-proxy' there"

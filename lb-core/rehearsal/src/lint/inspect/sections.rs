@@ -110,9 +110,10 @@ impl Inspector<'_> {
             }
         }
 
-        let has_table_rules = ["track-sc", "stick ", "src_", "table_", "in_table", "bwlim", "peers"]
-            .iter()
-            .any(|text| self.mentions(text));
+        let has_table_rules =
+            ["track-sc", "stick ", "src_", "table_", "in_table", "bwlim", "cluster", "peers"]
+                .iter()
+                .any(|text| self.mentions(text));
         if !has_table_rules {
             for table in self.proxies.iter().filter_map(|proxy| proxy.stick_table.as_ref()) {
                 self.report(
@@ -172,6 +173,12 @@ impl Inspector<'_> {
                 &line.place,
                 "'server-state-file' needs 'load-server-state-from-file global'.",
             );
+        }
+        // The types and the algorithms may come from different sections.
+        if !self.mentions("compression algo")
+            && let Some(line) = line("compression type")
+        {
+            self.report(checks::NO_EFFECT, &line.place, "'compression type' needs 'compression algo'.");
         }
         if global.logs.is_empty()
             && global.place.as_ref().is_some_and(|place| !self.layout.is_uncertain(place))

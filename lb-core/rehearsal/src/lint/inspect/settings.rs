@@ -76,11 +76,6 @@ const OF_PROXY: &[Prerequisite<Proxy>] = &[
         needs: "'retries' above 0",
     },
     Prerequisite {
-        keywords: &["compression type"],
-        is_missing: |proxy| !has_setting(proxy, "compression algo"),
-        needs: "'compression algo'",
-    },
-    Prerequisite {
         keywords: &["compression", "http-send-name-header", "use-fcgi-app"],
         is_missing: |proxy| proxy.kind.is_backend() && proxy.mode == Mode::Tcp,
         needs: "'mode http'",
@@ -128,8 +123,6 @@ const OF_SERVER: &[Prerequisite<ServerLine>] = &[
             "check-sni",
             "check-send-proxy",
             "observe",
-            "on-marked-down",
-            "on-marked-up",
         ],
         is_missing: |server| !is_monitored(server),
         needs: "'check'",

@@ -5,7 +5,7 @@ use super::rules::header_name;
 use crate::derive::edit::{Field, first_argument};
 use crate::lint::checks;
 use crate::lint::layout::{Phase, option};
-use haproxy_cfg_parser::model::{ActionArg, Bind, Expr, FormatPart, LogFormat};
+use haproxy_cfg_parser::model::{ActionArg, Bind, Expr, FormatPart, LogFormat, Mode};
 use haproxy_cfg_parser::tables::fetch;
 use lb_proxy::trace::RuleLine;
 
@@ -208,7 +208,8 @@ fn wrong_header(line: &RuleLine<'_>) -> Option<&'static str> {
 
 fn is_forwarded_twice(line: &RuleLine<'_>, name: &str) -> bool {
     let Some(option) = &line.proxy.options.forwardfor else { return false };
-    let is_added = !option.if_none && option.header.eq_ignore_ascii_case(name);
+    let is_added =
+        line.proxy.mode == Mode::Http && !option.if_none && option.header.eq_ignore_ascii_case(name);
     is_added
         && line.condition.is_none()
         && value(line).is_some_and(|(_, format)| matches!(format.text.as_str(), "%[src]" | "%ci"))
