@@ -20,6 +20,8 @@ pub struct Settings {
     pub(crate) has_api: bool,
     /// The names of the frontends that serve nothing but the HTTP API.
     api_frontends: HashSet<String>,
+    /// The names of the frontends that serve nothing but statistics or a `monitor-uri`.
+    monitoring_frontends: HashSet<String>,
     /// Computed at an operator's first access to a list or table.
     pub(crate) api_guard: OnceLock<Guard>,
 }
@@ -28,6 +30,18 @@ pub struct Settings {
 pub fn serves_api(rule: &Rule) -> bool {
     rule.action.name == "use-service"
         && matches!(rule.action.args.first(), Some(ActionArg::Str(name)) if name == "api")
+}
+
+fn serves_only_monitoring(proxy: &Proxy) -> bool {
+    let is_exporter = |rule: &Rule| {
+        rule.action.name == "use-service"
+            && matches!(rule.action.args.first(), Some(ActionArg::Str(name)) if name == "prometheus-exporter")
+    };
+    let has_page =
+        proxy.stats.is_some() || proxy.monitor_uri.is_some() || proxy.http_request.iter().any(is_exporter);
+    let has_servers = !proxy.servers.is_empty() || !proxy.discover.is_empty();
+    let has_routes = !proxy.use_backend.is_empty() || proxy.default_backend.is_some();
+    proxy.kind.is_frontend() && has_page && !has_servers && !has_routes
 }
 
 pub(super) fn compile(context: &mut Context<'_>, _: &Setup<'_>) -> State {
@@ -59,7 +73,9 @@ pub(super) fn compile(context: &mut Context<'_>, _: &Setup<'_>) -> State {
         .proxies
         .iter()
         .filter(|proxy| proxy.kind.is_frontend() && (is_only_api(proxy) || leads_to_api(proxy)));
+    let monitoring = config.proxies.iter().filter(|proxy| serves_only_monitoring(proxy));
     Arc::new(Settings {
+        monitoring_frontends: monitoring.map(|proxy| proxy.name.clone()).collect(),
         silenced,
         api_guard: OnceLock::new(),
         has_api: config.proxies.iter().flat_map(|proxy| &proxy.http_request).any(serves_api),
@@ -86,11 +102,41 @@ impl Settings {
         self.api_frontends.contains(&frontend.name)
     }
 
+    /// Returns whether `frontend` has only monitoring pages, and so responds to any other path with 503.
+    pub(super) fn is_only_monitoring(plan: &Plan, frontend: &Frontend) -> bool {
+        Self::of(plan).is_some_and(|settings| settings.monitoring_frontends.contains(&frontend.name))
+    }
+
     /// Returns whether `frontend` may accept a client although the process is full.
     #[cold]
     pub(crate) fn has_reserve(plan: &Plan, frontend: Option<&Frontend>) -> bool {
         frontend.zip(Self::of(plan)).is_some_and(|(frontend, settings)| {
             settings.is_api(frontend) && frontend.connections.current() < RESERVED_CONNECTIONS
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+
+    #[test]
+    fn a_monitoring_frontend_has_a_page_and_no_servers() {
+        let text = "defaults
+                mode http
+            listen stats
+                bind 127.0.0.1:1
+                stats uri /stats
+            listen site
+                bind 127.0.0.1:2
+                stats uri /stats
+                server web 127.0.0.1:80
+            frontend unrouted
+                bind 127.0.0.1:3\n";
+        let plan = crate::testing::plan(text, None).unwrap();
+        for proxy in &plan.config.proxies {
+            assert_eq!(serves_only_monitoring(proxy), proxy.name == "stats", "{}", proxy.name);
+        }
     }
 }
