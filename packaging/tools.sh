@@ -13,7 +13,7 @@ fail() {
     exit 1
 }
 
-# need PROGRAM[:PACKAGE]...: installs the Debian package of each missing program.
+# need PROGRAM[:PACKAGE]...: installs the Debian package of each missing program, unless that removes another.
 need() {
     local tool missing=()
     for tool; do
@@ -21,7 +21,7 @@ need() {
     done
     [ ${#missing[@]} -gt 0 ] || return 0
     as_root apt-get update -q >&2 || true
-    as_root env DEBIAN_FRONTEND=noninteractive apt-get install -q -y --no-install-recommends "${missing[@]}" >&2 ||
+    as_root env DEBIAN_FRONTEND=noninteractive apt-get install -q -y --no-remove --no-install-recommends "${missing[@]}" >&2 ||
         fail "programs are missing; run this, or your distribution's equivalent: sudo apt-get install ${missing[*]}"
 }
 
