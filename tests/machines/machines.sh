@@ -108,6 +108,18 @@ has_booted() { within 600 is_up "$1"; }
 power_on() { start_guest && has_booted lb1; }
 power_cut() { kill -KILL "$(<"$scratch/lb1.pid")" && rm "$scratch/lb1.pid"; }
 
+# A container's kernel keeps running and would acknowledge data, so a paused container also leaves the LAN.
+pause_machine() {
+    if is_guest "$1"; then qemu stop; else set_frozen "$1" 1 && ip link set "$1" nomaster; fi
+}
+
+resume_machine() {
+    if is_guest "$1"; then qemu cont; else ip link set "$1" master lan && set_frozen "$1" 0; fi
+}
+
+# set_frozen NODE 1|0: uses the freezer of cgroup v2, whose hierarchy comes last.
+set_frozen() { echo "$2" >"$(cgroups_of "$1" | tail -n 1)/cgroup.freeze"; }
+
 # shut_down reboot|poweroff: waits until the guest has stopped. The command's connection may break before it returns.
 shut_down() {
     on lb1 systemctl "$1"

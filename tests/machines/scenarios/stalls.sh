@@ -1,16 +1,15 @@
 # shellcheck shell=bash disable=SC2154
 # Pauses the holder's machine, as a backup does, for longer than its lease. keepalived on 10.0.0.101 is the control.
 need_cluster
-need_guest
 forget_cluster
 
 # pause ADDRESS SECONDS: checks that a plain session survives a pause during which its client sends data.
 pause() (
     exec {busy}<>"/dev/tcp/$1/5431" && echoes $busy || exit
-    qemu stop
+    pause_machine lb1 || exit
     echoes $busy &
     sleep "$2"
-    qemu cont
+    resume_machine lb1 || exit
     wait $! || exit
     sleep 5 # a successor would reset the session in this time
     echoes $busy
@@ -49,8 +48,13 @@ check_pause() {
 must "lb restarts with timers that a busy host can meet" set_timers "election-timeout 700ms 1200ms"
 check_pause 2
 
+# An emulated guest cannot keep the default lease (see README.md), so a container takes its place.
+if is_guest lb1; then
+    LB_ACCEL=none need_cluster
+    forget_cluster
+fi
 must "lb restarts with default timers" set_timers ""
 check_pause 1
 check_pause 2
 must "  lb1 holds the VIP" within 90 settle
-try "  an undisturbed guest keeps the VIP" goes_unnoticed sleep 25
+try "  an undisturbed holder keeps the VIP" goes_unnoticed sleep 25
