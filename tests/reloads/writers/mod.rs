@@ -38,6 +38,14 @@ fn a_version_has_the_renewal_that_its_push_has_kept() {
     assert_model_holds(&["--replay", &format!("{round}; {round}")]);
 }
 
+/// The steps are fixed, because each must be safe to repeat after an election.
+#[test]
+#[ignore = "runs with ./tests/run --all"]
+fn a_reload_on_one_of_three_nodes_ends_and_saves_its_own_commands() {
+    let steps = "command 1 lists/banned +c; fail2ban 2 lists/banned +d; edit 1 lists/banned -a; reload 1";
+    assert_model_holds(&["--nodes", "3", "--replay", steps]);
+}
+
 fn assert_model_holds(options: &[&str]) {
     let Some(python) = PYTHON.require() else { return };
     let Some(_) = OPENSSL.require() else { return };
