@@ -194,17 +194,25 @@ impl<'a> Search<'a> {
         result.filter(|result| result.last().trace.service.as_deref() == Some("cache"))
     }
 
+    /// Returns whether `hit` changes the status, other than to answer a conditional or range request.
+    fn has_other_status(&self, hit: &Explanation) -> bool {
+        let is_usual = self.cold.is_served() && matches!(hit.trace.status, Some(206 | 304));
+        hit.trace.status != self.cold.trace.status && !is_usual
+    }
+
     fn run(&mut self) -> Filled {
         let refusal = self.refusal(self.cold);
         let mut is_settled = refusal.is_none_or(|line| self.reads_only_url(line));
         let mut paths = HashSet::new();
         while let Some(filler) = self.queue.pop_front() {
             let Ok(result) = self.subject.run(&filler, Detail::Rules) else { continue };
+            let is_new =
+                paths.insert(Vec::from_iter(result.steps().map(|step| (step.place.clone(), step.path))));
             let is_rerouted = origin(&result) != origin(self.cold);
             if origin(&result).is_some()
-                && (is_rerouted || !self.cold.is_served() && result.is_served())
+                && (is_rerouted || is_new)
                 && let Some(hit) = self.hit_after(&filler)
-                && (is_rerouted || hit.is_served())
+                && (is_rerouted || self.has_other_status(&hit))
             {
                 return Filled::Differs(Box::new(Hit { filler, result: hit }));
             }
@@ -212,7 +220,7 @@ impl<'a> Search<'a> {
             is_settled |= result
                 .steps()
                 .any(|step| !step.matched && refusal.is_some_and(|line| *line.place == step.place));
-            if paths.insert(Vec::from_iter(result.steps().map(|step| (step.place.clone(), step.path)))) {
+            if is_new {
                 self.expand(&filler, &result);
             }
         }

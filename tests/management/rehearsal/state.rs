@@ -59,6 +59,7 @@ fn a_case_must_hold_with_a_filled_cache() {
     for (frontend, backend, case, code, part) in [
         ("", OFFICE, "", 1, BYPASSED),
         ("", &chained, "", 1, BYPASSED),
+        ("", "http-after-response set-status 403", "", 1, BYPASSED),
         (OFFICE, "", "", 0, PASSED),
         ("", OFFICE, "response.headers = ['Cache-Control: private']", 0, PASSED),
         ("", "http-request deny if { path / }", "", 0, PASSED),
