@@ -79,6 +79,12 @@ pub(super) fn find(plan: &Plan, history: &History) -> Vec<Problem> {
                 );
                 Some(Problem::warning(codes::FRONTEND_FULL, name, text))
             }
+            FrontendState::Open
+                if Settings::is_only_monitoring(plan, frontend)
+                    && history.worst_listener(frontend).is_none() =>
+            {
+                None
+            }
             FrontendState::Open => lost_at_frontend(frontend, history, &explained),
         });
     }
