@@ -132,8 +132,8 @@ impl Sim {
 mod tests {
     use super::*;
     use crate::control::DriverCommand;
-    use crate::sim::operator;
     use crate::sim::scenario::simulate_script;
+    use crate::sim::{machine, operator};
 
     fn run_for(time: Time) {
         run_until(with(|sim| sim.executor.now()) + time);
@@ -166,6 +166,34 @@ mod tests {
             }
             assert!(outage < MAX_OUTAGE, "{} simulated ms", outage / MS);
             assert_ne!(with(|sim| sim.world.serving_machines(sim.executor.now())), [holder]);
+        });
+    }
+
+    #[test]
+    #[ignore = "runs with ./tests/run --all"]
+    fn transfer_to_a_slow_successor_ends_when_it_dies() {
+        simulate_script(1, || {
+            run_for(3000 * MS);
+            let holder = with(|sim| sim.world.serving_machines(sim.executor.now())[0]);
+            let successor = (holder + 1) % 3;
+            with(|sim| {
+                sim.world.machines[successor].disk.latency = FlushLatency::Slow(600 * MS);
+                sim.world.machines[(holder + 2) % 3].script_fails = true;
+            });
+            for _ in 0..8 {
+                operator::propose();
+                run_for(700 * MS);
+            }
+
+            with(|sim| sim.order(holder, DriverCommand::StepDown));
+            let has_released = (0..500).any(|_| {
+                run_for(SAMPLE_INTERVAL);
+                !with(|sim| sim.is_served())
+            });
+            assert!(has_released);
+            machine::kill_all(successor);
+            run_for(1200 * MS);
+            assert!(with(|sim| sim.is_served()));
         });
     }
 }

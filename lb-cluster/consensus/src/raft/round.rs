@@ -40,8 +40,9 @@ impl Round {
     /// the time that the successor gets, unless it has been named before.
     pub(super) fn await_successor(&self, term: u64, write_time: Duration) -> Option<Duration> {
         let mut state = self.0.lock();
-        // Before its vote, the successor stores the entries in flight and those that followed them.
-        let time = (write_time * 5).min(MAX_TRANSFER_TIME);
+        // Before its vote, the successor stores the entries in flight and those that followed them, and may compact
+        // its log.
+        let time = (write_time * 8).min(MAX_TRANSFER_TIME);
         (state.transferred.replace(term) != Some(term)).then(|| {
             state.end = Some(now() + time);
             time
@@ -63,6 +64,11 @@ impl Round {
         if let Some(deadline) = state.transfer_deadline {
             state.end = Some(deadline.min(now() + election));
         }
+    }
+
+    /// Ends the round early, because the successor has failed.
+    pub(super) fn abandon(&self) {
+        self.0.lock().end = None;
     }
 
     pub(super) fn is_running(&self) -> bool {

@@ -5,6 +5,7 @@ use crate::raft::network::Request;
 use crate::raft::round::PausedElections;
 use crate::raft::setup::ENTRIES_PER_REQUEST;
 use crate::raft::{Role, Status, Types};
+use crate::runtime::{now, since, sleep};
 use crate::state::{Decision, LeaseTerm, NodeId};
 use crate::transport::Link;
 use futures_util::future::{join, join_all};
@@ -109,11 +110,29 @@ impl Node {
             let has_ended = |metrics: &RaftMetrics<Types>| metrics.current_term != status.term;
             // After a timeout, this node may campaign again.
             let wait = self.raft.wait(Some(time));
-            let _ =
-                join(wait.metrics(has_ended, "transfer"), self.report_slow_successor(&status, write_time))
-                    .await;
+            let elected =
+                join(wait.metrics(has_ended, "transfer"), self.report_slow_successor(&status, write_time));
+            tokio::select! {
+                biased;
+                _ = elected => {}
+                () = self.await_silence(&status, to), if time > self.election => self.round.abandon(),
+            }
         }
         Ok(())
+    }
+
+    /// Returns once `successor` has not responded for an election timeout. The query does not wait for its disk.
+    async fn await_silence(&self, status: &Status, successor: NodeId) {
+        let Some(seat) = status.seats.iter().find(|seat| seat.node == successor) else { return };
+        let mut link = Link::new(self.caller.clone(), seat.member.clone());
+        let mut last_response = now();
+        while since(last_response) < self.election {
+            sleep(self.election / 3).await;
+            let query = Request::Fitness { from_member: false };
+            if self.messenger.send(&mut link, successor, query, self.election).await.is_ok() {
+                last_response = now();
+            }
+        }
     }
 
     /// Returns whether this node is leaving time for an election that a slow disk delays.
