@@ -8,7 +8,7 @@ use super::ranking::is_candidate;
 use crate::runtime::{now, since, sleep};
 use crate::state::NodeId;
 use crate::transport::Error;
-use lb_consensus::raft::{HandoverMessage, Line, Node, Status};
+use lb_consensus::raft::{HandoverMessage, Node, Role, Seat, Status};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -46,8 +46,7 @@ impl Driver {
         }
         let (sender, responses) = mpsc::channel(MAX_QUEUED_RESPONSES);
         for seat in status.seats.iter().filter(|seat| is_candidate(seat, status)) {
-            let line = self.node.urgent_line(seat.node, seat.member.clone());
-            self.tasks.spawn(request_return(Arc::clone(&self.node), line, term, sender.clone()));
+            self.tasks.spawn(request_return(Arc::clone(&self.node), seat.clone(), term, sender.clone()));
         }
         self.comeback = Some(Comeback { term, responses, successor: None, is_superseded: false });
     }
@@ -108,13 +107,26 @@ impl Driver {
 }
 
 /// Repeats the request to one peer. It also shows a successor that this node is still running.
-async fn request_return(node: Arc<Node>, mut line: Line, term: u64, responses: mpsc::Sender<Response>) {
-    let peer = line.to();
+async fn request_return(node: Arc<Node>, seat: Seat, term: u64, responses: mpsc::Sender<Response>) {
+    let peer = seat.node;
+    let mut urgent = node.urgent_line(peer, seat.member.clone());
+    let mut plain = node.line(peer, seat.member);
+    let mut is_slow = false;
     let mut first_decline = None;
     while !responses.is_closed() {
         // A peer that has yet to acquire the VIPs may accept a later request.
         let is_final = node.holder().is_some_and(|holder| holder.node == peer && holder.term >= term);
-        let response = match line.send_handover(HandoverMessage::Returns, REQUEST_TIMEOUT).await {
+
+        // Responses on an urgent line count as contact with a quorum. A leader that is too slow to renew its lease
+        // would thus keep sending heartbeats, which prevent the election of a successor.
+        let line = if is_slow && node.status().role == Role::Leader { &mut plain } else { &mut urgent };
+        let sent = now();
+        let result = line.send_handover(HandoverMessage::Returns, REQUEST_TIMEOUT).await;
+        if let Ok(is_accepted) = result {
+            is_slow = !is_accepted && since(sent) > node.timing(Role::Leader).heartbeat;
+        }
+
+        let response = match result {
             Ok(true) => Some(Response::Accepted(peer)),
             Ok(false) if is_final => {
                 let began = *first_decline.get_or_insert_with(now);
