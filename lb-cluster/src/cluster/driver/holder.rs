@@ -24,7 +24,8 @@ impl Driver {
             self.ineligible = !self.holds()
                 || ready.is_some() && (drains || self.config.backend.advance_retirement(since(begun)));
         }
-        let hands_over = ready.is_some_and(|ready| ready.request.cause != Cause::Retirement);
+        let hands_over = ready.is_some_and(|ready| ready.request.cause != Cause::Retirement)
+            || self.yields_after_lapses(status);
         let reachable = status.acked.values().filter(|acked| since(**acked) < self.config.election).count();
         let returned = reachable > std::mem::replace(&mut self.reachable_followers, reachable);
         let fit = self.may_hold();
@@ -107,7 +108,10 @@ impl Driver {
                 Action::Transfer => {
                     let successor = ready.and_then(|ready| ready.request.successor);
                     (self.transfer, self.step_down) = (Some(Transfer::new(status.term, successor)), None);
-                    self.record_release();
+                    // The successor spares the connections of a lease that has merely expired.
+                    if !self.yields_after_lapses(status) {
+                        self.record_release();
+                    }
                 }
             }
         }

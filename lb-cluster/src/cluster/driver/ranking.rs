@@ -4,6 +4,7 @@
 //! to the best node that can be elected.
 
 mod lan;
+mod lapses;
 mod scripts;
 
 use super::Driver;
@@ -13,6 +14,7 @@ use crate::runtime::{now, since};
 use crate::state::NodeId;
 use crate::vip::handover::{Cause, Request};
 use crate::vip::{Peer, VipStatus};
+use lapses::Lapses;
 use lb_consensus::raft::{Defects, Fitness, PeerReport, Rank, Replica, Seat, SelfReport, Status};
 use lb_core::backoff::Backoff;
 use lb_core::process::Severity;
@@ -59,6 +61,7 @@ pub(super) struct Standing {
     /// Time at which this node's rank (its fitness to hold the VIPs) last decreased.
     lowered: Instant,
     is_stalled: bool,
+    lapses: Lapses,
     /// While this node is the leader: its Raft term and the time at which it became the leader.
     leadership: Option<(u64, Instant)>,
     /// Time of the first contact with a leader, and the index of the last committed entry at that time.
@@ -87,6 +90,7 @@ impl Standing {
             lag: None,
             lowered: now(),
             is_stalled: false,
+            lapses: Lapses::default(),
             leadership: None,
             joined: None,
             replica,
@@ -136,6 +140,7 @@ impl Driver {
         let mut defects = self.config.backend.defects();
         defects.checks |= u8::from(!backend.fit && defects == Defects::default());
         defects.checks = defects.checks.saturating_add(u8::from(self.is_cut_off(status)));
+        defects.checks = defects.checks.saturating_add(u8::from(self.check_lapses(status, leads)));
         defects.is_outdated |= self.check_lag(status) | self.is_outdated();
         let is_duplicate = self.main_flags().is_duplicate.load(Ordering::Relaxed);
         let standing = &mut self.standing;

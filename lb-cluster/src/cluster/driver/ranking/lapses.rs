@@ -1,0 +1,110 @@
+//! The health check that fails after this node, as the leader, has repeatedly renewed its lease too late.
+//!
+//! Such a leader hardly serves, yet its heartbeats prevent an election.
+
+use super::Driver;
+use crate::runtime::now;
+use crate::vip::Lease;
+use lb_consensus::raft::{DEFAULT_ELECTION, Status};
+use std::collections::VecDeque;
+use std::time::{Duration, Instant};
+
+const PROBLEM: &str = "node-unhealthy";
+/// Number of late renewals within `WINDOW_LEASES` at which the check fails.
+const MAX_LAPSES: usize = 15;
+/// Number of lease lengths for which a late renewal counts. That is ten seconds by default.
+const WINDOW_LEASES: u32 = 45;
+/// Time for which the check keeps failing. If all nodes are slow, each hands over at most once in this time.
+const PENALTY: Duration = Duration::from_secs(300);
+
+#[derive(Default)]
+pub(super) struct Lapses {
+    /// Send time of the latest heartbeat that a quorum has acknowledged.
+    acked: Option<Instant>,
+    /// Times of the late renewals within the window.
+    recent: VecDeque<Instant>,
+    failing_until: Option<Instant>,
+}
+
+impl Lapses {
+    /// Records the latest acknowledgement, which is `None` unless this node leads.
+    fn observe(&mut self, now: Instant, acked: Option<Instant>, election: Duration) {
+        let previous = std::mem::replace(&mut self.acked, acked);
+        let Some(previous) = previous else { return self.recent.clear() };
+        let is_late = acked > Some(previous) && now >= previous + Lease::new(election).length();
+
+        // One delay can affect several heartbeats, or several short leases.
+        let spacing = Lease::new(election.max(DEFAULT_ELECTION)).length();
+        self.recent.retain(|at| now < *at + spacing * WINDOW_LEASES);
+        if is_late && self.recent.back().is_none_or(|at| now >= *at + spacing) {
+            self.recent.push_back(now);
+        }
+        if self.are_frequent() {
+            self.failing_until = Some(now + PENALTY);
+        }
+    }
+
+    fn are_frequent(&self) -> bool {
+        self.recent.len() >= MAX_LAPSES
+    }
+
+    fn is_failing(&self, now: Instant) -> bool {
+        self.failing_until.is_some_and(|until| now < until)
+    }
+}
+
+impl Driver {
+    /// Returns whether the check fails, and reports that as a problem.
+    pub(super) fn check_lapses(&mut self, status: &Status, leads: Option<u64>) -> bool {
+        let acked = if leads.is_some() && !self.holds_alone() { status.quorum_acked } else { None };
+        self.standing.lapses.observe(now(), acked, self.config.election);
+
+        let addresses = &self.config.addresses;
+        if !self.standing.lapses.is_failing(now()) {
+            self.config.events.resolve(PROBLEM, addresses);
+            return false;
+        }
+        let text = format!(
+            "the lease on {addresses} has expired repeatedly, so this node counts as unhealthy for five minutes; \
+             check its CPU load and its network, or raise 'election-timeout'."
+        );
+        self.config.events.raise(PROBLEM, addresses, text);
+        true
+    }
+
+    /// Returns whether this node should transfer the leadership instead of reacquiring the VIPs. A planned handover
+    /// would not finish, because each lapse restarts its preparation.
+    pub(in crate::cluster::driver) fn yields_after_lapses(&self, status: &Status) -> bool {
+        self.standing.lapses.are_frequent() && !self.holds() && self.better_peer(status).is_some()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns whether the check fails after `count` renewals. The times are in milliseconds.
+    fn fails(count: u64, interval: u64, delay: u64) -> bool {
+        let start = Instant::now();
+        let at = |millis| start + Duration::from_millis(millis);
+        let mut lapses = Lapses::default();
+        for sent in (0..=count).map(|index| index * interval) {
+            lapses.observe(at(sent + delay), Some(at(sent)), DEFAULT_ELECTION);
+        }
+
+        let end = at(count * interval + delay);
+        assert!(!lapses.is_failing(end + PENALTY));
+        lapses.is_failing(end)
+    }
+
+    #[test]
+    fn only_frequent_late_renewals_fail_the_check() {
+        assert!(fails(15, 280, 1));
+        assert!(fails(100, 50, 240));
+
+        assert!(!fails(14, 280, 1));
+        assert!(!fails(40, 50, 240));
+        assert!(!fails(100, 1000, 1));
+        assert!(!fails(1000, 50, 100));
+    }
+}
