@@ -43,6 +43,8 @@ const GRACE_MARGIN: Duration = Duration::from_millis(500);
 const RETURN_TIME: Duration = Duration::from_secs(1);
 /// Time for which a recovery continues even in a drain. Planned moves wait about as long for recoveries.
 const MIN_RECOVERY_TIME: Duration = Duration::from_secs(7);
+/// Time for which a recovery continues even after overlapping pauses. The peers have as long to answer.
+const MIN_OVERLAP_WAIT: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Outcome {
@@ -138,7 +140,7 @@ pub(super) async fn prepare(
             .agent
             .submit(supervisor.id, request, attachment.as_ref().map(AsFd::as_fd).as_slice())
             .await;
-        recoveries.spawn(recover(supervisor, response, may_return));
+        recoveries.spawn(recover(supervisor, response, may_return, patience));
     }
     recoveries
 }
@@ -171,7 +173,12 @@ pub(super) async fn report(shared: Arc<Shared>, node: String, recoveries: JoinSe
     }
 }
 
-async fn recover(supervisor: Supervisor, response: oneshot::Receiver<Response>, may_return: bool) -> Outcome {
+async fn recover(
+    supervisor: Supervisor,
+    response: oneshot::Receiver<Response>,
+    may_return: bool,
+    patience: Duration,
+) -> Outcome {
     let shared = Arc::clone(&supervisor.shared);
     let counts = &shared.flags.sessions;
     let result = tokio::select! {
@@ -180,6 +187,7 @@ async fn recover(supervisor: Supervisor, response: oneshot::Receiver<Response>, 
         _ = shared.lease.wait_for_term_change(supervisor.term) => Err(Outcome::Void),
         () = shared.wait_for_role(|role| role.is_returning) => Err(Outcome::Void),
         () = wait_for_next_move(&shared) => Err(Outcome::Lost),
+        () = wait_for_end_of_overlap(&shared, patience), if may_return => Err(Outcome::Lost),
     };
     counts.recovering.fetch_sub(1, Relaxed);
     match result {
@@ -213,6 +221,13 @@ async fn recover(supervisor: Supervisor, response: oneshot::Receiver<Response>, 
 async fn wait_for_next_move(shared: &Shared) {
     sleep(MIN_RECOVERY_TIME).await;
     shared.wait_for_role(|role| role.is_draining).await;
+}
+
+/// Waits until the grace after overlapping pauses has ended. The last holder has no backlogs for the sessions that it
+/// was still recovering, so [`await_backlogs`] would only delay their reset.
+async fn wait_for_end_of_overlap(shared: &Shared, patience: Duration) {
+    sleep(patience.max(MIN_OVERLAP_WAIT)).await;
+    shared.wait_for_role(|role| !role.is_sparing && !role.overtaken.is_empty()).await;
 }
 
 /// Passes the sockets of a successful recovery to a traffic thread.
